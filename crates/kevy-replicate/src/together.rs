@@ -21,7 +21,7 @@ mod lane;
 use crate::{Contained, PartNotice, Position, Release, ReleasedPart, TransactionKey};
 use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::replication::HistoryId;
-use lane::{Awaited, Lane, Transaction, has_reached, is_in};
+use lane::{Awaited, Lane, Transaction, has_reached, is_in, precedes};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
@@ -91,13 +91,19 @@ impl Together {
             let mut participants: Vec<_> = here.copied().chain([shard]).collect();
             participants.sort_unstable();
             participants.dedup();
-            let past = |p: &&ShardId| **p != shard && lanes[p.index()].is_past(&key);
+            let others = participants.iter().copied().filter(|p| *p != shard);
+            // As in `handle_contained`, for a snapshot that was there before the first part.
+            let is_replaced = |p: &ShardId| {
+                let snapshot = lanes[p.index()].snapshot;
+                snapshot.is_some_and(|later| precedes(lanes, key.history, later))
+            };
+            let has = |p: &ShardId| is_replaced(p) || lanes[p.index()].is_past(&key);
             Transaction {
-                inside: participants.iter().filter(past).copied().collect(),
+                inside: others.clone().filter(has).collect(),
+                replaced: others.filter(is_replaced).collect(),
                 participants,
                 settled_below: 0,
                 waiting: BTreeMap::new(),
-                replaced: Vec::new(),
             }
         })
     }
@@ -142,13 +148,16 @@ impl Together {
         (lane.generation, lane.received) = (lane.generation + 1, u64::MAX);
         let settled = contained.settled_below.iter();
         lane.settled_below = settled.map(|(h, c, below)| ((*h, *c), *below)).collect();
+        lane.snapshot = snapshot;
+        let lanes = &self.lanes;
         for (key, transaction) in &mut self.transactions {
             transaction.inside.retain(|other| *other != shard);
             transaction.replaced.retain(|other| *other != shard);
             // Of an earlier branch, a transaction either stands, and is part of the snapshot, or is void, and those that have
             // its parts will be told.
-            let earlier = snapshot.is_some_and(|tip| tip != key.history);
-            if earlier || lane.is_past(key) {
+            let earlier = snapshot
+                .is_some_and(|tip| tip != key.history && !precedes(lanes, tip, key.history));
+            if earlier || lanes[shard.index()].is_past(key) {
                 transaction.enter(shard);
             }
             if earlier {
@@ -710,6 +719,52 @@ mod tests {
         branches.history.fork(B, Epoch(2), 3);
         together.handle_position(ShardId(0), &branches);
         assert!(together.is_consistent(), "its branch ended without it");
+    }
+
+    /// At `offset` of a history in which branch 2 follows `A` behind entry 2.
+    fn across_branches(offset: u64) -> Position {
+        let mut position = at(offset, A);
+        position.history.fork(HistoryId(2), Epoch(2), 2);
+        position
+    }
+
+    /// A new primary continued on one shard with what the old one had written, and had sent the other a snapshot before.
+    #[test]
+    fn a_snapshot_has_its_parts_of_earlier_branches_whichever_comes_first() {
+        for is_snapshot_first in [false, true] {
+            let mut together = Together::new(2);
+            together.handle_position(ShardId(1), &across_branches(1));
+            if !is_snapshot_first {
+                part(&mut together, 1, 2, 9, &[0, 1]);
+            }
+            together.handle_contained(ShardId(0), &Contained::default(), Some(HistoryId(2)));
+            if is_snapshot_first {
+                part(&mut together, 1, 2, 9, &[0, 1]);
+            }
+            assert_eq!(next(&mut together), Some((vec![(1, 2)], true)));
+        }
+    }
+
+    /// The primary restarted while a slow disk wrote its snapshot.
+    #[test]
+    fn a_snapshot_has_no_parts_of_later_branches() {
+        let mut together = Together::new(2);
+        let notice = PartNotice {
+            key: TransactionKey {
+                history: HistoryId(2),
+                ..key(1)
+            },
+            offset: 3,
+            participants: shards(&[0, 1]),
+            settled_below: 0,
+            generation: 1,
+        };
+        together.handle_position(ShardId(1), &across_branches(2));
+        together.handle_part(ShardId(1), &notice);
+        together.handle_contained(ShardId(0), &Contained::default(), Some(A));
+        assert_eq!(next(&mut together), None);
+        together.handle_part(ShardId(0), &notice);
+        assert_eq!(next(&mut together), Some((vec![(0, 3), (1, 3)], true)));
     }
 
     #[test]

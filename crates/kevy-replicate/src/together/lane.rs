@@ -17,6 +17,8 @@ pub(super) struct Lane {
     pub(super) awaited: Option<Awaited>,
     /// The newest branch of its history.
     pub(super) tip: Option<HistoryId>,
+    /// The branch of the snapshot that last replaced its keys.
+    pub(super) snapshot: Option<HistoryId>,
     /// What it was told to have applied last.
     pub(super) position: Option<Position>,
     /// Parts of transactions below are here, by branch and coordinator.
@@ -92,6 +94,18 @@ impl Transaction {
             self.inside.push(shard);
         }
     }
+}
+
+/// Whether one branch is known to come before another, by the history of any shard.
+pub(super) fn precedes(lanes: &[Lane], earlier: HistoryId, later: HistoryId) -> bool {
+    let mut positions = lanes.iter().filter_map(|lane| lane.position.as_ref());
+    earlier != later
+        && positions.any(|position| {
+            let branches = position.history.branches().iter();
+            branches
+                .skip_while(|branch| branch.id != earlier)
+                .any(|branch| branch.id == later)
+        })
 }
 
 /// Whether a state is at or behind `offset` of a branch, or behind all of the branch that counts in its history.
