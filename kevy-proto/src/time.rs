@@ -16,6 +16,25 @@ impl Instant {
         Self { nanos }
     }
 
+    /// The earliest of the deadlines that are set; none if none is.
+    ///
+    /// ```
+    /// # use kevy_proto::time::Instant;
+    /// let [soon, late] = [1, 2].map(|nanos| Some(Instant::from_nanos(nanos)));
+    /// assert_eq!(Instant::earliest(&[late, None, soon]), soon);
+    /// assert_eq!(Instant::earliest(&[None, None]), None);
+    /// ```
+    #[inline]
+    pub fn earliest(deadlines: &[Option<Self>]) -> Option<Self> {
+        // Shards ask in every turn. This stays in registers, where `into_iter().flatten().min()` copies the array around.
+        deadlines
+            .iter()
+            .fold(None, |earliest, due| match (earliest, *due) {
+                (Some(one), Some(other)) => Some(one.min(other)),
+                (one, other) => one.or(other),
+            })
+    }
+
     /// The duration since `earlier`, or zero if `earlier` is later.
     pub fn saturating_since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.nanos.saturating_sub(earlier.nanos))

@@ -371,7 +371,7 @@ impl Shard {
             self.disk_deadline(),
             self.replication_deadline(),
         ];
-        let earliest = others.into_iter().flatten().min();
+        let earliest = Instant::earliest(&others);
         earliest.map_or(self.next_cron, |due| due.min(self.next_cron))
     }
 

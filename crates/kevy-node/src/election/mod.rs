@@ -245,10 +245,7 @@ impl Shard {
             .as_ref()
             .and_then(|links| links.deadline());
         let election = Some(elector.election.deadline());
-        [position, election, links, ballot]
-            .into_iter()
-            .flatten()
-            .min()
+        Instant::earliest(&[position, election, links, ballot])
     }
 }
 

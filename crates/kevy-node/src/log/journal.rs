@@ -428,7 +428,7 @@ impl Journal {
     /// When [`Journal::poll_operation`] is to be called at the latest, if anything is left to be done.
     pub fn deadline(&self) -> Option<Instant> {
         let chore = self.chore_retry_at;
-        [self.writer.deadline(), chore].into_iter().flatten().min()
+        Instant::earliest(&[self.writer.deadline(), chore])
     }
 
     fn next_segment(&self) -> u64 {

@@ -362,7 +362,7 @@ impl LogWriter {
         };
         let may_write = self.writing.is_none() && self.roll_at.is_none();
         let write = self.write_due().filter(|_| may_write);
-        [sync, write].into_iter().flatten().min()
+        Instant::earliest(&[sync, write])
     }
 }
 

@@ -7,7 +7,7 @@ use crate::host::{Door, Peer, Slot};
 use crate::scopes::is_of_move;
 use crate::shard::Shard;
 use bytes::{Buf, Bytes};
-use kevy_replicate::{LinkId, Sink};
+use kevy_replicate::{LinkId, Sink, Source};
 use std::collections::{BTreeMap, VecDeque};
 
 /// How much is asked of a machine at a time.
@@ -62,25 +62,24 @@ impl Links {
     }
 }
 
-impl Replication {
-    /// Fetches what is to be sent next over a connection, if nothing waits for it.
-    fn refill(&mut self, slot: Slot) {
-        let Some(link) = self.links.by_slot.get_mut(&slot) else {
-            return;
-        };
-        while link.output.is_empty() {
-            let next = match (link.end, &mut self.role) {
-                (End::Replica(id), _) => self.source.poll_transmit(id, ROOM_BYTES),
+impl Link {
+    /// Fetches what is to be sent next, if nothing waits for that.
+    fn refill(&mut self, source: &mut Source, role: &mut Role) {
+        while self.output.is_empty() {
+            let next = match (self.end, &mut *role) {
+                (End::Replica(id), _) => source.poll_transmit(id, ROOM_BYTES),
                 (End::Primary(_), Role::Replica(following)) => following.sink.poll_transmit(),
                 (End::Primary(_), Role::Primary) | (End::Question(_), _) => None,
             };
             match next {
-                Some(bytes) => link.output = bytes,
+                Some(bytes) => self.output = bytes,
                 None => return,
             }
         }
     }
+}
 
+impl Replication {
     /// Asks for a connection to `address`.
     pub(super) fn connect(&mut self, link: LinkId, address: String) {
         let number = self.links.number_of(link);
@@ -96,11 +95,6 @@ impl Replication {
     fn wants_stream(&self) -> bool {
         let waits = self.pending.len() >= PENDING_ENTRIES;
         !waits && self.sink().is_some_and(Sink::wants_bytes)
-    }
-
-    /// Slots of all connections.
-    fn slots(&self) -> Vec<Slot> {
-        self.links.by_slot.keys().copied().collect()
     }
 
     fn slot_of(&self, end: End) -> Option<Slot> {
@@ -323,10 +317,10 @@ impl Shard {
         let Some(replication) = &mut self.replication else {
             return false;
         };
-        replication.refill(slot);
         let Some(link) = replication.links.by_slot.get_mut(&slot) else {
             return false;
         };
+        link.refill(&mut replication.source, &mut replication.role);
         link.is_announced = false;
         if link.output.is_empty() && link.is_closing {
             self.link_closed(slot);
@@ -341,11 +335,8 @@ impl Shard {
             return;
         };
         let wants_stream = replication.wants_stream();
-        for slot in replication.slots() {
-            replication.refill(slot);
-            let Some(link) = replication.links.by_slot.get_mut(&slot) else {
-                continue;
-            };
+        for (&slot, link) in &mut replication.links.by_slot {
+            link.refill(&mut replication.source, &mut replication.role);
             if link.is_unread && wants_stream {
                 link.is_unread = false;
                 self.readable.push_back(slot);

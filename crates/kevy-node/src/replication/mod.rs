@@ -407,12 +407,9 @@ impl Shard {
         let sink = replication.sink().and_then(Sink::deadline);
         let election = self.election_deadline();
         let scopes = self.scopes_deadline();
-        [
+        Instant::earliest(&[
             full_sync, wait, change, replicated, source, sink, election, scopes,
-        ]
-        .into_iter()
-        .flatten()
-        .min()
+        ])
     }
 
     /// Tells the node of this process something; it lives on shard 0.

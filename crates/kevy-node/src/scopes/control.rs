@@ -230,7 +230,7 @@ impl Shard {
             control.receiving.deadline(),
             links,
         ];
-        own.into_iter().flatten().min()
+        Instant::earliest(&own)
     }
 
     /// A shard tells shard 0 something, or the other way round.
