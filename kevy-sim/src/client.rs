@@ -2,19 +2,19 @@
 
 use crate::history::History;
 use crate::marks::{Mark, Marks};
-use crate::reply::{Reply, Request, encode, request};
+use crate::reply::{Reply, Request, request};
 use crate::swarm::Options;
 use crate::trace::{Event, Trace};
-use crate::turmoil_host::{MAIN_PORT, NodeClock, simulated_time};
-use kevy_proto::resp::ReplyDecoder;
+use crate::turmoil_host::{MAIN_PORT, NodeClock};
+use crate::world::{Task, simulated_time, sleep, spawn, timeout};
+use bytes::BytesMut;
+use kevy_proto::resp::{ReplyDecoder, encode_request};
 use kevy_proto::rng::Rng;
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
-use tokio::task::{AbortHandle, spawn_local};
-use tokio::time::{sleep, timeout};
 use turmoil::net::TcpStream;
 use turmoil::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
@@ -67,8 +67,8 @@ pub struct Client {
     session: u32,
     /// Operations that wait for their reply, in order.
     pending: VecDeque<usize>,
-    outgoing: mpsc::UnboundedSender<Vec<u8>>,
-    writer: AbortHandle,
+    outgoing: mpsc::UnboundedSender<BytesMut>,
+    writer: Task,
     incoming: OwnedReadHalf,
     decoder: ReplyDecoder,
     /// Bytes that have come and are no whole reply yet.
@@ -89,7 +89,7 @@ impl Client {
         let (incoming, write_half) = stream.into_split();
         let (outgoing, pieces) = mpsc::unbounded_channel();
         let rng = Rng::from_seed(rng.next_u64());
-        let writer = spawn_local(write(write_half, pieces, rng)).abort_handle();
+        let writer = spawn(write(write_half, pieces, rng));
         let session = context.history.open_session();
         Ok(Self {
             context,
@@ -130,9 +130,9 @@ impl Client {
 
     /// Sends requests without waiting for replies.
     pub fn send(&mut self, requests: Vec<Request>) {
-        let mut bytes = Vec::new();
+        let mut bytes = BytesMut::with_capacity(64 * requests.len());
         for request in requests {
-            encode(&request, &mut bytes);
+            encode_request(request.iter().map(Vec::as_slice), &mut bytes);
             let at = simulated_time();
             let history = &self.context.history;
             let operation = history.invoke(self.number, self.session, request, at);
@@ -235,7 +235,7 @@ impl Drop for Client {
 /// Sends what it is given, cut into segments at seeded points.
 async fn write(
     mut half: OwnedWriteHalf,
-    mut pieces: mpsc::UnboundedReceiver<Vec<u8>>,
+    mut pieces: mpsc::UnboundedReceiver<BytesMut>,
     mut rng: Rng,
 ) {
     while let Some(bytes) = pieces.recv().await {

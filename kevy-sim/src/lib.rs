@@ -1,6 +1,7 @@
 //! A whole kevy node on a simulated host: the shards that run in production, with a network, a mesh, clocks and dice that a
 //! seed decides. Any run can be repeated exactly, and what clients were told is checked against what kevy promises.
 //!
+//! * [`world`] has the hosts, their tasks, the network and true time.
 //! * [`turmoil_host`] runs the node; [`client`] and [`workloads`] use it; [`swarm`] draws the options of a run from its seed.
 //! * [`checks`] look at the [`history`] alone, as a user of the node could.
 //! * [`trace`] turns a run into a number that must be the same every time; [`marks`] count situations that must be met.
@@ -24,3 +25,4 @@ pub mod swarm;
 pub mod trace;
 pub mod turmoil_host;
 pub mod workloads;
+pub mod world;

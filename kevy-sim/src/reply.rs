@@ -11,16 +11,6 @@ pub fn request<S: AsRef<[u8]>>(args: impl IntoIterator<Item = S>) -> Request {
     args.into_iter().map(|arg| arg.as_ref().to_vec()).collect()
 }
 
-/// Appends a request's bytes as a client sends them.
-pub fn encode(request: &Request, to: &mut Vec<u8>) {
-    to.extend_from_slice(format!("*{}\r\n", request.len()).as_bytes());
-    for arg in request {
-        to.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
-        to.extend_from_slice(arg);
-        to.extend_from_slice(b"\r\n");
-    }
-}
-
 /// A string reply.
 pub fn bulk(text: impl AsRef<[u8]>) -> Reply {
     Reply::Bulk(Bytes::copy_from_slice(text.as_ref()))
@@ -51,13 +41,6 @@ pub fn elements(reply: &Reply) -> Option<&[Reply]> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_request_is_an_array_of_strings() {
-        let mut bytes = Vec::new();
-        encode(&request(["SET", "k", "a\r\n"]), &mut bytes);
-        assert_eq!(bytes, b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$3\r\na\r\n\r\n");
-    }
 
     #[test]
     fn numbers_stand_in_integers_and_strings() {

@@ -12,10 +12,10 @@ use crate::scopes;
 use crate::swarm::Options;
 use crate::trace::{Event, Trace};
 use crate::turmoil_host::{
-    Crash, Hooks, MakeShard, Node, NodeClock, Sabotage, Seat, SimulatedDisk, UNIX_START_MILLIS,
-    Upstream,
+    Crash, Hooks, MakeShard, Node, NodeClock, Sabotage, Seat, SimulatedDisk, Upstream,
 };
 use crate::workloads::Workload;
+use crate::world::{TaskSet, World, WorldConfig, sleep};
 use kevy_elect::Mutation;
 use kevy_node::host::{Clock, Entropy};
 use kevy_node::replication::ReplicationConfig;
@@ -25,9 +25,7 @@ use kevy_proto::rng::Rng;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
-use tokio::sync::Notify;
-use tokio::time::sleep;
+use std::time::Duration;
 
 /// Simulated time after which a run that is not over has failed.
 const DURATION_MAX: Duration = Duration::from_mins(10);
@@ -149,16 +147,8 @@ struct Stage {
     context: Context,
     node: Node,
     violations: Rc<RefCell<Vec<Violation>>>,
-    cues: Rc<Cues>,
-}
-
-/// Who waits for whom.
-#[derive(Default)]
-struct Cues {
-    /// Clients may begin.
-    prepared: Cell<bool>,
-    /// Clients that have finished.
-    finished: Cell<u32>,
+    /// Clients have begun, and not all have finished.
+    are_playing: Rc<Cell<bool>>,
 }
 
 impl Stage {
@@ -177,7 +167,7 @@ impl Stage {
             trace: Rc::clone(&context.trace),
             marks: Rc::clone(&context.marks),
             sabotage: run.sabotage,
-            stop: Rc::new(Notify::new()),
+            stop: Rc::default(),
             disk: context
                 .options
                 .disk
@@ -191,50 +181,31 @@ impl Stage {
             context,
             node,
             violations: Rc::default(),
-            cues: Rc::default(),
+            are_playing: Rc::default(),
         }
     }
 
-    fn sim(&self) -> turmoil::Sim<'static> {
-        let options = &self.context.options;
-        let epoch = Duration::from_millis(UNIX_START_MILLIS as u64);
-        let mut sim = turmoil::Builder::new()
-            .rng_seed(options.seed)
-            .epoch(SystemTime::UNIX_EPOCH + epoch)
-            .min_message_latency(*options.latency.start())
-            .max_message_latency(*options.latency.end())
-            .simulation_duration(DURATION_MAX)
-            .tcp_capacity(256)
-            .enable_random_order()
-            .build();
+    fn sim(&self) -> World {
+        let config = WorldConfig {
+            tick: Duration::from_millis(1),
+            duration_max: DURATION_MAX,
+            window_segments: 256,
+        };
+        let mut sim = World::new(&self.context.options, config);
         let node = self.node.clone();
-        sim.host(NODE, move || {
-            let node = node.clone();
-            async move { Ok(node.run().await?) }
-        });
-        for number in 0..options.clients {
-            let player = Player::new(self.context.clone(), number);
-            let (cues, violations) = (Rc::clone(&self.cues), Rc::clone(&self.violations));
-            sim.client(format!("client{number}"), async move {
-                play(player, &cues, &violations).await;
-                Ok(())
-            });
-        }
+        sim.host(NODE, move || node.clone().run());
         let auditor = Auditor {
             context: self.context.clone(),
-            cues: Rc::clone(&self.cues),
-            rng: Rng::from_seed(options.seed ^ 0xa0d1),
+            are_playing: Rc::clone(&self.are_playing),
+            rng: Rng::from_seed(self.context.options.seed ^ 0xa0d1),
         };
         let violations = Rc::clone(&self.violations);
-        sim.client("auditor", async move {
-            auditor.work(&violations).await;
-            Ok(())
-        });
+        sim.client("clients", async move { auditor.work(&violations).await });
         sim
     }
 
     /// Runs until all clients have finished, and lets the node crash meanwhile.
-    fn run(&self, sim: &mut turmoil::Sim<'_>) -> turmoil::Result {
+    fn run(&self, sim: &mut World) -> turmoil::Result {
         let (Some(disk), Some(options)) = (&self.node.disk, self.context.options.disk) else {
             return sim.run();
         };
@@ -245,10 +216,8 @@ impl Stage {
         };
         let mut left = options.crashes;
         let mut next = None;
-        let are_at_work =
-            || self.cues.prepared.get() && self.cues.finished.get() < self.context.options.clients;
         while !sim.step()? {
-            if left == 0 || !are_at_work() {
+            if left == 0 || !self.are_playing.get() {
                 continue;
             }
             let at = *next.get_or_insert_with(|| sim.elapsed() + pause(&mut rng));
@@ -269,14 +238,14 @@ impl Stage {
             while sim.elapsed() < back_at {
                 sim.step()?;
             }
-            sim.bounce(NODE);
+            sim.restart(NODE);
         }
         Ok(())
     }
 
     /// Asks the node to stop and waits until it has.
-    fn stop(&self, sim: &mut turmoil::Sim<'_>) -> Option<Violation> {
-        self.node.stop.notify_one();
+    fn stop(&self, sim: &mut World) -> Option<Violation> {
+        self.node.stop.ring();
         let until = sim.elapsed() + STOPPED_WITHIN;
         while sim.is_host_running(NODE) {
             if let Err(error) = sim.step() {
@@ -310,38 +279,28 @@ impl Stage {
     }
 }
 
-async fn play(player: Player, cues: &Cues, violations: &RefCell<Vec<Violation>>) {
-    while !cues.prepared.get() {
-        sleep(Duration::from_millis(1)).await;
-    }
-    let number = player.number;
-    let workload = player.context.options.workload;
-    if let Err(failure) = workload.play(player).await {
-        violations
-            .borrow_mut()
-            .push(liveness(&format!("client {number}"), &failure));
-    }
-    cues.finished.set(cues.finished.get() + 1);
+async fn play(player: Player) -> Result<(), Violation> {
+    let (number, workload) = (player.number, player.context.options.workload);
+    let played = workload.play(player).await;
+    played.map_err(|failure| liveness(&format!("client {number}"), &failure))
 }
 
 fn liveness(who: &str, failure: &Failure) -> Violation {
     Violation::new("liveness", format!("{who}: {failure:?}"))
 }
 
-/// Prepares the node, waits for the clients, and looks at what they left behind.
+/// Prepares the node, lets the clients play, and looks at what they left behind.
 struct Auditor {
     context: Context,
-    cues: Rc<Cues>,
+    are_playing: Rc<Cell<bool>>,
     rng: Rng,
 }
 
 impl Auditor {
     async fn work(mut self, violations: &RefCell<Vec<Violation>>) {
-        let outcome = self.prepare().await;
-        self.cues.prepared.set(true);
-        let outcome = match outcome {
+        let outcome = match self.prepare().await {
             Ok(()) => {
-                self.wait_for_clients().await;
+                self.run_clients(violations).await;
                 self.audit().await
             }
             Err(failure) => Err(liveness("preparation", &failure)),
@@ -373,10 +332,16 @@ impl Auditor {
         Ok(())
     }
 
-    async fn wait_for_clients(&self) {
-        while self.cues.finished.get() < self.context.options.clients {
-            sleep(Duration::from_millis(1)).await;
+    async fn run_clients(&self, violations: &RefCell<Vec<Violation>>) {
+        let mut clients = TaskSet::default();
+        for number in 0..self.context.options.clients {
+            clients.spawn(play(Player::new(self.context.clone(), number)));
         }
+        self.are_playing.set(true);
+        while let Some(played) = clients.join_next().await {
+            violations.borrow_mut().extend(played.err());
+        }
+        self.are_playing.set(false);
     }
 
     /// Nobody but us is connected, no key is locked, and expired keys go away by themselves.

@@ -255,9 +255,11 @@ impl Fnv {
         for word in words {
             self.number(u64::from_le_bytes(*word));
         }
-        for byte in rest {
-            self.number((*byte).into());
-        }
+        // The length was hashed before: it tells these from longer ones that begin with zeros.
+        self.number(
+            rest.iter()
+                .fold(0, |word, byte| word << 8 | u64::from(*byte)),
+        );
     }
 
     fn number(&mut self, number: u64) {
@@ -294,7 +296,7 @@ impl Fnv {
                 number,
             } => (11, client.into(), number, what.as_bytes()),
         };
-        self.bytes(&[tag]);
+        self.number(tag.into());
         self.number(a);
         self.number(b);
         self.text(bytes);

@@ -7,6 +7,7 @@ use kevy_sim::trace::Trace;
 use kevy_sim::turmoil_host::{
     MakeShard, Node, Running, Seat, ShardHost, Upstream, replication_port,
 };
+use kevy_sim::world::{World, WorldConfig, sleep};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -103,7 +104,7 @@ fn ask(mut seat: Seat, told: Told) -> Running {
         let there = format!("primary:{}", replication_port(ShardId(1)));
         let asked = [there.as_str(), "primary:9", "nobody:1", "primary", "gone:1"];
         // The primary's doors open in its first moment, which may be after ours.
-        tokio::time::sleep(Duration::from_millis(5)).await;
+        sleep(Duration::from_millis(5)).await;
         for (number, address) in (0..).zip(asked) {
             seat.host.connect(number, address);
         }
@@ -132,21 +133,27 @@ fn ask(mut seat: Seat, told: Told) -> Running {
 /// Plays it once: what the replica was told, and the hash of everything.
 fn play() -> (BTreeSet<String>, u64) {
     let (trace, told) = (Rc::new(Trace::new(false)), Told::default());
-    let mut sim = turmoil::Builder::new()
-        .rng_seed(3)
-        .simulation_duration(Duration::from_secs(30))
-        .build();
+    let config = WorldConfig {
+        tick: Duration::from_millis(1),
+        duration_max: Duration::from_secs(30),
+        window_segments: 64,
+    };
+    let mut sim = World::new(&Options::from_seed(3, None), config);
     let primary = node(&trace, Rc::new(echo));
     let at_replica = Rc::clone(&told);
     let replica = node(
         &trace,
         Rc::new(move |seat| ask(seat, Rc::clone(&at_replica))),
     );
-    sim.client("primary", async move { Ok(primary.run().await?) });
-    sim.client("replica", async move { Ok(replica.run().await?) });
+    sim.client("primary", async move {
+        primary.run().await.expect("the primary runs");
+    });
+    sim.client("replica", async move {
+        replica.run().await.expect("the replica runs");
+    });
     // A host that answers nobody: what is sent to it does not arrive.
-    sim.client("gone", async { Ok(()) });
-    sim.hold("gone", "replica");
+    sim.client("gone", async {});
+    sim.network().hold("gone", "replica");
     sim.run().expect("everybody ends");
     (told.take(), trace.hash())
 }

@@ -13,6 +13,7 @@
 use super::troubles::{Cut, Remedy, Troubles};
 use crate::members::Scene;
 use crate::turmoil_host::Crash;
+use crate::world::World;
 use kevy_proto::ids::ShardId;
 use std::time::Duration;
 
@@ -100,7 +101,7 @@ impl Aim {
 
 impl Troubles {
     /// Begins what this simulation aims at; false if it aims at nothing, or not now.
-    pub(super) fn aim(&mut self, sim: &mut turmoil::Sim<'_>) -> bool {
+    pub(super) fn aim(&mut self, sim: &mut World) -> bool {
         let aim = self.play.options().aim;
         // The rest comes as it comes: also what is aimed at can be disturbed.
         if aim == Aim::Anything || self.rng.below(4) == 0 {
@@ -133,7 +134,7 @@ impl Troubles {
 
     /// Each shard reaches as many replicas as are needed to acknowledge, others for each shard, until the primary crashes: then
     /// nobody has everything.
-    pub(super) fn scatter(&mut self, sim: &mut turmoil::Sim<'_>, primary: usize) {
+    pub(super) fn scatter(&mut self, sim: &mut World, primary: usize) {
         self.record(sim, "streams closed, then crash", primary, "");
         let needed = (self.play.options().min_replicas as usize).max(1);
         self.closed.clear();
@@ -153,7 +154,7 @@ impl Troubles {
     }
 
     /// The primary writes on for those of its clients that it still has, while the others are back before its lease is over.
-    fn restart_others(&mut self, sim: &mut turmoil::Sim<'_>, primary: usize) {
+    fn restart_others(&mut self, sim: &mut World, primary: usize) {
         let for_long = self.down_afters(1.5);
         self.cut_off(sim, primary, Cut::Both, for_long);
         let most = self.timing().lease.as_millis() as u64 / 4;
@@ -164,7 +165,7 @@ impl Troubles {
     }
 
     /// As many as can be are cut off and fall behind. Of the rest one is back without its disk, the others are not back for long.
-    fn forget_one(&mut self, sim: &mut turmoil::Sim<'_>, primary: usize) {
+    fn forget_one(&mut self, sim: &mut World, primary: usize) {
         if self.wipes_left == 0 {
             return self.crash(sim, primary);
         }
@@ -190,7 +191,7 @@ impl Troubles {
         }
     }
 
-    fn slow_votes(&mut self, sim: &mut turmoil::Sim<'_>, primary: usize) {
+    fn slow_votes(&mut self, sim: &mut World, primary: usize) {
         let share = self.in_percent(35, 65);
         let late = self.timing().election_timeout.mul_f64(share);
         let for_long = self.down_afters(5.0);
@@ -200,7 +201,7 @@ impl Troubles {
         self.crash_for(sim, primary, Crash::Process, false, for_long);
     }
 
-    fn speak_late(&mut self, sim: &mut turmoil::Sim<'_>, primary: usize) {
+    fn speak_late(&mut self, sim: &mut World, primary: usize) {
         let spans = self.in_percent(110, 300);
         let until = self.down_afters(spans);
         if self.rng.below(3) == 0 {
@@ -210,13 +211,13 @@ impl Troubles {
         }
     }
 
-    fn stop_for_long(&mut self, sim: &mut turmoil::Sim<'_>, primary: usize) {
+    fn stop_for_long(&mut self, sim: &mut World, primary: usize) {
         let spans = self.in_percent(115, 220);
         let until = self.down_afters(spans);
         self.stop(sim, primary, until);
     }
 
-    fn crash_voters(&mut self, sim: &mut turmoil::Sim<'_>, primary: usize) {
+    fn crash_voters(&mut self, sim: &mut World, primary: usize) {
         let for_long = self.down_afters(4.0);
         self.crash_for(sim, primary, Crash::Process, false, for_long);
         for member in self.others_of(primary) {

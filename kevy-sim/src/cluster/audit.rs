@@ -5,10 +5,10 @@ use super::clients::{Visitor, own_key};
 use crate::checks::Violation;
 use crate::members::Scene;
 use crate::reply::{Reply, elements, number, request};
+use crate::world::sleep;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::time::sleep;
 
 /// How long all members may take to be the same. Lost segments are noticed only by silence: 10 s, then they come again, perhaps
 /// for a snapshot.

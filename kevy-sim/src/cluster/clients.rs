@@ -12,10 +12,9 @@ use crate::checks::Violation;
 use crate::marks::Mark;
 use crate::members::{AWAY, Scene, name_of};
 use crate::reply::{Reply, Request, elements, number, request};
-use crate::turmoil_host::simulated_time;
+use crate::world::{simulated_time, sleep};
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::time::sleep;
 
 /// Keys and groups that clients share.
 const SHARED_KEYS: u64 = 3;

@@ -30,24 +30,21 @@ use crate::marks::Mark;
 use crate::members::{self, Equipment, PROGRESS, Scene, Stage, What, name_of, number_of};
 use crate::simulation::{Report, Run};
 use crate::swarm::Options;
-use crate::turmoil_host::{
-    Hooks, MakeShard, Node, OnElection, Running, Seat, SimulatedDisk, simulated_time,
-};
+use crate::turmoil_host::{Hooks, MakeShard, Node, OnElection, Running, Seat, SimulatedDisk};
+use crate::world::{TaskSet, World, simulated_time, sleep};
 use kevy_elect::{Mutation, Timing};
 use kevy_node::election::MemberConfig;
 use kevy_node::host::{Clock, Entropy};
 use kevy_node::replication::ReplicationConfig;
 use kevy_node::settings::Settings;
 use kevy_node::shard::{Process, Shard, ShardConfig};
-use kevy_proto::election::{BALLOT_FILE, Ballot, Envelope, NodeId};
+use kevy_proto::election::{Envelope, NodeId};
 use observer::Observer;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::JoinSet;
-use tokio::time::sleep;
 use troubles::Troubles;
 use words::{Word, Words};
 
@@ -102,8 +99,8 @@ impl Play {
         let (Some(from), Some(to)) = (member(&envelope.from), member(&envelope.to)) else {
             return;
         };
-        let ballot = disk.look(BALLOT_FILE, |bytes| Ballot::decode(bytes?).ok());
         let at = simulated_time();
+        let ballot = self.observer.look_at_disk(from, disk, at);
         let word = Word {
             at,
             from,
@@ -153,7 +150,7 @@ impl Scene for Play {
         format!("primary {primary:?}, {clients} clients ended")
     }
 
-    fn disturb(troubles: &mut Troubles, sim: &mut turmoil::Sim<'_>) {
+    fn disturb(troubles: &mut Troubles, sim: &mut World) {
         troubles.begin(sim);
     }
 }
@@ -206,15 +203,11 @@ fn set(options: Options, run: &Run) -> Stage<Play> {
 }
 
 /// The members, their clients, and who looks at the end.
-fn network(stage: &Stage<Play>) -> turmoil::Sim<'static> {
+fn network(stage: &Stage<Play>) -> World {
     let mut sim = stage.network();
     let play = Rc::clone(&stage.play);
     sim.client("clients", async move {
         run_clients(&play).await;
-        Ok(())
-    });
-    let play = Rc::clone(&stage.play);
-    sim.client("auditor", async move {
         while !play.quiet.get() {
             sleep(AUDIT_EVERY).await;
         }
@@ -222,7 +215,6 @@ fn network(stage: &Stage<Play>) -> turmoil::Sim<'static> {
         if let Err(violation) = audit::audit(&play, client).await {
             play.accuse(violation);
         }
-        Ok(())
     });
     sim
 }
@@ -231,17 +223,17 @@ fn network(stage: &Stage<Play>) -> turmoil::Sim<'static> {
 ///
 /// # Errors
 /// The first broken promise.
-fn perform(stage: &Stage<Play>, sim: &mut turmoil::Sim<'_>) -> Result<(), Violation> {
+fn perform(stage: &Stage<Play>, sim: &mut World) -> Result<(), Violation> {
     let play = &stage.play;
-    let has_primary = |_: &turmoil::Sim<'_>| play.observer.primary().is_some();
+    let has_primary = |_: &World| play.observer.primary().is_some();
     stage.step_until(sim, FIRST_WITHIN, has_primary)?;
     stage.disturb(sim)?;
     conclude(stage, sim)
 }
 
-fn conclude(stage: &Stage<Play>, sim: &mut turmoil::Sim<'_>) -> Result<(), Violation> {
+fn conclude(stage: &Stage<Play>, sim: &mut World) -> Result<(), Violation> {
     let play = &stage.play;
-    let has_primary = |_: &turmoil::Sim<'_>| play.observer.primary().is_some();
+    let has_primary = |_: &World| play.observer.primary().is_some();
     if let Err(violation) = stage.step_until(sim, PRIMARY_WITHIN, has_primary) {
         if violation.check == PROGRESS && play.observer.needs_operator() {
             play.context.marks.meet(Mark::OperatorNeeded);
@@ -250,11 +242,11 @@ fn conclude(stage: &Stage<Play>, sim: &mut turmoil::Sim<'_>) -> Result<(), Viola
         return Err(violation);
     }
     let until = sim.elapsed() + WORK_ON_FOR;
-    let is_time = |sim: &turmoil::Sim<'_>| sim.elapsed() >= until;
+    let is_time = |sim: &World| sim.elapsed() >= until;
     stage.step_until(sim, WORK_ON_FOR * 2, is_time)?;
     play.over.set(true);
     let clients = play.options().clients + 1;
-    let all_are_done = |_: &turmoil::Sim<'_>| play.finished.get() == clients;
+    let all_are_done = |_: &World| play.finished.get() == clients;
     stage.step_until(sim, CLIENTS_DONE_WITHIN, all_are_done)?;
     play.quiet.set(true);
     while !stage.step(sim)? {}
@@ -324,11 +316,11 @@ fn settings(number: usize, options: &Options) -> Settings {
 }
 
 async fn run_clients(play: &Rc<Play>) {
-    let mut all = JoinSet::new();
+    let mut all = TaskSet::default();
     for number in 0..play.options().clients {
-        all.spawn_local(clients::work(Rc::clone(play), number));
+        all.spawn(clients::work(Rc::clone(play), number));
     }
     let number = play.options().clients;
-    all.spawn_local(clients::administrate(Rc::clone(play), number));
-    while all.join_next().await.is_some() {}
+    all.spawn(clients::administrate(Rc::clone(play), number));
+    all.join_all().await;
 }

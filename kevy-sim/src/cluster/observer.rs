@@ -13,7 +13,8 @@ use crate::checks::Violation;
 use crate::marks::{Mark, Marks};
 use crate::members::{Moment, Role, What, number_of};
 use crate::trace::Trace;
-use crate::turmoil_host::{Node, OnReply, simulated_time};
+use crate::turmoil_host::{Node, OnReply, SimulatedDisk};
+use crate::world::simulated_time;
 use kevy_proto::election::{BALLOT_FILE, Ballot, Vote};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -44,7 +45,8 @@ struct Seen {
     opened_by: Vec<u64>,
     /// By epoch: who opened writes, and when.
     opened: BTreeMap<u64, (usize, Duration)>,
-    ballots: Vec<Vec<u8>>,
+    /// By member: its file when it was looked at last, and the ballot in that.
+    ballots: Vec<(Vec<u8>, Option<Ballot>)>,
     /// By member: it says that it has no copy that counts.
     hollow: Vec<bool>,
     /// By member: its newest epoch and the vote in it.
@@ -58,7 +60,7 @@ impl Observer {
         let seen = Seen {
             roles: vec![Role::default(); members],
             opened_by: vec![0; members],
-            ballots: vec![Vec::new(); members],
+            ballots: vec![(Vec::new(), None); members],
             votes: vec![None; members],
             hollow: vec![false; members],
             ..Seen::default()
@@ -261,7 +263,7 @@ impl Observer {
             let mut seen = self.seen.borrow_mut();
             seen.votes[member] = None;
             seen.hollow[member] = true;
-            seen.ballots[member].clear();
+            seen.ballots[member] = (Vec::new(), None);
         }
     }
 
@@ -272,20 +274,28 @@ impl Observer {
     /// Looks at the ballots on all disks.
     pub(super) fn look_at_disks(&self, nodes: &[Node], at: Duration) {
         for (member, node) in nodes.iter().enumerate() {
-            let Some(disk) = &node.disk else { continue };
-            let changed = disk.look(BALLOT_FILE, |bytes| {
-                let bytes = bytes.unwrap_or_default();
-                let mut seen = self.seen.borrow_mut();
-                if seen.ballots[member] == bytes {
-                    return None;
-                }
-                seen.ballots[member] = bytes.to_vec();
-                Ballot::decode(bytes).ok()
-            });
-            if let Some(ballot) = changed {
-                self.see_ballot(at, member, &ballot);
+            if let Some(disk) = &node.disk {
+                self.look_at_disk(member, disk, at);
             }
         }
+    }
+
+    /// Looks at the ballot on one member's disk, and returns it.
+    pub(super) fn look_at_disk(
+        &self,
+        member: usize,
+        disk: &SimulatedDisk,
+        at: Duration,
+    ) -> Option<Ballot> {
+        disk.look(BALLOT_FILE, |bytes| {
+            let bytes = bytes.unwrap_or_default();
+            if self.seen.borrow().ballots[member].0 != bytes {
+                let ballot = Ballot::decode(bytes).ok();
+                self.seen.borrow_mut().ballots[member] = (bytes.to_vec(), ballot);
+                self.see_ballot(at, member, &ballot?);
+            }
+            self.seen.borrow().ballots[member].1
+        })
     }
 
     fn see_ballot(&self, at: Duration, member: usize, ballot: &Ballot) {

@@ -4,6 +4,7 @@ use super::Play;
 use crate::marks::Mark;
 use crate::members::Scene;
 pub(super) use crate::members::{Cut, Remedy};
+use crate::world::World;
 use kevy_elect::Timing;
 
 /// What goes wrong in one simulation.
@@ -11,7 +12,7 @@ pub(super) type Troubles = crate::members::Troubles<Play>;
 
 impl Troubles {
     /// Lets the next thing go wrong.
-    pub(super) fn begin(&mut self, sim: &mut turmoil::Sim<'_>) {
+    pub(super) fn begin(&mut self, sim: &mut World) {
         if self.aim(sim) {
             // Mostly it is left to take its course.
             if self.rng.below(4) > 0 {
@@ -53,7 +54,7 @@ impl Troubles {
     }
 
     /// All links of a member with the others, but not those with clients.
-    fn isolate(&mut self, sim: &turmoil::Sim<'_>, member: usize, again: u32) {
+    fn isolate(&mut self, sim: &World, member: usize, again: u32) {
         if self.play.observer.primary() == Some(member) {
             self.meet(Mark::PrimaryIsolated);
         }

@@ -18,14 +18,13 @@ use crate::simulation::{Report, Run};
 use crate::swarm::Options;
 use crate::trace::Trace;
 use crate::turmoil_host::{
-    ELECTION_PORT, Hooks, MAIN_PORT, MakeShard, Node, NodeClock, SimulatedDisk, UNIX_START_MILLIS,
-    Upstream,
+    ELECTION_PORT, Hooks, MAIN_PORT, MakeShard, Node, NodeClock, SimulatedDisk, Upstream,
 };
+use crate::world::{World, WorldConfig};
 use kevy_node::settings::Settings;
 use kevy_proto::rng::Rng;
 use std::rc::Rc;
-use std::time::{Duration, SystemTime};
-use tokio::sync::Notify;
+use std::time::Duration;
 
 /// The members' names, in the table and in the simulated network.
 const NAMES: [&str; MEMBERS_MAX] = ["n0", "n1", "n2", "n3", "n4", "n5", "n6"];
@@ -68,7 +67,7 @@ pub(crate) trait Scene: Sized + 'static {
     fn state(&self) -> String;
 
     /// Lets the next thing go wrong.
-    fn disturb(troubles: &mut Troubles<Self>, sim: &mut turmoil::Sim<'_>);
+    fn disturb(troubles: &mut Troubles<Self>, sim: &mut World);
 
     /// What the seed decided about the members.
     fn options(&self) -> ClusterOptions {
@@ -115,7 +114,7 @@ pub(crate) fn member<P: Scene>(
         trace: Rc::new(context.trace.of_node(number as u8 + 1)),
         marks: Rc::clone(&context.marks),
         sabotage: run.sabotage,
-        stop: Rc::new(Notify::new()),
+        stop: Rc::default(),
         upstream: Upstream::default(),
         hooks: equipment.hooks,
         disk: Some(equipment.disk),
@@ -152,31 +151,22 @@ pub(crate) struct Stage<P> {
 
 impl<P: Scene> Stage<P> {
     /// A network with the members as its hosts.
-    pub(crate) fn network(&self) -> turmoil::Sim<'static> {
-        let options = &self.play.context().options;
-        let epoch = Duration::from_millis(UNIX_START_MILLIS as u64);
-        let mut sim = turmoil::Builder::new()
-            .rng_seed(options.seed)
-            .epoch(SystemTime::UNIX_EPOCH + epoch)
-            .min_message_latency(*options.latency.start())
-            .max_message_latency(*options.latency.end())
-            .simulation_duration(DURATION_MAX)
-            .tick_duration(self.play.options().tick)
-            .tcp_capacity(1024)
-            .enable_random_order()
-            .build();
+    pub(crate) fn network(&self) -> World {
+        let config = WorldConfig {
+            tick: self.play.options().tick,
+            duration_max: DURATION_MAX,
+            window_segments: 1024,
+        };
+        let mut sim = World::new(&self.play.context().options, config);
         for (node, name) in self.nodes.iter().zip(NAMES) {
             let node = node.clone();
-            sim.host(name, move || {
-                let node = node.clone();
-                async move { Ok(node.run().await?) }
-            });
+            sim.host(name, move || node.clone().run());
         }
         sim
     }
 
     /// Things go wrong for as long as the seed says, and are healed.
-    pub(crate) fn disturb(&self, sim: &mut turmoil::Sim<'_>) -> Result<(), Violation> {
+    pub(crate) fn disturb(&self, sim: &mut World) -> Result<(), Violation> {
         let mut troubles = Troubles::new(&self.play, &self.nodes, sim.elapsed());
         let until = sim.elapsed() + self.play.options().lasts;
         while sim.elapsed() < until {
@@ -188,7 +178,7 @@ impl<P: Scene> Stage<P> {
     }
 
     /// One step of time, after which nothing may be broken; whether everything is over.
-    pub(crate) fn step(&self, sim: &mut turmoil::Sim<'_>) -> Result<bool, Violation> {
+    pub(crate) fn step(&self, sim: &mut World) -> Result<bool, Violation> {
         let stepped = sim.step();
         self.play.look(&self.nodes, sim.elapsed());
         if let Some(violation) = self.play.broken() {
@@ -199,9 +189,9 @@ impl<P: Scene> Stage<P> {
 
     pub(crate) fn step_until(
         &self,
-        sim: &mut turmoil::Sim<'_>,
+        sim: &mut World,
         within: Duration,
-        is_done: impl Fn(&turmoil::Sim<'_>) -> bool,
+        is_done: impl Fn(&World) -> bool,
     ) -> Result<(), Violation> {
         let until = sim.elapsed() + within;
         while !is_done(sim) {

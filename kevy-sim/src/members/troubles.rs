@@ -5,6 +5,7 @@ use crate::marks::Mark;
 use crate::swarm::pick;
 use crate::trace::Event;
 use crate::turmoil_host::{Crash, DiskFaults, Node};
+use crate::world::World;
 use kevy_proto::ids::ShardId;
 use kevy_proto::rng::Rng;
 use std::rc::Rc;
@@ -96,25 +97,19 @@ impl<P: Scene> Troubles<P> {
         self.millis(below / u64::from(self.play.options().haste))
     }
 
-    pub(crate) fn record(
-        &self,
-        sim: &turmoil::Sim<'_>,
-        what: &'static str,
-        member: usize,
-        more: &str,
-    ) {
+    pub(crate) fn record(&self, sim: &World, what: &'static str, member: usize, more: &str) {
         let node = member as u16;
         let text = format!("{what}{more}");
         self.note(sim, Event::Fault { what, node }, member, text);
     }
 
-    fn record_remedy(&self, sim: &turmoil::Sim<'_>, what: &'static str, member: usize, more: &str) {
+    fn record_remedy(&self, sim: &World, what: &'static str, member: usize, more: &str) {
         let node = member as u16;
         let text = format!("{what}{more}");
         self.note(sim, Event::Remedy { what, node }, member, text);
     }
 
-    fn note(&self, sim: &turmoil::Sim<'_>, event: Event<'_>, member: usize, text: String) {
+    fn note(&self, sim: &World, event: Event<'_>, member: usize, text: String) {
         self.play.context().trace.record(sim.elapsed(), event);
         self.play
             .note_at(sim.elapsed(), member, What::Trouble(text));
@@ -125,7 +120,7 @@ impl<P: Scene> Troubles<P> {
     }
 
     /// Lets what is due begin and end.
-    pub(crate) fn come_and_go(&mut self, sim: &mut turmoil::Sim<'_>) {
+    pub(crate) fn come_and_go(&mut self, sim: &mut World) {
         let now = sim.elapsed();
         let due = |(at, _): &mut (Duration, Remedy)| *at <= now;
         let over: Vec<_> = self.remedies.extract_if(.., due).collect();
@@ -148,7 +143,7 @@ impl<P: Scene> Troubles<P> {
         self.rng.below(self.nodes.len() as u64) as usize
     }
 
-    fn end(&mut self, sim: &mut turmoil::Sim<'_>, remedy: Remedy) {
+    fn end(&mut self, sim: &mut World, remedy: Remedy) {
         match remedy {
             Remedy::Start(node) => self.start(sim, node),
             Remedy::Crash(node, down_for) => {
@@ -170,7 +165,7 @@ impl<P: Scene> Troubles<P> {
 
     // ---- members -----------------------------------------------------------------------------------------------------
 
-    pub(crate) fn crash(&mut self, sim: &mut turmoil::Sim<'_>, member: usize) {
+    pub(crate) fn crash(&mut self, sim: &mut World, member: usize) {
         if self.down.contains(&member) {
             return;
         }
@@ -192,7 +187,7 @@ impl<P: Scene> Troubles<P> {
 
     pub(crate) fn crash_for(
         &mut self,
-        sim: &mut turmoil::Sim<'_>,
+        sim: &mut World,
         member: usize,
         crash: Crash,
         is_wiped: bool,
@@ -221,20 +216,20 @@ impl<P: Scene> Troubles<P> {
         self.remedies.push((back_at, Remedy::Start(member)));
     }
 
-    fn start(&mut self, sim: &mut turmoil::Sim<'_>, member: usize) {
+    fn start(&mut self, sim: &mut World, member: usize) {
         self.record_remedy(sim, "start", member, "");
         self.down.retain(|down| *down != member);
         self.play.started(sim.elapsed(), member);
-        sim.bounce(name_of(member));
+        sim.restart(name_of(member));
     }
 
-    pub(crate) fn stop_for_some_time(&mut self, sim: &turmoil::Sim<'_>, member: usize) {
+    pub(crate) fn stop_for_some_time(&mut self, sim: &World, member: usize) {
         let span = self.span(&[300, 3_000, 9_000, 20_000]);
         self.stop(sim, member, span);
     }
 
     /// The process stands still; its connections stay.
-    pub(crate) fn stop(&mut self, sim: &turmoil::Sim<'_>, member: usize, span: Duration) {
+    pub(crate) fn stop(&mut self, sim: &World, member: usize, span: Duration) {
         let until = sim.elapsed() + span;
         self.nodes[member].hooks.stopped_until.set(until);
         self.meet(Mark::MemberStopped);
@@ -245,13 +240,7 @@ impl<P: Scene> Troubles<P> {
     // ---- links -------------------------------------------------------------------------------------------------------
 
     /// All links of a member with the others, for so long.
-    pub(crate) fn cut_off(
-        &mut self,
-        sim: &turmoil::Sim<'_>,
-        member: usize,
-        cut: Cut,
-        span: Duration,
-    ) {
+    pub(crate) fn cut_off(&mut self, sim: &World, member: usize, cut: Cut, span: Duration) {
         let others = self.all_but(member);
         self.cut_links(sim, member, others, cut);
         let remedy = Remedy::Mend(member, others, 0);
@@ -262,7 +251,7 @@ impl<P: Scene> Troubles<P> {
         ((1 << self.nodes.len()) - 1) & !(1 << member)
     }
 
-    pub(crate) fn break_one_link(&mut self, sim: &turmoil::Sim<'_>, member: usize) {
+    pub(crate) fn break_one_link(&mut self, sim: &World, member: usize) {
         let members = self.nodes.len() as u64;
         let step = 1 + self.rng.below(members - 1);
         let other = (member as u64 + step) % members;
@@ -270,13 +259,7 @@ impl<P: Scene> Troubles<P> {
         self.cut(sim, member, 1 << other, again);
     }
 
-    pub(crate) fn cut(
-        &mut self,
-        sim: &turmoil::Sim<'_>,
-        member: usize,
-        others: Others,
-        again: u32,
-    ) {
+    pub(crate) fn cut(&mut self, sim: &World, member: usize, others: Others, again: u32) {
         let haste = u64::from(self.play.options().haste);
         let slow = Cut::Slow((300 + self.rng.below(1500)) / haste);
         let cuts = [
@@ -299,22 +282,17 @@ impl<P: Scene> Troubles<P> {
         self.remedies.push((sim.elapsed() + span, remedy));
     }
 
-    pub(crate) fn cut_links(
-        &self,
-        sim: &turmoil::Sim<'_>,
-        member: usize,
-        others: Others,
-        cut: Cut,
-    ) {
+    pub(crate) fn cut_links(&self, sim: &World, member: usize, others: Others, cut: Cut) {
         let name = name_of(member);
         for other in self.those(others) {
             match cut {
-                Cut::Both => sim.partition(name, other),
-                Cut::From => sim.partition_oneway(name, other),
-                Cut::To => sim.partition_oneway(other, name),
-                Cut::Held => sim.hold(name, other),
+                Cut::Both => sim.network().partition(name, other),
+                Cut::From => sim.network().partition_oneway(name, other),
+                Cut::To => sim.network().partition_oneway(other, name),
+                Cut::Held => sim.network().hold(name, other),
                 Cut::Slow(millis) => {
-                    sim.set_link_latency(name, other, Duration::from_millis(millis));
+                    sim.network()
+                        .set_link_latency(name, other, Duration::from_millis(millis));
                 }
             }
         }
@@ -334,20 +312,20 @@ impl<P: Scene> Troubles<P> {
         numbers.map(name_of).collect()
     }
 
-    fn mend(&self, sim: &turmoil::Sim<'_>, member: usize, others: Others) {
+    fn mend(&self, sim: &World, member: usize, others: Others) {
         let name = name_of(member);
         let latency = *self.play.context().options.latency.end();
         for other in self.those(others) {
-            sim.release(name, other);
-            sim.repair(name, other);
-            sim.set_link_latency(name, other, latency);
+            sim.network().release(name, other);
+            sim.network().repair(name, other);
+            sim.network().set_link_latency(name, other, latency);
         }
         let names = self.those(others).join(" ");
         self.record_remedy(sim, "link mended", member, &format!(" with {names}"));
     }
 
     /// Nothing goes wrong any more.
-    pub(crate) fn heal(&mut self, sim: &mut turmoil::Sim<'_>) {
+    pub(crate) fn heal(&mut self, sim: &mut World) {
         for node in std::mem::take(&mut self.down) {
             self.start(sim, node);
         }

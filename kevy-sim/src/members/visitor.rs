@@ -4,10 +4,10 @@
 use super::{Scene, name_of};
 use crate::client::{Client, Context, Failure};
 use crate::reply::{Reply, Request};
+use crate::world::{sleep, timeout};
 use kevy_proto::rng::Rng;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
 
 /// How long a client waits for replies before it goes elsewhere.
 const PATIENCE: Duration = Duration::from_secs(2);

@@ -7,12 +7,11 @@ use crate::checks::replica::{Fact, NodeNumber, Read, ReadTimed, unix_millis};
 use crate::client::{Client, Context, Failure};
 use crate::marks::Mark;
 use crate::reply::{Reply, Request, elements, number, request};
-use crate::turmoil_host::simulated_time;
+use crate::world::{simulated_time, sleep};
 use kevy_proto::rng::Rng;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::time::sleep;
 
 /// How long a client stays away from a node that it could not reach.
 const AWAY: Duration = Duration::from_millis(20);

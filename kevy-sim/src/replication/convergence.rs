@@ -4,9 +4,9 @@ use super::Play;
 use super::actors::{LIVES_MAX, Visitor};
 use crate::checks::Violation;
 use crate::reply::{Reply, elements, request};
+use crate::world::sleep;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tokio::time::sleep;
 
 /// How long replicas may take. Lost segments are noticed only by silence: 10 s, then they come again, perhaps for a snapshot.
 const CONVERGE_WITHIN: Duration = Duration::from_secs(100);

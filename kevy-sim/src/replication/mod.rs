@@ -24,9 +24,10 @@ use crate::simulation::{Report, Run};
 use crate::swarm::Options;
 use crate::trace::Trace;
 use crate::turmoil_host::{
-    DiskFaults, Hooks, MakeShard, Node, NodeClock, Running, Seat, SimulatedDisk, UNIX_START_MILLIS,
-    Upstream, replication_port,
+    DiskFaults, Hooks, MakeShard, Node, NodeClock, Running, Seat, SimulatedDisk, Upstream,
+    replication_port,
 };
+use crate::world::{TaskSet, World, WorldConfig, sleep};
 use actors::Visitor;
 use flaps::Flaps;
 use kevy_node::host::{Clock, Entropy};
@@ -40,10 +41,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
-use tokio::sync::Notify;
-use tokio::task::JoinSet;
-use tokio::time::sleep;
+use std::time::Duration;
 use troubles::Troubles;
 
 /// The nodes' names in the simulated network, the primary first.
@@ -175,40 +173,27 @@ impl Stage {
         Self { play, nodes }
     }
 
-    fn sim(&self) -> turmoil::Sim<'static> {
-        let options = &self.play.context.options;
-        let epoch = Duration::from_millis(UNIX_START_MILLIS as u64);
-        let mut sim = turmoil::Builder::new()
-            .rng_seed(options.seed)
-            .epoch(SystemTime::UNIX_EPOCH + epoch)
-            .min_message_latency(*options.latency.start())
-            .max_message_latency(*options.latency.end())
-            .simulation_duration(DURATION_MAX)
-            .tick_duration(self.play.options().tick)
-            .tcp_capacity(256)
-            .enable_random_order()
-            .build();
+    fn sim(&self) -> World {
+        let config = WorldConfig {
+            tick: self.play.options().tick,
+            duration_max: DURATION_MAX,
+            window_segments: 256,
+        };
+        let mut sim = World::new(&self.play.context.options, config);
         for (node, name) in self.nodes.iter().zip(NODES) {
             let node = node.clone();
-            sim.host(name, move || {
-                let node = node.clone();
-                async move { Ok(node.run().await?) }
-            });
+            sim.host(name, move || node.clone().run());
         }
         let play = Rc::clone(&self.play);
         sim.client("clients", async move {
-            run_clients(play).await;
-            Ok(())
-        });
-        let play = Rc::clone(&self.play);
-        sim.client("auditor", async move {
-            prepare_and_audit(&play).await;
-            Ok(())
+            prepare(&play).await;
+            run_clients(Rc::clone(&play)).await;
+            audit(&play).await;
         });
         sim
     }
 
-    fn run(&self, sim: &mut turmoil::Sim<'_>) -> turmoil::Result {
+    fn run(&self, sim: &mut World) -> turmoil::Result {
         let play = &self.play;
         while !play.prepared.get() {
             sim.step()?;
@@ -228,14 +213,13 @@ impl Stage {
             sim.step()?;
         }
         play.healed.set(true);
-        while !sim.step()? {}
-        Ok(())
+        sim.run()
     }
 
     /// Asks all nodes to stop and waits until they have.
-    fn stop(&self, sim: &mut turmoil::Sim<'_>) -> Option<Violation> {
+    fn stop(&self, sim: &mut World) -> Option<Violation> {
         for node in &self.nodes {
-            node.stop.notify_one();
+            node.stop.ring();
         }
         let until = sim.elapsed() + STOPPED_WITHIN;
         let names = &NODES[..self.nodes.len()];
@@ -263,7 +247,7 @@ fn node(play: &Rc<Play>, number: NodeNumber, run: &Run) -> Node {
         trace: Rc::new(context.trace.of_node(number as u8 + 1)),
         marks: Rc::clone(&context.marks),
         sabotage: run.sabotage,
-        stop: Rc::new(Notify::new()),
+        stop: Rc::default(),
         disk: Some(SimulatedDisk::new(options.seed ^ 0xf11e, disk.faults)),
         upstream: Upstream::default(),
         hooks: Hooks::default(),
@@ -330,20 +314,17 @@ fn settings(number: NodeNumber, options: &Options) -> Settings {
 
 /// All clients but the auditor.
 async fn run_clients(play: Rc<Play>) {
-    while !play.prepared.get() {
-        sleep(Duration::from_millis(1)).await;
-    }
     let (writers, replicas) = (play.options().writers, play.options().replicas);
-    let mut clients = JoinSet::new();
+    let mut clients = TaskSet::default();
     let start = |play: &Rc<Play>| (Rc::clone(play), Rc::clone(play));
     for writer in 0..writers {
         let (play, its) = start(&play);
-        clients.spawn_local(actors::work(play, actors::write(its, writer), "a writer"));
+        clients.spawn(actors::work(play, actors::write(its, writer), "a writer"));
     }
     for node in 0..=replicas {
         let (play, its) = start(&play);
         let number = writers + node as u32;
-        clients.spawn_local(actors::work(
+        clients.spawn(actors::work(
             play,
             actors::read(its, node, number),
             "a reader",
@@ -351,15 +332,15 @@ async fn run_clients(play: Rc<Play>) {
     }
     let number = writers + replicas as u32 + 1;
     let (one, its) = start(&play);
-    clients.spawn_local(actors::work(one, actors::pop(its, number), "at a queue"));
+    clients.spawn(actors::work(one, actors::pop(its, number), "at a queue"));
     let (one, its) = start(&play);
     let administrator = actors::administrate(its, number + 1);
-    clients.spawn_local(actors::work(one, administrator, "the administrator"));
-    while clients.join_next().await.is_some() {}
+    clients.spawn(actors::work(one, administrator, "the administrator"));
+    clients.join_all().await;
 }
 
-/// The first and the last client.
-async fn prepare_and_audit(play: &Play) {
+/// Writes the keys that are there at first.
+async fn prepare(play: &Play) {
     let number = play.clients();
     let mut visitor = Visitor::new(play, 0, number);
     for first in (0..play.options().ballast_keys).step_by(20) {
@@ -375,10 +356,14 @@ async fn prepare_and_audit(play: &Play) {
         }
     }
     play.prepared.set(true);
+}
+
+/// The last client.
+async fn audit(play: &Play) {
     while !play.healed.get() {
         sleep(Duration::from_millis(1)).await;
     }
-    if let Err(violation) = convergence::audit(play, number).await {
+    if let Err(violation) = convergence::audit(play, play.clients()).await {
         play.accuse(violation);
     }
 }

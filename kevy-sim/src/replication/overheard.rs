@@ -7,7 +7,7 @@ use super::options::REPLICAS_MAX;
 use crate::listening::{self, Listening};
 use crate::marks::{Mark, Marks};
 use crate::trace::Trace;
-use crate::turmoil_host::simulated_time;
+use crate::world::simulated_time;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 

@@ -6,6 +6,7 @@ use crate::marks::Mark;
 use crate::swarm::pick;
 use crate::trace::Event;
 use crate::turmoil_host::{Crash, DiskFaults, Node};
+use crate::world::World;
 use kevy_node::settings::AppendFsync;
 use kevy_proto::rng::Rng;
 use std::rc::Rc;
@@ -70,13 +71,13 @@ impl Troubles {
         Duration::from_millis(1 + self.rng.below(below))
     }
 
-    fn record(&self, sim: &turmoil::Sim<'_>, what: &'static str, node: NodeNumber) {
+    fn record(&self, sim: &World, what: &'static str, node: NodeNumber) {
         let node = node as u16;
         let event = Event::Fault { what, node };
         self.play.context.trace.record(sim.elapsed(), event);
     }
 
-    fn record_remedy(&self, sim: &turmoil::Sim<'_>, what: &'static str, node: NodeNumber) {
+    fn record_remedy(&self, sim: &World, what: &'static str, node: NodeNumber) {
         let node = node as u16;
         let event = Event::Remedy { what, node };
         self.play.context.trace.record(sim.elapsed(), event);
@@ -87,7 +88,7 @@ impl Troubles {
     }
 
     /// Lets what is due begin and end.
-    pub(super) fn come_and_go(&mut self, sim: &mut turmoil::Sim<'_>) {
+    pub(super) fn come_and_go(&mut self, sim: &mut World) {
         let now = sim.elapsed();
         let due = |(at, _): &mut (Duration, Remedy)| *at <= now;
         let over: Vec<_> = self.remedies.extract_if(.., due).collect();
@@ -101,7 +102,7 @@ impl Troubles {
         }
     }
 
-    fn begin(&mut self, sim: &mut turmoil::Sim<'_>) {
+    fn begin(&mut self, sim: &mut World) {
         let replica = 1 + self.rng.below(self.play.options().replicas as u64) as usize;
         match self.rng.below(10) {
             0 | 1 => self.crash(sim, 0),
@@ -115,7 +116,7 @@ impl Troubles {
         }
     }
 
-    fn end(&mut self, sim: &mut turmoil::Sim<'_>, remedy: Remedy) {
+    fn end(&mut self, sim: &mut World, remedy: Remedy) {
         match remedy {
             Remedy::Start(node) => self.start(sim, node),
             Remedy::Mend(replica, 0) => self.mend(sim, replica),
@@ -134,7 +135,7 @@ impl Troubles {
 
     // ---- nodes -------------------------------------------------------------------------------------------------------
 
-    fn crash(&mut self, sim: &mut turmoil::Sim<'_>, node: NodeNumber) {
+    fn crash(&mut self, sim: &mut World, node: NodeNumber) {
         if self.down.contains(&node) {
             return;
         }
@@ -168,13 +169,13 @@ impl Troubles {
         self.remedies.push((back_at, Remedy::Start(node)));
     }
 
-    fn start(&mut self, sim: &mut turmoil::Sim<'_>, node: NodeNumber) {
+    fn start(&mut self, sim: &mut World, node: NodeNumber) {
         self.record_remedy(sim, "start", node);
         self.down.retain(|down| *down != node);
-        sim.bounce(NODES[node]);
+        sim.restart(NODES[node]);
     }
 
-    fn slow_down(&mut self, sim: &turmoil::Sim<'_>, node: NodeNumber) {
+    fn slow_down(&mut self, sim: &World, node: NodeNumber) {
         self.record(sim, "slow disk", node);
         let latency_max = pick(&mut self.rng, &[100, 400, 1500]);
         if let Some(disk) = &self.nodes[node].disk {
@@ -189,7 +190,7 @@ impl Troubles {
 
     // ---- links -------------------------------------------------------------------------------------------------------
 
-    fn break_link(&mut self, sim: &turmoil::Sim<'_>, replica: NodeNumber, again: u32) {
+    fn break_link(&mut self, sim: &World, replica: NodeNumber, again: u32) {
         let cuts = [
             Cut::Both,
             Cut::Both,
@@ -200,10 +201,10 @@ impl Troubles {
         let cut = pick(&mut self.rng, &cuts);
         let (primary, name) = (NODES[0], NODES[replica]);
         match cut {
-            Cut::Both => sim.partition(primary, name),
-            Cut::ToReplica => sim.partition_oneway(primary, name),
-            Cut::ToPrimary => sim.partition_oneway(name, primary),
-            Cut::Held => sim.hold(primary, name),
+            Cut::Both => sim.network().partition(primary, name),
+            Cut::ToReplica => sim.network().partition_oneway(primary, name),
+            Cut::ToPrimary => sim.network().partition_oneway(name, primary),
+            Cut::Held => sim.network().hold(primary, name),
         }
         let (mark, what) = match cut {
             Cut::Both => (Mark::LinkCut, "link cut"),
@@ -222,14 +223,14 @@ impl Troubles {
         self.remedies.push((over_at, Remedy::Mend(replica, again)));
     }
 
-    fn mend(&self, sim: &turmoil::Sim<'_>, replica: NodeNumber) {
+    fn mend(&self, sim: &World, replica: NodeNumber) {
         self.record_remedy(sim, "link mended", replica);
-        sim.release(NODES[0], NODES[replica]);
-        sim.repair(NODES[0], NODES[replica]);
+        sim.network().release(NODES[0], NODES[replica]);
+        sim.network().repair(NODES[0], NODES[replica]);
     }
 
     /// Nothing goes wrong any more.
-    pub(super) fn heal(mut self, sim: &mut turmoil::Sim<'_>) {
+    pub(super) fn heal(mut self, sim: &mut World) {
         for node in std::mem::take(&mut self.down) {
             self.start(sim, node);
         }

@@ -3,11 +3,10 @@
 use super::Play;
 use crate::members::{Scene, Visitor, name_of};
 use crate::reply::request;
+use crate::world::{TaskSet, sleep};
 use kevy_proto::rng::Rng;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::task::JoinSet;
-use tokio::time::sleep;
 
 /// How often it looks whether there is something to do.
 const LOOKS_EVERY: Duration = Duration::from_millis(50);
@@ -44,7 +43,7 @@ pub(super) fn other_than(member: usize, members: usize, rng: &mut Rng) -> usize 
 /// Moves scopes as it is told, and now and then as it likes.
 pub(super) async fn administrate(play: Rc<Play>, number: u32) {
     let mut visitor = Visitor::new(&play, number);
-    let mut calling_off = JoinSet::new();
+    let mut calling_off = TaskSet::default();
     while !play.over.get() {
         sleep(LOOKS_EVERY).await;
         let moves_by_itself = visitor.rng.below(60) == 0;
@@ -56,7 +55,7 @@ pub(super) async fn administrate(play: Rc<Play>, number: u32) {
         };
         if let Some(after) = order.abort_after {
             let play = Rc::clone(&play);
-            calling_off.spawn_local(call_off(play, number + 1, (order.scope, from), after));
+            calling_off.spawn(call_off(play, number + 1, (order.scope, from), after));
         }
         visitor.go_to(from);
         let prefix = &play.prefixes[order.scope];
@@ -64,7 +63,7 @@ pub(super) async fn administrate(play: Rc<Play>, number: u32) {
         // Whatever comes of it is seen by others.
         visitor.ask(vec![request(words)]).await;
     }
-    while calling_off.join_next().await.is_some() {}
+    calling_off.join_all().await;
     play.finished.set(play.finished.get() + 1);
 }
 

@@ -6,9 +6,9 @@ use super::clients::Worker;
 use crate::checks::Violation;
 use crate::members::{PROGRESS, Scene};
 use crate::turmoil_host::SimulatedDisk;
+use crate::world::sleep;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::time::sleep;
 
 /// How long it may take until a client has found the writer, from wherever it begins.
 const FOUND_WITHIN: Duration = Duration::from_secs(20);

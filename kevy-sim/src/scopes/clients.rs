@@ -10,10 +10,9 @@ use super::values::{Kind, Known};
 use crate::checks::Violation;
 use crate::members::{AWAY, Scene, Visitor, number_of};
 use crate::reply::{Reply, Request, elements, request};
-use crate::turmoil_host::simulated_time;
+use crate::world::{simulated_time, sleep};
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::time::sleep;
 
 /// Keys of a group, on whatever shards.
 const GROUP: [&str; 4] = ["g1", "g2", "g3", "g4"];

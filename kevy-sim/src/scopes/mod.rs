@@ -27,6 +27,7 @@ use crate::members::{self, Equipment, Scene, Stage, What, name_of};
 use crate::simulation::{Report, Run};
 use crate::swarm::Options;
 use crate::turmoil_host::{Hooks, MakeShard, Node, Running, Seat, SimulatedDisk};
+use crate::world::{TaskSet, World, sleep};
 use administrator::Order;
 use clients::Ledger;
 use kevy_node::host::{Clock, Entropy};
@@ -42,8 +43,6 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::JoinSet;
-use tokio::time::sleep;
 use troubles::Troubles;
 
 /// How often the auditor looks whether it is time.
@@ -133,7 +132,7 @@ impl Scene for Play {
         format!("writers {writers:?}, {clients} clients ended")
     }
 
-    fn disturb(troubles: &mut Troubles, sim: &mut turmoil::Sim<'_>) {
+    fn disturb(troubles: &mut Troubles, sim: &mut World) {
         troubles.begin(sim);
     }
 }
@@ -179,22 +178,17 @@ fn set(options: Options, run: &Run) -> Stage<Play> {
 }
 
 /// The members, their clients, and who looks at the end.
-fn network(stage: &Stage<Play>) -> turmoil::Sim<'static> {
+fn network(stage: &Stage<Play>) -> World {
     let mut sim = stage.network();
     let play = Rc::clone(&stage.play);
     sim.client("clients", async move {
         run_clients(&play).await;
-        Ok(())
-    });
-    let play = Rc::clone(&stage.play);
-    sim.client("auditor", async move {
         while !play.quiet.get() {
             sleep(AUDIT_EVERY).await;
         }
         if let Err(violation) = audit::audit(&play, play.options().clients + 2).await {
             play.accuse(violation);
         }
-        Ok(())
     });
     sim
 }
@@ -203,25 +197,25 @@ fn network(stage: &Stage<Play>) -> turmoil::Sim<'static> {
 ///
 /// # Errors
 /// The first broken promise.
-fn perform(stage: &Stage<Play>, sim: &mut turmoil::Sim<'_>) -> Result<(), Violation> {
+fn perform(stage: &Stage<Play>, sim: &mut World) -> Result<(), Violation> {
     let play = &stage.play;
-    let all_are_written = |_: &turmoil::Sim<'_>| play.all_are_written();
+    let all_are_written = |_: &World| play.all_are_written();
     stage.step_until(sim, FIRST_WITHIN, all_are_written)?;
     stage.disturb(sim)?;
     conclude(stage, sim)
 }
 
-fn conclude(stage: &Stage<Play>, sim: &mut turmoil::Sim<'_>) -> Result<(), Violation> {
+fn conclude(stage: &Stage<Play>, sim: &mut World) -> Result<(), Violation> {
     let play = &stage.play;
-    let all_are_written = |_: &turmoil::Sim<'_>| play.all_are_written();
+    let all_are_written = |_: &World| play.all_are_written();
     let within = WRITERS_WITHIN + options::timing(&play.options()).quiesce_limit;
     stage.step_until(sim, within, all_are_written)?;
     let until = sim.elapsed() + WORK_ON_FOR;
-    let is_time = |sim: &turmoil::Sim<'_>| sim.elapsed() >= until;
+    let is_time = |sim: &World| sim.elapsed() >= until;
     stage.step_until(sim, WORK_ON_FOR * 2, is_time)?;
     play.over.set(true);
     let clients = play.options().clients + 1;
-    let all_are_done = |_: &turmoil::Sim<'_>| play.finished.get() == clients;
+    let all_are_done = |_: &World| play.finished.get() == clients;
     stage.step_until(sim, CLIENTS_DONE_WITHIN, all_are_done)?;
     play.quiet.set(true);
     while !stage.step(sim)? {}
@@ -306,11 +300,11 @@ fn settings(number: usize, options: &Options) -> Settings {
 }
 
 async fn run_clients(play: &Rc<Play>) {
-    let mut all = JoinSet::new();
+    let mut all = TaskSet::default();
     for number in 0..play.options().clients {
-        all.spawn_local(clients::work(Rc::clone(play), number));
+        all.spawn(clients::work(Rc::clone(play), number));
     }
     let number = play.options().clients;
-    all.spawn_local(administrator::administrate(Rc::clone(play), number));
-    while all.join_next().await.is_some() {}
+    all.spawn(administrator::administrate(Rc::clone(play), number));
+    all.join_all().await;
 }

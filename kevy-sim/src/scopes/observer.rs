@@ -11,7 +11,7 @@ use crate::checks::Violation;
 use crate::marks::{Mark, Marks};
 use crate::members::{Moment, What, name_of, number_of};
 use crate::trace::Trace;
-use crate::turmoil_host::simulated_time;
+use crate::world::simulated_time;
 use kevy_proto::scope::{MoveId, ScopeMemory, ScopeRecord, Term};
 use kevy_scope::{Scope, ScopeTable};
 use std::cell::RefCell;

@@ -3,6 +3,7 @@
 use super::Play;
 use super::administrator::{Order, other_than};
 use crate::members::{Remedy, Scene};
+use crate::world::World;
 use std::time::Duration;
 
 /// What goes wrong in one simulation.
@@ -10,7 +11,7 @@ pub(super) type Troubles = crate::members::Troubles<Play>;
 
 impl Troubles {
     /// Lets the next thing go wrong.
-    pub(super) fn begin(&mut self, sim: &mut turmoil::Sim<'_>) {
+    pub(super) fn begin(&mut self, sim: &mut World) {
         let any = self.any();
         let scope = self.rng.below(self.play.prefixes.len() as u64) as usize;
         let writer = self.play.observer.writer(scope).unwrap_or(any);
@@ -29,7 +30,7 @@ impl Troubles {
     }
 
     /// A scope is moved, and at some step of it something happens to its source, its target, another member, or a link.
-    fn disturb_move(&mut self, sim: &turmoil::Sim<'_>, scope: usize, source: usize) {
+    fn disturb_move(&mut self, sim: &World, scope: usize, source: usize) {
         let target = other_than(source, self.nodes.len(), &mut self.rng);
         self.record(sim, "to be given a scope", target, "");
         self.play.order.set(Some(Order {

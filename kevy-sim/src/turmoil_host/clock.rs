@@ -11,37 +11,7 @@ pub const UNIX_START_MILLIS: i64 = 1_893_456_000_000;
 /// What the monotonic clock says when a simulation starts: not 0, so that code which takes 0 for "never" is found out.
 const MONOTONIC_START: Duration = Duration::from_hours(1);
 
-const MILLION: i128 = 1_000_000;
-
-/// True time since the simulation began, as only the simulator knows it.
-pub fn simulated_time() -> Duration {
-    turmoil::sim_elapsed().unwrap_or_default()
-}
-
-/// True time for one start of a node, which asks for it many times in each turn: `turmoil` would look the host up each time.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Stopwatch {
-    started: tokio::time::Instant,
-    /// What [`simulated_time`] was then.
-    at: Duration,
-}
-
-impl Stopwatch {
-    /// Starts it on the host of this task. It counts there and nowhere else.
-    pub(crate) fn start() -> Self {
-        Self {
-            started: tokio::time::Instant::now(),
-            at: simulated_time(),
-        }
-    }
-
-    /// The same as [`simulated_time`].
-    pub(crate) fn time(&self) -> Duration {
-        let time = self.at + self.started.elapsed();
-        debug_assert_eq!(time, simulated_time(), "another host's stopwatch");
-        time
-    }
-}
+const MILLION: u64 = 1_000_000;
 
 /// The clocks of one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,27 +31,27 @@ impl NodeClock {
 
     /// What both clocks say at `elapsed` of true time.
     pub fn at(&self, elapsed: Duration) -> Now {
-        let seen = self.seen(elapsed);
-        let monotonic = MONOTONIC_START + seen;
-        let unix = UNIX_START_MILLIS + self.unix_offset_millis + seen.as_millis() as i64;
+        let (millis, nanos) = (
+            elapsed.as_millis() as u64,
+            u64::from(elapsed.subsec_nanos()) % MILLION,
+        );
+        let seen_nanos = millis * self.rate_ppm() + nanos * self.rate_ppm() / MILLION;
+        let unix = UNIX_START_MILLIS + self.unix_offset_millis + (seen_nanos / MILLION) as i64;
         Now {
-            monotonic: Instant::from_nanos(monotonic.as_nanos() as u64),
+            monotonic: Instant::from_nanos(MONOTONIC_START.as_nanos() as u64 + seen_nanos),
             unix: UnixMillis(unix),
         }
     }
 
     /// True time from `now` until the monotonic clock says `deadline`, rounded up to the millisecond that timers know.
     pub fn true_time_until(&self, deadline: Instant, now: Now) -> Duration {
-        let seen = i128::from(deadline.nanos.saturating_sub(now.monotonic.nanos));
-        let nanos = seen * MILLION / (MILLION + i128::from(self.drift_ppm));
-        let millis = u64::try_from(nanos / MILLION + 1).unwrap_or(u64::MAX);
-        Duration::from_millis(if seen == 0 { 0 } else { millis })
+        let seen_nanos = deadline.nanos.saturating_sub(now.monotonic.nanos);
+        Duration::from_millis(seen_nanos.div_ceil(self.rate_ppm()))
     }
 
-    fn seen(&self, elapsed: Duration) -> Duration {
-        let nanos = elapsed.as_nanos() as i128;
-        let drifted = nanos + nanos * i128::from(self.drift_ppm) / MILLION;
-        Duration::from_nanos(drifted as u64)
+    /// Nanoseconds on these clocks in one true millisecond.
+    fn rate_ppm(&self) -> u64 {
+        MILLION.saturating_add_signed(self.drift_ppm)
     }
 }
 

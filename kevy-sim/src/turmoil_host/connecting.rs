@@ -1,12 +1,11 @@
 //! Connections that a shard asks for: one task each, which ends in the shard's inbox.
 
 use super::connection::{Arrival, Inbox};
+use crate::world::{spawn, timeout};
 use kevy_node::host::{CONNECT_TIMEOUT, Door, Event, MAX_CONNECTS, Peer};
 use std::cell::Cell;
 use std::io;
 use std::rc::Rc;
-use tokio::task::spawn_local;
-use tokio::time::timeout;
 use turmoil::net::TcpStream;
 
 /// Begins to connect to `address`: `host:port` with a simulated host's name or IP. `under_way` counts for one shard.
@@ -17,7 +16,7 @@ pub(crate) fn connect(inbox: &Rc<Inbox>, under_way: &Rc<Cell<usize>>, number: u6
     }
     under_way.set(under_way.get() + 1);
     let (inbox, under_way, address) = (Rc::clone(inbox), Rc::clone(under_way), address.to_owned());
-    spawn_local(async move {
+    spawn(async move {
         let made = make(number, &address).await;
         under_way.set(under_way.get() - 1);
         match made {

@@ -2,6 +2,8 @@
 //! the network.
 
 use crate::swarm::Options;
+use crate::world::{Bell, Task, rest_of_step, sleep, spawn, timeout};
+use bytes::{Buf, BytesMut};
 use kevy_node::host::{Event, Received, Sent, Slot};
 use kevy_proto::rng::Rng;
 use std::cell::{Cell, RefCell};
@@ -10,9 +12,6 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::sync::Notify;
-use tokio::task::{AbortHandle, spawn_local};
-use tokio::time::{sleep, timeout};
 use turmoil::net::TcpStream;
 use turmoil::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
@@ -20,11 +19,19 @@ use turmoil::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 /// overtaken by a reset.
 const LINGER: Duration = Duration::from_secs(1);
 
+/// How much is taken from the network at once. The shard does not see it: the reader goes on until there is no more, or no room.
+const READ_BYTES: usize = 512;
+
+/// The most that a segment holds, as on Ethernet.
+const SEGMENT_BYTES: usize = 1460;
+/// One of so many segments ends early, anywhere.
+const CUT_ONE_IN: u64 = 8;
+
 /// What waits for one shard.
 #[derive(Default)]
 pub(crate) struct Inbox {
     /// Rung whenever something was put in, here or in the mesh.
-    pub(crate) bell: Notify,
+    pub(crate) bell: Bell,
     pub(crate) arrivals: RefCell<VecDeque<Arrival>>,
     ready: RefCell<VecDeque<(Rc<Connection>, Readiness)>>,
     shutdown_requested: Cell<bool>,
@@ -47,17 +54,17 @@ enum Readiness {
 impl Inbox {
     pub(crate) fn arrive(&self, arrival: Arrival) {
         self.arrivals.borrow_mut().push_back(arrival);
-        self.bell.notify_one();
+        self.bell.ring();
     }
 
     pub(crate) fn report(&self, event: Event) {
         self.reports.borrow_mut().push_back(event);
-        self.bell.notify_one();
+        self.bell.ring();
     }
 
     pub(crate) fn request_shutdown(&self) {
         self.shutdown_requested.set(true);
-        self.bell.notify_one();
+        self.bell.ring();
     }
 
     /// Moves everything that is ready to `events`.
@@ -91,9 +98,9 @@ pub(crate) struct Connection {
     chunk_bytes: usize,
     state: RefCell<State>,
     /// Rung when there is room in the input, or nobody wants it any more.
-    room: Notify,
-    /// Rung when there is output to send, or the connection is closing.
-    work: Notify,
+    room: Bell,
+    /// Rung when there is output where there was none, when it is full, or the connection is closing.
+    work: Bell,
 }
 
 #[derive(Default)]
@@ -102,10 +109,10 @@ pub(crate) struct Connection {
     reason = "they are independent of each other, as those of a socket are"
 )]
 struct State {
-    input: VecDeque<u8>,
+    input: BytesMut,
     /// The peer has closed its side or is gone.
     input_ended: bool,
-    output: VecDeque<u8>,
+    output: BytesMut,
     /// Nothing can be sent any more.
     broken: bool,
     closing: bool,
@@ -137,21 +144,16 @@ impl Connection {
             buffer_bytes: options.socket_bytes,
             chunk_bytes: options.chunk_bytes,
             state: RefCell::default(),
-            room: Notify::new(),
-            work: Notify::new(),
+            room: Bell::default(),
+            work: Bell::default(),
         });
         let (read_half, write_half) = stream.into_split();
-        let (reads, writes) = (rng.next_u64(), rng.next_u64());
-        let reader = spawn_local(read(
-            Rc::clone(&connection),
-            read_half,
-            Rng::from_seed(reads),
-        ));
-        spawn_local(write(
+        let reader = spawn(read(Rc::clone(&connection), read_half));
+        spawn(write(
             Rc::clone(&connection),
             write_half,
-            Rng::from_seed(writes),
-            reader.abort_handle(),
+            Rng::from_seed(rng.next_u64()),
+            reader,
         ));
         connection
     }
@@ -178,10 +180,9 @@ impl Connection {
         let count = there
             .min(buffer.len())
             .min(1 + rng.below(self.chunk_bytes as u64) as usize);
-        for (to, from) in buffer.iter_mut().zip(state.input.drain(..count)) {
-            *to = from;
-        }
-        self.room.notify_one();
+        buffer[..count].copy_from_slice(&state.input[..count]);
+        consume(&mut state.input, count);
+        self.room.ring();
         // A short read ends the shard's reading: what is left, bytes or the end, must announce itself again.
         if count < there || state.input_ended {
             self.queue(&mut state, Readiness::Readable);
@@ -206,8 +207,10 @@ impl Connection {
             .len()
             .min(room)
             .min(1 + rng.below(self.chunk_bytes as u64) as usize);
-        state.output.extend(&bytes[..count]);
-        self.work.notify_one();
+        state.output.extend_from_slice(&bytes[..count]);
+        if state.output.len() == count || count == room {
+            self.work.ring();
+        }
         let was_cut = count < bytes.len();
         if was_cut && count < room {
             self.queue(&mut state, Readiness::Writable);
@@ -225,8 +228,8 @@ impl Connection {
         let mut state = self.state.borrow_mut();
         state.closing = true;
         state.input.clear();
-        self.room.notify_one();
-        self.work.notify_one();
+        self.room.ring();
+        self.work.ring();
     }
 
     /// Ends it, as a router does that forgets it: what is under way is lost, and both sides are told.
@@ -236,8 +239,8 @@ impl Connection {
         state.input.clear();
         state.output.clear();
         (state.input_ended, state.broken) = (true, true);
-        self.room.notify_one();
-        self.work.notify_one();
+        self.room.ring();
+        self.work.ring();
         self.queue(&mut state, Readiness::Readable);
         self.queue(&mut state, Readiness::Writable);
     }
@@ -252,7 +255,7 @@ impl Connection {
         }
         let entry = (Rc::clone(self), readiness);
         self.inbox.ready.borrow_mut().push_back(entry);
-        self.inbox.bell.notify_one();
+        self.inbox.bell.ring();
     }
 
     /// Waits until there is room for input.
@@ -268,14 +271,14 @@ impl Connection {
             if room > 0 {
                 return room;
             }
-            self.room.notified().await;
+            self.room.rung().await;
         }
     }
 
     fn arrived(self: &Rc<Self>, bytes: &[u8]) {
         let mut state = self.state.borrow_mut();
         if !state.closing && !state.severed {
-            state.input.extend(bytes);
+            state.input.extend_from_slice(bytes);
             self.queue(&mut state, Readiness::Readable);
         }
     }
@@ -293,19 +296,24 @@ impl Connection {
         self.queue(&mut state, Readiness::Writable);
     }
 
-    /// Waits for output and takes a piece of it; none once the connection is closing and everything is out.
-    async fn next_output(self: &Rc<Self>, rng: &mut Rng) -> Option<Vec<u8>> {
+    /// Waits for output and moves some of it to `piece`; false once the connection is closing and everything is out.
+    async fn next_output(self: &Rc<Self>, piece: &mut Vec<u8>, rng: &mut Rng) -> bool {
         loop {
             {
                 let mut state = self.state.borrow_mut();
                 if !state.output.is_empty() {
-                    return Some(self.take_output(&mut state, rng));
+                    self.take_output(&mut state, piece, rng);
+                    return true;
                 }
                 if state.closing || state.severed {
-                    return None;
+                    return false;
                 }
             }
-            self.work.notified().await;
+            self.work.rung().await;
+            // What is written within a step leaves at its end anyway: together, as a kernel would send it, unless room is needed.
+            if self.state.borrow().output.len() < self.buffer_bytes {
+                let _ = timeout(rest_of_step(), self.work.rung()).await;
+            }
         }
     }
 
@@ -322,22 +330,41 @@ impl Connection {
         }
     }
 
-    fn take_output(self: &Rc<Self>, state: &mut State, rng: &mut Rng) -> Vec<u8> {
-        let most = 1 + rng.below(self.chunk_bytes.max(64) as u64) as usize;
-        let count = state.output.len().min(most);
-        let piece = state.output.drain(..count).collect();
+    fn take_output(self: &Rc<Self>, state: &mut State, piece: &mut Vec<u8>, rng: &mut Rng) {
+        let count = segment_bytes(state.output.len(), rng);
+        state.output[..count].clone_into(piece);
+        consume(&mut state.output, count);
         if std::mem::take(&mut state.wants_writable) {
             self.queue(state, Readiness::Writable);
         }
-        piece
     }
 }
 
-async fn read(connection: Rc<Connection>, mut half: OwnedReadHalf, mut rng: Rng) {
-    let mut buffer = vec![0; connection.buffer_bytes];
+/// How many of `waiting` bytes, at least one, go into the next segment. Each segment has a latency of its own, and a cut link loses
+/// those behind it: so a message may arrive up to any of its bytes.
+fn segment_bytes(waiting: usize, rng: &mut Rng) -> usize {
+    let most = waiting.min(SEGMENT_BYTES);
+    if rng.below(CUT_ONE_IN) == 0 {
+        1 + rng.below(most as u64) as usize
+    } else {
+        most
+    }
+}
+
+/// Takes bytes off the front. A buffer that is emptied, as most are, keeps its room.
+fn consume(buffer: &mut BytesMut, count: usize) {
+    if count == buffer.len() {
+        buffer.clear();
+    } else {
+        buffer.advance(count);
+    }
+}
+
+async fn read(connection: Rc<Connection>, mut half: OwnedReadHalf) {
+    let mut buffer = [0; READ_BYTES];
     loop {
         let room = connection.has_room().await;
-        let most = 1 + rng.below(room as u64) as usize;
+        let most = room.min(READ_BYTES);
         match half.read(&mut buffer[..most]).await {
             Ok(0) => return connection.ended(),
             Err(_) => {
@@ -349,13 +376,9 @@ async fn read(connection: Rc<Connection>, mut half: OwnedReadHalf, mut rng: Rng)
     }
 }
 
-async fn write(
-    connection: Rc<Connection>,
-    mut half: OwnedWriteHalf,
-    mut rng: Rng,
-    reader: AbortHandle,
-) {
-    while let Some(piece) = connection.next_output(&mut rng).await {
+async fn write(connection: Rc<Connection>, mut half: OwnedWriteHalf, mut rng: Rng, reader: Task) {
+    let mut piece = Vec::new();
+    while connection.next_output(&mut piece, &mut rng).await {
         if connection.send_piece(&mut half, &piece).await.is_err() {
             connection.broke();
             break;

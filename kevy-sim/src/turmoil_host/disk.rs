@@ -4,6 +4,7 @@
 //! at any byte. Names are durable once their directory was synced: a new file may vanish, a removed one come back. When
 //! only the process dies, what the system took stays. Operations take time, fail, and find the disk full.
 
+use crate::world::sleep;
 use bytes::{Bytes, BytesMut};
 use kevy_node::host::Disk;
 use kevy_node::log::{DiskAction, DiskFault, DiskResult};
@@ -13,7 +14,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::time::sleep;
 
 /// What goes wrong with a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -243,18 +243,22 @@ impl SimulatedDisk {
     }
 
     async fn sync(&self, name: &str) -> io::Result<()> {
-        let (content, count) = {
+        let (from, tail, count) = {
             let inner = self.inner.borrow();
             let file = inner.files.get(name).ok_or(io::ErrorKind::NotFound)?;
             let landed = file.unsynced.iter().filter(|write| write.has_landed);
-            (file.content.clone(), landed.count())
+            // Logs are synced after each write: only what may have changed is copied.
+            let offsets = file.unsynced.iter().map(|write| write.offset as usize);
+            let from = offsets.fold(file.durable.len(), usize::min);
+            debug_assert!(file.content[..from] == file.durable[..from]);
+            (from, file.content[from..].to_vec(), landed.count())
         };
         self.operate().await?;
         let mut inner = self.inner.borrow_mut();
         let was_named = match inner.files.get_mut(name) {
             None => true,
             Some(file) => {
-                file.durable = content;
+                write_at(&mut file.durable, from as u64, &tail);
                 let mut left = count;
                 file.unsynced.retain(|write| {
                     let is_durable = write.has_landed && left > 0;

@@ -3,13 +3,13 @@
 
 use super::Process;
 use super::connection::Arrival;
+use crate::world::spawn;
 use kevy_node::host::{Door, Peer};
 use kevy_proto::ids::ShardId;
 use kevy_proto::rng::Rng;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
-use tokio::task::spawn_local;
 use turmoil::net::{TcpListener, TcpStream};
 
 /// The port that serves every key.
@@ -55,8 +55,8 @@ async fn accept_at(
 ) -> io::Result<()> {
     let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await?;
     let rng = Rng::from_seed(process.options.seed ^ u64::from(port) << 40);
-    let acceptor = spawn_local(accept(Rc::clone(process), listener, door, shard, rng));
-    process.acceptors.borrow_mut().push(acceptor.abort_handle());
+    let acceptor = spawn(accept(Rc::clone(process), listener, door, shard, rng));
+    process.acceptors.borrow_mut().push(acceptor);
     Ok(())
 }
 

@@ -163,6 +163,11 @@ impl Queues {
         Some((from, queued.message))
     }
 
+    /// Whether the next message fills the queue between two shards.
+    pub(crate) fn has_room_for_one(&self, from: ShardId, to: ShardId) -> bool {
+        self.inner.borrow().queues[self.pair(from, to)].len() + 1 == self.capacity
+    }
+
     /// When the next message for `to` is ready.
     pub(crate) fn next_delivery(&self, to: ShardId) -> Option<Duration> {
         let inner = self.inner.borrow();

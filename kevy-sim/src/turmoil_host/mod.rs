@@ -11,8 +11,7 @@ mod listen;
 mod mesh;
 mod shard_host;
 
-use clock::Stopwatch;
-pub use clock::{NodeClock, SeededEntropy, UNIX_START_MILLIS, simulated_time};
+pub use clock::{NodeClock, SeededEntropy, UNIX_START_MILLIS};
 pub use disk::{Crash, DiskFaults, SimulatedDisk};
 pub use listen::{ELECTION_PORT, MAIN_PORT, replication_port, shard_port};
 pub use mesh::{Sabotage, kind};
@@ -21,6 +20,7 @@ pub use shard_host::ShardHost;
 use crate::marks::Marks;
 use crate::swarm::Options;
 use crate::trace::Trace;
+use crate::world::{Bell, Task, TaskSet, simulated_time, spawn};
 use connection::{Connection, Inbox};
 use kevy_elect::Memory;
 use kevy_node::election::{is_of_election, read_ballot};
@@ -36,7 +36,6 @@ use std::io;
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
-use tokio::task::{AbortHandle, JoinSet};
 
 /// What a shard gets to run with.
 pub struct Seat {
@@ -137,17 +136,16 @@ pub(crate) struct Process {
     trace: Rc<Trace>,
     marks: Rc<Marks>,
     clock: NodeClock,
-    stopwatch: Stopwatch,
     queues: Queues,
     inboxes: Vec<Rc<Inbox>>,
     disk: Option<SimulatedDisk>,
     connected: Cell<usize>,
     upstream: Upstream,
     hooks: Hooks,
-    acceptors: RefCell<Vec<AbortHandle>>,
+    acceptors: RefCell<Vec<Task>>,
 }
 
-/// A node to be: give it to `turmoil::Sim::host` and let it [`run`](Self::run).
+/// A node to be: give it to [`World::host`](crate::world::World::host) and let it [`run`](Self::run).
 #[derive(Clone)]
 pub struct Node {
     /// What the seed decided.
@@ -158,8 +156,8 @@ pub struct Node {
     pub marks: Rc<Marks>,
     /// What the mesh does wrong, to show that checks bite.
     pub sabotage: Option<Sabotage>,
-    /// Asks the node to stop when it is notified.
-    pub stop: Rc<tokio::sync::Notify>,
+    /// Asks the node to stop when it is rung.
+    pub stop: Rc<Bell>,
     /// Its disk, if it has one.
     pub disk: Option<SimulatedDisk>,
     /// Its connections to its primary, if it has one.
@@ -176,7 +174,7 @@ impl Node {
     /// Runs all shards until each has shut down.
     ///
     /// # Errors
-    /// The first error of a shard, or its panic as an error.
+    /// The first error of a shard.
     pub async fn run(self) -> io::Result<()> {
         let process = Rc::new(self.process());
         self.starts.set(self.starts.get() + 1);
@@ -185,7 +183,7 @@ impl Node {
         let scopes = self.remember_scopes().await?;
         let branch = self.draw_branch();
         listen::open(&process).await?;
-        let mut shards = JoinSet::new();
+        let mut shards = TaskSet::default();
         for index in 0..self.options.shards {
             let shard = ShardId(index);
             let seed = self.seed_for(0x5ea7 + u64::from(index)) ^ (self.starts.get() - 1) << 32;
@@ -199,11 +197,11 @@ impl Node {
                 memory,
                 scopes: scopes.clone(),
             };
-            shards.spawn_local((self.make_shard)(seat));
+            shards.spawn((self.make_shard)(seat));
         }
-        let stopper = tokio::task::spawn_local(ask_to_stop(self.stop, Rc::clone(&process)));
+        let stopper = spawn(ask_to_stop(self.stop, Rc::clone(&process)));
         while let Some(ended) = shards.join_next().await {
-            ended.map_err(|error| io::Error::other(format!("a shard died: {error}")))??;
+            ended?;
         }
         stopper.abort();
         process.stop_accepting();
@@ -258,7 +256,6 @@ impl Node {
         let inboxes = (0..options.shards).map(|_| Rc::default()).collect();
         Process {
             clock: NodeClock::new(options.drift_ppm, options.unix_offset_millis),
-            stopwatch: Stopwatch::start(),
             trace: Rc::clone(&self.trace),
             marks: Rc::clone(&self.marks),
             queues,
@@ -283,14 +280,9 @@ impl Node {
 }
 
 impl Process {
-    /// True time.
-    fn time(&self) -> Duration {
-        self.stopwatch.time()
-    }
-
     /// What the node's own clocks say.
     fn now(&self) -> Now {
-        self.clock.at(self.time())
+        self.clock.at(simulated_time())
     }
 
     fn stop_accepting(&self) {
@@ -300,8 +292,8 @@ impl Process {
     }
 }
 
-async fn ask_to_stop(stop: Rc<tokio::sync::Notify>, process: Rc<Process>) {
-    stop.notified().await;
+async fn ask_to_stop(stop: Rc<Bell>, process: Rc<Process>) {
+    stop.rung().await;
     for inbox in &process.inboxes {
         inbox.request_shutdown();
     }

@@ -5,6 +5,7 @@ use super::connecting;
 use super::connection::Connection;
 use crate::marks::{Mark, Marks};
 use crate::trace;
+use crate::world::{simulated_time, sleep, spawn, timeout, yield_now};
 use bytes::{Buf, BytesMut};
 use kevy_node::election::is_of_election;
 use kevy_node::host::{
@@ -22,8 +23,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::task::yield_now;
-use tokio::time::{sleep, timeout};
 
 /// Turns in a row that a shard may take because it has work left, before simulated time goes on.
 const TURNS_PER_MILLISECOND: u32 = 16;
@@ -41,6 +40,8 @@ pub struct ShardHost {
     /// Closed in this turn, free in the next.
     leaving: Vec<Slot>,
     turns_in_a_row: u32,
+    /// A queue of the mesh was full in this turn.
+    was_refused: bool,
     /// What was said over connections of elections and is no whole message yet.
     said: BTreeMap<Slot, BytesMut>,
     /// Connections that are being made.
@@ -57,13 +58,14 @@ impl ShardHost {
             free: Vec::new(),
             leaving: Vec::new(),
             turns_in_a_row: 0,
+            was_refused: false,
             said: BTreeMap::new(),
             connecting: Rc::default(),
         }
     }
 
     fn record(&self, event: trace::Event<'_>) {
-        self.process.trace.record(self.process.time(), event);
+        self.process.trace.record(simulated_time(), event);
     }
 
     /// Lets others run, and now and then stands still, as a shard whose core was taken away.
@@ -86,7 +88,7 @@ impl ShardHost {
         let mut was_stopped = false;
         loop {
             let until = self.process.hooks.stopped_until.get();
-            let now = self.process.time();
+            let now = simulated_time();
             if until <= now {
                 return was_stopped;
             }
@@ -98,11 +100,15 @@ impl ShardHost {
     /// A shard that never waits must not stop time.
     async fn take_time(&mut self) {
         self.turns_in_a_row += 1;
-        if self.turns_in_a_row < TURNS_PER_MILLISECOND {
-            yield_now().await;
-        } else {
+        if self.turns_in_a_row >= TURNS_PER_MILLISECOND {
             self.turns_in_a_row = 0;
             sleep(Duration::from_millis(1)).await;
+        } else if self.was_refused {
+            // To try again before anything has happened would show nothing new.
+            let bell = &self.process.inboxes[self.shard.index()].bell;
+            let _ = timeout(Duration::from_millis(1), bell.rung()).await;
+        } else {
+            yield_now().await;
         }
     }
 
@@ -161,7 +167,7 @@ impl ShardHost {
 
     fn message_is_ready(&self) -> bool {
         let next = self.process.queues.next_delivery(self.shard);
-        next.is_some_and(|at| at <= self.process.time())
+        next.is_some_and(|at| at <= simulated_time())
     }
 
     /// Sleeps until the bell rings, the next message is ready, or `patience` is over.
@@ -169,13 +175,13 @@ impl ShardHost {
         let clock = &self.process.clock;
         let until_deadline = clock.true_time_until(patience.deadline, self.process.now());
         let next = self.process.queues.next_delivery(self.shard);
-        let until_message = next.map(|at| at.saturating_sub(self.process.time()));
+        let until_message = next.map(|at| at.saturating_sub(simulated_time()));
         let longest = until_deadline
             .min(until_message.unwrap_or(SLEEP_MAX))
             .min(SLEEP_MAX);
         let bell = &self.process.inboxes[self.shard.index()].bell;
         // Whether it was the bell or the time is seen by looking.
-        let _ = timeout(longest, bell.notified()).await;
+        let _ = timeout(longest, bell.rung()).await;
     }
 
     fn connection(&self, slot: Slot) -> Option<&Rc<Connection>> {
@@ -201,7 +207,7 @@ impl Storage for ShardHost {
         });
         note_files(&self.process.marks, &file, &action);
         let process = Rc::clone(&self.process);
-        tokio::task::spawn_local(async move {
+        spawn(async move {
             let is_replaced = matches!(action, DiskAction::Replace(_));
             let result = disk.perform(&file, action).await;
             if let (true, true, Some(look)) =
@@ -271,6 +277,7 @@ impl Transport for ShardHost {
         } else {
             self.turns_in_a_row = 0;
         }
+        self.was_refused = false;
         loop {
             self.collect(events);
             let over = is_over(self);
@@ -380,13 +387,20 @@ impl Mesh for ShardHost {
             marks,
             ..
         } = &*self.process;
-        queues.send(self.process.time(), (self.shard, to), message, trace, marks)?;
-        self.process.inboxes[to.index()].bell.notify_one();
+        let sent = queues.send(simulated_time(), (self.shard, to), message, trace, marks);
+        self.was_refused |= sent.is_err();
+        sent?;
+        self.process.inboxes[to.index()].bell.ring();
         Ok(())
     }
 
     fn receive_message(&mut self) -> Option<(ShardId, Message)> {
         let Process { queues, trace, .. } = &*self.process;
-        queues.receive(self.process.time(), self.shard, trace)
+        let (from, message) = queues.receive(simulated_time(), self.shard, trace)?;
+        if queues.has_room_for_one(from, self.shard) {
+            // It was full, and its sender may wait for that.
+            self.process.inboxes[from.index()].bell.ring();
+        }
+        Some((from, message))
     }
 }

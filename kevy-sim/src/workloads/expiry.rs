@@ -2,7 +2,7 @@
 
 use crate::client::{Failure, Player};
 use crate::reply::{Request, request};
-use crate::turmoil_host::simulated_time;
+use crate::world::simulated_time;
 
 /// Keys that share a deadline.
 const KEYS: usize = 3;
