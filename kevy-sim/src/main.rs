@@ -49,6 +49,9 @@ struct Arguments {
     /// How many seeds are simulated at once; as many as there are cores unless given.
     #[arg(long, short)]
     jobs: Option<usize>,
+    /// Go on after a broken promise, and name every seed that breaks one.
+    #[arg(long, conflicts_with = "seed")]
+    keep_going: bool,
     /// One node in memory, with the workload that the seed draws. Without this, a workload, or one of the next three, the seed decides.
     #[arg(long, conflicts_with_all = ["disk", "replication", "cluster", "scopes"])]
     memory: bool,
@@ -267,6 +270,9 @@ fn run_many(arguments: &Arguments) -> ExitCode {
     let mut broken: Option<(Options, Report)> = None;
     simulate_all(arguments, first..end, |options, report| {
         total.add(&options, &report);
+        if let Some(violation) = &report.violation {
+            println!("seed {}: {violation}", options.seed);
+        }
         let is_first = broken
             .as_ref()
             .is_none_or(|(other, _)| options.seed < other.seed);
@@ -276,7 +282,7 @@ fn run_many(arguments: &Arguments) -> ExitCode {
         if total.seeds.is_multiple_of(PROGRESS_SEEDS) {
             total.print(started.elapsed());
         }
-        broken.is_none()
+        broken.is_none() || arguments.keep_going
     });
     total.print(started.elapsed());
     if let Some((options, report)) = broken {

@@ -88,6 +88,12 @@ pub enum Mark {
     HandedOver,
     /// An elected member fetched what its voters had more.
     CaughtUp,
+    /// A segment was lost, and sent again.
+    SegmentLost,
+    /// A client was handed a job by `BLMOVE`.
+    JobTaken,
+    /// A member was asked for a key whose time had come.
+    ExpiredKeyRead,
     /// So many copies were lost that no majority is left that may vote: an operator has to decide.
     OperatorNeeded,
     /// A scope was moved to another member.
@@ -114,7 +120,7 @@ pub enum Mark {
 
 impl Mark {
     /// All marks.
-    pub const ALL: [Self; 52] = [
+    pub const ALL: [Self; 55] = [
         Self::TransactionTried,
         Self::LockContended,
         Self::TransactionOrdered,
@@ -156,6 +162,9 @@ impl Mark {
         Self::PrimaryIsolated,
         Self::HandedOver,
         Self::CaughtUp,
+        Self::SegmentLost,
+        Self::JobTaken,
+        Self::ExpiredKeyRead,
         Self::OperatorNeeded,
         Self::MoveCommitted,
         Self::MoveOffQuiescing,
@@ -176,10 +185,10 @@ impl Mark {
     /// Those that only a primary with replicas meets.
     pub const REPLICATED: &'static [Self] = Self::ALL.split_at(14).1.split_at(17).0;
     /// Those that members of a cluster meet, but [`Mark::OperatorNeeded`], which nobody wants.
-    pub const ELECTED: &'static [Self] = Self::ALL.split_at(31).1.split_at(10).0;
+    pub const ELECTED: &'static [Self] = Self::ALL.split_at(31).1.split_at(13).0;
 
     /// Those that members with scopes meet.
-    pub const SCOPED: &'static [Self] = Self::ALL.split_at(42).1;
+    pub const SCOPED: &'static [Self] = Self::ALL.split_at(45).1;
 
     /// The mark's name in reports.
     pub fn name(self) -> &'static str {
@@ -220,6 +229,9 @@ impl Mark {
             Self::FencedMidWrite => "fenced-mid-write",
             Self::RefusedBehind => "refused-behind",
             Self::CaughtUp => "caught-up",
+            Self::SegmentLost => "segment-lost",
+            Self::JobTaken => "job-taken",
+            Self::ExpiredKeyRead => "expired-key-read",
             Self::OperatorNeeded => "operator-needed",
             Self::SuffixDiscarded => "suffix-discarded",
             Self::MemberStopped => "member-stopped",

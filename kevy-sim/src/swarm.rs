@@ -108,6 +108,8 @@ pub struct Faults {
     pub pause_permille: u64,
     /// How long it then stands still at most.
     pub pause_max: Duration,
+    /// Of 1,000 segments that the node sends, how many are lost and have to be sent again.
+    pub loss_permille: u64,
 }
 
 impl Options {
@@ -163,7 +165,7 @@ impl Options {
     pub fn with_cluster(mut self) -> Self {
         let mut rng = Rng::from_seed(self.seed ^ 0xc105);
         let faulty = !self.seed.is_multiple_of(3);
-        self.shards = 1 + rng.below(3) as u16;
+        self.shards = 1 + rng.below(4) as u16;
         self.accept_shards = 1 + rng.below(self.shards.into()) as u16;
         self.chunk_bytes = pick(&mut rng, &[200, 1 << 16]);
         self.socket_bytes = pick(&mut rng, &[1 << 12, 1 << 16]);
@@ -174,6 +176,9 @@ impl Options {
         self.shards = self.shards.max(cluster.aim.shards_min());
         self.socket_bytes = self.socket_bytes.min(cluster.aim.socket_bytes_max());
         self.cluster = Some(cluster);
+        if faulty {
+            self.faults.loss_permille = pick(&mut rng, &[0, 0, 10, 100]);
+        }
         self
     }
 
@@ -211,6 +216,7 @@ impl Faults {
             vanish_permille: pick(rng, &[0, 20, 100, 250]),
             pause_permille: pick(rng, &[0, 1, 10]),
             pause_max: Duration::from_millis(pick(rng, &[5, 50, 300])),
+            loss_permille: 0,
         };
         if workload == Workload::Vanish {
             drawn.vanish_permille = 400;
@@ -251,7 +257,7 @@ impl fmt::Display for Options {
             write!(f, " {replication}")?;
         }
         if let Some(cluster) = &self.cluster {
-            write!(f, " {cluster}")?;
+            write!(f, " loss {}/1000 {cluster}", self.faults.loss_permille)?;
             return self.scopes.map_or(Ok(()), |scopes| write!(f, " {scopes}"));
         }
         if let Some(disk) = &self.disk {

@@ -64,4 +64,13 @@ pub enum Mutation {
     BlankVotes,
     /// A quorum is one of the members that are alive.
     QuorumOfLive,
+    /// The owner continues streams by their offset, whatever epoch a handshake names.
+    IgnoreEpochInHandshake,
+}
+
+impl Mutation {
+    /// Whether it is `other`; never without the feature `mutations`.
+    pub fn is(self, other: Self) -> bool {
+        cfg!(feature = "mutations") && self == other
+    }
 }

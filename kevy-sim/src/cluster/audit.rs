@@ -1,7 +1,7 @@
 //! After everything was healed: what clients were told last is there, and all members come to be the same.
 
-use super::Play;
 use super::clients::{Visitor, own_key};
+use super::{Play, bank, expiry, queue};
 use crate::checks::Violation;
 use crate::members::Scene;
 use crate::reply::{Reply, elements, number, request};
@@ -22,7 +22,13 @@ pub(super) async fn audit(play: &Rc<Play>, client: u32) -> Result<(), Violation>
     let mut why = String::new();
     while waited < CONVERGE_WITHIN {
         match compare(play, &mut visitor).await {
-            Ok(content) => return look_for_counts(play, &content),
+            Ok(content) => {
+                bank::balance(&mut visitor).await;
+                look_for_counts(play, &content)?;
+                let [waiting, taken] = &content.lists;
+                let is_lossless = play.options().keeps_what_it_acknowledged();
+                return play.jobs.borrow().check(waiting, taken, is_lossless);
+            }
             Err(reason) => why = reason,
         }
         sleep(LOOK_AGAIN_AFTER).await;
@@ -31,8 +37,14 @@ pub(super) async fn audit(play: &Rc<Play>, client: u32) -> Result<(), Violation>
     Err(Violation::new("converges", why))
 }
 
-/// Each key and its value.
-type Content = BTreeMap<String, String>;
+/// What a member has, but for keys with deadlines: it shows those by its own clock.
+#[derive(Debug, Default, PartialEq)]
+struct Content {
+    /// Each key, and its value if that is a string.
+    values: BTreeMap<String, String>,
+    /// The jobs in [`queue::LISTS`].
+    lists: [Vec<i64>; 2],
+}
 
 /// What all members have; or why it is not known that all have the same.
 async fn compare(play: &Rc<Play>, visitor: &mut Visitor) -> Result<Content, String> {
@@ -69,7 +81,7 @@ fn look_for_counts(play: &Play, content: &Content) -> Result<(), Violation> {
         return Ok(());
     }
     for (client, counted) in &*play.counted.borrow() {
-        let there = content.get(&own_key(*client));
+        let there = content.values.get(&own_key(*client));
         let there = there.and_then(|text| text.parse().ok()).unwrap_or(0);
         if there < *counted {
             let what =
@@ -110,9 +122,10 @@ async fn content(visitor: &mut Visitor) -> Result<Content, String> {
     let keys: Vec<_> = keys
         .filter_map(Reply::as_bytes)
         .map(|key| String::from_utf8_lossy(key).into_owned())
+        .filter(|key| !key.starts_with(expiry::PREFIX))
         .collect();
     if keys.is_empty() {
-        return Ok(Content::new());
+        return Ok(Content::default());
     }
     let words: Vec<_> = ["MGET"]
         .into_iter()
@@ -124,5 +137,17 @@ async fn content(visitor: &mut Visitor) -> Result<Content, String> {
         Some(number) => number.to_string(),
         None => format!("{value:?}"),
     });
-    Ok(keys.into_iter().zip(texts).collect())
+    Ok(Content {
+        values: keys.into_iter().zip(texts).collect(),
+        lists: [
+            jobs(visitor, queue::LISTS[0]).await?,
+            jobs(visitor, queue::LISTS[1]).await?,
+        ],
+    })
+}
+
+async fn jobs(visitor: &mut Visitor, list: &str) -> Result<Vec<i64>, String> {
+    let reply = ask(visitor, &["LRANGE", list, "0", "-1"]).await?;
+    let jobs = elements(&reply).and_then(|jobs| jobs.iter().map(number).collect());
+    jobs.ok_or_else(|| format!("{list} is {reply:?}"))
 }

@@ -5,9 +5,9 @@
 //!
 //! Every client counts on a key of its own with `INCR`. What it was told last must be there ever after: `no_lost_ack`, at once
 //! and not only at the end. Keys that clients share (`r0`, ...) and groups of keys over several shards (`g0:a`, ...) become a
-//! history, see `check.rs`.
+//! history, see `check.rs`. In between they move money (`bank.rs`), take jobs (`queue.rs`) and let keys expire (`expiry.rs`).
 
-use super::Play;
+use super::{Play, bank, expiry, queue};
 use crate::checks::Violation;
 use crate::marks::Mark;
 use crate::members::{AWAY, Scene, name_of};
@@ -46,7 +46,7 @@ pub(super) async fn work(play: Rc<Play>, number: u32) {
         sleep(Duration::from_millis(visitor.rng.below(longest + 1))).await;
         let key = format!("r{}", visitor.rng.below(SHARED_KEYS));
         let group = format!("g{}", visitor.rng.below(GROUPS));
-        match visitor.rng.below(20) {
+        match visitor.rng.below(30) {
             0..=5 => count(&mut visitor, &mut counted).await,
             6..=8 => {
                 let value = play.next_value().to_string();
@@ -56,7 +56,13 @@ pub(super) async fn work(play: Rc<Play>, number: u32) {
             10..=12 => visitor.share(request(["GET", &key]), None).await,
             13..=15 => write_group(&mut visitor, &group).await,
             16 | 17 => visitor.share(group_read(&group), None).await,
-            _ => read_anywhere(&mut visitor, &group).await,
+            18 | 19 => bank::transfer(&mut visitor).await,
+            20 | 21 => queue::push(&mut visitor).await,
+            22 | 23 => queue::take(&mut visitor).await,
+            24 => expiry::write(&mut visitor).await,
+            25 => expiry::read(&mut visitor).await,
+            26 => bank::balance(&mut visitor).await,
+            _ => read_elsewhere(&mut visitor, &group).await,
         }
     }
     play.finished.set(play.finished.get() + 1);
@@ -95,6 +101,27 @@ async fn count(visitor: &mut Visitor, counted: &mut i64) {
 }
 
 impl Visitor {
+    /// Sends requests and returns the last reply. Nothing if that is an error or did not come: then the client looks around.
+    pub(super) async fn attempt(&mut self, requests: Vec<Request>) -> Option<Reply> {
+        let reply = self.ask(requests).await.and_then(|mut all| all.pop());
+        let reply = reply.filter(|reply| !matches!(reply, Reply::Error(_)));
+        if reply.is_none() {
+            self.look_around().await;
+        }
+        reply
+    }
+
+    /// If what the client was just told breaks a promise, says when and by whom.
+    pub(super) fn judge(&self, verdict: Result<(), Violation>) {
+        if let Err(Violation { check, what }) = verdict {
+            let (at, node) = (simulated_time().as_secs_f64(), self.node);
+            self.play.accuse(Violation::new(
+                check,
+                format!("at {at:.3} s on n{node} {what}"),
+            ));
+        }
+    }
+
     /// Where the client goes after it was refused: most go elsewhere, some stay and try again.
     async fn look_around(&mut self) {
         sleep(AWAY).await;
@@ -163,20 +190,28 @@ async fn write_group(visitor: &mut Visitor, group: &str) {
     visitor.share(whole, by).await;
 }
 
-/// A group is whole on every member, however old it may be there.
-async fn read_anywhere(visitor: &mut Visitor, group: &str) {
+/// Looks at what must hold on every member, and comes back.
+async fn read_elsewhere(visitor: &mut Visitor, group: &str) {
     let home = visitor.node;
     visitor.go_elsewhere();
+    match visitor.rng.below(5) {
+        0 | 1 => read_group(visitor, group).await,
+        2 | 3 => bank::balance(visitor).await,
+        _ => expiry::read(visitor).await,
+    }
+    visitor.go_to(home);
+}
+
+/// A group is whole on every member, however old it may be there.
+async fn read_group(visitor: &mut Visitor, group: &str) {
     let replies = visitor.ask(vec![group_read(group)]).await;
     if let Some(values) = replies.as_ref().and_then(|replies| elements(&replies[0]))
         && values.iter().any(|value| *value != values[0])
     {
         let values: Vec<_> = values.iter().map(number).collect();
-        let what = format!("n{} shows {values:?} of {group}", visitor.node);
-        let violation = Violation::new("no_partial_transaction", what);
-        visitor.play.accuse(violation);
+        let what = format!("{group} is {values:?}");
+        visitor.judge(Err(Violation::new("no_partial_transaction", what)));
     }
-    visitor.go_to(home);
 }
 
 /// Hands the primary over, when it is asked to.

@@ -10,11 +10,14 @@
 
 mod aims;
 mod audit;
+mod bank;
 mod check;
 mod clients;
+mod expiry;
 mod mutants;
 mod observer;
 mod options;
+mod queue;
 mod troubles;
 mod words;
 
@@ -70,6 +73,9 @@ pub(crate) struct Play {
     facts: History,
     /// What each client was told last of its own key.
     counted: RefCell<BTreeMap<u32, i64>>,
+    jobs: RefCell<queue::Jobs>,
+    /// Keys with deadlines.
+    timed: RefCell<Vec<expiry::Timed>>,
     values: Cell<u64>,
     violations: RefCell<Vec<Violation>>,
     /// Whom the administrator is to make primary.
@@ -188,6 +194,8 @@ fn set(options: Options, run: &Run) -> Stage<Play> {
             }),
         facts: History::default(),
         counted: RefCell::default(),
+        jobs: RefCell::default(),
+        timed: RefCell::default(),
         values: Cell::new(0),
         violations: RefCell::default(),
         handover: Cell::new(None),
@@ -294,7 +302,7 @@ fn make_shard(number: usize, timing: Timing, mutation: Mutation) -> MakeShard {
             replication: ReplicationConfig {
                 replica_id: name_of(number).into(),
                 branch,
-                held_bytes: None,
+                held_bytes: options.cluster.and_then(|cluster| cluster.held_bytes),
             },
             scopes: None,
             election: memory.map(|memory| MemberConfig {
@@ -311,6 +319,7 @@ fn settings(number: usize, options: &Options) -> Settings {
     let mut settings = members::settings(number, options);
     if let Some(cluster) = &options.cluster {
         settings.replication.min_replicas_to_write = cluster.min_replicas;
+        settings.replication.replication_buffer_size = cluster.buffer_bytes;
     }
     settings
 }

@@ -3,7 +3,7 @@
 use kevy_elect::Mutation;
 
 /// All of them.
-pub const MUTATIONS: [(Mutation, &str); 11] = [
+pub const MUTATIONS: [(Mutation, &str); 12] = [
     (Mutation::PersistAfterAnswer, "persist-after-answer"),
     (Mutation::CountOldVotes, "count-old-votes"),
     (Mutation::SkipLease, "skip-lease"),
@@ -15,6 +15,10 @@ pub const MUTATIONS: [(Mutation, &str); 11] = [
     (Mutation::RestartDoesNotWait, "restart-does-not-wait"),
     (Mutation::BlankVotes, "blank-votes"),
     (Mutation::QuorumOfLive, "quorum-of-live"),
+    (
+        Mutation::IgnoreEpochInHandshake,
+        "ignore-epoch-in-handshake",
+    ),
 ];
 
 /// The mutation of this name.

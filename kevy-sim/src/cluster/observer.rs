@@ -228,7 +228,7 @@ impl Observer {
 
     // ---- what they do ------------------------------------------------------------------------------------------------
 
-    /// A member has sent these bytes to a client. Nothing but an acknowledged `INCR` is answered by a number.
+    /// A member has sent these bytes to a client. Nothing but an acknowledged write is answered by a count.
     pub(super) fn see_reply(&self, member: usize, bytes: &[u8]) {
         // Longer replies come in pieces that may begin with anything.
         let Some(number) = bytes
@@ -237,7 +237,7 @@ impl Observer {
         else {
             return;
         };
-        if !number.iter().all(u8::is_ascii_digit) {
+        if !number.iter().all(u8::is_ascii_digit) || super::expiry::is_deadline(number) {
             return;
         }
         self.note(member, What::Acknowledged);

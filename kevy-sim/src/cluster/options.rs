@@ -44,6 +44,10 @@ pub struct ClusterOptions {
     /// How often members tell each other that they live. The service does it more often than most seeds: what is argued of leases
     /// must not depend on it.
     pub heartbeat: Duration,
+    /// `replication_buffer_size`, in bytes: with a small one, who falls behind is sent a snapshot.
+    pub buffer_bytes: u64,
+    /// Bytes of entries that may wait for other shards of a replica; none: as in production.
+    pub held_bytes: Option<usize>,
 }
 
 impl ClusterOptions {
@@ -67,6 +71,8 @@ impl ClusterOptions {
             hz: pick(rng, &[1, 1, 1, 10]),
             wipes_max: pick(rng, &[0, 1, (members as u32 - 1) / 2]),
             heartbeat: Timing::default().heartbeat * pick(rng, &[1, 3, 3, 3]),
+            buffer_bytes: pick(rng, &[1_000, 256 << 20, 256 << 20]),
+            held_bytes: pick(rng, &[None, None, None, Some(300)]),
         };
         let heartbeat = drawn.heartbeat / drawn.haste;
         let drawn = Self {
@@ -154,6 +160,10 @@ impl fmt::Display for ClusterOptions {
         write!(f, " heartbeat {} ms", self.heartbeat.as_millis())?;
         write!(f, " tick {} ms", self.tick.as_millis())?;
         write!(f, " hz {}", self.hz)?;
+        write!(f, " buffer {} B", self.buffer_bytes)?;
+        if let Some(held) = self.held_bytes {
+            write!(f, " held {held} B")?;
+        }
         write!(f, " clients {}", self.clients)?;
         write!(f, " pause {} ms", self.pause_max.as_millis())?;
         write!(f, " troubles {}", self.troubles)?;

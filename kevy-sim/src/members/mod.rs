@@ -43,6 +43,11 @@ pub(crate) fn number_of(name: &str) -> Option<usize> {
     NAMES.iter().position(|known| *known == name)
 }
 
+/// Any number below `count` but `one`.
+pub(crate) fn other_than(one: usize, count: usize, rng: &mut Rng) -> usize {
+    (one + 1 + rng.below(count as u64 - 1) as usize) % count
+}
+
 /// What is played on the members.
 pub(crate) trait Scene: Sized + 'static {
     /// What clients share.
@@ -104,9 +109,9 @@ pub(crate) fn member<P: Scene>(
 ) -> Node {
     let (context, cluster) = (play.context(), play.options());
     let mut options = (*context.options).clone();
-    options.seed = Rng::from_seed(options.seed ^ (number as u64 + 1) << 24).next_u64();
+    options.seed = seed_of(play, number);
     options.drift_ppm = cluster.drifts_ppm[number];
-    options.unix_offset_millis = (options.seed % 100_000) as i64 - 50_000;
+    options.unix_offset_millis = unix_offset_millis(play, number);
     options.disk = Some(cluster.disks[number]);
     let disk = SimulatedDisk::new(options.seed ^ 0xf11e, cluster.disks[number].faults);
     let equipment = equip(disk);
@@ -122,6 +127,22 @@ pub(crate) fn member<P: Scene>(
         make_shard: equipment.make_shard,
         options: Rc::new(options),
     }
+}
+
+/// The clocks of a member.
+pub(crate) fn clock_of(play: &impl Scene, member: usize) -> NodeClock {
+    NodeClock::new(
+        play.options().drifts_ppm[member],
+        unix_offset_millis(play, member),
+    )
+}
+
+fn seed_of(play: &impl Scene, member: usize) -> u64 {
+    Rng::from_seed(play.context().options.seed ^ (member as u64 + 1) << 24).next_u64()
+}
+
+fn unix_offset_millis(play: &impl Scene, member: usize) -> i64 {
+    (seed_of(play, member) % 100_000) as i64 - 50_000
 }
 
 /// The settings that all members have, whatever they are for.

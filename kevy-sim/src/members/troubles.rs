@@ -1,6 +1,6 @@
 //! What goes wrong with members and links, one thing after another and several at once, until everything is healed.
 
-use super::{Scene, What, name_of};
+use super::{Scene, What, name_of, other_than};
 use crate::marks::Mark;
 use crate::swarm::pick;
 use crate::trace::Event;
@@ -77,6 +77,11 @@ impl<P: Scene> Troubles<P> {
             closed: Vec::new(),
             closed_until: Duration::ZERO,
         };
+        for node in nodes {
+            node.hooks
+                .loss_permille
+                .set(node.options.faults.loss_permille);
+        }
         troubles.next_at = now + troubles.gap();
         troubles
     }
@@ -252,9 +257,7 @@ impl<P: Scene> Troubles<P> {
     }
 
     pub(crate) fn break_one_link(&mut self, sim: &World, member: usize) {
-        let members = self.nodes.len() as u64;
-        let step = 1 + self.rng.below(members - 1);
-        let other = (member as u64 + step) % members;
+        let other = other_than(member, self.nodes.len(), &mut self.rng);
         let again = pick(&mut self.rng, &[0, 0, 4]);
         self.cut(sim, member, 1 << other, again);
     }
@@ -334,6 +337,7 @@ impl<P: Scene> Troubles<P> {
         }
         for node in &self.nodes {
             node.hooks.stopped_until.set(Duration::ZERO);
+            node.hooks.loss_permille.set(0);
             if let Some(disk) = &node.disk {
                 disk.set_faults(DiskFaults::default());
             }

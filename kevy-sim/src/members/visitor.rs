@@ -1,7 +1,7 @@
 //! A client that goes from member to member. Links between clients and members are always good: a member that is cut off from all
 //! others keeps its clients, and must not tell them what is not true.
 
-use super::{Scene, name_of};
+use super::{Scene, name_of, other_than};
 use crate::client::{Client, Context, Failure};
 use crate::reply::{Reply, Request};
 use crate::world::{sleep, timeout};
@@ -50,9 +50,8 @@ impl<P: Scene> Visitor<P> {
 
     /// Goes to some other member.
     pub(crate) fn go_elsewhere(&mut self) {
-        let members = self.play.options().members as u64;
-        let step = 1 + self.rng.below(members - 1);
-        self.go_to(((self.node as u64 + step) % members) as usize);
+        let other = other_than(self.node, self.play.options().members, &mut self.rng);
+        self.go_to(other);
     }
 
     /// Sends requests to the member and returns all replies; nothing if they did not all come in time.

@@ -1,7 +1,7 @@
 //! Who moves scopes, and sometimes thinks better of it.
 
 use super::Play;
-use crate::members::{Scene, Visitor, name_of};
+use crate::members::{Scene, Visitor, name_of, other_than};
 use crate::reply::request;
 use crate::world::{TaskSet, sleep};
 use kevy_proto::rng::Rng;
@@ -32,12 +32,6 @@ impl Order {
             abort_after: (rng.below(3) == 0).then_some(Duration::from_millis(millis)),
         }
     }
-}
-
-/// Any of the members but this one.
-pub(super) fn other_than(member: usize, members: usize, rng: &mut Rng) -> usize {
-    let further = 1 + rng.below(members as u64 - 1) as usize;
-    (member + further) % members
 }
 
 /// Moves scopes as it is told, and now and then as it likes.

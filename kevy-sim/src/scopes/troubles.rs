@@ -1,7 +1,8 @@
 //! What goes wrong with members that share out who writes what: mostly in the midst of a move.
 
 use super::Play;
-use super::administrator::{Order, other_than};
+use super::administrator::Order;
+use crate::members::other_than;
 use crate::members::{Remedy, Scene};
 use crate::world::World;
 use std::time::Duration;

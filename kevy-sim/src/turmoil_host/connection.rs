@@ -1,7 +1,8 @@
 //! One connection of a simulated node: two bounded buffers between the shard, which never waits, and two tasks that wait for
 //! the network.
 
-use crate::swarm::Options;
+use super::Process;
+use crate::marks::Mark;
 use crate::world::{Bell, Task, rest_of_step, sleep, spawn, timeout};
 use bytes::{Buf, BytesMut};
 use kevy_node::host::{Event, Received, Sent, Slot};
@@ -24,6 +25,8 @@ const READ_BYTES: usize = 512;
 
 /// The most that a segment holds, as on Ethernet.
 const SEGMENT_BYTES: usize = 1460;
+/// When a lost segment is sent again for the first time: Linux's least retransmission timeout.
+const RETRANSMIT_AFTER: Duration = Duration::from_millis(200);
 /// One of so many segments ends early, anywhere.
 const CUT_ONE_IN: u64 = 8;
 
@@ -135,14 +138,14 @@ impl Connection {
         slot: Slot,
         stream: TcpStream,
         inbox: Rc<Inbox>,
-        options: &Options,
+        process: &Rc<Process>,
         rng: &mut Rng,
     ) -> Rc<Self> {
         let connection = Rc::new(Self {
             slot,
             inbox,
-            buffer_bytes: options.socket_bytes,
-            chunk_bytes: options.chunk_bytes,
+            buffer_bytes: process.options.socket_bytes,
+            chunk_bytes: process.options.chunk_bytes,
             state: RefCell::default(),
             room: Bell::default(),
             work: Bell::default(),
@@ -150,6 +153,7 @@ impl Connection {
         let (read_half, write_half) = stream.into_split();
         let reader = spawn(read(Rc::clone(&connection), read_half));
         spawn(write(
+            Rc::clone(process),
             Rc::clone(&connection),
             write_half,
             Rng::from_seed(rng.next_u64()),
@@ -360,6 +364,16 @@ fn consume(buffer: &mut BytesMut, count: usize) {
     }
 }
 
+/// Waits for as long as a segment is lost and sent again. All that is behind it waits, too; other connections overtake it.
+async fn retransmit(process: &Process, rng: &mut Rng) {
+    let mut after = RETRANSMIT_AFTER;
+    while rng.below(1000) < process.hooks.loss_permille.get() {
+        process.marks.meet(Mark::SegmentLost);
+        sleep(after).await;
+        after *= 2;
+    }
+}
+
 async fn read(connection: Rc<Connection>, mut half: OwnedReadHalf) {
     let mut buffer = [0; READ_BYTES];
     loop {
@@ -376,9 +390,16 @@ async fn read(connection: Rc<Connection>, mut half: OwnedReadHalf) {
     }
 }
 
-async fn write(connection: Rc<Connection>, mut half: OwnedWriteHalf, mut rng: Rng, reader: Task) {
+async fn write(
+    process: Rc<Process>,
+    connection: Rc<Connection>,
+    mut half: OwnedWriteHalf,
+    mut rng: Rng,
+    reader: Task,
+) {
     let mut piece = Vec::new();
     while connection.next_output(&mut piece, &mut rng).await {
+        retransmit(&process, &mut rng).await;
         if connection.send_piece(&mut half, &piece).await.is_err() {
             connection.broke();
             break;

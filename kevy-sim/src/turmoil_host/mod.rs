@@ -122,6 +122,8 @@ pub type OnReplaced = Rc<dyn Fn(&str, &SimulatedDisk)>;
 pub struct Hooks {
     /// Until when, in true time, no shard takes a turn: the process is stopped, its kernel is not.
     pub stopped_until: Rc<Cell<Duration>>,
+    /// Of 1,000 segments that the node sends, how many are lost at present.
+    pub loss_permille: Rc<Cell<u64>>,
     /// Is shown what the node has just given to a connection of a client.
     pub on_reply: Option<OnReply>,
     /// Is shown what the node has just said to another about elections.

@@ -116,12 +116,11 @@ impl ShardHost {
         let inbox = Rc::clone(&self.process.inboxes[self.shard.index()]);
         while let Some(arrival) = inbox.arrivals.borrow_mut().pop_front() {
             let slot = self.free_slot();
-            let options = Rc::clone(&self.process.options);
             let connection = Connection::start(
                 slot,
                 arrival.stream,
                 Rc::clone(&inbox),
-                &options,
+                &self.process,
                 &mut self.rng,
             );
             if let Door::Upstream(number) = arrival.peer.door {

@@ -98,11 +98,11 @@ impl Election {
     ) -> Self {
         let ballot = match memory {
             Memory::Ballot(ballot) => Some(ballot),
-            Memory::Lost if config.mutation == Mutation::BlankVotes => Some(Ballot::default()),
+            Memory::Lost if config.mutation.is(Mutation::BlankVotes) => Some(Ballot::default()),
             Memory::Lost => None,
         };
         let timing = config.timing;
-        let waits = config.mutation != Mutation::RestartDoesNotWait;
+        let waits = !config.mutation.is(Mutation::RestartDoesNotWait);
         let members = config.membership.members().len();
         let mut election = Self {
             config: Shared(Arc::new(config)),
@@ -295,7 +295,7 @@ impl Election {
     }
 
     fn mutated(&self, mutation: Mutation) -> bool {
-        self.config.0.mutation == mutation
+        self.config.0.mutation.is(mutation)
     }
 
     fn timing(&self) -> Timing {

@@ -210,6 +210,16 @@ impl Shard {
         replication.is_some_and(|r| r.is_replica() || r.fence.is_some())
     }
 
+    /// Only a mutant of the simulator does.
+    fn ignores_epochs(&self) -> bool {
+        let member = self.config.election;
+        member.is_some_and(|member| {
+            member
+                .mutation
+                .is(kevy_elect::Mutation::IgnoreEpochInHandshake)
+        })
+    }
+
     /// How this shard's source is set up.
     fn source_config(&self) -> SourceConfig {
         let settings = &self.settings.replication;
@@ -218,6 +228,7 @@ impl Shard {
             port: Some(self.settings.server.port),
             backlog_bytes: (settings.replication_buffer_size / u64::from(shards)) as usize,
             reconnect_window: Duration::from_millis(settings.reconnect_window_ms),
+            ignores_epochs: self.ignores_epochs(),
             ..SourceConfig::new(self.id, shards)
         }
     }
@@ -256,6 +267,7 @@ impl Shard {
             share,
             port: Some(self.settings.server.port),
             held_bytes: config.held_bytes.unwrap_or(usual.held_bytes),
+            ignores_epochs: self.ignores_epochs(),
             ..usual
         }
     }

@@ -125,7 +125,8 @@ impl Sink {
             && (history.is_unknown()
                 || judge(&history, position, u64::MAX) == Continuity::Continues)
             && history.tip().is_none_or(|tip| tip.epoch == terms.epoch);
-        if !fits {
+        let is_mutant = cfg!(feature = "mutations") && self.config.ignores_epochs;
+        if !fits && !is_mutant {
             return self.distrust(SinkReport::HistoryMismatch, now);
         }
         position.history = history.clone();

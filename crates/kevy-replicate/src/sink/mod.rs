@@ -63,6 +63,9 @@ pub struct SinkConfig {
     pub held_bytes: usize,
     /// What is refused of a primary.
     pub limits: StreamLimits,
+    /// A mistake on purpose, with the feature `mutations`: handshakes go by offsets alone.
+    #[doc(hidden)]
+    pub ignores_epochs: bool,
 }
 
 impl SinkConfig {
@@ -80,6 +83,7 @@ impl SinkConfig {
             reconnect_max: Duration::from_secs(5),
             held_bytes: 16 << 20,
             limits: StreamLimits::default(),
+            ignores_epochs: false,
         }
     }
 }

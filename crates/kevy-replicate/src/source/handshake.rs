@@ -113,8 +113,9 @@ impl Source {
         let found = self
             .history
             .judge(handshake.history, handshake.epoch, handshake.from, last);
+        let is_mutant = cfg!(feature = "mutations") && self.config.ignores_epochs;
         let continues = !handshake.full
-            && found == Continuity::Continues
+            && (found == Continuity::Continues || is_mutant)
             && self.backlog.frames_from(handshake.from).is_ok();
         self.attach(link, handshake, continues, now);
         if let Continuity::Forked { common } = found {

@@ -53,6 +53,9 @@ pub struct SourceConfig {
     pub link_timeout: Duration,
     /// The most replicas, gone ones that are remembered included.
     pub max_replicas: usize,
+    /// A mistake on purpose, with the feature `mutations`: handshakes go by offsets alone.
+    #[doc(hidden)]
+    pub ignores_epochs: bool,
 }
 
 impl SourceConfig {
@@ -66,6 +69,7 @@ impl SourceConfig {
             reconnect_window: Duration::from_mins(1),
             link_timeout: Duration::from_mins(1),
             max_replicas: 64,
+            ignores_epochs: false,
         }
     }
 }

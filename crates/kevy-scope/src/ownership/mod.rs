@@ -323,7 +323,7 @@ impl Ownership {
     }
 
     fn mutated(&self, mutation: Mutation) -> bool {
-        self.config.mutation == mutation
+        cfg!(feature = "mutations") && self.config.mutation == mutation
     }
 
     fn member(&self, id: &NodeId) -> Option<usize> {
