@@ -53,10 +53,10 @@ pub(crate) struct Due {
 }
 
 /// What a candidate is answered.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Answer {
-    /// It has the vote of this epoch. `rank`: how far it said it was.
-    Accept { epoch: Epoch, rank: Rank },
+    /// It has the vote of this epoch. `positions`: how far it said it was.
+    Accept { epoch: Epoch, positions: Positions },
     /// It has it not.
     Refuse { offered: Epoch, reason: Refusal },
 }

@@ -67,8 +67,8 @@ pub enum Message {
     Durable(Vec<u64>),
     /// These will not get to enough replicas in time.
     Unreplicated(Vec<u64>),
-    /// What this connection asked for was done, and will not get to enough replicas in time: close it.
-    Disconnect(Option<Slot>, Option<ConnectionId>),
+    /// Writes of the sender will not get to enough replicas in time: close every connection whose reply may tell of them.
+    Disconnect,
     /// Say when every transaction of yours so far is durable everywhere, for my snapshot of this number; `AllSettled` answers.
     /// Its epoch comes with it.
     AwaitSettled(u64, u64),

@@ -247,7 +247,8 @@ impl Shard {
 
     /// Begins a turn at `now`, and does what has become due.
     pub fn handle_time(&mut self, now: Now) {
-        self.now = now;
+        let before = std::mem::replace(&mut self.now, now);
+        self.disconnect_if_overslept(before.monotonic);
         self.advance_epoch();
         self.end_pause_if_due();
         self.end_overdue_waits();
@@ -556,15 +557,6 @@ impl Shard {
         if let Some(mut session) = self.take_session(slot) {
             self.forget(&mut session);
             self.to_close.push_back(slot);
-        }
-    }
-
-    /// Closes a connection, if it is still that one.
-    fn disconnect(&mut self, slot: Option<Slot>, connection: Option<ConnectionId>) {
-        if let Some(slot) = slot
-            && self.session(slot).map(|session| session.id) == connection
-        {
-            self.close(slot);
         }
     }
 

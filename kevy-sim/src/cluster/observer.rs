@@ -49,6 +49,8 @@ struct Seen {
     ballots: Vec<(Vec<u8>, Option<Ballot>)>,
     /// By member: it says that it has no copy that counts.
     hollow: Vec<bool>,
+    /// By member: it says that its copy is a mixture.
+    mixed: Vec<bool>,
     /// By member: its newest epoch and the vote in it.
     votes: Vec<Option<(u64, Vote)>>,
     moments: Vec<Moment>,
@@ -63,6 +65,7 @@ impl Observer {
             ballots: vec![(Vec::new(), None); members],
             votes: vec![None; members],
             hollow: vec![false; members],
+            mixed: vec![false; members],
             ..Seen::default()
         };
         Self {
@@ -127,8 +130,10 @@ impl Observer {
     /// Whether those that have a copy that counts, or none to lose, are no majority: then nobody can be elected, for ever.
     pub(super) fn needs_operator(&self) -> bool {
         let seen = self.seen.borrow();
-        let whole = seen.hollow.iter().filter(|is_hollow| !**is_hollow).count();
-        whole <= seen.hollow.len() / 2
+        let members = seen.hollow.len();
+        let whole = (0..members).filter(|member| !seen.hollow[*member] && !seen.mixed[*member]);
+        // Mixtures alone are no reason: the primary that they came from can make them whole.
+        seen.hollow.contains(&true) && whole.count() <= members / 2
     }
 
     fn become_role(&self, member: usize, role: Role, epoch: u64) {
@@ -165,6 +170,9 @@ impl Observer {
             || (text.starts_with("learned that epoch") && epoch_in(text) > 0)
         {
             self.seen.borrow_mut().hollow[member] = true;
+        }
+        if let Some(how) = text.strip_prefix("the copy is a mixture ") {
+            self.seen.borrow_mut().mixed[member] = how.starts_with("for now");
         }
         if text.starts_with("the copy is whole again") {
             self.seen.borrow_mut().hollow[member] = false;
@@ -259,6 +267,7 @@ impl Observer {
 
     pub(super) fn crashed(&self, at: Duration, member: usize, is_wiped: bool) {
         self.become_role_at(at, member, Role::Down, 0);
+        self.seen.borrow_mut().mixed[member] = false;
         if is_wiped {
             let mut seen = self.seen.borrow_mut();
             seen.votes[member] = None;

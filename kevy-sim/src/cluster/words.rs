@@ -217,7 +217,12 @@ impl Words {
         }
         let supporters = self.supporters.entry((epoch, candidate)).or_default();
         supporters.extend([word.from, candidate]);
+        // A majority without this member was free of promises, so the lease is over: its late vote only helps to catch up.
+        let is_decided = supporters.len() - 1 > self.tellers.len() / 2;
         self.look_for_copy(word, positions)?;
+        if is_decided {
+            return Ok(());
+        }
         self.look_for_promises(word, epoch)
     }
 
@@ -226,7 +231,7 @@ impl Words {
         let million = 1_000_000.0;
         let rate = 1.0 + teller.drift_ppm as f64 / million;
         let binds_for = self.timing.down_after.div_f64(rate);
-        let binding = teller.promises.range(self.given_up + 1..epoch);
+        let binding = teller.promises.range(epoch.min(self.given_up + 1)..epoch);
         for (promised, Promise { leader, since }) in binding {
             // A millisecond is what timers are rounded to.
             let until = *since + binds_for;

@@ -283,7 +283,7 @@ impl Inner {
             | Message::Opened
             | Message::Ready
             | Message::Unreplicated(_)
-            | Message::Disconnect(..)
+            | Message::Disconnect
             | Message::StopAsking(_)
             | Message::AskHowFar(_)
             | Message::HowFar(..)
@@ -364,7 +364,7 @@ pub fn kind(message: &Message) -> &'static str {
         Message::ScriptNeedsAll(_) => "script-needs-all",
         Message::Slow(_) => "slow",
         Message::Unreplicated(_) => "unreplicated",
-        Message::Disconnect(..) => "disconnect",
+        Message::Disconnect => "disconnect",
         Message::ToNode(_) => "to-node",
         Message::FromNode(_) => "from-node",
         Message::Scope(_) => "scope",

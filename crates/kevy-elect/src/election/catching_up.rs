@@ -12,6 +12,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use kevy_proto::election::{NodeId, Positions, ShardPosition};
 use kevy_proto::ids::ShardId;
+use kevy_proto::replication::Epoch;
 use kevy_proto::time::Instant;
 
 /// How the voters stand to what is here.
@@ -104,7 +105,7 @@ impl Election {
         }
     }
 
-    /// What voters that are heard have beyond what is here, and who else has it.
+    /// What voters that are heard have beyond what is here, and which of them.
     fn missing(&self) -> Vec<Missing> {
         let Role::Elected(catching) = &self.role else {
             return Vec::new();
@@ -124,24 +125,18 @@ impl Election {
         missing.collect()
     }
 
-    /// Who is heard and has a shard as far as this, voters or not.
+    /// The voters that are heard and have a shard exactly as far as this. Who is further may have a part of a transaction whose
+    /// other parts are not fetched.
     fn holders(
         &self,
         shard: usize,
         target: ShardPosition,
         accepted: &BTreeMap<usize, Positions>,
     ) -> Vec<NodeId> {
-        let of = |positions: Option<&Positions>| positions?.shards().get(shard).copied();
-        let reached = |index: usize| {
-            let peer = &self.peers[index];
-            let said = of(accepted.get(&index)).max(of(peer.positions.as_ref()));
-            let said = said.filter(|said| *said >= target && !peer.down)?;
-            Some((said, index))
-        };
-        let mut holders: Vec<_> = self.others().filter_map(reached).collect();
-        holders.sort_by(|(one, _), (other, _)| other.cmp(one));
-        let ids = holders.into_iter().map(|(_, index)| self.id_of(index));
-        ids.collect()
+        let holders = accepted.iter().filter(|(index, positions)| {
+            positions.shards().get(shard) == Some(&target) && !self.peers[**index].down
+        });
+        holders.map(|(index, _)| self.id_of(*index)).collect()
     }
 
     /// Tells the owner what to fetch, if that is more than, or from others than, it knows.
@@ -189,6 +184,13 @@ impl Election {
         self.effects.push_back(Effect::OpenWrites { epoch });
         for index in self.others() {
             self.peers[index].due.heartbeat = true;
+        }
+    }
+
+    /// The owner cannot open writes in `epoch` after all: it is given up, if this member still leads it.
+    pub fn resign(&mut self, epoch: Epoch, now: Instant) {
+        if self.role.leads() && self.epoch() == epoch {
+            self.give_up(now);
         }
     }
 

@@ -142,7 +142,7 @@ impl Election {
         }
         self.resigned = self.resigned.max(epoch);
         self.release_leader(now);
-        if self.role == Role::Follower(None) && self.is_free(now) {
+        if self.role == Role::Follower(None) && self.is_free(now) && !self.is_mixed() {
             self.stand(now);
         }
     }

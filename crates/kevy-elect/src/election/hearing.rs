@@ -175,7 +175,7 @@ impl Election {
         let echo = heartbeat
             .echo
             .and_then(|echo| self.rounds.sent_at(echo.round));
-        let whole = echo.is_some() && self.positions.covers(&heartbeat.positions);
+        let whole = echo.is_some() && self.counted_positions().covers(&heartbeat.positions);
         let Some(ballot) = self.ballot.filter(|ballot| ballot.hollow && whole) else {
             return;
         };

@@ -64,6 +64,8 @@ pub struct Election {
     /// Before it, this member neither votes nor stands: it may be bound by what it has forgotten.
     vote_from: Instant,
     positions: Positions,
+    /// While the shards hold a mixture that no primary had: how far they were before.
+    before_mixture: Option<Positions>,
     /// In the order of the table; the own place is not used.
     peers: Vec<Peer>,
     rounds: Rounds,
@@ -114,6 +116,7 @@ impl Election {
             handed: None,
             vote_from: if waits { now + timing.down_after } else { now },
             positions,
+            before_mixture: None,
             peers: (0..members).map(|_| Peer::new(now)).collect(),
             rounds: Rounds::new(entropy, timing.rounds()),
             next_round: now,
@@ -218,6 +221,28 @@ impl Election {
     pub fn handle_positions(&mut self, positions: Positions, now: Instant) {
         self.positions = positions;
         self.advance(now);
+    }
+
+    /// The shards may hold halves of transactions from now on, and acknowledge nothing beyond `before`, where they were until
+    /// now; `None`: they are whole again.
+    ///
+    /// Nobody must begin a branch on a mixture, or on a shard that was fetched from one. So such a member is not elected, and
+    /// votes only for who needs nothing of it.
+    pub fn handle_mixture(&mut self, before: Option<Positions>, now: Instant) {
+        self.before_mixture = before;
+        self.count_votes(now);
+        self.advance(now);
+    }
+
+    /// Whether the shards hold a [mixture](Election::handle_mixture).
+    pub fn is_mixed(&self) -> bool {
+        self.before_mixture.is_some()
+    }
+
+    /// How far this member counts as being. An elected one makes its own mixture whole by catching up.
+    fn counted_positions(&self) -> &Positions {
+        let before = self.before_mixture.as_ref().filter(|_| !self.role.leads());
+        before.unwrap_or(&self.positions)
     }
 
     /// Does what is due because something has changed or time has passed.

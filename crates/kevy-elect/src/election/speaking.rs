@@ -31,7 +31,7 @@ impl Election {
     fn next_message(&mut self, index: usize, now: Instant) -> Option<Message> {
         let due = &mut self.peers[index].due;
         if let Some(answer) = due.answer.take() {
-            return Some(self.answer(answer));
+            return Some(self.answer(&answer));
         }
         if let Some(epoch) = due.handover.take() {
             return Some(Message::Handover(Handover { epoch }));
@@ -40,18 +40,18 @@ impl Election {
             return Some(Message::Offer(Offer {
                 epoch: self.epoch(),
                 resigned: self.announced(),
-                positions: self.positions.clone(),
+                positions: self.counted_positions().clone(),
             }));
         }
         let due = core::mem::take(&mut self.peers[index].due.heartbeat);
         due.then(|| Message::Heartbeat(self.heartbeat(index, now)))
     }
 
-    fn answer(&self, answer: Answer) -> Message {
-        match answer {
+    fn answer(&self, answer: &Answer) -> Message {
+        match *answer {
             Answer::Accept { epoch, .. } => Message::Accept(Accept {
                 epoch,
-                positions: self.positions.clone(),
+                positions: self.counted_positions().clone(),
             }),
             Answer::Refuse { offered, reason } => Message::Refuse(Refuse {
                 epoch: self.epoch(),
@@ -71,7 +71,7 @@ impl Election {
             resigned: self.announced(),
             free: self.is_free(now),
             blank: self.ballot.is_none(),
-            positions: self.positions.clone(),
+            positions: self.counted_positions().clone(),
             stream_port: self.config.0.stream_port,
         }
     }

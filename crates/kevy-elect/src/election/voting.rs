@@ -6,7 +6,7 @@ use crate::role::Candidacy;
 use crate::{Effect, Mutation, Report, Role};
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
-use kevy_proto::election::{Accept, Ballot, NodeId, Offer, Positions, Rank, Refusal, Refuse, Vote};
+use kevy_proto::election::{Accept, Ballot, NodeId, Offer, Positions, Refusal, Refuse, Vote};
 use kevy_proto::replication::Epoch;
 use kevy_proto::time::Instant;
 
@@ -30,7 +30,7 @@ impl Election {
         let down_after = self.timing().down_after;
         let supports = |index: &usize| self.peers[*index].supports(now, down_after);
         let votes = || self.others().filter(supports).count() + 1;
-        if waits && self.is_free(now) && votes() >= self.quorum() {
+        if waits && self.is_free(now) && !self.is_mixed() && votes() >= self.quorum() {
             self.willing_since = self.willing_since.or(Some(now));
         } else {
             self.willing_since = None;
@@ -125,9 +125,9 @@ impl Election {
         let judged = self.judge(from, offer, now);
         let (candidate, epoch) = (self.id_of(from), offer.epoch);
         let answer = match judged {
-            Ok(rank) => {
+            Ok(positions) => {
                 self.vote(candidate, now);
-                Answer::Accept { epoch, rank }
+                Answer::Accept { epoch, positions }
             }
             Err(reason) => {
                 self.report(Report::VoteRefused {
@@ -146,7 +146,7 @@ impl Election {
 
     /// Whether a candidate gets this member's vote. A member that is bound to a primary does not even take the candidate's epoch:
     /// whoever cannot hear the primary shall not depose it for those who can.
-    fn judge(&mut self, from: usize, offer: &Offer, now: Instant) -> Result<Rank, Refusal> {
+    fn judge(&mut self, from: usize, offer: &Offer, now: Instant) -> Result<Positions, Refusal> {
         let Some(ballot) = self.ballot else {
             return Err(Refusal::Blank);
         };
@@ -167,17 +167,16 @@ impl Election {
             self.adopt(offer.epoch, Vote::None, now);
         }
         let positions = self.fitting(from, &offer.positions);
-        let rank = positions.map(|positions| positions.rank());
-        let rank = rank.ok_or(Refusal::Behind)?;
+        let positions = positions.ok_or(Refusal::Behind)?;
         match self.ballot.map(|ballot| ballot.vote) {
             Some(Vote::For(other)) if other != candidate => Err(Refusal::Voted),
             // Also a vote that was withheld stays so, when it is asked for again. Who has joined the elected one's branch is further by that.
             Some(Vote::For(_) | Vote::None)
-                if self.is_behind(rank) && !self.has_joined(offer.epoch) =>
+                if self.is_behind(&positions) && !self.has_joined(offer.epoch) =>
             {
                 Err(Refusal::Behind)
             }
-            Some(Vote::For(_) | Vote::None) => Ok(rank),
+            Some(Vote::For(_) | Vote::None) => Ok(positions),
             Some(Vote::Unknown) | None => Err(Refusal::Voted),
         }
     }
@@ -201,8 +200,12 @@ impl Election {
         self.is_bound(now) || self.has_lease(now)
     }
 
-    fn is_behind(&self, rank: Rank) -> bool {
-        rank < self.positions.rank() && !self.mutated(Mutation::VoteForBehind)
+    fn is_behind(&self, candidate: &Positions) -> bool {
+        let is_behind = match &self.before_mixture {
+            Some(before) => !candidate.covers(before),
+            None => candidate.rank() < self.positions.rank(),
+        };
+        is_behind && !self.mutated(Mutation::VoteForBehind)
     }
 
     /// Whether a shard's state is of what the primary of `epoch` wrote.
@@ -229,12 +232,12 @@ impl Election {
     /// The shards may have come further than the candidate while the ballot was written: then the vote is spent, but not given.
     pub(super) fn withhold_votes(&mut self) {
         for index in self.others() {
-            let Some(Answer::Accept { epoch, rank }) = self.peers[index].due.answer else {
+            let Some(Answer::Accept { epoch, positions }) = &self.peers[index].due.answer else {
                 continue;
             };
-            if self.is_behind(rank) {
+            if self.is_behind(positions) {
                 self.peers[index].due.answer = Some(Answer::Refuse {
-                    offered: epoch,
+                    offered: *epoch,
                     reason: Refusal::Behind,
                 });
             }
@@ -269,7 +272,7 @@ impl Election {
             return;
         };
         let own = usize::from(self.durable == self.ballot);
-        if candidacy.accepted.len() + own >= self.quorum() {
+        if candidacy.accepted.len() + own >= self.quorum() && !self.is_mixed() {
             let accepted = candidacy.accepted.clone();
             self.win(accepted, now);
         }

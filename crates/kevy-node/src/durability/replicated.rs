@@ -6,11 +6,13 @@
 
 use crate::message::Message;
 use crate::replication::Role;
+use crate::session::Session;
 use crate::settings::AppendFsync;
 use crate::shard::Shard;
+use crate::transaction::Transaction;
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::Instant;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// What is logged and not on enough replicas.
@@ -150,7 +152,7 @@ impl Shard {
         replicated.waiting.clear();
         replicated.up_to = end;
         let is_lost = |position: u64| (from + 1..=end).contains(&position);
-        let gated = std::mem::take(&mut durability.gated);
+        durability.gated.clear();
         let mut lost: BTreeMap<ShardId, Vec<u64>> = BTreeMap::new();
         durability.acknowledgements.retain(|(position, id)| {
             let is_lost = is_lost(*position);
@@ -162,20 +164,42 @@ impl Shard {
         let held = std::mem::take(&mut durability.held_messages);
         tracing::warn!(
             shard = self.id.0,
-            clients = gated.len(),
             "writes could not be acknowledged in time, without enough replicas or without a lease: clients that wait for that are disconnected"
         );
+        // The gate is open from now on, so this has to be ahead of every reply, wherever that waits.
+        for shard in self.other_shards() {
+            self.send(shard, Message::Disconnect);
+        }
+        self.disconnect_unanswered();
+        self.disconnect(|session| {
+            session.replies.sendable().len() < session.replies.output().len()
+        });
         for (coordinator, sequences) in lost {
             self.send(coordinator, Message::Unreplicated(sequences));
         }
         for (_, to, message) in held {
-            if let Message::Replies(batch) = message {
-                let disconnect = Message::Disconnect(batch.slot, batch.connection);
-                self.send(to, disconnect);
-            } else {
-                self.send(to, message);
+            self.send(to, message);
+        }
+    }
+
+    /// Writes must not be acknowledged after all. A reply that tells of them may be at a gate, behind a client that it woke, in a
+    /// transaction, or behind an earlier reply: so everybody who waits for any is disconnected, but for those who only ask the node
+    /// something, as `FAILOVER` does.
+    pub(crate) fn disconnect_unanswered(&mut self) {
+        let transactions = self.transactions.values();
+        let asking: BTreeSet<_> = transactions
+            .filter_map(Transaction::asking_connection)
+            .collect();
+        self.disconnect(|session| {
+            session.replies.outstanding() > usize::from(asking.contains(&session.id))
+        });
+    }
+
+    fn disconnect(&mut self, is_concerned: impl Fn(&Session) -> bool) {
+        for slot in self.slots() {
+            if self.session(slot).is_some_and(&is_concerned) {
+                self.close(slot);
             }
         }
-        gated.into_iter().for_each(|slot| self.close(slot));
     }
 }

@@ -13,6 +13,7 @@
 
 mod ballot;
 mod links;
+mod mixture;
 mod part;
 mod report;
 mod steps;
@@ -23,13 +24,13 @@ pub(crate) use part::Part;
 
 use crate::settings::Settings;
 use crate::shard::Shard;
-use kevy_elect::{Config, Election, Memory, Mutation, Timing};
+use kevy_elect::{Config, Election, Memory, Missing, Mutation, Timing};
 use kevy_proto::election::{Ballot, Positions, ShardPosition};
 use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::replication::Epoch;
 use kevy_proto::time::Instant;
 pub(crate) use links::Links;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use steps::{Pursuit, Step};
 
@@ -74,6 +75,12 @@ pub(crate) struct Elector {
     ballot: Writing,
     /// What is being fetched.
     pursuit: Option<Pursuit>,
+    /// The furthest that each shard was told to fetch since this member was last elected, also from voters that are gone.
+    targets: Vec<Missing>,
+    /// In this run the shards have been told to take something from another member.
+    has_fetched: bool,
+    /// Where the shards were when they were last shown; empty while they are.
+    hidden_at: BTreeMap<ShardId, ShardPosition>,
     /// Who waits for a handover.
     asker: Option<(ShardId, TransactionId)>,
     /// What the shards know of the lease.
@@ -151,8 +158,10 @@ impl Shard {
             ..config
         };
         let mut memory = part.config.memory;
+        // Who is alone has acknowledged nothing but what its own recovery keeps, and nobody to copy from.
         if let Memory::Ballot(ballot) = &mut memory
             && is_lost
+            && config.membership.members().len() > 1
         {
             tracing::warn!(
                 "what this member had acknowledged is not known any more: it does not vote before its copy is whole"
@@ -171,6 +180,9 @@ impl Shard {
             sealed: Epoch(0),
             ballot: Writing::Nothing,
             pursuit: None,
+            targets: Vec::new(),
+            has_fetched: false,
+            hidden_at: BTreeMap::new(),
             asker: None,
             told_lease: None,
         }));

@@ -13,6 +13,10 @@ use std::time::Duration;
 /// How often a shard tells how far it is, at most, while nobody waits for it.
 const TELL_EVERY: Duration = Duration::from_millis(100);
 
+/// How late a shard may notice the end of its lease without having stood still: well within the margin that clocks at the bound of
+/// their drift leave, 100 ms.
+const PUNCTUAL_NANOS: u64 = 20_000_000;
+
 /// A shard's part in elections.
 #[derive(Debug)]
 pub(crate) struct Part {
@@ -58,12 +62,27 @@ impl Shard {
 
     /// Whether what was written may be acknowledged at this very moment.
     pub(crate) fn may_acknowledge(&self) -> bool {
-        if self.has_scopes() {
-            return self.may_acknowledge_scopes();
+        // Without leases the clock need not be read.
+        !(self.elects() || self.has_scopes()) || self.had_lease_at(self.clock())
+    }
+
+    /// Begins a turn; the last one was at `before`. Replies that passed another shard's gate under the lease may have lain in the
+    /// mesh while this shard stood still: if the lease ran out meanwhile they must not leave (T3).
+    pub(crate) fn disconnect_if_overslept(&mut self, before: Instant) {
+        let a_moment_ago =
+            Instant::from_nanos(self.now.monotonic.nanos.saturating_sub(PUNCTUAL_NANOS));
+        if before < a_moment_ago && self.had_lease_at(before) && !self.had_lease_at(a_moment_ago) {
+            self.disconnect_unanswered();
         }
-        self.part
-            .as_ref()
-            .is_none_or(|part| part.lease_end.is_some_and(|end| self.clock() < end))
+    }
+
+    /// Whether the leases that are known here cover this moment.
+    fn had_lease_at(&self, at: Instant) -> bool {
+        match (&self.scoping, &self.part) {
+            (Some(scoping), _) => scoping.may_acknowledge(at),
+            (None, Some(part)) => part.lease_end.is_some_and(|end| at < end),
+            (None, None) => true,
+        }
     }
 
     /// For how long there has been no lease, on a node that had one.
@@ -89,14 +108,15 @@ impl Shard {
         }
     }
 
-    /// How far this shard is: the branch that its state is of, and how many entries led to it.
+    /// How far this shard is: the epoch of its last entry, and how many there are. The first entry of an epoch is a transaction
+    /// over all shards, so in a whole state they all have the same.
     fn election_position(&self) -> ShardPosition {
         let Some(replication) = &self.replication else {
             return ShardPosition::default();
         };
         let source = &replication.source;
         let offset = source.last_offset();
-        let branch = source.history().branch_at(offset);
+        let branch = source.history().branch_of_entry(offset);
         let epoch = branch.map_or(Epoch(0), |branch| branch.epoch);
         ShardPosition { epoch, offset }
     }

@@ -77,6 +77,7 @@ impl Shard {
             ),
             ("election_members", membership.members().len().to_string()),
             ("election_quorum", membership.quorum().to_string()),
+            ("election_mixed", u8::from(election.is_mixed()).to_string()),
             ("election_lease", u8::from(has_lease).to_string()),
             ("election_down", down.join(",")),
         ]

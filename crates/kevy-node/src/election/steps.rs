@@ -82,8 +82,21 @@ impl Elector {
         })
     }
 
+    /// A shard begins to fetch.
+    fn aim_at(&mut self, lack: &Missing) {
+        self.has_fetched = true;
+        match self
+            .targets
+            .iter_mut()
+            .find(|known| known.shard == lack.shard)
+        {
+            Some(known) => known.target = known.target.max(lack.target),
+            None => self.targets.push(lack.clone()),
+        }
+    }
+
     /// Whether every shard has come as far as it must.
-    fn has_reached(&self, missing: &[Missing]) -> bool {
+    pub(super) fn has_reached(&self, missing: &[Missing]) -> bool {
         missing.iter().all(|missing| {
             let position = self.positions.get(missing.shard.index());
             position.is_some_and(|position| *position >= missing.target)
@@ -147,6 +160,7 @@ impl Shard {
         match step {
             Step::Persist(ballot) if elector.sealed < ballot.epoch => {
                 elector.pursuit = None;
+                elector.targets.clear();
                 self.begin_decided_change(Next::Rest);
             }
             Step::Persist(ballot) => {
@@ -158,6 +172,7 @@ impl Shard {
             }
             Step::Follow(id, epoch) => {
                 if let Some(upstream) = elector.upstream_of(&id) {
+                    elector.has_fetched = true;
                     self.begin_decided_change(Next::Follow(upstream, epoch));
                 } else {
                     tracing::error!("{id} does not say where it streams its log");
@@ -200,6 +215,7 @@ impl Shard {
         for lack in &missing {
             let mut holders = lack.holders.iter();
             if let Some(upstream) = holders.find_map(|id| elector.upstream_of(id)) {
+                elector.aim_at(lack);
                 told.push((lack.shard, upstream));
             } else {
                 tracing::warn!(shard = lack.shard.0, "nobody has what is missing");
@@ -216,17 +232,20 @@ impl Shard {
 
     /// Tells the election when everything was fetched, and makes a state that the primary had.
     pub(super) fn check_caught_up(&mut self, now: Instant) {
-        let is_sound = self
-            .node_mut()
-            .is_some_and(|node| node.is_sound() && node.is_sound_once_stopped());
+        if !self.is_catching_up() {
+            return;
+        }
+        let is_whole = self.has_fetched_all()
+            || self
+                .node_mut()
+                .is_some_and(|node| node.is_sound() && node.is_sound_once_stopped());
         let Some(elector) = self.elector_mut() else {
             return;
         };
         let Some(pursuit) = &elector.pursuit else {
             return;
         };
-        let fetches = !pursuit.missing.is_empty();
-        if elector.has_reached(&pursuit.missing) && (is_sound || !fetches) {
+        if elector.has_reached(&pursuit.missing) && is_whole {
             elector.pursuit = None;
             let positions = elector.positions();
             elector.election.handle_caught_up(positions, now);

@@ -12,6 +12,7 @@
 use super::RoleWish;
 use super::Upstream;
 use super::node::{NodeMessage, ShardMessage};
+use crate::durability::Commit;
 use crate::shard::Shard;
 use kevy_proto::election::NodeId;
 use kevy_proto::ids::{ShardId, TransactionId};
@@ -389,6 +390,7 @@ impl Shard {
     fn lead_if_sound(&mut self, epoch: Epoch) {
         let shards = self.shards();
         let branch = self.draw_branch();
+        let has_fetched_all = self.has_fetched_all();
         let Some(node) = self.node_mut() else {
             return;
         };
@@ -398,11 +400,31 @@ impl Shard {
                 "the data is not complete: wait until master_link_status is up, and try again",
             );
         }
+        if !node.is_sound_once_stopped() && !has_fetched_all {
+            // A voter that had been given up on has sent something after all.
+            self.resign(epoch);
+            return self.end_change(Ok(()));
+        }
         node.restart(shards);
         if let Some(change) = &mut node.change {
             change.step = Step::Beginning { left: shards };
         }
-        self.tell_shards(&ShardMessage::Lead { branch, epoch });
+        self.note_whole();
+        let opening = self.opening();
+        self.tell_shards(&ShardMessage::Lead {
+            branch,
+            epoch,
+            opening,
+        });
+    }
+
+    /// The empty transaction over all shards with which an elected member begins.
+    fn opening(&mut self) -> Option<Commit> {
+        if !self.elects() {
+            return None;
+        }
+        let id = self.new_transaction_id();
+        self.commit_of(id, (0..self.shards()).map(ShardId).collect())
     }
 }
 

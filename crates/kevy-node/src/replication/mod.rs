@@ -165,7 +165,7 @@ impl Replication {
         }
     }
 
-    fn sink_mut(&mut self) -> Option<&mut Sink> {
+    pub(crate) fn sink_mut(&mut self) -> Option<&mut Sink> {
         match &mut self.role {
             Role::Primary => None,
             Role::Replica(following) => Some(&mut following.sink),

@@ -109,6 +109,8 @@ pub enum ShardMessage {
         branch: HistoryId,
         /// The epoch it is written in.
         epoch: Epoch,
+        /// The transaction over all shards that opens an epoch, if this node was elected.
+        opening: Option<Commit>,
     },
     /// Keep parts up to this offset, if they are still those of this generation; answer.
     Prepare {
@@ -190,6 +192,17 @@ impl Node {
             && self.next.is_none()
     }
 
+    /// What is to be let go next. A voter's snapshot does not name the transactions in it, so their other parts would wait for ever:
+    /// an elected member that shows nothing anyway applies all as it comes.
+    fn poll_release(&mut self, is_catching_up: bool) -> Option<Release> {
+        if is_catching_up && self.visibility == Visibility::Hidden {
+            for shard in (0..self.syncing.len() as u16).map(ShardId) {
+                self.together.handle_full(shard);
+            }
+        }
+        self.together.poll_release()
+    }
+
     fn take(&mut self, from: ShardId, message: NodeMessage) {
         match message {
             NodeMessage::Part(notice) => self.together.handle_part(from, &notice),
@@ -236,6 +249,9 @@ impl Shard {
             node.take(from, message.clone());
             self.count_step(message);
         }
+        if matches!(message, NodeMessage::Hidden) {
+            self.note_hidden(from);
+        }
         if matches!(message, NodeMessage::Contained(..)) {
             self.ask_awaited();
         }
@@ -272,7 +288,7 @@ impl Shard {
     pub(super) fn advance_node(&mut self) {
         let shards = self.shards();
         loop {
-            let is_stopping = self.is_stopping();
+            let (is_stopping, is_catching_up) = (self.is_stopping(), self.is_catching_up());
             let Some(node) = self.node_mut() else {
                 return;
             };
@@ -284,7 +300,7 @@ impl Shard {
                 Visibility::Hiding(_) => return,
                 Visibility::Shown | Visibility::Hidden | Visibility::Settling(..) => {
                     if node.releasing.is_none() && node.next.is_none() && !is_stopping {
-                        node.next = node.together.poll_release();
+                        node.next = node.poll_release(is_catching_up);
                     }
                     let is_whole = node.together.is_whole();
                     let breaks = |next: &Release| !next.consistent || !is_whole;
@@ -324,6 +340,7 @@ impl Shard {
         match node.visibility {
             Visibility::Settling(0, false) => {
                 node.visibility = Visibility::Shown;
+                self.note_whole();
                 self.tell_shards(&ShardMessage::Show);
             }
             Visibility::Hidden | Visibility::Settling(0, true) if is_sound => {
@@ -346,6 +363,7 @@ impl Shard {
                     replication.is_shown = false;
                 }
                 self.log_unknown_position();
+                self.tell_election_hidden(true);
                 self.tell_node(NodeMessage::Hidden);
                 self.tell_position();
             }
@@ -361,6 +379,7 @@ impl Shard {
                     replication.is_hidden_everywhere = false;
                 }
                 self.log_position();
+                self.tell_election_hidden(false);
                 tracing::info!(
                     shard = self.id.0,
                     "the state is one that the primary had: it is shown"
@@ -381,7 +400,11 @@ impl Shard {
             ShardMessage::Deposed { for_good } => self.take_deposition(for_good),
             ShardMessage::StopFollowing => self.stop_following(),
             ShardMessage::Resume => self.resume_following(),
-            ShardMessage::Lead { branch, epoch } => self.begin_to_lead(branch, epoch),
+            ShardMessage::Lead {
+                branch,
+                epoch,
+                opening,
+            } => self.begin_to_lead(branch, epoch, opening.as_ref()),
             ShardMessage::Prepare {
                 id,
                 generation,

@@ -4,9 +4,11 @@ use super::change::Fence;
 use super::node::NodeMessage;
 use super::upstream::Upstream;
 use super::{Following, OpenParts, Replication, Role};
+use crate::durability::Commit;
 use crate::message::{Access, Claim};
 use crate::shard::Shard;
 use crate::transaction::Waiting;
+use kevy_proto::log::push_effects;
 use kevy_proto::replication::{Epoch, HistoryId};
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::rng::Rng;
@@ -194,7 +196,12 @@ impl Shard {
     }
 
     /// Begins to write what follows on what is here: a new branch.
-    pub(super) fn begin_to_lead(&mut self, branch: HistoryId, epoch: Epoch) {
+    pub(super) fn begin_to_lead(
+        &mut self,
+        branch: HistoryId,
+        epoch: Epoch,
+        opening: Option<&Commit>,
+    ) {
         self.drop_upstream_links();
         self.set_pursuing(false);
         let Some(replication) = &mut self.replication else {
@@ -213,8 +220,24 @@ impl Shard {
             replication.source.next_offset()
         );
         self.log_position();
+        // Not only at the end of this turn: a write may be the next message.
+        self.note_replicated();
+        if let Some(opening) = opening {
+            self.open_epoch(opening);
+        }
         self.keyspace.set_expiry_mode(self.expiry_mode());
         self.tell_node(NodeMessage::Begun);
+    }
+
+    /// Writes the first entry of an epoch, which changes nothing. By it all shards of a replica enter the epoch at once; and replies
+    /// wait for it as for any write, so nobody reads what was inherited before enough replicas have it (decision 0017).
+    fn open_epoch(&mut self, opening: &Commit) {
+        if self.shards() == 1 {
+            // An empty transaction of one shard leaves no entry.
+            self.log_counted(|out| push_effects(out, std::iter::empty()));
+        }
+        self.commit_and_release(opening, opening.id);
+        self.tell_election_position();
     }
 }
 

@@ -124,7 +124,7 @@ impl Scoping {
     }
 
     /// Whether what was written may be acknowledged at `now`.
-    fn may_acknowledge(&self, now: Instant) -> bool {
+    pub(crate) fn may_acknowledge(&self, now: Instant) -> bool {
         let scopes = self.table.iter().map(|(scope, _)| scope);
         let mut held = scopes.filter(|scope| self.held[scope.index()]);
         held.all(|scope| {
@@ -148,13 +148,6 @@ impl Shard {
         let table = settings.scopes().ok().flatten()?;
         let membership = settings.membership().ok().flatten()?;
         Some(Box::new(Scoping::new(table, membership, scopes)))
-    }
-
-    /// Whether what was written may be acknowledged at this very moment.
-    pub(crate) fn may_acknowledge_scopes(&self) -> bool {
-        let now = self.clock();
-        let scoping = self.scoping.as_ref();
-        scoping.is_none_or(|scoping| scoping.may_acknowledge(now))
     }
 
     /// Whether nothing came from a member for a while.

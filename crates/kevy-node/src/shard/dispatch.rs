@@ -38,7 +38,7 @@ impl Shard {
             Message::Settle(id) => self.acknowledge_once_durable(id),
             Message::Durable(sequences) => self.note_durable(&sequences),
             Message::Unreplicated(sequences) => self.note_unreplicated(&sequences),
-            Message::Disconnect(slot, connection) => self.disconnect(slot, connection),
+            Message::Disconnect => self.disconnect_unanswered(),
             Message::AwaitSettled(snapshot, epoch) => self.await_settled(from, snapshot, epoch),
             Message::AllSettled(snapshot) => self.count_settled(snapshot),
             Message::Surveyed(survey) => self.take_survey(from, *survey),

@@ -198,6 +198,11 @@ impl Member {
 }
 
 impl Transaction {
+    /// Whose question to the shards it is, if it is one.
+    pub(crate) fn asking_connection(&self) -> Option<ConnectionId> {
+        matches!(self.work, Work::Asking(_)).then_some(self.caller.connection)
+    }
+
     pub(super) fn member_mut(&mut self, shard: ShardId) -> Option<&mut Member> {
         self.members.iter_mut().find(|member| member.shard == shard)
     }

@@ -130,6 +130,7 @@ pub struct Sink {
     backoff: Backoff,
     greeting: Option<Bytes>,
     ack_due: bool,
+    withholds_acks: bool,
     ack_at: Instant,
     heard_at: Instant,
     progress_at: Instant,
@@ -166,6 +167,7 @@ impl Sink {
             effects: VecDeque::new(),
             greeting: None,
             ack_due: false,
+            withholds_acks: false,
             ack_at: now,
             heard_at: now,
             progress_at: now,
@@ -201,9 +203,19 @@ impl Sink {
             return None;
         }
         let mut out = BytesMut::new();
-        let offset = self.acknowledged();
+        let offset = if self.withholds_acks {
+            0
+        } else {
+            self.acknowledged()
+        };
         push_ack(&mut out, offset, self.durable.map(|at| at.min(offset)));
         Some(out.freeze())
+    }
+
+    /// While acknowledgements are withheld the primary hears that this replica lives, and of no entry that it has.
+    pub fn withhold_acks(&mut self, withholds: bool) {
+        self.withholds_acks = withholds;
+        self.ack_due |= !withholds && matches!(self.state, State::Streaming);
     }
 
     /// What may be told to the primary of this connection: nothing while a snapshot is to replace what is here.
