@@ -45,7 +45,8 @@ impl Election {
         let members = self.peers.len().max(1) as u32;
         let stagger = self.timing().election_timeout / members;
         let wait: Duration = stagger * better as u32;
-        Some((since + wait).max(self.rest_until))
+        // Also after a rest: that of all voters of one candidate ends at the same moment.
+        Some(since.max(self.rest_until) + wait)
     }
 
     /// Whether a member should be primary rather than this one. Ties go to the smaller name.

@@ -138,3 +138,40 @@ fn i13_an_early_voter_acknowledges_nothing_of_the_old_epoch() {
         "whatever a still sends"
     );
 }
+
+/// The shards of a member hold a mixture from where they are now; or they are whole again.
+fn mix(table: &mut Table, member: usize, is_mixed: bool) {
+    let site = &mut table.cluster.sites[member];
+    let before = is_mixed.then(|| site.positions());
+    let election = site.election.as_mut().expect("it runs");
+    election.handle_mixture(before, site.now);
+}
+
+#[test]
+fn i19_a_mixture_is_not_elected_and_votes_for_who_has_all_that_it_had() {
+    let mut table = Table::settled(3, 2);
+    table.cluster.write(0, 0);
+    table.pass(500);
+    // By its name it would be the next.
+    mix(&mut table, 1, true);
+    table.cluster.crash(0);
+    table.until(8_000, |table| table.primary() == Some(2));
+}
+
+#[test]
+fn i19_nothing_is_fetched_from_a_mixture() {
+    let mut table = Table::settled(3, 2);
+    // c is further in all, and lacks a write that b has acknowledged.
+    table.stalled.extend([(1, 1), (2, 0)]);
+    for shard in [0, 1, 1] {
+        table.cluster.write(0, shard);
+    }
+    table.pass(500);
+    mix(&mut table, 1, true);
+    table.cluster.crash(0);
+    table.stalled.clear();
+    table.pass(30_000);
+    assert_eq!(table.primary(), None);
+    mix(&mut table, 1, false);
+    table.until(8_000, |table| table.primary() == Some(2));
+}

@@ -384,3 +384,26 @@ fn an_epoch_at_its_end_is_survived() {
     }
     assert_eq!(election.role(), &Role::Follower(None));
 }
+
+/// They stood at one moment, split the votes, and left the same to their own voters, for ever.
+#[test]
+fn i6_the_voters_of_a_failed_candidacy_stand_one_after_the_other() {
+    let mut table = Table::settled(5, 1);
+    table.cluster.crash(0);
+    // b hears that a majority is free, and stands; the votes do not reach it.
+    table.pass(4_400);
+    table
+        .cut
+        .extend((1..5).flat_map(|from| (1..5).map(move |to| (from, to))));
+    table.pass(1_000);
+    table.said.clear();
+    table.pass(200);
+    for envelope in std::mem::take(&mut table.said) {
+        table.cluster.deliver(&envelope);
+    }
+    table.cut = (2..5).map(|voter| (voter, 1)).collect();
+    table.until(500, |table| table.ballot(4).vote == Vote::For(id(1)));
+    table.cluster.crash(1);
+    table.until(6_000, |table| table.primary().is_some());
+    assert_eq!((table.primary(), table.election(2).epoch().0), (Some(2), 3));
+}
