@@ -5,7 +5,7 @@ use crate::marks::{Mark, Marks};
 use crate::reply::{Reply, Request, request};
 use crate::swarm::Options;
 use crate::trace::{Event, Trace};
-use crate::turmoil_host::{MAIN_PORT, NodeClock};
+use crate::turmoil_host::{MAIN_PORT, NodeClock, segment_bytes};
 use crate::world::{Task, simulated_time, sleep, spawn, timeout};
 use bytes::BytesMut;
 use kevy_proto::resp::{ReplyDecoder, encode_request};
@@ -211,8 +211,8 @@ impl Client {
     }
 
     fn unanswered(&self, operation: usize) -> Failure {
-        let operations = self.context.history.operations();
-        let request = operations[operation].describe();
+        let operation = self.context.history.operation(operation);
+        let request = operation.map(|o| o.describe()).unwrap_or_default();
         Failure::Unanswered { request }
     }
 
@@ -241,7 +241,7 @@ async fn write(
     while let Some(bytes) = pieces.recv().await {
         let mut rest = &bytes[..];
         while !rest.is_empty() {
-            let cut = rest.len().min(1 + rng.below(200) as usize);
+            let cut = segment_bytes(rest.len(), &mut rng);
             if half.write_all(&rest[..cut]).await.is_err() {
                 return;
             }

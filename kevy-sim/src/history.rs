@@ -72,6 +72,7 @@ impl Operation {
 #[derive(Debug, Default)]
 pub struct History {
     inner: RefCell<Inner>,
+    forgets_answered: bool,
 }
 
 #[derive(Debug, Default)]
@@ -82,6 +83,14 @@ struct Inner {
 }
 
 impl History {
+    /// One that keeps requests only until they are answered: for runs whose clients judge their replies themselves.
+    pub fn of_unanswered() -> Self {
+        Self {
+            forgets_answered: true,
+            ..Self::default()
+        }
+    }
+
     /// Numbers a new connection.
     pub fn open_session(&self) -> u32 {
         let mut inner = self.inner.borrow_mut();
@@ -111,6 +120,10 @@ impl History {
         inner.moments += 1;
         let returned = inner.moments;
         if let Some(operation) = inner.operations.get_mut(operation) {
+            if self.forgets_answered {
+                operation.request = Request::new();
+                return;
+            }
             operation.outcome = Some(Outcome {
                 reply,
                 returned,

@@ -26,8 +26,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// How many seeds pass between two lines of progress.
 const PROGRESS_SEEDS: u64 = 50;
-/// A run over fewer seeds need not meet every mark.
-const SEEDS_FOR_MARKS: u64 = 200;
+/// Fewer seeds of a kind need not meet all of its marks.
+const SEEDS_FOR_MARKS: usize = 200;
 
 /// Simulates kevy nodes and checks what their clients were told.
 #[derive(Debug, Parser)]
@@ -157,9 +157,13 @@ impl Arguments {
         }
     }
 
+    fn kind_of(&self, seed: u64) -> Kind {
+        self.kind().unwrap_or(Kind::of_seed(seed))
+    }
+
     fn options(&self, seed: u64) -> Options {
         let options = Options::from_seed(seed, self.workload);
-        match self.kind().unwrap_or(Kind::of_seed(seed)) {
+        match self.kind_of(seed) {
             Kind::Memory => options,
             Kind::Disk => options.with_disk(),
             Kind::Replication => options.with_replication(),
@@ -183,13 +187,16 @@ impl Arguments {
         }
     }
 
-    /// The situations that many seeds must have met and did not.
+    /// The situations that many seeds must have met and did not. Only kinds count that had enough seeds of their own.
     fn missing(&self, marks: &Marks) -> Vec<Mark> {
-        if self.seeds < SEEDS_FOR_MARKS || self.workload.is_some() {
+        if self.workload.is_some() {
             return Vec::new();
         }
         let kinds = Kind::ALL.iter();
-        let kinds = kinds.filter(|kind| self.kind().is_none_or(|only| only == **kind));
+        let kinds = kinds.filter(|kind| {
+            let seeds = self.start..self.start + self.seeds;
+            seeds.filter(|seed| self.kind_of(*seed) == **kind).count() >= SEEDS_FOR_MARKS
+        });
         kinds.flat_map(|kind| marks.missing(kind.marks())).collect()
     }
 

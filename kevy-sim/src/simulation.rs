@@ -281,8 +281,8 @@ impl Stage {
 
 async fn play(player: Player) -> Result<(), Violation> {
     let (number, workload) = (player.number, player.context.options.workload);
-    let played = workload.play(player).await;
-    played.map_err(|failure| liveness(&format!("client {number}"), &failure))
+    let outcome = workload.play(player).await;
+    outcome.map_err(|failure| liveness(&format!("client {number}"), &failure))
 }
 
 fn liveness(who: &str, failure: &Failure) -> Violation {

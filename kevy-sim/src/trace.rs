@@ -1,6 +1,6 @@
 //! What happened in a simulation, in order, as one number: two runs of one seed are the same run if their hashes are equal.
 //!
-//! Every event is folded into a hash (FNV-1a, by words of eight bytes) at once; its text is kept only when a dump was asked for.
+//! Every event is folded into a hash at once; its text is kept only when a dump was asked for.
 
 use std::cell::RefCell;
 use std::fmt::Write as _;
@@ -130,7 +130,7 @@ pub struct Trace {
 
 #[derive(Debug)]
 struct Inner {
-    hash: Fnv,
+    hash: Digest,
     events: u64,
     faults: u64,
     text: Option<String>,
@@ -141,7 +141,7 @@ impl Trace {
     pub fn new(keep_text: bool) -> Self {
         let text = keep_text.then(String::new);
         let inner = Inner {
-            hash: Fnv::default(),
+            hash: Digest::default(),
             events: 0,
             faults: 0,
             text,
@@ -169,10 +169,7 @@ impl Trace {
             event,
             Event::Fault { .. } | Event::Crashed | Event::Paused { .. }
         ));
-        if self.node > 0 {
-            inner.hash.number(self.node.into());
-        }
-        inner.hash.event(at, event);
+        inner.hash.event(self.node, at, event);
         if let Some(text) = &mut inner.text {
             let (at, line) = (at.as_nanos(), line(event));
             // Writing to a string cannot fail.
@@ -239,42 +236,45 @@ fn line(event: Event<'_>) -> String {
     }
 }
 
-/// FNV-1a, 64 bits: the same on every machine and in every version, which `std`'s hashers do not promise.
+/// A hash by folded multiplication, 16 bytes at a time: the same on every machine and in every version, which `std`'s hashers do not promise.
 #[derive(Clone, Copy, Debug)]
-struct Fnv(u64);
+struct Digest(u64);
 
-impl Default for Fnv {
+impl Default for Digest {
     fn default() -> Self {
         Self(0xcbf2_9ce4_8422_2325)
     }
 }
 
-impl Fnv {
+impl Digest {
+    fn pair(&mut self, one: u64, other: u64) {
+        // The constants keep zeros, which most of what is hashed is, from wiping out what came before.
+        let product = u128::from(self.0 ^ one) * u128::from(other ^ 0x9e37_79b9_7f4a_7c15);
+        self.0 = (product as u64 ^ (product >> 64) as u64).wrapping_add(0x2545_f491_4f6c_dd1d);
+    }
+
+    /// Their length has to be hashed, too: the last block overlaps the one before, or is filled up with zeros.
     fn bytes(&mut self, bytes: &[u8]) {
-        let (words, rest) = bytes.as_chunks();
-        for word in words {
-            self.number(u64::from_le_bytes(*word));
-        }
-        // The length was hashed before: it tells these from longer ones that begin with zeros.
-        self.number(
-            rest.iter()
-                .fold(0, |word, byte| word << 8 | u64::from(*byte)),
+        let (blocks, rest) = bytes.as_chunks();
+        let last = bytes.last_chunk().map_or_else(
+            || {
+                rest.iter()
+                    .fold(0, |block, byte| block << 8 | u128::from(*byte))
+            },
+            |block| u128::from_le_bytes(*block),
         );
+        for block in blocks
+            .iter()
+            .copied()
+            .map(u128::from_le_bytes)
+            .chain([last])
+        {
+            self.pair(block as u64, (block >> 64) as u64);
+        }
     }
 
-    fn number(&mut self, number: u64) {
-        self.0 = (self.0 ^ number).wrapping_mul(0x0000_0100_0000_01b3);
-        // Without it the upper bits of a word would never reach the lower ones of the hash.
-        self.0 ^= self.0 >> 32;
-    }
-
-    fn text(&mut self, bytes: &[u8]) {
-        self.number(bytes.len() as u64);
-        self.bytes(bytes);
-    }
-
-    fn event(&mut self, at: Duration, event: Event<'_>) {
-        self.number(u64::try_from(at.as_nanos()).unwrap_or(u64::MAX));
+    #[inline]
+    fn event(&mut self, node: u8, at: Duration, event: Event<'_>) {
         let (tag, a, b, bytes): (u8, u64, u64, &[u8]) = match event {
             Event::Connected { shard, slot } => (1, shard.into(), slot.into(), b""),
             Event::Received { shard, slot, bytes } => (2, shard.into(), slot.into(), bytes),
@@ -296,10 +296,12 @@ impl Fnv {
                 number,
             } => (11, client.into(), number, what.as_bytes()),
         };
-        self.number(tag.into());
-        self.number(a);
-        self.number(b);
-        self.text(bytes);
+        self.pair(
+            at.as_nanos() as u64,
+            (bytes.len() as u64) << 16 | u64::from(u16::from_le_bytes([tag, node])),
+        );
+        self.pair(a, b);
+        self.bytes(bytes);
     }
 }
 

@@ -201,6 +201,25 @@ fn i19_an_empty_member_erases_nobody() {
 }
 
 #[test]
+fn each_epoch_opens_with_one_entry_on_each_shard() {
+    for shards in [1, 2] {
+        let mut members = Members::start(1, shards, &safe(1));
+        for epoch in 1..=2 {
+            members.write(members.primary(), "DEL nothing");
+            let entries = (epoch * shards).to_string();
+            let is_there = || {
+                members
+                    .info(0, "master_repl_offset")
+                    .filter(|at| *at == entries)
+            };
+            assert!(process::poll(is_there).is_some(), "{}", members.words(0));
+            members.kill(0);
+            members.start_again(0);
+        }
+    }
+}
+
+#[test]
 fn a_failover_hands_the_primacy_over_without_a_lost_write() {
     let members = Members::start(3, 2, &safe(3));
     let old = members.primary();

@@ -7,6 +7,7 @@ use hashbrown::HashMap;
 use kevy_engine::Command;
 use kevy_proto::command::{Flags, Row};
 use kevy_proto::resp::{Args, ErrorReply};
+use std::sync::LazyLock;
 
 /// Longest name of a command or subcommand.
 const LONGEST_NAME: usize = 32;
@@ -32,11 +33,19 @@ pub struct Found {
 /// All commands by name.
 #[derive(Debug)]
 pub struct CommandTable {
+    rows: &'static Rows,
+    /// The command found last, as the client wrote it: pipelines repeat themselves.
+    last: Option<Remembered>,
+}
+
+/// The same for all shards and stores of a process, and never changed.
+static ROWS: LazyLock<Rows> = LazyLock::new(Rows::new);
+
+#[derive(Debug)]
+struct Rows {
     by_name: HashMap<&'static str, usize, foldhash::fast::FixedState>,
     /// Top-level commands and, behind them, subcommands.
     all: Vec<Named>,
-    /// The command found last, as the client wrote it: pipelines repeat themselves.
-    last: Option<Remembered>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -81,13 +90,11 @@ impl Default for CommandTable {
     }
 }
 
-impl CommandTable {
-    /// Builds the table from the rows of engine and node.
-    pub fn new() -> Self {
+impl Rows {
+    fn new() -> Self {
         let mut table = Self {
             by_name: HashMap::default(),
             all: Vec::new(),
-            last: None,
         };
         for row in kevy_engine::commands::families().flatten() {
             table.add(row, Handler::Engine);
@@ -121,7 +128,7 @@ impl CommandTable {
         }
         for subcommand in row.subcommands {
             let number = self.all.len();
-            // Once per start and row; the names live as long as the process.
+            // Once per row; the names live as long as the process.
             let full_name = Box::leak(format!("{}|{}", row.name, subcommand.name).into_boxed_str());
             self.all.push(Named {
                 full_name,
@@ -132,21 +139,37 @@ impl CommandTable {
             self.all[index].subcommands.push(number);
         }
     }
+}
+
+impl CommandTable {
+    /// The table of the rows of engine and node.
+    pub fn new() -> Self {
+        Self {
+            rows: &ROWS,
+            last: None,
+        }
+    }
 
     /// Commands and subcommands; [`Found::index`] counts in here.
     pub fn all(&self) -> &[Named] {
-        &self.all
+        &self.rows.all
     }
 
     /// The number of the top-level command `name` (any case).
     pub fn position(&self, name: &[u8]) -> Option<usize> {
         let mut lower = [0; LONGEST_NAME];
-        self.by_name.get(lower_case(name, &mut lower)?).copied()
+        self.rows
+            .by_name
+            .get(lower_case(name, &mut lower)?)
+            .copied()
     }
 
     /// The number of the command of this full name (`config|get`).
     pub fn position_of_full_name(&self, name: &str) -> Option<usize> {
-        self.all.iter().position(|named| named.full_name == name)
+        self.rows
+            .all
+            .iter()
+            .position(|named| named.full_name == name)
     }
 
     /// Finds the command that `args` name and checks its arity.
@@ -165,25 +188,27 @@ impl CommandTable {
             .ok_or_else(|| ErrorReply::unknown_command(args))?;
         let index = self.subcommand(index, args)?;
         let found = Found {
-            handler: self.all[index].handler,
+            handler: self.rows.all[index].handler,
             index,
         };
         if !found.accepts(args.len()) {
-            return Err(ErrorReply::WrongArity(self.all[index].full_name.to_owned()));
+            return Err(ErrorReply::WrongArity(
+                self.rows.all[index].full_name.to_owned(),
+            ));
         }
-        if self.by_name.get(self.all[index].full_name) == Some(&index) {
+        if self.rows.by_name.get(self.rows.all[index].full_name) == Some(&index) {
             self.last = Remembered::new(name, found);
         }
         Ok(found)
     }
 
     fn subcommand(&self, index: usize, args: Args<'_>) -> Result<usize, ErrorReply> {
-        let container = &self.all[index];
+        let container = &self.rows.all[index];
         let (Some(given), false) = (args.get(1), container.subcommands.is_empty()) else {
             return Ok(index);
         };
         let matches = |number: &&usize| {
-            self.all[**number]
+            self.rows.all[**number]
                 .handler
                 .name()
                 .as_bytes()

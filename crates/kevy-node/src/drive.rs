@@ -76,8 +76,10 @@ type Pending = Rc<RefCell<VecDeque<Event>>>;
 /// Lets the shard see to its clients while a script is slow.
 fn attend<H: Host + 'static>(shard: &mut Shard, host: &Rc<RefCell<H>>, pending: &Pending) {
     let (host, pending) = (Rc::clone(host), Rc::clone(pending));
-    let mut buffer = vec![0; READ_BUFFER_BYTES].into_boxed_slice();
+    let mut buffer = Vec::new();
     shard.set_attendant(move |shard| {
+        // Most shards never come here.
+        buffer.resize(READ_BUFFER_BYTES, 0);
         let mut events: Vec<Event> = pending.borrow_mut().drain(..).collect();
         host.borrow_mut().poll_events(&mut events);
         for event in events {

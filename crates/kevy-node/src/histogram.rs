@@ -10,7 +10,7 @@ const EXACT_NANOS: u64 = 2 * BUCKETS_PER_WIDTH;
 /// The first bound that `LATENCY HISTOGRAM` shows; each further one is twice as large.
 const FIRST_BOUND_NANOS: u64 = 1024;
 
-/// A histogram of durations. 24 KiB once something was recorded.
+/// A histogram of durations. It has buckets up to the longest that was recorded: 24 KiB at most.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Histogram {
     counts: Vec<u64>,
@@ -20,23 +20,26 @@ pub struct Histogram {
 impl Histogram {
     /// Counts `times` durations of `nanos` nanoseconds each.
     pub fn record(&mut self, nanos: u64, times: u64) {
-        if self.counts.is_empty() {
-            self.counts = vec![0; bucket_of(MAX_NANOS) + 1];
-        }
-        self.counts[bucket_of(nanos.min(MAX_NANOS))] += times;
+        let bucket = bucket_of(nanos.min(MAX_NANOS));
+        self.grow_to(bucket + 1);
+        self.counts[bucket] += times;
         self.total += times;
     }
 
     /// Adds what another one has counted.
     pub fn merge(&mut self, other: &Self) {
-        if self.counts.is_empty() {
-            self.counts.clone_from(&other.counts);
-        } else {
-            for (own, more) in self.counts.iter_mut().zip(&other.counts) {
-                *own += more;
-            }
+        self.grow_to(other.counts.len());
+        for (own, more) in self.counts.iter_mut().zip(&other.counts) {
+            *own += more;
         }
         self.total += other.total;
+    }
+
+    fn grow_to(&mut self, buckets: usize) {
+        if self.counts.len() < buckets {
+            self.counts.reserve_exact(buckets - self.counts.len());
+            self.counts.resize(buckets, 0);
+        }
     }
 
     /// How many durations were recorded.

@@ -218,7 +218,7 @@ async fn read_group(visitor: &mut Visitor, group: &str) {
 pub(super) async fn administrate(play: Rc<Play>, number: u32) {
     let mut visitor = Visitor::new(&play, number);
     while !play.over.get() {
-        sleep(Duration::from_millis(50)).await;
+        play.administrator.rung().await;
         let (Some(target), Some(primary)) = (play.handover.take(), play.observer.primary()) else {
             continue;
         };

@@ -33,8 +33,8 @@ use crate::marks::Mark;
 use crate::members::{self, Equipment, PROGRESS, Scene, Stage, What, name_of, number_of};
 use crate::simulation::{Report, Run};
 use crate::swarm::Options;
-use crate::turmoil_host::{Hooks, MakeShard, Node, OnElection, Running, Seat, SimulatedDisk};
-use crate::world::{TaskSet, World, simulated_time, sleep};
+use crate::turmoil_host::{Hooks, MakeShard, Node, OnElection, Running, Seat};
+use crate::world::{Bell, TaskSet, World, simulated_time, sleep};
 use kevy_elect::{Mutation, Timing};
 use kevy_node::election::MemberConfig;
 use kevy_node::host::{Clock, Entropy};
@@ -80,6 +80,8 @@ pub(crate) struct Play {
     violations: RefCell<Vec<Violation>>,
     /// Whom the administrator is to make primary.
     handover: Cell<Option<usize>>,
+    /// Rung when there is one, or clients are to end.
+    administrator: Bell,
     /// Clients are to end.
     over: Cell<bool>,
     /// Clients that have ended.
@@ -100,13 +102,13 @@ impl Play {
         self.values.get()
     }
 
-    fn overhear(&self, envelope: &Envelope, disk: &SimulatedDisk) {
+    fn overhear(&self, envelope: &Envelope) {
         let member = |id: &NodeId| number_of(id.as_str());
         let (Some(from), Some(to)) = (member(&envelope.from), member(&envelope.to)) else {
             return;
         };
         let at = simulated_time();
-        let ballot = self.observer.look_at_disk(from, disk, at);
+        let ballot = self.observer.ballot(from);
         let word = Word {
             at,
             from,
@@ -140,10 +142,6 @@ impl Scene for Play {
 
     fn started(&self, at: Duration, member: usize) {
         self.observer.started(at, member);
-    }
-
-    fn look(&self, nodes: &[Node], at: Duration) {
-        self.observer.look_at_disks(nodes, at);
     }
 
     fn broken(&self) -> Option<Violation> {
@@ -199,6 +197,7 @@ fn set(options: Options, run: &Run) -> Stage<Play> {
         values: Cell::new(0),
         violations: RefCell::default(),
         handover: Cell::new(None),
+        administrator: Bell::default(),
         over: Cell::new(false),
         finished: Cell::new(0),
         quiet: Cell::new(false),
@@ -253,6 +252,7 @@ fn conclude(stage: &Stage<Play>, sim: &mut World) -> Result<(), Violation> {
     let is_time = |sim: &World| sim.elapsed() >= until;
     stage.step_until(sim, WORK_ON_FOR * 2, is_time)?;
     play.over.set(true);
+    play.administrator.ring();
     let clients = play.options().clients + 1;
     let all_are_done = |_: &World| play.finished.get() == clients;
     stage.step_until(sim, CLIENTS_DONE_WITHIN, all_are_done)?;
@@ -265,7 +265,8 @@ fn node(play: &Rc<Play>, number: usize, run: &Run) -> Node {
     members::member(&**play, number, run, |disk| Equipment {
         hooks: Hooks {
             on_reply: Some(observer::on_reply(play, number)),
-            on_election: play.words.as_ref().map(|_| on_election(play, &disk)),
+            on_election: play.words.as_ref().map(|_| on_election(play)),
+            on_replaced: Some(observer::on_replaced(play, number)),
             ..Hooks::default()
         },
         make_shard: make_shard(number, play.options().timing(), run.mutation),
@@ -274,9 +275,9 @@ fn node(play: &Rc<Play>, number: usize, run: &Run) -> Node {
 }
 
 /// Shows what a member tells others about elections to those who look for what must not be told.
-fn on_election(play: &Rc<Play>, disk: &SimulatedDisk) -> OnElection {
-    let (play, disk) = (Rc::clone(play), disk.clone());
-    Rc::new(move |envelope| play.overhear(envelope, &disk))
+fn on_election(play: &Rc<Play>) -> OnElection {
+    let play = Rc::clone(play);
+    Rc::new(move |envelope| play.overhear(envelope))
 }
 
 /// Makes shards of a member, as they run in production but for their host.

@@ -13,7 +13,7 @@ use crate::checks::Violation;
 use crate::marks::{Mark, Marks};
 use crate::members::{Moment, Role, What, number_of};
 use crate::trace::Trace;
-use crate::turmoil_host::{Node, OnReply, SimulatedDisk};
+use crate::turmoil_host::{OnReplaced, OnReply};
 use crate::world::simulated_time;
 use kevy_proto::election::{BALLOT_FILE, Ballot, Vote};
 use std::cell::RefCell;
@@ -45,14 +45,12 @@ struct Seen {
     opened_by: Vec<u64>,
     /// By epoch: who opened writes, and when.
     opened: BTreeMap<u64, (usize, Duration)>,
-    /// By member: its file when it was looked at last, and the ballot in that.
-    ballots: Vec<(Vec<u8>, Option<Ballot>)>,
+    /// By member: the ballot on its disk.
+    ballots: Vec<Option<Ballot>>,
     /// By member: it says that it has no copy that counts.
     hollow: Vec<bool>,
     /// By member: it says that its copy is a mixture.
     mixed: Vec<bool>,
-    /// By member: its newest epoch and the vote in it.
-    votes: Vec<Option<(u64, Vote)>>,
     moments: Vec<Moment>,
     violation: Option<Violation>,
 }
@@ -62,8 +60,7 @@ impl Observer {
         let seen = Seen {
             roles: vec![Role::default(); members],
             opened_by: vec![0; members],
-            ballots: vec![(Vec::new(), None); members],
-            votes: vec![None; members],
+            ballots: vec![None; members],
             hollow: vec![false; members],
             mixed: vec![false; members],
             ..Seen::default()
@@ -270,9 +267,8 @@ impl Observer {
         self.seen.borrow_mut().mixed[member] = false;
         if is_wiped {
             let mut seen = self.seen.borrow_mut();
-            seen.votes[member] = None;
             seen.hollow[member] = true;
-            seen.ballots[member] = (Vec::new(), None);
+            seen.ballots[member] = None;
         }
     }
 
@@ -280,37 +276,15 @@ impl Observer {
         self.become_role_at(at, member, Role::Follower, 0);
     }
 
-    /// Looks at the ballots on all disks.
-    pub(super) fn look_at_disks(&self, nodes: &[Node], at: Duration) {
-        for (member, node) in nodes.iter().enumerate() {
-            if let Some(disk) = &node.disk {
-                self.look_at_disk(member, disk, at);
-            }
-        }
-    }
-
-    /// Looks at the ballot on one member's disk, and returns it.
-    pub(super) fn look_at_disk(
-        &self,
-        member: usize,
-        disk: &SimulatedDisk,
-        at: Duration,
-    ) -> Option<Ballot> {
-        disk.look(BALLOT_FILE, |bytes| {
-            let bytes = bytes.unwrap_or_default();
-            if self.seen.borrow().ballots[member].0 != bytes {
-                let ballot = Ballot::decode(bytes).ok();
-                self.seen.borrow_mut().ballots[member] = (bytes.to_vec(), ballot);
-                self.see_ballot(at, member, &ballot?);
-            }
-            self.seen.borrow().ballots[member].1
-        })
+    /// The ballot on a member's disk.
+    pub(super) fn ballot(&self, member: usize) -> Option<Ballot> {
+        self.seen.borrow().ballots[member]
     }
 
     fn see_ballot(&self, at: Duration, member: usize, ballot: &Ballot) {
         let now = (ballot.epoch.0, ballot.vote);
-        let before = self.seen.borrow_mut().votes[member].replace(now);
-        let Some((epoch, vote)) = before else {
+        let before = self.seen.borrow_mut().ballots[member].replace(*ballot);
+        let Some((epoch, vote)) = before.map(|before| (before.epoch.0, before.vote)) else {
             return;
         };
         if now.0 < epoch {
@@ -325,6 +299,18 @@ impl Observer {
             self.accuse_at(at, "one_vote_per_epoch", &what);
         }
     }
+}
+
+/// Shows each ballot that a member makes durable to the observer.
+pub(super) fn on_replaced(play: &Rc<Play>, member: usize) -> OnReplaced {
+    let play = Rc::clone(play);
+    Rc::new(move |name, disk| {
+        if name == BALLOT_FILE
+            && let Some(ballot) = disk.look(name, |bytes| Ballot::decode(bytes?).ok())
+        {
+            play.observer.see_ballot(simulated_time(), member, &ballot);
+        }
+    })
 }
 
 /// Shows acknowledgements of a member to the observer.

@@ -38,6 +38,7 @@ impl Troubles {
             17 => self.stop_for_some_time(sim, any),
             _ => {
                 self.play.handover.set(Some(any));
+                self.play.administrator.ring();
                 self.record(sim, "to be primary", any, "");
             }
         }

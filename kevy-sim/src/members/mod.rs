@@ -62,9 +62,6 @@ pub(crate) trait Scene: Sized + 'static {
     /// It runs again.
     fn started(&self, at: Duration, member: usize);
 
-    /// A step of time is over.
-    fn look(&self, nodes: &[Node], at: Duration);
-
     /// The first broken promise.
     fn broken(&self) -> Option<Violation>;
 
@@ -88,7 +85,7 @@ pub(crate) fn context(options: Options, run: &Run) -> Context {
         options: Rc::new(options),
         trace: Rc::new(Trace::new(run.keep_text)),
         marks: Rc::default(),
-        history: Rc::new(History::default()),
+        history: Rc::new(History::of_unanswered()),
         node: NAMES[0],
     }
 }
@@ -201,7 +198,6 @@ impl<P: Scene> Stage<P> {
     /// One step of time, after which nothing may be broken; whether everything is over.
     pub(crate) fn step(&self, sim: &mut World) -> Result<bool, Violation> {
         let stepped = sim.step();
-        self.play.look(&self.nodes, sim.elapsed());
         if let Some(violation) = self.play.broken() {
             return Err(violation);
         }

@@ -149,7 +149,7 @@ impl Stage {
             options: Rc::new(options),
             trace: Rc::new(Trace::new(run.keep_text)),
             marks: Rc::default(),
-            history: Rc::new(History::default()),
+            history: Rc::new(History::of_unanswered()),
             node: NODES[0],
         };
         let play = Rc::new(Play {
@@ -223,7 +223,7 @@ impl Stage {
         }
         let until = sim.elapsed() + STOPPED_WITHIN;
         let names = &NODES[..self.nodes.len()];
-        while let Some(name) = names.iter().find(|name| sim.is_host_running(**name)) {
+        while let Some(name) = names.iter().find(|name| sim.is_host_running(name)) {
             if let Err(error) = sim.step() {
                 return Some(Violation::new("shutdown", error.to_string()));
             }

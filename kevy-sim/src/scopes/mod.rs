@@ -118,8 +118,6 @@ impl Scene for Play {
 
     fn started(&self, _: Duration, _: usize) {}
 
-    fn look(&self, _: &[Node], _: Duration) {}
-
     fn broken(&self) -> Option<Violation> {
         let seen = self.observer.violation();
         seen.or_else(|| self.violations.borrow().first().cloned())

@@ -72,7 +72,9 @@ impl Inbox {
 
     /// Moves everything that is ready to `events`.
     pub(crate) fn collect(&self, events: &mut Vec<Event>) {
-        events.extend(self.reports.borrow_mut().drain(..));
+        while let Some(report) = self.reports.borrow_mut().pop_front() {
+            events.push(report);
+        }
         while let Some((connection, readiness)) = self.ready.borrow_mut().pop_front() {
             let mut state = connection.state.borrow_mut();
             match readiness {
@@ -346,7 +348,7 @@ impl Connection {
 
 /// How many of `waiting` bytes, at least one, go into the next segment. Each segment has a latency of its own, and a cut link loses
 /// those behind it: so a message may arrive up to any of its bytes.
-fn segment_bytes(waiting: usize, rng: &mut Rng) -> usize {
+pub(crate) fn segment_bytes(waiting: usize, rng: &mut Rng) -> usize {
     let most = waiting.min(SEGMENT_BYTES);
     if rng.below(CUT_ONE_IN) == 0 {
         1 + rng.below(most as u64) as usize

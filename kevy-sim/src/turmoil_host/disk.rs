@@ -203,6 +203,9 @@ impl SimulatedDisk {
 
     /// Whether `more` bytes in `name` fit.
     fn check_room(&self, name: &str, length: usize) -> io::Result<()> {
+        if self.faults.get().capacity_bytes == usize::MAX {
+            return Ok(());
+        }
         let inner = self.inner.borrow();
         let others = inner.files.iter().filter(|(other, _)| *other != name);
         let used: usize = others.map(|(_, file)| file.content.len()).sum();

@@ -12,6 +12,7 @@ mod mesh;
 mod shard_host;
 
 pub use clock::{NodeClock, SeededEntropy, UNIX_START_MILLIS};
+pub(crate) use connection::segment_bytes;
 pub use disk::{Crash, DiskFaults, SimulatedDisk};
 pub use listen::{ELECTION_PORT, MAIN_PORT, replication_port, shard_port};
 pub use mesh::{Sabotage, kind};

@@ -278,6 +278,8 @@ impl Transport for ShardHost {
         }
         self.was_refused = false;
         loop {
+            // Whatever rang so far is seen now.
+            self.process.inboxes[self.shard.index()].bell.silence();
             self.collect(events);
             let over = is_over(self);
             if !events.is_empty() || over || self.message_is_ready() {

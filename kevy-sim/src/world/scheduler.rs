@@ -89,6 +89,14 @@ impl Wake for Task {
     }
 }
 
+/// Whether the host at work has more to do at this moment than the task that asks.
+pub(super) fn others_are_ready() -> bool {
+    SCHEDULER.with_borrow(|s| {
+        s.at_work
+            .is_some_and(|host| !s.hosts[host].ready.is_empty())
+    })
+}
+
 pub(super) fn now_millis() -> u64 {
     NOW_MILLIS.get()
 }

@@ -1,6 +1,6 @@
 //! What tasks wait for: time, each other's signs, and each other's end.
 
-use super::scheduler::{Task, now_millis, spawn, wake_at};
+use super::scheduler::{Task, now_millis, others_are_ready, spawn, wake_at};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -41,7 +41,7 @@ pub async fn timeout<T>(limit: Duration, future: impl Future<Output = T>) -> io:
 
 /// Lets the tasks of this host that are ready run first. No time goes by.
 pub fn yield_now() -> impl Future<Output = ()> {
-    let mut task = Task::current();
+    let mut task = Task::current().filter(|_| others_are_ready());
     poll_fn(move |_| {
         let Some(task) = task.take() else {
             return Poll::Ready(());
@@ -65,6 +65,11 @@ impl Bell {
         if let Some(task) = self.listener.take() {
             task.schedule();
         }
+    }
+
+    /// Forgets a ring that was kept.
+    pub fn silence(&self) {
+        self.was_rung.set(false);
     }
 
     /// Ready once it has been rung since this was ready last.

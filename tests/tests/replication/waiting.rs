@@ -1,5 +1,6 @@
 //! Clients that wait for replicas, and the reads that may rely on it.
 
+use kevy_tests::connection::{Connection, request};
 use kevy_tests::contents::run;
 use kevy_tests::load::Stopped;
 use kevy_tests::process::poll;
@@ -91,6 +92,53 @@ fn bug_33_a_replica_that_stands_still_confirms_nothing() {
     let taken = poll(|| tries_to_write(&primary).filter(|reply| reply == "+OK\r\n"));
     assert!(taken.is_some(), "{:?}", tries_to_write(&primary));
     await_same(&primary, &replica);
+}
+
+/// A new connection that has sent these commands, separated by semicolons, at once.
+fn sending(primary: &Node, lines: &str) -> Connection {
+    let words = |line: &str| request(&line.split_whitespace().collect::<Vec<_>>());
+    let bytes: Vec<u8> = lines.split(';').flat_map(words).collect();
+    let mut connection = primary.connect();
+    connection.send(&bytes).expect("the server reads");
+    connection
+}
+
+/// Such replies do not wait at the gate, and left when the wait for replicas was given up. `{b}` is on shard 0, `{a}` on shard 1.
+#[test]
+fn a_push_that_no_replica_gets_is_told_neither_to_who_pushed_nor_to_who_waited() {
+    let primary = Node::primary(
+        2,
+        "min_replicas_to_write = 1\nmin_replicas_max_lag_ms = 5000\n",
+    );
+    let mut replica = Node::replica_of(&primary, "");
+    let taken = poll(|| tries_to_write(&primary).filter(|reply| reply == "+OK\r\n"));
+    assert!(taken.is_some());
+    await_same(&primary, &replica);
+    let pairs = [
+        ("BLPOP {a}1 9", "RPUSH {a}1 job"),
+        ("BLPOP {b}1 9", "RPUSH {b}1 job"),
+        ("BLMOVE {a}2 {b}2 LEFT LEFT 9", "RPUSH {a}2 job"),
+        ("BLMOVE {b}3 {a}3 LEFT LEFT 9", "RPUSH {b}3 job"),
+        ("BLPOP {a}4 9", "MULTI; RPUSH {a}4 job; INCR {b}4; EXEC"),
+    ];
+    let waiters = pairs.map(|(wait, _)| (wait, sending(&primary, &format!("{wait}; QUIT"))));
+    let all_wait = poll(|| {
+        let info = primary.connect().try_ask_bytes(&["INFO", "clients"]).ok()?;
+        String::from_utf8_lossy(&info)
+            .contains("blocked_clients:5")
+            .then_some(())
+    });
+    assert!(all_wait.is_some());
+    let _stopped = Stopped::now(&mut replica);
+    let pushers = pairs.map(|(_, push)| (push, sending(&primary, &format!("{push}; QUIT"))));
+    for (asked, mut connection) in pushers.into_iter().chain(waiters) {
+        let told = connection.read_to_end().expect("it is closed");
+        let told = String::from_utf8_lossy(&told);
+        assert!(
+            !told.contains(":1") && !told.contains("job"),
+            "{asked}: {told:?}"
+        );
+    }
 }
 
 #[test]

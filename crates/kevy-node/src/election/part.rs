@@ -13,9 +13,9 @@ use std::time::Duration;
 /// How often a shard tells how far it is, at most, while nobody waits for it.
 const TELL_EVERY: Duration = Duration::from_millis(100);
 
-/// How late a shard may notice the end of its lease without having stood still: well within the margin that clocks at the bound of
+/// How late a shard may notice the end of its lease without having stood still: half the margin that clocks at the bound of
 /// their drift leave, 100 ms.
-const PUNCTUAL_NANOS: u64 = 20_000_000;
+const PUNCTUAL_NANOS: u64 = 50_000_000;
 
 /// A shard's part in elections.
 #[derive(Debug)]

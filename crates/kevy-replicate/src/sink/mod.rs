@@ -35,6 +35,8 @@ use std::time::Duration;
 
 /// A replica says at least this often what it has applied.
 pub const ACK_INTERVAL: Duration = Duration::from_secs(1);
+/// Room for an acknowledgement, so that it is allocated once.
+const ACK_BYTES: usize = 128;
 /// How many parts of transactions may wait for other shards' parts.
 pub const MAX_HELD_PARTS: usize = 4096;
 
@@ -202,7 +204,7 @@ impl Sink {
         if !std::mem::take(&mut self.ack_due) {
             return None;
         }
-        let mut out = BytesMut::new();
+        let mut out = BytesMut::with_capacity(ACK_BYTES);
         let offset = if self.withholds_acks {
             0
         } else {
