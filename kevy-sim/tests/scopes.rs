@@ -25,12 +25,17 @@ fn a_seed_gives_the_same_trace_every_time() {
 }
 
 /// By mutation: the first seed at which it is found (docs/SIMULATION.md).
-const FOUND: [(Mutation, u64); 5] = [
-    (Mutation::CommitBeforeOk, 0),
-    (Mutation::ForgetCommit, 0),
+const FOUND: [(Mutation, u64); 10] = [
+    (Mutation::SkipLease, 55),
+    (Mutation::LeaseFromArrival, 193),
+    (Mutation::ForgetDownAfter, 22),
     (Mutation::ForgetGrant, 0),
-    (Mutation::ForgetFirstWrite, 0),
-    (Mutation::SkipLease, 0),
+    (Mutation::ForgetFirstWrite, 4),
+    (Mutation::ForgetCommit, 0),
+    (Mutation::CommitBeforeOk, 0),
+    (Mutation::GiveAfterWrites, 10),
+    (Mutation::ApplyWhenSealed, 0),
+    (Mutation::TrustOldWords, 0),
 ];
 /// What changes when things happen moves a mutation to another seed, which is not far away.
 const SEEDS_A_MUTATION: u64 = 100;

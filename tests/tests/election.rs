@@ -205,8 +205,8 @@ fn each_epoch_opens_with_one_entry_on_each_shard() {
     for shards in [1, 2] {
         let mut members = Members::start(1, shards, &safe(1));
         for epoch in 1..=2 {
-            members.write(members.primary(), "DEL nothing");
-            let entries = (epoch * shards).to_string();
+            members.write(members.primary(), "SET a 1");
+            let entries = (epoch * (shards + 1)).to_string();
             let is_there = || {
                 members
                     .info(0, "master_repl_offset")

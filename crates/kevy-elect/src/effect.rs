@@ -90,7 +90,7 @@ pub struct Missing {
     pub shard: ShardId,
     /// How far it must come.
     pub target: ShardPosition,
-    /// Who has that or more, those who are furthest first.
+    /// The voters that have exactly that.
     pub holders: Vec<NodeId>,
 }
 

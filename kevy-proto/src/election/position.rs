@@ -13,8 +13,7 @@ pub(super) const POSITION_BYTES: usize = 16;
 /// has everything that the smaller one has and that may have been acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ShardPosition {
-    /// The epoch of the branch that the state is of; not that of its last entry: a state that has joined a new primary's branch
-    /// is of its epoch, even before the first entry.
+    /// The epoch of its last entry. An elected primary begins with an entry on every shard.
     pub epoch: Epoch,
     /// How many entries led to it.
     pub offset: u64,

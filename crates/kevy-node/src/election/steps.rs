@@ -4,7 +4,7 @@
 //! Persist   all shards stop (no primary of a lower epoch is acknowledged, nothing is written) -> how far they are is known
 //!           -> they are sealed, so that whoever is elected can fetch from here -> elect.meta -> the machine goes on
 //! CatchUp   shards that lack something fetch it from members that are sealed for this epoch; other steps do not wait for that
-//! Lead      all shards stop to fetch, and write on a new branch
+//! Lead      all shards stop to fetch, and write on a new branch, beginning with an empty transaction over all of them
 //! Follow    all shards stop, and follow the primary
 //! ```
 

@@ -11,22 +11,23 @@
 //! the history says; a snapshot replaces everything, at once and only when it is complete. Whatever cannot be true ends the
 //! connection; whatever puts the common history in doubt asks for a snapshot.
 
+mod config;
 mod effect;
 mod held;
 mod message;
 mod status;
 
+pub use config::SinkConfig;
 pub use effect::{SinkEffect, SinkReport};
 pub use held::{Incoming, PartNotice, TransactionKey};
 pub use status::SinkStatus;
 
+use crate::LinkId;
 use crate::backoff::Backoff;
-use crate::{LinkId, Share};
 use bytes::{Bytes, BytesMut};
 use held::Held;
-use kevy_proto::ids::ShardId;
 pub use kevy_proto::replication::Position;
-use kevy_proto::replication::{Epoch, Handshake, StreamLimits, Terms, push_ack};
+use kevy_proto::replication::{Epoch, Handshake, Terms, push_ack};
 use kevy_proto::rng::Rng;
 use kevy_proto::time::Instant;
 use message::Loading;
@@ -39,56 +40,6 @@ pub const ACK_INTERVAL: Duration = Duration::from_secs(1);
 const ACK_BYTES: usize = 128;
 /// How many parts of transactions may wait for other shards' parts.
 pub const MAX_HELD_PARTS: usize = 4096;
-
-/// What a sink needs to know.
-#[derive(Clone, Debug)]
-pub struct SinkConfig {
-    /// The replica's name: 1 to 64 visible ASCII characters, different for each replica.
-    pub id: String,
-    /// Which stream of how many the primary is to have this is; `None`: whatever it has.
-    pub shard: Option<(ShardId, u16)>,
-    /// The stream tells of the keys of all shards here (`single_source`): what of it is taken. `None`: all.
-    pub share: Option<Share>,
-    /// Where the replica's clients find it.
-    pub port: Option<u16>,
-    /// How long connecting, and then the answer, may take.
-    pub handshake_timeout: Duration,
-    /// After how much silence the primary's connection is given up.
-    pub link_timeout: Duration,
-    /// After how long it is given up if heartbeats come and what they promise does not.
-    pub stall_timeout: Duration,
-    /// The first wait before connecting again.
-    pub reconnect_min: Duration,
-    /// The longest.
-    pub reconnect_max: Duration,
-    /// How many bytes of entries may wait to be applied before nothing more is to be read.
-    pub held_bytes: usize,
-    /// What is refused of a primary.
-    pub limits: StreamLimits,
-    /// A mistake on purpose, with the feature `mutations`: handshakes go by offsets alone.
-    #[doc(hidden)]
-    pub ignores_epochs: bool,
-}
-
-impl SinkConfig {
-    /// The defaults.
-    pub fn new(id: &str, shard: Option<(ShardId, u16)>) -> Self {
-        Self {
-            id: id.into(),
-            shard,
-            share: None,
-            port: None,
-            handshake_timeout: Duration::from_secs(5),
-            link_timeout: Duration::from_secs(10),
-            stall_timeout: Duration::from_mins(1),
-            reconnect_min: Duration::from_millis(100),
-            reconnect_max: Duration::from_secs(5),
-            held_bytes: 16 << 20,
-            limits: StreamLimits::default(),
-            ignores_epochs: false,
-        }
-    }
-}
 
 /// From whom a stream is taken.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
