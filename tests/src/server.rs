@@ -112,7 +112,11 @@ impl Spec {
 
     fn spawn(&self, ports: &PortRange, directory: &Path) -> Process {
         let command = if redis_stands_in() {
-            redis_command(ports.first(), directory)
+            let mut command = redis_command(ports.first(), directory);
+            if self.is_durable {
+                command.args(["--appendonly", "yes"]);
+            }
+            command
         } else {
             self.kevy_command(ports.first(), directory)
         };
