@@ -7,9 +7,11 @@
 //! kept, plotted ([`plot`]) and gated ([`gate`]).
 #![forbid(unsafe_code)]
 
+mod application;
 pub mod control;
 pub mod cores;
 pub mod error;
+mod expiry;
 pub mod gate;
 pub mod idle;
 pub mod interrupt;
@@ -43,8 +45,7 @@ const SHUT: u8 = 1;
 /// Runs perfgate with these arguments: exit code 0 when all is well, 1 when a gate is shut or the
 /// run failed, 2 for usage faults.
 pub fn main_with(args: impl Iterator<Item = OsString>) -> ExitCode {
-    let options = options::Options::parse_from(args);
-    match run::run(&options) {
+    match run::dispatch(options::CommandLine::parse_from(args)) {
         Ok(findings) if findings.is_empty() => ExitCode::SUCCESS,
         Ok(findings) => {
             for finding in findings {

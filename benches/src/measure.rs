@@ -133,15 +133,26 @@ fn measure_running(
 ) -> Result<Sample, Error> {
     let mut control = Control::connect(running.addr)?;
     let keys = key_space(target, cell, setup.keys, &mut control)?;
-    if cell.command != Command::Ping {
-        preload(running.addr, &keys, cell.value_bytes)?;
+    match cell.command {
+        Command::Ping => {}
+        Command::Application(workload) => workload.prepare(running.addr, cell, &keys)?,
+        Command::Set | Command::Get | Command::Mixed(_) => {
+            preload(running.addr, &keys, cell.value_bytes)?;
+        }
     }
+    let count_at = if let Command::Application(workload) = cell.command
+        && workload.is_compound()
+    {
+        CountAt::Client
+    } else {
+        setup.count_at
+    };
     let work = Work::start(running, cell, setup, &keys, seed)?;
     interrupt::pause(setup.warm_up)?;
     work.begin_window();
-    let begin = Mark::take(&mut control, running, &work, setup)?;
+    let begin = Mark::take(&mut control, running, &work, count_at)?;
     interrupt::pause(setup.window)?;
-    let end = Mark::take(&mut control, running, &work, setup)?;
+    let end = Mark::take(&mut control, running, &work, count_at)?;
     let resident_bytes = procfs::resident_bytes(running.pid())?;
     let threads = work.thread_count();
     let tally = work.finish()?;
@@ -198,7 +209,7 @@ fn slot_row(row: &Value) -> Option<(u16, u16, i64)> {
     Some((u16::try_from(*from).ok()?, u16::try_from(*to).ok()?, *port))
 }
 
-fn preload(addr: SocketAddr, keys: &KeySpace, value_bytes: usize) -> Result<(), Error> {
+pub(crate) fn preload(addr: SocketAddr, keys: &KeySpace, value_bytes: usize) -> Result<(), Error> {
     let value = vec![b'x'; value_bytes];
     let write = |id, out: &mut Vec<u8>| {
         out.extend_from_slice(b"*3\r\n$3\r\nSET\r\n");
@@ -313,10 +324,10 @@ impl Mark {
         control: &mut Control,
         running: &Running,
         work: &Work,
-        setup: &Setup,
+        count_at: CountAt,
     ) -> Result<Self, Error> {
         let before = work.replies();
-        let commands = match setup.count_at {
+        let commands = match count_at {
             CountAt::Server => control.commands_processed()?,
             CountAt::Client => before.unwrap_or_default(),
         };

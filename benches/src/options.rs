@@ -7,6 +7,7 @@ use clap::Parser;
 
 use crate::cores::{self, Cores};
 use crate::error::{Doing, Error};
+use crate::expiry::ExpiryOptions;
 use crate::gate::{Floor, Metric};
 use crate::launch::{KevyArgs, Launch, Target};
 use crate::measure::{CountAt, Generator, Setup};
@@ -14,7 +15,7 @@ use crate::memory::Shape;
 use crate::persistence::PersistenceOptions;
 use crate::plan::Accept;
 use crate::replication::ReplicationOptions;
-use crate::workload::{Command, Fsync};
+use crate::workload::{Command, Fsync, Workload};
 
 /// End-to-end performance gate of kevy: side by side with other servers, in interleaved rounds.
 #[derive(Clone, Debug, Parser)]
@@ -65,7 +66,7 @@ pub struct Options {
     #[arg(long, value_enum, default_value = "server")]
     pub count_at: CountAt,
 
-    /// Commands to sweep: set, get, ping, mixed, mixed:PERCENT-OF-GETS [default: set,get; with --persistence or --replication set]
+    /// Commands to sweep: set, get, ping, mixed, mixed:PERCENT-OF-GETS, or application workloads such as mget10 [default: set,get; with --persistence or --replication set]
     #[arg(long, value_delimiter = ',', value_name = "LIST")]
     pub commands: Vec<Command>,
     /// Numbers of connections to sweep
@@ -178,6 +179,20 @@ pub struct Options {
     pub replication: ReplicationOptions,
 }
 
+/// End-to-end performance gate of kevy: side by side with other servers, in interleaved rounds.
+// Flags are added here because a new field would break callers that construct `Options`.
+#[derive(Debug, Parser)]
+#[command(name = "perfgate")]
+pub(crate) struct CommandLine {
+    #[command(flatten)]
+    pub(crate) options: Options,
+    /// Sweep get and every application workload, by default at pipelines 1 and 16
+    #[arg(long, conflicts_with_all = ["commands", "idle", "memory"])]
+    pub(crate) workloads: bool,
+    #[command(flatten)]
+    pub(crate) expiry: ExpiryOptions,
+}
+
 fn at_least_one(text: &str) -> Result<usize, String> {
     match text.parse() {
         Ok(0) | Err(_) => Err("expected a number of at least 1".to_owned()),
@@ -213,6 +228,16 @@ impl Options {
             ([], true) => vec![Command::Set],
             ([], false) => vec![Command::Set, Command::Get],
             (given, _) => given.to_vec(),
+        }
+    }
+
+    /// Applies `--workloads`.
+    pub(crate) fn select_workloads(&mut self) {
+        self.commands = vec![Command::Get];
+        self.commands
+            .extend(Workload::ALL.map(Command::Application));
+        if self.pipeline.is_empty() {
+            self.pipeline = vec![1, 16];
         }
     }
 
@@ -408,7 +433,7 @@ mod tests {
     #[test]
     fn the_definition_is_sound() {
         use clap::CommandFactory;
-        Options::command().debug_assert();
+        CommandLine::command().debug_assert();
     }
 
     #[test]
@@ -474,6 +499,7 @@ mod tests {
             "--generator redis-benchmark --commands ping",
             "--generator redis-benchmark --count-at client",
             "--generator redis-benchmark --p99-budget-us 5",
+            "--generator redis-benchmark --commands mget10",
             "--hop 0 --accept-shards 2",
             "--hop 0 --threads 1",
             "--hop 50 --hop-floor 1:0.6",

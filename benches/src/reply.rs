@@ -2,8 +2,8 @@
 //!
 //! A load generator must check every reply and yet be cheaper than the server it loads. So this
 //! reads the line that begins a reply, steps over a bulk's bytes (checking its terminator), and
-//! hands out only what the reply *is*. It takes the stream in pieces of any size. Arrays and maps
-//! are refused: no request of the workloads has such a reply.
+//! hands out only what the reply *is*. It takes the stream in pieces of any size. An array is
+//! its header followed by its elements; maps are refused, since no workload has such a reply.
 
 use std::fmt;
 
@@ -41,6 +41,23 @@ impl fmt::Display for Reply<'_> {
     }
 }
 
+/// A step through a stream that may hold arrays.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Token<'a> {
+    Scalar(Reply<'a>),
+    /// `*length`; the elements follow as tokens of their own.
+    Array(usize),
+}
+
+impl fmt::Display for Token<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Scalar(reply) => reply.fmt(f),
+            Self::Array(length) => write!(f, "*{length}"),
+        }
+    }
+}
+
 /// The stream is not RESP as the workloads expect it; the text says where it broke.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed reply: {0}")]
@@ -59,11 +76,22 @@ impl Skipper {
     /// Takes the next piece and calls `each` for every reply that ends in it.
     ///
     /// # Errors
-    /// [`Malformed`] when the stream breaks the protocol; the skipper is of no use afterwards.
-    pub fn feed(
+    /// [`Malformed`] when the stream breaks the protocol or holds an array; the skipper is of no use afterwards.
+    pub fn feed(&mut self, chunk: &[u8], mut each: impl FnMut(Reply<'_>)) -> Result<(), Malformed> {
+        let mut outcome = Ok(());
+        self.feed_tokens(chunk, |token| match token {
+            _ if outcome.is_err() => {}
+            Token::Scalar(reply) => each(reply),
+            Token::Array(_) => outcome = Err(Malformed(token.to_string())),
+        })?;
+        outcome
+    }
+
+    /// As [`Self::feed`], with arrays.
+    pub(crate) fn feed_tokens(
         &mut self,
         mut chunk: &[u8],
-        mut each: impl FnMut(Reply<'_>),
+        mut each: impl FnMut(Token<'_>),
     ) -> Result<(), Malformed> {
         while !chunk.is_empty() {
             chunk = match self.bulk {
@@ -79,7 +107,7 @@ impl Skipper {
         chunk: &'a [u8],
         length: usize,
         left: usize,
-        each: &mut impl FnMut(Reply<'_>),
+        each: &mut impl FnMut(Token<'_>),
     ) -> Result<&'a [u8], Malformed> {
         let take = left.min(chunk.len());
         let after = left - take;
@@ -92,7 +120,7 @@ impl Skipper {
         }
         self.bulk = (after > 0).then_some((length, after));
         if after == 0 {
-            each(Reply::Bulk(length));
+            each(Token::Scalar(Reply::Bulk(length)));
         }
         Ok(&chunk[take..])
     }
@@ -100,7 +128,7 @@ impl Skipper {
     fn take_line<'a>(
         &mut self,
         chunk: &'a [u8],
-        each: &mut impl FnMut(Reply<'_>),
+        each: &mut impl FnMut(Token<'_>),
     ) -> Result<&'a [u8], Malformed> {
         let Some(end) = memchr(b'\n', chunk) else {
             return self.keep_partial(chunk);
@@ -126,17 +154,23 @@ impl Skipper {
         Ok(&part[part.len()..])
     }
 
-    fn on_line(&mut self, line: &[u8], each: &mut impl FnMut(Reply<'_>)) -> Result<(), Malformed> {
+    fn on_line(&mut self, line: &[u8], each: &mut impl FnMut(Token<'_>)) -> Result<(), Malformed> {
         let bad = || Malformed(format!("{:?}", String::from_utf8_lossy(line)));
         let text = line.strip_suffix(CRLF).ok_or_else(bad)?;
         let (kind, rest) = text.split_first().ok_or_else(bad)?;
         match kind {
-            b'+' => each(Reply::Status(rest)),
-            b'-' => each(Reply::Error(rest)),
-            b':' => each(Reply::Integer(integer(rest).ok_or_else(bad)?)),
-            b'_' => each(Reply::Nil),
+            b'+' => each(Token::Scalar(Reply::Status(rest))),
+            b'-' => each(Token::Scalar(Reply::Error(rest))),
+            b':' => each(Token::Scalar(Reply::Integer(
+                integer(rest).ok_or_else(bad)?,
+            ))),
+            b'_' => each(Token::Scalar(Reply::Nil)),
+            b'*' => {
+                let length = integer(rest).and_then(|length| length.try_into().ok());
+                each(Token::Array(length.ok_or_else(bad)?));
+            }
             b'$' => match integer(rest).ok_or_else(bad)? {
-                -1 => each(Reply::Nil),
+                -1 => each(Token::Scalar(Reply::Nil)),
                 length => {
                     let length = usize::try_from(length).map_err(|_| bad())?;
                     let left = length.checked_add(CRLF_BYTES).ok_or_else(bad)?;

@@ -6,23 +6,31 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 
 use crate::error::{Doing, Error};
+use crate::expiry::{self, ExpiryOptions};
 use crate::measure::{Sample, Setup, measure};
-use crate::options::Options;
+use crate::options::{CommandLine, Options};
 use crate::plan::{Plan, PlannedCell};
 use crate::report::{CellResult, Report};
 use crate::{gate, idle, interrupt, memory, persistence, plot, process, table};
+
+/// Runs what the whole command line asks for.
+pub(crate) fn dispatch(mut line: CommandLine) -> Result<Vec<String>, Error> {
+    if line.expiry.is_on {
+        return run_expiry(&line.options, &line.expiry);
+    }
+    if line.workloads {
+        line.options.select_workloads();
+    }
+    run(&line.options)
+}
 
 /// Runs what the options ask for; the findings, if any, are why the gate is shut.
 ///
 /// # Errors
 /// When the options contradict each other or a server cannot be measured.
 pub fn run(options: &Options) -> Result<Vec<String>, Error> {
-    options.check()?;
-    let plan = Plan::new(options)?;
-    let setup = options.setup()?;
+    let (plan, setup) = prepare(options)?;
     let stored = options.gate.as_deref().map(Report::read).transpose()?;
-    interrupt::install()?;
-    process::end_children_on_panic();
     if options.idle {
         return run_idle(options, &plan, &setup);
     }
@@ -37,6 +45,14 @@ pub fn run(options: &Options) -> Result<Vec<String>, Error> {
     }
     present(&report, options)?;
     Ok(findings(&report, stored.as_ref(), options))
+}
+
+fn prepare(options: &Options) -> Result<(Plan, Setup), Error> {
+    options.check()?;
+    let prepared = (Plan::new(options)?, options.setup()?);
+    interrupt::install()?;
+    process::end_children_on_panic();
+    Ok(prepared)
 }
 
 fn describe(plan: &Plan, setup: &Setup, options: &Options) {
@@ -174,6 +190,18 @@ fn run_memory(options: &Options, plan: &Plan, setup: &Setup) -> Result<Vec<Strin
     println!("{}", memory::table(&results));
     write_json(options.json.as_deref(), &results)?;
     Ok(memory::findings(&results, options.max_memory_ratio))
+}
+
+fn run_expiry(options: &Options, expiry: &ExpiryOptions) -> Result<Vec<String>, Error> {
+    let (plan, setup) = prepare(options)?;
+    let mut results = Vec::new();
+    for target in &plan.cells[0].targets {
+        let result = expiry::measure(target, &setup, expiry);
+        results.push(result.map_err(|error| error.of_server(&target.name))?);
+    }
+    println!("{}", expiry::table(&results));
+    write_json(options.json.as_deref(), &results)?;
+    Ok(expiry::findings(&results, expiry))
 }
 
 fn write_json(path: Option<&Path>, results: &impl Serialize) -> Result<(), Error> {

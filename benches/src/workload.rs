@@ -11,6 +11,8 @@ use clap::ValueEnum;
 use crc16::{State, XMODEM};
 use serde::{Deserialize, Serialize};
 
+pub use crate::application::Workload;
+
 /// Number of hash slots of a Redis cluster.
 pub const SLOTS: u16 = 16_384;
 /// What every key begins with.
@@ -40,6 +42,8 @@ pub enum Command {
     Ping,
     /// SETs with this share of GETs, in percent
     Mixed(u8),
+    /// An application workload, such as `mget10`
+    Application(Workload),
 }
 
 impl FromStr for Command {
@@ -57,7 +61,11 @@ impl FromStr for Command {
                 .and_then(|percent| percent.parse().ok())
                 .filter(|percent| *percent <= 100)
                 .map(Self::Mixed)
-                .ok_or_else(|| format!("`{text}` is none of set, get, ping, mixed, mixed:PERCENT")),
+                .or_else(|| Workload::named(&lower).map(Self::Application))
+                .ok_or_else(|| {
+                    let workloads = Workload::names();
+                    format!("`{text}` is none of set, get, ping, mixed, mixed:PERCENT, {workloads}")
+                }),
         }
     }
 }
@@ -83,6 +91,7 @@ impl fmt::Display for Command {
             Self::Get => f.write_str("get"),
             Self::Ping => f.write_str("ping"),
             Self::Mixed(percent) => write!(f, "mixed:{percent}"),
+            Self::Application(workload) => workload.fmt(f),
         }
     }
 }
@@ -259,6 +268,9 @@ mod tests {
     fn commands_round_trip_through_text() {
         for text in ["set", "get", "ping", "mixed:80", "mixed:0", "mixed:100"] {
             assert_eq!(text.parse::<Command>().unwrap().to_string(), text);
+        }
+        for command in Workload::ALL.map(Command::Application) {
+            assert_eq!(command.to_string().parse(), Ok(command));
         }
         assert_eq!("MIXED".parse(), Ok(Command::Mixed(80)));
         for bad in ["", "del", "mixed:", "mixed:101", "mixed:-1"] {

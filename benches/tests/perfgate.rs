@@ -116,6 +116,54 @@ fn wrong_replies_shut_the_gate() {
 }
 
 #[test]
+fn every_workload_gets_the_replies_it_expects() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let json = directory.path().join("r.json");
+    let mut args = vec!["--no-kevy", "--workloads", "-P", "4"];
+    args.extend(["--json", json.to_str().expect("UTF-8")]);
+    args.extend(SHORT);
+    let output = perfgate(&args);
+    assert!(output.status.success(), "{}", text(&output.stderr));
+    let report = Report::read(&json).expect("a report");
+    let names: Vec<_> = report
+        .rows()
+        .map(|(cell, _)| cell.command.to_string())
+        .collect();
+    assert_eq!(
+        names.join(" "),
+        "get setex hset zadd lrange xadd publish mget10 mset10 lmove multi20 \
+         lua-limiter lua-two-keys lua-compute lua-json"
+    );
+    assert!(report.rows().all(|(_, server)| server.median.faults == 0));
+}
+
+#[test]
+fn an_aborted_transaction_shuts_the_gate() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let kevy = stand_in(directory.path(), "--rename-command GET GETTING");
+    let kevy = kevy.to_str().expect("UTF-8");
+    let mut args = vec!["--kevy", kevy, "--commands", "multi20", "-P", "4"];
+    args.extend(SHORT);
+    let output = perfgate(&args);
+    assert_eq!(output.status.code(), Some(1));
+    let errors = text(&output.stderr);
+    assert!(errors.contains("Array(20) answered -EXECABORT"), "{errors}");
+}
+
+#[test]
+fn expiry_reports_each_server() {
+    let output = perfgate(&["--no-kevy", "--expiry", "--expiry-grace-ms", "0"]);
+    assert!(output.status.success(), "{}", text(&output.stderr));
+    let table = text(&output.stdout);
+    let names: Vec<_> = table
+        .lines()
+        .filter_map(|line| line.split_whitespace().next())
+        .collect();
+    assert_eq!(names, ["server", "redis"]);
+    assert!(table.contains("overdue keys"), "{table}");
+}
+
+#[test]
 fn redis_benchmark_can_make_the_load() {
     let mut args = vec!["--no-kevy", "--generator", "redis-benchmark", "-P", "4"];
     args.extend(SHORT);
@@ -209,6 +257,9 @@ fn replication_sweeps_numbers_of_replicas() {
 fn usage_faults_exit_with_two() {
     for bad in [
         &["--kevy", "/nowhere/kevy"][..],
+        &["--no-kevy", "--workloads", "--commands", "get"],
+        &["--no-kevy", "--expiry", "--idle"],
+        &["--no-kevy", "--max-overdue-keys", "1"],
         &["--no-kevy", "--baseline", "nobody"],
         &["--no-kevy", "--server-cores", "x"],
         &["--no-kevy", "--gate", "/nowhere/r.json"],

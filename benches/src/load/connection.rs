@@ -10,7 +10,7 @@ use hdrhistogram::Histogram;
 use mio::net::TcpStream;
 
 use super::batch::{Batch, Kind};
-use crate::reply::{Malformed, Skipper};
+use crate::reply::{Malformed, Skipper, Token};
 
 /// Latencies are kept up to this, in nanoseconds: longer ones count as this.
 const MAX_LATENCY_NS: u64 = 60_000_000_000;
@@ -170,19 +170,18 @@ impl Connection {
         )
         .map_err(|broken| io::Error::new(ErrorKind::InvalidData, broken))?;
         self.answered += answered;
-        tally.replies += answered as u64;
+        let requests = self.batch.requests_in(self.answered);
+        tally.replies += requests - self.batch.requests_in(before);
         if self.answered < self.batch.kinds().len() {
             return Ok(());
         }
         let latency_ns = self.begun.elapsed().as_nanos() as u64;
-        tally
-            .latency_ns
-            .saturating_record_n(latency_ns, self.answered as u64);
+        tally.latency_ns.saturating_record_n(latency_ns, requests);
         self.begin()
     }
 }
 
-/// Feeds the bytes and checks each reply against the request it answers; how many there were.
+/// Feeds the bytes and checks each token against the request it answers; how many there were.
 fn check(
     skipper: &mut Skipper,
     bytes: &[u8],
@@ -191,19 +190,23 @@ fn check(
     faults: &mut Faults,
 ) -> Result<usize, Malformed> {
     let mut answered = 0;
-    let mut surplus = false;
-    skipper.feed(bytes, |reply| {
-        match kinds.get(answered) {
-            Some(kind) if kind.accepts(reply, value_bytes) => {}
-            Some(kind) => faults.add(|| format!("{kind:?} answered {reply}")),
-            None => surplus = true,
+    let mut broken = None;
+    skipper.feed_tokens(bytes, |token| {
+        match (kinds.get(answered), token) {
+            _ if broken.is_some() => {}
+            (None, _) => broken = Some("more replies than requests".into()),
+            // What follows could no longer be matched to its requests.
+            (Some(kind), _) if !kind.has_shape_of(token) => {
+                broken = Some(format!("{kind:?} answered {token}"));
+            }
+            (Some(kind), Token::Scalar(reply)) if !kind.accepts(reply, value_bytes) => {
+                faults.add(|| format!("{kind:?} answered {reply}"));
+            }
+            _ => {}
         }
         answered += 1;
     })?;
-    if surplus {
-        return Err(Malformed("more replies than requests".into()));
-    }
-    Ok(answered)
+    broken.map_or(Ok(answered), |why| Err(Malformed(why)))
 }
 
 #[cfg(test)]
@@ -229,6 +232,16 @@ mod tests {
         assert_eq!(outcome, Ok(2));
         assert_eq!(faults.count, 2);
         assert_eq!(faults.first.as_deref(), Some("Set answered -ERR a"));
+    }
+
+    #[test]
+    fn arrays_are_checked_element_by_element() {
+        let kinds = [Kind::Array(2), Kind::Get, Kind::Get];
+        let (outcome, faults) = checked(b"*2\r\n$2\r\nxx\r\n$-1\r\n", &kinds);
+        assert_eq!((outcome, faults.count), (Ok(3), 1));
+        for bad in ["*1\r\n", "*-1\r\n", "-ERR a\r\n", "*2\r\n*0\r\n"] {
+            assert!(checked(bad.as_bytes(), &kinds).0.is_err(), "{bad:?}");
+        }
     }
 
     #[test]

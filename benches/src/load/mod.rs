@@ -16,6 +16,7 @@ use std::time::Duration;
 use mio::{Events, Interest, Poll, Token};
 
 use self::batch::Batch;
+pub(crate) use self::batch::Kind;
 use self::connection::Connection;
 pub use self::connection::{Faults, Tally};
 use crate::cores::{self, Cores};
