@@ -73,6 +73,7 @@ pub struct Client {
     decoder: ReplyDecoder,
     /// Bytes that have come and are no whole reply yet.
     unread: Vec<u8>,
+    is_half_closed: bool,
 }
 
 impl Client {
@@ -101,6 +102,7 @@ impl Client {
             incoming,
             decoder: ReplyDecoder::new(),
             unread: Vec::new(),
+            is_half_closed: false,
         })
     }
 
@@ -155,11 +157,33 @@ impl Client {
             Ok(reply) => reply?,
             Err(_) => return Err(self.unanswered(operation)),
         };
-        self.pending.pop_front();
-        let history = &self.context.history;
-        history.complete(operation, reply.clone(), simulated_time());
-        self.record("receives", operation);
+        self.complete(operation, reply.clone());
         Ok(reply)
+    }
+
+    /// Waits for all missing replies, and records the published messages between them.
+    pub(crate) async fn receive_all(&mut self) -> Result<(), Failure> {
+        while let Some(operation) = self.pending.front().copied() {
+            let frame = timeout(ANSWER_WITHIN, self.read_reply()).await;
+            let frame = frame.map_err(|_| self.unanswered(operation))?;
+            let frame = frame.map_err(|failure| self.after_half_close(failure, operation))?;
+            if is_message(&frame) {
+                let history = &self.context.history;
+                let message = history.deliver(self.number, self.session, frame, simulated_time());
+                self.record("receives", message);
+            } else {
+                self.complete(operation, frame);
+            }
+        }
+        Ok(())
+    }
+
+    /// Closes the sending side once everything is written. Replies can still be read.
+    pub(crate) fn half_close(&mut self) {
+        // Without its sender the writer ends, and drops its half of the stream.
+        self.outgoing = mpsc::unbounded_channel().0;
+        self.is_half_closed = true;
+        self.record("half-closes after", self.pending.len());
     }
 
     /// Sends one request and waits for its reply.
@@ -210,6 +234,24 @@ impl Client {
         }
     }
 
+    fn complete(&mut self, operation: usize, reply: Reply) {
+        self.pending.pop_front();
+        let history = &self.context.history;
+        history.complete(operation, reply, simulated_time());
+        self.record("receives", operation);
+    }
+
+    /// Names the request that the node dropped if it took a half-close for the end.
+    fn after_half_close(&self, failure: Failure, operation: usize) -> Failure {
+        match (failure, self.unanswered(operation)) {
+            (Failure::Closed { .. }, Failure::Unanswered { request }) if self.is_half_closed => {
+                let request = format!("{request}, sent before a half-close");
+                Failure::Unanswered { request }
+            }
+            (failure, _) => failure,
+        }
+    }
+
     fn unanswered(&self, operation: usize) -> Failure {
         let operation = self.context.history.operation(operation);
         let request = operation.map(|o| o.describe()).unwrap_or_default();
@@ -230,6 +272,13 @@ impl Drop for Client {
     fn drop(&mut self) {
         self.writer.abort();
     }
+}
+
+fn is_message(frame: &Reply) -> bool {
+    let (Reply::Array(parts) | Reply::Push(parts)) = frame else {
+        return false;
+    };
+    matches!(parts.first(), Some(Reply::Bulk(kind)) if kind == "message" || kind == "pmessage")
 }
 
 /// Sends what it is given, cut into segments at seeded points.

@@ -6,6 +6,9 @@ use crate::reply::{Reply, Request};
 use std::cell::RefCell;
 use std::time::Duration;
 
+/// Stands for the request in an [`Operation`] that records a published message.
+pub(crate) const MESSAGE: &str = "(message)";
+
 /// One request and what is known of its outcome.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Operation {
@@ -51,6 +54,11 @@ impl Operation {
         self.outcome.as_ref().map(|outcome| &outcome.reply)
     }
 
+    /// Whether this is a published message that a subscriber received.
+    pub(crate) fn is_message(&self) -> bool {
+        self.name() == MESSAGE
+    }
+
     /// Request and reply on one line.
     pub fn describe(&self) -> String {
         let args: Vec<_> = self.request.iter().map(|a| a.escape_ascii()).collect();
@@ -80,6 +88,7 @@ struct Inner {
     operations: Vec<Operation>,
     moments: u64,
     sessions: u32,
+    messages: usize,
 }
 
 impl History {
@@ -132,9 +141,18 @@ impl History {
         }
     }
 
+    /// Records a published message that `client` received.
+    pub(crate) fn deliver(&self, client: u32, session: u32, message: Reply, at: Duration) -> usize {
+        let operation = self.invoke(client, session, vec![MESSAGE.into()], at);
+        self.complete(operation, message, at);
+        self.inner.borrow_mut().messages += 1;
+        operation
+    }
+
     /// How many requests were sent.
     pub fn len(&self) -> usize {
-        self.inner.borrow().operations.len()
+        let inner = self.inner.borrow();
+        inner.operations.len() - inner.messages
     }
 
     /// Whether no request was sent.

@@ -55,7 +55,7 @@ struct Arguments {
     /// One node in memory, with the workload that the seed draws. Without this, a workload, or one of the next three, the seed decides.
     #[arg(long, conflicts_with_all = ["disk", "replication", "cluster", "scopes"])]
     memory: bool,
-    /// Only this workload: strings, pairs, transfers, moves, registers, expiry, scan or vanish.
+    /// Only this workload: strings, pairs, transfers, moves, registers, expiry, scan, queues, vanish or serializable.
     #[arg(long, value_parser = workload)]
     workload: Option<Workload>,
     /// Give the node a disk and let it crash.

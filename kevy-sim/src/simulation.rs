@@ -120,6 +120,7 @@ pub fn simulate_with(options: Options, run: &Run, make_shard: MakeShard) -> Repo
 fn kevy_shard(mut seat: Seat) -> crate::turmoil_host::Running {
     let mut settings = Settings::default();
     settings.server.threads = seat.options.shards;
+    settings.server.accept_shards = Some(seat.options.accept_shards);
     settings.persistence.aof = seat.journal.is_some();
     if let Some(disk) = &seat.options.disk {
         settings.persistence.appendfsync = disk.appendfsync;

@@ -9,6 +9,7 @@ pub mod queues;
 pub mod register;
 pub mod replica;
 pub mod scan;
+pub(crate) mod serializable;
 pub mod transfers;
 
 use std::fmt;

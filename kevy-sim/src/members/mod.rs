@@ -146,6 +146,7 @@ fn unix_offset_millis(play: &impl Scene, member: usize) -> i64 {
 pub(crate) fn settings(number: usize, options: &Options) -> Settings {
     let mut settings = Settings::default();
     settings.server.threads = options.shards;
+    settings.server.accept_shards = Some(options.accept_shards);
     settings.persistence.aof = true;
     if let Some(disk) = &options.disk {
         settings.persistence.appendfsync = disk.appendfsync;

@@ -294,6 +294,7 @@ fn make_shard(number: NodeNumber) -> MakeShard {
 fn settings(number: NodeNumber, options: &Options) -> Settings {
     let mut settings = Settings::default();
     settings.server.threads = options.shards;
+    settings.server.accept_shards = Some(options.accept_shards);
     settings.persistence.aof = true;
     if let Some(disk) = &options.disk {
         settings.persistence.appendfsync = disk.appendfsync;

@@ -5,6 +5,7 @@ mod expiry;
 mod mixed;
 mod queues;
 mod scan;
+mod serializable;
 mod strings;
 
 use crate::checks::{
@@ -35,11 +36,13 @@ pub enum Workload {
     Queues,
     /// Everything at once, by clients that vanish: nothing leaks.
     Vanish,
+    /// Pipelines, transactions, scripts, blocking pops and pub/sub on shared keys: strict serializability.
+    Serializable,
 }
 
 impl Workload {
     /// All workloads.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Strings,
         Self::Pairs,
         Self::Transfers,
@@ -49,6 +52,7 @@ impl Workload {
         Self::Scan,
         Self::Queues,
         Self::Vanish,
+        Self::Serializable,
     ];
 
     /// Those that can tell, after crashes, what was lost.
@@ -66,6 +70,7 @@ impl Workload {
             Self::Scan => "scan",
             Self::Queues => "queues",
             Self::Vanish => "vanish",
+            Self::Serializable => "serializable",
         }
     }
 
@@ -90,7 +95,8 @@ impl Workload {
             | Self::Registers
             | Self::Expiry
             | Self::Queues
-            | Self::Vanish => Ok(()),
+            | Self::Vanish
+            | Self::Serializable => Ok(()),
         }
     }
 
@@ -120,6 +126,7 @@ impl Workload {
             Self::Scan => scan::play(player).await,
             Self::Queues => queues::play(player).await,
             Self::Vanish => mixed::play_vanish(player).await,
+            Self::Serializable => serializable::play(player).await,
         }
     }
 
@@ -137,6 +144,7 @@ impl Workload {
             Self::Scan => crate::checks::scan::check(operations, &scan::stable_keys()),
             Self::Queues => queues_check::check(operations),
             Self::Vanish => Ok(()),
+            Self::Serializable => crate::checks::serializable::check(operations),
         }
     }
 }

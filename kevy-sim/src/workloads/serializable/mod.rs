@@ -1,0 +1,157 @@
+//! Short rounds in which pipelining clients race on a few keys, with transactions, scripts, blocking pops and pub/sub.
+//!
+//! A coordinator resets the keys before each round and reads them afterwards, so that each round can be checked alone.
+
+mod commands;
+
+use crate::checks::serializable::blocked_clients;
+use crate::client::{ANSWER_WITHIN, Client, Failure, Player};
+use crate::reply::{Request, request};
+use crate::swarm::pick;
+use crate::world::{TaskSet, simulated_time, sleep};
+use commands::{Generator, Role};
+use kevy_proto::rng::Rng;
+use std::time::Duration;
+
+/// Commands, scripts and transactions of all clients in one round. The search for an order is exponential in it.
+const ACTIONS_PER_ROUND: u32 = 18;
+/// How many clients block in a known order before a round of lists.
+const WAITERS: u32 = 2;
+
+type Tasks = TaskSet<Result<(), Failure>>;
+
+/// What a client does once it has sent its last pipeline.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ending {
+    Read,
+    HalfClose,
+    Vanish,
+}
+
+/// The first player is the coordinator and starts the clients of each round; the others have nothing to do.
+pub(super) async fn play(mut player: Player) -> Result<(), Failure> {
+    if player.number != 0 {
+        return Ok(());
+    }
+    let mut coordinator = connect(&mut player, 0).await?;
+    for left in (0..player.context.options.batches).rev() {
+        round(&mut player, &mut coordinator, left == 0).await?;
+    }
+    Ok(())
+}
+
+async fn round(
+    player: &mut Player,
+    coordinator: &mut Client,
+    is_last: bool,
+) -> Result<(), Failure> {
+    let options = player.context.options.clone();
+    let mut generator = Generator::new(player.rng.next_u64(), options.keys);
+    coordinator.call(request(["FLUSHALL"])).await?;
+    let (mut waiters, mut releases) = (Tasks::default(), Vec::new());
+    if generator.has_lists() && player.rng.below(3) == 0 {
+        for count in 1..=WAITERS {
+            let mut waiter = connect(player, options.clients + count).await?;
+            let (pop, release) = generator.endless_pop(WAITERS);
+            releases.push(release);
+            waiters.spawn(async move { waiter.call(pop).await.map(drop) });
+            await_blocked(coordinator, count as usize).await?;
+        }
+    }
+    exchange(coordinator, generator.initial_writes(releases.is_empty())).await?;
+    // What a vanished client sent may run at any later time, so no round may follow.
+    let may_vanish = is_last && options.faults.vanish_permille > 0;
+    race(player, &mut generator, may_vanish).await?;
+    exchange(coordinator, releases).await?;
+    join(waiters).await?;
+    exchange(coordinator, generator.final_reads()).await
+}
+
+/// Connects all clients, and then lets them start together.
+async fn race(
+    player: &mut Player,
+    generator: &mut Generator,
+    may_vanish: bool,
+) -> Result<(), Failure> {
+    let options = player.context.options.clone();
+    let mut clients = Vec::new();
+    for number in 1..=options.clients {
+        let mut client = connect(player, number).await?;
+        let role = generator.role();
+        if role == Role::Mixed {
+            client.call(request(["HELLO", "3"])).await?;
+        }
+        let ending = match player.rng.below(8) {
+            0 => Ending::HalfClose,
+            1..=3 if may_vanish && role == Role::Commands => Ending::Vanish,
+            _ => Ending::Read,
+        };
+        // Redis drops a blocked client at the end of its input.
+        let may_block = ending != Ending::HalfClose;
+        let requests = generator.session(role, ACTIONS_PER_ROUND / options.clients, may_block);
+        let mut rng = Rng::from_seed(player.rng.next_u64());
+        let depth = match role {
+            Role::Commands => pick(&mut rng, &[options.pipeline as usize, 4, usize::MAX]),
+            // A subscription that ends within its own pipeline sees few messages.
+            Role::Subscriber | Role::Mixed => pick(&mut rng, &[1, 2, 4]),
+        };
+        clients.push(converse(client, requests, depth, ending, rng));
+    }
+    let mut tasks = Tasks::default();
+    clients.into_iter().for_each(|client| tasks.spawn(client));
+    join(tasks).await
+}
+
+async fn converse(
+    mut client: Client,
+    requests: Vec<Request>,
+    depth: usize,
+    ending: Ending,
+    mut rng: Rng,
+) -> Result<(), Failure> {
+    let mut pipelines = requests.chunks(depth).peekable();
+    while let Some(pipeline) = pipelines.next() {
+        sleep(Duration::from_millis(pick(&mut rng, &[0, 0, 1, 4]))).await;
+        client.send(pipeline.to_vec());
+        match (pipelines.peek(), ending) {
+            (None, Ending::HalfClose) => client.half_close(),
+            (None, Ending::Vanish) => {
+                sleep(Duration::from_millis(rng.below(10))).await;
+                client.vanish();
+                break;
+            }
+            _ => {}
+        }
+        client.receive_all().await?;
+    }
+    Ok(())
+}
+
+async fn await_blocked(coordinator: &mut Client, count: usize) -> Result<(), Failure> {
+    let deadline = simulated_time() + ANSWER_WITHIN;
+    while simulated_time() < deadline {
+        sleep(Duration::from_millis(10)).await;
+        let info = coordinator.call(request(["INFO", "clients"])).await?;
+        if blocked_clients(&info) == Some(count) {
+            return Ok(());
+        }
+    }
+    let request = format!("INFO clients, until it shows blocked_clients:{count}");
+    Err(Failure::Unanswered { request })
+}
+
+async fn connect(player: &mut Player, number: u32) -> Result<Client, Failure> {
+    Client::connect(player.context.clone(), number, &mut player.rng).await
+}
+
+async fn exchange(client: &mut Client, requests: Vec<Request>) -> Result<(), Failure> {
+    client.send(requests);
+    client.receive_all().await
+}
+
+async fn join(mut tasks: Tasks) -> Result<(), Failure> {
+    while let Some(outcome) = tasks.join_next().await {
+        outcome?;
+    }
+    Ok(())
+}

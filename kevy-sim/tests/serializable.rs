@@ -1,0 +1,41 @@
+//! Many shards behave as one server. `KEVY_SIM_SEEDS` says how many seeds each test gets.
+
+mod seeds;
+
+use kevy_sim::marks::Mark;
+use kevy_sim::swarm::Options;
+use kevy_sim::workloads::Workload;
+
+fn one_shard(seed: u64) -> Options {
+    Options {
+        shards: 1,
+        accept_shards: 1,
+        ..drawn(seed)
+    }
+}
+
+fn drawn(seed: u64) -> Options {
+    Options::from_seed(seed, Some(Workload::Serializable))
+}
+
+/// A failure here means that the checker's model and a single shard disagree. Replay it with this test: the seed draws more shards.
+#[test]
+fn one_shard_is_strictly_serializable() {
+    seeds::hold(one_shard, 50, &[Mark::VanishedMidPipeline]);
+}
+
+#[test]
+fn any_number_of_shards_is_strictly_serializable() {
+    seeds::hold(drawn, 200, &[Mark::VanishedMidPipeline]);
+}
+
+#[test]
+fn a_seed_gives_the_same_trace_every_time() {
+    seeds::repeat(drawn);
+}
+
+#[test]
+fn many_seeds_have_compute_only_shards() {
+    let options = (0..200).map(drawn);
+    assert!(options.filter(|o| o.accept_shards < o.shards).count() >= 80);
+}
