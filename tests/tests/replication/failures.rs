@@ -105,7 +105,11 @@ fn bug_27_a_replica_that_takes_nothing_costs_no_memory_and_stops_nobody() {
     await_same(&primary, &replica);
     let before = primary.resident_bytes();
     let stopped = Stopped::now(&mut replica);
-    rewrite_large(&mut client, 5000, 32 * 1024);
+    for _ in 0..10 {
+        rewrite_large(&mut client, 500, 32 * 1024);
+        // The log keeps what is not synced. That depends on the disk, not on the replica.
+        client.run("WAITAOF 1 0 0");
+    }
     let after = primary.resident_bytes();
     drop(stopped);
     let grown = after.saturating_sub(before) >> 20;
