@@ -12,7 +12,36 @@ pub const SLOTS: u16 = 16384;
 
 /// The slot of `key`: of its hash tag if it has one, else of all its bytes.
 pub fn slot_of(key: &[u8]) -> u16 {
-    crc16::State::<crc16::XMODEM>::calculate(hash_part(key)) % SLOTS
+    crc(hash_part(key)) % SLOTS
+}
+
+/// `TABLES[n][byte]` is the CRC of `byte` followed by `n` zeros.
+static TABLES: [[u16; 256]; 8] = {
+    let mut tables = [[0; 256]; 8];
+    let mut byte = 0;
+    while byte < 256 {
+        let (mut crc, mut bit) = ((byte as u16) << 8, 0);
+        while bit < 64 {
+            crc = (crc << 1) ^ ((crc >> 15) * 0x1021);
+            tables[bit / 8][byte] = crc;
+            bit += 1;
+        }
+        byte += 1;
+    }
+    tables
+};
+
+/// CRC16/XMODEM, sliced by eight: every key of every command goes through it.
+fn crc(bytes: &[u8]) -> u16 {
+    let (chunks, rest) = bytes.as_chunks::<8>();
+    let crc = chunks.iter().fold(0, |crc, chunk| {
+        let mixed = u64::from_be_bytes(*chunk) ^ (u64::from(crc) << 48);
+        let lookups = TABLES.iter().zip(mixed.to_le_bytes());
+        lookups.fold(0, |sum, (table, byte)| sum ^ table[usize::from(byte)])
+    });
+    rest.iter().fold(crc, |crc: u16, byte| {
+        (crc << 8) ^ TABLES[0][usize::from((crc >> 8) as u8 ^ byte)]
+    })
 }
 
 /// The part of `key` that decides its slot: what stands between the first `{` and the next `}`, if that is not empty;
@@ -78,6 +107,15 @@ impl SlotMap {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_sliced_crc_is_xmodem_at_every_length() {
+        let bytes: [u8; 300] = core::array::from_fn(|at| (at * 167 + 13) as u8);
+        for start in 0..=bytes.len() {
+            let expected = crc16::State::<crc16::XMODEM>::calculate(&bytes[start..]);
+            assert_eq!(crc(&bytes[start..]), expected);
+        }
+    }
 
     #[test]
     fn slots_are_those_of_the_redis_cluster_specification() {

@@ -88,7 +88,8 @@ struct Arguments {
     /// Write the trace of a single seed to this file.
     #[arg(long, requires = "seed")]
     trace: Option<PathBuf>,
-    /// Break the mesh on purpose (unordered, lost-releases, lost-replies, forged-grants or lost-entries): then a violation is what should come.
+    /// Break the node on purpose (reordered-pipeline, half-run-script, ignored-ledger, unordered, lost-releases, lost-replies,
+    /// forged-grants or lost-entries): then a violation is what should come.
     #[arg(long, value_parser = sabotage)]
     sabotage: Option<Sabotage>,
 }

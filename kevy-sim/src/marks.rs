@@ -6,13 +6,13 @@ use std::cell::RefCell;
 /// A situation worth having met.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mark {
-    /// A transaction over several shards asked for locks without waiting.
+    /// A command tried to latch several stores.
     TransactionTried,
-    /// A shard refused locks because another transaction held them.
+    /// A latch was not free.
     LockContended,
-    /// A transaction asked for its locks shard by shard, willing to wait.
+    /// A command over several stores did not get them at once.
     TransactionOrdered,
-    /// A connection ended on a shard that was coordinating a transaction.
+    /// A connection ended on a shard whose pipelines were with other shards.
     ClosedMidTransaction,
     /// A message found its queue full.
     QueueFull,

@@ -3,7 +3,9 @@
 mod seeds;
 
 use kevy_sim::marks::Mark;
+use kevy_sim::simulation::{Run, simulate};
 use kevy_sim::swarm::Options;
+use kevy_sim::turmoil_host::Sabotage;
 use kevy_sim::workloads::Workload;
 
 fn one_shard(seed: u64) -> Options {
@@ -38,4 +40,23 @@ fn a_seed_gives_the_same_trace_every_time() {
 fn many_seeds_have_compute_only_shards() {
     let options = (0..200).map(drawn);
     assert!(options.filter(|o| o.accept_shards < o.shards).count() >= 80);
+}
+
+fn is_caught(sabotage: Sabotage) -> bool {
+    let run = Run {
+        sabotage: Some(sabotage),
+        ..Run::default()
+    };
+    let mut violations = (0..24).filter_map(|seed| simulate(drawn(seed), &run).violation);
+    violations.any(|violation| violation.check == "serializability")
+}
+
+#[test]
+fn a_reordered_pipeline_is_caught() {
+    assert!(is_caught(Sabotage::ReorderedPipeline));
+}
+
+#[test]
+fn a_half_run_script_is_caught() {
+    assert!(is_caught(Sabotage::HalfRunScript));
 }

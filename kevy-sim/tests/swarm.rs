@@ -128,14 +128,21 @@ fn keeping_the_text_changes_nothing() {
 
 /// Which checks find what the mesh does wrong, over some seeds of a workload.
 fn found_under(sabotage: Sabotage, workload: Workload) -> Vec<&'static str> {
+    found_among(sabotage, 24, |seed| {
+        Options::from_seed(seed, Some(workload))
+    })
+}
+
+fn found_among(
+    sabotage: Sabotage,
+    seeds: u64,
+    options: impl Fn(u64) -> Options,
+) -> Vec<&'static str> {
     let run = Run {
         sabotage: Some(sabotage),
         ..Run::default()
     };
-    let violations = (0..24).filter_map(|seed| {
-        let options = Options::from_seed(seed, Some(workload));
-        simulate(options, &run).violation
-    });
+    let violations = (0..seeds).filter_map(|seed| simulate(options(seed), &run).violation);
     violations.map(|violation| violation.check).collect()
 }
 
@@ -147,7 +154,10 @@ fn the_checks_find_a_mesh_that_loses_replies() {
 
 #[test]
 fn the_checks_find_a_mesh_that_loses_releases() {
-    let found = found_under(Sabotage::LostReleases, Workload::Pairs);
+    // Only a replica claims stores.
+    let found = found_among(Sabotage::LostReleases, 24, |seed| {
+        Options::from_seed(seed, Some(Workload::Pairs)).with_replication()
+    });
     assert!(found.contains(&"liveness"), "{found:?}");
 }
 
@@ -171,4 +181,12 @@ fn the_checks_find_locks_that_nobody_holds() {
 fn the_checks_find_entries_that_are_lost() {
     let found = found_under(Sabotage::LostEntries, Workload::Queues);
     assert!(found.contains(&"queues"), "{found:?}");
+}
+
+#[test]
+fn the_checks_find_what_is_kept_behind_an_unsettled_commit_group() {
+    let found = found_among(Sabotage::IgnoredLedger, 200, |seed| {
+        Options::from_seed(seed, Some(Workload::Transfers)).with_disk()
+    });
+    assert!(found.contains(&"constant sum"), "{found:?}");
 }

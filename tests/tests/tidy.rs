@@ -11,7 +11,6 @@ use kevy_tests::tidy::{SourceFile, layers, manifest, text, tracked_files};
 const LONG_FILES: &[LongFile] = &[
     ("crates/kevy-engine/src/value/sorted_set/ranking.rs", 540),
     ("crates/kevy-node/src/commands/cluster.rs", 520),
-    ("crates/kevy-node/src/shard.rs", 633),
 ];
 
 /// What every repository of ours has.

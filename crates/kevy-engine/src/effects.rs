@@ -88,6 +88,11 @@ impl Effects {
         self.changes
     }
 
+    /// Takes the count of changes; it begins at zero again.
+    pub fn take_changes(&mut self) -> u64 {
+        core::mem::take(&mut self.changes)
+    }
+
     /// The effects kept, in order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = Args<'_>> {
         self.starts.iter().enumerate().map(|(i, &start)| {

@@ -183,10 +183,10 @@ impl CommandTable {
         {
             return Ok(found);
         }
-        let index = self
+        let top_level = self
             .position(name)
             .ok_or_else(|| ErrorReply::unknown_command(args))?;
-        let index = self.subcommand(index, args)?;
+        let index = self.subcommand(top_level, args)?;
         let found = Found {
             handler: self.rows.all[index].handler,
             index,
@@ -196,7 +196,7 @@ impl CommandTable {
                 self.rows.all[index].full_name.to_owned(),
             ));
         }
-        if self.rows.by_name.get(self.rows.all[index].full_name) == Some(&index) {
+        if self.rows.all[top_level].subcommands.is_empty() {
             self.last = Remembered::new(name, found);
         }
         Ok(found)

@@ -5,7 +5,6 @@
 
 use crate::host::{Event, Host, Patience, Received, Sent, Slot};
 use crate::shard::Shard;
-use kevy_proto::ids::ShardId;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::io;
@@ -35,6 +34,8 @@ pub async fn drive<H: Host + 'static>(
     let mut driver = Driver::new();
     let host = Rc::new(RefCell::new(host));
     attend(&mut shard, &host, &driver.pending);
+    shard.set_clock(host.clone());
+    shard.inject(host.borrow_mut().injection());
     let mut on_open = Some(on_open);
     while !shard.has_finished() {
         let patience = Patience {
@@ -86,6 +87,15 @@ fn attend<H: Host + 'static>(shard: &mut Shard, host: &Rc<RefCell<H>>, pending: 
             let later = attend_to(shard, &host, event, &mut buffer);
             pending.borrow_mut().extend(later);
         }
+        shard.review_deferred();
+        for _ in 0..MESSAGES_PER_TURN {
+            let received = host.borrow_mut().receive_message();
+            let Some((from, message)) = received else {
+                break;
+            };
+            shard.handle_message_while_busy(from, message);
+        }
+        send_messages(shard, &host);
         send_replies(shard, &host);
     });
 }
@@ -154,6 +164,8 @@ impl Driver {
     }
 
     fn turn<H: Host>(&mut self, shard: &mut Shard, host: &RefCell<H>) {
+        // First of all: a slow script may begin, or be waited for, in any handler.
+        self.pending.borrow_mut().extend(self.events.drain(..));
         let now = host.borrow().now();
         shard.handle_time(now);
         for _ in 0..self.unread.len() {
@@ -161,7 +173,7 @@ impl Driver {
                 self.read(shard, host, slot);
             }
         }
-        self.pending.borrow_mut().extend(self.events.drain(..));
+
         while let Some(event) = self.next_event() {
             self.handle(shard, host, event);
         }
@@ -241,8 +253,8 @@ fn take_messages<H: Host>(shard: &mut Shard, host: &RefCell<H>) -> bool {
 /// Sends what is for other shards; whether a full queue kept something back.
 fn send_messages<H: Host>(shard: &mut Shard, host: &RefCell<H>) -> bool {
     let mut blocked = false;
-    for index in 0..shard.shards() {
-        let to = ShardId(index);
+    for at in (0..shard.outbox.receivers().len()).rev() {
+        let to = shard.outbox.receivers()[at];
         while let Some(message) = shard.poll_message(to) {
             let sent = host.borrow_mut().send_message(to, message);
             if let Err(message) = sent {
@@ -272,6 +284,6 @@ fn send<H: Host>(shard: &mut Shard, host: &RefCell<H>, slot: Slot) {
     let sent = host.borrow_mut().send_bytes(slot, output);
     match sent {
         Sent::Bytes(count) => shard.handle_sent(slot, count),
-        Sent::Closed => shard.handle_disconnected(slot),
+        Sent::Closed => shard.handle_send_failed(slot),
     }
 }

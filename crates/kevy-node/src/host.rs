@@ -5,6 +5,7 @@
 
 use crate::log::{DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask};
 use crate::message::Message;
+use crate::shard::Injection;
 use core::net::IpAddr;
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::{Instant, Now};
@@ -20,6 +21,11 @@ impl<H: Transport + Mesh + Clock + Storage> Host for H {}
 pub trait Clock {
     /// Both clocks, now. Called a few times a turn.
     fn now(&self) -> Now;
+
+    /// The wall clock in microseconds since 1970, for `TIME`.
+    fn unix_micros(&self) -> i64 {
+        self.now().unix.0 * 1000
+    }
 }
 
 /// Gives random numbers: seeds for hashers and generators. The simulator's come from its seed.
@@ -195,6 +201,12 @@ pub trait Mesh {
 
     /// The next message for this shard, if there is one.
     fn receive_message(&mut self) -> Option<(ShardId, Message)>;
+
+    /// What a simulation injects into the shard. Asked once.
+    #[doc(hidden)]
+    fn injection(&mut self) -> Injection {
+        Injection::default()
+    }
 }
 
 /// The files of the data directory while the shard is at work: operations run beside its turns.

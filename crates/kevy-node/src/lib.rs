@@ -4,22 +4,18 @@
 //! pure machine: bytes, messages and the time come in through `handle_*`, replies and messages go out through `poll_*`.
 //! [`drive::drive`] joins it to a [`host`].
 //!
-//! The way of a request: [`session`] -> decoder -> [`command_table`] -> [`route`] -> here, `hop` to another shard, or
-//! `transaction` over several -> [`reply_order`] -> the client.
+//! The way of a request: [`session`] -> decoder -> [`command_table`] -> `exec`, on the latched `store`s of its keys ->
+//! [`reply_order`] -> the client.
 
 #![forbid(unsafe_code)]
 
-mod announcements;
-pub mod blocking;
-mod changes;
 pub mod command_table;
 pub mod commands;
 pub mod drive;
 pub mod durability;
 pub mod election;
-mod execute;
+mod exec;
 pub mod histogram;
-mod hop;
 pub mod host;
 pub mod latency;
 pub mod lock_table;
@@ -34,17 +30,31 @@ pub mod process;
 pub mod query;
 pub mod replication;
 pub mod reply_order;
+mod retired;
 pub mod route;
-pub mod scan;
 pub mod scopes;
 pub mod scripting;
 pub mod session;
 pub mod settings;
 pub mod shard;
+mod shared;
 pub mod slow_log;
 pub mod stats;
 mod stopwatch;
+mod store;
 pub mod subscriptions;
 pub mod tracking;
-mod transaction;
-mod watch;
+
+/// Limits of clients that wait for keys.
+pub mod blocking {
+    #[doc(hidden)]
+    pub use crate::retired::{OFFERS_PER_HOLD, Offer, Registration, Served, Waiter};
+
+    /// How many keys one connection may wait for at once.
+    pub const AWAITED_KEYS_PER_CONNECTION: usize = 65_536;
+}
+
+#[doc(hidden)]
+pub mod scan {
+    pub use crate::retired::ScanOn;
+}

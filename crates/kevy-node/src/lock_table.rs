@@ -1,10 +1,7 @@
-//! Locks of one shard: who may touch which key while transactions over several shards are under way.
+//! A queue of claims on one store, for changes that take several turns. Commands do not use it.
 //!
-//! A claim names keys (by fingerprint) or the whole shard, shared or exclusive. Claims are queued in the order of their
-//! arrival; a claim is *held* once no earlier claim, held or waiting, is in conflict with it. Hence no claim starves, and on
-//! one shard claims never wait in a circle. That they do not over several shards either is shown in decision record 0004.
-//!
-//! As long as no transaction is under way the table is empty and [`LockTable::is_empty`] is all that a request pays.
+//! A claim names keys (by fingerprint) or the whole store, shared or exclusive. Claims are queued in the order of their arrival;
+//! a claim is *held* once no earlier claim, held or waiting, is in conflict with it. Hence no claim starves.
 
 use crate::message::{Access, Claim};
 use hashbrown::HashMap;

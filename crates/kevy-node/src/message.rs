@@ -1,16 +1,8 @@
-//! What shards of one process say to each other. Every message is data that can be shown, kept and replayed.
-//!
-//! These conversations share the mesh:
-//! * **hops**: a [`Batch`] of one connection's requests goes to the shard that owns their keys and comes back with the
-//!   replies in it;
-//! * **transactions** over several shards (decision record 0004): `Lock` -> `Granted`/`Refused`, then `Run` -> `Ran`
-//!   (parts run where their keys are) or `Restore` (the entries were taken with the lock and come back changed);
-//! * **waiting** (decision record 0006): a blocked session is registered with `Restore` and forgotten with `StopWaiting`;
-//!   between the two `Offer` -> `Restore`, or `Served`.
+//! What shards of one process say to each other: pipelines that are dispatched, wake-ups, claims on whole stores, questions of
+//! the control plane, and the steps of loading, replication and scopes.
 
-use crate::blocking::{Offer, Registration, Served};
+use crate::blocking::{Offer, Served};
 use crate::durability::Commit;
-use crate::host::Slot;
 use crate::log::Survey;
 use crate::query::{Answer, Query};
 use crate::replication::{NodeMessage, ShardMessage};
@@ -19,61 +11,38 @@ use crate::scopes::ScopeMessage;
 use crate::slow_log::SlowRequest;
 use crate::subscriptions::Publication;
 use crate::tracking::{Asker, Invalidation};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use kevy_engine::keyspace::Detached;
-use kevy_engine::{Command, Event};
 use kevy_proto::ids::{ConnectionId, ShardId, TransactionId};
-use kevy_proto::resp::{Args, ErrorReply, RequestBuffer, RespVersion, Span};
-use kevy_proto::time::Now;
+use kevy_proto::resp::RequestBuffer;
 use std::sync::Arc;
-use std::time::Duration;
+
+pub use crate::exec::Pipelines;
+#[doc(hidden)]
+pub use crate::retired::{Batch, Held, Hopped, Obstacle, Part, Partial, Restored};
+pub use crate::shared::Shared;
 
 /// A message between two shards.
 #[derive(Debug)]
+#[allow(
+    clippy::manual_non_exhaustive,
+    reason = "the hidden variants are retired ones"
+)]
 pub enum Message {
-    /// Run these requests; they come back as `Replies`.
-    Requests(Box<Batch>),
-    /// What came of a batch, or of those of its requests that were ready.
-    Replies(Box<Batch>),
-    /// Take locks for a transaction.
+    /// From shard 0, before anything else: what the shards share.
+    Join(Arc<Shared>),
+    /// Run these pipelines; they come back as `Dispatched`.
+    Dispatch(Pipelines),
+    /// What came of them.
+    Dispatched(Pipelines),
+    /// Take a turn: there is mail, something to log, or a reply that need not wait any longer.
+    Wake,
+    /// Queue a claim on your store.
     Lock(Box<Lock>),
-    /// The locks are held; `entries` are what was to be taken with them.
+    /// The claim is held.
     Granted(TransactionId, Lent),
-    /// A key that the transaction's connection watches was changed. `Granted` follows.
-    WatchHit(TransactionId),
-    /// The locks were not free and waiting was not asked for. Nothing is held.
-    Refused(TransactionId),
-    /// The locks were not taken: the shard cannot carry the command out. Nothing is held.
-    Denied(TransactionId, Obstacle),
-    /// Run this part of a transaction and let its locks go.
-    Run(Box<Part>),
-    /// What came of a part.
-    Ran(TransactionId, Box<Partial>),
-    /// Run these commands of an `EXEC` and keep its locks; `Ran` answers.
-    RunHeld(Box<Held>),
-    /// Take the entries of these keys, whose locks the transaction holds; `Lent` answers.
-    Lend(TransactionId, Asker, Box<RequestBuffer>),
-    /// The entries.
-    Lent(TransactionId, Lent),
-    /// Put these entries back.
-    Restore(Box<Restored>),
-    /// Let the locks of a transaction go; nothing was changed, or it is durable everywhere.
+    /// End the claim.
     Release(TransactionId),
-    /// Log what the transaction changed, and let its locks go.
-    Commit(Commit),
-    /// Say when everything logged so far is durable; `Durable` answers.
-    Settle(TransactionId),
-    /// These transactions of yours are durable here.
-    Durable(Vec<u64>),
-    /// These will not get to enough replicas in time.
-    Unreplicated(Vec<u64>),
-    /// Writes of the sender will not get to enough replicas in time: close every connection whose reply may tell of them.
-    Disconnect,
-    /// Say when every transaction of yours so far is durable everywhere, for my snapshot of this number; `AllSettled` answers.
-    /// Its epoch comes with it.
-    AwaitSettled(u64, u64),
-    /// They are.
-    AllSettled(u64),
     /// What my log tells about transactions over several shards.
     Surveyed(Box<Survey>),
     /// I have made durable what was decided about earlier transactions, and can serve.
@@ -84,34 +53,12 @@ pub enum Message {
     Ask(TransactionId, Query),
     /// The answer.
     Told(TransactionId, Box<Answer>),
-    /// An entry that came of use to a session that waits for it; `Restore` answers.
-    Offer(Box<Offer>),
-    /// The reply of a session's request, which it waited for.
-    Served(Box<Served>),
-    /// Everybody was served who waited for keys of a transaction, as [`Restored::tell_served`] asked to be told.
-    WokenServed(TransactionId),
-    /// A session waits no longer.
-    StopWaiting(TransactionId),
-    /// A step of a scan that has met the sender's last key.
-    ScanOn(Box<ScanOn>),
-    /// A script that the sender has compiled, for the cache.
-    Script(Bytes),
-    /// A script or function, by digest or name, needs more than the keys it declares.
-    ScriptNeedsAll(Bytes),
-    /// A request took long: for the slow log.
-    Slow(Box<SlowRequest>),
-    /// A connection watches nothing any more.
-    Unwatch(ConnectionId),
-    /// Deliver these messages about keys, in order.
-    Notify(Arc<[Publication]>),
     /// Let clients forget what they have cached.
     Invalidate(Vec<Invalidation>),
     /// A connection listens for changes of keys that begin with these prefixes.
     Listen(ConnectionId, Vec<Bytes>),
     /// A connection listens for changes no more.
     StopListening(ConnectionId),
-    /// Lines for monitors.
-    Monitor(Bytes),
     /// The sender has one monitor less.
     MonitorLeft,
     /// Something for the node, which lives on shard 0.
@@ -132,121 +79,69 @@ pub enum Message {
     ShutDown,
     /// The sender has no sessions left: it needs nobody any more.
     Goodbye,
+
+    // No shard sends the rest. They are kept for programs written against release 0.1.0.
+    #[doc(hidden)]
+    Requests(Box<Batch>),
+    #[doc(hidden)]
+    Replies(Box<Batch>),
+    #[doc(hidden)]
+    WatchHit(TransactionId),
+    #[doc(hidden)]
+    Refused(TransactionId),
+    #[doc(hidden)]
+    Denied(TransactionId, Obstacle),
+    #[doc(hidden)]
+    Run(Box<Part>),
+    #[doc(hidden)]
+    Ran(TransactionId, Box<Partial>),
+    #[doc(hidden)]
+    RunHeld(Box<Held>),
+    #[doc(hidden)]
+    Lend(TransactionId, Asker, Box<RequestBuffer>),
+    #[doc(hidden)]
+    Lent(TransactionId, Lent),
+    #[doc(hidden)]
+    Restore(Box<Restored>),
+    #[doc(hidden)]
+    Commit(Commit),
+    #[doc(hidden)]
+    Settle(TransactionId),
+    #[doc(hidden)]
+    Durable(Vec<u64>),
+    #[doc(hidden)]
+    Unreplicated(Vec<u64>),
+    #[doc(hidden)]
+    Disconnect,
+    #[doc(hidden)]
+    AwaitSettled(u64, u64),
+    #[doc(hidden)]
+    AllSettled(u64),
+    #[doc(hidden)]
+    Offer(Box<Offer>),
+    #[doc(hidden)]
+    Served(Box<Served>),
+    #[doc(hidden)]
+    WokenServed(TransactionId),
+    #[doc(hidden)]
+    StopWaiting(TransactionId),
+    #[doc(hidden)]
+    ScanOn(Box<ScanOn>),
+    #[doc(hidden)]
+    Script(Bytes),
+    #[doc(hidden)]
+    ScriptNeedsAll(Bytes),
+    #[doc(hidden)]
+    Slow(Box<SlowRequest>),
+    #[doc(hidden)]
+    Unwatch(ConnectionId),
+    #[doc(hidden)]
+    Notify(Arc<[Publication]>),
+    #[doc(hidden)]
+    Monitor(Bytes),
 }
 
-/// Requests of one connection for one shard, in order, and later their replies.
-#[derive(Debug, Default)]
-pub struct Batch {
-    /// The connection's place on its shard.
-    pub slot: Option<Slot>,
-    /// The connection.
-    pub connection: Option<ConnectionId>,
-    /// The version replies are encoded in.
-    pub version: RespVersion,
-    /// Whether its reads leave the access clocks of keys alone (`CLIENT NO-TOUCH`).
-    pub no_touch: bool,
-    /// The requests, in order.
-    pub requests: Vec<Hopped>,
-    /// Bytes of all arguments.
-    pub bytes: BytesMut,
-    /// Arguments of all requests.
-    pub spans: Vec<Span>,
-    /// Encoded replies, one after the other.
-    pub replies: BytesMut,
-    /// For each reply: which request it answers, and its length in bytes.
-    pub lengths: Vec<(u64, usize)>,
-    /// Requests that belong into the slow log, by their places in `requests`, and how long they took.
-    pub slow: Vec<(usize, Duration)>,
-}
-
-/// One request of a batch.
-#[derive(Clone, Copy, Debug)]
-pub struct Hopped {
-    /// Its number on its connection: replies go out in this order.
-    pub sequence: u64,
-    /// What to run.
-    pub command: &'static Command,
-    /// The command's number in the command table.
-    pub index: usize,
-    /// Its first span, and how many it has.
-    pub spans: (usize, usize),
-    /// Whether the keys it reads are to be remembered.
-    pub tracks: bool,
-}
-
-impl Batch {
-    /// Adds a request.
-    pub fn push(
-        &mut self,
-        sequence: u64,
-        command: &'static Command,
-        index: usize,
-        args: Args<'_>,
-        tracks: bool,
-    ) {
-        let first = self.spans.len();
-        for arg in args.iter() {
-            self.spans.push(Span {
-                start: self.bytes.len(),
-                length: arg.len(),
-            });
-            self.bytes.extend_from_slice(arg);
-        }
-        self.requests.push(Hopped {
-            sequence,
-            command,
-            index,
-            spans: (first, args.len()),
-            tracks,
-        });
-    }
-
-    /// The arguments of one of its requests.
-    pub fn args(&self, request: &Hopped) -> Args<'_> {
-        let (first, count) = request.spans;
-        Args::new(&self.bytes, &self.spans[first..first + count])
-    }
-
-    /// A single reply that comes by itself, after the batch of its request, if it came in one.
-    pub fn late_reply(
-        slot: Slot,
-        connection: ConnectionId,
-        version: RespVersion,
-        sequence: u64,
-        reply: BytesMut,
-    ) -> Box<Self> {
-        Box::new(Self {
-            slot: Some(slot),
-            connection: Some(connection),
-            version,
-            lengths: vec![(sequence, reply.len())],
-            replies: reply,
-            ..Self::default()
-        })
-    }
-
-    /// Empties it so that its buffers can serve another connection. Buffers of unusual size are let go.
-    pub fn reset(&mut self) {
-        if self.bytes.capacity() > Self::KEPT_BYTES || self.replies.capacity() > Self::KEPT_BYTES {
-            *self = Self::default();
-            return;
-        }
-        self.slot = None;
-        self.no_touch = false;
-        self.connection = None;
-        self.requests.clear();
-        self.bytes.clear();
-        self.spans.clear();
-        self.replies.clear();
-        self.lengths.clear();
-        self.slow.clear();
-    }
-
-    /// Largest buffer that an idle batch keeps.
-    pub const KEPT_BYTES: usize = 64 * 1024;
-}
-
-/// A wish for locks on one shard.
+/// A request for a claim on a store. Only `transaction` and `claim` are read.
 #[derive(Debug)]
 pub struct Lock {
     /// The transaction.
@@ -267,34 +162,6 @@ pub struct Lock {
     pub take: RequestBuffer,
 }
 
-impl Lock {
-    /// Whether it is for what a replica lets go: for no client.
-    pub(crate) fn is_release(&self) -> bool {
-        self.asker.connection.is_none()
-            && !self.writes
-            && self.claim == Claim::Whole(Access::Exclusive)
-    }
-}
-
-/// Why a shard cannot carry out a command.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Obstacle {
-    /// It needs memory, and there is none to be had.
-    NoMemory,
-    /// Writes are refused with this error.
-    Refusal(ErrorReply),
-}
-
-impl Obstacle {
-    /// What the client is told.
-    pub fn error(self) -> ErrorReply {
-        match self {
-            Self::NoMemory => ErrorReply::OutOfMemory,
-            Self::Refusal(error) => error,
-        }
-    }
-}
-
 /// What a transaction, or a single request, needs to itself on one shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Claim {
@@ -313,41 +180,7 @@ pub enum Access {
     Exclusive,
 }
 
-/// A transaction's part for one shard.
-#[derive(Debug)]
-pub struct Part {
-    /// The transaction.
-    pub transaction: TransactionId,
-    /// What to run.
-    pub command: &'static Command,
-    /// Its arguments on this shard.
-    pub request: RequestBuffer,
-    /// The version its reply is encoded in.
-    pub version: RespVersion,
-    /// One moment for all parts, so that expiry looks the same on every shard.
-    pub now: Now,
-    /// Who asked.
-    pub asker: Asker,
-    /// How to log it, if it may change something.
-    pub commit: Option<Commit>,
-}
-
-/// Commands of an `EXEC` that follow each other on one shard.
-#[derive(Debug)]
-pub struct Held {
-    /// The transaction, which holds locks for all of them.
-    pub transaction: TransactionId,
-    /// What to run, in order, and with which arguments.
-    pub commands: Vec<(&'static Command, RequestBuffer)>,
-    /// The version their replies are encoded in, one after the other.
-    pub version: RespVersion,
-    /// One moment for the whole `EXEC`.
-    pub now: Now,
-    /// Who asked.
-    pub asker: Asker,
-}
-
-/// Entries on their way to a coordinator.
+/// What comes with a grant. Always empty.
 #[derive(Debug, Default)]
 pub struct Lent {
     /// For each key its entry, if there is one.
@@ -360,63 +193,4 @@ pub struct Lent {
     pub wants_effects: bool,
     /// The owner's epoch.
     pub epoch: u64,
-}
-
-/// Entries on their way back.
-#[derive(Debug)]
-pub struct Restored {
-    /// The transaction.
-    pub transaction: TransactionId,
-    /// The entries, as the coordinator left them.
-    pub entries: Vec<Detached>,
-    /// Keys that it changed, if somebody there waits for changes.
-    pub changed: RequestBuffer,
-    /// What it did, if that is logged there.
-    pub effects: Vec<RequestBuffer>,
-    /// How to log that, unless the transaction goes on.
-    pub commit: Option<Commit>,
-    /// What happened to keys.
-    pub events: Vec<Event>,
-    /// Who asked for the changes.
-    pub asker: Asker,
-    /// Whether the transaction goes on and keeps its locks.
-    pub keep_locks: bool,
-    /// Who waits for keys from now on.
-    pub registration: Option<Box<Registration>>,
-    /// The offer that the changes follow from, of whatever shard.
-    pub offer: Option<TransactionId>,
-    /// Whether the coordinator wants to hear when those are served who waited for the keys.
-    pub tell_served: bool,
-}
-
-impl Restored {
-    /// Entries that come back as they were lent.
-    pub fn unchanged(transaction: TransactionId, entries: Vec<Detached>) -> Self {
-        Self {
-            transaction,
-            entries,
-            changed: RequestBuffer::new(),
-            effects: Vec::new(),
-            commit: None,
-            events: Vec::new(),
-            asker: Asker::default(),
-            keep_locks: false,
-            registration: None,
-            offer: None,
-            tell_served: false,
-        }
-    }
-}
-
-/// What came of a part.
-#[derive(Debug)]
-pub struct Partial {
-    /// Its encoded reply.
-    pub reply: BytesMut,
-    /// How many keys the shard holds: the weight of its part in a random choice.
-    pub keys: usize,
-    /// Of commands of an `EXEC` those that belong into the slow log, and how long they took.
-    pub slow: Vec<(RequestBuffer, Duration)>,
-    /// Whether the transaction has changed something there that is to be logged.
-    pub has_effects: bool,
 }

@@ -1,16 +1,17 @@
 //! `MONITOR`: sessions that see every command of every client of the process
 //! (<https://redis.io/docs/latest/commands/monitor/>).
 //!
-//! The shard that executes a request writes its line; lines go to the shards that have monitors at the end of the turn. All
+//! The shard that executes a request writes its line; it is mailed to the shards that have monitors. All
 //! shards know which do, so that nothing is written while nobody looks. A monitor that does not keep up is cut
 //! ([`MONITOR_OUTPUT_BYTES`]).
 
 use crate::command_table::Found;
+use crate::exec::Mail;
 use crate::host::Slot;
 use crate::message::Message;
 use crate::session::{Session, State};
 use crate::shard::Shard;
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, BytesMut};
 use kevy_proto::command::Flags;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::Args;
@@ -83,14 +84,21 @@ impl Shard {
 
     /// As [`Shard::show`], whatever the command.
     pub(crate) fn show_line(&mut self, address: &str, args: Args<'_>) {
-        write_line(&mut self.announcements.lines, self.now, address, args);
-    }
-
-    /// Sends lines to the shards that have monitors.
-    pub(crate) fn send_lines(&mut self, lines: &Bytes) {
+        let mut line = BytesMut::new();
+        write_line(&mut line, self.now, address, args);
+        let line = line.freeze();
         let shards: Vec<ShardId> = self.monitors.by_shard.keys().copied().collect();
         for shard in shards {
-            self.send(shard, Message::Monitor(lines.clone()));
+            self.mail(shard, Mail::MonitorLine(line.clone()));
+        }
+    }
+
+    /// Shows a script before the commands that it calls.
+    #[inline]
+    pub(crate) fn show_before(&mut self, address: &str, found: Found, args: Args<'_>) {
+        let flags = found.handler.flags();
+        if self.has_monitors() && flags.contains(Flags::RUNS_SCRIPT) && is_hidden(found) {
+            self.show_line(address, args);
         }
     }
 
@@ -102,13 +110,7 @@ impl Shard {
                 && session.state != State::Draining
             {
                 session.replies.push_out_of_band(lines);
-                let held = session.replies.len_bytes() as u64;
-                self.announce_output(slot);
-                if held > MONITOR_OUTPUT_BYTES {
-                    self.close_slow(slot);
-                } else {
-                    self.close_above_hard_limit(slot);
-                }
+                self.note_delivery(slot);
             }
         }
     }

@@ -6,13 +6,14 @@ use crate::latency::{Event, Latencies};
 use crate::shard::Shard;
 use crate::slow_log::SlowRequest;
 use kevy_engine::keyspace::Expiry;
+use kevy_proto::ids::ShardId;
 use kevy_proto::slot::slot_of;
 use std::time::Duration;
 
 /// A question about how a shard fares, or something that `DEBUG` has it do.
 #[derive(Clone, Debug)]
 pub enum Observation {
-    /// So many of the newest entries of the slow log. Only the shard that keeps it has any.
+    /// So many of the newest entries of the slow log.
     SlowRequests(usize),
     /// How many entries the slow log has.
     SlowLogLength,
@@ -58,10 +59,12 @@ impl Shard {
     /// Answers, or does what was asked.
     pub(crate) fn observe(&mut self, observation: Observation) -> Observed {
         match observation {
-            Observation::SlowRequests(count) => Observed::SlowRequests(self.slow_log.newest(count)),
-            Observation::SlowLogLength => Observed::Count(self.slow_log.len()),
+            Observation::SlowRequests(count) => {
+                Observed::SlowRequests(self.shared.slow_log.lock().newest(count))
+            }
+            Observation::SlowLogLength => Observed::Count(self.shared.slow_log.lock().len()),
             Observation::ResetSlowLog => {
-                self.slow_log.clear();
+                self.shared.slow_log.lock().clear();
                 Observed::Done
             }
             Observation::Latencies => Observed::Latencies(self.latencies.clone()),
@@ -81,16 +84,26 @@ impl Shard {
                 prefix,
                 value_bytes,
             } => {
-                self.populate(count, &prefix, value_bytes);
+                self.own_store();
+                self.populate(self.id, count, &prefix, value_bytes);
                 Observed::Done
             }
         }
     }
 
-    fn populate(&mut self, count: u64, prefix: &[u8], value_bytes: Option<usize>) {
+    /// `DEBUG POPULATE`, for one store.
+    pub(crate) fn populate(
+        &mut self,
+        id: ShardId,
+        count: u64,
+        prefix: &[u8],
+        value_bytes: Option<usize>,
+    ) {
         for number in 0..count {
             let key = [prefix, format!(":{number}").as_bytes()].concat();
-            if self.map.owner(slot_of(&key)) != self.id || self.keyspace.held(&key).is_some() {
+            if self.map.owner(slot_of(&key)) != id
+                || self.latches.get(id).keyspace.held(&key).is_some()
+            {
                 continue;
             }
             let mut value = format!("value:{number}").into_bytes();
@@ -98,8 +111,11 @@ impl Shard {
                 value.resize(length, 0);
             }
             let (now, effects) = (self.now, &mut self.effects);
-            self.keyspace
+            self.latches
+                .get(id)
+                .keyspace
                 .set_string(&key, &value, Expiry::Never, now, effects);
         }
+        self.announce_effects(id);
     }
 }

@@ -57,23 +57,18 @@ impl Shard {
             mode: mode.max(before.mode),
             until: until.max(before.until),
         });
-        self.keyspace.set_expiry_mode(self.expiry_mode());
+        self.publish_state();
     }
 
     /// Ends the pause: what waited is executed.
     pub(crate) fn unpause(&mut self) {
         self.pausing.pause = None;
-        self.keyspace.set_expiry_mode(self.expiry_mode());
+        self.publish_state();
         for slot in std::mem::take(&mut self.pausing.waiting) {
-            let Some(mut session) = self.take_session(slot) else {
-                continue;
-            };
-            if session.state == State::Paused {
+            if let Some(session) = self.session_mut(slot).filter(|session| session.is_paused()) {
                 session.state = State::Open;
-                self.execute_buffered(&mut session);
-                self.readable.push_back(slot);
+                self.resume(slot);
             }
-            self.return_session(session);
         }
     }
 
@@ -87,6 +82,12 @@ impl Shard {
         {
             self.unpause();
         }
+    }
+
+    /// Lets this shard's store treat expired keys as [`Shard::expiry_mode`] says.
+    pub(crate) fn restore_expiry_mode(&mut self) {
+        let mode = self.expiry_mode();
+        self.own_store().keyspace.set_expiry_mode(mode);
     }
 
     /// What happens to keys whose time has come, when nothing special is going on.
@@ -114,6 +115,7 @@ impl Shard {
         let Some(pause) = self.pausing.pause else {
             return false;
         };
+        self.sync_libraries();
         if pause.mode == PauseMode::Write && !writes(self, session, found, args) {
             return false;
         }

@@ -8,12 +8,12 @@ use crate::pause::PauseMode;
 use crate::replication::{ReplicaQuestion, ReplicationReport, RoleWish};
 use crate::scopes::ScopeRequest;
 use crate::session::Session;
+use crate::settings::AppendFsync;
 use crate::settings::Settings;
 use crate::shard::Shard;
 use crate::stats::Summary;
 use crate::subscriptions::{Publication, Topic};
 use bytes::Bytes;
-use kevy_engine::glob;
 use kevy_proto::ids::{ConnectionId, ShardId, TransactionId};
 use kevy_proto::resp::{Encoder, ErrorReply, RequestBuffer};
 use kevy_proto::time::Instant;
@@ -284,32 +284,14 @@ impl std::fmt::Debug for Finish {
 }
 
 impl Shard {
-    /// Asks every shard.
-    pub(crate) fn put_question(&mut self, id: TransactionId, query: &Query) {
-        for index in 0..self.shards() {
-            self.send(ShardId(index), Message::Ask(id, query.clone()));
-        }
-    }
-
-    /// Asks each of these shards its own question.
-    pub(crate) fn put_questions(&mut self, id: TransactionId, queries: Vec<(ShardId, Query)>) {
-        for (shard, query) in queries {
-            self.send(shard, Message::Ask(id, query));
-        }
-    }
-
-    /// Asks what a session's question held back, once nothing before it is outstanding.
-    pub(crate) fn put_held_question(&mut self, slot: Slot) {
-        if let Some(session) = self.session_mut(slot)
-            && session.replies.outstanding() == 1
-            && let Some((id, queries)) = session.held_question.take()
-        {
-            self.put_questions(id, queries);
-        }
-    }
-
     /// Answers a question about this shard, or does what was asked.
     pub(crate) fn answer(&mut self, from: ShardId, id: TransactionId, query: Query) {
+        // The answer covers all that the asking client has written.
+        self.sync_libraries();
+        self.own_store();
+        if !matches!(query, Query::Summary { .. }) {
+            self.latches.release();
+        }
         let answer = match query {
             Query::Summary { histograms } => Answer::Summary(self.summary_with(histograms)),
             Query::Clients(filter) => Answer::Clients(self.clients(&filter)),
@@ -319,22 +301,21 @@ impl Shard {
             }
             Query::Configure(settings) => return self.take_settings(from, id, *settings),
             Query::Observe(observation) => Answer::Observed(Box::new(self.observe(observation))),
+            // The asking shard has done it at the place of the command, for the stores, too.
+            Query::ResetStats if from == self.id => Answer::Done,
             Query::ResetStats => {
                 self.reset_stats();
                 Answer::Done
             }
             Query::SetActiveExpire(active) => {
-                self.keyspace.set_active_expire(active);
+                self.own_store().keyspace.set_active_expire(active);
                 Answer::Done
             }
-            Query::Watch(connection, keys) => {
-                self.watch(connection, keys.args());
-                Answer::Done
+            Query::CountKeys(slot) => Answer::Count(self.own_store().keyspace.count_in_slot(slot)),
+            Query::Keys(slot, limit) => {
+                self.own_store();
+                self.keys_in_slot(self.id, slot, limit)
             }
-            Query::CountKeys(slot) => Answer::Count(self.keyspace.count_in_slot(slot)),
-            Query::Keys(slot, limit) => Answer::Keys(self.keys_in_slot(slot, limit)),
-            Query::Publish(publication) => Answer::Count(self.deliver(&publication)),
-            Query::Topics(topic, pattern) => Answer::Keys(self.topics(topic, pattern.as_deref())),
             Query::Track {
                 connection,
                 prefixes,
@@ -352,14 +333,6 @@ impl Shard {
                 self.unpause();
                 Answer::Done
             }
-            Query::LoadScript(source) => {
-                self.take_script(source);
-                Answer::Done
-            }
-            Query::FlushScripts => {
-                self.scripting.flush_scripts();
-                Answer::Done
-            }
             Query::Save(kind, true) => return self.want_snapshot(kind, Some((from, id))),
             Query::Reload { saves } => return self.want_reload(saves, (from, id)),
             Query::Save(kind, false) => {
@@ -372,10 +345,13 @@ impl Shard {
                 let awaited = self.awaited(&question);
                 return self.await_replicas((from, id), awaited, until);
             }
-            Query::Subscribers(topic, names) => {
-                let count = |name: &Bytes| self.subscriptions.subscribers(topic, name);
-                Answer::Counts(names.iter().map(count).collect())
-            }
+            // No command asks these. They are kept for programs written against release 0.1.0.
+            Query::Watch(..)
+            | Query::Publish(_)
+            | Query::Topics(..)
+            | Query::Subscribers(..)
+            | Query::LoadScript(_)
+            | Query::FlushScripts => Answer::Done,
         };
         self.send(from, Message::Told(id, Box::new(answer)));
     }
@@ -388,7 +364,7 @@ impl Shard {
         redirect: Option<ConnectionId>,
     ) -> usize {
         if !prefixes.is_empty() {
-            self.add_listener(connection, prefixes);
+            self.own_store().tracking.add_listener(connection, prefixes);
         }
         usize::from(redirect.is_some_and(|to| self.connections.contains_key(&to)))
     }
@@ -402,23 +378,28 @@ impl Shard {
 
     fn take_settings(&mut self, from: ShardId, id: TransactionId, settings: Settings) {
         let done = Message::Told(id, Box::new(Answer::Done));
-        if self.configure(settings) {
-            self.tell_once_settled(from, done);
+        let was_always = self.settings.persistence.appendfsync == AppendFsync::Always;
+        self.configure(settings);
+        self.own_store();
+        self.configure_store(self.id);
+        self.note_replicated();
+        self.publish_admission();
+        if !was_always && self.settings.persistence.appendfsync == AppendFsync::Always {
+            // From the reply on nothing that anybody has seen may be lost.
+            self.tell_once_stable(from, done);
         } else {
             self.send(from, done);
         }
     }
 
-    fn keys_in_slot(&self, slot: u16, limit: usize) -> Vec<Vec<u8>> {
-        let entries = self.keyspace.keys_in_slot(slot, limit).into_iter();
-        entries.map(|entry| entry.key().to_vec()).collect()
-    }
-
-    /// What our sessions listen to, of what matches the pattern if there is one.
-    fn topics(&self, topic: Topic, pattern: Option<&[u8]>) -> Vec<Vec<u8>> {
-        let wanted = |name: &&Bytes| pattern.is_none_or(|pattern| glob::matches(pattern, name));
-        let names = self.subscriptions.names(topic).filter(wanted);
-        names.map(|name| name.to_vec()).collect()
+    pub(crate) fn keys_in_slot(&mut self, store: ShardId, slot: u16, limit: usize) -> Answer {
+        let entries = self
+            .latches
+            .get(store)
+            .keyspace
+            .keys_in_slot(slot, limit)
+            .into_iter();
+        Answer::Keys(entries.map(|entry| entry.key().to_vec()).collect())
     }
 
     fn clients(&self, filter: &ClientFilter) -> Vec<(u64, String)> {

@@ -79,7 +79,7 @@ fn by_keys(keys: Keys, args: Args<'_>, map: SlotMap, here: ShardId, door: Door) 
 
 /// Whether every key has what belongs to it. If not (`MSET key value key`) the command must see all of its arguments: it
 /// refuses them, which a part of it might not.
-fn is_whole(keys: Keys, args: Args<'_>) -> bool {
+pub(crate) fn is_whole(keys: Keys, args: Args<'_>) -> bool {
     match keys {
         Keys::Range {
             first,
@@ -127,7 +127,7 @@ fn owners(positions: &[usize], args: Args<'_>, map: SlotMap) -> Route {
 }
 
 /// A cursor that names no shard of ours is answered here; the command then says that it is at its end, or invalid.
-fn by_cursor(cursor: &[u8], map: SlotMap, here: ShardId) -> ShardId {
+pub(crate) fn by_cursor(cursor: &[u8], map: SlotMap, here: ShardId) -> ShardId {
     let cursor = std::str::from_utf8(cursor)
         .ok()
         .and_then(|text| text.parse().ok());

@@ -1,22 +1,23 @@
 //! One client connection: the bytes it sent that are no whole request yet, its replies in order, and what it said about
 //! itself.
 
-use crate::blocking::Blocked;
 use crate::commands::client_line::AskingRequest;
+use crate::exec::Blocked;
+use crate::exec::queue::Queue;
 use crate::host::{Peer, Slot};
-use crate::query::Query;
 use crate::reply_order::ReplyOrder;
+use crate::store::Dependencies;
 use crate::subscriptions::Subscribed;
 use crate::tracking::client::Tracking;
-use crate::transaction::queue::Queue;
 use bytes::BytesMut;
-use kevy_proto::ids::{ConnectionId, ShardId, TransactionId};
+use kevy_proto::ids::ConnectionId;
 use kevy_proto::resp::{Decoder, Limits, RequestBuffer, RespVersion};
 use kevy_proto::time::{Instant, Now};
 use std::collections::BTreeSet;
 
 /// One client connection.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Session {
     /// The connection's number for ever.
     pub id: ConnectionId,
@@ -32,8 +33,20 @@ pub struct Session {
     pub(crate) waits: Option<Box<WaitingRequest>>,
     /// What it listens to.
     pub(crate) subscribed: Subscribed,
-    /// Questions to shards that must wait for the replies before them.
-    pub(crate) held_question: Option<(TransactionId, Vec<(ShardId, Query)>)>,
+    /// What its newest output has to wait for.
+    pub(crate) dependencies: Dependencies,
+    /// It stands in for a session of another shard.
+    pub(crate) is_proxy: bool,
+    /// Nothing was dispatched since bytes last came.
+    pub(crate) may_dispatch: bool,
+    /// Its next `EXEC` fails as if a watched key had changed.
+    pub(crate) has_failed_watch: bool,
+    /// Its connection was not read because too much input waits.
+    pub(crate) is_throttled: bool,
+    /// The client has closed its side. What it sent before still runs.
+    pub(crate) is_input_closed: bool,
+    /// Nothing can be sent to the client any more.
+    pub(crate) is_output_closed: bool,
     /// Between requests it is idle; in the middle of one it knows how far it came.
     pub(crate) decoder: Decoder,
     /// Received, not yet executed.
@@ -116,10 +129,12 @@ pub enum ReplyMode {
 pub(crate) enum State {
     /// Executes requests as they come.
     Open,
-    /// Waits for a transaction, or is blocked: what comes after it in the pipeline must see its effects.
+    /// Waits for other shards, or for keys: what comes after it in the pipeline must see its effects.
     Blocked,
     /// Waits for the end of a `CLIENT PAUSE`.
     Paused,
+    /// Waits for a closed store to open, or for the next turn.
+    Parked,
     /// Executes nothing more; closed once its replies are sent (`QUIT`, a protocol error, the end of its stream).
     Draining,
 }
@@ -135,7 +150,13 @@ impl Session {
             replies: ReplyOrder::default(),
             waits: None,
             subscribed: Subscribed::default(),
-            held_question: None,
+            dependencies: Dependencies::default(),
+            is_proxy: false,
+            may_dispatch: false,
+            has_failed_watch: false,
+            is_throttled: false,
+            is_input_closed: false,
+            is_output_closed: false,
             decoder: Decoder::with_limits(limits),
             input: BytesMut::new(),
             queue: None,
@@ -169,9 +190,15 @@ impl Session {
         self.client.version == RespVersion::V2 && self.subscribed.any()
     }
 
-    /// Whether it waits for a transaction, or for the answer to a question.
+    /// Whether it waits for its dispatched pipeline, or for the answer to a question.
     pub(crate) fn waits_for_shards(&self) -> bool {
         self.state == State::Blocked && self.blocked.is_none()
+    }
+
+    /// Whether other clients' commands add to its output.
+    #[inline]
+    pub(crate) fn is_listening(&self) -> bool {
+        self.tracking.is_some() || self.is_monitor || self.subscribed.any()
     }
 
     /// Whether a request blocks it until there is something for it.

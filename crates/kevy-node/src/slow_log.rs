@@ -1,18 +1,12 @@
-//! The slow log: requests that took long, with who sent them. One shard keeps it for the process, so that numbers rise in
-//! the order in which clients see them; the others send what they find ([`Message::Slow`]).
+//! The slow log: requests that took long, with who sent them. The process has one.
 
-use crate::host::Slot;
-use crate::message::Message;
 use crate::session::Session;
 use crate::shard::Shard;
-use kevy_proto::ids::ShardId;
 use kevy_proto::resp::Args;
-use kevy_proto::time::{Instant, UnixMillis};
+use kevy_proto::time::UnixMillis;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// The shard that keeps the log.
-pub(crate) const KEEPER: ShardId = ShardId(0);
 /// Most arguments that an entry keeps; the last of them then says how many are missing.
 const MAX_ARGUMENTS: usize = 32;
 /// Most bytes of an argument that an entry keeps.
@@ -77,7 +71,7 @@ impl Shard {
     }
 
     /// Logs a request of a session of ours. `EXEC` is not logged, what it runs is.
-    pub(crate) fn log_slow(&mut self, session: &Session, args: Args<'_>, took: Duration) {
+    pub(crate) fn log_slow(&self, session: &Session, args: Args<'_>, took: Duration) {
         if args.at(0).eq_ignore_ascii_case(b"exec") {
             return;
         }
@@ -89,26 +83,10 @@ impl Shard {
             address: session.peer.address.clone(),
             client_name: session.client.name.clone(),
         };
-        self.send(KEEPER, Message::Slow(Box::new(request)));
-    }
-
-    /// As [`Shard::log_slow`], for the request of a blocked session that was served by what began at `began`: its waiting does
-    /// not count.
-    pub(crate) fn log_served(&mut self, slot: Slot, args: Args<'_>, began: Instant) {
-        let took = self.clock().saturating_since(began);
-        if !self.is_slow(took) {
-            return;
-        }
-        if let Some(session) = self.take_session(slot) {
-            self.log_slow(&session, args, took);
-            self.sessions[slot.index()] = Some(session);
-        }
-    }
-
-    /// Keeps what a shard found slow.
-    pub(crate) fn keep_slow(&mut self, request: SlowRequest) {
-        let max_len = self.settings.monitoring.slowlog_max_len;
-        self.slow_log.add(request, max_len);
+        self.shared
+            .slow_log
+            .lock()
+            .add(request, self.settings.monitoring.slowlog_max_len);
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::histogram::Histograms;
 use crate::shard::Shard;
+use crate::store::Store;
 use crate::subscriptions::Topic;
 use bytes::Bytes;
 use kevy_proto::resp::ErrorReply;
@@ -79,15 +80,15 @@ pub struct Stats {
     pub input_bytes: u64,
     /// Bytes sent to clients.
     pub output_bytes: u64,
-    /// Transactions over several shards that were coordinated here.
+    /// Units that held several stores.
     pub transactions: u64,
-    /// Those that had to lock in order because a shard refused.
+    /// Those that took the permit because a latch was contended.
     pub transactions_in_order: u64,
-    /// Locks refused to transactions of any coordinator.
+    /// Times that a latch was not free at once.
     pub locks_refused: u64,
-    /// Claims that had to wait.
+    /// Times that a request waited for a latch, the permit or a closed store.
     pub lock_waits: u64,
-    /// Entries that were offered to blocked sessions.
+    /// Blocked sessions of other shards that were served here.
     pub offers: u64,
     /// What is counted of each command, by its number in the command table.
     pub commands: Vec<CommandStats>,
@@ -242,7 +243,7 @@ pub struct Summary {
     pub is_loading: bool,
     /// Claims in the lock table.
     pub claims: usize,
-    /// Transactions under way.
+    /// Requests that wait for answers of other shards.
     pub transactions: usize,
     /// Scripts and functions.
     pub scripting: crate::scripting::ScriptingReport,
@@ -268,21 +269,80 @@ pub struct Summary {
     pub histograms: Option<Histograms>,
 }
 
+impl Summary {
+    pub(crate) fn set_topics(&mut self, names: impl Fn(Topic) -> Vec<Bytes>) {
+        self.channels = names(Topic::Channel);
+        self.patterns = names(Topic::Pattern);
+        self.shard_channels = names(Topic::ShardChannel);
+    }
+}
+
+/// The part of a [`Summary`] that comes from the store.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct StoreFigures {
+    keyspace: kevy_engine::keyspace::KeyspaceStats,
+    keys: usize,
+    expires: usize,
+    bytes: usize,
+    average_ttl_ms: i64,
+    changes: u64,
+    tracked_keys: usize,
+    tracked_items: usize,
+    tracked_prefixes: usize,
+}
+
+impl StoreFigures {
+    pub(crate) fn of(store: &Store, now: Now) -> Self {
+        Self {
+            keyspace: store.keyspace.stats(),
+            keys: store.keyspace.len(),
+            expires: store.keyspace.expires_len(),
+            bytes: store.keyspace.used_bytes(),
+            average_ttl_ms: store.keyspace.average_ttl_ms(now),
+            changes: store.changes(),
+            tracked_keys: store.tracking.keys(),
+            tracked_items: store.tracking.items(),
+            tracked_prefixes: store.tracking.prefixes(),
+        }
+    }
+
+    pub(crate) fn write_to(&self, summary: &mut Summary) {
+        summary.keyspace = self.keyspace;
+        summary.keys = self.keys;
+        summary.expires = self.expires;
+        summary.keyspace_bytes = self.bytes;
+        summary.average_ttl_ms = self.average_ttl_ms;
+        summary.changes = self.changes;
+        summary.tracked_keys = self.tracked_keys;
+        summary.tracked_items = self.tracked_items;
+        summary.tracked_prefixes = self.tracked_prefixes;
+    }
+}
+
 impl Shard {
     /// Sets the counters back to zero (`CONFIG RESETSTAT`).
     pub(crate) fn reset_stats(&mut self) {
         self.stats = Stats::new(self.now);
         self.histograms = Histograms::default();
-        self.keyspace.reset_stats();
     }
 
     /// What this shard tells about itself.
     pub fn summary(&self) -> Summary {
+        let mut summary = self.counters();
+        summary.set_topics(|topic| self.subscriptions.names(topic).cloned().collect());
+        summary
+    }
+
+    /// As [`Shard::summary`], without the names of channels, which may be many.
+    pub(crate) fn counters(&self) -> Summary {
         let sessions = || self.sessions.iter().flatten();
-        let topics = |topic| self.subscriptions.names(topic).cloned().collect();
+        let figures = self
+            .latches
+            .inspect(self.id, |store| StoreFigures::of(store, self.now))
+            .unwrap_or_default();
         Summary {
             stats: self.stats.clone(),
-            keyspace: self.keyspace.stats(),
+            keyspace: figures.keyspace,
             clients: sessions().count(),
             blocked_clients: sessions()
                 .filter(|session| session.is_blocked() || session.is_paused())
@@ -295,27 +355,27 @@ impl Shard {
                 .map(|session| session.replies.len_bytes())
                 .max()
                 .unwrap_or(0),
-            keys: self.keyspace.len(),
-            expires: self.keyspace.expires_len(),
-            keyspace_bytes: self.keyspace.used_bytes(),
-            average_ttl_ms: self.keyspace.average_ttl_ms(self.now),
-            changes: self.effects.changes(),
+            keys: figures.keys,
+            expires: figures.expires,
+            keyspace_bytes: figures.bytes,
+            average_ttl_ms: figures.average_ttl_ms,
+            changes: figures.changes,
             persistence: self.save_report(),
             replication: self.replication_report(),
             is_loading: self.is_loading(),
-            claims: self.locks.len(),
-            transactions: self.transactions.len(),
-            scripting: self.scripting.report(),
+            claims: self.claims(),
+            transactions: self.open_questions(),
+            scripting: self.scripting_report(),
             tracking_clients: sessions()
                 .filter(|session| session.tracking.is_some())
                 .count(),
-            tracked_keys: self.tracking.keys(),
-            tracked_items: self.tracking.items(),
-            tracked_prefixes: self.tracking.prefixes(),
-            channels: topics(Topic::Channel),
-            patterns: topics(Topic::Pattern),
-            shard_channels: topics(Topic::ShardChannel),
-            peak_bytes: self.stats.peak_bytes.max(self.keyspace.used_bytes()),
+            tracked_keys: figures.tracked_keys,
+            tracked_items: figures.tracked_items,
+            tracked_prefixes: figures.tracked_prefixes,
+            channels: Vec::new(),
+            patterns: Vec::new(),
+            shard_channels: Vec::new(),
+            peak_bytes: self.stats.peak_bytes.max(figures.bytes),
             client_bytes: sessions()
                 .map(|session| session.request_bytes() + session.replies.len_bytes())
                 .sum(),

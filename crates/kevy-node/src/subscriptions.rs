@@ -1,9 +1,9 @@
-//! Who listens to what on one shard, and how messages reach them.
+//! Who listens to what, and how messages reach them.
 //!
-//! Every shard keeps the subscriptions of its own sessions. A message goes to all shards and is encoded once per protocol
-//! version on each; its publisher is answered when all have delivered it. So whoever was told of a subscription before
-//! gets every message that is published afterwards, on whatever port and shard either of them is (spec C6).
+//! Every shard keeps the subscriptions of its own sessions. A process-wide directory counts them by shard, so a publisher knows
+//! its reply at once and mails the message only to shards with subscribers. There it is encoded once per protocol version.
 
+use crate::exec::Mail;
 use crate::host::Slot;
 use crate::session::{Session, State};
 use crate::shard::Shard;
@@ -11,6 +11,10 @@ use bytes::{Bytes, BytesMut};
 use kevy_engine::glob;
 use kevy_proto::resp::{Encoder, RespVersion};
 use std::collections::{BTreeMap, BTreeSet};
+
+mod directory;
+
+pub(crate) use directory::Directory;
 
 /// What is subscribed to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,38 +130,47 @@ impl Subscriptions {
         }
     }
 
-    /// Subscribes `session` to `name`, which it may be already.
-    pub(crate) fn add(&mut self, session: &mut Session, topic: Topic, name: &[u8]) {
-        if session.subscribed.names(topic).contains(name) {
-            return;
-        }
-        let subscribers = self.of_mut(topic);
-        // The name is kept once per shard, however many sessions listen to it.
-        let name = match subscribers.get_key_value(name) {
-            Some((name, _)) => name.clone(),
-            None => Bytes::copy_from_slice(name),
+    /// Hands out a message with the subscribers of its channel, then with those of each pattern that matches.
+    fn for_each_match(
+        &self,
+        publication: &Publication,
+        mut take: impl FnMut(&mut Frame<'_>, &BTreeSet<Slot>),
+    ) {
+        let Publication {
+            channel,
+            message,
+            sharded,
+        } = publication;
+        let (topic, kind): (_, &[u8]) = if *sharded {
+            (Topic::ShardChannel, b"smessage")
+        } else {
+            (Topic::Channel, b"message")
         };
-        subscribers
-            .entry(name.clone())
-            .or_default()
-            .insert(session.slot);
-        session.subscribed.names_mut(topic).insert(name);
-    }
-
-    /// Ends the subscription of `session` to `name`, if there is one.
-    pub(crate) fn remove(&mut self, session: &mut Session, topic: Topic, name: &[u8]) {
-        if session.subscribed.names_mut(topic).remove(name) {
-            self.remove_subscriber(session.slot, topic, name);
+        if let Some(subscribers) = self.of(topic).get(channel) {
+            take(&mut Frame::new(&[kind, channel, message]), subscribers);
         }
-    }
-
-    /// Ends all subscriptions of `session`.
-    pub(crate) fn remove_all(&mut self, session: &mut Session) {
-        for topic in TOPICS {
-            for name in std::mem::take(session.subscribed.names_mut(topic)) {
-                self.remove_subscriber(session.slot, topic, &name);
+        for (pattern, subscribers) in self.patterns.iter().take_while(|_| !sharded) {
+            if glob::matches(pattern, channel) {
+                take(
+                    &mut Frame::new(&[b"pmessage", pattern, channel, message]),
+                    subscribers,
+                );
             }
         }
+    }
+
+    /// Appends what one session gets of a message.
+    pub(crate) fn encode_for(
+        &self,
+        session: &Session,
+        publication: &Publication,
+        out: &mut BytesMut,
+    ) {
+        self.for_each_match(publication, |frame, subscribers| {
+            if subscribers.contains(&session.slot) {
+                out.extend_from_slice(frame.encoded(session.client.version));
+            }
+        });
     }
 
     fn remove_subscriber(&mut self, slot: Slot, topic: Topic, name: &[u8]) {
@@ -172,54 +185,83 @@ impl Subscriptions {
 }
 
 impl Shard {
-    /// Delivers a message to the subscribers among our own sessions: its channel's first, then those of each pattern that
-    /// matches. How many deliveries there were; a session gets one for each of its subscriptions that suits.
-    pub(crate) fn deliver(&mut self, publication: &Publication) -> usize {
-        if self.subscriptions.is_empty() {
-            return 0;
+    /// Subscribes `session` to `name`, which it may be already.
+    pub(crate) fn subscribe(&mut self, session: &mut Session, topic: Topic, name: &[u8]) {
+        if session.subscribed.names(topic).contains(name) {
+            return;
         }
-        let Publication {
-            channel,
-            message,
-            sharded,
-        } = publication;
-        let mut reached = std::mem::take(&mut self.subscriptions.reached);
-        let (topic, kind): (_, &[u8]) = if *sharded {
-            (Topic::ShardChannel, b"smessage")
-        } else {
-            (Topic::Channel, b"message")
-        };
-        if let Some(subscribers) = self.subscriptions.of(topic).get(channel) {
-            let mut frame = Frame::new([kind, channel, message]);
-            frame.hand_to(subscribers, &mut self.sessions, &mut reached);
+        let name = self.shared.directory.add(topic, name, self.id);
+        self.subscriptions
+            .of_mut(topic)
+            .entry(name.clone())
+            .or_default()
+            .insert(session.slot);
+        session.subscribed.names_mut(topic).insert(name);
+    }
+
+    /// Ends the subscription of `session` to `name`, if there is one.
+    pub(crate) fn unsubscribe(&mut self, session: &mut Session, topic: Topic, name: &[u8]) {
+        if session.subscribed.names_mut(topic).remove(name) {
+            self.subscriptions
+                .remove_subscriber(session.slot, topic, name);
+            self.shared.directory.remove(topic, name, self.id);
         }
-        if !sharded {
-            for (pattern, subscribers) in &self.subscriptions.patterns {
-                if glob::matches(pattern, channel) {
-                    let mut frame = Frame::new([b"pmessage", pattern, channel, message]);
-                    frame.hand_to(subscribers, &mut self.sessions, &mut reached);
-                }
+    }
+
+    /// Ends all subscriptions of `session`.
+    pub(crate) fn unsubscribe_all(&mut self, session: &mut Session) {
+        for topic in TOPICS {
+            while let Some(name) = session.subscribed.names(topic).first().cloned() {
+                self.unsubscribe(session, topic, &name);
             }
         }
-        let count = reached.len();
-        for slot in reached.drain(..) {
-            self.announce_output(slot);
-            self.close_above_hard_limit(slot);
+    }
+
+    /// Mails a message to the shards of its subscribers. Returns how many deliveries that makes.
+    pub(crate) fn publish(&mut self, channel: &[u8], message: &[u8], sharded: bool) -> usize {
+        let (count, shards) = self.shared.directory.receivers(channel, sharded);
+        if count > 0 {
+            let (channel, message) = (
+                Bytes::copy_from_slice(channel),
+                Bytes::copy_from_slice(message),
+            );
+            let publication = Publication {
+                channel,
+                message,
+                sharded,
+            };
+            for shard in shards {
+                self.mail(shard, Mail::Publication(publication.clone(), None));
+            }
         }
-        self.subscriptions.reached = reached;
         count
     }
 
-    /// Delivers messages, in order.
-    pub(crate) fn deliver_all(&mut self, publications: &[Publication]) {
-        for publication in publications {
-            self.deliver(publication);
-        }
+    /// Delivers a message to the subscribers among our own sessions. Those that are about to leave get nothing more.
+    pub(crate) fn deliver(&mut self, publication: &Publication, except: Option<Slot>) {
+        let mut reached = std::mem::take(&mut self.subscriptions.reached);
+        self.subscriptions
+            .for_each_match(publication, |frame, subscribers| {
+                for &slot in subscribers {
+                    if let Some(Some(session)) = self.sessions.get_mut(slot.index())
+                        && session.state != State::Draining
+                        && Some(slot) != except
+                    {
+                        session
+                            .replies
+                            .push_out_of_band(frame.encoded(session.client.version));
+                        reached.push(slot);
+                    }
+                }
+            });
+        reached.drain(..).for_each(|slot| self.note_delivery(slot));
+        self.subscriptions.reached = reached;
     }
 
-    /// Lets go of what the shard keeps for a session that is over. A message that it waited to publish still goes out.
+    /// Lets go of what the shard keeps for a session that is over.
     pub(crate) fn forget(&mut self, session: &mut Session) {
-        self.subscriptions.remove_all(session);
+        self.unsubscribe_all(session);
+        self.gate.forget(session.slot);
         self.unwatch_all(session);
         self.stop_tracking(session);
         self.remove_monitor(session);
@@ -230,36 +272,18 @@ impl Shard {
 }
 
 /// A message, and its encoded forms: each is made when the first subscriber needs it.
-struct Frame<'a, const LENGTH: usize> {
-    elements: [&'a [u8]; LENGTH],
+struct Frame<'a> {
+    elements: &'a [&'a [u8]],
     resp2: BytesMut,
     resp3: BytesMut,
 }
 
-impl<'a, const LENGTH: usize> Frame<'a, LENGTH> {
-    fn new(elements: [&'a [u8]; LENGTH]) -> Self {
+impl<'a> Frame<'a> {
+    fn new(elements: &'a [&'a [u8]]) -> Self {
         Self {
             elements,
             resp2: BytesMut::new(),
             resp3: BytesMut::new(),
-        }
-    }
-
-    /// Appends it to the output of `subscribers` and notes whom it reached. Those that are about to leave get nothing more.
-    fn hand_to(
-        &mut self,
-        subscribers: &BTreeSet<Slot>,
-        sessions: &mut [Option<Box<Session>>],
-        reached: &mut Vec<Slot>,
-    ) {
-        for &slot in subscribers {
-            if let Some(Some(session)) = sessions.get_mut(slot.index())
-                && session.state != State::Draining
-            {
-                let bytes = self.encoded(session.client.version);
-                session.replies.push_out_of_band(bytes);
-                reached.push(slot);
-            }
         }
     }
 
@@ -270,7 +294,7 @@ impl<'a, const LENGTH: usize> Frame<'a, LENGTH> {
         };
         if bytes.is_empty() {
             let mut encoder = Encoder::new(bytes, version);
-            encoder.push(LENGTH);
+            encoder.push(self.elements.len());
             self.elements
                 .iter()
                 .for_each(|element| encoder.bulk(element));

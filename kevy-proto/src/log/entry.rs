@@ -1,8 +1,12 @@
 //! Entries: what one command, or one shard's part of a transaction, did.
 
+mod requests;
+
+pub use requests::{Requests, push_request};
+
 use crate::ids::{ShardId, TransactionId};
 use crate::replication::{History, Position};
-use crate::resp::{Args, Span};
+use crate::resp::Args;
 use alloc::string::ToString;
 use alloc::vec::Vec;
 use bytes::BytesMut;
@@ -97,13 +101,6 @@ pub struct TransactionPart {
     pub epoch: u64,
     /// Nobody saw what it did before it was durable everywhere: without it what follows still makes sense.
     pub is_isolated: bool,
-}
-
-/// Canonical requests, encoded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Requests<'a> {
-    count: u64,
-    bytes: &'a [u8],
 }
 
 /// Why bytes are no entry. Behind a checksum that is right it means that whoever wrote them was wrong, or newer.
@@ -269,13 +266,7 @@ fn push_id(out: &mut BytesMut, id: TransactionId) {
 
 fn push_requests<'a>(out: &mut BytesMut, requests: impl ExactSizeIterator<Item = Args<'a>>) {
     push_number(out, requests.len() as u64);
-    for request in requests {
-        push_number(out, request.len() as u64);
-        for arg in request.iter() {
-            push_number(out, arg.len() as u64);
-            out.extend_from_slice(arg);
-        }
-    }
+    requests.for_each(|request| push_request(out, request));
 }
 
 fn push_number(out: &mut BytesMut, number: u64) {
@@ -435,49 +426,6 @@ impl<'a> Iterator for Entries<'a> {
             self.rest = &[];
         }
         Some(entry)
-    }
-}
-
-impl Requests<'_> {
-    /// No requests.
-    pub const fn none() -> Self {
-        Self {
-            count: 0,
-            bytes: &[],
-        }
-    }
-
-    /// How many there are.
-    pub fn len(&self) -> u64 {
-        self.count
-    }
-
-    /// Whether there is none.
-    pub fn is_empty(&self) -> bool {
-        self.count == 0
-    }
-
-    /// Hands each request to `run`, in order.
-    pub fn for_each(&self, mut run: impl FnMut(Args<'_>)) {
-        self.walk(|args, _| run(args));
-    }
-
-    /// Hands each request to `run`, with its bytes as they are encoded.
-    fn walk(&self, mut run: impl FnMut(Args<'_>, &[u8])) {
-        let mut reader = Entries { rest: self.bytes };
-        let mut spans = Vec::new();
-        for _ in 0..self.count {
-            spans.clear();
-            let before = reader.rest;
-            for _ in 0..reader.bounded_count().unwrap_or_default() {
-                let length = reader.bounded_count().unwrap_or_default();
-                let start = self.bytes.len() - reader.rest.len();
-                spans.push(Span { start, length });
-                reader.rest = &reader.rest[length..];
-            }
-            let encoded = &before[..before.len() - reader.rest.len()];
-            run(Args::new(self.bytes, &spans), encoded);
-        }
     }
 }
 

@@ -30,7 +30,7 @@ mod segment;
 pub use entry::{
     Entries, Entry, EntryFault, Piece, Requests, SurveyedRun, TransactionPart, push_dropped,
     push_earlier_runs_settled, push_effects, push_encoded_effects, push_encoded_part, push_part,
-    push_piece, push_position, push_reached, push_selected_effects, push_skipped,
+    push_piece, push_position, push_reached, push_request, push_selected_effects, push_skipped,
     push_snapshot_begin, push_snapshot_end,
 };
 pub use frame::{

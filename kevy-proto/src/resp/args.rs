@@ -70,6 +70,24 @@ impl<'a> Args<'a> {
         }
     }
 
+    /// The arguments at `positions`, without copying them. `spans` is overwritten.
+    #[inline]
+    pub fn select<'b>(
+        self,
+        positions: impl Iterator<Item = usize>,
+        spans: &'b mut Vec<Span>,
+    ) -> Args<'b>
+    where
+        'a: 'b,
+    {
+        spans.clear();
+        positions.for_each(|position| spans.extend(self.spans.get(position)));
+        Args {
+            bytes: self.bytes,
+            spans,
+        }
+    }
+
     /// The first `count` arguments; all if there are no more.
     #[must_use]
     pub fn first(self, count: usize) -> Self {
@@ -94,9 +112,17 @@ impl RequestBuffer {
         Self::default()
     }
 
+    /// A request without arguments, with room for so many of so many bytes in all.
+    pub fn with_capacity(arguments: usize, bytes: usize) -> Self {
+        Self {
+            bytes: BytesMut::with_capacity(bytes),
+            spans: Vec::with_capacity(arguments),
+        }
+    }
+
     /// Copies `args` into a buffer of its own.
     pub fn from_args(args: Args<'_>) -> Self {
-        let mut request = Self::new();
+        let mut request = Self::with_capacity(args.len(), args.iter().map(<[u8]>::len).sum());
         args.iter().for_each(|arg| request.push(arg));
         request
     }

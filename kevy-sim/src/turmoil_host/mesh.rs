@@ -4,28 +4,34 @@
 use crate::marks::{Mark, Marks};
 use crate::swarm::Options;
 use crate::trace::{Event, Trace};
-use kevy_node::message::{Lent, Lock, Message};
+use kevy_node::message::Message;
 use kevy_node::replication::{NodeMessage, ShardMessage};
-use kevy_node::scopes::ScopeMessage;
-use kevy_proto::ids::{ShardId, TransactionId};
+use kevy_node::shard::Mutation;
+use kevy_proto::ids::ShardId;
 use kevy_proto::rng::Rng;
 use std::cell::RefCell;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Ways to break the mesh on purpose: a check that stays silent under sabotage checks nothing.
+/// Ways to break the mesh or the shards on purpose: a check that stays silent under sabotage checks nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sabotage {
-    /// Of the messages that wait between two shards the last comes first.
+    /// Of the messages that wait between two shards the last comes first, and sessions do not wait for their pipelines.
     Unordered,
-    /// Messages that let locks go are lost.
+    /// Messages that end a claim or wake a shard are lost.
     LostReleases,
     /// Replies of other shards are lost.
     LostReplies,
-    /// The mesh itself grants the locks of commands that run in parts; the shards never hear of them.
+    /// A write over several stores acts as if it had them all, and changes only the first.
     ForgedGrants,
     /// Entries that go back to their owners are lost.
     LostEntries,
+    /// A session goes on while one of its commands is on its way to another shard.
+    ReorderedPipeline,
+    /// A script stops at an undeclared key of another store, and keeps its writes.
+    HalfRunScript,
+    /// A write is acknowledged although an earlier commit group is not durable everywhere.
+    IgnoredLedger,
 }
 
 impl Sabotage {
@@ -37,7 +43,22 @@ impl Sabotage {
             "lost-replies" => Some(Self::LostReplies),
             "forged-grants" => Some(Self::ForgedGrants),
             "lost-entries" => Some(Self::LostEntries),
+            "reordered-pipeline" => Some(Self::ReorderedPipeline),
+            "half-run-script" => Some(Self::HalfRunScript),
+            "ignored-ledger" => Some(Self::IgnoredLedger),
             _ => None,
+        }
+    }
+
+    /// What the shards themselves do wrong.
+    fn mutation(self) -> Option<Mutation> {
+        match self {
+            Self::Unordered | Self::ReorderedPipeline => Some(Mutation::ReorderedPipeline),
+            Self::HalfRunScript => Some(Mutation::HalfRunScript),
+            Self::ForgedGrants => Some(Mutation::PartialWrite),
+            Self::LostEntries => Some(Mutation::LostEntries),
+            Self::IgnoredLedger => Some(Mutation::IgnoredLedger),
+            Self::LostReleases | Self::LostReplies => None,
         }
     }
 }
@@ -57,8 +78,8 @@ struct Inner {
     rng: Rng,
     /// `queues[from * shards + to]`
     queues: Vec<VecDeque<Queued>>,
-    /// Transactions whose coordinator asked for locks and has not let them go yet.
-    open: BTreeSet<TransactionId>,
+    /// For each shard, how many of its messages with pipelines have not been answered.
+    dispatched: Vec<usize>,
 }
 
 #[derive(Debug)]
@@ -73,7 +94,7 @@ impl Queues {
         let inner = Inner {
             rng: Rng::from_seed(seed),
             queues: (0..pairs).map(|_| VecDeque::new()).collect(),
-            open: BTreeSet::new(),
+            dispatched: vec![0; options.shards.into()],
         };
         Self {
             shards: options.shards,
@@ -101,17 +122,11 @@ impl Queues {
             marks.meet(Mark::QueueFull);
             return Err(message);
         }
-        let (from, to, mut message) = self.forge(from, to, message);
-        if let (Some(Sabotage::LostEntries), Message::Restore(restored)) =
-            (self.sabotage, &mut message)
-        {
-            restored.entries.clear();
-        }
-        let pair = self.pair(from, to);
+        inner.note((from, to), &message, marks);
         let (from, to) = (from.0, to.0);
         let kind = kind(&message);
         trace.record(now, Event::Queued { from, to, kind });
-        inner.note(&message, marks);
+
         if self.loses(&message) {
             return Ok(());
         }
@@ -144,15 +159,10 @@ impl Queues {
             count => ready.nth(rng.below(count as u64) as usize)?,
         };
         let queue = &mut inner.queues[self.pair(from, to)];
-        let queued = match self.sabotage {
-            Some(Sabotage::Unordered) => queue.pop_back(),
-            Some(
-                Sabotage::LostReleases
-                | Sabotage::LostReplies
-                | Sabotage::ForgedGrants
-                | Sabotage::LostEntries,
-            )
-            | None => queue.pop_front(),
+        let queued = if self.sabotage == Some(Sabotage::Unordered) {
+            queue.pop_back()
+        } else {
+            queue.pop_front()
         }?;
         let event = Event::Delivered {
             from: from.0,
@@ -176,130 +186,43 @@ impl Queues {
         fronts.map(|queued| queued.deliver_at).min()
     }
 
-    /// Whether `shard` coordinates a transaction that holds, or waits for, locks of other shards.
+    /// Whether pipelines of `shard` are with other shards.
     pub(crate) fn coordinates(&self, shard: ShardId) -> bool {
-        let inner = self.inner.borrow();
-        inner.open.iter().any(|open| open.coordinator == shard)
+        self.inner.borrow().dispatched[shard.index()] > 0
+    }
+
+    pub(crate) fn mutation(&self) -> Option<Mutation> {
+        self.sabotage?.mutation()
     }
 
     fn pair(&self, from: ShardId, to: ShardId) -> usize {
         from.index() * usize::from(self.shards) + to.index()
     }
 
-    fn forge(&self, from: ShardId, to: ShardId, message: Message) -> (ShardId, ShardId, Message) {
-        if let Message::Lock(lock) = &message
-            && self.forges(lock)
-        {
-            let granted = Message::Granted(lock.transaction, Lent::default());
-            return (to, from, granted);
-        }
-        (from, to, message)
-    }
-
-    /// Entries that are to come with the lock cannot be forged.
-    fn forges(&self, lock: &Lock) -> bool {
-        self.sabotage == Some(Sabotage::ForgedGrants) && lock.take.args().is_empty()
-    }
-
     fn loses(&self, message: &Message) -> bool {
-        match self.sabotage {
-            Some(Sabotage::LostReleases) => matches!(
-                message,
-                Message::Run(_) | Message::Restore(..) | Message::Release(_)
-            ),
-            Some(Sabotage::LostReplies) => matches!(message, Message::Replies(_)),
-            Some(Sabotage::Unordered | Sabotage::ForgedGrants | Sabotage::LostEntries) | None => {
-                false
-            }
-        }
+        matches!(
+            (self.sabotage, message),
+            (
+                Some(Sabotage::LostReleases),
+                Message::Release(_) | Message::Wake
+            ) | (Some(Sabotage::LostReplies), Message::Dispatched(_))
+        )
     }
 }
 
 impl Inner {
-    fn note_scope(&mut self, message: &ScopeMessage) {
-        if let ScopeMessage::Commit { holder, .. } = message {
-            self.open.remove(holder);
-        }
-    }
-
-    /// Keeps the book of open transactions.
-    fn note(&mut self, message: &Message, marks: &Marks) {
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "other messages show no situation that is counted"
+    )]
+    fn note(&mut self, (from, to): (ShardId, ShardId), message: &Message, marks: &Marks) {
         match message {
-            Message::Lock(lock) => {
-                self.open.insert(lock.transaction);
-                marks.meet(mark_of(lock));
-            }
-            Message::Refused(transaction) => {
-                self.open.remove(transaction);
-                marks.meet(Mark::LockContended);
-            }
-            Message::Run(part) => {
-                self.open.remove(&part.transaction);
-            }
-            Message::Restore(restored) => {
-                if !restored.keep_locks {
-                    self.open.remove(&restored.transaction);
-                }
-            }
-            Message::Release(transaction) | Message::Denied(transaction, _) => {
-                self.open.remove(transaction);
-            }
-            Message::Commit(commit) => {
-                self.open.remove(&commit.id);
-            }
+            Message::Dispatch(_) => self.dispatched[from.index()] += 1,
+            Message::Dispatched(_) => self.dispatched[to.index()] -= 1,
             Message::FromNode(message) => meet_order(message, marks),
             Message::ToNode(message) => meet_news(message, marks),
-            Message::Scope(message) => self.note_scope(message),
-            Message::Requests(_)
-            | Message::Replies(_)
-            | Message::Granted(..)
-            | Message::WatchHit(_)
-            | Message::Ran(..)
-            | Message::RunHeld(_)
-            | Message::Lend(..)
-            | Message::Lent(..)
-            | Message::Offer(_)
-            | Message::Served(_)
-            | Message::WokenServed(_)
-            | Message::StopWaiting(_)
-            | Message::Unwatch(_)
-            | Message::Notify(_)
-            | Message::Invalidate(_)
-            | Message::Listen(..)
-            | Message::StopListening(_)
-            | Message::Monitor(_)
-            | Message::MonitorLeft
-            | Message::Ask(..)
-            | Message::Told(..)
-            | Message::ScanOn(_)
-            | Message::Script(_)
-            | Message::ScriptNeedsAll(_)
-            | Message::Slow(_)
-            | Message::Settle(_)
-            | Message::Durable(_)
-            | Message::AwaitSettled(..)
-            | Message::AllSettled(_)
-            | Message::Surveyed(_)
-            | Message::Opened
-            | Message::Ready
-            | Message::Unreplicated(_)
-            | Message::Disconnect
-            | Message::StopAsking(_)
-            | Message::AskHowFar(_)
-            | Message::HowFar(..)
-            | Message::SoFar(..)
-            | Message::ShutDown
-            | Message::Goodbye => {}
+            _ => {}
         }
-    }
-}
-
-/// How a transaction asks for locks.
-fn mark_of(lock: &Lock) -> Mark {
-    if lock.wait {
-        Mark::TransactionOrdered
-    } else {
-        Mark::TransactionTried
     }
 }
 
@@ -324,6 +247,10 @@ fn meet_news(message: &NodeMessage, marks: &Marks) {
 /// The kind of a message, as traces name it.
 pub fn kind(message: &Message) -> &'static str {
     match message {
+        Message::Join(_) => "join",
+        Message::Dispatch(_) => "dispatch",
+        Message::Dispatched(_) => "dispatched",
+        Message::Wake => "wake",
         Message::Requests(_) => "requests",
         Message::Replies(_) => "replies",
         Message::Lock(_) => "lock",
@@ -384,7 +311,7 @@ mod tests {
 
     fn release(sequence: u64) -> Message {
         let coordinator = ShardId(0);
-        Message::Release(TransactionId {
+        Message::Release(kevy_proto::ids::TransactionId {
             coordinator,
             sequence,
         })

@@ -13,6 +13,7 @@ use kevy_node::host::{
 };
 use kevy_node::log::{DiskAction, DiskOperation, DiskTask};
 use kevy_node::message::Message;
+use kevy_node::shard::Injection;
 use kevy_proto::election::decode_frame;
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::{Entries, Entry, FRAME_HEADER_BYTES};
@@ -381,6 +382,28 @@ impl Transport for ShardHost {
 }
 
 impl Mesh for ShardHost {
+    /// Simulated shards take turns, so no latch is ever taken when another asks. The seed says when one seems to be.
+    fn injection(&mut self) -> Injection {
+        let mut rng = Rng::from_seed(self.rng.next_u64());
+        let permille = [0, 50, 300, 900][rng.below(4) as usize];
+        let marks = Rc::clone(&self.process.marks);
+        let is_contended = move |stores: &[ShardId]| {
+            let is_wide = stores.iter().any(|id| *id != stores[0]);
+            let is_contended = rng.below(1000) < permille;
+            for (is_met, mark) in [
+                (is_wide, Mark::TransactionTried),
+                (is_contended, Mark::LockContended),
+                (is_wide && is_contended, Mark::TransactionOrdered),
+            ] {
+                if is_met {
+                    marks.meet(mark);
+                }
+            }
+            is_contended
+        };
+        Injection::new(self.process.queues.mutation(), is_contended)
+    }
+
     fn send_message(&mut self, to: ShardId, message: Message) -> Result<(), Message> {
         let Process {
             queues,

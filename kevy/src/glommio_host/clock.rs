@@ -46,14 +46,16 @@ fn since(start: Duration) -> Instant {
 
 impl Clock for HostClock {
     fn now(&self) -> Now {
-        // A wall clock set before 1970 counts as 1970.
-        let unix = SystemTime::now()
-            .duration_since(SystemTime::UNIX_EPOCH)
-            .unwrap_or_default();
         Now {
             monotonic: self.monotonic(),
-            unix: UnixMillis(unix.as_millis() as i64),
+            unix: UnixMillis(self.unix_micros() / 1000),
         }
+    }
+
+    fn unix_micros(&self) -> i64 {
+        // A wall clock set before 1970 counts as 1970.
+        let unix = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+        unix.unwrap_or_default().as_micros() as i64
     }
 }
 

@@ -8,11 +8,13 @@ use super::executor::Outstanding;
 use bytes::{Bytes, BytesMut};
 use glommio::io::{BufferedFile, Directory, remove, rename};
 use kevy_node::host::Event;
+use kevy_node::log::DiskTask;
 use kevy_node::log::{DiskAction, DiskFault, DiskOperation, DiskResult, TEMPORARY_SUFFIX};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::io;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -20,6 +22,9 @@ use std::task::{Poll, Waker};
 
 /// How much is read or written by one operation of the ring.
 const CHUNK_BYTES: usize = 1 << 20;
+/// Up to this size a write to the log is a plain system call. The ring would hand it to a worker thread, which costs more than
+/// copying it to the page cache.
+const INLINE_WRITE_BYTES: usize = 64 * 1024;
 /// How many files stay open.
 const OPEN_FILES: usize = 8;
 
@@ -34,6 +39,8 @@ struct Shared {
     directory: PathBuf,
     outstanding: Outstanding,
     open: RefCell<BTreeMap<Arc<str>, OpenFile>>,
+    /// The segment that was last written without the ring.
+    segment: RefCell<Option<(Arc<str>, std::fs::File)>>,
     done: RefCell<Done>,
 }
 
@@ -60,6 +67,7 @@ impl GlommioDisk {
                 directory: std::path::absolute(directory).unwrap_or_else(|_| directory.to_owned()),
                 outstanding,
                 open: RefCell::default(),
+                segment: RefCell::default(),
                 done: RefCell::default(),
             }),
         }
@@ -67,6 +75,18 @@ impl GlommioDisk {
 
     /// Begins an operation; its end is collected with [`GlommioDisk::collect`].
     pub(crate) fn start(&self, operation: DiskOperation) {
+        if let Some(written) = self.shared.write_inline(&operation) {
+            let (task, result) = (
+                operation.task,
+                written.map(|()| Bytes::new()).map_err(DiskFault::from),
+            );
+            return self
+                .shared
+                .done
+                .borrow_mut()
+                .events
+                .push_back(Event::Disk { task, result });
+        }
         let shared = Rc::clone(&self.shared);
         let running = shared.outstanding.begin();
         glommio::spawn_local(async move {
@@ -105,6 +125,31 @@ impl GlommioDisk {
 impl Shared {
     fn path(&self, name: &str) -> PathBuf {
         self.directory.join(name)
+    }
+
+    /// Does a small write to the log at once, unless it might block behind another operation.
+    fn write_inline(&self, operation: &DiskOperation) -> Option<io::Result<()>> {
+        let (DiskTask::LogWrite, DiskAction::Write { offset, bytes }) =
+            (operation.task, &operation.action)
+        else {
+            return None;
+        };
+        if bytes.len() > INLINE_WRITE_BYTES || self.outstanding.any() {
+            return None;
+        }
+        let mut segment = self.segment.borrow_mut();
+        if segment
+            .as_ref()
+            .is_none_or(|(name, _)| *name != operation.file)
+        {
+            let file = std::fs::File::options()
+                .write(true)
+                .open(self.path(&operation.file));
+            *segment = Some((Arc::clone(&operation.file), file.ok()?));
+        }
+        segment
+            .as_ref()
+            .map(|(_, file)| file.write_all_at(bytes, *offset))
     }
 
     async fn perform(&self, name: Arc<str>, action: DiskAction) -> DiskResult {
@@ -190,6 +235,9 @@ impl Shared {
     /// Closes a file that is about to lose its name. Whoever lets go of a file without a name frees its pages, for tens of milliseconds
     /// if it is large: this thread must not be the last, so that the ring's own workers do it.
     async fn close(&self, name: &str) -> io::Result<()> {
+        self.segment
+            .borrow_mut()
+            .take_if(|(open, _)| **open == *name);
         let open = self.open.borrow_mut().remove(name);
         if let Some(file) = open.and_then(|open| Rc::into_inner(open.file)) {
             file.close().await?;
@@ -351,7 +399,7 @@ mod tests {
             let outstanding = Outstanding::default();
             let disk = GlommioDisk::new(path, outstanding.clone());
             disk.start(DiskOperation {
-                task: kevy_node::log::DiskTask::LogWrite,
+                task: DiskTask::LogWrite,
                 file: "log".into(),
                 action: DiskAction::Write {
                     offset: 0,
@@ -363,7 +411,7 @@ mod tests {
             let mut events = Vec::new();
             disk.collect(&mut events);
             let expected = Event::Disk {
-                task: kevy_node::log::DiskTask::LogWrite,
+                task: DiskTask::LogWrite,
                 result: Ok(Bytes::new()),
             };
             assert_eq!(events, [expected]);

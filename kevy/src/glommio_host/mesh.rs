@@ -1,16 +1,18 @@
 //! Messages between shards: one bounded ring for each ordered pair of shards, and a doorbell per shard.
 //!
 //! A ring has one writer and one reader, so it needs no lock and keeps order. A shard that is awake finds messages by
-//! looking (two loads per peer); only one that announced its sleep is rung, through its poller ([`park`](super::park)).
+//! looking (one load); only one that announced its sleep is rung, through its poller ([`park`](super::park)).
 //! See decision record 0003 for what this costs beside the other ways.
 
 use super::park::ParkFlag;
+use crossbeam_utils::CachePadded;
 use kevy_proto::ids::ShardId;
 use mio::Waker;
 use rtrb::{Consumer, Producer, RingBuffer};
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// Most messages that wait from one shard for another, with few shards.
 pub(crate) const MESSAGES_PER_PAIR: usize = 1024;
@@ -29,6 +31,8 @@ pub(crate) fn ring_capacity(shards: usize) -> usize {
 /// How other threads get a shard's attention.
 pub(crate) struct Doorbell {
     flag: ParkFlag,
+    /// Bit `n % 64` is set when shard `n` has queued a message, so that idle rings are never looked at.
+    senders: CachePadded<AtomicU64>,
     stop: AtomicBool,
     waker: Waker,
 }
@@ -38,6 +42,7 @@ impl Doorbell {
     pub(crate) fn new(waker: Waker) -> Self {
         Self {
             flag: ParkFlag::new(),
+            senders: CachePadded::default(),
             stop: AtomicBool::new(false),
             waker,
         }
@@ -61,6 +66,10 @@ impl Doorbell {
     /// The flag that tells producers whether to ring.
     pub(crate) fn flag(&self) -> &ParkFlag {
         &self.flag
+    }
+
+    fn note_sender(&self, shard: usize) {
+        self.senders.fetch_or(1 << (shard % 64), Ordering::Release);
     }
 
     /// Wakes the shard if it sleeps; called after something was queued for it.
@@ -93,7 +102,8 @@ pub(crate) struct MeshPort<M> {
     outgoing: Vec<Producer<M>>,
     incoming: Vec<Consumer<M>>,
     doorbells: Arc<[Doorbell]>,
-    current: usize,
+    /// The rings that may hold messages; the first has its turn.
+    to_visit: VecDeque<usize>,
     taken_of_current: usize,
 }
 
@@ -116,7 +126,7 @@ pub(crate) fn mesh<M>(doorbells: &Arc<[Doorbell]>) -> Vec<MeshPort<M>> {
             outgoing,
             incoming,
             doorbells: Arc::clone(doorbells),
-            current: 0,
+            to_visit: VecDeque::new(),
             taken_of_current: 0,
         })
         .collect()
@@ -133,23 +143,39 @@ impl<M> MeshPort<M> {
         };
         ring.push(message)
             .map_err(|rtrb::PushError::Full(message)| message)?;
-        self.doorbells[to.index()].ring_if_parked();
+        let doorbell = &self.doorbells[to.index()];
+        doorbell.note_sender(self.own.index());
+        doorbell.ring_if_parked();
         Ok(())
     }
 
     /// The next message, peers taking turns.
     pub(crate) fn receive(&mut self) -> Option<(ShardId, M)> {
-        for _ in 0..=self.incoming.len() {
-            if self.taken_of_current < MESSAGES_PER_PEER
-                && let Ok(message) = self.incoming[self.current].pop()
-            {
+        while self.has_messages() {
+            let Some(&from) = self.to_visit.front() else {
+                self.begin_round();
+                continue;
+            };
+            if self.taken_of_current == MESSAGES_PER_PEER {
+                self.doorbell().note_sender(from);
+            } else if let Ok(message) = self.incoming[from].pop() {
                 self.taken_of_current += 1;
-                return Some((ShardId(self.current as u16), message));
+                return Some((ShardId(from as u16), message));
             }
-            self.current = (self.current + 1) % self.incoming.len();
+            self.to_visit.pop_front();
             self.taken_of_current = 0;
         }
         None
+    }
+
+    fn begin_round(&mut self) {
+        let mut senders = self.doorbell().senders.swap(0, Ordering::Acquire);
+        while senders != 0 {
+            let first = senders.trailing_zeros() as usize;
+            self.to_visit
+                .extend((first..self.incoming.len()).step_by(64));
+            senders &= senders - 1;
+        }
     }
 
     /// What other threads ring to wake this shard.
@@ -160,9 +186,9 @@ impl<M> MeshPort<M> {
         }
     }
 
-    /// Whether a message waits.
+    /// Whether a message may wait. False once [`MeshPort::receive`] has found none, until the next is sent.
     pub(crate) fn has_messages(&self) -> bool {
-        self.incoming.iter().any(|ring| !ring.is_empty())
+        !self.to_visit.is_empty() || self.doorbell().senders.load(Ordering::Relaxed) != 0
     }
 
     /// This shard's doorbell.

@@ -2,7 +2,8 @@
 //!
 //! * [`network`]: connections; [`listener`]: where they come from; [`connecting`]: those that a shard asks for;
 //! * [`mesh`]: messages between shards; [`park`]: how none is missed by a shard that sleeps;
-//! * [`spin`]: how long to poll before sleeping; [`contention`]: when not to; [`executor`]: getting along with glommio;
+//! * [`spin`]: how long to poll before sleeping; [`contention`]: when not to; [`moderation`]: when to pause instead;
+//!   [`executor`]: getting along with glommio;
 //! * [`disk`], [`clock`], [`entropy`]: the rest of the machine; [`probe`]: what it must be able to do.
 //!
 //! [`GlommioHost`] joins them for one shard, and decides how to wait.
@@ -15,6 +16,7 @@ pub(crate) mod entropy;
 pub(crate) mod executor;
 pub(crate) mod listener;
 pub(crate) mod mesh;
+pub(crate) mod moderation;
 pub(crate) mod network;
 pub(crate) mod park;
 pub(crate) mod probe;
@@ -34,6 +36,7 @@ use kevy_proto::time::Now;
 use listener::Listener;
 use mesh::MeshPort;
 use mio::Poll;
+use moderation::Moderation;
 use network::{ConnectionCount, Network};
 use spin::Spin;
 use std::io;
@@ -77,6 +80,8 @@ pub(crate) struct GlommioHost {
     /// What was learned of waiting for other shards' answers.
     answer_spin: Spin,
     contention: Contention,
+    /// None with fewer cores than shards: they would wait for each other.
+    moderation: Option<Moderation>,
     has_reported_stop: bool,
 }
 
@@ -98,6 +103,7 @@ impl GlommioHost {
             client_spin: Spin::new(parts.may_spin),
             answer_spin: Spin::new(parts.may_spin),
             contention: Contention::of_this_thread(),
+            moderation: parts.may_spin.then(Moderation::new),
             has_reported_stop: false,
         })
     }
@@ -149,6 +155,23 @@ impl GlommioHost {
         Ok((false, now - begin))
     }
 
+    /// Lets requests gather if that has been paying lately; whether there is something to do now.
+    fn pause(&mut self, patience: Patience, events: &mut Vec<Event>) -> io::Result<bool> {
+        let Some(moderation) = &mut self.moderation else {
+            return Ok(false);
+        };
+        let now = self.clock.monotonic();
+        let is_awaited =
+            patience.expects_messages || self.outstanding.any() || patience.deadline <= now;
+        if is_awaited || !self.contention.is_contended(now.nanos) || !moderation.begin() {
+            return Ok(false);
+        }
+        std::thread::sleep(moderation::PAUSE);
+        self.network.collect(Duration::ZERO, events)?;
+        moderation.gathered(events.len());
+        Ok(!events.is_empty())
+    }
+
     fn mesh_speaks(&self) -> bool {
         (0..MESH_LOOKS_PER_SPIN).any(|_| {
             std::hint::spin_loop();
@@ -197,7 +220,7 @@ impl Transport for GlommioHost {
         if self.outstanding.any() {
             executor::give_way().await;
         }
-        if self.collect(Duration::ZERO, events)? || patience.none {
+        if self.collect(Duration::ZERO, events)? || patience.none || self.pause(patience, events)? {
             return Ok(());
         }
         let begin = Instant::now();
@@ -259,6 +282,10 @@ impl Storage for GlommioHost {
 impl Clock for GlommioHost {
     fn now(&self) -> Now {
         self.clock.now()
+    }
+
+    fn unix_micros(&self) -> i64 {
+        self.clock.unix_micros()
     }
 }
 

@@ -49,7 +49,8 @@ impl EvictionPolicy {
         }
     }
 
-    fn wants_expiry(self) -> bool {
+    /// Whether only keys with an expiry may go.
+    pub fn wants_expiry(self) -> bool {
         match self {
             Self::VolatileLru | Self::VolatileLfu | Self::VolatileRandom | Self::VolatileTtl => {
                 true
@@ -80,35 +81,46 @@ impl Keyspace {
             | EvictionPolicy::VolatileLru
             | EvictionPolicy::VolatileLfu => self.worst_of_samples(policy, now),
         };
-        let Some(key) = key else { return false };
-        let hash = self.table.hash(&key);
-        let Some(place) = self.find(hash, &key) else {
+        key.is_some_and(|key| self.evict_key(policy, &key, effects))
+    }
+
+    /// One sample of the keys that may go, with a score: the larger, the sooner. For choosing among several keyspaces.
+    pub fn eviction_candidate(
+        &mut self,
+        policy: EvictionPolicy,
+        now: Now,
+    ) -> Option<(i64, Vec<u8>)> {
+        if policy == EvictionPolicy::VolatileTtl {
+            let key = self.next_to_expire()?;
+            return Some((self.held(&key)?.deadline_ms()?.saturating_neg(), key));
+        }
+        let key = self.sample(policy)?;
+        Some((i64::from(policy.score(self.held(&key)?, now)), key))
+    }
+
+    /// Evicts `key`, with its `DEL` effect, if it is there and `policy` lets it go. Says whether it did.
+    pub fn evict_key(&mut self, policy: EvictionPolicy, key: &[u8], effects: &mut Effects) -> bool {
+        let hash = self.table.hash(key);
+        let may_go = |entry: &Entry| !policy.wants_expiry() || entry.deadline().is_some();
+        let Some(place) = self
+            .table
+            .find(hash, |entry| entry.key() == key && may_go(entry))
+        else {
             return false;
         };
         self.remove_at(hash, place);
         self.stats.evicted += 1;
-        effects.emit(&[b"DEL", &key]);
-        self.note_event(EventClasses::EVICTED, "evicted", &key);
+        effects.emit(&[b"DEL", key]);
+        self.note_event(EventClasses::EVICTED, "evicted", key);
         true
     }
 
     fn worst_of_samples(&mut self, policy: EvictionPolicy, now: Now) -> Option<Vec<u8>> {
-        let mut worst: Option<(u32, Vec<u8>)> = None;
-        for _ in 0..self.eviction_samples.min(MAX_SAMPLES) {
-            let key = self.sample(policy)?;
-            let hash = self.table.hash(&key);
-            let Some(entry) = self
-                .find(hash, &key)
-                .and_then(|place| self.table.get(place))
-            else {
-                continue;
-            };
-            let score = policy.score(entry, now);
-            if worst.as_ref().is_none_or(|(other, _)| score > *other) {
-                worst = Some((score, key));
-            }
-        }
-        worst.map(|(_, key)| key)
+        let samples = (0..self.eviction_samples.min(MAX_SAMPLES))
+            .map_while(|_| self.eviction_candidate(policy, now));
+        samples
+            .min_by_key(|(score, _)| core::cmp::Reverse(*score))
+            .map(|(_, key)| key)
     }
 
     /// A random key of those that may go.

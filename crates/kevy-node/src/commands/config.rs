@@ -3,10 +3,11 @@
 use super::{ADMIN, Answered, HELP, NodeCommand, Outcome, ROW, help, ok};
 use crate::query::{Finish, Query};
 use crate::session::Session;
+use crate::settings::Settings;
 use crate::settings::rewrite::rewritten;
-use crate::settings::{AppendFsync, Settings};
 use crate::shard::Shard;
 use bytes::BytesMut;
+use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 /// The commands of this family.
@@ -110,16 +111,17 @@ fn rewrite(
     ok(session, reply)
 }
 
-fn reset_stat(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {
+fn reset_stat(shard: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {
+    shard.reset_stats();
+    for id in (0..shard.shards()).map(ShardId) {
+        shard.latches.get(id).keyspace.reset_stats();
+    }
     Ok(Outcome::Ask(Query::ResetStats, Finish::ok()))
 }
 
 impl Shard {
-    /// Takes settings that `CONFIG SET` changed on some shard. Whether from now on replies depend on the disk, which they did
-    /// not before: that is to be told only once nothing is left that was done before and could still be lost.
-    pub(crate) fn configure(&mut self, settings: Settings) -> bool {
-        let always = |settings: &Settings| settings.persistence.appendfsync == AppendFsync::Always;
-        let becomes_strict = always(&settings) && !always(&self.settings);
+    /// Takes settings that `CONFIG SET` changed on some shard, but for those of stores.
+    pub(crate) fn configure(&mut self, settings: Settings) {
         let log_level = settings.server.loglevel;
         if log_level != self.settings.server.loglevel
             && let Some(set) = self.config.process.set_log_level
@@ -127,14 +129,17 @@ impl Shard {
             set(log_level);
         }
         self.settings = settings;
-        self.apply_memory_settings();
+        self.bound_requests();
         if let Some(durability) = &mut self.durability {
             durability.set_policy(self.settings.persistence.appendfsync);
         }
         self.apply_replication_settings();
-        self.apply_notification_settings();
-        self.shrink_tracking_table();
-        becomes_strict && self.durability.is_some()
+    }
+
+    /// Puts the settings into force in a store that is latched.
+    pub(crate) fn configure_store(&mut self, id: ShardId) {
+        self.latches.get(id).configure(&self.settings);
+        self.shrink_tracking_table(id);
     }
 }
 

@@ -4,14 +4,13 @@
 //! process from any port, so they are never redirected.
 
 use super::{ALWAYS, Answered, NodeCommand, Outcome, ROW, help};
-use crate::query::{Answer, Finish, Query};
 use crate::session::{ReplyMode, Session};
 use crate::shard::Shard;
-use crate::subscriptions::{Publication, Topic};
+use crate::subscriptions::Topic;
 use bytes::{Bytes, BytesMut};
+use kevy_engine::glob;
 use kevy_proto::command::{ALL_KEYS, Flags, ONE_KEY};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
-use std::collections::BTreeSet;
 
 const FLAGS: Flags = ALWAYS.with(Flags::PUBSUB);
 
@@ -90,7 +89,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
     NodeCommand {
         name: "publish",
         summary: "Posts a message to a channel.",
-        run: |_, _, args, _| publish(args, false),
+        run: |shard, session, args, reply| publish(shard, session, args, reply, false),
         ..PUBLISHING
     },
     NodeCommand {
@@ -99,7 +98,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         keys: ONE_KEY,
         since: "7.0.0",
         summary: "Posts a message to a shard channel.",
-        run: |_, _, args, _| publish(args, true),
+        run: |shard, session, args, reply| publish(shard, session, args, reply, true),
         ..PUBLISHING
     },
     NodeCommand {
@@ -110,34 +109,42 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
             NodeCommand {
                 name: "channels",
                 summary: "Returns the channels that have subscribers.",
-                run: |_, _, args, _| channels(args, Topic::Channel),
+                run: |shard, session, args, reply| {
+                    channels(shard, session, args, reply, Topic::Channel)
+                },
                 ..ASKING
             },
             NodeCommand {
                 name: "numsub",
                 summary: "Returns how many subscribers channels have.",
-                run: |_, _, args, _| count_subscribers(args, Topic::Channel),
+                run: |shard, session, args, reply| {
+                    count_subscribers(shard, session, args, reply, Topic::Channel)
+                },
                 ..ASKING
             },
             NodeCommand {
                 name: "numpat",
                 arity: 2,
                 summary: "Returns how many different patterns have subscribers.",
-                run: |_, _, _, _| count_patterns(),
+                run: count_patterns,
                 ..ASKING
             },
             NodeCommand {
                 name: "shardchannels",
                 since: "7.0.0",
                 summary: "Returns the shard channels that have subscribers.",
-                run: |_, _, args, _| channels(args, Topic::ShardChannel),
+                run: |shard, session, args, reply| {
+                    channels(shard, session, args, reply, Topic::ShardChannel)
+                },
                 ..ASKING
             },
             NodeCommand {
                 name: "shardnumsub",
                 since: "7.0.0",
                 summary: "Returns how many subscribers shard channels have.",
-                run: |_, _, args, _| count_subscribers(args, Topic::ShardChannel),
+                run: |shard, session, args, reply| {
+                    count_subscribers(shard, session, args, reply, Topic::ShardChannel)
+                },
                 ..ASKING
             },
             NodeCommand {
@@ -187,7 +194,7 @@ fn subscribe(
     wording: &Wording,
 ) -> Answered {
     for name in args.skip(1).iter() {
-        shard.subscriptions.add(session, wording.topic, name);
+        shard.subscribe(session, wording.topic, name);
         confirm(session, reply, wording.subscribe, wording.topic, Some(name));
     }
     Ok(confirmed(session, reply))
@@ -203,13 +210,13 @@ fn unsubscribe(
 ) -> Answered {
     let (topic, word) = (wording.topic, wording.unsubscribe);
     for name in args.skip(1).iter() {
-        shard.subscriptions.remove(session, topic, name);
+        shard.unsubscribe(session, topic, name);
         confirm(session, reply, word, topic, Some(name));
     }
     if args.len() == 1 {
         let names: Vec<Bytes> = session.subscribed.names(topic).iter().cloned().collect();
         for name in &names {
-            shard.subscriptions.remove(session, topic, name);
+            shard.unsubscribe(session, topic, name);
             confirm(session, reply, word, topic, Some(name));
         }
         if names.is_empty() {
@@ -245,18 +252,26 @@ fn confirmed(session: &mut Session, reply: &mut BytesMut) -> Outcome {
 }
 
 /// `PUBLISH channel message`, `SPUBLISH channel message`: replies how many got it, in the whole process.
-fn publish(args: Args<'_>, sharded: bool) -> Answered {
-    let publication = Publication {
-        channel: Bytes::copy_from_slice(args.at(1)),
-        message: Bytes::copy_from_slice(args.at(2)),
-        sharded,
-    };
-    let finish = Finish::new(|_, _, answers, reply| reply.length(Answer::total(&answers)));
-    Ok(Outcome::Ask(Query::Publish(publication), finish))
+fn publish(
+    shard: &mut Shard,
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut BytesMut,
+    sharded: bool,
+) -> Answered {
+    let count = shard.publish(args.at(1), args.at(2), sharded);
+    Encoder::new(reply, session.client.version).length(count);
+    Ok(Outcome::Replied)
 }
 
 /// `PUBSUB CHANNELS [pattern]`, `PUBSUB SHARDCHANNELS [pattern]`.
-fn channels(args: Args<'_>, topic: Topic) -> Answered {
+fn channels(
+    shard: &mut Shard,
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut BytesMut,
+    topic: Topic,
+) -> Answered {
     if args.len() > 3 {
         return Err(ErrorReply::quoting(
             "ERR unknown subcommand or wrong number of arguments for '",
@@ -264,39 +279,44 @@ fn channels(args: Args<'_>, topic: Topic) -> Answered {
             "'. Try PUBSUB HELP.",
         ));
     }
-    let finish = Finish::new(|_, _, answers, reply| {
-        let names = different(answers);
-        reply.array(names.len());
-        names.iter().for_each(|name| reply.bulk(name));
+    let mut names = shard.shared.directory.names(topic);
+    names.retain(|name| {
+        args.get(2)
+            .is_none_or(|pattern| glob::matches(pattern, name))
     });
-    let pattern = args.get(2).map(<[u8]>::to_vec);
-    Ok(Outcome::Ask(Query::Topics(topic, pattern), finish))
+    let mut reply = Encoder::new(reply, session.client.version);
+    reply.array(names.len());
+    names.iter().for_each(|name| reply.bulk(name));
+    Ok(Outcome::Replied)
 }
 
 /// `PUBSUB NUMPAT`: a pattern that many listen to counts once, as in Redis.
-fn count_patterns() -> Answered {
-    let finish = Finish::new(|_, _, answers, reply| reply.length(different(answers).len()));
-    Ok(Outcome::Ask(Query::Topics(Topic::Pattern, None), finish))
-}
-
-/// The names that any shard named, once each.
-fn different(answers: Vec<Answer>) -> BTreeSet<Vec<u8>> {
-    answers.into_iter().flat_map(Answer::keys).collect()
+fn count_patterns(
+    shard: &mut Shard,
+    session: &mut Session,
+    _: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
+    let patterns = shard.shared.directory.names(Topic::Pattern);
+    Encoder::new(reply, session.client.version).length(patterns.len());
+    Ok(Outcome::Replied)
 }
 
 /// `PUBSUB NUMSUB [channel ...]`, `PUBSUB SHARDNUMSUB [channel ...]`.
-fn count_subscribers(args: Args<'_>, topic: Topic) -> Answered {
-    let names: Vec<Bytes> = args.skip(2).iter().map(Bytes::copy_from_slice).collect();
-    let asked = names.clone();
-    let finish = Finish::new(move |_, _, answers, reply| {
-        let counts: Vec<Vec<usize>> = answers.into_iter().map(Answer::counts).collect();
-        reply.array(2 * asked.len());
-        for (index, name) in asked.iter().enumerate() {
-            reply.bulk(name);
-            reply.length(counts.iter().filter_map(|counts| counts.get(index)).sum());
-        }
-    });
-    Ok(Outcome::Ask(Query::Subscribers(topic, names), finish))
+fn count_subscribers(
+    shard: &mut Shard,
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut BytesMut,
+    topic: Topic,
+) -> Answered {
+    let mut reply = Encoder::new(reply, session.client.version);
+    reply.array(2 * (args.len() - 2));
+    for name in args.skip(2).iter() {
+        reply.bulk(name);
+        reply.length(shard.shared.directory.subscribers(topic, name));
+    }
+    Ok(Outcome::Replied)
 }
 
 /// The reply of `PING [message]` to a RESP2 session that subscribed to something: it looks like a message.

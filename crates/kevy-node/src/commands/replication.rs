@@ -62,7 +62,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
     NodeCommand {
         name: "wait",
         arity: 3,
-        flags: Flags::NOSCRIPT,
+        flags: Flags::NONE,
         group: "generic",
         since: "3.0.0",
         summary: "Blocks until everything so far was applied by so many replicas, or for that many milliseconds.",
@@ -72,7 +72,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
     NodeCommand {
         name: "waitaof",
         arity: 4,
-        flags: Flags::NOSCRIPT,
+        flags: Flags::NONE,
         group: "generic",
         since: "7.2.0",
         summary: "Blocks until everything so far is durable here and on so many replicas, or for that many milliseconds.",

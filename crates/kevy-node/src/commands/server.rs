@@ -95,12 +95,11 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
 ];
 
 fn time(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMut) -> Answered {
-    let millis = shard.now.unix.0;
+    let micros = shard.unix_micros();
     let mut reply = Encoder::new(reply, session.client.version);
     reply.array(2);
-    reply.bulk_integer(millis.div_euclid(1000));
-    // The clocks of a turn are read in milliseconds.
-    reply.bulk_integer(millis.rem_euclid(1000) * 1000);
+    reply.bulk_integer(micros.div_euclid(1_000_000));
+    reply.bulk_integer(micros.rem_euclid(1_000_000));
     Ok(Outcome::Replied)
 }
 

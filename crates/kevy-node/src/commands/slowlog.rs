@@ -1,8 +1,6 @@
 //! `SLOWLOG`: requests that took long.
 
-use super::{ALWAYS, Answered, HELP, NodeCommand, Outcome, ROW, help, integer, observed};
-use crate::observation::{Observation, Observed};
-use crate::query::Finish;
+use super::{ALWAYS, Answered, HELP, NodeCommand, Outcome, ROW, help, integer};
 use crate::session::Session;
 use crate::shard::Shard;
 use crate::slow_log::SlowRequest;
@@ -63,7 +61,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
     ..ROW
 }];
 
-fn get(_: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
+fn get(shard: &mut Shard, session: &mut Session, args: Args<'_>, reply: &mut BytesMut) -> Answered {
     if args.len() > 3 {
         return Err(ErrorReply::quoting(
             "ERR unknown subcommand or wrong number of arguments for '",
@@ -79,21 +77,11 @@ fn get(_: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answ
         ))?;
         count = usize::try_from(wanted).unwrap_or(usize::MAX);
     }
-    observe(Observation::SlowRequests(count), |answers, reply| {
-        let entries: Vec<SlowRequest> = answers
-            .into_iter()
-            .flat_map(|answer| match answer {
-                Observed::SlowRequests(entries) => entries,
-                Observed::Count(_)
-                | Observed::Latencies(_)
-                | Observed::Forgotten(_)
-                | Observed::Histograms(_)
-                | Observed::Done => Vec::new(),
-            })
-            .collect();
-        reply.array(entries.len());
-        entries.iter().for_each(|entry| put(entry, reply));
-    })
+    let entries = shard.shared.slow_log.lock().newest(count);
+    let mut reply = Encoder::new(reply, session.client.version);
+    reply.array(entries.len());
+    entries.iter().for_each(|entry| put(entry, &mut reply));
+    Ok(Outcome::Replied)
 }
 
 fn put(entry: &SlowRequest, reply: &mut Encoder<'_>) {
@@ -110,34 +98,14 @@ fn put(entry: &SlowRequest, reply: &mut Encoder<'_>) {
     reply.bulk(&entry.client_name);
 }
 
-fn len(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {
-    observe(Observation::SlowLogLength, |answers, reply| {
-        let count = |answer: Observed| match answer {
-            Observed::Count(count) => count,
-            Observed::SlowRequests(_)
-            | Observed::Latencies(_)
-            | Observed::Forgotten(_)
-            | Observed::Histograms(_)
-            | Observed::Done => 0,
-        };
-        reply.length(answers.into_iter().map(count).sum());
-    })
+fn len(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMut) -> Answered {
+    Encoder::new(reply, session.client.version).length(shard.shared.slow_log.lock().len());
+    Ok(Outcome::Replied)
 }
 
-fn reset(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {
-    observe(Observation::ResetSlowLog, |_, reply| reply.ok())
-}
-
-/// Asks the shards. All but the keeper of the log answer with nothing, which spares a second way of asking.
-fn observe(
-    observation: Observation,
-    finish: impl FnOnce(Vec<Observed>, &mut Encoder<'_>) + 'static,
-) -> Answered {
-    let finish = Finish::new(move |_, _, answers, reply| finish(observed(answers), reply));
-    Ok(Outcome::Ask(
-        crate::query::Query::Observe(observation),
-        finish,
-    ))
+fn reset(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMut) -> Answered {
+    shard.shared.slow_log.lock().clear();
+    super::ok(session, reply)
 }
 
 fn help_slowlog(

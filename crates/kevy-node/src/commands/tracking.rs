@@ -204,6 +204,7 @@ impl Options {
         tracking.redirect = self.redirect;
         tracking.is_broken = false;
         tracking.no_loop = self.no_loop;
+        shard.shared.redirects.set(session.id, Some(tracking));
         if mode == Mode::Broadcast {
             tracking.prefixes.extend(self.listened());
         }
@@ -226,10 +227,12 @@ fn overlaps(one: &[u8], which: &str, other: &[u8]) -> ErrorReply {
 impl Shard {
     /// The session tracks no more. What it has read is forgotten when it is changed.
     pub(crate) fn stop_tracking(&mut self, session: &mut Session) {
-        if let Some(tracking) = session.tracking.take()
-            && tracking.mode == Mode::Broadcast
-        {
-            self.send_to_all_shards(|| Message::StopListening(session.id));
+        let Some(tracking) = session.tracking.take() else {
+            return;
+        };
+        self.shared.redirects.set(session.id, None);
+        if tracking.mode == Mode::Broadcast {
+            self.stop_listening(session.id);
         }
     }
 

@@ -1,16 +1,13 @@
 //! `MULTI`, `EXEC`, `DISCARD`, `WATCH`, `UNWATCH`.
 
-use super::{ALWAYS, Answered, NodeCommand, Outcome, ROW, ok};
-use crate::query::{Finish, Query};
+use super::{ALWAYS, Answered, NodeCommand, ROW, ok};
+use crate::exec::queue::{EXEC_ABORTED, Queue};
 use crate::session::Session;
 use crate::shard::Shard;
-use crate::transaction::queue::{EXEC_ABORTED, Queue};
-use crate::watch::WATCHED_KEYS_PER_CONNECTION;
+use crate::store::WATCHED_KEYS_PER_CONNECTION;
 use bytes::BytesMut;
 use kevy_proto::command::{ALL_KEYS, Flags};
-use kevy_proto::ids::ShardId;
-use kevy_proto::resp::{Args, ErrorReply, RequestBuffer};
-use std::collections::BTreeMap;
+use kevy_proto::resp::{Args, ErrorReply};
 
 const TRANSACTION: NodeCommand = NodeCommand {
     arity: 1,
@@ -75,12 +72,7 @@ fn multi(_: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMut
     ok(session, reply)
 }
 
-fn exec(
-    shard: &mut Shard,
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut BytesMut,
-) -> Answered {
+fn exec(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMut) -> Answered {
     let Some(queue) = session.queue.take() else {
         return Err(ErrorReply::text("ERR EXEC without MULTI"));
     };
@@ -88,7 +80,7 @@ fn exec(
         shard.unwatch_all(session);
         return Err(EXEC_ABORTED);
     }
-    shard.begin_exec(session, *queue, args.at(0), reply)
+    shard.exec(session, &queue, reply)
 }
 
 fn discard(
@@ -104,7 +96,6 @@ fn discard(
     ok(session, reply)
 }
 
-/// The owners of the keys are told, and have answered before the client is: what anyone changes later is noticed.
 fn watch(
     shard: &mut Shard,
     session: &mut Session,
@@ -121,23 +112,8 @@ fn watch(
     if new.count() + session.watched.len() > WATCHED_KEYS_PER_CONNECTION {
         return Err(ErrorReply::text("ERR too many watched keys"));
     }
-    let mut owners: BTreeMap<ShardId, RequestBuffer> = BTreeMap::new();
-    for key in args.skip(1).iter() {
-        if session.watched.insert(key.to_vec()) {
-            let owner = shard.map.owner_of_key(key);
-            owners.entry(owner).or_default().push(key);
-        }
-    }
-    if owners.is_empty() {
-        return ok(session, reply);
-    }
-    let connection = session.id;
-    let queries = owners
-        .into_iter()
-        .map(|(owner, keys)| (owner, Query::Watch(connection, keys)))
-        .collect();
-    shard.begin_asking_some(session, queries, Finish::ok());
-    Ok(Outcome::Later)
+    shard.watch(session, args.skip(1));
+    ok(session, reply)
 }
 
 fn unwatch(

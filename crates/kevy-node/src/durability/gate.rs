@@ -1,90 +1,146 @@
-//! Replies wait at the gate until what they tell is durable, and on enough replicas, as far as that is asked for.
+//! Output waits at the gate until what it tells of is durable, and on enough replicas, as far as that is asked for.
 
 use crate::host::Slot;
-use crate::message::Message;
+use crate::session::Session;
 use crate::shard::Shard;
-use kevy_proto::ids::ShardId;
-use std::collections::BTreeMap;
+use crate::store::Dependencies;
+use kevy_proto::time::Instant;
+use std::collections::{BTreeMap, VecDeque};
+
+/// The output of one shard that waits. `client_output_buffer_limit` bounds it.
+#[derive(Debug, Default)]
+pub(crate) struct Gate {
+    held: BTreeMap<Slot, VecDeque<Hold>>,
+    next_number: u64,
+    /// A watermark or the lease may have moved.
+    is_due: bool,
+}
+
+/// A stretch of a session's output.
+#[derive(Debug)]
+struct Hold {
+    number: u64,
+    dependencies: Dependencies,
+    since: Instant,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Verdict {
+    Send,
+    Wait,
+    /// Nobody knows what will become of what it tells.
+    Disconnect,
+}
+
+impl Gate {
+    pub(crate) fn look_again(&mut self) {
+        self.is_due = true;
+    }
+
+    pub(crate) fn forget(&mut self, slot: Slot) {
+        self.held.remove(&slot);
+    }
+}
 
 impl Shard {
-    /// Sends a reply of ours to a session of another shard, once it may leave.
-    pub(crate) fn send_reply(&mut self, to: ShardId, message: Message) {
-        if let Some(durability) = &mut self.durability
-            && to != self.id
-            && let Some(position) = durability.gate()
-        {
-            return durability.held_messages.push_back((position, to, message));
-        }
-        self.send(to, message);
-    }
-
-    /// Lets the output of a session go, or wait for the log. To be called once its turn is over.
-    pub(crate) fn gate_output(&mut self, slot: Slot) {
+    /// Whether replies wait for the disk, for replicas or for a lease.
+    #[inline]
+    pub(crate) fn holds_replies(&self) -> bool {
         let durability = self.durability.as_ref();
-        let gate = durability.and_then(|durability| durability.gate());
-        let settled = durability.map_or(u64::MAX, |durability| durability.settled());
-        let Some(session) = self.session_mut(slot) else {
+        durability.is_some_and(|durability| durability.is_gated || durability.replicated.is_some())
+    }
+
+    /// If replies wait for replicas or a lease: the number of the present view of scopes.
+    pub(crate) fn leased_view(&self) -> Option<u64> {
+        self.durability
+            .as_ref()?
+            .replicated
+            .as_ref()
+            .map(|_| *self.valid_views().end())
+    }
+
+    /// Lets the new output of a session go, or wait. To be called once its turn is over.
+    pub(crate) fn gate_output(&mut self, slot: Slot) {
+        let Some(Some(session)) = self.sessions.get_mut(slot.index()) else {
             return;
         };
-        let own = Some(session.replies.waits_for()).filter(|position| *position > settled);
-        let gate = gate.or(own);
-        let Some(position) = gate else {
+        if session.dependencies.is_empty() && !self.gate.held.contains_key(&slot) {
             return session.replies.let_go();
+        }
+        let number = self.gate.next_number;
+        self.gate.next_number += 1;
+        session.replies.hold_until(number);
+        // A reply that is not in the output yet queues behind this hold, so it waits for the same.
+        let dependencies = std::mem::take(&mut session.dependencies);
+        let hold = Hold {
+            number,
+            dependencies,
+            since: self.now.monotonic,
         };
-        if session.replies.hold_until(position)
-            && let Some(durability) = &mut self.durability
-        {
-            durability.gated.push_back(slot);
+        self.gate.held.entry(slot).or_default().push_back(hold);
+        self.release_output(slot);
+    }
+
+    /// Lets go of the output that need not wait any longer. Once a turn.
+    pub(crate) fn open_gate(&mut self) {
+        if std::mem::take(&mut self.gate.is_due) && !self.gate.held.is_empty() {
+            let slots: Vec<Slot> = self.gate.held.keys().copied().collect();
+            slots.into_iter().for_each(|slot| self.release_output(slot));
         }
     }
 
-    /// More of the log is durable: whatever waited for it goes on.
-    pub(super) fn tell_what_is_durable(&mut self) {
-        // Without a lease nobody knows what will become of it.
-        let has_lease = self.may_acknowledge();
-        let Some(durability) = &mut self.durability else {
-            return;
-        };
-        let is_lost = durability.replicated.is_some() && !has_lease;
-        let (free, acknowledged) = (durability.settled(), durability.acknowledged());
-        let mut settled: BTreeMap<ShardId, Vec<u64>> = BTreeMap::new();
-        while let Some((position, id)) = durability.acknowledgements.front()
-            && *position <= acknowledged
-        {
-            settled.entry(id.coordinator).or_default().push(id.sequence);
-            durability.acknowledgements.pop_front();
+    fn release_output(&mut self, slot: Slot) {
+        while let Some(hold) = self.gate.held.get(&slot).and_then(VecDeque::front) {
+            let number = hold.number;
+            match self.judge(hold) {
+                Verdict::Wait => return,
+                Verdict::Disconnect => return self.close(slot),
+                Verdict::Send => {}
+            }
+            self.gate.held.entry(slot).or_default().pop_front();
+            if let Some(session) = self.session_mut(slot) {
+                session.replies.release(number);
+            }
+            self.announce_output(slot);
         }
-        let mut ready = Vec::new();
-        while let Some((position, ..)) = durability.held_messages.front()
-            && *position <= free
-        {
-            ready.extend(durability.held_messages.pop_front());
+        self.gate.forget(slot);
+    }
+
+    fn judge(&self, hold: &Hold) -> Verdict {
+        let mut is_settled = true;
+        for (id, first, last) in hold.dependencies.iter() {
+            let watermark = &self.shared.status(id).watermark;
+            is_settled &= watermark.poll(last, self.id);
+            if watermark.is_given_up(first) {
+                return Verdict::Disconnect;
+            }
         }
-        let gated = std::mem::take(&mut durability.gated);
-        for (coordinator, sequences) in settled {
-            let news = if is_lost {
-                Message::Unreplicated(sequences)
-            } else {
-                Message::Durable(sequences)
-            };
-            self.send(coordinator, news);
-        }
-        for (_, to, message) in ready {
-            self.send(to, message);
-        }
-        for slot in gated {
-            self.release_output(slot, free);
+        match hold.dependencies.view() {
+            Some(view) if view < *self.valid_views().start() => Verdict::Disconnect,
+            _ if !is_settled => Verdict::Wait,
+            // The owners had their leases when they settled it, but this shard may have stood still since.
+            Some(_) if !self.may_acknowledge() => {
+                if hold.since + self.max_lag() <= self.now.monotonic || self.is_replica() {
+                    Verdict::Disconnect
+                } else {
+                    Verdict::Wait
+                }
+            }
+            Some(_) | None => Verdict::Send,
         }
     }
 
-    fn release_output(&mut self, slot: Slot, synced: u64) {
-        let Some(session) = self.session_mut(slot) else {
-            return;
+    /// This member is deposed: closes the sessions whose output waits for replicas or the lease.
+    pub(crate) fn disconnect_unacknowledged(&mut self) {
+        let waits = |session: &Session| {
+            let holds = self.gate.held.get(&session.slot).into_iter().flatten();
+            let mut all = holds
+                .map(|hold| &hold.dependencies)
+                .chain([&session.dependencies]);
+            all.any(|dependencies| dependencies.view().is_some())
         };
-        let still_held = session.replies.release(synced);
-        if still_held && let Some(durability) = &mut self.durability {
-            durability.gated.push_back(slot);
-        }
-        self.announce_output(slot);
+        let mut slots = self.slots();
+        slots.retain(|slot| self.session(*slot).is_some_and(waits));
+        slots.into_iter().for_each(|slot| self.close(slot));
     }
 }

@@ -164,7 +164,7 @@ impl Shard {
 
     pub(super) fn poll_loading(&mut self) -> Option<DiskOperation> {
         let unix_ms = self.now.unix.0;
-        if self.failure.is_some() {
+        if self.failure.is_some() || !self.has_joined() {
             return None;
         }
         self.loading.as_mut()?.poll(unix_ms)
@@ -223,7 +223,9 @@ impl Shard {
             }
         });
         let progress = progress.and_then(|progress| {
-            let checked = loading.loader.check_snapshot(self.keyspace.len());
+            let checked = loading
+                .loader
+                .check_snapshot(self.own_store().keyspace.len());
             checked.map(|()| progress)
         });
         match (progress, applied) {
@@ -242,9 +244,12 @@ impl Shard {
 
     /// Carries out what the log says.
     fn apply(&mut self, requests: &Requests<'_>) -> Result<(), String> {
-        self.keyspace.set_expiry_mode(ExpiryMode::Ignore);
-        let applied = replay(&mut self.keyspace, &mut self.commands, self.now, requests);
-        self.keyspace.set_expiry_mode(self.expiry_mode());
+        self.own_store()
+            .keyspace
+            .set_expiry_mode(ExpiryMode::Ignore);
+        let keyspace = &mut self.latches.get(self.id).keyspace;
+        let applied = replay(keyspace, &mut self.commands, self.now, requests);
+        keyspace.set_expiry_mode(ExpiryMode::Hide);
         let mut libraries = Ok(());
         requests.for_each(|args| {
             if changes_libraries(args) && !self.replay_libraries(args) {
@@ -334,7 +339,7 @@ impl Shard {
     fn open_log(&mut self, loading: &mut Loading) {
         loading.step = Step::Open;
         self.epoch_base = loading.epoch + 1;
-        self.advance_epoch();
+        self.epoch = self.epoch_base;
         let loader = &loading.loader;
         let journal = Journal::new(
             loading.config.clone(),
@@ -347,7 +352,6 @@ impl Shard {
         let fsync = self.settings.persistence.appendfsync;
         let control = SnapshotControl::new(self.now);
         self.durability = Some(Box::new(Durability::new(journal, fsync, control)));
-        self.renew_wish_for_changes();
     }
 
     /// The first segment of this run has begun.
@@ -442,7 +446,7 @@ impl Shard {
         durability.journal.note(&Entry::EarlierRunsSettled);
         tracing::info!(
             shard = self.id.0,
-            keys = self.keyspace.len(),
+            keys = self.latches.inspect(self.id, |store| store.keyspace.len()),
             "Data loaded from disk: {:.3} seconds",
             now.saturating_since(loading.began).as_secs_f64()
         );
@@ -452,6 +456,7 @@ impl Shard {
             self.take_replication_message(from, message);
         }
         self.want_snapshot_if_due();
+        self.note_replicated();
         self.unpause();
     }
 
@@ -471,7 +476,7 @@ impl Shard {
             loading.next_report = self.now.monotonic + REPORT_INTERVAL;
             tracing::info!(
                 shard = self.id.0,
-                keys = self.keyspace.len(),
+                keys = self.latches.inspect(self.id, |store| store.keyspace.len()),
                 "Loading: {} MB read",
                 loading.loader.read_bytes() >> 20
             );

@@ -4,21 +4,20 @@
 //! hold. So shards need not wait for each other, and whoever asks for keys meanwhile just waits:
 //!
 //! 1. if asked to, the shard takes a snapshot first;
-//! 2. it claims all its keys, as a transaction does: nothing is lent and nothing half done when it goes on;
+//! 2. it claims its store, so that no command changes it;
 //! 3. the log becomes durable up to its end, then its files are read into a keyspace beside the one that serves;
 //! 4. the new keys take the place of the old ones, and those who wait go on.
 //!
 //! Should the log have grown meanwhile (keys were evicted) the files are read again. What cannot be read changes nothing.
 
 use super::SaveKind;
-use crate::lock_table::Ticket;
+use crate::exec::Waiting;
 use crate::log::{
     DiskAction, DiskOperation, DiskResult, DiskTask, Judgement, LoadProgress, Loader, replay,
 };
-use crate::message::{Access, Claim, Message};
+use crate::message::Message;
 use crate::query::Answer;
 use crate::shard::Shard;
-use crate::transaction::Waiting;
 use kevy_engine::Keyspace;
 use kevy_engine::keyspace::ExpiryMode;
 use kevy_proto::ids::{ShardId, TransactionId};
@@ -35,7 +34,7 @@ pub(crate) type Reloads = VecDeque<Reload>;
 pub(crate) struct Reload {
     asker: (ShardId, TransactionId),
     /// The claim on all keys.
-    ticket: Option<Ticket>,
+    ticket: Option<TransactionId>,
     /// How often the files were read.
     tries: u32,
     step: Step,
@@ -141,20 +140,17 @@ impl Shard {
     }
 
     fn claim_all_keys(&mut self) {
-        let (ticket, held) = self.locks.enqueue(Claim::Whole(Access::Exclusive));
-        self.waiting.insert(ticket, Waiting::Reload);
+        let id = self.new_transaction_id();
         if let Some(reload) = self.reload_mut() {
-            reload.ticket = Some(ticket);
+            reload.ticket = Some(id);
             reload.step = Step::Queued;
         }
-        if held {
-            self.run_granted(vec![ticket]);
-        }
+        self.claim(Waiting::Reload(id));
     }
 
     /// The keys are ours alone.
     pub(crate) fn begin_reload(&mut self) {
-        let is_walked = self.keyspace.has_snapshot();
+        let is_walked = self.own_store().keyspace.has_snapshot();
         let Some(reload) = self.reload_mut() else {
             return;
         };
@@ -165,18 +161,12 @@ impl Shard {
         // Somebody came before: it is tried again when the walk over the keys is over.
         reload.step = Step::Saved;
         if let Some(ticket) = reload.ticket.take() {
-            self.let_keys_go(ticket);
+            self.release_claim(ticket);
         }
     }
 
-    fn let_keys_go(&mut self, ticket: Ticket) {
-        let mut granted = Vec::new();
-        self.pass_on(ticket, &mut granted);
-        self.run_granted(granted);
-    }
-
     fn begin_reading_once_settled(&mut self) {
-        let keys = self.keyspace.empty_twin();
+        let keys = self.own_store().keyspace.empty_twin();
         let Some(durability) = &mut self.durability else {
             return;
         };
@@ -267,7 +257,7 @@ impl Shard {
         };
         let is_whole = reading.loader.torn_tail().is_none();
         if is_whole && reading.loader.end() == durability.journal.end() {
-            self.keyspace.exchange_keys(reading.keys);
+            self.own_store().keyspace.exchange_keys(reading.keys);
             return self.end_reload(Ok(()));
         }
         let tries = self.reload_mut().map_or(TRIES, |reload| reload.tries);
@@ -283,14 +273,14 @@ impl Shard {
         let Some(reload) = durability.and_then(|durability| durability.reloads.pop_front()) else {
             return;
         };
-        let (shard, keys) = (self.id.0, self.keyspace.len());
+        let (shard, keys) = (self.id.0, self.own_store().keyspace.len());
         match result {
             Ok(()) => tracing::info!(shard, keys, "Data reloaded from disk"),
             Err(reason) => tracing::error!(shard, "Data could not be reloaded: {reason}"),
         }
         self.tell_reloaded(reload.asker, result.is_ok());
         if let Some(ticket) = reload.ticket {
-            self.let_keys_go(ticket);
+            self.release_claim(ticket);
         }
     }
 }

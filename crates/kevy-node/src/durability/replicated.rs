@@ -4,15 +4,11 @@
 //! `min_replicas_max_lag_ms` is neither acknowledged nor refused: whoever waits for it is disconnected, as nobody knows what
 //! will become of it.
 
-use crate::message::Message;
 use crate::replication::Role;
-use crate::session::Session;
 use crate::settings::AppendFsync;
 use crate::shard::Shard;
-use crate::transaction::Transaction;
-use kevy_proto::ids::ShardId;
 use kevy_proto::time::Instant;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 /// What is logged and not on enough replicas.
@@ -53,16 +49,14 @@ impl Replicated {
         }
     }
 
-    /// Enough replicas have all entries up to `offset`, and the log up to `end` may be told of; whether that is news.
-    fn settle(&mut self, offset: u64, end: u64) -> bool {
-        let before = self.waiting.len();
+    /// Enough replicas have all entries up to `offset`, and the log up to `end` may be told of.
+    fn settle(&mut self, offset: u64, end: u64) {
         while let Some(settled) = self
             .waiting
             .pop_front_if(|waiting| waiting.offset <= offset && waiting.end <= end)
         {
             self.up_to = settled.end;
         }
-        self.waiting.len() < before
     }
 }
 
@@ -100,11 +94,11 @@ impl Shard {
                 return;
             };
             durability.replicated = is_wanted.then(Replicated::default);
-            return self.tell_what_is_durable();
+            return;
         }
         // The lease is looked at when a reply leaves, which is after the disk.
         let synced = if elects && durability.is_gated {
-            durability.journal.synced()
+            durability.stable()
         } else {
             u64::MAX
         };
@@ -117,17 +111,15 @@ impl Shard {
             0 => u64::MAX,
             _ => replication.source.acknowledged_offset(wanted, durably),
         };
-        let is_news = replicated.settle(offset, synced);
+        replicated.settle(offset, synced);
         let oldest = replicated.waiting.front().map(|waiting| waiting.since);
-        if is_news {
-            self.tell_what_is_durable();
-        }
+
         if oldest.is_some_and(|since| since + self.max_lag() <= self.now.monotonic) {
             self.give_up_on_replicas();
         }
     }
 
-    fn max_lag(&self) -> Duration {
+    pub(super) fn max_lag(&self) -> Duration {
         Duration::from_millis(self.settings.replication.min_replicas_max_lag_ms)
     }
 
@@ -140,66 +132,24 @@ impl Shard {
 
     /// What waits will not be acknowledged: whoever waits for it is disconnected.
     pub(crate) fn give_up_on_replicas(&mut self) {
-        let Some(durability) = &mut self.durability else {
-            return;
-        };
-        let Some(replicated) = &mut durability.replicated else {
-            return;
-        };
-        let (Some(end), from) = (replicated.awaited(), replicated.up_to) else {
+        let sequence = self.own_store().log.sequence();
+        let replicated = self
+            .durability
+            .as_mut()
+            .and_then(|durability| durability.replicated.as_mut());
+        let Some((end, replicated)) =
+            replicated.and_then(|replicated| Some((replicated.awaited()?, replicated)))
+        else {
             return;
         };
         replicated.waiting.clear();
         replicated.up_to = end;
-        let is_lost = |position: u64| (from + 1..=end).contains(&position);
-        durability.gated.clear();
-        let mut lost: BTreeMap<ShardId, Vec<u64>> = BTreeMap::new();
-        durability.acknowledgements.retain(|(position, id)| {
-            let is_lost = is_lost(*position);
-            if is_lost {
-                lost.entry(id.coordinator).or_default().push(id.sequence);
-            }
-            !is_lost
-        });
-        let held = std::mem::take(&mut durability.held_messages);
         tracing::warn!(
             shard = self.id.0,
             "writes could not be acknowledged in time, without enough replicas or without a lease: clients that wait for that are disconnected"
         );
-        // The gate is open from now on, so this has to be ahead of every reply, wherever that waits.
-        for shard in self.other_shards() {
-            self.send(shard, Message::Disconnect);
-        }
-        self.disconnect_unanswered();
-        self.disconnect(|session| {
-            session.replies.sendable().len() < session.replies.output().len()
-        });
-        for (coordinator, sequences) in lost {
-            self.send(coordinator, Message::Unreplicated(sequences));
-        }
-        for (_, to, message) in held {
-            self.send(to, message);
-        }
-    }
-
-    /// Writes must not be acknowledged after all. A reply that tells of them may be at a gate, behind a client that it woke, in a
-    /// transaction, or behind an earlier reply: so everybody who waits for any is disconnected, but for those who only ask the node
-    /// something, as `FAILOVER` does.
-    pub(crate) fn disconnect_unanswered(&mut self) {
-        let transactions = self.transactions.values();
-        let asking: BTreeSet<_> = transactions
-            .filter_map(Transaction::asking_connection)
-            .collect();
-        self.disconnect(|session| {
-            session.replies.outstanding() > usize::from(asking.contains(&session.id))
-        });
-    }
-
-    fn disconnect(&mut self, is_concerned: impl Fn(&Session) -> bool) {
-        for slot in self.slots() {
-            if self.session(slot).is_some_and(&is_concerned) {
-                self.close(slot);
-            }
-        }
+        let waiting = self.shared.status(self.id).watermark.give_up(sequence);
+        self.wake_gates(waiting);
+        self.advance_watermark();
     }
 }

@@ -1,14 +1,23 @@
-//! A coordinator's side: which of its transactions are durable at all of their participants.
+//! From a store's log buffer into the log, and on until it is *stable*: no crash can undo it (decision 0008).
 
-use crate::host::Slot;
+use super::{Durability, UNSYNCED_PARTS};
+use crate::exec::{Mutation, key_of};
 use crate::message::Message;
-use crate::session::Session;
 use crate::shard::Shard;
-use bytes::BytesMut;
-use kevy_proto::ids::{ConnectionId, ShardId, TransactionId};
+use crate::store::Records;
+use kevy_proto::ids::{ShardId, TransactionId};
+use kevy_proto::log::{Requests, TransactionPart, push_encoded_effects, push_encoded_part};
+use kevy_proto::resp::RequestBuffer;
+use kevy_proto::time::Instant;
+use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-/// The end of a transaction, for one participant.
+/// How often the log buffer is collected while nobody waits for it.
+const COLLECTION_INTERVAL: Duration = Duration::from_millis(4);
+
+/// A commit group, for one participant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Commit {
     /// The transaction.
@@ -19,217 +28,350 @@ pub struct Commit {
     pub settled_below: u64,
     /// The shards that log a part, if there are several.
     pub participants: Arc<[ShardId]>,
-    /// Whether the coordinator wants to know when it is durable.
+    /// Unused: always false.
     pub acknowledge: bool,
-    /// Whether its locks stay until it is durable everywhere, so that nobody sees what a crash could still undo.
+    /// Unused: always false.
     pub is_isolated: bool,
 }
 
 impl Commit {
-    /// Of a transaction that concerns `shard` alone.
-    pub(crate) fn alone(id: TransactionId, shard: ShardId) -> Self {
-        Self {
-            id,
-            epoch: 0,
-            settled_below: 0,
-            participants: Arc::new([shard]),
+    /// What each participant logs of it, if there are several.
+    pub(crate) fn part(&self) -> Option<TransactionPart> {
+        (self.participants.len() > 1).then(|| TransactionPart {
+            id: self.id,
+            settled_below: self.settled_below,
+            participants: self.participants.to_vec(),
+            epoch: self.epoch,
+            is_isolated: false,
+        })
+    }
+}
+
+/// What of one log is not stable yet.
+#[derive(Debug, Default)]
+pub(super) struct Unsettled {
+    /// Parts of commit groups that are not settled, in order.
+    parts: VecDeque<LoggedPart>,
+    /// How many of them the ledger knows to be durable.
+    durable_parts: usize,
+    /// Commits of the store that replies still wait for, each with the end of the log behind it.
+    commits: VecDeque<(u64, u64)>,
+    /// Under `always`: the keys that those commits changed, by the end of the log behind them.
+    keys: VecDeque<(u64, ChangedKeys)>,
+    /// The keys of what is being logged.
+    new_keys: ChangedKeys,
+    /// The stable position and the end of the log for which the store was last told its unstable keys.
+    told_keys: Option<(u64, u64)>,
+    /// Messages to send once the log is stable up to a position, in order.
+    messages: VecDeque<(u64, ShardId, Message)>,
+    /// Empty between uses.
+    spare: Records,
+    collected_at: Instant,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct LoggedPart {
+    group: u64,
+    start: u64,
+    end: u64,
+}
+
+#[derive(Debug, Default)]
+struct ChangedKeys {
+    keys: RequestBuffer,
+    is_all: bool,
+}
+
+impl Unsettled {
+    /// How many parts wait for a sync of this log.
+    pub(super) fn unsynced_parts(&self) -> usize {
+        self.parts.len() - self.durable_parts
+    }
+}
+
+impl Durability {
+    /// Up to where the log survives a crash: it is durable, and behind no group that recovery could find incomplete.
+    pub(crate) fn stable(&self) -> u64 {
+        let first = self
+            .unsettled
+            .parts
+            .front()
+            .map_or(u64::MAX, |part| part.start);
+        self.journal.synced().min(first)
+    }
+
+    /// Notes the keys of effects that are being logged.
+    pub(crate) fn note_keys(&mut self, effects: &Requests<'_>) {
+        if self.is_gated {
+            let changed = &mut self.unsettled.new_keys;
+            effects.for_each(|effect| match key_of(effect) {
+                Some(key) => changed.keys.push(key),
+                None => changed.is_all = true,
+            });
+        }
+    }
+}
+
+impl Shard {
+    /// When the log buffer is to be collected. Waiting makes commit groups larger, and spares other shards a wake-up per command.
+    pub(crate) fn collection_deadline(&self) -> Option<Instant> {
+        let durability = self.durability.as_ref()?;
+        if !self
+            .shared
+            .status(self.id)
+            .has_unlogged
+            .load(Ordering::Acquire)
+        {
+            return None;
+        }
+        let unsettled = &durability.unsettled;
+        if durability.is_gated {
+            // Nothing behind an unsettled group can be acknowledged. Its participants begin their next sync together.
+            unsettled.parts.is_empty().then_some(self.now.monotonic)
+        } else if self.replication.is_some() || self.shards() == 1 {
+            Some(self.now.monotonic)
+        } else {
+            Some(unsettled.collected_at + COLLECTION_INTERVAL)
+        }
+    }
+
+    /// Logs what units have committed to this shard's store. Once a turn.
+    pub(crate) fn collect_log(&mut self) {
+        if self
+            .collection_deadline()
+            .is_some_and(|due| due <= self.now.monotonic)
+        {
+            self.latch_alone(self.id);
+            let taken = self.take_buffered();
+            self.latches.release();
+            self.log_records(taken);
+        }
+    }
+
+    /// As [`Shard::collect_log`], under the latch.
+    pub(crate) fn log_buffered(&mut self) {
+        let taken = self.take_buffered();
+        self.log_records(taken);
+    }
+
+    /// The records of the log buffer, and the number of its last commit.
+    fn take_buffered(&mut self) -> Option<(Records, u64)> {
+        let log = &mut self.latches.get(self.id).log;
+        let durability = self.durability.as_mut().filter(|_| !log.is_empty())?;
+        let mut records = std::mem::take(&mut durability.unsettled.spare);
+        log.swap(&mut records);
+        durability.unsettled.collected_at = self.now.monotonic;
+        self.shared
+            .status(self.id)
+            .has_unlogged
+            .store(false, Ordering::Release);
+        self.shared.backpressure.note(records.len_bytes(), 0);
+        Some((records, log.sequence()))
+    }
+
+    fn log_records(&mut self, taken: Option<(Records, u64)>) {
+        let Some((mut records, sequence)) = taken else {
+            return;
+        };
+        for (group, effects) in records.iter() {
+            let commit =
+                group.map(|group| self.commit_of_group(group, self.shared.ledger.seal(group)));
+            self.log_effects(commit.as_ref(), &effects);
+        }
+        records.clear();
+        if let Some(durability) = &mut self.durability {
+            durability.unsettled.spare = records;
+        }
+        self.note_logged(sequence);
+    }
+
+    /// Logs one entry of a primary: a part of `commit`, or plain effects.
+    fn log_effects(&mut self, commit: Option<&Commit>, effects: &Requests<'_>) {
+        if let Some(durability) = &mut self.durability {
+            durability.note_keys(effects);
+        }
+        let Some(part) = commit.and_then(Commit::part) else {
+            return self.log_counted(|out| push_encoded_effects(out, effects));
+        };
+        self.log_part(&part, |shard| {
+            shard.log_counted(|out| push_encoded_part(out, &part, effects));
+        });
+        if let Some(replication) = &mut self.replication {
+            replication.note_open(&part);
+        }
+    }
+
+    /// Logs what the owner itself has done to its store for `commit`.
+    pub(crate) fn log_commit(&mut self, commit: &Commit, effects: &Requests<'_>) {
+        self.own_store();
+        self.log_effects(Some(commit), effects);
+        self.note_logged_directly();
+    }
+
+    /// Lets `append` log this shard's part of a group. What is logged from now on stands and falls with the group.
+    pub(crate) fn log_part(&mut self, part: &TransactionPart, append: impl FnOnce(&mut Self)) {
+        debug_assert!(part.epoch > self.epoch, "a log has its parts in order");
+        self.epoch = part.epoch;
+        let start = self
+            .durability
+            .as_ref()
+            .map_or(0, |durability| durability.journal.end());
+        append(self);
+        let Some(durability) = &mut self.durability else {
+            return;
+        };
+        durability.journal.note_part(part);
+        let (group, end) = (part.id.sequence, durability.journal.end());
+        durability
+            .unsettled
+            .parts
+            .push_back(LoggedPart { group, start, end });
+        if durability.unsettled.unsynced_parts() > UNSYNCED_PARTS {
+            durability.journal.request_sync();
+        }
+    }
+
+    /// The owner has logged something without the log buffer, and still holds the latch: readers depend on it, too.
+    pub(crate) fn note_logged_directly(&mut self) {
+        let log = &mut self.latches.get(self.id).log;
+        log.advance();
+        let sequence = log.sequence();
+        self.note_logged(sequence);
+    }
+
+    fn note_logged(&mut self, sequence: u64) {
+        if let Some(durability) = &mut self.durability {
+            let (end, unsettled) = (durability.journal.end(), &mut durability.unsettled);
+            unsettled.commits.push_back((sequence, end));
+            if durability.is_gated {
+                unsettled
+                    .keys
+                    .push_back((end, std::mem::take(&mut unsettled.new_keys)));
+            }
+        }
+    }
+
+    /// Begins a commit for the owners `writers`, whose stores admit no unit. Each of them must log its part.
+    pub(crate) fn commit_of(&mut self, writers: Vec<ShardId>) -> Option<Commit> {
+        let group = match writers.len() {
+            _ if self.durability.is_none() => return None,
+            0 => return None,
+            1 => 0,
+            _ => self.shared.ledger.add_sealed(writers.clone()),
+        };
+        Some(self.commit_of_group(group, writers))
+    }
+
+    fn commit_of_group(&self, group: u64, participants: Vec<ShardId>) -> Commit {
+        Commit {
+            id: TransactionId {
+                coordinator: ShardId(0),
+                sequence: group,
+            },
+            epoch: self.epoch_base + 1 + group,
+            settled_below: self.shared.ledger.settled_below(),
+            participants: participants.into(),
             acknowledge: false,
             is_isolated: false,
         }
     }
-}
 
-/// A transaction that is not durable everywhere.
-#[derive(Debug, Default)]
-pub(crate) struct Settling {
-    /// How many shards have not said that it is.
-    left: usize,
-    /// What its session gets then.
-    reply: Option<LateReply>,
-    /// A participant says that it will not get to enough replicas.
-    is_lost: bool,
-    /// Who holds locks for it until then.
-    holders: Option<Arc<[ShardId]>>,
-}
-
-/// A shard that wants to know when every transaction of ours so far is durable everywhere.
-#[derive(Debug)]
-pub(crate) struct SettleWaiter {
-    /// Transactions before this number.
-    below: u64,
-    shard: ShardId,
-    /// What it is told then.
-    news: Message,
-}
-
-#[derive(Debug)]
-struct LateReply {
-    slot: Slot,
-    connection: ConnectionId,
-    number: u64,
-    reply: BytesMut,
-}
-
-impl Shard {
-    /// Whether replies wait until what they tell is durable.
-    fn waits_for_disk(&self) -> bool {
-        let durability = self.durability.as_ref();
-        durability.is_some_and(|durability| durability.holds_replies())
-    }
-
-    /// What `writers` are to be told at the end of the transaction `id`, which changed something on each of them.
-    pub(crate) fn commit_of(&mut self, id: TransactionId, writers: Vec<ShardId>) -> Option<Commit> {
-        if self.durability.is_none() || writers.is_empty() {
-            return None;
-        }
-        let waits = self.waits_for_disk();
-        let acknowledge = writers.len() > 1 || waits;
-        let is_isolated = writers.len() > 1 && waits;
-        let participants: Arc<[ShardId]> = writers.into();
-        if acknowledge {
-            let settling = self.settling.entry(id.sequence).or_default();
-            settling.left += participants.len();
-            settling.holders = is_isolated.then(|| Arc::clone(&participants));
-        }
-        Some(Commit {
-            id,
-            epoch: self.epoch,
-            settled_below: self.settled_below(),
-            participants,
-            acknowledge,
-            is_isolated,
-        })
-    }
-
-    /// If replies wait for the disk, that of transaction `id` waits for what it has read on `readers`, too.
-    pub(crate) fn settle_readers(
-        &mut self,
-        id: TransactionId,
-        readers: impl Iterator<Item = ShardId>,
-    ) {
-        if !self.waits_for_disk() {
+    /// Tells the ledger which parts have become durable, and learns which groups are settled.
+    pub(crate) fn advance_stable(&mut self) {
+        let is_mutant = self.is_mutant(Mutation::IgnoredLedger);
+        let Some(durability) = &mut self.durability else {
             return;
-        }
-        for reader in readers {
-            self.settling.entry(id.sequence).or_default().left += 1;
-            self.send(reader, Message::Settle(id));
-        }
-    }
-
-    /// Every transaction of ours before this number is durable wherever it changed something.
-    fn settled_below(&self) -> u64 {
-        let mut transactions = self.transactions.iter();
-        let under_way = transactions.find(|(_, transaction)| transaction.may_change());
-        let under_way = under_way.map(|(sequence, _)| sequence);
-        let settling = self.settling.keys().next();
-        let earliest = under_way.into_iter().chain(settling).min();
-        earliest.copied().unwrap_or(self.next_transaction)
-    }
-
-    /// Completes a reply of a transaction, at once or when it is durable.
-    pub(crate) fn complete_when_settled(
-        &mut self,
-        session: &mut Session,
-        number: u64,
-        reply: BytesMut,
-        transaction: Option<TransactionId>,
-    ) {
-        let waits = self.waits_for_disk();
-        let settling = transaction.and_then(|id| self.settling.get_mut(&id.sequence));
-        match settling {
-            Some(settling) if waits => {
-                settling.reply = Some(LateReply {
-                    slot: session.slot,
-                    connection: session.id,
-                    number,
-                    reply,
-                });
-            }
-            Some(_) | None => session.replies.complete(number, reply),
-        }
-    }
-
-    /// Transactions of ours will not get to enough replicas of a participant: they are as good as durable, but nobody is told.
-    pub(crate) fn note_unreplicated(&mut self, sequences: &[u64]) {
-        for sequence in sequences {
-            if let Some(settling) = self.settling.get_mut(sequence) {
-                settling.is_lost = true;
-            }
-        }
-        self.note_durable(sequences);
-    }
-
-    /// A participant has made transactions of ours durable.
-    pub(crate) fn note_durable(&mut self, sequences: &[u64]) {
-        for sequence in sequences {
-            let Some(settling) = self.settling.get_mut(sequence) else {
-                continue;
-            };
-            settling.left = settling.left.saturating_sub(1);
-            if settling.left > 0 {
-                continue;
-            }
-            if let Some(settled) = self.settling.remove(sequence) {
-                self.end_settling(*sequence, settled);
-            }
-        }
-        self.tell_settle_waiters();
-    }
-
-    /// A transaction is durable everywhere.
-    fn end_settling(&mut self, sequence: u64, settled: Settling) {
-        let id = TransactionId {
-            coordinator: self.id,
-            sequence,
         };
-        for holder in settled.holders.iter().flat_map(|holders| holders.iter()) {
-            self.send(*holder, Message::Release(id));
-        }
-        if let Some(late) = settled.reply
-            && let Some(session) = self.session_mut(late.slot)
-            && session.id == late.connection
-        {
-            if settled.is_lost {
-                return self.close(late.slot);
+        let (synced, unsettled) = (durability.journal.synced(), &mut durability.unsettled);
+        let durable = unsettled.parts.partition_point(|part| part.end <= synced);
+        if durable > unsettled.durable_parts {
+            let groups = unsettled
+                .parts
+                .range(unsettled.durable_parts..durable)
+                .map(|part| part.group);
+            for shard in self.shared.ledger.note_durable(groups) {
+                self.outbox.wake(shard);
             }
-            session.replies.complete(late.number, late.reply);
-            self.announce_output(late.slot);
-            self.put_held_question(late.slot);
+            unsettled.durable_parts = durable;
+        }
+        while unsettled.durable_parts > 0
+            && (is_mutant || unsettled.parts[0].group < self.shared.ledger.settled_below())
+        {
+            unsettled.parts.pop_front();
+            unsettled.durable_parts -= 1;
+        }
+        let stable = durability.stable();
+        durability.settle_snapshot();
+        while let Some(durability) = &mut self.durability
+            && let Some((_, to, message)) = durability
+                .unsettled
+                .messages
+                .pop_front_if(|(at, ..)| *at <= stable)
+        {
+            self.send(to, message);
         }
     }
 
-    /// A shard wants to know when every transaction of ours that it may have logged is durable everywhere.
-    ///
-    /// From now on our epoch is later than the snapshot's: no transaction that could still be torn is as early as anything
-    /// that the snapshot holds.
-    pub(crate) fn await_settled(&mut self, from: ShardId, snapshot: u64, epoch: u64) {
-        self.note_epoch(epoch + 1);
-        if let Some(durability) = &mut self.durability {
-            durability.journal.request_sync();
+    /// Sends `message` once everything that is logged so far is stable.
+    pub(crate) fn tell_once_stable(&mut self, to: ShardId, message: Message) {
+        let Some(durability) = &mut self.durability else {
+            return self.send(to, message);
+        };
+        durability.journal.request_sync();
+        durability
+            .unsettled
+            .messages
+            .push_back((durability.journal.end(), to, message));
+        self.advance_stable();
+    }
+
+    /// Moves the store's watermark as far as the log and the replicas allow.
+    pub(crate) fn advance_watermark(&mut self) {
+        let Some(durability) = &mut self.durability else {
+            return;
+        };
+        let (settled, unsettled) = (durability.settled(), &mut durability.unsettled);
+        while unsettled
+            .keys
+            .pop_front_if(|(end, _)| *end <= settled)
+            .is_some()
+        {}
+        let commits =
+            std::iter::from_fn(|| unsettled.commits.pop_front_if(|(_, end)| *end <= settled));
+        if let Some((sequence, _)) = commits.last() {
+            let waiting = self.shared.status(self.id).watermark.settle(sequence);
+            self.wake_gates(waiting);
         }
-        self.tell_once_settled(from, Message::AllSettled(snapshot));
+        if self.log_fault().is_some() || self.admission_elsewhere().has_log_fault {
+            self.tell_unstable_keys();
+        }
     }
 
-    /// Tells `shard` the `news` once every transaction of ours so far is durable everywhere.
-    pub(crate) fn tell_once_settled(&mut self, shard: ShardId, news: Message) {
-        self.settle_waiters.push(SettleWaiter {
-            below: self.next_transaction,
-            shard,
-            news,
-        });
-        self.tell_settle_waiters();
+    pub(super) fn wake_gates(&mut self, shards: Vec<ShardId>) {
+        self.gate.look_again();
+        shards.into_iter().for_each(|shard| self.wake(shard));
     }
 
-    fn tell_settle_waiters(&mut self) {
-        let earliest = self.settling.keys().next().copied();
-        let is_over = |waiter: &SettleWaiter| earliest.is_none_or(|first| first >= waiter.below);
-        let (over, left) = std::mem::take(&mut self.settle_waiters)
-            .into_iter()
-            .partition(is_over);
-        self.settle_waiters = left;
-        let over: Vec<SettleWaiter> = over;
-        for waiter in over {
-            self.send(waiter.shard, waiter.news);
+    /// A log fails, so the watermark may stand for long: lets reads of the keys that are not concerned go on.
+    fn tell_unstable_keys(&mut self) {
+        self.own_store();
+        let Some(durability) = self
+            .durability
+            .as_mut()
+            .filter(|durability| durability.is_gated)
+        else {
+            return;
+        };
+        let state = Some((durability.settled(), durability.journal.end()));
+        if std::mem::replace(&mut durability.unsettled.told_keys, state) != state {
+            let changed = || durability.unsettled.keys.iter().map(|(_, changed)| changed);
+            let keys = changed()
+                .flat_map(|changed| changed.keys.args().iter())
+                .map(<[u8]>::to_vec);
+            let keys = changed()
+                .all(|changed| !changed.is_all)
+                .then(|| keys.collect());
+            self.latches.get(self.id).log.set_unstable_keys(keys);
         }
     }
 }

@@ -1,15 +1,16 @@
 //! When snapshots are taken, and the shard's part in taking them: `BGSAVE`, `BGREWRITEAOF`, `SAVE`, a log that has grown.
 //!
-//! A snapshot begins when no transaction is under way on the shard, so that nothing is lent and nothing half done: it takes
-//! its place in the queue of locks. From then on each turn writes some entries, and whatever is about to be changed first.
+//! A snapshot begins under the store's latch, with all of its commits in the log. From then on
+//! each turn writes some entries, and whatever is about to be changed first.
 
 use super::Durability;
+use crate::exec::Waiting;
 use crate::log::DiskFault;
-use crate::message::{Access, Claim, Message};
+use crate::message::Message;
 use crate::query::Answer;
 use crate::replication::doubtful;
 use crate::shard::Shard;
-use crate::transaction::Waiting;
+use crate::store::Store;
 use kevy_engine::Effects;
 use kevy_engine::keyspace::SnapshotProgress;
 use kevy_proto::ids::{ShardId, TransactionId};
@@ -49,8 +50,8 @@ pub(crate) struct SnapshotControl {
     is_queued: bool,
     /// Why the one under way is taken, and since when.
     running: Option<(SaveKind, Instant)>,
-    /// How many shards have not said that all their transactions so far are durable.
-    unsettled: u16,
+    /// Where the log ended when the one under way began.
+    position: u64,
     /// Who is to be told when the one that is wanted or under way has ended.
     askers: Vec<(ShardId, TransactionId)>,
     pub(crate) report: SaveReport,
@@ -100,7 +101,7 @@ impl SnapshotControl {
             wanted: None,
             is_queued: false,
             running: None,
-            unsettled: 0,
+            position: 0,
             askers: Vec::new(),
             report: SaveReport {
                 last_save_seconds: now.unix.0 / 1000,
@@ -114,6 +115,17 @@ impl SnapshotControl {
     /// Whether one is under way or about to be.
     pub(crate) fn is_active(&self) -> bool {
         self.wanted.is_some() || self.running.is_some()
+    }
+}
+
+impl Durability {
+    /// A snapshot cannot be undone, so it takes the place of the log only once all that it holds is stable.
+    pub(super) fn settle_snapshot(&mut self) {
+        if let Some(number) = self.journal.snapshot_number()
+            && self.stable() >= self.snapshots.position
+        {
+            self.journal.settle_snapshot(number);
+        }
     }
 }
 
@@ -145,7 +157,7 @@ impl Shard {
         let now = self.now.monotonic;
         let running = control.running;
         Some(SaveReport {
-            changes_since: self.effects.changes() - control.changes_before,
+            changes_since: self.latches.inspect(self.id, Store::changes)? - control.changes_before,
             running: running.map(|(kind, since)| (kind, now.saturating_since(since))),
             is_scheduled: control.wanted.is_some(),
             log_bytes,
@@ -178,11 +190,7 @@ impl Shard {
             && !is_in_use
         {
             durability.snapshots.is_queued = true;
-            let (ticket, held) = self.locks.enqueue(Claim::Whole(Access::Shared));
-            self.waiting.insert(ticket, Waiting::Snapshot);
-            if held {
-                self.run_granted(vec![ticket]);
-            }
+            self.claim(Waiting::Snapshot);
         }
     }
 
@@ -200,20 +208,15 @@ impl Shard {
         {
             let replication = self.replication.as_ref();
             let position = replication.map(|r| r.position().unwrap_or_else(doubtful));
-            self.begin_saving(kind, position.as_ref(), false);
+            self.begin_saving(kind, position.as_ref());
         }
     }
 
-    /// Begins to write the keys as they are now. `position` is what they are as replication counts it; if they `replace` what the
-    /// log tells, no transaction of the log's is waited for.
-    pub(crate) fn begin_saving(
-        &mut self,
-        kind: SaveKind,
-        position: Option<&Position>,
-        replace: bool,
-    ) {
-        let changes = self.effects.changes();
-        let (now, epoch, shards) = (self.now.monotonic, self.epoch, self.shards());
+    /// Begins to write the keys as they are now. `position` is what they are as replication counts it.
+    pub(crate) fn begin_saving(&mut self, kind: SaveKind, position: Option<&Position>) {
+        let changes = self.own_store().changes();
+        let libraries = self.library_effects();
+        let now = self.now.monotonic;
         let Some(durability) = &mut self.durability else {
             return;
         };
@@ -221,21 +224,12 @@ impl Shard {
             journal, snapshots, ..
         } = &mut **durability;
         journal.begin_snapshot(position);
-        let libraries = self.scripting.library_effects();
+
         journal.push_entries(libraries.iter().map(RequestBuffer::args));
-        self.keyspace.begin_snapshot();
+        self.latches.get(self.id).keyspace.begin_snapshot();
         snapshots.running = Some((kind, now));
         snapshots.changes_before = changes;
-        snapshots.unsettled = shards;
-        if let Some(number) = journal.snapshot_number() {
-            if replace {
-                journal.settle_snapshot(number);
-            } else {
-                for index in 0..shards {
-                    self.send(ShardId(index), Message::AwaitSettled(number, epoch));
-                }
-            }
-        }
+        snapshots.position = journal.end();
     }
 
     /// Whether the keys are being walked over for somebody else, or are being replaced.
@@ -264,20 +258,6 @@ impl Shard {
         }
     }
 
-    /// All transactions of another shard that a snapshot may hold are durable.
-    pub(crate) fn count_settled(&mut self, number: u64) {
-        let Some(durability) = &mut self.durability else {
-            return;
-        };
-        if durability.journal.snapshot_number() == Some(number) {
-            let left = &mut durability.snapshots.unsettled;
-            *left = left.saturating_sub(1);
-            if *left == 0 {
-                durability.journal.settle_snapshot(number);
-            }
-        }
-    }
-
     fn write_entries(&mut self) {
         let now = self.now.monotonic;
         if self
@@ -289,6 +269,7 @@ impl Shard {
         }
         let began = self.clock();
         for _ in 0..STEPS_PER_TURN {
+            self.own_store();
             let Some(durability) = &mut self.durability else {
                 return;
             };
@@ -298,8 +279,11 @@ impl Shard {
             }
             let mut effects = Effects::on();
             let progress = self
+                .latches
+                .get(self.id)
                 .keyspace
                 .advance_snapshot(ENTRIES_PER_STEP, &mut effects);
+            self.latches.release();
             durability.journal.push_entries(effects.iter());
             match progress {
                 SnapshotProgress::Running => {}
@@ -336,7 +320,7 @@ impl Shard {
     /// A snapshot has ended.
     pub(super) fn end_snapshot(&mut self, fault: Option<&DiskFault>) {
         let now = self.now;
-        self.keyspace.abandon_snapshot();
+        self.own_store().keyspace.abandon_snapshot();
         let Some(durability) = &mut self.durability else {
             return;
         };

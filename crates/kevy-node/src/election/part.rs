@@ -13,10 +13,6 @@ use std::time::Duration;
 /// How often a shard tells how far it is, at most, while nobody waits for it.
 const TELL_EVERY: Duration = Duration::from_millis(100);
 
-/// How late a shard may notice the end of its lease without having stood still: half the margin that clocks at the bound of
-/// their drift leave, 100 ms.
-const PUNCTUAL_NANOS: u64 = 50_000_000;
-
 /// A shard's part in elections.
 #[derive(Debug)]
 pub(crate) struct Part {
@@ -66,16 +62,6 @@ impl Shard {
         !(self.elects() || self.has_scopes()) || self.had_lease_at(self.clock())
     }
 
-    /// Begins a turn; the last one was at `before`. Replies that passed another shard's gate under the lease may have lain in the
-    /// mesh while this shard stood still: if the lease ran out meanwhile they must not leave (T3).
-    pub(crate) fn disconnect_if_overslept(&mut self, before: Instant) {
-        let a_moment_ago =
-            Instant::from_nanos(self.now.monotonic.nanos.saturating_sub(PUNCTUAL_NANOS));
-        if before < a_moment_ago && self.had_lease_at(before) && !self.had_lease_at(a_moment_ago) {
-            self.disconnect_unanswered();
-        }
-    }
-
     /// Whether the leases that are known here cover this moment.
     fn had_lease_at(&self, at: Instant) -> bool {
         match (&self.scoping, &self.part) {
@@ -96,6 +82,7 @@ impl Shard {
         if let Some(part) = &mut self.part {
             part.lease_end = end;
         }
+        self.gate.look_again();
     }
 
     /// Those who wait for keys are told that this node does not write; who waits for replicas, if that is for good, that nobody
@@ -105,6 +92,7 @@ impl Shard {
         if for_good {
             self.take_lease(None);
             self.give_up_on_replicas();
+            self.disconnect_unacknowledged();
         }
     }
 

@@ -4,10 +4,9 @@
 //! elsewhere. Parts name up to where their coordinator knew transactions to be durable everywhere; so what is kept is
 //! bounded by what was in flight. [`judge`] compares what all shards found. Pure: who reads the logs is somebody else.
 //!
-//! An *isolated* part that lacks its counterpart is dropped, and nothing else: its keys were locked until it was durable
-//! everywhere. On any other one later entries may depend, on whatever shard. So everything of its epoch and later is
-//! dropped on all shards: whatever depends on something has no earlier epoch, so that what is left makes sense. Epochs
-//! follow a clock: what is lost is what was done in the time that was not durable anyway.
+//! Each commit group has an epoch of its own, and what a log holds behind a part is of that epoch until the next part. Later
+//! entries may depend on a part that lacks its counterpart, so everything of its epoch and later is dropped on all shards. An
+//! *isolated* part, which release 0.1.0 and embedded stores write, is dropped alone: nobody saw it before it was durable.
 
 use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::log::{Entry, SurveyedRun, TransactionPart};
@@ -57,8 +56,13 @@ impl Run {
         let settled = self.settled_below.entry(coordinator).or_default();
         *settled = part.settled_below.max(*settled);
         let settled = *settled;
+        let id = |sequence| TransactionId {
+            coordinator,
+            sequence,
+        };
         self.open
-            .retain(|id, _| id.coordinator != coordinator || id.sequence >= settled);
+            .extract_if(id(0)..id(settled), |_, _| true)
+            .for_each(drop);
         let open = OpenPart {
             participants: part.participants.clone(),
             epoch: part.epoch,

@@ -17,6 +17,8 @@ pub const RETRY_AFTER: Duration = Duration::from_secs(1);
 pub const WRITE_DELAY: Duration = Duration::from_millis(10);
 /// How many bytes of entries are written without delay.
 pub const WRITE_BYTES: usize = 64 * 1024;
+/// How many bytes of several frames are joined for one write.
+const JOINED_BYTES: u64 = 1024 * 1024;
 /// How often `everysec` syncs.
 pub const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// Which part of the time the last sync took `always` waits before the next, for those who were just answered to ask
@@ -241,7 +243,7 @@ impl LogWriter {
         if self.roll_at.is_none() && self.write_due().is_some_and(|due| due <= now) {
             self.seal();
         }
-        let bytes = self.frame_at(self.written)?;
+        let bytes = self.unwritten()?;
         self.last_write = Some(now);
         self.writing = Some((self.written, self.written + bytes.len() as u64));
         Some(Operation::Write {
@@ -268,15 +270,24 @@ impl LogWriter {
         });
     }
 
-    fn frame_at(&self, position: u64) -> Option<Bytes> {
-        let mut start = self.frames_start;
-        for frame in &self.frames {
-            if start == position {
-                return Some(frame.clone());
-            }
-            start += frame.len() as u64;
+    /// The frames of this segment that are not written, as far as one write takes them.
+    fn unwritten(&self) -> Option<Bytes> {
+        let (mut first, mut start) = (self.frames.len(), self.sealed);
+        while start > self.written {
+            first = first.checked_sub(1)?;
+            start -= self.frames[first].len() as u64;
         }
-        None
+        let limit = self.roll_at.unwrap_or(u64::MAX).min(start + JOINED_BYTES);
+        let fitting = self.frames.range(first..).take_while(|frame| {
+            start += frame.len() as u64;
+            start <= limit
+        });
+        let frames: Vec<&[u8]> = fitting.map(|frame| &frame[..]).collect();
+        if frames.len() > 1 {
+            Some(frames.concat().into())
+        } else {
+            self.frames.get(first).cloned()
+        }
     }
 
     fn poll_sync(&mut self, now: Instant) -> Option<Operation> {

@@ -2,10 +2,11 @@
 
 use super::{NodeMessage, Replication, Role};
 use crate::command_table::Handler;
+use crate::exec::Waiting;
+use crate::exec::key_of;
 use crate::log::changes_libraries;
-use crate::message::{Access, Claim};
 use crate::shard::Shard;
-use crate::transaction::Waiting;
+use crate::tracking::Asker;
 use bytes::BytesMut;
 use kevy_engine::Context;
 use kevy_engine::keyspace::ExpiryMode;
@@ -114,15 +115,9 @@ impl Shard {
         if replication.pending.is_empty() || replication.is_apply_queued || is_faulty {
             return;
         }
-        if self.locks.is_empty() {
-            return self.apply_all_pending();
-        }
+
         replication.is_apply_queued = true;
-        let (ticket, held) = self.locks.enqueue(Claim::Whole(Access::Exclusive));
-        self.waiting.insert(ticket, Waiting::Apply);
-        if held {
-            self.run_granted(vec![ticket]);
-        }
+        self.claim(Waiting::Apply);
     }
 
     /// Nobody else has locks: applies what waits.
@@ -141,7 +136,9 @@ impl Shard {
         let Some(last) = pending.back().map(|entry| entry.offset) else {
             return;
         };
-        self.keyspace.set_expiry_mode(ExpiryMode::Ignore);
+        self.own_store()
+            .keyspace
+            .set_expiry_mode(ExpiryMode::Ignore);
         for entry in &pending {
             self.carry_out_entry(entry);
             self.log_as_effects(entry);
@@ -152,9 +149,9 @@ impl Shard {
 
     /// What was applied can be seen, and is told.
     pub(super) fn end_applying(&mut self, last: u64) {
-        self.keyspace.set_expiry_mode(self.expiry_mode());
-        self.gather_events();
-        self.renew_wish_for_changes();
+        self.restore_expiry_mode();
+        self.note_logged_directly();
+        self.flush_mail();
         self.mark_applied(last);
         if let Some(replication) = &mut self.replication
             && let Some(sink) = replication.sink_mut()
@@ -180,16 +177,21 @@ impl Shard {
         if entry.void {
             return;
         }
-        self.effects.want(self.wants_changes());
+        let is_observed = self.latches.get(self.id).is_observed();
+        self.effects.want(is_observed);
+        self.asker = Asker::default();
         let mut failed = None;
         with_requests(entry, |requests| {
+            if let Some(durability) = &mut self.durability {
+                durability.note_keys(requests);
+            }
             requests.for_each(|args| {
                 if !self.carry_out_request(args) {
                     failed.get_or_insert_with(|| String::from_utf8_lossy(args.at(0)).into_owned());
                 }
             });
         });
-        self.note_applied_effects();
+        self.announce_effects(self.id);
         if let Some(name) = failed {
             tracing::error!(
                 shard = self.id.0,
@@ -209,10 +211,14 @@ impl Shard {
         if changes_libraries(args) {
             return self.replay_libraries(args);
         }
+        if key_of(args).is_none() {
+            self.latches.get(self.id).prepare_for_flush(self.now);
+            self.invalidate_all_caches();
+        }
         let mut reply = BytesMut::new();
         match self.commands.find(args).map(|found| found.handler) {
             Ok(Handler::Engine(command)) => Context {
-                keyspace: &mut self.keyspace,
+                keyspace: &mut self.latches.get(self.id).keyspace,
                 reply: Encoder::new(&mut reply, RespVersion::V2),
                 effects: &mut self.effects,
                 now: self.now,

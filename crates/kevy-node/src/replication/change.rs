@@ -423,8 +423,7 @@ impl Shard {
         if !self.elects() {
             return None;
         }
-        let id = self.new_transaction_id();
-        self.commit_of(id, (0..self.shards()).map(ShardId).collect())
+        self.commit_of((0..self.shards()).map(ShardId).collect())
     }
 }
 

@@ -4,10 +4,10 @@
 //! meanwhile is dropped from it by its machine. The walk and one for a file never run at the same time.
 
 use super::Replication;
+use crate::exec::Waiting;
 use crate::log::SnapshotFrames;
-use crate::message::{Access, Claim, Message};
+use crate::message::Message;
 use crate::shard::Shard;
-use crate::transaction::Waiting;
 use bytes::Bytes;
 use kevy_engine::Effects;
 use kevy_engine::keyspace::SnapshotProgress;
@@ -92,11 +92,7 @@ impl Shard {
         let is_wanted = replication.source.wants_snapshot().next().is_some();
         if is_wanted && !replication.is_full_sync_queued && !is_saving {
             replication.is_full_sync_queued = true;
-            let (ticket, held) = self.locks.enqueue(Claim::Whole(Access::Shared));
-            self.waiting.insert(ticket, Waiting::FullSync);
-            if held {
-                self.run_granted(vec![ticket]);
-            }
+            self.claim(Waiting::FullSync);
         }
     }
 
@@ -104,6 +100,7 @@ impl Shard {
     pub(crate) fn begin_full_sync(&mut self) {
         let is_saving = self.is_file_snapshot_under_way();
         let number = self.rng.next_u64();
+        let libraries = self.library_effects();
         let shards = u32::from(self.shards());
         let Some(replication) = &mut self.replication else {
             return;
@@ -125,7 +122,7 @@ impl Shard {
         }
         let mut frames = SnapshotFrames::default();
         push_snapshot_begin(frames.entries(), &[replication.open.surveyed()]);
-        for library in self.scripting.library_effects() {
+        for library in libraries {
             push_effects(frames.entries(), std::iter::once(library.args()));
         }
         replication.full_sync = Some(Box::new(FullSync {
@@ -136,7 +133,7 @@ impl Shard {
             unheard: shards * (shards - 1),
             keys: None,
         }));
-        self.keyspace.begin_snapshot();
+        self.own_store().keyspace.begin_snapshot();
         // A part that is here has counterparts that may still be on their way, from its coordinator. What that coordinator
         // sends now arrives behind them.
         for index in 0..self.shards() {
@@ -155,6 +152,7 @@ impl Shard {
 
     /// A shard wants to know how far the stream is here.
     pub(crate) fn tell_how_far(&mut self, whose: ShardId, number: u64) {
+        self.own_store();
         let replication = self.replication.as_ref();
         let offset = replication.map_or(0, |replication| replication.source.last_offset());
         self.send(whose, Message::SoFar(number, offset));
@@ -175,6 +173,7 @@ impl Shard {
     fn walk_for_replicas(&mut self) {
         let began = self.clock();
         for _ in 0..STEPS_PER_TURN {
+            self.own_store();
             let Some(replication) = &mut self.replication else {
                 return;
             };
@@ -193,8 +192,11 @@ impl Shard {
             }
             let mut effects = Effects::on();
             let progress = self
+                .latches
+                .get(self.id)
                 .keyspace
                 .advance_snapshot(ENTRIES_PER_STEP, &mut effects);
+            self.latches.release();
             for effect in effects.iter() {
                 push_effects(full_sync.frames.entries(), std::iter::once(effect));
             }
@@ -239,7 +241,7 @@ impl Shard {
     }
 
     fn end_full_sync(&mut self) {
-        self.keyspace.abandon_snapshot();
+        self.own_store().keyspace.abandon_snapshot();
         if let Some(replication) = &mut self.replication {
             replication.full_sync = None;
         }

@@ -5,10 +5,9 @@
 
 use super::{NodeMessage, Replication, doubtful};
 use crate::durability::SaveKind;
+use crate::exec::Waiting;
 use crate::log::{SnapshotReader, changes_libraries};
-use crate::message::{Access, Claim};
 use crate::shard::Shard;
-use crate::transaction::Waiting;
 use kevy_engine::Keyspace;
 use kevy_engine::keyspace::{ExpiryMode, Partition};
 use kevy_proto::log::{Entry, SurveyedRun};
@@ -154,11 +153,7 @@ impl Shard {
         match &install.step {
             Step::Complete(position) if is_hidden => {
                 install.step = Step::Queued(position.clone());
-                let (ticket, held) = self.locks.enqueue(Claim::Whole(Access::Exclusive));
-                self.waiting.insert(ticket, Waiting::Install);
-                if held {
-                    self.run_granted(vec![ticket]);
-                }
+                self.claim(Waiting::Install);
             }
             Step::InPlace(_) => self.write_installed(),
             Step::Loading | Step::Complete(_) | Step::Queued(_) | Step::Writing(_) => {}
@@ -177,23 +172,25 @@ impl Shard {
             return;
         };
         install.step = Step::InPlace(position.clone());
-        std::mem::swap(&mut self.keyspace, &mut install.keyspace);
+        let store = self.latches.get(self.id);
+        store.prepare_for_flush(self.now);
+        std::mem::swap(&mut store.keyspace, &mut install.keyspace);
         // What waited because the log could not be written, or for locks, is of the old keys.
         replication.pending.clear();
         // The old keys may be many: their memory is given back here, once, while nobody is served.
         install.keyspace = Keyspace::with_partition(0, Partition { index: 0, count: 1 });
         tracing::info!(
             shard = self.id.0,
-            keys = self.keyspace.len(),
+            keys = store.keyspace.len(),
             "the primary's snapshot is in place"
         );
         let libraries = std::mem::take(&mut install.libraries);
         self.replace_libraries(&libraries);
         self.abandon_saving();
-        self.keyspace.set_expiry_mode(self.expiry_mode());
-        self.apply_memory_settings();
-        self.apply_notification_settings();
-        self.note_replaced();
+        self.restore_expiry_mode();
+        self.configure_store(self.id);
+        self.note_emptied(self.id);
+        self.invalidate_all_caches();
         self.write_installed();
     }
 
@@ -214,7 +211,7 @@ impl Shard {
         if let Step::InPlace(position) = &install.step {
             install.step = Step::Writing(position.clone());
             // It is known only together with those of the other shards: when the state is shown.
-            self.begin_saving(SaveKind::Rewrite, Some(&doubtful()), true);
+            self.begin_saving(SaveKind::Rewrite, Some(&doubtful()));
         }
     }
 

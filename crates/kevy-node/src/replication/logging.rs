@@ -90,8 +90,13 @@ impl OpenParts {
         let settled = self.settled_below.entry(coordinator).or_default();
         *settled = part.settled_below.max(*settled);
         let settled = *settled;
+        let id = |sequence| TransactionId {
+            coordinator,
+            sequence,
+        };
         self.open
-            .retain(|id, _| id.coordinator != coordinator || id.sequence >= settled);
+            .extract_if(id(0)..id(settled), |_, _| true)
+            .for_each(drop);
         self.open.insert(part.id, part.participants.clone());
     }
 
@@ -150,7 +155,7 @@ impl Shard {
         else {
             return;
         };
-        let news = replication.marks.settle(durability.journal.synced());
+        let news = replication.marks.settle(durability.stable());
         match &mut replication.role {
             Role::Primary => {
                 // A crash must not forget what replicas have, if it is to forget nothing.
@@ -233,7 +238,7 @@ impl Shard {
         else {
             return;
         };
-        let synced = durability.journal.synced();
+        let synced = durability.stable();
         if replication
             .settling_at
             .take_if(|at| *at <= synced)

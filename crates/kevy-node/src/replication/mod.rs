@@ -318,10 +318,11 @@ impl Shard {
 
     /// Begins to write: `recovered` is what there is.
     fn lead(&mut self, recovered: Option<Position>, branch: HistoryId, epoch: Epoch) {
+        let is_empty = self.own_store().keyspace.is_empty();
         let (mut history, offset) = match recovered {
             Some(position) => (position.history, position.offset),
             // Only an empty key space is where every history begins.
-            None if self.keyspace.is_empty() => (History::unknown(), 0),
+            None if is_empty => (History::unknown(), 0),
             None => (History::unknown(), 1),
         };
         history.cut(offset);
@@ -342,7 +343,7 @@ impl Shard {
     ) {
         let position = match recovered {
             Some(position) => Some(position),
-            None => (self.keyspace.is_empty() && !is_doubtful).then(Position::empty),
+            None => (self.own_store().keyspace.is_empty() && !is_doubtful).then(Position::empty),
         };
         // What a node has written while it stood alone is a state like any other before somebody is elected.
         let was_alone = position.is_none() && !is_doubtful && upstream.is_none();
@@ -363,7 +364,7 @@ impl Shard {
         replication.role = Role::Replica(Box::new(Following { sink, upstream }));
         replication.is_shown = is_known;
         self.replication = Some(Box::new(replication));
-        self.keyspace.set_expiry_mode(self.expiry_mode());
+        self.publish_state();
         self.log_position();
         if !is_known {
             // Perhaps a mixture that a crash has left.
@@ -371,11 +372,28 @@ impl Shard {
         }
     }
 
-    /// Goes on with replication: once a turn, when all that came was handed in.
+    /// Goes on with the log, replication and the replies that wait for them: once a turn, when all that came was handed in.
     pub fn replicate(&mut self) {
-        if self.replication.is_none() || self.loading.is_some() {
+        if !self.has_joined() || self.loading.is_some() {
             return;
         }
+        self.handle_local();
+        if self.durability.is_none() {
+            return;
+        }
+        self.refresh_admission();
+        self.advance_stable();
+        self.collect_log();
+        if self.replication.is_some() {
+            self.drive_replication();
+        }
+        self.publish_admission();
+        self.advance_watermark();
+        self.latches.release();
+        self.open_gate();
+    }
+
+    fn drive_replication(&mut self) {
         let now = self.now.monotonic;
         if let Some(replication) = &mut self.replication {
             if replication.source.deadline().is_some_and(|at| at <= now) {
@@ -400,6 +418,7 @@ impl Shard {
         self.end_overdue_change();
         self.drive_election();
         self.drive_scopes();
+        self.publish_staleness();
         self.handle_local();
         self.announce_links();
     }

@@ -362,6 +362,7 @@ impl Shard {
                 if let Some(replication) = &mut self.replication {
                     replication.is_shown = false;
                 }
+                self.publish_admission();
                 self.log_unknown_position();
                 self.tell_election_hidden(true);
                 self.tell_node(NodeMessage::Hidden);
@@ -379,6 +380,7 @@ impl Shard {
                     replication.is_hidden_everywhere = false;
                 }
                 self.log_position();
+                self.publish_admission();
                 self.tell_election_hidden(false);
                 tracing::info!(
                     shard = self.id.0,

@@ -5,6 +5,8 @@ use crate::command_table::{Found, Handler};
 use crate::shard::Shard;
 use kevy_proto::command::Flags;
 use kevy_proto::resp::ErrorReply;
+use kevy_proto::time::Instant;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 pub(super) const READONLY: ErrorReply =
@@ -22,14 +24,12 @@ impl Shard {
             Handler::Node(command) if command.flags.contains(Flags::WRITE) => {
                 self.refusal_of_replication(true)
             }
-            Handler::Node(_) => {
-                let replication = self.replication.as_ref()?;
-                (!replication.is_shown).then_some(LOADING)
-            }
+            Handler::Node(_) => self.refusal_while_hidden(),
         }
     }
 
     /// Why reads, or writes, are refused now, if they are.
+    #[inline]
     pub(crate) fn refusal_of_replication(&self, writes: bool) -> Option<ErrorReply> {
         let replication = self.replication.as_ref()?;
         match &replication.role {
@@ -63,7 +63,18 @@ impl Shard {
         if most == 0 {
             return None;
         }
-        let staleness = replication.sink()?.staleness(self.now.monotonic);
+        let now = self.now.monotonic;
+        let elsewhere = self
+            .other_shards()
+            .map(|id| self.shared.status(id).current_at.load(Ordering::Relaxed));
+        // The process is as stale as its stalest stream.
+        let staleness = match elsewhere.min().unwrap_or(u64::MAX) {
+            0 => None,
+            nanos => {
+                let own = replication.sink()?.staleness(now);
+                own.map(|own| own.max(now.saturating_since(Instant::from_nanos(nanos))))
+            }
+        };
         if staleness.is_some_and(|staleness| staleness <= Duration::from_millis(most)) {
             return None;
         }
@@ -75,6 +86,29 @@ impl Shard {
             None => "STALE replica is stale; it has not caught up with its primary yet".into(),
         };
         Some(ErrorReply::Other(text.into()))
+    }
+
+    /// Tells the other shards when this one last had everything.
+    pub(super) fn publish_staleness(&self) {
+        let now = self.now.monotonic;
+        let nanos = self
+            .replication
+            .as_ref()
+            .and_then(|r| r.sink())
+            .map_or(u64::MAX, |sink| {
+                sink.staleness(now).map_or(0, |staleness| {
+                    now.nanos.saturating_sub(staleness.as_nanos() as u64)
+                })
+            });
+        self.shared
+            .status(self.id)
+            .current_at
+            .store(nanos, Ordering::Relaxed);
+    }
+
+    /// Why nobody may read this shard's store, if it is no state that the primary had.
+    pub(crate) fn refusal_while_hidden(&self) -> Option<ErrorReply> {
+        (!self.replication.as_ref()?.is_shown).then_some(LOADING)
     }
 
     /// `min_replicas_to_write`.

@@ -1,19 +1,16 @@
 //! Transactions over several shards become visible on a replica at once: the shards hold still, let go of what waited, apply it
 //! as one transaction of this node's, and go on.
 //!
-//! Locks are taken shard after shard in the order of their numbers, as by any transaction that locks in order (decision record
-//! 0004), so that nobody waits in a circle.
+//! Stores are claimed in the order of their numbers, so that nobody waits in a circle (decision record 0004).
 
 use super::apply::with_requests;
 use super::{NodeMessage, ShardMessage};
 use crate::durability::Commit;
-use crate::message::{Access, Claim, Lock, Message};
+use crate::message::{Access, Message};
 use crate::shard::Shard;
-use crate::tracking::Asker;
 use kevy_engine::keyspace::ExpiryMode;
 use kevy_proto::ids::{ShardId, TransactionId};
-use kevy_proto::log::{TransactionPart, push_encoded_effects, push_encoded_part};
-use kevy_proto::resp::RequestBuffer;
+use kevy_proto::log::{push_encoded_effects, push_encoded_part};
 use kevy_replicate::{Incoming, Release, Sink};
 
 /// A release under way.
@@ -48,22 +45,7 @@ impl Shard {
                 step: Step::Locking(0),
             });
         }
-        self.ask_for_whole(first, id);
-    }
-
-    /// Asks a shard for all of its locks; they are granted in their turn.
-    pub(crate) fn ask_for_whole(&mut self, shard: ShardId, transaction: TransactionId) {
-        let lock = Lock {
-            transaction,
-            claim: Claim::Whole(Access::Exclusive),
-            wait: true,
-            grows: false,
-            writes: false,
-            watcher: None,
-            asker: Asker::default(),
-            take: RequestBuffer::new(),
-        };
-        self.send(shard, Message::Lock(Box::new(lock)));
+        self.ask_for_claim(first, id, Access::Exclusive);
     }
 
     /// A shard holds still; whether it is for a release.
@@ -83,7 +65,7 @@ impl Shard {
         let shards = releasing.release.shards.clone();
         if let Some((next, ..)) = shards.get(at + 1) {
             releasing.step = Step::Locking(at + 1);
-            self.ask_for_whole(*next, id);
+            self.ask_for_claim(*next, id, Access::Exclusive);
             return true;
         }
         releasing.step = Step::Preparing(shards.len(), Vec::new());
@@ -144,7 +126,7 @@ impl Shard {
                 node.together.handle_released(*shard, release);
             }
         }
-        let commit = self.commit_of(id, writers);
+        let commit = self.commit_of(writers);
         for (shard, _, up_to) in &release.shards {
             let message = match &commit {
                 Some(commit) => Message::FromNode(Box::new(ShardMessage::LetGo {
@@ -187,17 +169,19 @@ impl Shard {
             sink.release(up_to);
         }
         let group = self.take_released(up_to);
-        self.keyspace.set_expiry_mode(ExpiryMode::Ignore);
+        self.own_store()
+            .keyspace
+            .set_expiry_mode(ExpiryMode::Ignore);
         for entry in &group {
             self.carry_out_entry(entry);
             self.mirror(entry);
         }
-        self.note_epoch(commit.epoch);
+
         self.log_released(&group, commit);
         if let Some(last) = group.last() {
             self.end_applying(last.offset);
         }
-        self.commit_logged(commit, id);
+        self.release_claim(id);
         self.apply_pending();
     }
 
@@ -227,31 +211,25 @@ impl Shard {
 
     /// Logs them as one transaction, in one piece: an entry each, as replication counts them.
     fn log_released(&mut self, group: &[Incoming], commit: &Commit) {
-        let (now, epoch) = (self.now.monotonic, self.epoch);
-        let Some(durability) = &mut self.durability else {
-            return;
-        };
-        let part = TransactionPart {
-            id: commit.id,
-            settled_below: commit.settled_below,
-            participants: commit.participants.to_vec(),
-            epoch: commit.epoch,
-            is_isolated: commit.is_isolated,
-        };
-        let is_alone = part.participants.len() == 1;
-        durability.journal.append(now, epoch, |out| {
-            for entry in group {
-                with_requests(entry, |requests| {
-                    if is_alone {
-                        push_encoded_effects(out, requests);
-                    } else {
-                        push_encoded_part(out, &part, requests);
+        let part = commit.part();
+        let append = |shard: &mut Self| {
+            let Some(durability) = &mut shard.durability else {
+                return;
+            };
+            durability
+                .journal
+                .append(shard.now.monotonic, shard.epoch, |out| {
+                    for entry in group {
+                        with_requests(entry, |requests| match &part {
+                            Some(part) => push_encoded_part(out, part, requests),
+                            None => push_encoded_effects(out, requests),
+                        });
                     }
                 });
-            }
-        });
-        if !is_alone {
-            durability.journal.note_part(&part);
+        };
+        match &part {
+            Some(part) => self.log_part(part, append),
+            None => append(self),
         }
     }
 }

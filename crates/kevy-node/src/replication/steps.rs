@@ -5,10 +5,9 @@ use super::node::NodeMessage;
 use super::upstream::Upstream;
 use super::{Following, OpenParts, Replication, Role};
 use crate::durability::Commit;
-use crate::message::{Access, Claim};
+use crate::exec::Waiting;
 use crate::shard::Shard;
-use crate::transaction::Waiting;
-use kevy_proto::log::push_effects;
+use kevy_proto::log::Requests;
 use kevy_proto::replication::{Epoch, HistoryId};
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::rng::Rng;
@@ -29,12 +28,8 @@ impl Shard {
         if let Some(replication) = &mut self.replication {
             replication.fence = Some(fence);
         }
-        self.keyspace.set_expiry_mode(self.expiry_mode());
-        let (ticket, held) = self.locks.enqueue(Claim::Whole(Access::Exclusive));
-        self.waiting.insert(ticket, Waiting::Quiesce);
-        if held {
-            self.run_granted(vec![ticket]);
-        }
+        self.publish_state();
+        self.claim(Waiting::Quiesce);
     }
 
     /// No transaction is under way, and no write will begin.
@@ -49,7 +44,7 @@ impl Shard {
             replication.fence = None;
             replication.hands_over_to = None;
         }
-        self.keyspace.set_expiry_mode(self.expiry_mode());
+        self.publish_state();
     }
 
     /// Says when the replica whose clients connect to `port` has everything.
@@ -92,7 +87,7 @@ impl Shard {
         if anew {
             self.hide_mixture();
         }
-        self.keyspace.set_expiry_mode(self.expiry_mode());
+        self.publish_state();
         self.unblock_writers();
         self.tell_node(NodeMessage::Begun);
     }
@@ -140,7 +135,7 @@ impl Shard {
         }
         replication.fence = None;
         replication.source.seal(epoch);
-        self.keyspace.set_expiry_mode(self.expiry_mode());
+        self.publish_state();
     }
 
     /// Takes what another member has beyond this one, which was elected in `epoch`.
@@ -225,18 +220,14 @@ impl Shard {
         if let Some(opening) = opening {
             self.open_epoch(opening);
         }
-        self.keyspace.set_expiry_mode(self.expiry_mode());
+        self.publish_state();
         self.tell_node(NodeMessage::Begun);
     }
 
     /// Writes the first entry of an epoch, which changes nothing. By it all shards of a replica enter the epoch at once; and replies
     /// wait for it as for any write, so nobody reads what was inherited before enough replicas have it (decision 0017).
     fn open_epoch(&mut self, opening: &Commit) {
-        if self.shards() == 1 {
-            // An empty transaction of one shard leaves no entry.
-            self.log_counted(|out| push_effects(out, std::iter::empty()));
-        }
-        self.commit_and_release(opening, opening.id);
+        self.log_commit(opening, &Requests::none());
         self.tell_election_position();
     }
 }

@@ -235,7 +235,7 @@ impl Shard {
 
     fn synced_position(&self) -> u64 {
         let durability = self.durability.as_ref();
-        durability.map_or(0, |durability| durability.journal.synced())
+        durability.map_or(0, |durability| durability.stable())
     }
 
     fn tell_waiter(&mut self, wait: &ReplicaWait) {

@@ -5,6 +5,7 @@ use super::ScopeMessage;
 use super::receiving::{LENGTH_BYTES, Receiving, STAGE_HEAD};
 use super::steps::SyncFor;
 use super::storage::{File, STAGE_FILE};
+use crate::message::Access;
 use crate::message::Message;
 use crate::shard::Shard;
 use bytes::Bytes;
@@ -163,7 +164,7 @@ impl Shard {
         if let Some(applying) = self.applying_mut() {
             applying.step = Step::Locking(id, 0);
         }
-        self.ask_for_whole(ShardId(0), id);
+        self.ask_for_claim(ShardId(0), id, Access::Exclusive);
     }
 
     /// A shard holds still; whether it is for a move.
@@ -180,7 +181,7 @@ impl Shard {
         }
         if at + 1 < shards {
             applying.step = Step::Locking(id, at + 1);
-            self.ask_for_whole(ShardId(at + 1), id);
+            self.ask_for_claim(ShardId(at + 1), id, Access::Exclusive);
             return true;
         }
         let scope = applying.scope;
@@ -211,9 +212,7 @@ impl Shard {
 
     fn commit_everywhere(&mut self, holder: TransactionId, writers: &[ShardId]) {
         let shards = self.shards();
-        // A new one, so that no transaction which began meanwhile takes it for settled.
-        let id = self.new_transaction_id();
-        let commit = self.commit_of(id, writers.to_vec());
+        let commit = self.commit_of(writers.to_vec());
         for index in 0..shards {
             let shard = ShardId(index);
             let message = match &commit {

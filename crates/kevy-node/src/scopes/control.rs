@@ -252,7 +252,7 @@ impl Shard {
                 return self.check_items(number, scope, &items);
             }
             ScopeMessage::Stage(items) => return self.stage_items(&items),
-            ScopeMessage::Apply { id, scope } => return self.apply_staged(id, scope),
+            ScopeMessage::Apply { scope, .. } => return self.apply_staged(scope),
             ScopeMessage::Commit { commit, holder } => {
                 return self.commit_applied(&commit, holder);
             }

@@ -39,6 +39,7 @@ use kevy_proto::ids::ShardId;
 use kevy_proto::time::Instant;
 use kevy_scope::{Memory, Mutation, Posture, ScopeIndex, ScopeTable, Timing, View};
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use steps::{Staged, SyncFor};
 
@@ -75,8 +76,12 @@ pub(crate) struct Scoping {
     /// Scopes that were this member's to write and are not known to be another's: what was written is acknowledged only while
     /// the lease lasts.
     held: Vec<bool>,
-    /// How often another member was found to write what this one had written.
-    supersedes: u64,
+    /// The number of `view`. All shards get the same views in the same order.
+    view_number: u64,
+    /// For each scope, the view with which this member last stopped to accept its writes.
+    closed_in: Vec<u64>,
+    /// What was done under an earlier view is not acknowledged any more: another member may write its scope by now.
+    oldest_valid_view: u64,
     /// How many shards have sent their marks of a barrier.
     marks: BTreeMap<u64, u16>,
     /// Steps that wait for their turn, the locks of the first of which were asked for.
@@ -96,10 +101,12 @@ impl Scoping {
     fn new(table: ScopeTable, membership: Membership, config: ScopesConfig) -> Self {
         Self {
             held: vec![false; table.len()],
+            closed_in: vec![0; table.len()],
             table: Arc::new(table),
             membership: Arc::new(membership),
             view: None,
-            supersedes: 0,
+            view_number: 0,
+            oldest_valid_view: 0,
             marks: BTreeMap::new(),
             steps: VecDeque::new(),
             staged: Staged::default(),
@@ -185,12 +192,17 @@ impl Shard {
             return;
         };
         let own = scoping.own();
+        scoping.view_number += 1;
         let mut has_closed = false;
         let mut was_superseded = false;
         for (scope, _) in scoping.table.iter() {
             let before = scoping.view.as_ref().map(|view| view.posture(scope));
             let after = view.posture(scope);
-            has_closed |= before.is_some_and(writes) && !writes(after);
+            let closed_in = &mut scoping.closed_in[scope.index()];
+            if before.is_some_and(writes) && !writes(after) {
+                has_closed = true;
+                *closed_in = scoping.view_number;
+            }
             let held = &mut scoping.held[scope.index()];
             match after {
                 Posture::Open => *held = true,
@@ -202,11 +214,13 @@ impl Shard {
                     let is_moved = matches!(after, Posture::Moving(to) if to != own);
                     was_superseded |= *held && !(is_moved && before == Some(after));
                     *held = false;
+                    scoping.oldest_valid_view = scoping.oldest_valid_view.max(*closed_in);
                 }
             }
         }
         scoping.view = Some(view);
-        scoping.supersedes += u64::from(was_superseded);
+        self.gate.look_again();
+
         if has_closed {
             self.unblock_writers();
         }
@@ -216,11 +230,11 @@ impl Shard {
         }
     }
 
-    /// How often another member was found to write what this one had written.
-    pub(crate) fn supersedes(&self) -> u64 {
-        self.scoping
-            .as_ref()
-            .map_or(0, |scoping| scoping.supersedes)
+    /// The views under which what was done may still be acknowledged, up to the present one.
+    pub(crate) fn valid_views(&self) -> RangeInclusive<u64> {
+        self.scoping.as_ref().map_or(0..=0, |scoping| {
+            scoping.oldest_valid_view..=scoping.view_number
+        })
     }
 
     fn scope_posture(&self, scope: ScopeIndex) -> Option<Posture> {

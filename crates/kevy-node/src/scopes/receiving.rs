@@ -280,23 +280,21 @@ impl Shard {
         else {
             return Err(ErrorReply::text("ERR RESTORE is not known"));
         };
-        let mode = self.meeting.expiry_mode();
-        self.meeting.set_expiry_mode(ExpiryMode::Ignore);
+        let mut scratch = self.own_store().keyspace.empty_twin();
+        scratch.set_expiry_mode(ExpiryMode::Ignore);
         let mut reply = BytesMut::new();
         let mut effects = kevy_engine::Effects::off();
         let mut context = Context {
-            keyspace: &mut self.meeting,
+            keyspace: &mut scratch,
             reply: Encoder::new(&mut reply, RespVersion::default()),
             effects: &mut effects,
             now: self.now,
             wait: None,
         };
         let ran = context.run(restore, args);
-        self.meeting.set_expiry_mode(mode);
-        // Nobody is told of keys that are not in their place.
-        self.meeting.take_events();
+
         ran?;
-        let entry = self.meeting.take(key);
+        let entry = scratch.take(key);
         entry.ok_or(ErrorReply::text("ERR Bad data format"))
     }
 }

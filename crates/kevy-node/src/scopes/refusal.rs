@@ -64,16 +64,6 @@ impl Shard {
         }
         refused
     }
-
-    /// Why a single write is refused where its keys are, if it is.
-    pub(crate) fn refusal_of_single(
-        &mut self,
-        command: &Command,
-        args: Args<'_>,
-    ) -> Option<ErrorReply> {
-        let refusal = self.write_refusal();
-        refusal.or_else(|| self.refusal_of_write(command, args))
-    }
 }
 
 impl Scoping {

@@ -1,22 +1,21 @@
 //! What shards do for the scopes of their member, one step at a time.
 //!
-//! Each step that looks at keys or changes them begins when no transaction has locks on its shard, and takes all of them: entries
-//! that are lent to a transaction are not in the key space meanwhile.
+//! Each step that looks at keys or changes them is taken under the latch of its shard's store.
 //!
-//! **The barrier.** A write that was accepted under an older view may still be on its way: as a transaction of some shard that has
-//! yet to ask others for locks. So every shard, once it has the last view, sends a mark to every other one. Queues are first in first out; so
-//! who has the marks of all has all wishes for locks that were sent before. Then it queues for all of its locks itself: when it
-//! gets them, nothing from before runs.
+//! **The barrier.** A shard that still has an older view may write to any store. So every shard, once it has the last view, sends
+//! a mark to every other one. Who has the marks of all has every write that was accepted under an older view.
 
 use super::receiving::type_of;
-use crate::durability::{Commit, Logging};
-use crate::message::{Access, Claim, Message};
+use crate::durability::Commit;
+use crate::exec::Waiting;
+use crate::message::Message;
 use crate::shard::Shard;
-use crate::transaction::Waiting;
 use bytes::Bytes;
+use bytes::BytesMut;
 use kevy_engine::keyspace::{Cursor, Detached, Entry};
 use kevy_engine::rdb::Encoded;
 use kevy_proto::ids::{ShardId, TransactionId};
+use kevy_proto::log::{Requests, push_request};
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::scope::{Item, MoveId, put_item};
 use kevy_scope::moving::CHUNK_BYTES;
@@ -123,6 +122,8 @@ pub enum SyncFor {
 #[derive(Debug, Default)]
 pub(super) struct Staged {
     pub(super) entries: BTreeMap<Vec<u8>, Detached>,
+    /// Once they are in place, until that is logged: how many effects it had, and these, encoded.
+    effects: (u64, BytesMut),
 }
 
 impl Shard {
@@ -155,11 +156,7 @@ impl Shard {
             return;
         };
         scoping.steps.push_back(step);
-        let (ticket, held) = self.locks.enqueue(Claim::Whole(Access::Exclusive));
-        self.waiting.insert(ticket, Waiting::Scope);
-        if held {
-            self.run_granted(vec![ticket]);
-        }
+        self.claim(Waiting::Scope);
     }
 
     /// This shard's keys are free for the next step.
@@ -174,7 +171,7 @@ impl Shard {
     }
 
     fn read_keys(&mut self, id: MoveId, scope: ScopeIndex, from: Cursor) {
-        let fields_now_ms = self.keyspace.fields_now_ms(self.now);
+        let fields_now_ms = self.latches.get(self.id).keyspace.fields_now_ms(self.now);
         let (now, Some(scoping)) = (self.now.unix, &self.scoping) else {
             return;
         };
@@ -185,7 +182,7 @@ impl Shard {
             && bytes < CHUNK_BYTES
             && looked_at < KEYS_PER_STEP
         {
-            let step = self.keyspace.scan(cursor, 1);
+            let step = self.latches.get(self.id).keyspace.scan(cursor, 1);
             looked_at += step.entries.len() + 1;
             for entry in &step.entries {
                 let is_over = entry.deadline().is_some_and(|at| at < now);
@@ -198,14 +195,9 @@ impl Shard {
                     items.push(item);
                 }
             }
-            next = self.goes_on(step.next);
+            next = goes_on(self.id, step.next);
         }
         self.stepped(StepResult::Read { id, items, next });
-    }
-
-    /// A cursor as long as it does not leave this shard.
-    fn goes_on(&self, next: Cursor) -> Option<Cursor> {
-        (next.partition == self.id.0 && next.external() != 0).then_some(next)
     }
 
     fn drop_keys(&mut self, scope: ScopeIndex, from: Cursor) {
@@ -218,22 +210,22 @@ impl Shard {
         while let Some(cursor) = next
             && looked_at < KEYS_PER_STEP
         {
-            let step = self.keyspace.scan(cursor, 64);
+            let step = self.latches.get(self.id).keyspace.scan(cursor, 64);
             looked_at += step.entries.len() + 1;
             let of_scope = |entry: &&&Entry| scoping.table.lookup(entry.key()) == Some(scope);
             let found = step.entries.iter().filter(of_scope);
             keys.extend(found.map(|entry| entry.key().to_vec()));
-            next = self.goes_on(step.next);
+            next = goes_on(self.id, step.next);
         }
         for key in keys {
             self.drop_key(&key);
         }
-        self.settle_effects();
+        self.commit_own_effects();
         self.stepped(StepResult::Dropped { next });
     }
 
     fn drop_key(&mut self, key: &[u8]) {
-        if self.keyspace.take(key).is_some() {
+        if self.latches.get(self.id).keyspace.take(key).is_some() {
             self.effects.emit(&[b"DEL", key]);
         }
     }
@@ -242,9 +234,8 @@ impl Shard {
 
     /// Checks whether items can be taken: whether there is room, and nothing of another type in their place.
     pub(super) fn check_items(&mut self, number: u64, scope: ScopeIndex, items: &Bytes) {
-        let has_room = self.memory_limit_bytes == 0
-            || self.keyspace.used_bytes() as u64 + items.len() as u64 <= self.memory_limit_bytes
-            || self.make_room();
+        let has_room = self.make_room();
+        self.own_store();
         let mut refused = None;
         for item in super::receiving::items_of(items) {
             let reason = if has_room {
@@ -269,9 +260,13 @@ impl Shard {
             Ok(entry) => type_of(entry.entry()),
             Err(error) => return Some(error.to_string()),
         };
-        let here = self.keyspace.peek(item.key, self.now, &mut self.effects);
+        let here = self
+            .latches
+            .get(self.id)
+            .keyspace
+            .peek(item.key, self.now, &mut self.effects);
         let here = here.map(type_of);
-        self.settle_effects();
+        self.commit_own_effects();
         here.is_some_and(|here| here != came)
             .then(|| "WRONGTYPE Operation against a key holding the wrong kind of value".to_owned())
     }
@@ -298,39 +293,51 @@ impl Shard {
     }
 
     /// Puts what is kept in the place of the scope's keys.
-    pub(super) fn apply_staged(&mut self, id: TransactionId, scope: ScopeIndex) {
+    pub(super) fn apply_staged(&mut self, scope: ScopeIndex) {
         let Some(scoping) = &mut self.scoping else {
             return;
         };
         let staged = std::mem::take(&mut scoping.staged.entries);
         let table = std::sync::Arc::clone(&scoping.table);
+        self.own_store();
         let is_old = |entry: &&Entry| {
             table.lookup(entry.key()) == Some(scope) && !staged.contains_key(entry.key())
         };
         let old: Vec<Vec<u8>> = self
+            .latches
+            .get(self.id)
             .keyspace
             .iter()
             .filter(is_old)
             .map(|entry| entry.key().to_vec())
             .collect();
-        self.logging = Logging::Within(id);
+
         for key in old {
             self.drop_key(&key);
         }
         for entry in staged.into_values() {
             entry.emit_effects(&mut self.effects);
-            self.keyspace.put(entry);
+            self.latches.get(self.id).keyspace.put(entry);
         }
-        self.settle_effects();
-        self.logging = Logging::Alone;
-        let has_effects = self.has_effects_of(id);
+        let has_effects = !self.effects.is_empty();
+        if let Some(scoping) = &mut self.scoping {
+            let (count, bytes) = &mut scoping.staged.effects;
+            *count = self.effects.len() as u64;
+            self.effects
+                .iter()
+                .for_each(|effect| push_request(bytes, effect));
+        }
+        self.announce_effects(self.id);
         self.stepped(StepResult::Applied { has_effects });
     }
 
     /// Logs what [`Shard::apply_staged`] did, as `commit` says, and lets the locks go.
     pub(super) fn commit_applied(&mut self, commit: &Commit, holder: TransactionId) {
-        self.rename_effects(holder, commit.id);
-        self.commit_and_release(commit, holder);
+        if let Some(scoping) = &mut self.scoping {
+            let (count, bytes) = std::mem::take(&mut scoping.staged.effects);
+            self.log_commit(commit, &Requests::encoded(count, &bytes));
+        }
+        self.release_claim(holder);
     }
 
     /// Says when everything that is logged is durable.
@@ -346,7 +353,7 @@ impl Shard {
         let (Some(scoping), Some(durability)) = (&mut self.scoping, &self.durability) else {
             return;
         };
-        let synced = durability.journal.synced();
+        let synced = durability.stable();
         let done = scoping.syncing.extract_if(.., |(at, _)| *at <= synced);
         let done: Vec<_> = done.collect();
         for (_, purpose) in done {
@@ -370,4 +377,9 @@ fn encode(entry: &Entry, payload: &[u8]) -> Vec<u8> {
     };
     put_item(&mut out, &item);
     out
+}
+
+/// A cursor as long as it does not leave `shard`.
+fn goes_on(shard: ShardId, next: Cursor) -> Option<Cursor> {
+    (next.partition == shard.0 && next.external() != 0).then_some(next)
 }

@@ -1,7 +1,7 @@
 //! While a script is slow: other clients are answered all the same, most of them with `-BUSY`, and some of them may end it.
 //!
 //! The shard is in the middle of the script. So nothing is done but to read what clients sent, to refuse it or to carry out
-//! the few commands that may run beside a script, and to send the replies; messages of other shards wait.
+//! the few commands that may run beside a script, and to send the replies; messages of other shards wait, but for pipelines.
 
 use super::call::Active;
 use super::sandbox::Vm;
@@ -60,19 +60,21 @@ impl Shard {
     }
 
     /// Sees to clients in the middle of a script, and leaves everything else as it was.
-    fn attend(&mut self) {
+    pub(crate) fn attend(&mut self) {
         let Some(mut attend) = self.scripting.attendant.0.take() else {
             return;
         };
-        let asker = self.asker;
-        let logging = self.logging;
-        let current = self.stopwatch.current;
-        let batches: Vec<_> = self.batches.iter_mut().map(Option::take).collect();
+        let stopwatch = std::mem::take(&mut self.stopwatch);
+        // The session at work is out of the table: its output keeps its place until it is back.
+        let announced = std::mem::take(&mut self.with_output).into_iter();
+        let (present, at_work) =
+            announced.partition(|slot| self.session(*slot).is_some() || self.is_link(*slot));
+        self.with_output = present;
+        self.scripting.is_attending = true;
         attend(self);
-        self.batches = batches;
-        self.stopwatch.current = current;
-        self.logging = logging;
-        self.asker = asker;
+        self.with_output.extend(at_work);
+        self.scripting.is_attending = false;
+        self.stopwatch = stopwatch;
         self.scripting.attendant = Attendant(Some(attend));
     }
 
@@ -91,11 +93,9 @@ impl Shard {
     /// Why a session may not ask for `found` while a script is slow, on whatever shard.
     #[inline]
     pub(crate) fn busy_refusal(&self, found: Found) -> Option<ErrorReply> {
-        let signals = &self.config.process.scripts;
-        if !signals.is_busy() || found.handler.flags().contains(Flags::ALLOW_BUSY) {
-            return None;
-        }
-        signals.first().map(|script| busy_error(script.is_function))
+        let script = self.config.process.scripts.first();
+        let is_function = script.is_some_and(|script| script.is_function);
+        (!found.handler.flags().contains(Flags::ALLOW_BUSY)).then(|| busy_error(is_function))
     }
 
     /// Bytes came from a client in the middle of a script.

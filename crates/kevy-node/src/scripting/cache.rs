@@ -1,4 +1,4 @@
-//! The scripts that clients have sent, by their digests. Every shard knows all of them.
+//! The scripts that clients have sent, by their digests. The process has one cache.
 
 use super::flags::ScriptFlags;
 use bytes::Bytes;
@@ -32,6 +32,7 @@ pub(crate) struct ScriptCache {
     /// In the order of arrival.
     order: VecDeque<Digest>,
     source_bytes: usize,
+    flushes: u64,
 }
 
 impl ScriptCache {
@@ -65,7 +66,15 @@ impl ScriptCache {
 
     /// Forgets all.
     pub(crate) fn clear(&mut self) {
-        *self = Self::default();
+        *self = Self {
+            flushes: self.flushes + 1,
+            ..Self::default()
+        };
+    }
+
+    /// How often all were forgotten.
+    pub(crate) fn flushes(&self) -> u64 {
+        self.flushes
     }
 
     /// How many there are.

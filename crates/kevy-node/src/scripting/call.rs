@@ -1,20 +1,16 @@
 //! What a running script asks of its shard: `redis.call` and its kin.
 
 use super::conversion::{general, value_of_reply};
-use super::limit::Limit;
 use super::raised::{Raised, error_table, raised};
-use super::run::{Place, Run};
+use super::run::Run;
 use crate::command_table::{Found, Handler};
 use crate::commands::Outcome;
 use crate::host::{Door, Peer, Slot};
-use crate::message::Message;
-use crate::query::{Finish, Query};
-use crate::route::{Route, route};
 use crate::session::Session;
+use crate::session::State;
 use crate::shard::Shard;
 use crate::stats::Failure;
 use bytes::BytesMut;
-use kevy_engine::{Command, Context, may_block};
 use kevy_proto::command::Flags;
 use kevy_proto::ids::ConnectionId;
 use kevy_proto::resp::{Args, Encoder, ErrorReply, Limits, RequestBuffer, RespVersion};
@@ -22,11 +18,10 @@ use mlua::{Lua, MultiValue, Value};
 
 /// A slot that no session has.
 const NOBODY: Slot = Slot(u32::MAX);
+/// Room for most requests and replies of scripts.
+const USUAL_BYTES: usize = 256;
 /// From here on a number shows an exponent.
 const LARGEST_PLAIN: u64 = 100_000_000_000_000_000;
-/// The error for keys that are not at hand.
-pub(crate) const NOT_LOCAL: ErrorReply =
-    ErrorReply::text("ERR Script attempted to access a non local key in a cluster node");
 pub(super) const NOT_ALLOWED: ErrorReply =
     ErrorReply::text("ERR This Redis command is not allowed from script");
 
@@ -43,11 +38,11 @@ impl Active<'_, '_> {
     pub(super) fn call(
         &mut self,
         lua: &Lua,
-        limit: &Limit,
+
         values: &MultiValue,
         version: RespVersion,
     ) -> mlua::Result<Value> {
-        let reply = self.reply_to(lua, limit, values, version)?;
+        let reply = self.reply_to(values, version)?;
         match error_text(&reply) {
             Some(text) => Err(mlua::Error::external(Raised::Reply {
                 text: text.to_vec(),
@@ -61,11 +56,11 @@ impl Active<'_, '_> {
     pub(super) fn pcall(
         &mut self,
         lua: &Lua,
-        limit: &Limit,
+
         values: &MultiValue,
         version: RespVersion,
     ) -> mlua::Result<Value> {
-        match self.reply_to(lua, limit, values, version) {
+        match self.reply_to(values, version) {
             Ok(reply) => value_of_reply(lua, &reply),
             Err(error) => match raised(&error) {
                 Some(Raised::Reply { text, is_counted }) => {
@@ -87,21 +82,12 @@ impl Active<'_, '_> {
         }
     }
 
-    fn reply_to(
-        &mut self,
-        lua: &Lua,
-        limit: &Limit,
-        values: &MultiValue,
-        version: RespVersion,
-    ) -> mlua::Result<BytesMut> {
+    fn reply_to(&mut self, values: &MultiValue, version: RespVersion) -> mlua::Result<BytesMut> {
         let request = request_of(values)?;
-        let mut reply = BytesMut::new();
+        let mut reply = BytesMut::with_capacity(USUAL_BYTES);
         self.shard
             .call_from_script(&mut self.run, request.args(), version, &mut reply);
-        if self.run.was_denied && self.shard.scripting.may_begin_anew && !self.run.has_written {
-            self.shard.scripting.begins_anew = true;
-            limit.begin_anew(lua)?;
-        }
+
         Ok(reply)
     }
 }
@@ -119,7 +105,7 @@ pub(super) fn request_of(values: &MultiValue) -> mlua::Result<RequestBuffer> {
             "ERR Please specify at least one argument for this redis lib call",
         ));
     }
-    let mut request = RequestBuffer::new();
+    let mut request = RequestBuffer::with_capacity(values.len(), USUAL_BYTES);
     for value in values {
         match value {
             Value::String(text) => request.push(&text.as_bytes()),
@@ -151,25 +137,28 @@ impl Shard {
         let found = found.map_err(|error| after_writes(run.has_written, error));
         let found = match found.and_then(|found| Self::has_room(run, found)) {
             Ok(found) => found,
-            Err(error) => return self.refuse_script(version, &error, out),
+            Err(error) => {
+                if let Ok(found) = self.commands.find(args) {
+                    self.stats.count_failure(found.index, Failure::Rejected);
+                }
+                return self.refuse_script(version, &error, out);
+            }
         };
         self.stats.count_call(found.index);
         if self.has_monitors() {
             self.show("lua", found, args);
         }
         self.measure(found.index, args.len());
-        let ran = match (found.handler, run.place) {
-            (Handler::Engine(command), Place::Here) => {
-                self.call_here(run, command, args, version, out)
+        let ran = match found.handler {
+            Handler::Engine(command) => {
+                self.run_command(command, args, version, out);
+                Ok(())
             }
-            (Handler::Engine(command), Place::Meeting) => {
-                self.call_at_meeting(run, command, args, version, out)
-            }
-            (Handler::Node(command), _) => self.call_node(command.run, args, version, out),
+            Handler::Node(command) => self.call_node(command.run, args, version, out),
         };
         self.stopwatch.note_run();
         let flags = found.handler.flags();
-        run.has_read |= flags.contains(Flags::READONLY);
+
         if ran.is_ok() && (flags.contains(Flags::WRITE) || flags.contains(Flags::MAY_REPLICATE)) {
             run.has_written = true;
         }
@@ -197,16 +186,10 @@ impl Shard {
             _ => ErrorReply::text("ERR Unknown Redis command called from script"),
         })?;
         let flags = found.handler.flags();
-        if flags.contains(Flags::NOSCRIPT) {
+        // Blocking commands do not wait here, as in `MULTI`.
+        let pops = matches!(found.handler, Handler::Engine(_)) && flags.contains(Flags::BLOCKING);
+        if flags.contains(Flags::NOSCRIPT) && !pops {
             return Err(NOT_ALLOWED);
-        }
-        if let Handler::Engine(command) = found.handler
-            && command.group == "stream"
-            && may_block(command, args)
-        {
-            let name = command.name;
-            let text = format!("ERR {name} command is not allowed with BLOCK option from scripts");
-            return Err(ErrorReply::Other(text.into()));
         }
         let writes = flags.contains(Flags::WRITE);
         if is_read_only && (writes || flags.contains(Flags::MAY_REPLICATE)) {
@@ -215,7 +198,7 @@ impl Shard {
             ));
         }
         let refusal = match found.handler {
-            Handler::Engine(command) if writes => self.refusal_of_single(command, args),
+            Handler::Engine(command) if writes => self.refusal_of_command(command, args),
             Handler::Node(_) if writes => self.write_refusal(),
             Handler::Engine(_) | Handler::Node(_) => None,
         };
@@ -231,91 +214,6 @@ impl Shard {
         Ok(found)
     }
 
-    /// Runs a command on keys of our own.
-    fn call_here(
-        &mut self,
-        run: &mut Run<'_>,
-        command: &'static Command,
-        args: Args<'_>,
-        version: RespVersion,
-        out: &mut BytesMut,
-    ) -> Result<(), ErrorReply> {
-        if self.would_begin_anew(run, command, args) || !self.is_at_hand(run, command, args) {
-            run.was_denied = true;
-            return Err(NOT_LOCAL);
-        }
-        self.run_command(command, args, version, out);
-        Ok(())
-    }
-
-    /// Whether a script that may still begin anew is about to write to a key that it does not declare: the next one may not be
-    /// at hand, and then it could not begin anew any more.
-    fn would_begin_anew(&self, run: &Run<'_>, command: &Command, args: Args<'_>) -> bool {
-        if !self.scripting.may_begin_anew || run.has_written || !command.is_write() {
-            return false;
-        }
-        let mut positions = Vec::new();
-        command.keys.positions(args, &mut positions);
-        let is_declared = |position: &usize| declares(run, args.at(*position));
-        !positions.iter().all(is_declared)
-    }
-
-    /// Whether all that a command needs is ours, and nobody else's meanwhile.
-    fn is_at_hand(&self, run: &Run<'_>, command: &'static Command, args: Args<'_>) -> bool {
-        let has_others = self.shards() > 1;
-        if has_others && route(command, args, self.map, self.id, Door::Main) != Route::One(self.id)
-        {
-            return false;
-        }
-        if self.locks.is_empty() {
-            return true;
-        }
-        let mut positions = Vec::new();
-        command.keys.positions(args, &mut positions);
-        let is_declared = |position: &usize| declares(run, args.at(*position));
-        if !positions.is_empty() && positions.iter().all(is_declared) {
-            return true;
-        }
-        self.is_free_for(command, args)
-    }
-
-    /// Runs a command on entries that were brought together.
-    fn call_at_meeting(
-        &mut self,
-        run: &mut Run<'_>,
-        command: &'static Command,
-        args: Args<'_>,
-        version: RespVersion,
-        out: &mut BytesMut,
-    ) -> Result<(), ErrorReply> {
-        let mut positions = Vec::new();
-        command.keys.positions(args, &mut positions);
-        let needs_more = match route(command, args, self.map, self.id, Door::Main) {
-            Route::Everywhere => true,
-            Route::One(_) | Route::Owners(_) | Route::Moved { .. } => {
-                matches!(command.placement, kevy_proto::command::Placement::Cursor(_))
-            }
-        };
-        let is_declared = |position: &usize| declares(run, args.at(*position));
-        if needs_more || !positions.iter().all(is_declared) {
-            run.was_denied = true;
-            return Err(NOT_LOCAL);
-        }
-        let mark = out.len();
-        let mut context = Context {
-            keyspace: &mut self.meeting,
-            reply: Encoder::new(out, version),
-            effects: &mut self.effects,
-            now: self.now,
-            wait: None,
-        };
-        if let Err(error) = context.run(command, args) {
-            out.truncate(mark);
-            return Err(error);
-        }
-        Ok(())
-    }
-
     /// Runs a command of the node, for a session that is nobody's.
     fn call_node(
         &mut self,
@@ -324,10 +222,14 @@ impl Shard {
         version: RespVersion,
         out: &mut BytesMut,
     ) -> Result<(), ErrorReply> {
-        let mut session = self.script_session(version);
+        let mut session = self.anonymous_session(version);
         match run(self, &mut session, args, out) {
             Ok(Outcome::Replied) => Ok(()),
-            Ok(Outcome::Ask(query, finish)) => self.ask_at_once(query, finish, version, out),
+            Ok(Outcome::Ask(query, finish)) => {
+                let answers = self.answer_script(&query).ok_or(NOT_ALLOWED)?;
+                finish.call(self, NOBODY, answers, &mut Encoder::new(out, version));
+                Ok(())
+            }
             Ok(Outcome::Silent | Outcome::Later) => Err(NOT_ALLOWED),
             Err(error) => {
                 out.clear();
@@ -336,7 +238,8 @@ impl Shard {
         }
     }
 
-    pub(super) fn script_session(&self, version: RespVersion) -> Session {
+    /// A session of no connection, which cannot wait.
+    pub(crate) fn anonymous_session(&self, version: RespVersion) -> Session {
         let peer = Peer {
             door: Door::Main,
             address: String::new(),
@@ -347,40 +250,8 @@ impl Shard {
         let limits = Limits::default();
         let mut session = Session::new(ConnectionId(0), NOBODY, peer, limits, self.now);
         session.client.version = version;
+        session.state = State::Blocked;
         session
-    }
-
-    /// A question that a script may not wait for: this shard answers at once. Others are only told what is published; who
-    /// of them hears it is not counted.
-    fn ask_at_once(
-        &mut self,
-        query: Query,
-        finish: Finish,
-        version: RespVersion,
-        out: &mut BytesMut,
-    ) -> Result<(), ErrorReply> {
-        let id = self.new_transaction_id();
-        if self.shards() > 1 {
-            if !matches!(query, Query::Publish(_)) {
-                return Err(NOT_ALLOWED);
-            }
-            for other in self.other_shards() {
-                self.send(other, Message::Ask(id, query.clone()));
-            }
-        }
-        self.answer(self.id, id, query);
-        match self.local.pop_back() {
-            Some(Message::Told(_, answer)) => {
-                let mut reply = Encoder::new(out, version);
-                finish.call(self, NOBODY, vec![*answer], &mut reply);
-                Ok(())
-            }
-            Some(other) => {
-                self.local.push_back(other);
-                Err(NOT_ALLOWED)
-            }
-            None => Err(NOT_ALLOWED),
-        }
     }
 }
 
@@ -392,9 +263,4 @@ pub(super) fn after_writes(has_written: bool, error: ErrorReply) -> ErrorReply {
     }
     let text = format!("ERR the script was refused a write after others were carried out: {error}");
     ErrorReply::Other(text.into())
-}
-
-/// Whether a script has declared a key.
-fn declares(run: &Run<'_>, key: &[u8]) -> bool {
-    run.keys.iter().any(|declared| declared == key)
 }

@@ -2,6 +2,7 @@
 //! (<https://redis.io/docs/latest/develop/programmability/lua-api/#data-type-conversion>).
 
 use super::raised::error_table;
+use super::sandbox::unmetered;
 use super::walk::{Item, Walk, next_function};
 use kevy_proto::resp::{Encoder, ErrorReply, RespVersion};
 use mlua::{Lua, Table, Value};
@@ -11,7 +12,7 @@ pub(crate) const RESULT_DEPTH: usize = 1024;
 
 /// The value of an encoded reply of our own, whole and well-formed.
 pub(crate) fn value_of_reply(lua: &Lua, reply: &[u8]) -> mlua::Result<Value> {
-    Reader { lua, rest: reply }.value()
+    unmetered(lua, reply.len(), || Reader { lua, rest: reply }.value())
 }
 
 /// Reads encoded replies.

@@ -7,9 +7,9 @@ use super::raised::Raised;
 use bytes::Bytes;
 use kevy_proto::resp::ErrorReply;
 use mlua::{Lua, MultiValue, RegistryKey, Table, Value};
-use std::cell::RefCell;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::sync::Arc;
 
 /// How many functions a library has at most.
 const FUNCTIONS_PER_LIBRARY: usize = 65_536;
@@ -23,7 +23,7 @@ pub(crate) struct Registered {
     pub(crate) description: Option<String>,
     pub(crate) flags: ScriptFlags,
     /// Lua's registry has it: values of Lua in hand are few.
-    pub(crate) callback: Rc<RegistryKey>,
+    pub(crate) callback: Arc<RegistryKey>,
 }
 
 /// A library.
@@ -42,13 +42,31 @@ pub(crate) struct Libraries {
     owners: BTreeMap<String, String>,
 }
 
+impl Library {
+    /// Its function of this name, in any case.
+    pub(super) fn function(&self, name: &[u8]) -> Option<&Registered> {
+        self.functions
+            .iter()
+            .find(|function| function.name.as_bytes().eq_ignore_ascii_case(name))
+    }
+}
+
 impl Libraries {
+    pub(super) fn get(&self, name: &str) -> Option<&Library> {
+        self.by_name.get(name)
+    }
+
+    /// The library that has the function of this name, in any case, and its name.
+    pub(super) fn library_of(&self, function: &[u8]) -> Option<(&str, &Library)> {
+        let name = self
+            .owners
+            .get(&String::from_utf8_lossy(function).to_lowercase())?;
+        Some((name, self.get(name)?))
+    }
+
     /// The function of this name, in any case.
     pub(crate) fn function(&self, name: &[u8]) -> Option<&Registered> {
-        let name = String::from_utf8_lossy(name).to_lowercase();
-        let library = self.by_name.get(self.owners.get(&name)?)?;
-        let mut functions = library.functions.iter();
-        functions.find(|function| function.name.to_lowercase() == name)
+        self.library_of(name)?.1.function(name)
     }
 
     /// All libraries, by their names.
@@ -132,7 +150,7 @@ impl Libraries {
 
 /// What the code that is being loaded has registered so far.
 #[derive(Debug, Default)]
-pub(super) struct Registering(RefCell<Vec<Registered>>);
+pub(super) struct Registering(Mutex<Vec<Registered>>);
 
 impl super::sandbox::Vm {
     /// Runs the code of a library; its name and what it has registered.
@@ -211,7 +229,7 @@ pub(super) fn register(lua: &Lua, values: MultiValue) -> mlua::Result<()> {
                 name: checked_name(&name)?,
                 description: None,
                 flags: ScriptFlags::default(),
-                callback: Rc::new(lua.create_registry_value(callback)?),
+                callback: Arc::new(lua.create_registry_value(callback)?),
             }
         }
         _ => {
@@ -225,7 +243,7 @@ pub(super) fn register(lua: &Lua, values: MultiValue) -> mlua::Result<()> {
             "redis.register_function can only be called on FUNCTION LOAD command",
         ));
     };
-    let mut functions = registering.0.borrow_mut();
+    let mut functions = registering.0.lock();
     let same = |known: &Registered| known.name.eq_ignore_ascii_case(&function.name);
     if functions.iter().any(same) {
         return Err(fault("Function already exists in the library"));
@@ -277,7 +295,7 @@ fn of_table(lua: &Lua, named: &Table) -> mlua::Result<Registered> {
                         "callback argument given to redis.register_function must be a function",
                     ));
                 };
-                callback = Some(Rc::new(lua.create_registry_value(function)?));
+                callback = Some(Arc::new(lua.create_registry_value(function)?));
             }
             b"flags" => flags = flags_of(&value)?,
             _ => return Err(fault("unknown argument given to redis.register_function")),

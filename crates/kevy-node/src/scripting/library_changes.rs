@@ -1,13 +1,83 @@
-//! Changes of the libraries of functions (`FUNCTION LOAD`, `DELETE`, `FLUSH`, `RESTORE`): carried out on every shard, and logged.
+//! Changes of the libraries of functions (`FUNCTION LOAD`, `DELETE`, `FLUSH`, `RESTORE`): logged in every
+//! store. The other shards load them when they next need them.
 
+use super::functions::Libraries;
 use super::payload;
-use crate::durability::Logging;
 use crate::shard::Shard;
 use bytes::BytesMut;
+use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RequestBuffer, RespVersion};
 
 impl Shard {
-    pub(super) fn load_library(
+    /// Carries out the subcommand `name`, and lets the other shards know.
+    pub(super) fn change_libraries(
+        &mut self,
+        name: &str,
+        args: Args<'_>,
+        version: RespVersion,
+        out: &mut BytesMut,
+    ) -> Result<(), ErrorReply> {
+        self.sync_libraries();
+        let before = self.scripting.libraries.clone();
+        match name {
+            "load" => self.load_library(args, version, out),
+            "delete" => self.delete_library(args, version, out),
+            "flush" => self.flush_libraries(args, version, out),
+            _ => self.restore_libraries(args, version, out),
+        }?;
+        // A library that was loaded again begins anew, even if its text is the same.
+        let text_of = |libraries: &Libraries, name: &str| {
+            libraries.get(name).map(|library| library.code.as_ptr())
+        };
+        self.shared
+            .scripts
+            .functions
+            .lock()
+            .retain(|name| text_of(&before, name) == text_of(&self.scripting.libraries, name));
+        let libraries = self.scripting.libraries.iter();
+        let texts = libraries.map(|(name, library)| (name.to_owned(), library.code.clone()));
+        self.scripting.libraries_version += 1;
+        *self.shared.scripts.libraries.lock() = (self.scripting.libraries_version, texts.collect());
+        Ok(())
+    }
+
+    /// Loads what clients of other shards have changed.
+    pub(crate) fn sync_libraries(&mut self) {
+        let shared = self.shared.scripts.libraries.lock();
+        if shared.0 == self.scripting.libraries_version || self.scripting.is_running {
+            return;
+        }
+        let (version, mut texts) = shared.clone();
+        drop(shared);
+        self.scripting.libraries_version = version;
+        let mut outdated = Vec::new();
+        for (name, library) in self.scripting.libraries.iter() {
+            if texts.get(name) == Some(&library.code) {
+                texts.remove(name);
+            } else {
+                outdated.push(name.to_owned());
+            }
+        }
+        for name in outdated {
+            self.scripting.libraries.remove(&name);
+        }
+        for (name, text) in texts {
+            if !self.replay_libraries(loading_effect(&text).args()) {
+                tracing::error!(shard = self.id.0, "the library {name} cannot be loaded");
+            }
+        }
+    }
+
+    /// What rebuilds all libraries, for a snapshot. The store's latch is held, so they match its log.
+    pub(crate) fn library_effects(&mut self) -> Vec<RequestBuffer> {
+        self.sync_libraries();
+        let libraries = self.scripting.libraries.iter();
+        libraries
+            .map(|(_, library)| loading_effect(&library.code))
+            .collect()
+    }
+
+    fn load_library(
         &mut self,
         args: Args<'_>,
         version: RespVersion,
@@ -36,7 +106,7 @@ impl Shard {
         self.scripting.vm = Some(vm);
         let (name, library) = loaded?;
         self.scripting.libraries.add(&name, library, replace)?;
-        self.scripting.remembered.clear();
+
         self.log_libraries(&[b"FUNCTION", b"LOAD", b"REPLACE", code]);
         Ok(name)
     }
@@ -47,17 +117,12 @@ impl Shard {
             return;
         }
         let effect = RequestBuffer::from_slices(effect.iter().copied());
-        let id = match self.logging {
-            Logging::Within(id) => id,
-            Logging::Alone => self.new_transaction_id(),
-        };
-        self.keep_effects(id, vec![effect]);
-        if self.logging == Logging::Alone {
-            self.commit(&crate::durability::Commit::alone(id, self.id));
+        for id in (0..self.shards()).map(ShardId) {
+            self.latches.get(id).log.stage(effect.args());
         }
     }
 
-    pub(super) fn delete_library(
+    fn delete_library(
         &mut self,
         args: Args<'_>,
         version: RespVersion,
@@ -72,7 +137,7 @@ impl Shard {
         Ok(())
     }
 
-    pub(super) fn flush_libraries(
+    fn flush_libraries(
         &mut self,
         args: Args<'_>,
         version: RespVersion,
@@ -97,7 +162,7 @@ impl Shard {
         Ok(())
     }
 
-    pub(super) fn restore_libraries(
+    fn restore_libraries(
         &mut self,
         args: Args<'_>,
         version: RespVersion,
@@ -154,6 +219,7 @@ impl Shard {
 
     /// These libraries take the place of those that there are: a replica's are its primary's.
     pub(crate) fn replace_libraries(&mut self, effects: &[RequestBuffer]) {
+        self.sync_libraries();
         self.scripting.libraries.clear();
         for effect in effects {
             if !self.replay_libraries(effect.args()) {
@@ -167,6 +233,7 @@ impl Shard {
 
     /// Carries out a change of the libraries that the log tells of; whether it is one and could be.
     pub(crate) fn replay_libraries(&mut self, effect: Args<'_>) -> bool {
+        self.sync_libraries();
         match effect.get(1) {
             Some(b"LOAD") => {
                 let vm = self.take_vm();
@@ -192,4 +259,8 @@ impl Shard {
             Some(_) | None => false,
         }
     }
+}
+
+fn loading_effect(code: &[u8]) -> RequestBuffer {
+    RequestBuffer::from_slices([&b"FUNCTION"[..], b"LOAD", b"REPLACE", code])
 }

@@ -1,9 +1,9 @@
 //! For how long a script runs: a bound in instructions that none can pass, and a moment after which the server is busy.
 
 use super::raised::Raised;
+use crossbeam_utils::atomic::AtomicCell;
 use kevy_proto::time::Instant;
 use mlua::{Function, HookTriggers, Lua, VmState};
-use std::cell::Cell;
 use std::time::Duration;
 
 /// How many instructions of Lua a script has; then it is ended, whatever it has done. Many seconds of plain loops.
@@ -28,8 +28,6 @@ pub(crate) enum End {
     Overdue,
     /// The code of a library has run for too long while it was loaded.
     LoadOverdue,
-    /// It needs what is not at hand, and begins anew where it is.
-    BeginsAnew,
 }
 
 impl End {
@@ -38,7 +36,7 @@ impl End {
         match self {
             Self::Killed => "ERR Script killed by user with SCRIPT KILL...",
             Self::LoadOverdue => "ERR FUNCTION LOAD timeout",
-            Self::BeginsAnew => "ERR Script attempted to access a non local key in a cluster node",
+
             Self::Overdue => "ERR Script ended: it ran for longer than any script may",
         }
     }
@@ -48,24 +46,24 @@ impl End {
 #[derive(Debug)]
 pub(crate) struct Limit {
     clock: Option<fn() -> Instant>,
-    instructions: Cell<u64>,
-    /// How many instructions and how much time there are.
-    most: Cell<(u64, Duration)>,
-    began: Cell<Instant>,
+    instructions: AtomicCell<u64>,
+    /// It is the code of a library, which has less of both instructions and time.
+    is_load: AtomicCell<bool>,
+    began: AtomicCell<Instant>,
     /// When others are looked at next.
-    busy_at: Cell<Option<Instant>>,
-    end: Cell<Option<End>>,
+    busy_at: AtomicCell<Option<Instant>>,
+    end: AtomicCell<Option<End>>,
 }
 
 impl Limit {
     pub(super) fn new(clock: Option<fn() -> Instant>) -> Self {
         Self {
             clock,
-            instructions: Cell::new(0),
-            most: Cell::new((SCRIPT_INSTRUCTIONS, SCRIPT_TIME)),
-            began: Cell::new(Instant::default()),
-            busy_at: Cell::new(None),
-            end: Cell::new(None),
+            instructions: AtomicCell::new(0),
+            is_load: AtomicCell::new(false),
+            began: AtomicCell::new(Instant::default()),
+            busy_at: AtomicCell::new(None),
+            end: AtomicCell::new(None),
         }
     }
 
@@ -74,61 +72,44 @@ impl Limit {
     }
 
     pub(super) fn begin(&self) {
-        self.instructions.set(0);
-        self.most.set((SCRIPT_INSTRUCTIONS, SCRIPT_TIME));
-        self.end.set(None);
-        self.busy_at.set(None);
-        self.began.set(self.now());
-    }
-
-    /// A script in steps goes on: it has used so many instructions, since then.
-    pub(super) fn go_on(&self, (instructions, began): (u64, Instant)) {
-        self.instructions.set(instructions);
-        self.began.set(began);
-    }
-
-    /// What the script at work has used: instructions, and since when.
-    pub(super) fn used(&self) -> (u64, Instant) {
-        (self.instructions.get(), self.began.get())
+        self.instructions.store(0);
+        self.is_load.store(false);
+        self.end.store(None);
+        self.busy_at.store(None);
+        self.began.store(self.now());
     }
 
     /// The code of a library is loaded: it has little time.
     pub(super) fn be_quick(&self) {
-        self.most.set((LOAD_INSTRUCTIONS, LOAD_TIME));
+        self.is_load.store(true);
     }
 
     /// A run is over; whether it was ended.
     pub(super) fn end(&self) -> bool {
-        self.busy_at.set(None);
+        self.busy_at.store(None);
         self.end.take().is_some()
     }
 
     /// From `patience` after the beginning on, others are looked at.
     pub(super) fn be_busy_after(&self, patience: Duration) {
         if self.clock.is_some() {
-            self.busy_at.set(Some(self.began.get() + patience));
+            self.busy_at.store(Some(self.began.load() + patience));
         }
     }
 
     /// Why the script was ended, if it was.
     pub(crate) fn ended(&self) -> Option<End> {
-        self.end.get()
+        self.end.load()
     }
 
     /// How long the script at work has run.
     pub(crate) fn elapsed(&self) -> Duration {
-        self.now().saturating_since(self.began.get())
+        self.now().saturating_since(self.began.load())
     }
 
     /// Ends the script when it is looked at next.
     pub(crate) fn kill(&self) {
-        self.end.set(Some(End::Killed));
-    }
-
-    /// Ends the script at its next instruction: it begins anew.
-    pub(super) fn begin_anew(&self, lua: &Lua) -> mlua::Result<()> {
-        self.end.set(Some(End::BeginsAnew));
-        end_everywhere(lua, End::BeginsAnew)
+        self.end.store(Some(End::Killed));
     }
 
     /// So many instructions more have run.
@@ -136,25 +117,29 @@ impl Limit {
     /// # Errors
     /// The script is to end.
     pub(super) fn look(&self, lua: &Lua, instructions: u64) -> mlua::Result<()> {
-        let used = self.instructions.get() + instructions;
-        self.instructions.set(used);
-        if self.end.get().is_none() {
+        let used = self.instructions.load() + instructions;
+        self.instructions.store(used);
+        if self.end.load().is_none() {
             let now = self.now();
-            let (instructions, time) = self.most.get();
-            if used > instructions || now.saturating_since(self.began.get()) > time {
-                let is_load = time == LOAD_TIME;
-                self.end.set(Some(if is_load {
+            let is_load = self.is_load.load();
+            let (instructions, time) = if is_load {
+                (LOAD_INSTRUCTIONS, LOAD_TIME)
+            } else {
+                (SCRIPT_INSTRUCTIONS, SCRIPT_TIME)
+            };
+            if used > instructions || now.saturating_since(self.began.load()) > time {
+                self.end.store(Some(if is_load {
                     End::LoadOverdue
                 } else {
                     End::Overdue
                 }));
-            } else if self.busy_at.get().is_some_and(|at| now >= at) {
+            } else if self.busy_at.load().is_some_and(|at| now >= at) {
                 let busy: Function = lua.named_registry_value(WHILE_BUSY)?;
                 busy.call::<()>(())?;
-                self.busy_at.set(Some(self.now() + BUSY_INTERVAL));
+                self.busy_at.store(Some(self.now() + BUSY_INTERVAL));
             }
         }
-        match self.end.get() {
+        match self.end.load() {
             None => Ok(()),
             Some(end) => {
                 end_everywhere(lua, end)?;

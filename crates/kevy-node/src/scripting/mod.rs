@@ -1,7 +1,7 @@
 //! Scripts and functions in Lua (<https://redis.io/docs/latest/develop/programmability/>).
 //!
-//! A script is a command over the keys that it declares: it is routed, locked and waits as any other, and runs in one go,
-//! either on the shard that has all of its keys, or where their entries have met (decision record 0012). Each shard has a
+//! A script runs in one go under the permit, and latches each store when it first needs it (decision record 0012).
+//! Each shard has a
 //! Lua of its own ([`sandbox`]); it is made when the first script comes.
 //!
 //! * [`rows`] are the commands, [`run`] runs what they name, [`call`] is what a script asks of its shard;
@@ -25,6 +25,7 @@ mod cache;
 mod call;
 mod conversion;
 mod flags;
+mod function_vm;
 mod functions;
 mod libraries;
 mod library_changes;
@@ -35,7 +36,7 @@ mod rows;
 mod run;
 mod sandbox;
 mod signals;
-mod steps;
+
 mod subcommands;
 mod walk;
 
@@ -43,26 +44,28 @@ pub(crate) use rows::COMMANDS as ENGINE_COMMANDS;
 pub use signals::{ScriptSignals, SlowScript};
 pub(crate) use subcommands::{COMMANDS as NODE_COMMANDS, busy_error};
 
+use crate::shard::Shard;
 use busy::Attendant;
+use bytes::Bytes;
 use cache::ScriptCache;
 use functions::Libraries;
-use kevy_proto::resp::RequestBuffer;
+use parking_lot::{Mutex, RwLock};
 use sandbox::Vm;
-use steps::Remembered;
-pub(crate) use steps::{Next, Stepping};
+use std::collections::BTreeMap;
 
 /// What a shard keeps for scripts.
 #[derive(Debug, Default)]
 pub(crate) struct Scripting {
     /// Lua; none before the first script, and while one runs.
     vm: Option<Box<Vm>>,
-    cache: ScriptCache,
     libraries: Libraries,
-    /// Scripts that need every shard.
-    pub(crate) remembered: Remembered,
-    /// The script at work may begin anew with every shard, and will.
-    may_begin_anew: bool,
-    begins_anew: bool,
+    /// The change of the shared libraries that `libraries` has.
+    libraries_version: u64,
+    /// How often the cache had been flushed when `vm` last ran a script.
+    flushes: u64,
+    is_running: bool,
+    /// Clients are being seen to beside a slow script.
+    is_attending: bool,
     /// The script at work is slow.
     is_busy: bool,
     attendant: Attendant,
@@ -85,45 +88,39 @@ pub struct ScriptingReport {
     pub function_bytes: usize,
 }
 
+/// What all shards know of scripts.
+#[derive(Debug, Default)]
+pub(crate) struct SharedScripts {
+    cache: RwLock<ScriptCache>,
+    functions: Mutex<function_vm::FunctionVm>,
+    /// How often a client has changed the libraries, and their texts by name after the last change.
+    libraries: Mutex<(u64, BTreeMap<String, Bytes>)>,
+}
+
 impl Scripting {
-    /// Whether a script of this digest is known.
-    fn knows(&self, digest: &[u8]) -> bool {
-        cache::digest_of(digest).is_some_and(|digest| self.cache.get(&digest).is_some())
+    pub(crate) fn is_running(&self) -> bool {
+        self.is_running
     }
 
-    /// What rebuilds all libraries, for a snapshot.
-    pub(crate) fn library_effects(&self) -> Vec<RequestBuffer> {
-        let effect =
-            |code: &[u8]| RequestBuffer::from_slices([&b"FUNCTION"[..], b"LOAD", b"REPLACE", code]);
-        let libraries = self.libraries.iter();
-        libraries
-            .map(|(_, library)| effect(&library.code))
-            .collect()
+    /// Whether the shard is in the middle of something else, and only answers clients because a script is slow.
+    #[inline]
+    pub(crate) fn is_attending(&self) -> bool {
+        self.is_attending
     }
+}
 
-    /// Whether the shard is in the middle of a script that is slow.
-    pub(crate) fn is_busy(&self) -> bool {
-        self.is_busy
-    }
-
-    /// Forgets all scripts.
-    pub(crate) fn flush_scripts(&mut self) {
-        self.remembered.clear();
-        self.cache.clear();
-        if let Some(vm) = &self.vm {
-            vm.forget_scripts();
-        }
-    }
-
+impl Shard {
     /// How much there is.
-    pub(crate) fn report(&self) -> ScriptingReport {
+    pub(crate) fn scripting_report(&self) -> ScriptingReport {
+        let Scripting { vm, libraries, .. } = &self.scripting;
+        let cache = self.shared.scripts.cache.read();
         ScriptingReport {
-            lua_bytes: self.vm.as_ref().map_or(0, |vm| vm.lua.used_memory()),
-            scripts: self.cache.len(),
-            script_bytes: self.cache.len_bytes(),
-            functions: self.libraries.functions(),
-            libraries: self.libraries.len(),
-            function_bytes: self.libraries.len_bytes(),
+            lua_bytes: vm.as_ref().map_or(0, |vm| vm.lua.used_memory()),
+            scripts: cache.len(),
+            script_bytes: cache.len_bytes(),
+            functions: libraries.functions(),
+            libraries: libraries.len(),
+            function_bytes: libraries.len_bytes(),
         }
     }
 }

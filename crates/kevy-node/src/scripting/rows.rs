@@ -8,8 +8,7 @@ use super::flags;
 use super::flags::ScriptFlags;
 use super::functions::compile_error;
 use super::libraries::sha1_hex;
-use super::run::{Code, Place};
-use crate::message::Message;
+use super::run::Code;
 use crate::shard::Shard;
 use bytes::{Bytes, BytesMut};
 use kevy_engine::number::integer;
@@ -148,22 +147,31 @@ impl Shard {
     /// What is to be replied instead; nobody has counted it.
     pub(crate) fn run_script_command(
         &mut self,
-        place: Place,
+
         command: &'static Command,
         args: Args<'_>,
         version: RespVersion,
         out: &mut BytesMut,
     ) -> Result<(), ErrorReply> {
         match command.name {
-            "eval" | "eval_ro" | "evalsha" | "evalsha_ro" | "fcall" | "fcall_ro" => {
-                let code = self.code_of(args)?;
-                self.run_with_vm(&code, place, args, version, out)
+            "eval" | "eval_ro" => {
+                check_keys(args, ErrorReply::NotInteger)?;
+                let code = self.learn_script(args.at(1))?;
+                self.run_with_vm(&code, args, version, out)
             }
-            "load" => self.load_library(args, version, out),
-            "delete" => self.delete_library(args, version, out),
-            "flush" => self.flush_libraries(args, version, out),
-            _ => self.restore_libraries(args, version, out),
+            "evalsha" | "evalsha_ro" => {
+                let digest = digest_of(args.at(1)).ok_or(NO_SCRIPT)?;
+                check_keys(args, ErrorReply::NotInteger)?;
+                let code = self.cached_code(&digest)?;
+                self.run_with_vm(&code, args, version, out)
+            }
+            "fcall" | "fcall_ro" => self.call_function(args, version, out),
+            name => self.change_libraries(name, args, version, out),
         }
+    }
+
+    pub(super) fn knows_script(&self, digest: &Digest) -> bool {
+        self.shared.scripts.cache.read().get(digest).is_some()
     }
 
     /// Keeps a script that compiles.
@@ -176,7 +184,7 @@ impl Shard {
             compile_error("ERR Error compiling script (new function): ", &error)
         })?;
         let source = Bytes::copy_from_slice(source);
-        self.scripting.cache.add(digest, source, flags);
+        self.shared.scripts.cache.write().add(digest, source, flags);
         self.keep_compiled(&digest, &compiled)
     }
 
@@ -191,73 +199,34 @@ impl Shard {
         kept.map_err(|error| compile_error("ERR ", &error))
     }
 
-    /// Keeps a script that another shard has compiled.
-    pub(crate) fn take_script(&mut self, source: Bytes) {
-        if let Ok((flags, _)) = flags::of_script(&source) {
-            self.scripting.cache.add(digest(&source), source, flags);
-        }
-    }
-
     /// `SCRIPT LOAD`, on the shard of the connection: the digest.
     pub(super) fn load_script(&mut self, source: &[u8]) -> Result<String, ErrorReply> {
         let name = sha1_hex(source);
         let digest = digest(source);
-        if self.scripting.cache.get(&digest).is_none() {
+        if !self.knows_script(&digest) {
             self.add_script(digest, source)?;
         }
         Ok(name)
     }
 
-    /// The code that a request runs, compiled.
-    pub(super) fn code_of(&mut self, args: Args<'_>) -> Result<Code, ErrorReply> {
-        match args.at(0).to_ascii_lowercase().as_slice() {
-            b"eval" | b"eval_ro" => {
-                check_keys(args, ErrorReply::NotInteger)?;
-                self.learn_script(args.at(1))
-            }
-            b"evalsha" | b"evalsha_ro" => {
-                let digest = digest_of(args.at(1)).ok_or(NO_SCRIPT)?;
-                check_keys(args, ErrorReply::NotInteger)?;
-                self.cached_code(&digest)
-            }
-            _ => {
-                const NOT_FOUND: ErrorReply = ErrorReply::text("ERR Function not found");
-                let function = self.scripting.libraries.function(args.at(1));
-                let function = function.ok_or(NOT_FOUND)?;
-                let (name, flags) = (function.name.clone(), function.flags);
-                let callback = function.callback.clone();
-                let vm = self.take_vm()?;
-                let callback = vm.lua.registry_value(&callback);
-                self.scripting.vm = Some(vm);
-                let code = Code {
-                    name,
-                    function: callback.map_err(|_| NOT_FOUND)?,
-                    flags: Some(flags),
-                    is_function: true,
-                };
-                check_keys(args, ErrorReply::text("ERR Bad number of keys provided"))?;
-                Ok(code)
-            }
-        }
-    }
-
-    /// The code of a script that may be new; then other shards hear of it.
+    /// The code of a script that may be new.
     fn learn_script(&mut self, source: &[u8]) -> Result<Code, ErrorReply> {
         let digest = digest(source);
-        if self.scripting.cache.get(&digest).is_none() {
+        if !self.knows_script(&digest) {
             self.add_script(digest, source)?;
-            let source = Bytes::copy_from_slice(source);
-            for other in self.other_shards() {
-                self.send(other, Message::Script(source.clone()));
-            }
         }
         self.cached_code(&digest)
     }
 
     fn cached_code(&mut self, digest: &Digest) -> Result<Code, ErrorReply> {
-        let script = self.scripting.cache.get(digest).ok_or(NO_SCRIPT)?;
-        let (source, flags) = (script.source.clone(), script.flags);
+        let cache = self.shared.scripts.cache.read();
+        let script = cache.get(digest).ok_or(NO_SCRIPT)?;
+        let (source, flags, flushes) = (script.source.clone(), script.flags, cache.flushes());
+        drop(cache);
         let vm = self.take_vm()?;
+        if std::mem::replace(&mut self.scripting.flushes, flushes) != flushes {
+            vm.forget_scripts();
+        }
         let kept = vm.kept_script(digest);
         self.scripting.vm = Some(vm);
         let function = match kept {
@@ -291,13 +260,13 @@ impl Shard {
     fn run_with_vm(
         &mut self,
         code: &Code,
-        place: Place,
+
         args: Args<'_>,
         version: RespVersion,
         out: &mut BytesMut,
     ) -> Result<(), ErrorReply> {
         let vm = self.take_vm()?;
-        let result = self.run_code(&vm, code, place, args, version, out);
+        let result = self.run_code(&vm, code, args, version, out);
         self.scripting.vm = Some(vm);
         result
     }
@@ -310,7 +279,7 @@ impl Shard {
         if name.ends_with(b"_ro") {
             return false;
         }
-        let cache = &self.scripting.cache;
+        let cache = self.shared.scripts.cache.read();
         let flags = match &name[..] {
             b"eval" => flags::of_script(args.at(1))
                 .ok()
@@ -329,11 +298,11 @@ impl Shard {
 
 /// The digest of a script's text.
 pub(super) fn digest(source: &[u8]) -> Digest {
-    digest_of(sha1_hex(source).as_bytes()).unwrap_or([0; 40])
+    super::libraries::sha1_digits(source)
 }
 
 /// Whether the number of keys is one, and so many arguments follow it.
-fn check_keys(args: Args<'_>, no_number: ErrorReply) -> Result<(), ErrorReply> {
+pub(super) fn check_keys(args: Args<'_>, no_number: ErrorReply) -> Result<(), ErrorReply> {
     let count = integer(args.at(2)).map_err(|_| no_number)?;
     if count > args.len() as i64 - 3 {
         return Err(ErrorReply::text(

@@ -1,7 +1,6 @@
 //! Runs a script or a function in one go: the shard does nothing else meanwhile, and what it calls is carried out at once.
 //!
-//! Either all of its keys are this shard's own, or their entries have been brought here for it ([`Place`]). What it changes is
-//! logged as one transaction.
+//! What it changes is committed with its unit.
 
 use super::call::Active;
 use super::conversion::Writer;
@@ -9,7 +8,7 @@ use super::flags::ScriptFlags;
 use super::limit::{End, WHILE_BUSY};
 use super::raised::{Raised, first_line, raised};
 use super::sandbox::Vm;
-use crate::durability::{Commit, Logging};
+use super::sandbox::unmetered;
 use crate::shard::Shard;
 use crate::stats::Failure;
 use bytes::BytesMut;
@@ -19,20 +18,10 @@ use mlua::{Function, MultiValue, Table, Value};
 use std::cell::RefCell;
 use std::time::Duration;
 
-/// Where a script finds its keys.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Place {
-    /// On this shard.
-    Here,
-    /// At the meeting place, where the entries of the keys it declares have been brought.
-    Meeting,
-}
-
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 /// A script at work.
 #[derive(Debug)]
 pub(super) struct Run<'a> {
-    pub(super) place: Place,
     /// The keys it declares.
     pub(super) keys: Args<'a>,
     /// It may change nothing.
@@ -43,10 +32,7 @@ pub(super) struct Run<'a> {
     pub(super) is_out_of_memory: bool,
     /// It has carried out a command that writes.
     pub(super) has_written: bool,
-    /// It has reached for what is not at hand.
-    pub(super) was_denied: bool,
-    /// It has carried out a command that reads.
-    pub(super) has_read: bool,
+
     /// It is a function.
     pub(super) is_function: bool,
     /// The request, for who asks what is running.
@@ -138,12 +124,6 @@ impl Fault {
         }
     }
 
-    /// The same with another text.
-    pub(super) fn with_text(mut self, text: &str) -> Self {
-        self.text = text.as_bytes().to_vec();
-        self
-    }
-
     /// What the client is told that ran `name`.
     pub(super) fn reply(mut self, name: &str) -> ErrorReply {
         if let Some((source, line)) = self.place {
@@ -170,8 +150,8 @@ fn is_counted_error(table: &Table) -> bool {
 }
 
 impl Shard {
-    /// Runs a script, or changes libraries, with what this shard has.
-    pub(crate) fn run_script_here(
+    /// Runs a script, or changes libraries.
+    pub(crate) fn run_script(
         &mut self,
         command: &'static Command,
         args: Args<'_>,
@@ -179,10 +159,8 @@ impl Shard {
         out: &mut BytesMut,
     ) {
         let (index, mark) = (self.stopwatch.current, out.len());
-        let ran = self.run_script_command(Place::Here, command, args, version, out);
-        if self.scripting.begins_anew {
-            return out.truncate(mark);
-        }
+        let ran = self.run_script_command(command, args, version, out);
+
         if let Err(error) = ran {
             out.truncate(mark);
             self.stats
@@ -191,30 +169,12 @@ impl Shard {
         }
     }
 
-    /// Runs a script with the entries at the meeting place.
-    pub(crate) fn run_script_at_meeting(
-        &mut self,
-        command: &'static Command,
-        args: Args<'_>,
-        version: RespVersion,
-        out: &mut BytesMut,
-    ) {
-        let outer = self.stopwatch.current;
-        self.measure_by_name(command.name);
-        let place = Place::Meeting;
-        if let Err(error) = self.run_script_command(place, command, args, version, out) {
-            out.clear();
-            self.count_failed(command.name, &error);
-            Encoder::new(out, version).error(&error);
-        }
-        self.stopwatch.current = outer;
-    }
-
     /// The shard's Lua, taken out while it is at work; made when it is needed first.
     pub(super) fn take_vm(&mut self) -> Result<Box<Vm>, ErrorReply> {
-        if let Some(vm) = self.scripting.vm.take() {
-            return Ok(vm);
-        }
+        self.scripting.vm.take().map_or_else(|| self.new_vm(), Ok)
+    }
+
+    pub(super) fn new_vm(&self) -> Result<Box<Vm>, ErrorReply> {
         let vm = Vm::new(self.config.process.fine_clock, self.config.seed);
         let vm = vm.map_err(|error| {
             tracing::error!("Lua cannot begin: {error}");
@@ -228,71 +188,38 @@ impl Shard {
         &mut self,
         vm: &Vm,
         code: &Code,
-        place: Place,
+
         args: Args<'_>,
         version: RespVersion,
         out: &mut BytesMut,
     ) -> Result<(), ErrorReply> {
         let is_read_only = self.check_code(code, args)?;
-        let is_out_of_memory = self.memory_limit_bytes > 0 && !self.make_room();
+        let is_out_of_memory = self.is_out_of_memory();
         let (keys, values) = split_arguments(args);
         let has = |flag| code.flags.is_some_and(|flags| flags.contains(flag));
         let run = Run {
-            place,
             keys,
             is_read_only,
             allows_oom: has(ScriptFlags::ALLOW_OOM),
             is_out_of_memory,
             has_written: false,
-            was_denied: false,
-            has_read: false,
+
             is_function: code.is_function,
             request: args,
         };
         let began = self.stopwatch.current;
-        let transaction = match place {
-            Place::Here => self.begin_script_transaction(),
-            // What happens at a meeting is its coordinator's to log.
-            Place::Meeting => None,
-        };
-        // Not what the script reads is remembered for its client, but what it declares.
-        let tracks = std::mem::replace(&mut self.asker.tracks, false);
-        let asker = self.asker;
-        let (outcome, was_denied, has_read) = self.run_in_lua(vm, code, run, values);
-        self.asker = asker;
-        self.asker.tracks = tracks;
-        if has_read && matches!(place, Place::Here) {
-            for key in keys.iter() {
-                self.remember_read(key, self.asker);
-            }
-        }
-        if was_denied {
-            self.remember_needy(&code.name);
-        }
-        // Only the end of the process ends a script that has written: what it did is absent from the log then.
-        if vm.limit.ended() == Some(End::Killed) {
-            self.effects.clear();
-            transaction.into_iter().for_each(|id| self.drop_effects(id));
-        }
-        if let Some(id) = transaction {
-            self.logging = Logging::Alone;
-            self.commit(&Commit::alone(id, self.id));
+        self.scripting.is_running = true;
+        let (outcome, has_written) = self.run_in_lua(vm, code, run, values);
+        self.scripting.is_running = false;
+        // Only the end of the process ends a script that has written.
+        if has_written && vm.limit.ended() == Some(End::Killed) {
+            self.abandon_unit();
         }
         self.end_being_busy();
         self.stopwatch.current = began;
         let result = self.reply_with(vm, code, outcome, version, out);
         vm.end();
         result
-    }
-
-    /// What a script changes is logged together, unless it is part of something larger already.
-    fn begin_script_transaction(&mut self) -> Option<kevy_proto::ids::TransactionId> {
-        if self.logging != Logging::Alone {
-            return None;
-        }
-        let id = self.new_transaction_id();
-        self.logging = Logging::Within(id);
-        Some(id)
     }
 
     /// Whether the first line of a script lets it run now; whether it must not write.
@@ -317,10 +244,7 @@ impl Shard {
         if let Some(refusal) = self.write_refusal() {
             return Err(refusal);
         }
-        if !flags.contains(ScriptFlags::ALLOW_OOM)
-            && self.memory_limit_bytes > 0
-            && !self.make_room()
-        {
+        if !flags.contains(ScriptFlags::ALLOW_OOM) && self.is_out_of_memory() {
             return Err(ErrorReply::OutOfMemory);
         }
         Ok(false)
@@ -332,7 +256,7 @@ impl Shard {
         code: &Code,
         run: Run<'_>,
         values: Args<'_>,
-    ) -> (mlua::Result<(bool, Value)>, bool, bool) {
+    ) -> (mlua::Result<(bool, Value)>, bool) {
         vm.begin();
         let patience = Duration::from_millis(self.settings.server.busy_reply_threshold);
         vm.limit.be_busy_after(patience);
@@ -342,38 +266,43 @@ impl Shard {
             name: &code.name,
         });
         let outcome = vm.lua.scope(|scope| {
-            let keys = table_of(vm, active.borrow().run.keys)?;
-            let values = table_of(vm, values)?;
-            let arguments = (!code.is_function).then_some((&keys, &values));
-            vm.set_arguments(arguments)?;
-            let call = scope.create_function(|lua, values: MultiValue| {
-                active.try_borrow_mut().map_or_else(
-                    |_| Err(Raised::reply("ERR redis.call within redis.call")),
-                    |mut active| active.call(lua, &vm.limit, &values, vm.version.get()),
-                )
+            let request = active.borrow().run.request;
+            let bytes = request.iter().map(|arg| arg.len() + 1).sum();
+            let (keys, values) = unmetered(&vm.lua, bytes, || {
+                let keys = table_of(vm, active.borrow().run.keys)?;
+                let values = table_of(vm, values)?;
+                let arguments = (!code.is_function).then_some((&keys, &values));
+                vm.set_arguments(arguments)?;
+                let call = scope.create_function(|lua, values: MultiValue| {
+                    active.try_borrow_mut().map_or_else(
+                        |_| Err(Raised::reply("ERR redis.call within redis.call")),
+                        |mut active| active.call(lua, &values, vm.version.load()),
+                    )
+                })?;
+                let pcall = scope.create_function(|lua, values: MultiValue| {
+                    active.try_borrow_mut().map_or_else(
+                        |_| Err(Raised::reply("ERR redis.call within redis.call")),
+                        |mut active| active.pcall(lua, &values, vm.version.load()),
+                    )
+                })?;
+                let check = scope.create_function(|_, values: MultiValue| {
+                    active.try_borrow_mut().map_or_else(
+                        |_| Err(Raised::reply("ERR redis.call within redis.call")),
+                        |mut active| active.check(&values),
+                    )
+                })?;
+                let busy = scope.create_function(|_, ()| {
+                    if let Ok(mut active) = active.try_borrow_mut() {
+                        active.be_busy(vm);
+                    }
+                    Ok(())
+                })?;
+                vm.redis.raw_set("call", call)?;
+                vm.redis.raw_set("pcall", pcall)?;
+                vm.redis.raw_set("acl_check_cmd", check)?;
+                vm.lua.set_named_registry_value(WHILE_BUSY, busy)?;
+                Ok((keys, values))
             })?;
-            let pcall = scope.create_function(|lua, values: MultiValue| {
-                active.try_borrow_mut().map_or_else(
-                    |_| Err(Raised::reply("ERR redis.call within redis.call")),
-                    |mut active| active.pcall(lua, &vm.limit, &values, vm.version.get()),
-                )
-            })?;
-            let check = scope.create_function(|_, values: MultiValue| {
-                active.try_borrow_mut().map_or_else(
-                    |_| Err(Raised::reply("ERR redis.call within redis.call")),
-                    |mut active| active.check(&values),
-                )
-            })?;
-            let busy = scope.create_function(|_, ()| {
-                if let Ok(mut active) = active.try_borrow_mut() {
-                    active.be_busy(vm);
-                }
-                Ok(())
-            })?;
-            vm.redis.raw_set("call", call)?;
-            vm.redis.raw_set("pcall", pcall)?;
-            vm.redis.raw_set("acl_check_cmd", check)?;
-            vm.lua.set_named_registry_value(WHILE_BUSY, busy)?;
             if code.is_function {
                 vm.call.call((&code.function, keys, values))
             } else {
@@ -381,7 +310,7 @@ impl Shard {
             }
         });
         let run = active.into_inner().run;
-        (outcome, run.was_denied, run.has_read)
+        (outcome, run.has_written)
     }
 
     /// Makes the reply of what a script returned, or of why it failed.
@@ -407,10 +336,10 @@ impl Shard {
                 }
                 let mut writer = Writer {
                     reply: Encoder::new(out, version),
-                    script_version: vm.version.get(),
+                    script_version: vm.version.load(),
                 };
                 let mark = writer.reply.mark();
-                match writer.value(&vm.lua, &value) {
+                match unmetered(&vm.lua, 0, || writer.value(&vm.lua, &value)) {
                     Ok(()) => return Ok(()),
                     Err(error) => {
                         writer.reply.truncate(mark);

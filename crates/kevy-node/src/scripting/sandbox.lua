@@ -6,10 +6,10 @@
 local host = ...
 
 local error, getmetatable, loadstring, next, pcall, rawget, rawset = error, getmetatable, loadstring, next, pcall, rawget, rawset
-local setfenv, setmetatable, tonumber, tostring, type, unpack = setfenv, setmetatable, tonumber, tostring, type, unpack
+local setfenv, setmetatable, tostring, type, unpack = setfenv, setmetatable, tostring, type, unpack
 local xpcall = xpcall
-local byte, concat, insert, match, collect = string.byte, table.concat, table.insert, string.match, collectgarbage
-local create, resume, status, yield = coroutine.create, coroutine.resume, coroutine.status, coroutine.yield
+local byte, concat, insert, collect = string.byte, table.concat, table.insert, collectgarbage
+local resume = coroutine.resume
 
 local READONLY = 'Attempt to modify a readonly table'
 -- Where this file's own functions are defined.
@@ -64,44 +64,11 @@ local function after_pcall(ok, first, ...)
     return false, text_of(first)
 end
 
--- ---- scripts in steps ------------------------------------------------------------------------------------------------
-
--- Whether the script at work gives up what it calls, and what says that it does. No C function may be between the script and
--- the host then, so that calls under pcall and its kin run as coroutines of their own.
-local is_stepping, WAITING = false, {}
-
-local go_on
-
-local function after_resume(coroutine, ok, first, ...)
-    if not ok then
-        return false, translate(first)
-    elseif is_stepping and first == WAITING and status(coroutine) == 'suspended' then
-        return go_on(coroutine, yield(WAITING, ...))
+local function after_resume(ok, ...)
+    if ok then
+        return true, ...
     end
-    return true, first, ...
-end
-
-go_on = function(coroutine, ...)
-    return after_resume(coroutine, resume(coroutine, ...))
-end
-
-local function call_in_steps(call, ...)
-    return go_on(create(function(...)
-        return call(...)
-    end), ...)
-end
-
--- `redis.call` and `redis.pcall` of a script in steps.
-local function stepped(raises)
-    return function(...)
-        local failed, reply = yield(WAITING, ...)
-        if failed and raises then
-            local _, source, line = host.place(2)
-            reply.at_source, reply.at_line = source, line
-            error(reply, 0)
-        end
-        return reply
-    end
+    return false, translate((...))
 end
 
 -- ---- what replaces functions of Lua ----------------------------------------------------------------------------------
@@ -121,20 +88,9 @@ end
 
 local replaced = {
     pcall = function(...)
-        if is_stepping then
-            return after_pcall(call_in_steps(...))
-        end
         return after_pcall(pcall(...))
     end,
     xpcall = function(call, handle)
-        if is_stepping then
-            return (function(ok, first, ...)
-                if ok then
-                    return true, first, ...
-                end
-                return false, handle(first)
-            end)(call_in_steps(call))
-        end
         return xpcall(call, function(fault)
             return handle(translate(fault))
         end)
@@ -235,7 +191,7 @@ tables.table.insert = function(list, ...)
 end
 tables.math.random, tables.math.randomseed = host.random, host.randomseed
 tables.coroutine.resume = function(coroutine, ...)
-    return after_resume(coroutine, resume(coroutine, ...))
+    return after_resume(resume(coroutine, ...))
 end
 for name, value in next, host.libraries do
     tables[name] = value
@@ -279,36 +235,7 @@ local function handle(fault)
     return { fault, source, line }
 end
 
--- As `handle`, of an error whose stack is gone.
-local function handle_late(fault)
-    if type(fault) == 'table' and fault.at_line and fault.at_line > 0 then
-        return { fault, fault.at_source, fault.at_line }
-    elseif type(fault) == 'string' then
-        local source, line = match(fault, '^(user_%a+):(%d+): ')
-        if source then
-            return { fault, '@' .. source, tonumber(line) }
-        end
-    end
-    return { fault }
-end
-
-local function after_step(ok, first)
-    if ok then
-        return true, first
-    end
-    return false, handle_late(first)
-end
-
 return {
-    waiting = WAITING,
-    stepped_call = stepped(true),
-    stepped_pcall = stepped(false),
-    set_stepping = function(stepping)
-        is_stepping = stepping
-    end,
-    step = function(call, ...)
-        return after_step(call_in_steps(call, ...))
-    end,
     environment = environment,
     function_environment = function_environment,
     visible = visible,

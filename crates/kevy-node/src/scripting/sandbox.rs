@@ -7,12 +7,12 @@ use super::libraries::{self, JsonOptions, Random, sha1_hex};
 use super::limit::Limit;
 use super::raised::{Raised, error_table, fault_value};
 use crate::commands::REDIS_VERSION;
+use crossbeam_utils::atomic::AtomicCell;
 use kevy_proto::resp::RespVersion;
 use kevy_proto::time::Instant;
 use mlua::{Function, HookTriggers, Lua, LuaOptions, MultiValue, StdLib, Table, Value, VmState};
-use std::cell::Cell;
 use std::fmt;
-use std::rc::Rc;
+use std::sync::Arc;
 
 /// How much memory a shard's scripts have together, in bytes.
 pub(crate) const SCRIPT_MEMORY_BYTES: usize = 256 * 1024 * 1024;
@@ -20,6 +20,11 @@ pub(crate) const SCRIPT_MEMORY_BYTES: usize = 256 * 1024 * 1024;
 const KEPT_GARBAGE_BYTES: usize = 16 * 1024 * 1024;
 /// When garbage is collected again: when there is so much memory in use, in percent of what was left last time.
 const GARBAGE_PERCENT: i32 = 120;
+/// The same while less than [`SMALL_HEAP_BYTES`] are in use: collecting a small heap often costs more than the scripts.
+const SMALL_HEAP_GARBAGE_PERCENT: i32 = 300;
+const SMALL_HEAP_BYTES: usize = 4 * 1024 * 1024;
+/// The most input for [`unmetered`], in bytes.
+const UNMETERED_BYTES: usize = 64 * 1024;
 /// How often, in instructions, it is looked whether a script has run for too long.
 const INSTRUCTIONS_PER_LOOK: u32 = 1000;
 
@@ -27,9 +32,9 @@ const INSTRUCTIONS_PER_LOOK: u32 = 1000;
 pub(crate) struct Vm {
     pub(crate) lua: Lua,
     /// What counts how long scripts run.
-    pub(crate) limit: Rc<Limit>,
+    pub(crate) limit: Arc<Limit>,
     /// What replies the script at work gets, as it asked with `redis.setresp`.
-    pub(super) version: Rc<Cell<RespVersion>>,
+    pub(super) version: Arc<AtomicCell<RespVersion>>,
     json: JsonOptions,
     pub(super) environment: Table,
     pub(super) function_environment: Table,
@@ -40,12 +45,7 @@ pub(crate) struct Vm {
     set_loading: Function,
     pub(super) run: Function,
     pub(super) call: Function,
-    /// What a script in steps begins with, and what it gives up a command with.
-    pub(super) step: Function,
-    pub(super) waiting: Table,
-    stepped_call: Function,
-    stepped_pcall: Function,
-    set_stepping: Function,
+
     /// Compiled scripts, by digest: they are Lua's to keep, for values of Lua in hand are few.
     scripts: Table,
 }
@@ -69,7 +69,7 @@ impl Vm {
         let lua = Lua::new_with(libraries, options)?;
         let random = Random::default();
         random.seed(seed as i32);
-        let version = Rc::new(Cell::new(RespVersion::V2));
+        let version = Arc::new(AtomicCell::new(RespVersion::V2));
         let redis = redis_table(&lua, &version)?;
         let host = lua.create_table()?;
         host.raw_set("fault", lua.create_function(fault)?)?;
@@ -85,10 +85,10 @@ impl Vm {
             .set_name("=sandbox")
             .call(host)?;
         lua.set_memory_limit(SCRIPT_MEMORY_BYTES)?;
-        lua.gc_set_pause(GARBAGE_PERCENT);
+
         let vm = Self {
             json,
-            limit: Rc::new(Limit::new(clock)),
+            limit: Arc::new(Limit::new(clock)),
             version,
             environment: parts.raw_get("environment")?,
             function_environment: parts.raw_get("function_environment")?,
@@ -97,11 +97,7 @@ impl Vm {
             set_loading: parts.raw_get("set_loading")?,
             run: parts.raw_get("run")?,
             call: parts.raw_get("call")?,
-            step: parts.raw_get("step")?,
-            waiting: parts.raw_get("waiting")?,
-            stepped_call: parts.raw_get("stepped_call")?,
-            stepped_pcall: parts.raw_get("stepped_pcall")?,
-            set_stepping: parts.raw_get("set_stepping")?,
+
             scripts: lua.create_table()?,
             lua,
         };
@@ -114,6 +110,7 @@ impl Vm {
         let limit = self.limit.clone();
         let every = HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_LOOK);
         self.lua.set_global_hook(every, move |lua, _| {
+            pace_collector(lua);
             limit.look(lua, u64::from(INSTRUCTIONS_PER_LOOK))?;
             Ok(VmState::Continue)
         })
@@ -148,7 +145,7 @@ impl Vm {
 
     /// The compiled script of this digest, if it is kept.
     pub(super) fn kept_script(&self, digest: &[u8]) -> Option<Function> {
-        let digest = self.lua.create_string(digest).ok()?;
+        let digest = unmetered(&self.lua, digest.len(), || self.lua.create_string(digest)).ok()?;
         self.scripts.raw_get(digest).ok()
     }
 
@@ -160,8 +157,9 @@ impl Vm {
 
     /// Prepares for a run.
     pub(super) fn begin(&self) {
+        pace_collector(&self.lua);
         self.json.reset();
-        self.version.set(RespVersion::V2);
+        self.version.store(RespVersion::V2);
         self.limit.begin();
     }
 
@@ -180,18 +178,6 @@ impl Vm {
         Ok(result)
     }
 
-    /// Runs `work` with what scripts in steps call.
-    pub(super) fn step_with<R>(&self, work: impl FnOnce() -> mlua::Result<R>) -> mlua::Result<R> {
-        self.redis.raw_set("call", &self.stepped_call)?;
-        self.redis.raw_set("pcall", &self.stepped_pcall)?;
-        let yes = self.lua.create_function(|_, _: MultiValue| Ok(true))?;
-        self.redis.raw_set("acl_check_cmd", yes)?;
-        self.set_stepping.call::<()>(true)?;
-        let result = work();
-        self.set_stepping.call::<()>(false)?;
-        result
-    }
-
     /// Cleans up after a run.
     pub(super) fn end(&self) {
         if self.limit.end() {
@@ -203,6 +189,31 @@ impl Vm {
             let _ = self.lua.gc_collect();
         }
     }
+}
+
+fn pace_collector(lua: &Lua) {
+    let is_small = lua.used_memory() < SMALL_HEAP_BYTES;
+    lua.gc_set_pause(if is_small {
+        SMALL_HEAP_GARBAGE_PERCENT
+    } else {
+        GARBAGE_PERCENT
+    });
+}
+
+/// Runs `work`, which makes values of `input_bytes` and runs no script. Under a memory limit mlua wraps every allocation in a
+/// protected call, so the limit is lifted where the input is too small to come near it.
+pub(super) fn unmetered<R>(
+    lua: &Lua,
+    input_bytes: usize,
+    work: impl FnOnce() -> mlua::Result<R>,
+) -> mlua::Result<R> {
+    if input_bytes > UNMETERED_BYTES || lua.used_memory() > SCRIPT_MEMORY_BYTES / 2 {
+        return work();
+    }
+    let limit = lua.set_memory_limit(0)?;
+    let result = work();
+    lua.set_memory_limit(limit)?;
+    result
 }
 
 /// Of a function that is being called, seen from the caller: its kind, source and current line.
@@ -257,7 +268,7 @@ fn redis_while_loading(lua: &Lua) -> mlua::Result<Table> {
 }
 
 /// The table `redis` without what a run adds to it: `call` and `pcall`, and what knows the run.
-fn redis_table(lua: &Lua, version: &Rc<Cell<RespVersion>>) -> mlua::Result<Table> {
+fn redis_table(lua: &Lua, version: &Arc<AtomicCell<RespVersion>>) -> mlua::Result<Table> {
     let redis = common_table(lua)?;
     for (name, number) in [
         ("REPL_NONE", 0),
@@ -270,7 +281,7 @@ fn redis_table(lua: &Lua, version: &Rc<Cell<RespVersion>>) -> mlua::Result<Table
     }
     let version = version.clone();
     let set_version = lua.create_function(move |_, values: MultiValue| {
-        version.set(version_of(&values)?);
+        version.store(version_of(&values)?);
         Ok(())
     })?;
     redis.raw_set("setresp", set_version)?;

@@ -4,6 +4,7 @@
 
 use kevy_proto::ids::ShardId;
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -30,6 +31,8 @@ pub struct SlowScript {
 pub struct ScriptSignals {
     /// How many there are.
     slow: AtomicUsize,
+    /// The process is to stop.
+    is_stopping: AtomicBool,
     by_shard: Mutex<BTreeMap<ShardId, SlowScript>>,
 }
 
@@ -62,6 +65,9 @@ impl ScriptSignals {
     pub(crate) fn report(&self, shard: ShardId, mut script: SlowScript) -> bool {
         let mut scripts = self.scripts();
         let is_killed = scripts.get(&shard).is_some_and(|known| known.is_killed);
+        // `SCRIPT KILL` on another shard judged by the last report: a script that has written since goes on.
+        let is_killed =
+            is_killed && (!script.has_written || self.is_stopping.load(Ordering::Relaxed));
         script.is_killed = is_killed;
         scripts.insert(shard, script);
         self.slow.store(scripts.len(), Ordering::Relaxed);
@@ -101,6 +107,7 @@ impl ScriptSignals {
 
     /// Ends all, whatever they have done: the process is to stop.
     pub(crate) fn kill_all(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
         for script in self.scripts().values_mut() {
             script.is_killed = true;
         }

@@ -1,13 +1,13 @@
 //! What is asked about scripts and functions: `SCRIPT`, and the part of `FUNCTION` that changes nothing.
 
+use super::cache::digest_of;
 use super::functions::Library;
 use super::payload;
 use super::signals::{Kill, SlowScript};
 use crate::commands::{Answered, HELP, NodeCommand, Outcome, ROW, help, ok};
-use crate::query::{Finish, Query};
 use crate::session::Session;
 use crate::shard::Shard;
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use kevy_engine::glob;
 use kevy_proto::command::{Flags, Placement};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
@@ -128,11 +128,15 @@ pub(crate) const COMMANDS: &[NodeCommand] = &[
     },
 ];
 
-fn script_load(shard: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
+fn script_load(
+    shard: &mut Shard,
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
     let digest = shard.load_script(args.at(2))?;
-    let query = Query::LoadScript(Bytes::copy_from_slice(args.at(2)));
-    let finish = Finish::new(move |_, _, _, reply| reply.bulk(digest.as_bytes()));
-    Ok(Outcome::Ask(query, finish))
+    Encoder::new(reply, session.client.version).bulk(digest.as_bytes());
+    Ok(Outcome::Replied)
 }
 
 fn script_exists(
@@ -145,12 +149,19 @@ fn script_exists(
     let digests = args.skip(2);
     reply.array(digests.len());
     for digest in digests.iter() {
-        reply.integer(i64::from(shard.scripting.knows(digest)));
+        reply.integer(i64::from(
+            digest_of(digest).is_some_and(|digest| shard.knows_script(&digest)),
+        ));
     }
     Ok(Outcome::Replied)
 }
 
-fn script_flush(_: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
+fn script_flush(
+    shard: &mut Shard,
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
     let is_mode =
         |mode: &[u8]| mode.eq_ignore_ascii_case(b"sync") || mode.eq_ignore_ascii_case(b"async");
     if args.len() > 3 || args.get(2).is_some_and(|mode| !is_mode(mode)) {
@@ -158,7 +169,8 @@ fn script_flush(_: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut
             "ERR SCRIPT FLUSH only support SYNC|ASYNC option",
         ));
     }
-    Ok(Outcome::Ask(Query::FlushScripts, Finish::ok()))
+    shard.shared.scripts.cache.write().clear();
+    ok(session, reply)
 }
 
 /// There is no debugger.
@@ -238,6 +250,7 @@ fn function_list(
         }
     }
     let suits = |name: &str| pattern.is_none_or(|pattern| glob::matches(pattern, name.as_bytes()));
+    shard.sync_libraries();
     let libraries = shard.scripting.libraries.iter();
     let chosen: Vec<(&str, &Library)> = libraries.filter(|(name, _)| suits(name)).collect();
     let mut reply = Encoder::new(reply, session.client.version);
@@ -291,7 +304,8 @@ fn function_stats(
         Some(script) => describe_running(&script, &mut reply),
         None => reply.null(),
     }
-    let report = shard.scripting.report();
+    shard.sync_libraries();
+    let report = shard.scripting_report();
     reply.bulk(b"engines");
     reply.map(1);
     reply.bulk(b"LUA");
@@ -320,6 +334,7 @@ fn function_dump(
     _: Args<'_>,
     reply: &mut BytesMut,
 ) -> Answered {
+    shard.sync_libraries();
     let libraries = shard.scripting.libraries.iter();
     let payload = payload::encode(libraries.map(|(_, library)| &library.code[..]));
     Encoder::new(reply, session.client.version).bulk(&payload);

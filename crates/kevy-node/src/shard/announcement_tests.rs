@@ -84,7 +84,7 @@ fn events_of_a_key_keep_their_order_wherever_they_are_heard() {
         process
             .shards
             .iter()
-            .all(|shard| !shard.keyspace.has_events())
+            .all(|shard| !shard.look(|store| store.keyspace.has_events()))
     );
 }
 

@@ -5,6 +5,26 @@ use crate::message::Message;
 use kevy_proto::ids::ShardId;
 
 impl Shard {
+    /// Another shard said something beside a slow script. Pipelines are answered, with `-BUSY`; all else waits.
+    pub(crate) fn handle_message_while_busy(&mut self, from: ShardId, message: Message) {
+        self.gate.look_again();
+        if matches!(
+            message,
+            Message::Dispatch(_) | Message::Dispatched(_) | Message::Wake
+        ) {
+            self.dispatch_message(from, message);
+        } else {
+            self.deferred.push_back((from, message));
+        }
+    }
+
+    /// As [`Shard::handle_message_while_busy`], for messages that came just before.
+    pub(crate) fn review_deferred(&mut self) {
+        for (from, message) in std::mem::take(&mut self.deferred) {
+            self.handle_message_while_busy(from, message);
+        }
+    }
+
     /// A word between the shards of a node about replication: it waits if this shard is still being loaded.
     pub(crate) fn take_replication_message(&mut self, from: ShardId, message: Message) {
         match self.keep_early(from, message) {
@@ -15,53 +35,29 @@ impl Shard {
         }
     }
 
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the retired messages")]
     pub(super) fn dispatch_message(&mut self, from: ShardId, message: Message) {
         match message {
-            Message::Requests(batch) => {
-                self.make_room_ahead();
-                self.run_batch(from, batch);
-            }
-            Message::Replies(batch) => self.take_replies(batch),
-            Message::Lock(lock) => self.lock(from, *lock),
-            Message::Granted(id, lent) => self.lock_granted(id, from, lent),
-            Message::Refused(id) => self.lock_refused(id),
-            Message::Denied(id, obstacle) => self.lock_denied(id, obstacle),
-            Message::WatchHit(id) => self.watch_hit(id),
-            Message::Run(part) => self.run_part(from, &part),
-            Message::RunHeld(steps) => self.run_held(from, &steps),
-            Message::Lend(id, asker, keys) => self.lend(from, id, asker, keys.args()),
-            Message::Lent(id, lent) => self.lent(id, from, lent),
-            Message::Ran(id, partial) => self.part_ran(id, from, *partial),
-            Message::Restore(restored) => self.restore(*restored),
-            Message::Release(id) => self.release_held(id),
-            Message::Commit(commit) => self.commit_and_release(&commit, commit.id),
-            Message::Settle(id) => self.acknowledge_once_durable(id),
-            Message::Durable(sequences) => self.note_durable(&sequences),
-            Message::Unreplicated(sequences) => self.note_unreplicated(&sequences),
-            Message::Disconnect => self.disconnect_unanswered(),
-            Message::AwaitSettled(snapshot, epoch) => self.await_settled(from, snapshot, epoch),
-            Message::AllSettled(snapshot) => self.count_settled(snapshot),
+            Message::Join(shared) => self.join(shared),
+            Message::Dispatch(pipelines) => self.run_pipelines(from, pipelines),
+            Message::Dispatched(pipelines) => self.take_pipelines(pipelines),
+            Message::Wake => {}
+            Message::Lock(lock) => self.take_lock(&lock),
+            Message::Granted(id, _) => self.take_grant(from, id),
+            Message::Release(id) => self.release_claim(id),
             Message::Surveyed(survey) => self.take_survey(from, *survey),
             Message::Opened => self.count_opened(from),
             Message::Ready => self.count_ready(from),
             Message::Ask(id, query) => self.answer(from, id, query),
             Message::Told(id, answer) => self.told(id, from, *answer),
-            Message::Offer(offer) => self.take_offer(from, *offer),
-            Message::Served(served) => self.take_served(*served),
-            Message::WokenServed(id) => self.owner_has_served(id),
-            Message::StopWaiting(id) => self.remove_waiter(id),
-            Message::ScanOn(scan) => self.take_scan(*scan),
-            Message::Script(source) => self.take_script(source),
-            Message::ScriptNeedsAll(name) => {
-                self.scripting.remembered.add(&name);
+            Message::Invalidate(all) => all.into_iter().for_each(|one| self.take_invalidation(one)),
+            Message::Listen(connection, prefixes) => self
+                .own_store()
+                .tracking
+                .add_listener(connection, &prefixes),
+            Message::StopListening(connection) => {
+                self.own_store().tracking.remove_listener(connection);
             }
-            Message::Slow(request) => self.keep_slow(*request),
-            Message::Unwatch(connection) => self.unwatch(connection),
-            Message::Notify(notifications) => self.deliver_all(&notifications),
-            Message::Invalidate(invalidations) => self.take_invalidations(from, invalidations),
-            Message::Listen(connection, prefixes) => self.add_listener(connection, &prefixes),
-            Message::StopListening(connection) => self.remove_listener(connection),
-            Message::Monitor(lines) => self.take_lines(&lines),
             Message::MonitorLeft => self.discount_monitor(from),
             message @ (Message::ToNode(_) | Message::FromNode(_) | Message::Scope(_)) => {
                 self.take_replication_message(from, message);
@@ -72,6 +68,7 @@ impl Shard {
             Message::SoFar(number, offset) => self.take_so_far(from, number, offset),
             Message::ShutDown => self.handle_shutdown(),
             Message::Goodbye => self.count_goodbye(),
+            retired => debug_assert!(false, "no shard sends {retired:?}"),
         }
     }
 }

@@ -159,7 +159,7 @@ fn a_message_reaches_every_shard_in_the_form_its_subscriber_speaks() {
 }
 
 #[test]
-fn a_resp3_subscriber_goes_on_working_and_gets_its_own_messages_before_the_reply() {
+fn a_resp3_subscriber_goes_on_working_and_gets_its_own_messages_after_the_reply() {
     let mut process = Process::new(2, 4);
     let client = connect_resp3(&mut process, 0, 0);
     let confirmed = push(&["subscribe", "a", ":1"]);
@@ -167,7 +167,7 @@ fn a_resp3_subscriber_goes_on_working_and_gets_its_own_messages_before_the_reply
     let message = push(&["message", "a", "hi"]);
     assert_eq!(
         process.ask(client, "PUBLISH a hi"),
-        format!("{message}:1\r\n")
+        format!(":1\r\n{message}")
     );
     assert_eq!(process.ask(client, "PING"), "+PONG\r\n");
     let list = process.ask(client, "CLIENT LIST");
@@ -240,7 +240,7 @@ fn a_message_comes_after_what_its_publisher_did_before() {
         while !process.received.contains_key(&subscriber) {
             assert!(process.step(), "the message comes");
         }
-        let written = process.shards[2].keyspace.len();
+        let written = process.shards[2].look(|store| store.keyspace.len());
         assert_eq!(written, 1, "seed {seed}: the message overtook the write");
         process.settle();
         assert_eq!(taken(&mut process, publisher), "+OK\r\n:1\r\n");
@@ -255,11 +255,14 @@ fn a_confirmation_comes_before_the_messages_it_announces() {
         let key = key_on("k", 1, 2);
         let subscriber = connect(&mut process, 0, 0);
         let publisher = connect(&mut process, 0, 1);
-        // The reply of GET is outstanding when the message arrives.
+
         process.send(
             subscriber,
             format!("GET {key}\r\nSUBSCRIBE a\r\n").as_bytes(),
         );
+        while process.shards[0].subscriptions.is_empty() {
+            assert!(process.step());
+        }
         process.send(publisher, b"PUBLISH a x\r\n");
         process.settle();
         let confirmed = array(&["subscribe", "a", ":1"]) + &array(&["message", "a", "x"]);
@@ -336,20 +339,14 @@ fn who_goes_away_leaves_nothing() {
     let publisher = connect(&mut process, 1, 0);
     assert_eq!(process.ask(publisher, "PUBLISH a x"), ":0\r\n");
     assert_eq!(process.ask(next, "PING"), "+PONG\r\n");
-    // A publisher that is closed while its message waits for a reply before it has published all the same.
+    // A publisher that is closed before its replies are sent has published all the same.
     process.ask(next, "SUBSCRIBE a");
     let key = key_on("k", 0, 2);
     process.send(
         publisher,
         format!("GET {key}\r\nPUBLISH a x\r\n").as_bytes(),
     );
-    assert!(
-        process.shards[1]
-            .session(publisher.1)
-            .expect("it is there")
-            .held_question
-            .is_some()
-    );
+
     process.shards[1].close(publisher.1);
     process.settle();
     assert_eq!(taken(&mut process, next), array(&["message", "a", "x"]));
@@ -409,4 +406,22 @@ fn subscribers_are_never_idle() {
     });
     assert_eq!(process.shards[0].poll_close(), Some(idle.1));
     assert_eq!(process.shards[0].poll_close(), None);
+}
+
+#[test]
+fn within_exec_a_publisher_hears_what_it_listens_to_when_it_publishes() {
+    let mut process = Process::new(2, 4);
+    let (client, other) = (
+        connect_resp3(&mut process, 0, 0),
+        connect(&mut process, 0, 1),
+    );
+    process.ask(other, "SUBSCRIBE a");
+    let requests = "MULTI\r\nPUBLISH a early\r\nSUBSCRIBE a\r\nPUBLISH a heard\r\nUNSUBSCRIBE a\r\nPUBLISH a late\r\nEXEC";
+    let output = process.ask(client, requests);
+    assert_eq!(output.matches("message").count(), 1);
+    assert!(
+        output.ends_with(&push(&["message", "a", "heard"])),
+        "{output}"
+    );
+    assert_eq!(taken(&mut process, other).matches("message").count(), 3);
 }

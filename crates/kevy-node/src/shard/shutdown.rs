@@ -4,7 +4,6 @@ use super::Shard;
 use crate::message::Message;
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::Instant;
-use std::collections::VecDeque;
 use std::time::Duration;
 
 /// How long a shutdown waits for replies that are outstanding.
@@ -73,8 +72,7 @@ impl Shard {
             return;
         };
         let over = self.now.monotonic >= until;
-        let drained =
-            self.sessions.iter().flatten().next().is_none() && self.transactions.is_empty();
+        let drained = self.sessions.iter().flatten().next().is_none() && !self.expects_messages();
         if (drained || over) && !said_goodbye {
             self.shutdown = Shutdown::Draining {
                 until,
@@ -84,9 +82,10 @@ impl Shard {
             for other in self.other_shards() {
                 self.send(other, Message::Goodbye);
             }
-        } else if over
-            || (said_goodbye && others_left == 0 && self.outboxes.iter().all(VecDeque::is_empty))
-        {
+        } else if over || (said_goodbye && others_left == 0 && self.outbox.receivers().is_empty()) {
+            if self.has_joined() {
+                self.stop_admitting();
+            }
             if !self.is_log_settled(until) {
                 self.next_cron = self.now.monotonic + Duration::from_millis(1);
                 return;

@@ -3,6 +3,7 @@
 
 use super::*;
 use crate::host::Door;
+use crate::host::Peer;
 use crate::replication::ReplicationConfig;
 use kevy_proto::slot::slot_of;
 use kevy_proto::time::UnixMillis;
@@ -15,6 +16,7 @@ mod blocking_tests;
 mod digest_tests;
 mod gather_tests;
 mod hold_tests;
+mod limit_tests;
 mod multi_tests;
 mod queue_tests;
 mod reload_tests;
@@ -38,6 +40,8 @@ impl Process {
     pub(super) fn new(shards: u16, seed: u64) -> Self {
         let mut settings = Settings::default();
         settings.server.threads = shards;
+        // With an odd seed pipelines are dispatched.
+        settings.server.accept_shards = (seed % 2 == 1).then_some(1);
         let settings = Arc::new(settings);
         let config = |id| ShardConfig {
             id: ShardId(id),
@@ -50,12 +54,14 @@ impl Process {
             election: None,
             scopes: None,
         };
-        Self {
+        let mut process = Self {
             shards: (0..shards).map(|id| Shard::new(config(id))).collect(),
             queues: Map::new(),
             received: Map::new(),
             rng: Rng::from_seed(seed),
-        }
+        };
+        process.settle();
+        process
     }
 
     pub(super) fn connect(&mut self, shard: u16, slot: u32, door: Door) -> Client {
@@ -77,6 +83,7 @@ impl Process {
     /// Carries one message, or output of one shard; false if there is none.
     pub(super) fn step(&mut self) -> bool {
         for (from, shard) in self.shards.iter_mut().enumerate() {
+            shard.replicate();
             for to in 0..shard.shards() {
                 while let Some(message) = shard.poll_message(ShardId(to)) {
                     self.queues
@@ -129,10 +136,16 @@ impl Process {
 
     pub(super) fn assert_nothing_is_left(&self) {
         for shard in &self.shards {
-            assert!(shard.locks.is_empty() && shard.held.is_empty() && shard.waiting.is_empty());
-            assert!(shard.transactions.is_empty() && shard.meeting.is_empty());
-            assert_eq!(shard.unanswered, 0);
+            assert!(shard.latches.held().is_empty() && !shard.latches.has_permit());
+            assert_eq!(shard.claims(), 0);
+            assert!(!shard.expects_messages());
         }
+    }
+}
+
+impl Shard {
+    pub(super) fn look<R>(&self, look: impl FnOnce(&crate::store::Store) -> R) -> R {
+        self.latches.inspect(self.id, look).expect("it has joined")
     }
 }
 
@@ -146,7 +159,7 @@ pub(super) fn key_on(prefix: &str, shard: u16, shards: u16) -> String {
 }
 
 #[test]
-fn a_request_runs_on_the_owner_of_its_key() {
+fn a_key_is_kept_in_the_store_of_its_owner() {
     let mut process = Process::new(4, 1);
     let client = process.connect(0, 0, Door::Main);
     for shard in 0..4 {
@@ -159,7 +172,10 @@ fn a_request_runs_on_the_owner_of_its_key() {
             process.ask(client, &format!("GET {key}")),
             format!("$2\r\nv{shard}\r\n")
         );
-        assert_eq!(process.shards[usize::from(shard)].keyspace.len(), 1);
+        assert_eq!(
+            process.shards[usize::from(shard)].look(|store| store.keyspace.len()),
+            1
+        );
     }
     process.assert_nothing_is_left();
 }
@@ -314,8 +330,7 @@ fn a_command_that_finds_no_memory_on_one_shard_changes_nothing_on_any() {
     process.assert_nothing_is_left();
 }
 
-/// Both keys have one deadline. It passes on the other shard, by its own clock and by another reader's, after the transaction
-/// has taken its locks and before it reads.
+/// Both keys have one deadline. It passes by the clock of the other shard alone.
 #[test]
 fn keys_of_one_deadline_are_seen_or_missed_together() {
     for meddler in ["active expiry", "another reader"] {
@@ -331,40 +346,25 @@ fn keys_of_one_deadline_are_seen_or_missed_together() {
             client,
             &format!("MSET {a} 1 {b} 2\r\nPEXPIREAT {a} 1000\r\nPEXPIREAT {b} 1000"),
         );
-        process.send(client, format!("MGET {a} {b}\r\n").as_bytes());
-        while process.shards[1].held.is_empty() {
-            assert!(process.step());
-        }
+        let both = format!("MGET {a} {b}");
+        assert_eq!(process.ask(client, &both), "*2\r\n$1\r\n1\r\n$1\r\n2\r\n");
         process.shards[1].handle_time(at(2000));
         if meddler == "another reader" {
             process.send(other, format!("GET {b}\r\n").as_bytes());
         }
         process.settle();
         assert_eq!(
-            process.received.remove(&client).unwrap(),
-            b"*2\r\n$1\r\n1\r\n$1\r\n2\r\n",
+            process.ask(client, &both),
+            "*2\r\n$-1\r\n$-1\r\n",
             "{meddler}"
         );
         assert_eq!(
-            process.shards[1].keyspace.len(),
+            process.shards[1].look(|store| store.keyspace.len()),
             0,
-            "{meddler}: the key goes once the lock is gone"
+            "{meddler}"
         );
         process.assert_nothing_is_left();
     }
-}
-
-#[test]
-fn a_client_that_does_not_read_is_closed_at_the_limit() {
-    let mut process = Process::new(1, 10);
-    let client = process.connect(0, 0, Door::Main);
-    process.ask(
-        client,
-        "CONFIG SET client-output-buffer-limit \"normal 20000 0 0\"",
-    );
-    process.ask(client, &format!("SET k {}", "x".repeat(10_000)));
-    process.send(client, b"GET k\r\nGET k\r\nGET k\r\n");
-    assert_eq!(process.shards[0].poll_close(), Some(client.1));
 }
 
 #[test]
@@ -378,6 +378,7 @@ fn a_client_that_goes_away_leaves_nothing_behind() {
     );
     process.shards[0].handle_disconnected(client.1);
     process.shards[0].handle_disconnected(client.1);
+    process.settle();
     assert_eq!(process.shards[0].poll_close(), Some(client.1));
     // Another one at the same place gets none of its replies.
     let other = process.connect(0, 0, Door::Main);
@@ -425,7 +426,7 @@ fn too_many_clients_are_told_so() {
 
 #[test]
 fn a_shutdown_sends_outstanding_replies_first() {
-    let mut process = Process::new(2, 8);
+    let mut process = Process::new(2, 9);
     let [a, b] = [key_on("a", 0, 2), key_on("b", 1, 2)];
     let client = process.connect(0, 0, Door::Main);
     process.send(

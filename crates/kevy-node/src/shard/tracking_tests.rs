@@ -50,7 +50,12 @@ fn whoever_has_read_a_key_hears_of_its_change_once() {
     process.ask(reader, &format!("GET {a}\r\nCLIENT TRACKING OFF"));
     process.ask(writer, &format!("SET {a} 1"));
     assert_eq!(taken(&mut process, reader), "");
-    assert!(process.shards.iter().all(|shard| shard.tracking.is_idle()));
+    assert!(
+        process
+            .shards
+            .iter()
+            .all(|shard| shard.look(|store| store.tracking.is_idle()))
+    );
     process.assert_nothing_is_left();
 }
 
@@ -66,7 +71,10 @@ fn listeners_hear_of_prefixes_wherever_the_keys_are() {
         process.ask(writer, &format!("SET {other} 1"));
         process.ask(writer, &format!("SET {user} 1"));
         assert_eq!(taken(&mut process, listener), invalidate(&[&user]));
-        assert_eq!(process.shards[usize::from(shard)].tracking.prefixes(), 2);
+        assert_eq!(
+            process.shards[usize::from(shard)].look(|store| store.tracking.prefixes()),
+            2
+        );
     }
     process.ask(writer, "CLIENT TRACKING ON BCAST NOLOOP");
     process.ask(writer, "SET mine 1");
@@ -77,7 +85,12 @@ fn listeners_hear_of_prefixes_wherever_the_keys_are() {
         process.shards[usize::from(client.0)].handle_disconnected(client.1);
     }
     process.settle();
-    assert!(process.shards.iter().all(|shard| shard.tracking.is_idle()));
+    assert!(
+        process
+            .shards
+            .iter()
+            .all(|shard| shard.look(|store| store.tracking.is_idle()))
+    );
 }
 
 #[test]
@@ -141,7 +154,11 @@ fn the_table_gives_keys_up_with_word_to_their_readers() {
         process.settle();
         heard += &taken(&mut process, reader);
     }
-    let kept: usize = process.shards.iter().map(|s| s.tracking.keys()).sum();
+    let kept: usize = process
+        .shards
+        .iter()
+        .map(|s| s.look(|store| store.tracking.keys()))
+        .sum();
     assert_eq!(kept, 10);
     assert_eq!(heard.matches("invalidate").count(), 90);
     configure(&mut process, "tracking-table-max-keys", "2");
@@ -162,7 +179,7 @@ fn what_expires_or_is_evicted_is_forgotten_even_by_its_own_writer() {
     process.ask(reader, &format!("SET {key} 1 PX 100\r\nGET {key}"));
     for shard in &mut process.shards {
         // Time passes, but the cron does not see to expiry before the key is asked for.
-        shard.now.unix = UnixMillis(5000);
+        shard.shared.clock.note(shard.now.unix, UnixMillis(5000));
     }
     process.send(reader, format!("GET {key}\r\n").as_bytes());
     process.settle();
@@ -172,7 +189,8 @@ fn what_expires_or_is_evicted_is_forgotten_even_by_its_own_writer() {
     );
     process.ask(reader, &format!("SET {key} 1\r\nGET {key}"));
     configure(&mut process, "maxmemory-policy", "allkeys-random");
-    configure(&mut process, "maxmemory", "2");
+    let room = size_of::<crate::store::Store>() + 1;
+    configure(&mut process, "maxmemory", &room.to_string());
     let evicted = process.ask(reader, &format!("SET {key} 2"));
     assert_eq!(evicted, invalidate(&[&key]) + "+OK\r\n");
 }

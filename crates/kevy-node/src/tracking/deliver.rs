@@ -7,7 +7,7 @@ use crate::message::Message;
 use crate::session::{Session, State};
 use crate::shard::Shard;
 use bytes::{Bytes, BytesMut};
-use kevy_proto::ids::{ConnectionId, ShardId};
+use kevy_proto::ids::ConnectionId;
 use kevy_proto::resp::{Encoder, RespVersion};
 
 /// The channel of RESP2 connections that others are redirected to.
@@ -15,30 +15,28 @@ const CHANNEL: &[u8] = b"__redis__:invalidate";
 
 impl Shard {
     /// Another shard, or this one, has changed keys that sessions of ours may have read.
-    pub(crate) fn take_invalidations(&mut self, from: ShardId, invalidations: Vec<Invalidation>) {
-        for invalidation in invalidations {
-            match invalidation {
-                Invalidation::Key {
-                    key,
-                    readers,
-                    cause,
-                } => {
-                    // Who listens for prefixes by now does not hear of what it read before.
-                    for reader in readers {
-                        if self.listens_for_prefixes(reader) {
-                            continue;
-                        }
-                        let keys = vec![(key.clone(), cause)];
-                        self.tell_changed(reader, keys);
+    pub(crate) fn take_invalidation(&mut self, invalidation: Invalidation) {
+        match invalidation {
+            Invalidation::Key {
+                key,
+                readers,
+                cause,
+            } => {
+                // Who listens for prefixes by now does not hear of what it read before.
+                for reader in readers {
+                    if self.listens_for_prefixes(reader) {
+                        continue;
                     }
+                    let keys = vec![(key.clone(), cause)];
+                    self.tell_changed(reader, keys);
                 }
-                Invalidation::Broadcast { listener, keys } => self.tell_changed(listener, keys),
-                Invalidation::Redirected { from, to, keys } => {
-                    self.tell_in_place(from, to, keys.as_deref());
-                }
-                Invalidation::RedirectionBroken(connection) => self.note_broken(connection),
-                Invalidation::Everything => self.count_flush(from),
             }
+            Invalidation::Broadcast { listener, keys } => self.tell_changed(listener, keys),
+            Invalidation::Redirected { from, to, keys } => {
+                self.tell_in_place(from, to, keys.as_deref());
+            }
+            Invalidation::RedirectionBroken(connection) => self.note_broken(connection),
+            Invalidation::Everything => self.invalidate_everything(),
         }
     }
 
@@ -89,6 +87,9 @@ impl Shard {
             Some(to) => {
                 let shard = to.shard(self.shards());
                 let from = connection;
+                if shard == self.id {
+                    return self.tell_in_place(from, to, keys.as_deref());
+                }
                 let redirected = Invalidation::Redirected { from, to, keys };
                 self.send(shard, Message::Invalidate(vec![redirected]));
             }
@@ -157,7 +158,7 @@ impl Shard {
         });
     }
 
-    fn push_message(
+    pub(crate) fn push_message(
         &mut self,
         connection: ConnectionId,
         encode: impl FnOnce(&Session, &mut BytesMut),
@@ -172,8 +173,7 @@ impl Shard {
         encode(session, &mut message);
         session.replies.push_out_of_band(&message);
         let slot = session.slot;
-        self.announce_output(slot);
-        self.close_above_hard_limit(slot);
+        self.note_delivery(slot);
     }
 
     /// The session of a connection of ours, if it is still there.

@@ -17,10 +17,10 @@ pub(super) fn memory(shard: &Shard, total: &Total) -> String {
     let resident = usage.resident_bytes;
     let server = &shard.settings.server;
     let plain = |bytes: u64| bytes.to_string();
-    // Each shard has a Lua of its own, and all scripts.
-    let scripting = shard.scripting.report();
+    // Each shard has a Lua of its own; the texts of scripts are shared.
+    let scripting = shard.scripting_report();
     let lua = total.sum(|s| s.scripting.lua_bytes as u64);
-    let scripts = total.sum(|s| s.scripting.script_bytes as u64);
+    let scripts = scripting.script_bytes as u64;
     let functions = total.sum(|s| s.scripting.function_bytes as u64);
     let used_fields = [
         ("used_memory", plain(used)),

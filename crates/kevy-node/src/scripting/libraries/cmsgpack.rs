@@ -2,6 +2,7 @@
 
 use super::super::raised::Raised;
 use super::Arguments;
+use crate::scripting::sandbox::unmetered;
 use mlua::{Lua, MultiValue, Table, Value};
 
 /// How deep tables are packed; what is deeper becomes nil.
@@ -173,7 +174,7 @@ fn unpack(lua: &Lua, data: &[u8], limit: Option<i64>, offset: i64) -> mlua::Resu
         if values.len() >= MAX_RESULTS {
             return Err(Raised::located(lua, "too many results to unpack"));
         }
-        values.push(reader.value(0)?);
+        values.push(unmetered(lua, data.len(), || reader.value(0))?);
     }
     if limit.is_some() {
         let next = if reader.at < data.len() {

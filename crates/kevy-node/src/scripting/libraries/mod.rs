@@ -9,7 +9,7 @@ mod struct_;
 
 pub(crate) use cjson::JsonOptions;
 pub(crate) use random::Random;
-pub(crate) use sha1::sha1_hex;
+pub(crate) use sha1::{sha1_digits, sha1_hex};
 
 use super::raised::{Raised, type_name};
 use mlua::{Lua, MultiValue, Table, Value};

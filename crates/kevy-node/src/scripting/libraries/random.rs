@@ -3,9 +3,9 @@
 
 use super::super::raised::Raised;
 use super::Arguments;
+use crossbeam_utils::atomic::AtomicCell;
 use mlua::{Function, Lua, MultiValue};
-use std::cell::Cell;
-use std::rc::Rc;
+use std::sync::Arc;
 
 const MULTIPLIER: u64 = 0x5_deec_e66d;
 const INCREMENT: u64 = 0xb;
@@ -15,23 +15,23 @@ const LARGEST: i32 = i32::MAX;
 
 /// The generator that all scripts of a shard draw from.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Random(Rc<Cell<u64>>);
+pub(crate) struct Random(Arc<AtomicCell<u64>>);
 
 impl Random {
     /// Begins anew, as `srand48` does.
     pub(crate) fn seed(&self, seed: i32) {
-        self.0.set(u64::from(seed.cast_unsigned()) << 16 | 0x330e);
+        self.0.store(u64::from(seed.cast_unsigned()) << 16 | 0x330e);
     }
 
     /// A number below 2^31, as `lrand48` gives it.
     fn draw(&self) -> i32 {
         let next = self
             .0
-            .get()
+            .load()
             .wrapping_mul(MULTIPLIER)
             .wrapping_add(INCREMENT)
             & MASK;
-        self.0.set(next);
+        self.0.store(next);
         (next >> 17) as i32
     }
 

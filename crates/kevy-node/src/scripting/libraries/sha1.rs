@@ -1,73 +1,19 @@
-//! SHA-1 (FIPS 180-4), which names scripts.
+//! SHA-1, by which scripts are named.
 
-/// The digest of `bytes`.
-pub(crate) fn sha1(bytes: &[u8]) -> [u8; 20] {
-    let mut state: [u32; 5] = [
-        0x6745_2301,
-        0xefcd_ab89,
-        0x98ba_dcfe,
-        0x1032_5476,
-        0xc3d2_e1f0,
-    ];
-    let blocks = bytes.chunks_exact(64);
-    let mut last = blocks.remainder().to_vec();
-    blocks.for_each(|block| compress(&mut state, block));
-    last.push(0x80);
-    while last.len() % 64 != 56 {
-        last.push(0);
-    }
-    last.extend_from_slice(&(bytes.len() as u64 * 8).to_be_bytes());
-    last.chunks_exact(64)
-        .for_each(|block| compress(&mut state, block));
-    let mut digest = [0; 20];
-    for (bytes, word) in digest.chunks_exact_mut(4).zip(state) {
-        bytes.copy_from_slice(&word.to_be_bytes());
-    }
-    digest
+use sha1::{Digest, Sha1};
+
+/// The digest of `bytes` in lower-case hexadecimal digits.
+pub(crate) fn sha1_digits(bytes: &[u8]) -> [u8; 40] {
+    let digest = Sha1::digest(bytes);
+    std::array::from_fn(|at| {
+        let shift = if at % 2 == 0 { 4 } else { 0 };
+        b"0123456789abcdef"[usize::from(digest[at / 2] >> shift & 0xf)]
+    })
 }
 
-/// The digest as 40 hexadecimal digits.
+/// As [`sha1_digits`], as text.
 pub(crate) fn sha1_hex(bytes: &[u8]) -> String {
-    let digit = |nibble: u8| char::from_digit(u32::from(nibble), 16).unwrap_or('0');
-    sha1(bytes)
-        .into_iter()
-        .flat_map(|byte| [digit(byte >> 4), digit(byte & 15)])
-        .collect()
-}
-
-#[expect(
-    clippy::many_single_char_names,
-    reason = "the standard's own names of its variables"
-)]
-fn compress(state: &mut [u32; 5], block: &[u8]) {
-    let mut words = [0u32; 80];
-    for (word, bytes) in words.iter_mut().zip(block.chunks_exact(4)) {
-        *word = bytes
-            .iter()
-            .fold(0, |word, byte| word << 8 | u32::from(*byte));
-    }
-    for i in 16..80 {
-        words[i] = (words[i - 3] ^ words[i - 8] ^ words[i - 14] ^ words[i - 16]).rotate_left(1);
-    }
-    let [mut a, mut b, mut c, mut d, mut e] = *state;
-    for (i, word) in words.into_iter().enumerate() {
-        let (f, k) = match i {
-            0..20 => ((b & c) | (!b & d), 0x5a82_7999),
-            20..40 => (b ^ c ^ d, 0x6ed9_eba1),
-            40..60 => ((b & c) | (b & d) | (c & d), 0x8f1b_bcdc),
-            _ => (b ^ c ^ d, 0xca62_c1d6),
-        };
-        let next = a
-            .rotate_left(5)
-            .wrapping_add(f)
-            .wrapping_add(e)
-            .wrapping_add(k)
-            .wrapping_add(word);
-        (a, b, c, d, e) = (next, a, b.rotate_left(30), c, d);
-    }
-    for (word, add) in state.iter_mut().zip([a, b, c, d, e]) {
-        *word = word.wrapping_add(add);
-    }
+    sha1_digits(bytes).into_iter().map(char::from).collect()
 }
 
 #[cfg(test)]

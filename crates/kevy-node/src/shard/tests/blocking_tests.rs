@@ -22,8 +22,10 @@ impl Process {
     pub(super) fn assert_nobody_waits(&self) {
         self.assert_nothing_is_left();
         for shard in &self.shards {
-            assert!(shard.blocking.waiters.is_idle() && shard.blocking.deadline().is_none());
-            assert!(!shard.effects.wanted());
+            assert!(
+                shard.look(|store| store.waiters.is_empty()) && shard.blocking_deadline().is_none()
+            );
+            assert!(!shard.look(crate::store::Store::is_observed));
         }
     }
 

@@ -74,9 +74,15 @@ fn weights_are_seen_at_one_moment() {
         let client = process.connect(0, 0, Door::Main);
         let other = process.connect(2, 0, Door::Main);
         process.ask(client, "RPUSH list a b\r\nMSET wa 1 wb 2");
-        process.send(client, b"SORT list BY w*\r\n");
         // Between the two lies only the change of both weights.
-        process.send(other, b"MSET wa 4 wb 3\r\nMSET wa 5 wb 6\r\n");
+        let mut requests = vec![
+            (other, &b"MSET wa 4 wb 3\r\n"[..]),
+            (other, b"MSET wa 5 wb 6\r\n"),
+        ];
+        requests.insert(seed as usize % 3, (client, b"SORT list BY w*\r\n"));
+        for (sender, request) in requests {
+            process.send(sender, request);
+        }
         process.settle();
         let reply = process.received.remove(&client).expect("a reply");
         let reply = String::from_utf8(reply).expect("text");

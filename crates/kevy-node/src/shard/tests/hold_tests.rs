@@ -35,8 +35,6 @@ fn everywhere(test: impl Fn(&mut Process, Client, Client, Client, u16)) {
                 test(&mut process, pusher, first, second, owner);
                 process.settle();
                 process.assert_nobody_waits();
-                let left = |shard: &Shard| !shard.blocking.concluding_is_empty();
-                assert!(!process.shards.iter().any(left));
             }
         }
     }
@@ -72,6 +70,12 @@ fn nobody_is_blocked_any_more_when_the_reply_is_there() {
             process.ask(first, &format!("BLPOP {k} 0"));
             assert!(is_blocked(process, first));
             ask_only(process, pusher, &request, &reply);
+            assert!(
+                process
+                    .ask(pusher, "INFO clients")
+                    .contains("blocked_clients:0"),
+                "{request}"
+            );
             assert!(!is_blocked(process, first), "{request}");
             process.settle();
             process.received.clear();

@@ -5,7 +5,7 @@ use super::*;
 impl Process {
     fn assert_nothing_is_watched(&self) {
         for shard in &self.shards {
-            assert!(shard.watches.is_empty() && !shard.effects.wanted());
+            assert!(!shard.look(crate::store::Store::is_observed));
         }
     }
 
@@ -133,8 +133,10 @@ fn memory_that_runs_out_is_noticed_before_anything_runs() {
     let [a, b] = [key_on("a", 0, 2), key_on("b", 1, 2)];
     let filler = "x".repeat(10_000);
     process.ask(client, &format!("SET {b} {filler}"));
-    process.ask(client, "CONFIG SET maxmemory 8000");
-    let reply = process.ask(client, &format!("MULTI\r\nSET {a} 1\r\nSET {b} 1\r\nEXEC"));
+    let mut reply = process.ask(client, &format!("MULTI\r\nSET {a} 1\r\nSET {b} 1"));
+    let operator = process.connect(0, 1, Door::Main);
+    process.ask(operator, "CONFIG SET maxmemory 8000");
+    reply += &process.ask(client, "EXEC");
     assert_eq!(
         reply,
         "+OK\r\n+QUEUED\r\n+QUEUED\r\n-EXECABORT Transaction discarded because of: OOM command not allowed when used \
@@ -338,7 +340,7 @@ fn a_watched_key_that_has_expired_has_changed() {
 fn too_many_watched_keys_are_refused() {
     let mut process = Process::new(1, 27);
     let client = process.connect(0, 0, Door::Main);
-    for n in 0..crate::watch::WATCHED_KEYS_PER_CONNECTION {
+    for n in 0..crate::store::WATCHED_KEYS_PER_CONNECTION {
         assert_eq!(
             process.ask(client, &format!("WATCH k{n}")),
             "+OK\r\n",
@@ -426,4 +428,18 @@ fn how_a_value_is_stored_is_no_change_to_who_watches_it() {
         assert_eq!(process.ask(client, changed), replies);
         process.assert_nothing_is_left();
     }
+}
+
+#[test]
+fn administrative_commands_take_effect_at_their_place() {
+    let mut process = Process::new(3, 2);
+    let client = process.connect(1, 0, Door::Main);
+    let replies = process.ask(client, "MULTI\r\nDEBUG POPULATE 100\r\nCONFIG RESETSTAT\r\nGET key:1\r\nINFO keyspace\r\nFLUSHALL\r\nEXEC");
+    assert!(replies.contains("db0:keys=100,"), "{replies}");
+    assert_eq!(process.ask(client, "DBSIZE"), ":0\r\n");
+    assert!(
+        process
+            .ask(client, "INFO stats")
+            .contains("keyspace_hits:1\r\n")
+    );
 }

@@ -19,9 +19,13 @@ fn push(kind: u64, a: &str, b: &str, one: u64) -> String {
 #[test]
 fn nothing_is_lost_and_nothing_is_delivered_twice() {
     let (mut offers, mut in_order) = (0, 0);
-    for seed in 0..300 {
+    for seed in 0..400 {
         let shards = 1 + (seed % 4) as u16;
         let mut process = Process::new(shards, 1000 + seed);
+        for shard in &mut process.shards {
+            let mut rng = Rng::from_seed(seed);
+            shard.inject(Injection::new(None, move |_| rng.below(4) == 0));
+        }
         let keys: Vec<String> = (0..4)
             .map(|n| key_on(&format!("q{n}-"), n % shards, shards))
             .collect();

@@ -17,7 +17,7 @@ fn nothing_is_left_of_a_client_that_waits_for_replicas_and_leaves() {
             let client = primary.process.connect(shards - 1, slot, Door::Main);
             assert_eq!(primary.ask(client, "SET key value"), "+OK\r\n");
             assert_eq!(primary.ask(client, wait), "", "there is no replica");
-            let waits = |shard: &Shard| !shard.transactions.is_empty();
+            let waits = |shard: &Shard| shard.open_questions() > 0;
             assert!(primary.process.shards.iter().any(waits));
             primary.process.shards[usize::from(client.0)].handle_disconnected(client.1);
             primary.run();
@@ -26,7 +26,7 @@ fn nothing_is_left_of_a_client_that_waits_for_replicas_and_leaves() {
     }
 }
 
-/// A write that waited for locks on its shard was overtaken by the `WAIT` behind it, which then counted replicas that did not have it.
+/// A write may still be in the log buffer of another shard when that shard is asked how far its stream is.
 #[test]
 fn who_waits_for_replicas_waits_for_what_it_wrote_before() {
     let mut settings = Settings::default();
@@ -34,13 +34,7 @@ fn who_waits_for_replicas_waits_for_what_it_wrote_before() {
     let disk = MemoryDisk::default();
     let mut primary = Durable::start_with(settings, 2, AppendFsync::Everysec, disk, 1);
     let client = primary.process.connect(1, 0, Door::Main);
-    let write = format!("SET {} value\r\nWAIT 1 1\r\n", key_on("k", 0, 2));
-    primary.process.send(client, write.as_bytes());
-    let asks = |process: &mut Process| {
-        let session = process.shards[1].session(client.1);
-        session.expect("it is there").held_question.is_none()
-    };
-    assert!(!asks(&mut primary.process), "the write is not answered");
-    primary.run();
-    assert!(asks(&mut primary.process));
+    let write = format!("SET {} value\r\nREPL.TOKEN", key_on("k", 0, 2));
+    let replies = primary.ask(client, &write);
+    assert!(replies.ends_with(":1,0\r\n"), "{replies}");
 }

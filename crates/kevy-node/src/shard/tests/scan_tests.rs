@@ -89,7 +89,7 @@ fn a_refusal_and_a_reply_that_nobody_wants_are_as_ever() {
 }
 
 #[test]
-fn a_step_ends_before_a_shard_that_is_locked() {
+fn a_step_waits_for_a_store_that_is_closed() {
     let mut process = Process::new(3, 8);
     let client = process.connect(0, 0, Door::Main);
     let keys = fill(&mut process, client, 2);
@@ -107,17 +107,15 @@ fn a_step_ends_before_a_shard_that_is_locked() {
         asker: Asker::default(),
         take: RequestBuffer::new(),
     };
-    process.shards[1].lock(ShardId(2), lock);
-    let (cursor, names) = page(&process.ask(client, "SCAN 0"));
-    assert_eq!((cursor.as_str(), names.len()), ("1", 2));
-    process.send(client, b"SCAN 1\r\n");
+    process.shards[1].handle_message(ShardId(2), Message::Lock(Box::new(lock)));
+    process.send(client, b"SCAN 0\r\n");
     process.settle();
     assert_eq!(process.received.remove(&client), None, "it waits");
-    process.shards[1].release_held(transaction);
+    process.shards[1].handle_message(ShardId(2), Message::Release(transaction));
     process.settle();
     let reply = process.received.remove(&client).expect("it has run");
     let (cursor, more) = page(std::str::from_utf8(&reply).expect("text"));
-    let mut met: BTreeSet<String> = names.into_iter().chain(more).collect();
+    let mut met: BTreeSet<String> = more.into_iter().collect();
     if cursor != "0" {
         met.extend(page(&process.ask(client, &format!("SCAN {cursor}"))).1);
     }

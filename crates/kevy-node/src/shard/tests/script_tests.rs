@@ -71,7 +71,7 @@ fn a_script_that_declares_nothing_may_have_everything() {
 }
 
 #[test]
-fn a_script_with_undeclared_keys_is_remembered_by_all_shards() {
+fn a_script_with_undeclared_keys_is_right_on_its_first_run() {
     let mut process = Process::new(4, 3);
     let clients: Vec<Client> = (0..4)
         .map(|shard| process.connect(shard, 0, Door::Main))
@@ -79,11 +79,7 @@ fn a_script_with_undeclared_keys_is_remembered_by_all_shards() {
     let keys: Vec<String> = (0..4).map(|shard| key_on("k", shard, 4)).collect();
     let script = "redis.call('set', KEYS[1], 1) return redis.call('incr', ARGV[1])";
     let request = eval(script, &keys[..1], &[&keys[2]]);
-    let refused = process.ask(clients[0], &request);
-    assert!(
-        refused.starts_with("-ERR Script attempted to access a non local key"),
-        "{refused}"
-    );
+
     for (count, client) in clients.into_iter().enumerate() {
         assert_eq!(process.ask(client, &request), format!(":{}\r\n", count + 1));
     }
@@ -125,4 +121,17 @@ fn libraries_are_on_every_shard() {
     let gone = process.ask(client, "FCALL f 1 k");
     assert_eq!(gone, "-ERR Function not found\r\n");
     process.assert_nothing_is_left();
+}
+
+#[test]
+fn the_variables_of_a_library_are_the_same_on_every_shard_until_it_is_replaced() {
+    let mut process = Process::new(4, 6);
+    let clients = [0, 1, 2, 3].map(|shard| process.connect(shard, 0, Door::Main));
+    let library = "#!lua name=lib\\nlocal n = 0 redis.register_function('f', function() n = n + 1 return n end)";
+    for loader in clients {
+        process.ask(loader, &format!("FUNCTION LOAD REPLACE \"{library}\""));
+        for (count, client) in (1..).zip(clients) {
+            assert_eq!(process.ask(client, "FCALL f 0"), format!(":{count}\r\n"));
+        }
+    }
 }

@@ -7,9 +7,10 @@ mod encode;
 
 use super::super::raised::Raised;
 use super::Arguments;
+use crate::scripting::sandbox::unmetered;
 use mlua::{LightUserData, Lua, MultiValue, Table, Value};
-use std::cell::RefCell;
-use std::rc::Rc;
+use parking_lot::Mutex;
+use std::sync::Arc;
 
 /// Most digits of a number.
 const MAX_PRECISION: i32 = 14;
@@ -54,7 +55,7 @@ impl Default for Options {
 }
 
 /// The options in force, as functions of one table share them.
-type Shared = Rc<RefCell<Options>>;
+type Shared = Arc<Mutex<Options>>;
 
 /// The options of the library that all scripts of a shard share.
 #[derive(Debug)]
@@ -63,7 +64,7 @@ pub(crate) struct JsonOptions(Shared);
 impl JsonOptions {
     /// Forgets what a script has configured.
     pub(crate) fn reset(&self) {
-        *self.0.borrow_mut() = Options::default();
+        *self.0.lock() = Options::default();
     }
 }
 
@@ -81,7 +82,7 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<(Table, JsonOptions)> {
         if values.len() != 1 {
             return Err(Raised::argument(lua, 1, "encode", "expected 1 argument"));
         }
-        let options = *shared.borrow();
+        let options = *shared.lock();
         let value = values.into_iter().next().unwrap_or(Value::Nil);
         let json = encode::encode(lua, &options, &value)?;
         lua.create_string(&json)
@@ -92,9 +93,9 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<(Table, JsonOptions)> {
         if values.len() != 1 {
             return Err(Raised::argument(lua, 1, "decode", "expected 1 argument"));
         }
-        let options = *shared.borrow();
+        let options = *shared.lock();
         let json = Arguments::new(lua, "decode", values).bytes()?;
-        decode::decode(lua, &options, &json)
+        unmetered(lua, json.len(), || decode::decode(lua, &options, &json))
     };
     library.raw_set("decode", lua.create_function(decode)?)?;
     library.raw_set(
@@ -119,9 +120,9 @@ fn add(
 ) -> mlua::Result<()> {
     let shared = options.clone();
     let function = lua.create_function(move |lua, values: MultiValue| {
-        let mut changed = *shared.borrow();
+        let mut changed = *shared.lock();
         let results = run(&mut changed, &mut Arguments::new(lua, name, values))?;
-        *shared.borrow_mut() = changed;
+        *shared.lock() = changed;
         Ok(results)
     })?;
     library.raw_set(name, function)

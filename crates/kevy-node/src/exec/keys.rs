@@ -1,0 +1,393 @@
+//! Runs a command of the engine on the stores of its keys, within a unit.
+
+use super::Mutation;
+use super::join::{Part, body, join, number};
+use crate::host::Door;
+use crate::route::is_whole;
+use crate::session::Session;
+use crate::shard::Shard;
+use crate::stats::Failure;
+use bytes::BytesMut;
+use kevy_engine::commands::{sort_follows_patterns, sort_reach};
+use kevy_engine::keyspace::ExpiryMode;
+use kevy_engine::{Command, Context, Wait};
+use kevy_proto::command::{Flags, Join, Keys, Placement};
+use kevy_proto::ids::ShardId;
+use kevy_proto::resp::{Args, Encoder, ErrorReply, RequestBuffer, RespVersion, Span};
+use kevy_proto::slot::slot_of;
+
+/// Which stores a command needs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Reach {
+    One(ShardId),
+    /// Those of its keys.
+    Several,
+    /// Its arguments do not tell.
+    #[default]
+    Any,
+}
+
+/// Where the keys of the next command are.
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    reach: Reach,
+    /// The position of each key, and its store. Empty in a process of one shard.
+    keys: Vec<(usize, ShardId)>,
+    /// Buffers, kept for their memory.
+    positions: Vec<usize>,
+    spans: Vec<Span>,
+    reply: BytesMut,
+}
+
+impl Plan {
+    pub(super) fn keys(&self) -> &[(usize, ShardId)] {
+        &self.keys
+    }
+
+    pub(super) fn stores(&self) -> impl Iterator<Item = ShardId> {
+        self.keys.iter().map(|(_, id)| *id)
+    }
+}
+
+/// A command to run, and the protocol of its reply.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Call<'a> {
+    pub(super) command: &'static Command,
+    pub(super) args: Args<'a>,
+    pub(super) version: RespVersion,
+}
+
+/// What a blocking command waits for if it found nothing, or the error that it has replied.
+pub(super) type Ran = Result<Option<Box<Wait>>, ErrorReply>;
+
+/// Whether it is a `SORT` that looks at keys which it does not name.
+pub(super) fn follows_patterns(command: &Command, args: Args<'_>) -> bool {
+    command.flags.contains(Flags::MOVABLEKEYS) && sort_follows_patterns(args)
+}
+
+impl Shard {
+    /// Finds the stores of a command's keys.
+    #[inline]
+    pub(super) fn plan(&mut self, command: &Command, args: Args<'_>) -> Reach {
+        self.exec.plan.reach = if self.shards() == 1 {
+            Reach::One(self.id)
+        } else {
+            self.locate(command, args)
+        };
+        self.exec.plan.reach
+    }
+
+    fn locate(&mut self, command: &Command, args: Args<'_>) -> Reach {
+        let Plan {
+            keys, positions, ..
+        } = &mut self.exec.plan;
+        keys.clear();
+        if let Keys::Range {
+            first: 1, last: 1, ..
+        } = command.keys
+        {
+            keys.push((1, self.map.owner_of_key(args.at(1))));
+        } else if is_whole(command.keys, args) {
+            positions.clear();
+            command.keys.positions(args, positions);
+            keys.extend(
+                positions
+                    .iter()
+                    .map(|at| (*at, self.map.owner_of_key(args.at(*at)))),
+            );
+        }
+        let is_keyless = matches!(
+            command.placement,
+            Placement::EveryShard(_) | Placement::Cursor(_)
+        );
+        match keys.split_first() {
+            _ if is_keyless || follows_patterns(command, args) => Reach::Any,
+            None => Reach::One(self.id),
+            Some(((_, first), rest)) if rest.iter().all(|(_, id)| id == first) => {
+                Reach::One(*first)
+            }
+            Some(_) => Reach::Several,
+        }
+    }
+
+    /// Whether the planned command has one key, and came to the port of a shard that does not own it.
+    #[inline]
+    pub(super) fn is_redirected(&self, session: &Session) -> bool {
+        matches!((session.peer.door, self.exec.plan.keys()), (Door::Shard(door), [(_, owner)]) if door != *owner)
+    }
+
+    /// The reply to a command that [`Shard::is_redirected`].
+    pub(super) fn redirection(&self, session: &Session, args: Args<'_>) -> ErrorReply {
+        let (position, owner) = self.exec.plan.keys[0];
+        ErrorReply::Moved {
+            slot: slot_of(args.at(position)),
+            address: self.shard_address(owner, session),
+        }
+    }
+
+    /// Runs a command of an `EXEC`, a script or a waiter, and appends its reply. Returns what it would wait for.
+    pub(crate) fn run_command(
+        &mut self,
+        command: &'static Command,
+        args: Args<'_>,
+        version: RespVersion,
+        out: &mut BytesMut,
+    ) -> Option<Box<Wait>> {
+        self.plan(command, args);
+        if self.is_mutant(Mutation::HalfRunScript)
+            && self.scripting.is_running()
+            && !self.latches.held().is_empty()
+            && self.exec.plan.stores().any(|id| !self.latches.holds(id))
+        {
+            Encoder::new(out, version).error(&ErrorReply::text("ERR non local key"));
+            return None;
+        }
+        self.run_planned(
+            Call {
+                command,
+                args,
+                version,
+            },
+            out,
+        )
+    }
+
+    /// As [`Shard::run_command`], for the command that was planned last.
+    #[inline]
+    pub(super) fn run_planned(&mut self, call: Call<'_>, out: &mut BytesMut) -> Option<Box<Wait>> {
+        let Call {
+            command,
+            args,
+            version,
+        } = call;
+        if command.flags.contains(Flags::RUNS_SCRIPT) {
+            self.run_script(command, args, version, out);
+            return None;
+        }
+        let ran = match (self.exec.plan.reach, command.placement) {
+            (_, Placement::EveryShard(how)) => self.run_everywhere(call, how, out),
+            (Reach::One(id), _) => self.run_on(id, call, out),
+            (_, Placement::Cursor(_)) => self.run_scan(call, out),
+            (_, Placement::Split(_)) if command.name == "mget" => {
+                self.run_mget(call, out);
+                Ok(None)
+            }
+            (_, Placement::Split(how)) => self.run_key_by_key(call, how, out),
+            (Reach::Several, _) => {
+                let keys = std::mem::take(&mut self.exec.plan.keys);
+                let ran = self.run_together(call, args, &keys, out);
+                self.exec.plan.keys = keys;
+                ran
+            }
+            (Reach::Any, _) => self.run_sort(call, out),
+        };
+        if self.asker.tracks {
+            self.remember_reads(command, args);
+        }
+        ran.unwrap_or_else(|error| {
+            self.stats
+                .count_command_error(self.stopwatch.current, Failure::Failed, &error);
+            None
+        })
+    }
+
+    /// Runs a command whose keys are all in one store.
+    #[inline]
+    pub(super) fn run_on(&mut self, id: ShardId, call: Call<'_>, out: &mut BytesMut) -> Ran {
+        let is_observed = self.latches.get(id).is_observed();
+        self.effects.want(is_observed || self.durability.is_some());
+        let asker = self.asker;
+        let ran = self.call_engine(id, call, out);
+        self.record_effects(id);
+        self.asker = asker;
+        self.depend_on_read(id, call.command, call.args);
+        ran
+    }
+
+    /// Leaves the effects to be recorded, and in `asker` their cause.
+    #[inline]
+    fn call_engine(&mut self, id: ShardId, call: Call<'_>, out: &mut BytesMut) -> Ran {
+        let keyspace = &mut self.latches.get(id).keyspace;
+        let expired_before = keyspace.stats().expired;
+        keyspace.set_touching(!self.exec.unit.no_touch);
+        let mut context = Context {
+            keyspace,
+            reply: Encoder::new(out, call.version),
+            effects: &mut self.effects,
+            now: self.now,
+            wait: None,
+        };
+        let ran = context.run(call.command, call.args);
+        if context.keyspace.stats().expired != expired_before || !call.command.is_write() {
+            // Expiry is not the connection's doing, so it hears of it even under `NOLOOP`.
+            self.asker.connection = None;
+        }
+        ran.map(|()| context.wait)
+    }
+
+    /// `MGET` is frequent enough for a loop of its own, which writes straight to the reply.
+    fn run_mget(&mut self, call: Call<'_>, out: &mut BytesMut) {
+        let keys = std::mem::take(&mut self.exec.plan.keys);
+        let mut reply = Encoder::new(out, call.version);
+        reply.array(keys.len());
+        self.effects.want(true);
+        // Its only effects are those of expiry.
+        let asker = std::mem::take(&mut self.asker);
+        for &(position, id) in &keys {
+            let keyspace = &mut self.latches.get(id).keyspace;
+            keyspace.set_touching(!self.exec.unit.no_touch);
+            let value = keyspace.string(call.args.at(position), self.now, &mut self.effects);
+            reply.bulk_or_null(value.unwrap_or_default());
+            if keyspace.has_events() || !self.effects.is_empty() {
+                self.record_effects(id);
+            }
+        }
+        self.depend_on_all_read(call);
+        self.asker = asker;
+        self.exec.plan.keys = keys;
+    }
+
+    fn depend_on_all_read(&mut self, call: Call<'_>) {
+        for at in 0..self.latches.held().len() {
+            self.depend_on_read(self.latches.held()[at], call.command, call.args);
+        }
+    }
+
+    /// Runs a command whose keys are independent (`MSET`, `DEL`, `EXISTS`) once for each of them.
+    fn run_key_by_key(&mut self, call: Call<'_>, how: Join, out: &mut BytesMut) -> Ran {
+        let mut plan = std::mem::take(&mut self.exec.plan);
+        let Plan {
+            keys, spans, reply, ..
+        } = &mut plan;
+        let (first, step) = (keys[0].0, keys[1].0 - keys[0].0);
+        let (mark, mut sum, mut ran) = (out.len(), 0, Ok(None));
+        if how == Join::ByPosition {
+            Encoder::new(out, call.version).array(keys.len());
+        }
+        for &(position, id) in &*keys {
+            if self.is_mutant(Mutation::PartialWrite) && call.command.is_write() && id != keys[0].1
+            {
+                continue;
+            }
+            let args = call
+                .args
+                .select((0..first).chain(position..position + step), spans);
+            reply.clear();
+            ran = self.run_on(id, Call { args, ..call }, reply);
+            if ran.is_err() {
+                break;
+            } else if how == Join::ByPosition {
+                out.extend_from_slice(body(reply));
+            } else if how == Join::Sum {
+                sum += number(reply);
+            }
+        }
+        if ran.is_err() || how == Join::Same {
+            out.truncate(mark);
+            out.extend_from_slice(reply);
+        } else if how == Join::Sum {
+            Encoder::new(out, call.version).integer(sum);
+        }
+        if reply.capacity() > crate::drive::READ_BUFFER_BYTES {
+            *reply = BytesMut::new();
+        }
+        self.exec.plan = plan;
+        ran
+    }
+
+    /// Runs a command that needs its keys in one keyspace. The store of the first key borrows the other entries, a pointer
+    /// each. `keys` are positions in `names`.
+    fn run_together(
+        &mut self,
+        call: Call<'_>,
+        names: Args<'_>,
+        keys: &[(usize, ShardId)],
+        out: &mut BytesMut,
+    ) -> Ran {
+        let host = keys[0].1;
+        let foreign = || keys.iter().filter(|(_, id)| *id != host);
+        let mut is_observed = self.latches.get(host).is_observed();
+        for &(position, id) in foreign() {
+            is_observed |= self.latches.get(id).is_observed();
+            self.move_entry(names.at(position), id, host);
+        }
+        self.effects.want(is_observed || self.durability.is_some());
+        let mode = self.latches.get(host).keyspace.expiry_mode();
+        if self.refuses_writes() {
+            // The owner of a borrowed entry may be unable to log its expiry.
+            self.latches
+                .get(host)
+                .keyspace
+                .set_expiry_mode(ExpiryMode::Hide);
+        }
+        let asker = self.asker;
+        let ran = self.call_engine(host, call, out);
+        self.latches.get(host).keyspace.set_expiry_mode(mode);
+        for &(position, id) in foreign() {
+            if self.is_mutant(Mutation::LostEntries) {
+                self.latches.get(host).keyspace.take(names.at(position));
+            }
+            self.move_entry(names.at(position), host, id);
+        }
+        self.depend_on_all_read(call);
+        self.record_effects_by_key(host);
+        self.asker = asker;
+        ran
+    }
+
+    fn move_entry(&mut self, key: &[u8], from: ShardId, to: ShardId) {
+        if let Some(entry) = self.latches.get(from).keyspace.take(key) {
+            self.latches.get(to).keyspace.put(entry);
+        }
+    }
+
+    /// Runs a `SORT` with patterns on the keys that its collection leads to.
+    fn run_sort(&mut self, call: Call<'_>, out: &mut BytesMut) -> Ran {
+        let names = self.keys_of_sort(call.args);
+        let stores = names.args().iter().map(|key| self.map.owner_of_key(key));
+        let keys: Vec<_> = stores.enumerate().collect();
+        self.run_together(call, names.args(), &keys, out)
+    }
+
+    /// Only looks: expiry and misses count when the command runs.
+    fn keys_of_sort(&mut self, args: Args<'_>) -> RequestBuffer {
+        let keyspace = &mut self.latches.get(self.map.owner_of_key(args.at(1))).keyspace;
+        let mode = keyspace.expiry_mode();
+        keyspace.set_expiry_mode(ExpiryMode::Hide);
+        let mut nothing = BytesMut::new();
+        let mut context = Context {
+            keyspace,
+            reply: Encoder::new(&mut nothing, RespVersion::default()),
+            effects: &mut self.effects,
+            now: self.now,
+            wait: None,
+        };
+        let keys = sort_reach(&mut context, args);
+        keyspace.set_expiry_mode(mode);
+        keyspace.take_events();
+        keys
+    }
+
+    /// Runs a command on every store (`DBSIZE`, `KEYS`, `FLUSHALL`).
+    fn run_everywhere(&mut self, call: Call<'_>, how: Join, out: &mut BytesMut) -> Ran {
+        let mut parts = Vec::new();
+        for id in (0..self.shards()).map(ShardId) {
+            if call.command.is_write() {
+                self.latches.get(id).prepare_for_flush(self.now);
+            }
+            let mut reply = BytesMut::new();
+            // What is wrong with the arguments shows on the first store.
+            self.run_on(id, call, &mut reply)
+                .inspect_err(|_| out.extend_from_slice(&reply))?;
+            parts.push(Part {
+                reply,
+                keys: self.latches.get(id).keyspace.len(),
+            });
+        }
+        if call.command.is_write() {
+            self.invalidate_all_caches();
+        }
+        join(how, &parts, &mut self.rng, call.version, out);
+        Ok(None)
+    }
+}

@@ -1,0 +1,70 @@
+//! What a simulation injects: contended latches, and deliberate mistakes that show that its checks would find them.
+
+use crate::shard::Shard;
+use kevy_proto::ids::ShardId;
+use std::fmt;
+
+/// A mistake in execution. Without the feature `mutations` none has any effect.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Mutation {
+    /// A session goes on while one of its commands is on its way to another shard.
+    ReorderedPipeline,
+    /// A script fails at the first key in a store that it has not latched, and keeps its writes.
+    HalfRunScript,
+    /// A write in parts skips the keys of all stores but the first.
+    PartialWrite,
+    /// Entries that a command borrowed from other stores do not go back.
+    LostEntries,
+    /// A write counts as durable although an earlier commit group is not.
+    IgnoredLedger,
+}
+
+type IsContended = dyn FnMut(&[ShardId]) -> bool;
+
+/// What a host injects into a shard. Without the feature `mutations` it has no effect.
+#[doc(hidden)]
+#[derive(Default)]
+pub struct Injection {
+    mutation: Option<Mutation>,
+    is_contended: Option<Box<IsContended>>,
+}
+
+impl Injection {
+    /// `is_contended` says whether a try to latch these stores fails.
+    pub fn new(
+        mutation: Option<Mutation>,
+        is_contended: impl FnMut(&[ShardId]) -> bool + 'static,
+    ) -> Self {
+        Self {
+            mutation,
+            is_contended: Some(Box::new(is_contended)),
+        }
+    }
+
+    #[inline]
+    pub(super) fn is_contended(&mut self, stores: &[ShardId]) -> bool {
+        cfg!(any(test, feature = "mutations"))
+            && self.is_contended.as_mut().is_some_and(|ask| ask(stores))
+    }
+}
+
+impl fmt::Debug for Injection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Injection")
+            .field("mutation", &self.mutation)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Shard {
+    pub(crate) fn inject(&mut self, injection: Injection) {
+        self.exec.injection = injection;
+    }
+
+    #[inline]
+    pub(crate) fn is_mutant(&self, mutation: Mutation) -> bool {
+        cfg!(feature = "mutations") && self.exec.injection.mutation == Some(mutation)
+    }
+}

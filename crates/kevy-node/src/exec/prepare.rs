@@ -1,0 +1,183 @@
+//! Decides whether a request runs now, later or on another shard, and takes the latches that it needs.
+
+use super::dispatch::can_dispatch;
+use super::keys::Reach;
+use super::unit::Busy;
+use crate::command_table::{Found, Handler};
+use crate::commands::NodeCommand;
+use crate::session::Session;
+use crate::shard::Shard;
+use kevy_engine::Command;
+use kevy_proto::command::Flags;
+use kevy_proto::ids::ShardId;
+use kevy_proto::resp::Args;
+
+/// What becomes of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Next {
+    /// It runs as a unit, whose latches are held.
+    Unit,
+    /// It runs, and needs no latch.
+    Unlatched,
+    /// A script is slow: it is refused, unless it is allowed beside one.
+    Busy,
+    /// It stays in the session's input.
+    Wait,
+    /// It goes to this shard, with the rest of the pipeline.
+    Dispatch(ShardId),
+}
+
+impl Shard {
+    #[inline]
+    pub(super) fn prepare(&mut self, session: &mut Session, found: Found, args: Args<'_>) -> Next {
+        if session.is_proxy && (self.pausing.is_on() || !can_dispatch(found.handler)) {
+            return Next::Wait;
+        }
+        if self.pausing.is_on() && self.wait_for_pause(session, found, args) {
+            return Next::Wait;
+        }
+        if self.scripting.is_attending() || self.config.process.scripts.is_busy() {
+            return Next::Busy;
+        }
+        if !self.exec.leftovers.is_empty() {
+            self.remove_leftovers();
+        }
+        self.exec.unit.is_out_of_memory = !self.make_room();
+        self.exec.unit.unix_micros = None;
+        self.exec.unit.wanted.clear();
+        let next = match found.handler {
+            Handler::Engine(_) if session.queue.is_some() => Ok(Next::Unlatched),
+            Handler::Engine(command) => self.latch_for_keys(session, command, args),
+            Handler::Node(command) => self.latch_for_node(session, command, args),
+        };
+        let next = next.unwrap_or(Next::Busy);
+        if next == Next::Unit {
+            self.begin_unit();
+            if self.is_closed() {
+                self.latches.release();
+                self.park(session);
+                return Next::Wait;
+            }
+            self.asker = session.asker();
+            self.exec.unit.no_touch = session.client.no_touch;
+        }
+        // What earlier units have sent precedes this reply, and must not reach a subscription that begins now.
+        let may_subscribe = next == Next::Unit && matches!(found.handler, Handler::Node(_));
+        if (session.is_listening() || may_subscribe) && self.has_mail() {
+            self.deliver_mail_beside(session);
+        }
+        next
+    }
+
+    #[inline]
+    fn latch_for_keys(
+        &mut self,
+        session: &Session,
+        command: &'static Command,
+        args: Args<'_>,
+    ) -> Result<Next, Busy> {
+        let reach = self.plan(command, args);
+        if self.is_redirected(session) {
+            return Ok(Next::Unlatched);
+        }
+        if self.shards() == 1
+            && !command.flags.contains(Flags::RUNS_SCRIPT)
+            && self.latches.try_latch(self.id)
+        {
+            return Ok(Next::Unit);
+        }
+        if !self.want_planned(reach, command) {
+            return self.acquire_with_permit().map(|()| Next::Unit);
+        }
+        let owner = self.exec.unit.wanted[0];
+        let may_dispatch =
+            owner != self.id && session.can_dispatch() && can_dispatch(Handler::Engine(command));
+        if may_dispatch && owner.0 >= self.settings.accepting_shards() {
+            return Ok(Next::Dispatch(owner));
+        }
+        if !self.try_acquire() {
+            if may_dispatch {
+                return Ok(Next::Dispatch(owner));
+            }
+            self.acquire()?;
+        }
+        if command.is_write() && self.may_serve_other_stores(args) {
+            self.acquire_with_permit()?;
+        }
+        Ok(Next::Unit)
+    }
+
+    /// Adds the stores of the planned command to those wanted. False if it may need others, too.
+    #[inline]
+    fn want_planned(&mut self, reach: Reach, command: &Command) -> bool {
+        let is_script = command.flags.contains(Flags::RUNS_SCRIPT);
+        let wanted = &mut self.exec.unit.wanted;
+        match reach {
+            Reach::One(id) if !is_script => wanted.push(id),
+            Reach::One(_) | Reach::Several => wanted.extend(self.exec.plan.stores()),
+            Reach::Any => return false,
+        }
+        !is_script
+    }
+
+    /// Whether the planned write may unblock a client with keys in stores that are not latched.
+    #[inline]
+    fn may_serve_other_stores(&mut self, args: Args<'_>) -> bool {
+        self.exec.plan.keys().iter().any(|&(position, id)| {
+            let waiters = &self.latches.get(id).waiters;
+            waiters.spans_stores() && waiters.is_awaited(args.at(position))
+        })
+    }
+
+    fn latch_for_node(
+        &mut self,
+        session: &Session,
+        command: &NodeCommand,
+        args: Args<'_>,
+    ) -> Result<Next, Busy> {
+        match (command.name, &session.queue) {
+            ("exec", Some(_)) => self.latch_for_exec(session)?,
+            (_, Some(_)) => return Ok(Next::Unlatched),
+            ("watch", None) => {
+                let stores = args.skip(1).iter().map(|key| self.map.owner_of_key(key));
+                self.exec.unit.wanted.extend(stores);
+                if !self.try_acquire() {
+                    self.acquire()?;
+                }
+            }
+            ("publish" | "spublish", None) if self.shared.directory.is_empty() => {
+                return Ok(Next::Unlatched);
+            }
+            // The permit orders them with scripts and transactions.
+            _ if command.flags.contains(Flags::PUBSUB)
+                || matches!(command.name, "flush" | "resetstat") =>
+            {
+                self.acquire_with_permit()?;
+            }
+            _ => return Ok(Next::Unlatched),
+        }
+        Ok(Next::Unit)
+    }
+
+    fn latch_for_exec(&mut self, session: &Session) -> Result<(), Busy> {
+        let watched = session.watched.iter().map(|key| self.map.owner_of_key(key));
+        self.exec.unit.wanted.extend(watched);
+        let mut is_known = true;
+        for queued in session.queue.iter().flat_map(|queue| queue.iter()) {
+            is_known &= match queued.found.handler {
+                Handler::Engine(command) => {
+                    let reach = self.plan(command, queued.request.args());
+                    self.want_planned(reach, command)
+                }
+                Handler::Node(_) => false,
+            };
+        }
+        if is_known
+            && self.try_acquire()
+            && !(0..self.latches.held().len()).any(|at| self.held_store(at).waiters.spans_stores())
+        {
+            return Ok(());
+        }
+        self.acquire_with_permit()
+    }
+}

@@ -1,0 +1,254 @@
+//! Commands that need an answer from every shard (`INFO`, `CONFIG SET`, `CLIENT LIST`). The session waits for the answers.
+//!
+//! A unit cannot wait. What concerns the stores is done at its place in an `EXEC` or a script; the other shards are asked when
+//! the `EXEC` is over, and a script is told what they last published.
+
+use crate::host::Slot;
+use crate::message::Message;
+use crate::observation::Observation;
+use crate::query::{Answer, Finish, Query};
+use crate::session::{Session, State};
+use crate::shard::Shard;
+use crate::stats::StoreFigures;
+use bytes::BytesMut;
+use kevy_proto::ids::{ConnectionId, ShardId, TransactionId};
+use kevy_proto::resp::{Encoder, RespVersion};
+use std::collections::{BTreeMap, VecDeque};
+
+/// The replies that wait for answers, by the number of their current question. A session has at most one.
+pub(super) type Questions = BTreeMap<u64, Pending>;
+
+/// One question, and its place in a reply.
+#[derive(Debug)]
+pub(super) struct Asking {
+    /// The part of the reply between the previous question and this one.
+    before: BytesMut,
+    query: Query,
+    finish: Finish,
+    version: RespVersion,
+}
+
+/// A reply that waits for answers.
+#[derive(Debug)]
+pub(super) struct Pending {
+    slot: Slot,
+    connection: ConnectionId,
+    reply_number: u64,
+    reply: BytesMut,
+    /// The first has been asked.
+    questions: VecDeque<Asking>,
+    answers: BTreeMap<ShardId, Answer>,
+    /// The part of the reply behind the last question.
+    rest: BytesMut,
+}
+
+impl Shard {
+    pub(crate) fn open_questions(&self) -> usize {
+        self.exec.questions.len()
+    }
+
+    /// Asks every shard `query`; `finish` makes the reply of the answers.
+    pub(super) fn begin_asking(&mut self, session: &mut Session, query: Query, finish: Finish) {
+        let asking = Asking {
+            before: BytesMut::new(),
+            query,
+            finish,
+            version: session.client.version,
+        };
+        let reply_number = Self::begin_reply(session);
+        self.ask_in_turn(
+            session,
+            reply_number,
+            VecDeque::from([asking]),
+            BytesMut::new(),
+        );
+    }
+
+    /// Asks the questions one after the other.
+    pub(super) fn ask_in_turn(
+        &mut self,
+        session: &mut Session,
+        reply_number: u64,
+        questions: VecDeque<Asking>,
+        rest: BytesMut,
+    ) {
+        session.state = State::Blocked;
+        self.ask_next(Pending {
+            slot: session.slot,
+            connection: session.id,
+            reply_number,
+            reply: BytesMut::new(),
+            questions,
+            answers: BTreeMap::new(),
+            rest,
+        });
+    }
+
+    fn ask_next(&mut self, pending: Pending) {
+        let Some(asking) = pending.questions.front() else {
+            return self.conclude(pending);
+        };
+        let id = self.new_transaction_id();
+        for index in 0..self.shards() {
+            self.send(ShardId(index), Message::Ask(id, asking.query.clone()));
+        }
+        self.exec.questions.insert(id.sequence, pending);
+    }
+
+    /// A shard has answered.
+    pub(crate) fn told(&mut self, id: TransactionId, from: ShardId, answer: Answer) {
+        let Some(mut pending) = self.exec.questions.remove(&id.sequence) else {
+            return;
+        };
+        pending.answers.insert(from, answer);
+        if pending.answers.len() < usize::from(self.shards()) {
+            self.exec.questions.insert(id.sequence, pending);
+        } else if let Some(asking) = pending.questions.pop_front() {
+            let answers = std::mem::take(&mut pending.answers).into_values().collect();
+            pending.reply.unsplit(asking.before);
+            let mut reply = Encoder::new(&mut pending.reply, asking.version);
+            asking.finish.call(self, pending.slot, answers, &mut reply);
+            self.ask_next(pending);
+        }
+    }
+
+    fn conclude(&mut self, mut pending: Pending) {
+        if !self.connections.contains_key(&pending.connection) {
+            return;
+        }
+        let Some(mut session) = self.take_session(pending.slot) else {
+            return;
+        };
+        pending.reply.unsplit(pending.rest);
+        session
+            .replies
+            .complete(pending.reply_number, pending.reply);
+        self.settle_waiting(&mut session);
+        let held = session.end_reading();
+        if session.state == State::Blocked {
+            session.state = State::Open;
+        }
+        self.sessions[pending.slot.index()] = Some(session);
+        self.tell_held(pending.connection, held);
+        self.resume(pending.slot);
+    }
+
+    /// A session leaves: shards that wait for replicas on its behalf need not.
+    pub(crate) fn stop_asking(&mut self, session: &Session) {
+        let mut questions = self.exec.questions.iter();
+        if let Some((&sequence, _)) =
+            questions.find(|(_, pending)| pending.connection == session.id)
+        {
+            let id = TransactionId {
+                coordinator: self.id,
+                sequence,
+            };
+            (0..self.shards()).for_each(|index| self.send(ShardId(index), Message::StopAsking(id)));
+        }
+    }
+
+    /// Appends the reply to a question within `EXEC`, or takes the reply so far and returns what is left to ask.
+    pub(super) fn ask_within_exec(
+        &mut self,
+        session: &Session,
+        query: Query,
+        mut finish: Finish,
+        reply: &mut BytesMut,
+    ) -> Option<Asking> {
+        let version = session.client.version;
+        if let Some(answer) = self.answer_within_unit(&query) {
+            finish.call(
+                self,
+                session.slot,
+                vec![answer],
+                &mut Encoder::new(reply, version),
+            );
+            return None;
+        }
+        if let Query::Configure(settings) = &query {
+            self.configure((**settings).clone());
+            (0..self.shards()).for_each(|index| self.configure_store(ShardId(index)));
+        } else if let Query::Summary { .. } = query {
+            let figures = self.figures_of_all_stores();
+            finish = Finish::new(move |shard, slot, mut answers, reply| {
+                overlay(&mut answers, &figures);
+                finish.call(shard, slot, answers, reply);
+            });
+        }
+        Some(Asking {
+            before: reply.split(),
+            query,
+            finish,
+            version,
+        })
+    }
+
+    /// The answers to a script's question; `None` if it would have to wait.
+    pub(crate) fn answer_script(&mut self, query: &Query) -> Option<Vec<Answer>> {
+        let Query::Summary { .. } = query else {
+            return self.answer_within_unit(query).map(|answer| vec![answer]);
+        };
+        let figures = self.figures_of_all_stores();
+        let summary_of = |id| {
+            let published = self
+                .shared
+                .status(id)
+                .summary
+                .lock()
+                .clone()
+                .filter(|_| id != self.id);
+            Answer::Summary(Box::new(published.unwrap_or_else(|| self.counters())))
+        };
+        let mut answers: Vec<_> = (0..self.shards()).map(ShardId).map(summary_of).collect();
+        overlay(&mut answers, &figures);
+        if let Some(Answer::Summary(first)) = answers.first_mut() {
+            first.set_topics(|topic| self.shared.directory.names(topic));
+        }
+        Some(answers)
+    }
+
+    fn figures_of_all_stores(&mut self) -> Vec<StoreFigures> {
+        (0..self.shards())
+            .map(|index| StoreFigures::of(self.latches.get(ShardId(index)), self.now))
+            .collect()
+    }
+
+    /// The answer for the whole process, if the holder of the permit can give it alone.
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "any other question needs the other shards"
+    )]
+    fn answer_within_unit(&mut self, query: &Query) -> Option<Answer> {
+        Some(match query {
+            Query::CountKeys(slot) => Answer::Count(
+                self.latches
+                    .get(self.map.owner(*slot))
+                    .keyspace
+                    .count_in_slot(*slot),
+            ),
+            Query::Keys(slot, limit) => self.keys_in_slot(self.map.owner(*slot), *slot, *limit),
+            Query::Observe(observation @ Observation::Sleep(_)) => {
+                Answer::Observed(Box::new(self.observe(observation.clone())))
+            }
+            Query::Observe(Observation::Populate {
+                count,
+                prefix,
+                value_bytes,
+            }) => {
+                (0..self.shards())
+                    .for_each(|index| self.populate(ShardId(index), *count, prefix, *value_bytes));
+                Answer::Done
+            }
+            _ => return None,
+        })
+    }
+}
+
+/// Replaces what the shards have told of their stores by what a unit has seen.
+fn overlay(answers: &mut [Answer], figures: &[StoreFigures]) {
+    for (answer, figures) in answers.iter_mut().zip(figures) {
+        if let Answer::Summary(summary) = answer {
+            figures.write_to(summary);
+        }
+    }
+}

@@ -1,0 +1,367 @@
+//! Executes the requests of a session, in order, as far as they have arrived.
+
+use super::keys::Call;
+use super::prepare::Next;
+use crate::command_table::{Found, Handler};
+use crate::commands::Outcome;
+use crate::commands::monitor::refused_to_monitors;
+use crate::commands::pubsub::{is_allowed_to_subscribers, refused_to_subscribers};
+use crate::session::{ReplyMode, Session, State};
+use crate::shard::Shard;
+use crate::stats::Failure;
+use bytes::{Buf, BytesMut};
+use kevy_engine::{Command, may_block};
+use kevy_proto::command::Flags;
+use kevy_proto::ids::ShardId;
+use kevy_proto::resp::{Args, Decoded, Encoder, ErrorReply, ProtocolError, is_cross_protocol};
+use std::time::Duration;
+
+/// For how long one pipeline runs before its replies so far are sent, and other sessions have their turn. A client can then
+/// work on the first replies while the server makes the next.
+const TIME_SLICE: Duration = Duration::from_micros(500);
+/// The same by the size of the replies, so that output limits are looked at in time.
+const SLICE_BYTES: usize = 1024 * 1024;
+
+impl Shard {
+    /// Executes the whole requests at the start of `input`; how many bytes they were. Stops where the session must wait.
+    pub(crate) fn execute_input(&mut self, session: &mut Session, input: &[u8]) -> usize {
+        if !self.has_joined() && session.state == State::Open {
+            self.park(session);
+        }
+        if !self.scripting.is_attending() {
+            self.latches.release();
+        }
+        let mut decoder = std::mem::take(&mut session.decoder);
+        let mut position = 0;
+        self.start_stopwatch();
+        let slice_end = self.stopwatch.last_reading() + TIME_SLICE;
+        let output_end = session.replies.len_bytes() + SLICE_BYTES;
+        while session.state == State::Open && position < input.len() {
+            let is_slice_over = self.stopwatch.last_reading() > slice_end
+                || session.replies.len_bytes() > output_end;
+            if is_slice_over && !self.scripting.is_attending() {
+                self.end_slice(session);
+                break;
+            }
+            let rest = &input[position..];
+            match decoder.decode(rest) {
+                Ok(Decoded::Request { consumed }) => {
+                    match self.take_request(session, decoder.args(rest), consumed == rest.len()) {
+                        Next::Unit | Next::Unlatched | Next::Busy => position += consumed,
+                        Next::Dispatch(to) => {
+                            position += self.dispatch(session, to, rest, consumed);
+                        }
+                        // It is decoded again once it may run.
+                        Next::Wait => break,
+                    }
+                }
+                Ok(Decoded::Nothing { consumed }) => position += consumed,
+                Err(error) if !session.is_proxy => self.protocol_error(session, error),
+                Ok(Decoded::Incomplete) | Err(_) => break,
+            }
+        }
+        if !self.scripting.is_attending() {
+            self.latches.release();
+        }
+        self.settle_stopwatch();
+        session.decoder = decoder;
+        position
+    }
+
+    /// The session goes on in the next turn. A proxy goes home.
+    fn end_slice(&mut self, session: &mut Session) {
+        session.state = State::Parked;
+        if !session.is_proxy {
+            self.exec.yielded.push(session.slot);
+        }
+    }
+
+    /// Runs a request if it can run here and now.
+    #[inline]
+    fn take_request(&mut self, session: &mut Session, args: Args<'_>, is_last: bool) -> Next {
+        let found = self.commands.find(args);
+        let next = match found {
+            Ok(found) => self.prepare(session, found, args),
+            Err(_) if session.is_proxy => Next::Wait,
+            Err(_) => Next::Unlatched,
+        };
+        if matches!(next, Next::Wait | Next::Dispatch(_)) {
+            return next;
+        }
+        self.execute(session, found, args, next);
+        if next == Next::Unit {
+            self.end_unit(&mut session.dependencies);
+        }
+        if session.is_blocked() {
+            // It goes into the slow log when it is served.
+            self.settle_stopwatch();
+        } else if self.stopwatch.is_due() || is_last {
+            self.settle_request(session, args);
+        }
+        next
+    }
+
+    /// Executes what is buffered of a session.
+    pub(crate) fn execute_buffered(&mut self, session: &mut Session) {
+        if session.input.is_empty() {
+            return;
+        }
+        let mut input = std::mem::take(&mut session.input);
+        let consumed = self.execute_input(session, &input);
+        input.advance(consumed);
+        if input.is_empty() {
+            input = BytesMut::new();
+        }
+        if session.state != State::Draining {
+            session.input = input;
+        }
+    }
+
+    pub(crate) fn check_query_buffer(&mut self, session: &mut Session) {
+        if session.request_bytes() as u64 > self.settings.server.client_query_buffer_limit {
+            tracing::warn!(client = %session.id, "closing a client: its query buffer exceeds client_query_buffer_limit");
+            self.stats.query_buffer_limit_disconnections += 1;
+            self.discard_output(session);
+            session.drain();
+        }
+    }
+
+    fn protocol_error(&mut self, session: &mut Session, error: ProtocolError) {
+        tracing::info!(client = %session.id, address = session.peer.address, "closing a client: {error}");
+        self.stats.protocol_errors += 1;
+        let mut reply = BytesMut::new();
+        error.encode(&mut reply);
+        session.replies.push(reply);
+        session.drain();
+    }
+
+    #[inline]
+    fn execute(
+        &mut self,
+        session: &mut Session,
+        found: Result<Found, ErrorReply>,
+        args: Args<'_>,
+        next: Next,
+    ) {
+        session.client.last_request = self.now.monotonic;
+        session.client.requests += 1;
+        self.stats.commands_processed += 1;
+        if found.is_err() && is_cross_protocol(args) {
+            tracing::warn!(
+                address = session.peer.address,
+                "possible SECURITY ATTACK: a client speaks HTTP to kevy; connection closed"
+            );
+            self.discard_output(session);
+            return session.drain();
+        }
+        match found {
+            Ok(found)
+                if next == Next::Busy
+                    && let Some(error) = self.busy_refusal(found) =>
+            {
+                self.refuse(session, Some(found.index), &error);
+            }
+            Ok(found) if let Some(error) = self.refusal(session, found) => {
+                self.refuse(session, Some(found.index), &error);
+            }
+            Ok(found)
+                if self.has_scopes()
+                    && let Some(error) = self.refusal_to_session(session, found, args) =>
+            {
+                self.refuse(session, Some(found.index), &error);
+            }
+            Ok(found) => self.execute_found(session, found, args),
+            Err(error) => {
+                let mut index = None;
+                if let ErrorReply::WrongArity(name) = &error {
+                    index = self.commands.position_of_full_name(name);
+                }
+                self.refuse(session, index, &error);
+            }
+        }
+    }
+
+    /// Why the session may not ask for `found` now, if it may not.
+    #[inline]
+    fn refusal(&self, session: &Session, found: Found) -> Option<ErrorReply> {
+        if self.loading.is_some() && !Self::is_allowed_while_loading(found) {
+            return Some(ErrorReply::text(
+                "LOADING Redis is loading the dataset in memory",
+            ));
+        }
+        if self.replication.is_some()
+            && let Some(error) = self.refusal_by_role(found)
+        {
+            return Some(error);
+        }
+
+        if session.is_restricted() {
+            let name = self.commands.all()[found.index].full_name;
+            if !is_allowed_to_subscribers(name) {
+                return Some(refused_to_subscribers(name));
+            }
+        }
+        if session.is_monitor {
+            return refused_to_monitors(found);
+        }
+        None
+    }
+
+    fn execute_found(&mut self, session: &mut Session, found: Found, args: Args<'_>) {
+        if self.queue(session, found, args) {
+            return;
+        }
+        self.stats.count_call(found.index);
+        session.client.last_command = self.commands.all()[found.index].full_name;
+        self.measure(found.index, args.len());
+        self.show_before(&session.peer.address, found, args);
+        match found.handler {
+            Handler::Engine(command) => {
+                self.execute_on_keys(session, command, args);
+                session.forget_caching();
+            }
+            Handler::Node(command) => {
+                self.execute_on_node(session, command.run, args);
+                // What is said to `CLIENT` does not count as the next request.
+                if command.group != "connection" {
+                    session.forget_caching();
+                }
+            }
+        }
+        if self.has_monitors() {
+            self.show(&session.peer.address, found, args);
+        }
+        if session.waits_for_shards() {
+            self.measure_waiting(found, session, args);
+        }
+    }
+
+    /// Runs a command that was planned and latched for.
+    #[inline]
+    fn execute_on_keys(
+        &mut self,
+        session: &mut Session,
+        command: &'static Command,
+        args: Args<'_>,
+    ) {
+        if self.is_redirected(session) {
+            return self.reply_error(session, &self.redirection(session, args));
+        }
+        if (self.may_refuse() || self.is_out_of_memory())
+            && let Some(error) = self.refusal_on_keys(command)
+        {
+            return self.refuse(session, Some(self.stopwatch.current), &error);
+        }
+        let call = Call {
+            command,
+            args,
+            version: session.client.version,
+        };
+        if may_block(command, args) {
+            self.run_or_block(session, call);
+        } else if session.replies.is_direct() && session.client.reply_mode == ReplyMode::On {
+            self.run_planned(call, session.replies.output_mut());
+            session.replies.count_direct();
+        } else {
+            let mut reply = BytesMut::new();
+            self.run_planned(call, &mut reply);
+            Self::finish_reply(session, reply);
+        }
+        self.stopwatch.note_run();
+    }
+
+    #[inline(never)]
+    fn refusal_on_keys(&self, command: &Command) -> Option<ErrorReply> {
+        let is_out_of_memory = self.is_out_of_memory() && command.flags.contains(Flags::DENYOOM);
+        let refusal = if command.is_write() {
+            self.write_refusal()
+        } else {
+            self.read_refusal()
+        };
+        refusal.or_else(|| is_out_of_memory.then_some(ErrorReply::OutOfMemory))
+    }
+
+    /// Keeps a place in the session's replies, heeding `CLIENT REPLY`.
+    pub(super) fn begin_reply(session: &mut Session) -> u64 {
+        match session.client.reply_mode {
+            ReplyMode::On => session.replies.begin(),
+            ReplyMode::Off => session.replies.begin_muted(),
+            ReplyMode::SkipNext => {
+                session.client.reply_mode = ReplyMode::On;
+                session.replies.begin_muted()
+            }
+        }
+    }
+
+    fn execute_on_node(
+        &mut self,
+        session: &mut Session,
+        run: crate::commands::Run,
+        args: Args<'_>,
+    ) {
+        let mut reply = BytesMut::new();
+        let outcome = run(self, session, args, &mut reply);
+        match outcome {
+            Ok(Outcome::Replied) => Self::finish_reply(session, reply),
+            Ok(Outcome::Silent) => session.replies.push(BytesMut::new()),
+            Ok(Outcome::Ask(query, finish)) => {
+                self.begin_asking(session, query, finish);
+            }
+            Ok(Outcome::Later) => {}
+            Err(error) => {
+                reply.clear();
+                let index = self.stopwatch.current;
+                self.stats.count_failure(index, Failure::Failed);
+                self.reply_error(session, &error);
+            }
+        }
+        if !session.waits_for_shards() {
+            self.stopwatch.note_run();
+        }
+    }
+
+    /// Adds an error as the reply of the session's next request.
+    pub(crate) fn reply_error(&mut self, session: &mut Session, error: &ErrorReply) {
+        self.stats.count_error(error);
+        let mut reply = BytesMut::new();
+        Encoder::new(&mut reply, session.client.version).error(error);
+        Self::finish_reply(session, reply);
+    }
+
+    /// Adds the reply of the session's next request, unless the client wants none.
+    pub(crate) fn finish_reply(session: &mut Session, reply: BytesMut) {
+        let reply = wanted(session, reply);
+        session.replies.push(reply);
+    }
+
+    /// The address at which clients reach the port of `shard` (spec C3): as announced, else where this client came in.
+    pub(crate) fn shard_address(&self, shard: ShardId, session: &Session) -> String {
+        let (host, port) = self.shard_endpoint(shard, session);
+        format!("{host}:{port}")
+    }
+
+    /// Host and port at which clients reach the port of `shard`.
+    pub(crate) fn shard_endpoint(&self, shard: ShardId, session: &Session) -> (String, u16) {
+        let cluster = &self.settings.cluster;
+        let seen = || {
+            session
+                .peer
+                .local_ip
+                .map_or_else(|| "127.0.0.1".to_owned(), |ip| ip.to_string())
+        };
+        let host = cluster.announce_host.clone().unwrap_or_else(seen);
+        (host, self.settings.announce_port_base() + 1 + shard.0)
+    }
+}
+
+/// What of `reply` the client wants to see, after `CLIENT REPLY OFF` or `SKIP`.
+fn wanted(session: &mut Session, reply: BytesMut) -> BytesMut {
+    match session.client.reply_mode {
+        ReplyMode::On => reply,
+        ReplyMode::Off => BytesMut::new(),
+        ReplyMode::SkipNext => {
+            session.client.reply_mode = ReplyMode::On;
+            BytesMut::new()
+        }
+    }
+}

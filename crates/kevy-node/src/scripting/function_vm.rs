@@ -1,0 +1,68 @@
+//! The one Lua in which all shards run functions, so that the variables of a library are the same for every client.
+
+use super::functions::Library;
+use super::rows::check_keys;
+use super::run::Code;
+use super::sandbox::Vm;
+use crate::shard::Shard;
+use bytes::BytesMut;
+use kevy_proto::resp::{Args, ErrorReply, RespVersion};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+const NOT_FOUND: ErrorReply = ErrorReply::text("ERR Function not found");
+
+/// Used only by the holder of the permit.
+#[derive(Debug, Default)]
+pub(super) struct FunctionVm {
+    vm: Option<Box<Vm>>,
+    /// The libraries that have been called, by name.
+    loaded: BTreeMap<String, Library>,
+}
+
+impl FunctionVm {
+    /// Forgets the variables of the libraries for which `is_kept` says no.
+    pub(super) fn retain(&mut self, is_kept: impl Fn(&str) -> bool) {
+        self.loaded.retain(|name, _| is_kept(name));
+    }
+}
+
+impl Shard {
+    /// `FCALL` and `FCALL_RO`.
+    pub(super) fn call_function(
+        &mut self,
+        args: Args<'_>,
+        version: RespVersion,
+        out: &mut BytesMut,
+    ) -> Result<(), ErrorReply> {
+        self.sync_libraries();
+        let libraries = &self.scripting.libraries;
+        let (name, library) = libraries.library_of(args.at(1)).ok_or(NOT_FOUND)?;
+        check_keys(args, ErrorReply::text("ERR Bad number of keys provided"))?;
+        let shared = Arc::clone(&self.shared);
+        let FunctionVm { vm, loaded } = &mut *shared.scripts.functions.lock();
+        let vm = match vm {
+            Some(vm) => vm,
+            None => vm.insert(self.new_vm()?),
+        };
+        if loaded
+            .get(name)
+            .is_none_or(|known| known.code != library.code)
+        {
+            // On a replica nothing else removes what the primary has deleted.
+            loaded.retain(|name, _| libraries.get(name).is_some());
+            loaded.insert(name.to_owned(), vm.load_library(&library.code)?.1);
+        }
+        let function = loaded[name].function(args.at(1)).ok_or(NOT_FOUND)?;
+        let code = Code {
+            name: function.name.clone(),
+            function: vm
+                .lua
+                .registry_value(&function.callback)
+                .map_err(|_| NOT_FOUND)?,
+            flags: Some(function.flags),
+            is_function: true,
+        };
+        self.run_code(vm, &code, args, version, out)
+    }
+}

@@ -1,0 +1,65 @@
+//! What the owners of the stores allow. If one of them refuses, the whole process does, so no command stops half way.
+
+use kevy_proto::ids::ShardId;
+use kevy_proto::resp::ErrorReply;
+use parking_lot::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// What one owner allows, or several together.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Admission {
+    /// Why writes are refused.
+    pub(crate) writes: Option<ErrorReply>,
+    /// Why reads are refused.
+    pub(crate) reads: Option<ErrorReply>,
+    /// Commands wait: the store is in the middle of a change that takes several turns.
+    pub(crate) is_closed: bool,
+    /// The log is so far behind that clients are not read.
+    pub(crate) is_congested: bool,
+    /// The log cannot be written.
+    pub(crate) has_log_fault: bool,
+}
+
+/// The admission of every store. It seldom changes, so shards keep a copy and compare versions.
+#[derive(Debug)]
+pub(crate) struct Admissions {
+    version: AtomicU64,
+    by_shard: Mutex<Vec<Admission>>,
+}
+
+impl Admissions {
+    pub(crate) fn new(shards: u16, initial: &Admission) -> Self {
+        Self {
+            version: AtomicU64::new(1),
+            by_shard: Mutex::new(vec![initial.clone(); usize::from(shards)]),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn version(&self) -> u64 {
+        self.version.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set(&self, shard: ShardId, admission: Admission) {
+        self.by_shard.lock()[shard.index()] = admission;
+        self.version.fetch_add(1, Ordering::Release);
+    }
+
+    /// What all shards but `own` allow together.
+    pub(crate) fn of_others(&self, own: ShardId) -> Admission {
+        let by_shard = self.by_shard.lock();
+        let others = || {
+            by_shard
+                .iter()
+                .take(own.index())
+                .chain(by_shard.iter().skip(own.index() + 1))
+        };
+        Admission {
+            writes: others().find_map(|other| other.writes.clone()),
+            reads: others().find_map(|other| other.reads.clone()),
+            is_closed: others().any(|other| other.is_closed),
+            is_congested: others().any(|other| other.is_congested),
+            has_log_fault: others().any(|other| other.has_log_fault),
+        }
+    }
+}

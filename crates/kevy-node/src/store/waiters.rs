@@ -1,0 +1,128 @@
+//! The clients that wait for keys of a store, in the order of their arrival.
+
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
+use kevy_engine::keyspace::Entry;
+use kevy_engine::{Awaited, Command};
+use kevy_proto::ids::{ConnectionId, ShardId};
+use kevy_proto::resp::{RequestBuffer, RespVersion};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The request of a blocked client, shared by its session and the stores of its keys.
+#[derive(Debug)]
+pub(crate) struct BlockedRequest {
+    pub(crate) connection: ConnectionId,
+    pub(crate) command: &'static Command,
+    pub(crate) request: RequestBuffer,
+    pub(crate) version: RespVersion,
+    pub(crate) no_touch: bool,
+    pub(crate) awaited: Awaited,
+    /// The stores of all its keys.
+    pub(crate) stores: Vec<ShardId>,
+    /// Cleared by whoever serves or cancels it, so that exactly one of the two happens.
+    pub(crate) is_waiting: Mutex<bool>,
+}
+
+/// The waiters of one store.
+#[derive(Debug, Default)]
+pub(crate) struct Waiters {
+    next_place: u64,
+    /// Invariant: no queue is empty.
+    queues: HashMap<Vec<u8>, BTreeMap<u64, Arc<BlockedRequest>>, FixedState>,
+    by_connection: HashMap<ConnectionId, Registered, FixedState>,
+    /// How many have keys in other stores, too.
+    spanning: usize,
+    /// How many read for a consumer group, and so must hear that their key is gone.
+    consumers: usize,
+}
+
+#[derive(Debug)]
+struct Registered {
+    place: u64,
+    keys: Vec<Vec<u8>>,
+    waiter: Arc<BlockedRequest>,
+}
+
+impl Waiters {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_connection.is_empty()
+    }
+
+    /// Whether serving a waiter may need another store.
+    #[inline]
+    pub(crate) fn spans_stores(&self) -> bool {
+        self.spanning > 0
+    }
+
+    pub(crate) fn is_awaited(&self, key: &[u8]) -> bool {
+        self.queues.contains_key(key)
+    }
+
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Vec<u8>> {
+        self.queues.keys()
+    }
+
+    /// Queues `waiter` for one of its keys.
+    pub(crate) fn add(&mut self, waiter: &Arc<BlockedRequest>, key: &[u8]) {
+        let registered = self
+            .by_connection
+            .entry(waiter.connection)
+            .or_insert_with(|| {
+                self.next_place += 1;
+                self.spanning += usize::from(waiter.stores.len() > 1);
+                self.consumers += usize::from(waiter.awaited == Awaited::Group);
+                Registered {
+                    place: self.next_place,
+                    keys: Vec::new(),
+                    waiter: Arc::clone(waiter),
+                }
+            });
+        debug_assert!(
+            Arc::ptr_eq(&registered.waiter, waiter),
+            "an earlier wait was removed"
+        );
+        registered.keys.push(key.to_vec());
+        let queue = self.queues.entry(key.to_vec()).or_default();
+        queue.insert(registered.place, Arc::clone(waiter));
+    }
+
+    pub(crate) fn remove(&mut self, connection: ConnectionId) {
+        let Some(Registered {
+            place,
+            keys,
+            waiter,
+        }) = self.by_connection.remove(&connection)
+        else {
+            return;
+        };
+        self.spanning -= usize::from(waiter.stores.len() > 1);
+        self.consumers -= usize::from(waiter.awaited == Awaited::Group);
+        for key in keys {
+            if let Some(queue) = self.queues.get_mut(&key) {
+                queue.remove(&place);
+                if queue.is_empty() {
+                    self.queues.remove(&key);
+                }
+            }
+        }
+    }
+
+    /// The first waiter behind `place` that has a use for what `key` holds, and its place. Places begin at 1.
+    pub(crate) fn next(
+        &self,
+        key: &[u8],
+        entry: Option<&Entry>,
+        place: u64,
+    ) -> Option<(u64, Arc<BlockedRequest>)> {
+        if entry.is_none() && self.consumers == 0 {
+            return None;
+        }
+        let mut behind = self.queues.get(key)?.range(place + 1..);
+        let (place, waiter) =
+            behind.find(|(_, waiter)| waiter.awaited.suits(entry, waiter.request.args()))?;
+        Some((*place, Arc::clone(waiter)))
+    }
+}

@@ -1,0 +1,120 @@
+//! `WATCH`: who wants to know whether a key of a store was changed before its `EXEC`.
+//!
+//! A watcher is marked as *hit* once an effect names one of its keys. `EXEC` looks at the mark under the store's latch.
+
+use super::{Store, exists};
+use foldhash::quality::FixedState;
+use hashbrown::HashMap;
+use kevy_proto::ids::ConnectionId;
+use kevy_proto::time::Now;
+
+/// How many keys one connection may watch.
+pub(crate) const WATCHED_KEYS_PER_CONNECTION: usize = 4096;
+
+/// The watched keys of one shard.
+#[derive(Debug, Default)]
+pub(crate) struct Watches {
+    by_key: HashMap<Vec<u8>, WatchedKey, FixedState>,
+    by_connection: HashMap<ConnectionId, Watcher, FixedState>,
+}
+
+#[derive(Debug, Default)]
+struct WatchedKey {
+    /// Whether it was there before the command at work; only kept up to date for commands that empty the key space.
+    existed: bool,
+    /// Invariant: not empty.
+    watchers: Vec<ConnectionId>,
+}
+
+#[derive(Debug, Default)]
+struct Watcher {
+    /// Each with whether it was there when the watch began.
+    keys: Vec<(Vec<u8>, bool)>,
+    hit: bool,
+}
+
+impl Watches {
+    /// Whether nobody watches anything.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_connection.is_empty()
+    }
+
+    pub(crate) fn add(&mut self, connection: ConnectionId, key: &[u8], exists: bool) {
+        let watchers = &mut self.by_key.entry(key.to_vec()).or_default().watchers;
+        if !watchers.contains(&connection) {
+            watchers.push(connection);
+            let watcher = self.by_connection.entry(connection).or_default();
+            watcher.keys.push((key.to_vec(), exists));
+        }
+    }
+
+    pub(crate) fn remove(&mut self, connection: ConnectionId) {
+        let Some(watcher) = self.by_connection.remove(&connection) else {
+            return;
+        };
+        for (key, _) in watcher.keys {
+            if let Some(watched) = self.by_key.get_mut(&key) {
+                watched.watchers.retain(|other| *other != connection);
+                if watched.watchers.is_empty() {
+                    self.by_key.remove(&key);
+                }
+            }
+        }
+    }
+
+    /// A key has changed.
+    pub(crate) fn hit(&mut self, key: &[u8]) {
+        let Some(watched) = self.by_key.get(key) else {
+            return;
+        };
+        for connection in &watched.watchers {
+            if let Some(watcher) = self.by_connection.get_mut(connection) {
+                watcher.hit = true;
+            }
+        }
+    }
+
+    /// What a stream knows beside its entries was changed: that is news only of a stream that was not there.
+    pub(crate) fn hit_beside_entries(&mut self, key: &[u8]) {
+        let Some(watched) = self.by_key.get(key) else {
+            return;
+        };
+        for connection in &watched.watchers {
+            if let Some(watcher) = self.by_connection.get_mut(connection) {
+                let mut keys = watcher.keys.iter();
+                watcher.hit |= keys.any(|(own, existed)| own == key && !existed);
+            }
+        }
+    }
+
+    /// The key space was emptied: a key that was not there has not changed.
+    pub(crate) fn hit_all_that_existed(&mut self) {
+        let existed = self.by_key.values().filter(|watched| watched.existed);
+        for connection in existed.flat_map(|watched| &watched.watchers) {
+            if let Some(watcher) = self.by_connection.get_mut(connection) {
+                watcher.hit = true;
+            }
+        }
+    }
+}
+
+impl Store {
+    /// Whether a key that `connection` watches here has changed, or has expired by now.
+    pub(crate) fn is_watch_hit(&mut self, connection: ConnectionId, now: Now) -> bool {
+        self.watches
+            .by_connection
+            .get(&connection)
+            .is_some_and(|watcher| {
+                let mut keys = watcher.keys.iter();
+                watcher.hit
+                    || keys.any(|(key, existed)| *existed && !exists(&mut self.keyspace, key, now))
+            })
+    }
+
+    /// Before all keys are removed: notes which of the watched ones exist.
+    pub(crate) fn prepare_for_flush(&mut self, now: Now) {
+        for (key, watched) in &mut self.watches.by_key {
+            watched.existed = exists(&mut self.keyspace, key, now);
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! How far a store's commits may be shown to clients, and which commits a reply depends on.
+
+use kevy_proto::ids::ShardId;
+use parking_lot::Mutex;
+use smallvec::SmallVec;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// Written by a store's owner, read by every shard that holds replies back.
+#[derive(Debug, Default)]
+pub(crate) struct Watermark {
+    /// Commits up to this one are as durable and as replicated as the settings demand, or given up.
+    settled: AtomicU64,
+    /// Commits up to this one must not be acknowledged any more.
+    given_up: AtomicU64,
+    /// The shards to wake when either moves.
+    waiting: Mutex<Vec<ShardId>>,
+}
+
+impl Watermark {
+    pub(crate) fn is_settled(&self, sequence: u64) -> bool {
+        sequence <= self.settled.load(Ordering::Acquire)
+    }
+
+    /// To be asked after [`Watermark::is_settled`], because a commit that is given up becomes settled, too.
+    pub(crate) fn is_given_up(&self, sequence: u64) -> bool {
+        sequence <= self.given_up.load(Ordering::Acquire)
+    }
+
+    /// As [`Watermark::is_settled`]. If the answer is no, `shard` is woken when the watermark moves.
+    pub(crate) fn poll(&self, sequence: u64, shard: ShardId) -> bool {
+        if self.is_settled(sequence) {
+            return true;
+        }
+        let mut waiting = self.waiting.lock();
+        if !waiting.contains(&shard) {
+            waiting.push(shard);
+        }
+        self.is_settled(sequence)
+    }
+
+    /// Returns the shards to wake.
+    pub(crate) fn settle(&self, sequence: u64) -> Vec<ShardId> {
+        self.settled.store(sequence, Ordering::Release);
+        std::mem::take(&mut self.waiting.lock())
+    }
+
+    /// Returns the shards to wake.
+    pub(crate) fn give_up(&self, sequence: u64) -> Vec<ShardId> {
+        self.given_up.store(sequence, Ordering::Release);
+        std::mem::take(&mut self.waiting.lock())
+    }
+}
+
+/// The commits that some output tells of and that were not settled when it was made.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Dependencies {
+    /// For each store the first and the last of them.
+    commits: SmallVec<[(ShardId, u64, u64); 2]>,
+    /// If they were seen on a primary that waits for replicas or a lease: the number of its view of scopes at the first of them.
+    view: Option<u64>,
+}
+
+impl Dependencies {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.commits.is_empty()
+    }
+
+    pub(crate) fn add(&mut self, store: ShardId, sequence: u64, view: Option<u64>) {
+        self.view = self.view.into_iter().chain(view).min();
+        match self.commits.iter_mut().find(|(known, ..)| *known == store) {
+            Some((_, first, last)) => (*first, *last) = (sequence.min(*first), sequence.max(*last)),
+            None => self.commits.push((store, sequence, sequence)),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn merge(&mut self, other: &Self) {
+        for (store, first, last) in other.iter() {
+            self.add(store, first, other.view);
+            self.add(store, last, other.view);
+        }
+    }
+
+    /// Each store with the first and the last commit.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (ShardId, u64, u64)> {
+        self.commits.iter().copied()
+    }
+
+    pub(crate) fn view(&self) -> Option<u64> {
+        self.view
+    }
+}

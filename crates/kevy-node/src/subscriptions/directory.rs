@@ -1,0 +1,99 @@
+//! How many subscribers each shard of the process has for each channel and pattern.
+
+use super::Topic;
+use bytes::Bytes;
+use kevy_engine::glob;
+use kevy_proto::ids::ShardId;
+use parking_lot::RwLock;
+use smallvec::SmallVec;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// Invariant: no count is zero, and no inner map is empty.
+type Counts = BTreeMap<Bytes, BTreeMap<ShardId, usize>>;
+
+/// The subscriptions of all shards.
+#[derive(Debug, Default)]
+pub(crate) struct Directory {
+    by_topic: RwLock<[Counts; 3]>,
+    total: AtomicUsize,
+}
+
+impl Directory {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.total.load(Ordering::SeqCst) == 0
+    }
+
+    /// Counts a subscriber. Returns the name, which is kept once however many listen to it.
+    pub(super) fn add(&self, topic: Topic, name: &[u8], shard: ShardId) -> Bytes {
+        let counts = &mut self.by_topic.write()[topic as usize];
+        let entry = counts.entry(Bytes::copy_from_slice(name));
+        let name = entry.key().clone();
+        *entry.or_default().entry(shard).or_default() += 1;
+        self.total.fetch_add(1, Ordering::SeqCst);
+        name
+    }
+
+    pub(super) fn remove(&self, topic: Topic, name: &[u8], shard: ShardId) {
+        let counts = &mut self.by_topic.write()[topic as usize];
+        if let Some(shards) = counts.get_mut(name)
+            && let Some(count) = shards.get_mut(&shard)
+        {
+            *count -= 1;
+            if *count == 0 {
+                shards.remove(&shard);
+            }
+            if shards.is_empty() {
+                counts.remove(name);
+            }
+            self.total.fetch_sub(1, Ordering::SeqCst);
+        }
+    }
+
+    /// How many deliveries a message on `channel` makes, and on which shards.
+    pub(super) fn receivers(
+        &self,
+        channel: &[u8],
+        sharded: bool,
+    ) -> (usize, SmallVec<[ShardId; 8]>) {
+        let (mut total, mut shards) = (0, SmallVec::new());
+        if self.is_empty() {
+            return (total, shards);
+        }
+        let by_topic = self.by_topic.read();
+        let topic = if sharded {
+            Topic::ShardChannel
+        } else {
+            Topic::Channel
+        };
+        let patterns = by_topic[Topic::Pattern as usize]
+            .iter()
+            .take_while(|_| !sharded);
+        let matching = patterns.filter(|(pattern, _)| glob::matches(pattern, channel));
+        let all = matching
+            .map(|(_, counts)| counts)
+            .chain(by_topic[topic as usize].get(channel));
+        for (shard, count) in all.flatten() {
+            total += count;
+            shards.push(*shard);
+        }
+        shards.sort_unstable();
+        shards.dedup();
+        (total, shards)
+    }
+
+    /// What somebody listens to, sorted.
+    pub(crate) fn names(&self, topic: Topic) -> Vec<Bytes> {
+        self.by_topic.read()[topic as usize]
+            .keys()
+            .cloned()
+            .collect()
+    }
+
+    pub(crate) fn subscribers(&self, topic: Topic, name: &[u8]) -> usize {
+        self.by_topic.read()[topic as usize]
+            .get(name)
+            .map_or(0, |shards| shards.values().sum())
+    }
+}

@@ -1,0 +1,70 @@
+//! The requests of an entry.
+
+use super::{Entries, push_number};
+use crate::resp::{Args, Span};
+use alloc::vec::Vec;
+use bytes::BytesMut;
+
+/// Canonical requests, encoded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Requests<'a> {
+    pub(super) count: u64,
+    pub(super) bytes: &'a [u8],
+}
+
+impl<'a> Requests<'a> {
+    /// The `count` requests that [`push_request`] has written to `bytes`.
+    pub fn encoded(count: u64, bytes: &'a [u8]) -> Self {
+        Self { count, bytes }
+    }
+
+    /// No requests.
+    pub const fn none() -> Self {
+        Self {
+            count: 0,
+            bytes: &[],
+        }
+    }
+
+    /// How many there are.
+    pub fn len(&self) -> u64 {
+        self.count
+    }
+
+    /// Whether there is none.
+    pub fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
+    /// Hands each request to `run`, in order.
+    pub fn for_each(&self, mut run: impl FnMut(Args<'_>)) {
+        self.walk(|args, _| run(args));
+    }
+
+    /// Hands each request to `run`, with its bytes as they are encoded.
+    pub(super) fn walk(&self, mut run: impl FnMut(Args<'_>, &[u8])) {
+        let mut reader = Entries { rest: self.bytes };
+        let mut spans = Vec::new();
+        for _ in 0..self.count {
+            spans.clear();
+            let before = reader.rest;
+            for _ in 0..reader.bounded_count().unwrap_or_default() {
+                let length = reader.bounded_count().unwrap_or_default();
+                let start = self.bytes.len() - reader.rest.len();
+                spans.push(Span { start, length });
+                reader.rest = &reader.rest[length..];
+            }
+            let encoded = &before[..before.len() - reader.rest.len()];
+            run(Args::new(self.bytes, &spans), encoded);
+        }
+    }
+}
+
+/// Appends one request, for [`Requests::encoded`].
+pub fn push_request(out: &mut BytesMut, request: Args<'_>) {
+    push_number(out, request.len() as u64);
+    for arg in request.iter() {
+        push_number(out, arg.len() as u64);
+        out.extend_from_slice(arg);
+    }
+}

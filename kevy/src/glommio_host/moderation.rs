@@ -1,0 +1,77 @@
+//! Wake-up moderation, as network cards moderate interrupts.
+//!
+//! A shard that shares its core, typically with its own clients, preempts the other thread for every request, and the two
+//! context switches cost more than the request. Under such load it pauses briefly and then serves what has gathered. A pause
+//! that gathers little has only added latency, so pauses then become rare.
+
+use std::time::Duration;
+
+/// How long a pause lasts, without the kernel's timer slack.
+pub(crate) const PAUSE: Duration = Duration::from_micros(100);
+/// A pause pays if it gathers events of so many connections.
+const WORTHWHILE_EVENTS: usize = 6;
+/// How many pauses that did not pay are forgiven after a run of those that did.
+const MOST_CREDIT: u32 = 8;
+/// For how many waits there is no pause after that, at first and at most.
+const WAITS_OFF: (u32, u32) = (32, 1024);
+
+/// What pauses have brought lately.
+#[derive(Debug)]
+pub(crate) struct Moderation {
+    credit: u32,
+    waits_off: u32,
+    next_waits_off: u32,
+}
+
+impl Moderation {
+    pub(crate) fn new() -> Self {
+        Self {
+            credit: 0,
+            waits_off: WAITS_OFF.0,
+            next_waits_off: WAITS_OFF.0,
+        }
+    }
+
+    /// Whether to pause in the wait that begins now, on a contended core.
+    pub(crate) fn begin(&mut self) -> bool {
+        self.waits_off = self.waits_off.saturating_sub(1);
+        self.waits_off == 0
+    }
+
+    /// A pause has gathered so many events.
+    pub(crate) fn gathered(&mut self, events: usize) {
+        if events >= WORTHWHILE_EVENTS {
+            self.credit = (self.credit + 2).min(MOST_CREDIT);
+            self.next_waits_off = WAITS_OFF.0;
+        } else if self.credit > 0 {
+            self.credit -= 1;
+        } else {
+            self.waits_off = self.next_waits_off;
+            self.next_waits_off = (self.next_waits_off * 2).min(WAITS_OFF.1);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pauses(moderation: &mut Moderation, events: usize) -> usize {
+        let mut count = 0;
+        for _ in 0..100_000 {
+            if moderation.begin() {
+                moderation.gathered(events);
+                count += 1;
+            }
+        }
+        count
+    }
+
+    #[test]
+    fn many_clients_are_gathered_and_few_are_hardly_ever_delayed() {
+        let mut moderation = Moderation::new();
+        assert!(pauses(&mut moderation, 10) > 99_900);
+        assert!(pauses(&mut moderation, 2) < 120);
+        assert!(pauses(&mut moderation, 10) > 98_900);
+    }
+}
