@@ -185,6 +185,10 @@ fn command_rows_are_those_of_redis() {
         if let Some((_, arity)) = LATER_ARITY.iter().find(|(later, _)| later == name) {
             theirs[1] = Reply::Integer(*arity);
         }
+        if name == "wait" {
+            // Later than the oracle, Redis lets scripts call it.
+            theirs[2] = Reply::Array(Vec::new());
+        }
         (ours != theirs).then(|| format!("{name}:\n  redis: {theirs:?}\n  kevy:  {ours:?}"))
     });
     let different: Vec<_> = different.collect();

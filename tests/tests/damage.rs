@@ -349,7 +349,10 @@ fn transactions_whose_parts_were_cut_are_judged_at_the_next_start() {
     assert_ended(
         &check(directory.path(), false),
         0,
-        &["1 are incomplete and are dropped"],
+        &[
+            "one is incomplete",
+            "3 entries of its time and later are dropped",
+        ],
     );
     let server = durable(4).start_in(directory);
     let mut connection = server.connect();
