@@ -13,9 +13,11 @@ STUCK_SECONDS = 90
 # How often a unit is started anew without the test that got stuck.
 STUCK_TESTS = 4
 TAGS = (
-    "-slow -large-memory -needs:debug -needs:pfdebug -needs:repl -needs:save -needs:config-maxmemory -scripting -acl -modules"
+    "-slow -large-memory -needs:debug -needs:pfdebug -needs:repl -needs:save -needs:config-maxmemory -acl -modules"
 )
 FLAGS = ["--durable", "--no-latency", "--singledb", "--ignore-encoding", "--ignore-digest", "--dont-clean"]
+# Waits for ever on Redis 7.2 and later, too: they track the keys that a script reads, not those that it declares.
+NEVER_END = ("Tracking only occurs for scripts when a command calls a read-only command",)
 QUICK = (
     "unit/protocol unit/keyspace unit/type/string unit/type/incr unit/type/list unit/type/set unit/type/zset unit/type/hash "
     "unit/type/stream-cgroups unit/sort unit/expire unit/multi unit/pubsub unit/introspection-2 unit/bitfield"
@@ -70,7 +72,7 @@ class Suite:
             "--tags", TAGS, "--timeout", str(STUCK_SECONDS), "--baseport", str(servers.free_port() % 20000 + 10000),
             "--single", unit,
         ]
-        for name in without:
+        for name in (*NEVER_END, *without):
             command += ["--skiptest", name]
         # A session of its own: the suite starts helpers that have to end with it.
         process = subprocess.Popen(
