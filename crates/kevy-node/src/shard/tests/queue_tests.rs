@@ -15,17 +15,23 @@ fn push(kind: u64, a: &str, b: &str, one: u64) -> String {
     }
 }
 
+/// A process in which every fourth try to latch fails.
+fn contended(shards: u16, seed: u64) -> Process {
+    let mut process = Process::new(shards, seed);
+    for shard in &mut process.shards {
+        let mut rng = Rng::from_seed(seed);
+        shard.inject(Injection::new(None, move |_| rng.below(4) == 0));
+    }
+    process
+}
+
 /// Producers, consumers of all kinds, consumers that go: every element is delivered once, or still there.
 #[test]
 fn nothing_is_lost_and_nothing_is_delivered_twice() {
     let (mut offers, mut in_order) = (0, 0);
     for seed in 0..400 {
         let shards = 1 + (seed % 4) as u16;
-        let mut process = Process::new(shards, 1000 + seed);
-        for shard in &mut process.shards {
-            let mut rng = Rng::from_seed(seed);
-            shard.inject(Injection::new(None, move |_| rng.below(4) == 0));
-        }
+        let mut process = contended(shards, 1000 + seed);
         let keys: Vec<String> = (0..4)
             .map(|n| key_on(&format!("q{n}-"), n % shards, shards))
             .collect();
