@@ -27,17 +27,17 @@ fn a_seed_gives_the_same_trace_every_time() {
 /// By mutation: the first seed at which it is found (docs/SIMULATION.md).
 const FOUND: [(Mutation, u64); 12] = [
     (Mutation::PersistAfterAnswer, 0),
-    (Mutation::CountOldVotes, 2),
+    (Mutation::CountOldVotes, 92),
     (Mutation::SkipLease, 23),
-    (Mutation::LeaseFromArrival, 215),
+    (Mutation::LeaseFromArrival, 143),
     (Mutation::ForgetDownAfter, 8),
     (Mutation::OpenBeforeCatchUp, 10),
     (Mutation::TrustLowerEpochs, 23),
-    (Mutation::VoteForBehind, 71),
+    (Mutation::VoteForBehind, 43),
     (Mutation::RestartDoesNotWait, 8),
     (Mutation::BlankVotes, 7),
     (Mutation::QuorumOfLive, 2),
-    (Mutation::IgnoreEpochInHandshake, 10),
+    (Mutation::IgnoreEpochInHandshake, 13),
 ];
 /// What changes when things happen moves a mutation to another seed, which is not far away.
 const SEEDS_A_MUTATION: u64 = 300;

@@ -26,14 +26,14 @@ fn a_seed_gives_the_same_trace_every_time() {
 
 /// By mutation: the first seed at which it is found (docs/SIMULATION.md).
 const FOUND: [(Mutation, u64); 10] = [
-    (Mutation::SkipLease, 55),
-    (Mutation::LeaseFromArrival, 193),
+    (Mutation::SkipLease, 10),
+    (Mutation::LeaseFromArrival, 10),
     (Mutation::ForgetDownAfter, 22),
     (Mutation::ForgetGrant, 0),
     (Mutation::ForgetFirstWrite, 4),
     (Mutation::ForgetCommit, 0),
     (Mutation::CommitBeforeOk, 0),
-    (Mutation::GiveAfterWrites, 10),
+    (Mutation::GiveAfterWrites, 83),
     (Mutation::ApplyWhenSealed, 0),
     (Mutation::TrustOldWords, 0),
 ];
