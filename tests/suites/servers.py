@@ -100,7 +100,7 @@ class Server:
 
 
 @contextlib.contextmanager
-def start(kind, threads, binary, logged=False, tries=5):
+def start(kind, threads, binary, logged=False, tries=5, flags=()):
     """Starts a server on a free port in an empty directory, and always ends it. kevy saves snapshots only if it is `logged`."""
     with tempfile.TemporaryDirectory(prefix="kevy-suite-") as directory:
         for _ in range(tries):
@@ -108,7 +108,7 @@ def start(kind, threads, binary, logged=False, tries=5):
             log_path = f"{directory}/server.log"
             with open(log_path, "wb") as log:
                 process = subprocess.Popen(
-                    command(kind, port, threads, binary, directory, logged), stdout=log, stderr=log, cwd=directory
+                    [*command(kind, port, threads, binary, directory, logged), *flags], stdout=log, stderr=log, cwd=directory
                 )
             server = Server(process, port, log_path)
             try:

@@ -18,6 +18,8 @@ TAGS = (
 FLAGS = ["--durable", "--no-latency", "--singledb", "--ignore-encoding", "--ignore-digest", "--dont-clean"]
 # Waits for ever on Redis 7.2 and later, too: they track the keys that a script reads, not those that it declares.
 NEVER_END = ("Tracking only occurs for scripts when a command calls a read-only command",)
+# Their tests send on one connection and, without awaiting the reply, on another, and expect that order. Only one poller keeps it.
+IN_ARRIVAL_ORDER = ("unit/type/list", "unit/type/stream-cgroups", "unit/pubsub", "unit/pubsubshard")
 QUICK = (
     "unit/protocol unit/keyspace unit/type/string unit/type/incr unit/type/list unit/type/set unit/type/zset unit/type/hash "
     "unit/type/stream-cgroups unit/sort unit/expire unit/multi unit/pubsub unit/introspection-2 unit/bitfield"
