@@ -306,6 +306,11 @@ def publish_subscribe(r):
         equal(messages(pubsub, 1), [("unsubscribe", b"news", 2)])
         equal(r.publish("other", "last"), 1)
         equal(messages(pubsub, 1), [("message", b"other", b"last")])
+    # A close has no reply: a command on another connection may reach the server first.
+    for _ in range(1000):
+        if r.pubsub_numpat() == 0:
+            break
+        time.sleep(0.01)
     equal(r.publish("nobody", "hears"), 0)
 
 
