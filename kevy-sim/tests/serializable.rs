@@ -60,3 +60,10 @@ fn a_reordered_pipeline_is_caught() {
 fn a_half_run_script_is_caught() {
     assert!(is_caught(Sabotage::HalfRunScript));
 }
+
+/// In this seed a subscriber's blocking command times out while a message waits in its shard's mailbox.
+#[test]
+fn a_message_precedes_the_reply_of_a_later_timeout() {
+    let violation = simulate(drawn(2921), &Run::default()).violation;
+    assert_eq!(violation.map(|violation| violation.check), None);
+}

@@ -322,6 +322,10 @@ impl Shard {
 
     /// Unblocks sessions whose time is over.
     pub(crate) fn end_overdue_waits(&mut self) {
+        // A message published before the timeout precedes the timeout's reply.
+        if self.blocking_deadline().is_some() && self.has_mail() {
+            self.deliver_mail();
+        }
         while self
             .blocking_deadline()
             .is_some_and(|deadline| deadline <= self.now.monotonic)
