@@ -13,10 +13,11 @@
 pub mod checks;
 pub mod client;
 pub mod cluster;
+mod events;
 pub mod history;
-mod listening;
 pub mod marks;
 pub mod members;
+mod node_log;
 pub mod replication;
 pub mod reply;
 pub mod scopes;

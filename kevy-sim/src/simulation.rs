@@ -91,6 +91,7 @@ pub fn simulate(options: Options, run: &Run) -> Report {
 /// Runs one simulation of shards that `make_shard` makes.
 pub fn simulate_with(options: Options, run: &Run, make_shard: MakeShard) -> Report {
     let stage = Stage::new(options, run, make_shard);
+    let _events = crate::events::subscribe(&stage.context.marks, |_, _| {});
     let mut sim = stage.sim();
     let ended = stage.run(&mut sim);
     let stopped = stage.stop(&mut sim);

@@ -14,6 +14,8 @@ pub mod commands;
 pub mod drive;
 pub mod durability;
 pub mod election;
+#[doc(hidden)]
+pub mod events;
 mod exec;
 pub mod histogram;
 pub mod host;

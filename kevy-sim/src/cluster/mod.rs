@@ -28,13 +28,13 @@ pub use options::{ClusterOptions, MEMBERS_MAX};
 use crate::checks::Violation;
 use crate::client::Context;
 use crate::history::History;
-use crate::listening;
 use crate::marks::Mark;
 use crate::members::{self, Equipment, PROGRESS, Scene, Stage, What, name_of, number_of};
 use crate::simulation::{Report, Run};
 use crate::swarm::Options;
 use crate::turmoil_host::{Hooks, MakeShard, Node, OnElection, Running, Seat};
 use crate::world::{Bell, TaskSet, World, simulated_time, sleep};
+use crate::{events, node_log};
 use kevy_elect::{Mutation, Timing};
 use kevy_node::election::MemberConfig;
 use kevy_node::host::{Clock, Entropy};
@@ -164,7 +164,12 @@ pub(crate) fn simulate(options: Options, run: &Run) -> Report {
     let stage = set(options, run);
     let play = Rc::clone(&stage.play);
     let ear = Rc::clone(&play);
-    let _listening = listening::listen(Rc::new(move |name, text| ear.observer.hear(name, text)));
+    let _events = events::subscribe(&play.context.marks, move |name, event| {
+        ear.observer.see_event(name, event)
+    });
+    let _log = run
+        .keep_text
+        .then(|| node_log::capture(&play.context.trace));
     let mut sim = network(&stage);
     let mut violation = perform(&stage, &mut sim).err();
     if violation.is_none() && play.options().keeps_what_it_acknowledged() {
@@ -181,7 +186,7 @@ fn set(options: Options, run: &Run) -> Stage<Play> {
     let context = members::context(options, run);
     let members = context.options.cluster.map_or(0, |cluster| cluster.members);
     let play = Rc::new(Play {
-        observer: Observer::new(members, &context.trace, &context.marks),
+        observer: Observer::new(members, &context.marks),
         words: context
             .options
             .cluster
@@ -242,7 +247,7 @@ fn conclude(stage: &Stage<Play>, sim: &mut World) -> Result<(), Violation> {
     let play = &stage.play;
     let has_primary = |_: &World| play.observer.primary().is_some();
     if let Err(violation) = stage.step_until(sim, PRIMARY_WITHIN, has_primary) {
-        if violation.check == PROGRESS && play.observer.needs_operator() {
+        if violation.check == PROGRESS && play.observer.lost_a_needed_disk() {
             play.context.marks.meet(Mark::OperatorNeeded);
             return Ok(());
         }

@@ -10,30 +10,22 @@
 
 use super::Play;
 use crate::checks::Violation;
+use crate::events::is_bug;
 use crate::marks::{Mark, Marks};
 use crate::members::{Moment, Role, What, number_of};
-use crate::trace::Trace;
 use crate::turmoil_host::{OnReplaced, OnReply};
 use crate::world::simulated_time;
-use kevy_proto::election::{BALLOT_FILE, Ballot, Vote};
+use kevy_elect::{Effect, Report};
+use kevy_node::events::NodeEvent;
+use kevy_proto::election::{BALLOT_FILE, Ballot, Refusal, Vote};
+use kevy_replicate::SourceEvent;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// What never comes of lost connections, crashes and cut links: only of a mistake.
-const FAULTS: [&str; 6] = [
-    "cannot be carried out",
-    "cannot be used",
-    "OffsetGap",
-    "SnapshotDamaged",
-    "as this member is",
-    "FalseAcknowledgement",
-];
-
 /// Sees everything.
 pub(super) struct Observer {
-    trace: Rc<Trace>,
     marks: Rc<Marks>,
     seen: RefCell<Seen>,
 }
@@ -47,26 +39,25 @@ struct Seen {
     opened: BTreeMap<u64, (usize, Duration)>,
     /// By member: the ballot on its disk.
     ballots: Vec<Option<Ballot>>,
-    /// By member: it says that it has no copy that counts.
-    hollow: Vec<bool>,
-    /// By member: it says that its copy is a mixture.
-    mixed: Vec<bool>,
+    /// By member: its present disk has held a ballot that entitles it to vote.
+    has_joined: Vec<bool>,
+    /// By member: the simulator has destroyed a disk of it.
+    was_wiped: Vec<bool>,
     moments: Vec<Moment>,
     violation: Option<Violation>,
 }
 
 impl Observer {
-    pub(super) fn new(members: usize, trace: &Rc<Trace>, marks: &Rc<Marks>) -> Self {
+    pub(super) fn new(members: usize, marks: &Rc<Marks>) -> Self {
         let seen = Seen {
             roles: vec![Role::default(); members],
             opened_by: vec![0; members],
             ballots: vec![None; members],
-            hollow: vec![false; members],
-            mixed: vec![false; members],
+            has_joined: vec![false; members],
+            was_wiped: vec![false; members],
             ..Seen::default()
         };
         Self {
-            trace: Rc::clone(trace),
             marks: Rc::clone(marks),
             seen: RefCell::new(seen),
         }
@@ -124,13 +115,16 @@ impl Observer {
         (self.seen.borrow().roles[member] == Role::Primary).then_some(member)
     }
 
-    /// Whether those that have a copy that counts, or none to lose, are no majority: then nobody can be elected, for ever.
-    pub(super) fn needs_operator(&self) -> bool {
+    /// Whether the simulator destroyed a disk without which there is no majority. It destroys only a minority, so this takes
+    /// another member that never joined. What members think of their own copies does not count.
+    pub(super) fn lost_a_needed_disk(&self) -> bool {
         let seen = self.seen.borrow();
-        let members = seen.hollow.len();
-        let whole = (0..members).filter(|member| !seen.hollow[*member] && !seen.mixed[*member]);
-        // Mixtures alone are no reason: the primary that they came from can make them whole.
-        seen.hollow.contains(&true) && whole.count() <= members / 2
+        let members = 0..seen.roles.len();
+        let half = members.len() / 2;
+        let intact = members.clone().filter(|member| seen.has_joined[*member]);
+        let with_wiped =
+            members.filter(|member| seen.has_joined[*member] || seen.was_wiped[*member]);
+        intact.count() <= half && with_wiped.count() > half
     }
 
     fn become_role(&self, member: usize, role: Role, epoch: u64) {
@@ -146,71 +140,41 @@ impl Observer {
 
     // ---- what members say --------------------------------------------------------------------------------------------
 
-    pub(super) fn hear(&self, name: &str, text: &str) {
+    pub(super) fn see_event(&self, name: &str, event: NodeEvent<'_>) {
         let Some(member) = number_of(name) else {
             return;
         };
-        self.trace.say(simulated_time(), name, text);
-        if FAULTS.iter().any(|words| text.contains(words)) {
-            self.accuse("what members say", &format!("{name}: {text}"));
-        }
-        if text.contains("discards them") {
+        if is_bug(event) {
+            self.accuse("what members say", &format!("{name}: {event:?}"));
+        } else if let NodeEvent::Election(effect) = event {
+            self.see_effect(member, effect);
+        } else if let NodeEvent::Source(SourceEvent::Forked { .. }) = event {
             self.marks.meet(Mark::SuffixDiscarded);
         }
-        if text.starts_with("refuses") && text.ends_with("Behind") {
-            self.marks.meet(Mark::RefusedBehind);
-        }
-        if text.starts_with("there is no elect.meta") && simulated_time() > FIRST_START {
-            self.marks.meet(Mark::BallotLost);
-        }
-        if text.starts_with("what this member had acknowledged is not known")
-            || (text.starts_with("learned that epoch") && epoch_in(text) > 0)
-        {
-            self.seen.borrow_mut().hollow[member] = true;
-        }
-        if let Some(how) = text.strip_prefix("the copy is a mixture ") {
-            self.seen.borrow_mut().mixed[member] = how.starts_with("for now");
-        }
-        if text.starts_with("the copy is whole again") {
-            self.seen.borrow_mut().hollow[member] = false;
-        }
-        if text.starts_with("done=true the handover") || text.ends_with("is over done=true") {
-            self.marks.meet(Mark::HandedOver);
-        }
-        self.hear_of_roles(member, text);
     }
 
-    fn hear_of_roles(&self, member: usize, text: &str) {
-        let epoch = epoch_in(text);
-        if text.starts_with("stands for primary") {
-            self.become_role(member, Role::Candidate, epoch);
-        } else if text.starts_with("elected primary") {
-            self.become_role(member, Role::Elected, epoch);
-            if !text.contains("; 0 shards") {
-                self.marks.meet(Mark::CaughtUp);
-            }
-        } else if text.contains("have to catch up before") {
-            if !text.starts_with("0 shards") {
-                self.marks.meet(Mark::CaughtUp);
-            }
-        } else if text.ends_with("writes are fenced until a majority answers") {
-            self.marks.meet(Mark::LeaseRanOut);
-            self.become_role(member, Role::Fenced, epoch);
-        } else if text.starts_with("primary of epoch") {
-            if !text.contains("again") {
-                self.open(member, epoch);
-            }
-            self.become_role(member, Role::Primary, epoch);
-        } else if ["no longer primary", "gives up", "follows", "votes for"]
-            .iter()
-            .any(|words| text.starts_with(words))
-            || text.contains("are not enough")
-        {
-            let is_own_vote = text.starts_with("votes for");
-            if !is_own_vote || self.seen.borrow().roles[member] != Role::Candidate {
-                self.become_role(member, Role::Follower, epoch);
-            }
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others change no role")]
+    fn see_effect(&self, member: usize, effect: &Effect) {
+        let is_candidate = self.seen.borrow().roles[member] == Role::Candidate;
+        if let Some(mark) = mark_of(effect) {
+            self.marks.meet(mark);
         }
+        let (role, epoch) = match effect {
+            Effect::BecameCandidate { epoch } => (Role::Candidate, epoch),
+            Effect::Won { epoch, .. } => (Role::Elected, epoch),
+            Effect::OpenWrites { epoch } => {
+                self.open(member, epoch.0);
+                (Role::Primary, epoch)
+            }
+            Effect::Fence { epoch } => (Role::Fenced, epoch),
+            Effect::Unfence { epoch } => (Role::Primary, epoch),
+            Effect::StepDown { epoch, .. }
+            | Effect::Follow { epoch, .. }
+            | Effect::Report(Report::CandidacyFailed { epoch, .. }) => (Role::Follower, epoch),
+            Effect::Report(Report::Voted { epoch, .. }) if !is_candidate => (Role::Follower, epoch),
+            _ => return,
+        };
+        self.become_role(member, role, epoch.0);
     }
 
     fn open(&self, member: usize, epoch: u64) {
@@ -264,10 +228,10 @@ impl Observer {
 
     pub(super) fn crashed(&self, at: Duration, member: usize, is_wiped: bool) {
         self.become_role_at(at, member, Role::Down, 0);
-        self.seen.borrow_mut().mixed[member] = false;
         if is_wiped {
             let mut seen = self.seen.borrow_mut();
-            seen.hollow[member] = true;
+            seen.has_joined[member] = false;
+            seen.was_wiped[member] = true;
             seen.ballots[member] = None;
         }
     }
@@ -282,6 +246,7 @@ impl Observer {
     }
 
     fn see_ballot(&self, at: Duration, member: usize, ballot: &Ballot) {
+        self.seen.borrow_mut().has_joined[member] |= !ballot.hollow;
         let now = (ballot.epoch.0, ballot.vote);
         let before = self.seen.borrow_mut().ballots[member].replace(*ballot);
         let Some((epoch, vote)) = before.map(|before| (before.epoch.0, before.vote)) else {
@@ -324,15 +289,21 @@ pub(super) fn on_reply(play: &Rc<Play>, member: usize) -> OnReply {
     })
 }
 
-/// The number behind the last "epoch".
-fn epoch_in(text: &str) -> u64 {
-    let mut words = text
-        .split([' ', ';', ':'])
-        .skip_while(|word| *word != "epoch");
-    words
-        .nth(1)
-        .and_then(|number| number.parse().ok())
-        .unwrap_or(0)
+#[expect(clippy::wildcard_enum_match_arm, reason = "most effects are no mark")]
+fn mark_of(effect: &Effect) -> Option<Mark> {
+    Some(match effect {
+        Effect::Won { missing, .. } | Effect::CatchUp { missing, .. } if !missing.is_empty() => {
+            Mark::CaughtUp
+        }
+        Effect::Fence { .. } => Mark::LeaseRanOut,
+        Effect::HandoverEnded { done: true, .. } => Mark::HandedOver,
+        Effect::Report(Report::BallotLost) if simulated_time() > FIRST_START => Mark::BallotLost,
+        Effect::Report(Report::VoteRefused {
+            reason: Refusal::Behind,
+            ..
+        }) => Mark::RefusedBehind,
+        _ => return None,
+    })
 }
 
 /// How long after the start nobody can have lost a ballot: there was none.
@@ -341,44 +312,60 @@ const FIRST_START: Duration = Duration::from_secs(1);
 #[cfg(test)]
 mod tests {
     use super::*;
+    use kevy_proto::replication::Epoch;
 
     fn observer() -> Observer {
-        Observer::new(3, &Rc::new(Trace::new(false)), &Rc::default())
+        Observer::new(3, &Rc::default())
     }
 
     fn check_name(observer: &Observer) -> Option<&'static str> {
         observer.violation().map(|violation| violation.check)
     }
 
+    fn open(observer: &Observer, name: &str, epoch: u64) {
+        let epoch = Epoch(epoch);
+        observer.see_event(name, NodeEvent::Election(&Effect::OpenWrites { epoch }));
+    }
+
     #[test]
-    fn epochs_are_read() {
-        assert_eq!(epoch_in("primary of epoch 7"), 7);
-        assert_eq!(
-            epoch_in("elected primary of epoch 12; 0 shards have to"),
-            12
-        );
-        assert_eq!(epoch_in("follows n1, primary of epoch 3"), 3);
-        assert_eq!(epoch_in("learned that epoch 2 is the newest"), 2);
-        assert_eq!(epoch_in("member n1 is up"), 0);
+    fn only_a_destroyed_disk_that_was_needed_calls_for_an_operator() {
+        let observer = observer();
+        let store = |member, hollow| {
+            let ballot = Ballot {
+                epoch: Epoch(1),
+                vote: Vote::None,
+                hollow,
+            };
+            observer.see_ballot(Duration::ZERO, member, &ballot);
+        };
+        store(0, false);
+        assert!(!observer.lost_a_needed_disk());
+        store(1, false);
+        observer.crashed(Duration::ZERO, 0, true);
+        assert!(observer.lost_a_needed_disk());
+        store(2, false);
+        // A member that distrusts its intact disk is no excuse.
+        store(1, true);
+        assert!(!observer.lost_a_needed_disk());
     }
 
     #[test]
     fn two_primaries_of_an_epoch_are_found() {
         let observer = observer();
-        observer.hear("n0", "primary of epoch 2");
-        observer.hear("n1", "primary of epoch 3");
+        open(&observer, "n0", 2);
+        open(&observer, "n1", 3);
         assert_eq!(check_name(&observer), None);
         assert_eq!(observer.primary(), Some(1));
-        observer.hear("n2", "primary of epoch 3");
+        open(&observer, "n2", 3);
         assert_eq!(check_name(&observer), Some("one_primary_per_epoch"));
     }
 
     #[test]
     fn an_acknowledgement_of_a_deposed_primary_is_found() {
         let observer = observer();
-        observer.hear("n0", "primary of epoch 2");
+        open(&observer, "n0", 2);
         observer.see_reply(0, b":1\r\n");
-        observer.hear("n1", "primary of epoch 3");
+        open(&observer, "n1", 3);
         observer.see_reply(1, b":2\r\n");
         observer.see_reply(0, b"-READONLY\r\n");
         assert_eq!(check_name(&observer), None);
@@ -389,7 +376,7 @@ mod tests {
     #[test]
     fn two_votes_in_an_epoch_are_found_and_a_lost_ballot_is_none() {
         let vote = |epoch, name: &str| Ballot {
-            epoch: kevy_proto::replication::Epoch(epoch),
+            epoch: Epoch(epoch),
             vote: Vote::For(kevy_proto::election::NodeId::new(name).unwrap()),
             hollow: false,
         };

@@ -9,8 +9,8 @@
 mod actors;
 mod convergence;
 mod flaps;
+mod observer;
 mod options;
-mod overheard;
 mod troubles;
 
 pub use options::{REPLICAS_MAX, ReplicationOptions};
@@ -28,6 +28,7 @@ use crate::turmoil_host::{
     replication_port,
 };
 use crate::world::{TaskSet, World, WorldConfig, sleep};
+use crate::{events, node_log};
 use actors::Visitor;
 use flaps::Flaps;
 use kevy_node::host::{Clock, Entropy};
@@ -36,7 +37,7 @@ use kevy_node::settings::{ReplicationRole, Settings};
 use kevy_node::shard::{Process, Shard, ShardConfig};
 use kevy_proto::ids::ShardId;
 use kevy_proto::rng::Rng;
-use overheard::Overheard;
+use observer::Observer;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -64,7 +65,7 @@ fn number_of(name: &str) -> NodeNumber {
 /// What all that take part in one simulation share.
 pub(crate) struct Play {
     context: Context,
-    overheard: Rc<Overheard>,
+    observer: Observer,
     facts: RefCell<Vec<Fact>>,
     violations: RefCell<Vec<Violation>>,
     /// How many times each node has crashed.
@@ -105,7 +106,11 @@ impl Play {
 pub(crate) fn simulate(options: Options, run: &Run) -> Report {
     let stage = Stage::new(options, run);
     let context = &stage.play.context;
-    let _listening = overheard::listen(&stage.play.overheard, &context.marks);
+    let play = Rc::clone(&stage.play);
+    let _events = events::subscribe(&context.marks, move |name, event| {
+        play.observer.see_event(name, event)
+    });
+    let _log = run.keep_text.then(|| node_log::capture(&context.trace));
     let mut sim = stage.sim();
     let ended = stage.run(&mut sim);
     let stopped = match &ended {
@@ -114,7 +119,7 @@ pub(crate) fn simulate(options: Options, run: &Run) -> Report {
     };
     let simulated = sim.elapsed();
     let replicas = stage.play.options().replicas;
-    let said = stage.play.overheard.faults.borrow().first().cloned();
+    let said = stage.play.observer.faults.borrow().first().cloned();
     let accused = stage.play.violations.borrow().first().cloned();
     let violation = replica::check(&stage.play.facts.borrow(), replicas)
         .err()
@@ -153,10 +158,7 @@ impl Stage {
             node: NODES[0],
         };
         let play = Rc::new(Play {
-            overheard: Rc::new(Overheard {
-                trace: Some(Rc::clone(&context.trace)),
-                ..Overheard::default()
-            }),
+            observer: Observer::default(),
             facts: RefCell::default(),
             violations: RefCell::default(),
             crashes: Rc::default(),

@@ -144,7 +144,7 @@ impl Troubles {
         self.down.push(node);
         self.play.crashes.borrow_mut()[node] += 1;
         self.record(sim, "crash", node);
-        if self.play.overheard.installing[node].replace(false) {
+        if self.play.observer.installing[node].replace(false) {
             self.meet(Mark::CrashedInstalling);
         }
         if node == 0 {

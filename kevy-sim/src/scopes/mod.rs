@@ -22,12 +22,12 @@ pub use options::ScopesOptions;
 
 use crate::checks::Violation;
 use crate::client::Context;
-use crate::listening;
 use crate::members::{self, Equipment, Scene, Stage, What, name_of};
 use crate::simulation::{Report, Run};
 use crate::swarm::Options;
 use crate::turmoil_host::{Hooks, MakeShard, Node, Running, Seat, SimulatedDisk};
 use crate::world::{TaskSet, World, sleep};
+use crate::{events, node_log};
 use administrator::Order;
 use clients::Ledger;
 use kevy_node::host::{Clock, Entropy};
@@ -140,7 +140,12 @@ pub(crate) fn simulate(options: Options, run: &Run) -> Report {
     let stage = set(options, run);
     let play = Rc::clone(&stage.play);
     let ear = Rc::clone(&play);
-    let _listening = listening::listen(Rc::new(move |name, text| ear.observer.hear(name, text)));
+    let _events = events::subscribe(&play.context.marks, move |name, event| {
+        ear.observer.see_event(name, event)
+    });
+    let _log = run
+        .keep_text
+        .then(|| node_log::capture(&play.context.trace));
     let mut sim = network(&stage);
     let violation = perform(&stage, &mut sim).err();
     let simulated = sim.elapsed();
@@ -158,7 +163,7 @@ fn set(options: Options, run: &Run) -> Stage<Play> {
     let prefixes = table.iter().map(|(_, scope)| scope.prefix.as_str().into());
     let play = Rc::new(Play {
         prefixes: prefixes.collect(),
-        observer: Observer::new(table, members, &context.trace, &context.marks),
+        observer: Observer::new(table, members, &context.marks),
         disks: RefCell::default(),
         ledgers: RefCell::default(),
         values: Cell::new(0),
@@ -248,6 +253,9 @@ impl Play {
         let memory = disk.look(name, |bytes| ScopeMemory::decode(bytes?).ok());
         if let Some(memory) = memory {
             self.observer.see_memory(member, &memory);
+        } else {
+            let what = format!("n{member} wrote a damaged {name}");
+            self.accuse(Violation::new("what members say", what));
         }
     }
 }

@@ -8,12 +8,14 @@
 //! | `what members say` | files that are damaged or that nobody knows |
 
 use crate::checks::Violation;
+use crate::events::is_bug;
 use crate::marks::{Mark, Marks};
 use crate::members::{Moment, What, name_of, number_of};
-use crate::trace::Trace;
 use crate::world::simulated_time;
+use kevy_node::events::NodeEvent;
 use kevy_proto::scope::{MoveId, ScopeMemory, ScopeRecord, Term};
-use kevy_scope::{Scope, ScopeTable};
+use kevy_scope::moving::{MovePhase, Outcome};
+use kevy_scope::{Effect, MoveReport, Report, Scope, ScopeTable};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -22,18 +24,9 @@ use std::time::Duration;
 /// Counters begin there for the first scope, at twice as much for the second, and so on: so an acknowledgement tells its scope.
 pub(super) const COUNT_FROM: i64 = 1_000_000_000_000_000;
 
-/// What never comes of lost connections, crashes and cut links: only of a mistake.
-const FAULTS: [&str; 4] = [
-    "cannot be carried out",
-    "cannot be used",
-    "is damaged",
-    "of which nothing is known any more",
-];
-
 /// Sees everything.
 pub(super) struct Observer {
     table: ScopeTable,
-    trace: Rc<Trace>,
     marks: Rc<Marks>,
     seen: RefCell<Seen>,
 }
@@ -68,12 +61,7 @@ struct Stand {
 }
 
 impl Observer {
-    pub(super) fn new(
-        table: ScopeTable,
-        members: usize,
-        trace: &Rc<Trace>,
-        marks: &Rc<Marks>,
-    ) -> Self {
+    pub(super) fn new(table: ScopeTable, members: usize, marks: &Rc<Marks>) -> Self {
         let stand = |member, scope| Stand {
             record: unwritten(member, scope),
             is_open: false,
@@ -91,7 +79,6 @@ impl Observer {
         };
         Self {
             table,
-            trace: Rc::clone(trace),
             marks: Rc::clone(marks),
             seen: RefCell::new(seen),
         }
@@ -165,55 +152,49 @@ impl Observer {
 
     // ---- what members say ----------------------------------------------------------------------------------------------
 
-    pub(super) fn hear(&self, name: &str, text: &str) {
+    pub(super) fn see_event(&self, name: &str, event: NodeEvent<'_>) {
         let Some(member) = number_of(name) else {
             return;
         };
-        let now = simulated_time();
-        self.trace.say(now, name, text);
-        if FAULTS.iter().any(|words| text.contains(words)) {
-            self.accuse("what members say", &format!("{name}: {text}"));
-        }
-        let scope = text.split('\'').nth(1);
-        let scope = scope.and_then(|prefix| self.table.find(prefix.as_bytes()));
-        if let Some(scope) = scope {
-            self.note_at(now, member, What::Says(text.to_owned()));
-            self.hear_of_scope(member, scope.index(), text);
+        if is_bug(event) {
+            self.accuse("what members say", &format!("{name}: {event:?}"));
+        } else if let NodeEvent::Scope(effect) = event {
+            self.see_effect(member, effect);
+        } else if let NodeEvent::MoveBegan(scope, to) = event {
+            self.note_at(simulated_time(), member, What::Says(format!("{event:?}")));
+            self.seen.borrow_mut().moving[member] =
+                number_of(to.as_str()).map(|to| (scope.index(), to));
         }
     }
 
-    fn hear_of_scope(&self, member: usize, scope: usize, text: &str) {
-        if text.starts_with("writes '") {
-            let term = last_number(text);
-            self.open(member, scope, Term(term));
-        } else if text.starts_with("does not write '") {
-            self.seen.borrow_mut().stands[member][scope].is_open = false;
-        } else if text.starts_with("moves '") {
-            let to = text
-                .split(' ')
-                .find_map(|word| number_of(word.trim_end_matches(':')));
-            self.seen.borrow_mut().moving[member] = to.map(|to| (scope, to));
-        } else if text.contains("'s now: ") {
-            self.end_move(member, Mark::MoveCommitted);
-        } else if text.contains("' was not moved to ") {
-            let phases = [
-                ("quiescing", Mark::MoveOffQuiescing),
-                ("beginning", Mark::MoveOffBeginning),
-                ("sending", Mark::MoveOffSending),
-                ("sealing", Mark::MoveOffSealing),
-            ];
-            let said = |(phase, _): &&(&str, Mark)| text.contains(&format!("it was {phase}"));
-            if let Some((_, mark)) = phases.iter().find(said) {
-                self.end_move(member, *mark);
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the others are internal steps"
+    )]
+    fn see_effect(&self, member: usize, effect: &Effect) {
+        match effect {
+            Effect::Opened { scope, term } => self.open(member, scope.index(), *term),
+            Effect::Closed { scope } => {
+                self.seen.borrow_mut().stands[member][scope.index()].is_open = false;
             }
-        } else if text.starts_with("gives '") {
-            self.marks.meet(Mark::WriterReturned);
+            Effect::MoveEnded { report } => self.end_move(member, report),
+            Effect::Report(Report::GaveBack { .. }) => self.marks.meet(Mark::WriterReturned),
+            Effect::Report(_) => {}
+            _ => return,
         }
+        self.note_at(simulated_time(), member, What::Says(format!("{effect:?}")));
     }
 
-    fn end_move(&self, member: usize, mark: Mark) {
+    fn end_move(&self, member: usize, report: &MoveReport) {
         self.seen.borrow_mut().moving[member] = None;
-        self.marks.meet(mark);
+        self.marks.meet(match (&report.outcome, report.phase) {
+            (Outcome::Committed, _) => Mark::MoveCommitted,
+            (_, MovePhase::Quiescing) => Mark::MoveOffQuiescing,
+            (_, MovePhase::Beginning) => Mark::MoveOffBeginning,
+            (_, MovePhase::Reading | MovePhase::Sending { .. }) => Mark::MoveOffSending,
+            (_, MovePhase::Sealing) => Mark::MoveOffSealing,
+            (_, MovePhase::Committing) => return,
+        });
     }
 
     fn open(&self, member: usize, scope: usize, term: Term) {
@@ -399,118 +380,5 @@ fn in_short(record: &ScopeRecord) -> String {
     )
 }
 
-/// The number at the end.
-fn last_number(text: &str) -> u64 {
-    let last = text.rsplit(' ').next();
-    last.and_then(|word| word.parse().ok()).unwrap_or(0)
-}
-
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use kevy_proto::election::NodeId;
-    use kevy_proto::scope::{Given, Staged};
-
-    fn id(name: &str) -> NodeId {
-        NodeId::new(name).unwrap()
-    }
-
-    fn observer() -> Observer {
-        let members = ["n0", "n1", "n2"].map(id);
-        let table = ScopeTable::parse("a:=n0|n1, b:=n1", &members);
-        let table = table.unwrap().unwrap();
-        Observer::new(table, 3, &Rc::new(Trace::new(false)), &Rc::default())
-    }
-
-    fn check_name(observer: &Observer) -> Option<&'static str> {
-        observer.violation().map(|violation| violation.check)
-    }
-
-    fn record(observer: &Observer, member: usize, change: impl Fn(&mut ScopeRecord)) {
-        let mut record = observer.seen.borrow().stands[member][0].record.clone();
-        change(&mut record);
-        let memory = ScopeMemory {
-            scopes: vec![record],
-            ..ScopeMemory::empty(id(name_of(member)))
-        };
-        observer.see_memory(member, &memory);
-    }
-
-    const MOVE: MoveId = MoveId(7);
-
-    fn stage(record: &mut ScopeRecord) {
-        let (from, term) = (id("n0"), Term(0));
-        record.staged = Some(Staged {
-            id: MOVE,
-            from,
-            term,
-        });
-    }
-
-    fn give(record: &mut ScopeRecord) {
-        let by_move = Some(MOVE);
-        record.given = Some(Given {
-            to: id("n2"),
-            by_move,
-        });
-    }
-
-    fn take(record: &mut ScopeRecord) {
-        (record.staged, record.data) = (None, Some(Term(0)));
-    }
-
-    #[test]
-    fn an_acknowledgement_of_a_former_writer_is_found() {
-        let observer = observer();
-        let bytes = format!(":0\r\n:{}\r\n", COUNT_FROM + 5);
-        observer.hear("n0", "writes 'a:' since now, term 0");
-        observer.hear("n1", "writes 'b:' since now, term 0");
-        observer.see_reply(0, bytes.as_bytes());
-        observer.hear("n1", "writes 'a:' since now, term 1");
-        observer.see_reply(1, bytes.as_bytes());
-        assert_eq!(observer.writer(0), Some(1));
-        assert_eq!(check_name(&observer), None);
-        observer.see_reply(0, bytes.as_bytes());
-        assert_eq!(check_name(&observer), Some("one_writer_per_prefix"));
-    }
-
-    #[test]
-    fn a_move_is_given_when_it_is_there_and_taken_when_it_is_given() {
-        let observer = observer();
-        record(&observer, 2, stage);
-        record(&observer, 0, give);
-        record(&observer, 2, take);
-        assert_eq!(check_name(&observer), None);
-    }
-
-    #[test]
-    fn what_was_given_before_it_was_there_is_found() {
-        let observer = observer();
-        record(&observer, 0, give);
-        assert_eq!(check_name(&observer), Some("ingest_all_or_nothing"));
-    }
-
-    #[test]
-    fn what_was_taken_and_not_given_is_found_and_the_other_way_round() {
-        let taken = observer();
-        record(&taken, 2, stage);
-        record(&taken, 2, take);
-        assert_eq!(check_name(&taken), Some("ingest_all_or_nothing"));
-        let forgotten = observer();
-        record(&forgotten, 2, stage);
-        record(&forgotten, 0, give);
-        record(&forgotten, 2, |record| record.staged = None);
-        assert_eq!(check_name(&forgotten), Some("ingest_all_or_nothing"));
-    }
-
-    #[test]
-    fn a_fallback_that_writes_begins_anew() {
-        let observer = observer();
-        record(&observer, 1, |record| {
-            (record.term, record.holder, record.over) = (Term(1), id("n1"), Some(Term(0)));
-        });
-        assert_eq!(observer.lineage(0), 0);
-        record(&observer, 1, |record| record.data = Some(Term(1)));
-        assert_eq!(observer.lineage(0), 1);
-    }
-}
+mod tests;

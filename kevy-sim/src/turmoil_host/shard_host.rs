@@ -3,7 +3,7 @@
 use super::Process;
 use super::connecting;
 use super::connection::Connection;
-use crate::marks::{Mark, Marks};
+use crate::marks::Mark;
 use crate::trace;
 use crate::world::{simulated_time, sleep, spawn, timeout, yield_now};
 use bytes::{Buf, BytesMut};
@@ -16,7 +16,6 @@ use kevy_node::message::Message;
 use kevy_node::shard::Injection;
 use kevy_proto::election::decode_frame;
 use kevy_proto::ids::ShardId;
-use kevy_proto::log::{Entries, Entry, FRAME_HEADER_BYTES};
 use kevy_proto::rng::Rng;
 use kevy_proto::time::Now;
 use std::cell::Cell;
@@ -205,7 +204,6 @@ impl Storage for ShardHost {
             shard,
             what: action_name(&action),
         });
-        note_files(&self.process.marks, &file, &action);
         let process = Rc::clone(&self.process);
         spawn(async move {
             let is_replaced = matches!(action, DiskAction::Replace(_));
@@ -220,32 +218,6 @@ impl Storage for ShardHost {
             }
             process.inboxes[usize::from(shard)].report(Event::Disk { task, result });
         });
-    }
-}
-
-/// What the node does to its files tells what it has met.
-fn note_files(marks: &Marks, file: &str, action: &DiskAction) {
-    match action {
-        DiskAction::Replace(_) if file.contains(".torn-") => marks.meet(Mark::TornTail),
-        DiskAction::Replace(text) if text.windows(9).any(|word| word == b"snapshot ") => {
-            marks.meet(Mark::SnapshotTaken);
-        }
-        DiskAction::Write { bytes, .. } if bytes.len() > FRAME_HEADER_BYTES => {
-            let mut entries = Entries::of(&bytes[FRAME_HEADER_BYTES..]);
-            if matches!(
-                entries.next(),
-                Some(Ok(Entry::Dropped { .. } | Entry::Skipped { .. }))
-            ) {
-                marks.meet(Mark::TransactionDropped);
-            }
-        }
-        DiskAction::Write { .. }
-        | DiskAction::Sync
-        | DiskAction::Replace(_)
-        | DiskAction::Cut { .. }
-        | DiskAction::Remove
-        | DiskAction::Rename { .. }
-        | DiskAction::Read { .. } => {}
     }
 }
 
@@ -402,6 +374,7 @@ impl Mesh for ShardHost {
             is_contended
         };
         Injection::new(self.process.queues.mutation(), is_contended)
+            .with_listener(crate::events::dispatch)
     }
 
     fn send_message(&mut self, to: ShardId, message: Message) -> Result<(), Message> {

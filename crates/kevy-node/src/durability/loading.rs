@@ -11,6 +11,7 @@
 
 use super::{Durability, SnapshotControl};
 use crate::command_table::{Found, Handler};
+use crate::events::NodeEvent;
 use crate::log::{
     DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask, Journal, JournalConfig, Judgement,
     LoadProgress, Loader, Survey, SyncPolicy, changes_libraries, judge, replay,
@@ -272,6 +273,7 @@ impl Shard {
             }
             Step::Load => match loading.loader.torn_tail() {
                 Some(torn) => {
+                    self.emit(NodeEvent::TornTail);
                     tracing::warn!(
                         "{} ends with {} bytes that a crash has left behind byte {}: they are kept in {}.torn-* and cut",
                         torn.file,
@@ -322,6 +324,9 @@ impl Shard {
 
     fn report_judgement(&self, judgement: &Judgement) {
         let count: usize = judgement.dropped.values().map(BTreeSet::len).sum();
+        if count > 0 || judgement.above.is_some() {
+            self.emit(NodeEvent::TransactionDropped);
+        }
         if count > 0 && self.id == ShardId(0) {
             tracing::warn!(
                 "{count} transactions over several shards were torn by a crash and are dropped"

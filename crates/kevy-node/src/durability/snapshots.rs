@@ -4,6 +4,7 @@
 //! each turn writes some entries, and whatever is about to be changed first.
 
 use super::Durability;
+use crate::events::NodeEvent;
 use crate::exec::Waiting;
 use crate::log::DiskFault;
 use crate::message::Message;
@@ -353,6 +354,9 @@ impl Shard {
             for (shard, id) in askers {
                 self.send(shard, Message::Told(id, Box::new(Answer::Count(failed))));
             }
+        }
+        if fault.is_none() {
+            self.emit(NodeEvent::SnapshotSaved);
         }
     }
 

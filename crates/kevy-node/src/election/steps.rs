@@ -10,6 +10,7 @@
 
 use super::Elector;
 use super::report::log_effect;
+use crate::events::NodeEvent;
 use crate::replication::{Next, RoleWish, ShardMessage, Upstream};
 use crate::shard::Shard;
 use kevy_elect::{Effect, HandoverRefused, Missing};
@@ -107,6 +108,7 @@ impl Elector {
 impl Shard {
     pub(super) fn take_election_effect(&mut self, effect: Effect) {
         log_effect(&effect);
+        self.emit(NodeEvent::Election(&effect));
         let step = match effect {
             Effect::Persist(ballot) => Step::Persist(ballot),
             Effect::Won { epoch, missing } | Effect::CatchUp { epoch, missing } => {

@@ -1,5 +1,6 @@
-//! What a simulation injects: contended latches, and deliberate mistakes that show that its checks would find them.
+//! What a simulation injects: contended latches, a listener for events, and deliberate mistakes that show that its checks would find them.
 
+use crate::events::NodeEvent;
 use crate::shard::Shard;
 use kevy_proto::ids::ShardId;
 use std::fmt;
@@ -29,6 +30,7 @@ type IsContended = dyn FnMut(&[ShardId]) -> bool;
 pub struct Injection {
     mutation: Option<Mutation>,
     is_contended: Option<Box<IsContended>>,
+    listener: Option<fn(NodeEvent<'_>)>,
 }
 
 impl Injection {
@@ -40,7 +42,15 @@ impl Injection {
         Self {
             mutation,
             is_contended: Some(Box::new(is_contended)),
+            listener: None,
         }
+    }
+
+    /// Reports the shard's events to `listener`.
+    #[must_use]
+    pub fn with_listener(mut self, listener: fn(NodeEvent<'_>)) -> Self {
+        self.listener = Some(listener);
+        self
     }
 
     #[inline]
@@ -61,6 +71,15 @@ impl fmt::Debug for Injection {
 impl Shard {
     pub(crate) fn inject(&mut self, injection: Injection) {
         self.exec.injection = injection;
+    }
+
+    #[inline]
+    pub(crate) fn emit(&self, event: NodeEvent<'_>) {
+        if cfg!(feature = "mutations")
+            && let Some(listener) = self.exec.injection.listener
+        {
+            listener(event);
+        }
     }
 
     #[inline]

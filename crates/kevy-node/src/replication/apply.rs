@@ -2,6 +2,7 @@
 
 use super::{NodeMessage, Replication, Role};
 use crate::command_table::Handler;
+use crate::events::NodeEvent;
 use crate::exec::Waiting;
 use crate::exec::key_of;
 use crate::log::changes_libraries;
@@ -44,6 +45,7 @@ impl Shard {
     }
 
     pub(super) fn take_effect(&mut self, effect: SinkEffect) {
+        self.emit(NodeEvent::Sink(&effect));
         match effect {
             SinkEffect::Connect(link) => {
                 let shard = self.share().map_or(self.id, |_| ShardId(0));
@@ -193,6 +195,7 @@ impl Shard {
         });
         self.announce_effects(self.id);
         if let Some(name) = failed {
+            self.emit(NodeEvent::EntryRejected(entry.offset));
             tracing::error!(
                 shard = self.id.0,
                 "entry {} of the primary's stream ({name}) cannot be carried out here: the data will be sent anew",

@@ -4,6 +4,7 @@
 //! meanwhile is dropped from it by its machine. The walk and one for a file never run at the same time.
 
 use super::Replication;
+use crate::events::NodeEvent;
 use crate::exec::Waiting;
 use crate::log::SnapshotFrames;
 use crate::message::Message;
@@ -292,6 +293,7 @@ impl Shard {
     }
 
     fn take_source_event(&mut self, event: SourceEvent) {
+        self.emit(NodeEvent::Source(&event));
         let shard = self.id.0;
         match event {
             SourceEvent::Close { link, reason } => {

@@ -5,6 +5,7 @@
 
 use super::{NodeMessage, Replication, doubtful};
 use crate::durability::SaveKind;
+use crate::events::NodeEvent;
 use crate::exec::Waiting;
 use crate::log::{SnapshotReader, changes_libraries};
 use crate::shard::Shard;
@@ -129,7 +130,7 @@ impl Shard {
         if !is_whole && install.fault.is_none() {
             install.fault = Some(format!("{keys} keys of {:?} came", install.keys));
         }
-        if let Some(fault) = &install.fault {
+        if let Some(fault) = install.fault.clone() {
             tracing::error!(
                 shard = self.id.0,
                 "the primary's snapshot cannot be used: {fault}"
@@ -137,6 +138,7 @@ impl Shard {
             if let Some(sink) = replication.sink_mut() {
                 sink.refuse_snapshot(now);
             }
+            self.emit(NodeEvent::SnapshotRejected(&fault));
             self.abort_install();
         }
     }
@@ -186,6 +188,7 @@ impl Shard {
         );
         let libraries = std::mem::take(&mut install.libraries);
         self.replace_libraries(&libraries);
+        self.emit(NodeEvent::SnapshotInstalled);
         self.abandon_saving();
         self.restore_expiry_mode();
         self.configure_store(self.id);

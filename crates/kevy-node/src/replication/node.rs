@@ -8,6 +8,7 @@ use super::change::{Change, Fence};
 use super::release::Releasing;
 use super::upstream::Upstream;
 use crate::durability::Commit;
+use crate::events::NodeEvent;
 use crate::message::Message;
 use crate::shard::Shard;
 use kevy_proto::election::ShardPosition;
@@ -382,6 +383,7 @@ impl Shard {
                 self.log_position();
                 self.publish_admission();
                 self.tell_election_hidden(false);
+                self.emit(NodeEvent::Shown);
                 tracing::info!(
                     shard = self.id.0,
                     "the state is one that the primary had: it is shown"

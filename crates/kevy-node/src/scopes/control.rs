@@ -6,6 +6,7 @@ use super::steps::SyncFor;
 use super::storage::Storage;
 use super::{ScopeMessage, Scoping, StepResult};
 use crate::election::Links;
+use crate::events::NodeEvent;
 use crate::shard::Shard;
 use kevy_elect::Membership;
 use kevy_proto::ids::{ShardId, TransactionId};
@@ -146,6 +147,7 @@ impl Shard {
     }
 
     fn carry_out_scope_effect(&mut self, effect: Effect) {
+        self.emit(NodeEvent::Scope(&effect));
         match effect {
             Effect::Persist { version, memory } => {
                 if let Some(control) = self.control_mut() {
@@ -285,6 +287,7 @@ impl Shard {
         if let Some(status) = control.and_then(|c| c.ownership.move_status(self.clock())) {
             let prefix = self.prefix_of(scope);
             tracing::info!("moves '{prefix}' to {}: its writes wait", status.to);
+            self.emit(NodeEvent::MoveBegan(scope, status.to));
         }
     }
 

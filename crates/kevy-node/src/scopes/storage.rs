@@ -1,6 +1,7 @@
 //! Files of scopes: `scopes.meta`, replaced as a whole, and `scope.stage`, which grows with a move to this member. One operation at a
 //! time, in the order in which they were asked for.
 
+use crate::events::NodeEvent;
 use crate::host::Disk;
 use crate::log::{DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask};
 use crate::shard::Shard;
@@ -202,9 +203,12 @@ impl Shard {
             (Some(File::Read(..)), _) => {
                 self.note_read(result.clone().map_err(|fault| fault.to_string()));
             }
-            (Some(File::SetAside), None) => tracing::error!(
-                "{STAGE_FILE} belongs to a move of which nothing is known any more: it is kept as {DAMAGED_STAGE_FILE}"
-            ),
+            (Some(File::SetAside), None) => {
+                tracing::error!(
+                    "{STAGE_FILE} belongs to a move of which nothing is known any more: it is kept as {DAMAGED_STAGE_FILE}"
+                );
+                self.emit(NodeEvent::StageOrphaned);
+            }
             (Some(File::SetAside), Some(fault)) if !is_missing(result) => {
                 tracing::error!("{STAGE_FILE} cannot be kept as {DAMAGED_STAGE_FILE}: {fault}");
                 self.try_storage_again(File::SetAside, now);

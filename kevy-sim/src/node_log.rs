@@ -1,41 +1,23 @@
-//! What nodes write to their own logs, handed to the simulation of this thread with the name of the node that says it.
-//!
-//! Clients cannot see who was elected and what was discarded; the nodes say it. Texts of the log are no interface: if one
-//! changes, its mark is no longer met, and a run over many seeds says so.
+//! Copies the nodes' log lines into the text of a trace, for whoever reads it. No check depends on them.
 
-use crate::world::current_host;
+use crate::trace::Trace;
+use crate::world::{current_host, simulated_time};
 use std::cell::RefCell;
 use std::fmt::{Debug, Write as _};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::{DefaultGuard, Interest};
 use tracing::{Event, Level, Metadata, Subscriber};
 
-/// Gets the name of a node and what it says.
-pub(crate) type Ear = Rc<dyn Fn(&str, &str)>;
-
 thread_local! {
-    static EAR: RefCell<Option<Ear>> = const { RefCell::new(None) };
+    static TRACE: RefCell<Weak<Trace>> = const { RefCell::new(Weak::new()) };
 }
 
-/// Listens as long as it lives.
-pub(crate) struct Listening {
-    _guard: DefaultGuard,
-}
-
-impl Drop for Listening {
-    fn drop(&mut self) {
-        EAR.take();
-    }
-}
-
-/// Listens to the nodes of this thread's simulation.
-pub(crate) fn listen(ear: Ear) -> Listening {
-    EAR.set(Some(ear));
-    Listening {
-        _guard: tracing::subscriber::set_default(Listener),
-    }
+/// Copies this thread's log lines into `trace` until the guard is dropped.
+pub(crate) fn capture(trace: &Rc<Trace>) -> DefaultGuard {
+    TRACE.set(Rc::downgrade(trace));
+    tracing::subscriber::set_default(Listener)
 }
 
 struct Listener;
@@ -84,9 +66,8 @@ impl Subscriber for Listener {
     fn event(&self, event: &Event<'_>) {
         let mut text = Text::default();
         event.record(&mut text);
-        let ear = EAR.with_borrow(Clone::clone);
-        if let (Some(ear), Some(name)) = (ear, current_host()) {
-            ear(name, text.0.trim());
+        if let (Some(trace), Some(name)) = (TRACE.with_borrow(Weak::upgrade), current_host()) {
+            trace.say(simulated_time(), name, text.0.trim());
         }
     }
 

@@ -1,0 +1,37 @@
+//! Typed events that a shard reports to a simulation. Without the feature `mutations` none is emitted.
+
+use kevy_proto::election::NodeId;
+use kevy_replicate::{SinkEffect, SourceEvent};
+use kevy_scope::ScopeIndex;
+
+/// Something that happened inside a shard and that clients cannot see.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum NodeEvent<'a> {
+    /// An effect of the election, before it is carried out.
+    Election(&'a kevy_elect::Effect),
+    /// An effect of scope ownership, before it is carried out.
+    Scope(&'a kevy_scope::Effect),
+    /// An event on the primary's side of a replication stream.
+    Source(&'a SourceEvent),
+    /// An effect on the replica's side of a replication stream, before it is carried out.
+    Sink(&'a SinkEffect),
+    /// This member began to move a scope to that member.
+    MoveBegan(ScopeIndex, NodeId),
+    /// The staging file of an unknown move was set aside.
+    StageOrphaned,
+    /// The replicated entry at this offset could not be applied.
+    EntryRejected(u64),
+    /// The primary's snapshot could not be used, for this reason.
+    SnapshotRejected(&'a str),
+    /// The primary's snapshot replaced the shard's keys in memory.
+    SnapshotInstalled,
+    /// A hidden replica serves reads again.
+    Shown,
+    /// A snapshot was written to disk.
+    SnapshotSaved,
+    /// Recovery found a partial frame at the end of the log.
+    TornTail,
+    /// Recovery dropped a torn cross-shard transaction.
+    TransactionDropped,
+}

@@ -1,0 +1,86 @@
+//! Delivers the nodes' typed events to the simulation of this thread.
+
+use crate::marks::{Mark, Marks};
+use crate::world::current_host;
+use kevy_node::events::NodeEvent;
+use kevy_replicate::{CloseReason, SinkEffect, SinkReport, SourceEvent};
+use std::cell::RefCell;
+use std::rc::Rc;
+
+type Handler = Box<dyn Fn(&str, NodeEvent<'_>)>;
+
+thread_local! {
+    static HANDLER: RefCell<Option<Handler>> = const { RefCell::new(None) };
+}
+
+/// Events are delivered until this is dropped.
+pub(crate) struct Subscription(());
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        HANDLER.take();
+    }
+}
+
+/// Counts the marks of storage and replication, and gives `handle` every event with the name of its node.
+pub(crate) fn subscribe(
+    marks: &Rc<Marks>,
+    handle: impl Fn(&str, NodeEvent<'_>) + 'static,
+) -> Subscription {
+    let marks = Rc::clone(marks);
+    HANDLER.set(Some(Box::new(move |name, event| {
+        if let Some(mark) = mark_of(event) {
+            marks.meet(mark);
+        }
+        handle(name, event);
+    })));
+    Subscription(())
+}
+
+/// The listener of every simulated shard.
+pub(crate) fn dispatch(event: NodeEvent<'_>) {
+    HANDLER.with_borrow(|handler| {
+        if let (Some(handler), Some(name)) = (handler, current_host()) {
+            handler(name, event);
+        }
+    });
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "most events are no mark")]
+fn mark_of(event: NodeEvent<'_>) -> Option<Mark> {
+    Some(match event {
+        NodeEvent::TornTail => Mark::TornTail,
+        NodeEvent::TransactionDropped => Mark::TransactionDropped,
+        NodeEvent::SnapshotSaved => Mark::SnapshotTaken,
+        NodeEvent::Source(SourceEvent::Attached {
+            continues: true, ..
+        }) => Mark::PartialSync,
+        NodeEvent::Source(SourceEvent::Attached { .. }) => Mark::FullSync,
+        NodeEvent::Source(SourceEvent::FellOut { .. }) => Mark::FellOut,
+        NodeEvent::Source(SourceEvent::SnapshotOutrun { .. }) => Mark::SnapshotOutrun,
+        NodeEvent::Source(SourceEvent::Forked { .. }) => Mark::Forked,
+        _ => return None,
+    })
+}
+
+/// Whether only a bug explains the event: no crash, lost connection or cut link does.
+pub(crate) fn is_bug(event: NodeEvent<'_>) -> bool {
+    use kevy_elect::{Effect, Report};
+    matches!(
+        event,
+        NodeEvent::EntryRejected(_)
+            | NodeEvent::SnapshotRejected(_)
+            | NodeEvent::StageOrphaned
+            | NodeEvent::Election(Effect::Report(Report::TwoPrimaries { .. }))
+            | NodeEvent::Source(SourceEvent::Close {
+                reason: CloseReason::Protocol | CloseReason::FalseAcknowledgement,
+                ..
+            })
+            | NodeEvent::Sink(SinkEffect::Report(
+                SinkReport::OffsetGap { .. }
+                    | SinkReport::SnapshotDamaged
+                    | SinkReport::Entry(_)
+                    | SinkReport::Protocol(_)
+            ))
+    )
+}

@@ -1,0 +1,107 @@
+
+use super::*;
+use kevy_proto::election::NodeId;
+use kevy_proto::scope::{Given, Staged};
+
+fn id(name: &str) -> NodeId {
+    NodeId::new(name).unwrap()
+}
+
+fn observer() -> Observer {
+    let members = ["n0", "n1", "n2"].map(id);
+    let table = ScopeTable::parse("a:=n0|n1, b:=n1", &members);
+    let table = table.unwrap().unwrap();
+    Observer::new(table, 3, &Rc::default())
+}
+
+fn check_name(observer: &Observer) -> Option<&'static str> {
+    observer.violation().map(|violation| violation.check)
+}
+
+fn record(observer: &Observer, member: usize, change: impl Fn(&mut ScopeRecord)) {
+    let mut record = observer.seen.borrow().stands[member][0].record.clone();
+    change(&mut record);
+    let memory = ScopeMemory {
+        scopes: vec![record],
+        ..ScopeMemory::empty(id(name_of(member)))
+    };
+    observer.see_memory(member, &memory);
+}
+
+const MOVE: MoveId = MoveId(7);
+
+fn stage(record: &mut ScopeRecord) {
+    let (from, term) = (id("n0"), Term(0));
+    record.staged = Some(Staged {
+        id: MOVE,
+        from,
+        term,
+    });
+}
+
+fn give(record: &mut ScopeRecord) {
+    let by_move = Some(MOVE);
+    record.given = Some(Given {
+        to: id("n2"),
+        by_move,
+    });
+}
+
+fn take(record: &mut ScopeRecord) {
+    (record.staged, record.data) = (None, Some(Term(0)));
+}
+
+#[test]
+fn an_acknowledgement_of_a_former_writer_is_found() {
+    let observer = observer();
+    let bytes = format!(":0\r\n:{}\r\n", COUNT_FROM + 5);
+    observer.open(0, 0, Term(0));
+    observer.open(1, 1, Term(0));
+    observer.see_reply(0, bytes.as_bytes());
+    observer.open(1, 0, Term(1));
+    observer.see_reply(1, bytes.as_bytes());
+    assert_eq!(observer.writer(0), Some(1));
+    assert_eq!(check_name(&observer), None);
+    observer.see_reply(0, bytes.as_bytes());
+    assert_eq!(check_name(&observer), Some("one_writer_per_prefix"));
+}
+
+#[test]
+fn a_move_is_given_when_it_is_there_and_taken_when_it_is_given() {
+    let observer = observer();
+    record(&observer, 2, stage);
+    record(&observer, 0, give);
+    record(&observer, 2, take);
+    assert_eq!(check_name(&observer), None);
+}
+
+#[test]
+fn what_was_given_before_it_was_there_is_found() {
+    let observer = observer();
+    record(&observer, 0, give);
+    assert_eq!(check_name(&observer), Some("ingest_all_or_nothing"));
+}
+
+#[test]
+fn what_was_taken_and_not_given_is_found_and_the_other_way_round() {
+    let taken = observer();
+    record(&taken, 2, stage);
+    record(&taken, 2, take);
+    assert_eq!(check_name(&taken), Some("ingest_all_or_nothing"));
+    let forgotten = observer();
+    record(&forgotten, 2, stage);
+    record(&forgotten, 0, give);
+    record(&forgotten, 2, |record| record.staged = None);
+    assert_eq!(check_name(&forgotten), Some("ingest_all_or_nothing"));
+}
+
+#[test]
+fn a_fallback_that_writes_begins_anew() {
+    let observer = observer();
+    record(&observer, 1, |record| {
+        (record.term, record.holder, record.over) = (Term(1), id("n1"), Some(Term(0)));
+    });
+    assert_eq!(observer.lineage(0), 0);
+    record(&observer, 1, |record| record.data = Some(Term(1)));
+    assert_eq!(observer.lineage(0), 1);
+}
