@@ -12,6 +12,7 @@
 //! is sent to anybody before it is durable.
 
 mod ballot;
+mod handover;
 mod links;
 mod mixture;
 mod part;

@@ -11,15 +11,12 @@
 use super::Elector;
 use super::report::log_effect;
 use crate::events::NodeEvent;
-use crate::replication::{Next, RoleWish, ShardMessage, Upstream};
+use crate::replication::{Next, ShardMessage, Upstream};
 use crate::shard::Shard;
-use kevy_elect::{Effect, HandoverRefused, Missing};
+use kevy_elect::{Effect, Missing};
 use kevy_proto::election::{Ballot, NodeId};
-use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::replication::Epoch;
-use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
-use std::time::Duration;
 
 /// How many steps may wait. Newer ones take the place of older ones of their kind, so that there are never more.
 const MAX_STEPS: usize = 8;
@@ -251,112 +248,6 @@ impl Shard {
             elector.pursuit = None;
             let positions = elector.positions();
             elector.election.handle_caught_up(positions, now);
-        }
-    }
-
-    // ---- handing over ----------------------------------------------------------------------------------------------
-
-    /// A client wants a role to change, and there is an election.
-    pub(crate) fn wish_of_the_election(
-        &mut self,
-        asker: (ShardId, TransactionId),
-        wish: &RoleWish,
-    ) {
-        let (host, port, timeout) = match wish {
-            RoleWish::FailOver {
-                host,
-                port,
-                timeout,
-            } => (host, *port, *timeout),
-            RoleWish::Abort => return self.take_handover_back(asker),
-            RoleWish::Follow { .. } | RoleWish::Lead | RoleWish::Decided => {
-                return self.refuse_change(
-                    asker,
-                    "ERR the members of [cluster] peers elect their primary: use FAILOVER",
-                );
-            }
-        };
-        if self.is_replica() {
-            let text = "ERR FAILOVER is not valid when server is a replica.";
-            return self.refuse_change(asker, text);
-        }
-        let is_busy = self.is_changing();
-        let Some(elector) = self.elector_mut() else {
-            return;
-        };
-        if is_busy || elector.doing.is_some() || elector.asker.is_some() {
-            return self.refuse_change(asker, "ERR another change of role is under way");
-        }
-        let membership = &elector.election.config().membership;
-        let mut members = membership.members().iter();
-        let target = members.find(|member| member.host == *host && member.client_port == port);
-        let Some(target) = target.filter(|target| target.id != membership.own().id) else {
-            let text =
-                "ERR FAILOVER target HOST and PORT is not another member of [cluster] peers.";
-            return self.refuse_change(asker, text);
-        };
-        let (id, address) = (target.id, format!("{host}:{port}"));
-        self.begin_to_give(asker, id, address, timeout);
-    }
-
-    /// Writes have stopped, and how far all shards are is known.
-    pub(crate) fn hand_over_to(
-        &mut self,
-        asker: (ShardId, TransactionId),
-        member: NodeId,
-        timeout: Duration,
-    ) {
-        let now = self.clock();
-        let Some(elector) = self.elector_mut() else {
-            return;
-        };
-        match elector.election.hand_over(&member, timeout, now) {
-            Ok(()) => elector.asker = Some(asker),
-            Err(refused) => {
-                let why = match refused {
-                    HandoverRefused::NotPrimary => "this node is not primary",
-                    HandoverRefused::Target => "the target is not another member",
-                    HandoverRefused::Down => "the target is down",
-                    HandoverRefused::Busy => "there is a failover in progress",
-                    HandoverRefused::Nothing => "there is none",
-                };
-                self.tell_shards(&ShardMessage::Unfence);
-                let text = format!("ERR failover refused: {why}");
-                self.end_change_of(asker, Err(ErrorReply::Other(text.into())));
-            }
-        }
-    }
-
-    fn take_handover_back(&mut self, asker: (ShardId, TransactionId)) {
-        let aborted = self
-            .elector_mut()
-            .is_some_and(|elector| elector.election.abort_handover().is_ok());
-        if aborted {
-            self.end_change_of(asker, Ok(()));
-        } else {
-            self.refuse_change(asker, "ERR No failover in progress.");
-        }
-    }
-
-    /// A handover is over. If this node is primary still, it writes again.
-    fn end_handover(&mut self, done: bool) {
-        let Some(elector) = self.elector_mut() else {
-            return;
-        };
-        let is_primary = matches!(elector.election.role(), kevy_elect::Role::Primary(_));
-        let asker = elector.asker.take();
-        if is_primary {
-            self.tell_shards(&ShardMessage::Unfence);
-        }
-        if let Some(asker) = asker {
-            let result = if done {
-                Ok(())
-            } else {
-                Err(ErrorReply::text(
-                    "ERR the failover was given up: the target does not lead",
-                ))
-            };
-            self.end_change_of(asker, result);
         }
     }
 }
