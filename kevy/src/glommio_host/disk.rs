@@ -21,10 +21,7 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 /// How much is read or written by one operation of the ring.
-const CHUNK_BYTES: usize = 1 << 20;
-/// Up to this size a write to the log is a plain system call. The ring would hand it to a worker thread, which costs more than
-/// copying it to the page cache.
-const INLINE_WRITE_BYTES: usize = 64 * 1024;
+const CHUNK_BYTES: usize = 2 << 20;
 /// How many files stay open.
 const OPEN_FILES: usize = 8;
 
@@ -107,11 +104,21 @@ impl GlommioDisk {
         events.extend(self.shared.done.borrow_mut().events.drain(..));
     }
 
-    /// Ready once an operation has ended.
+    /// Ready once there is an end to collect.
     pub(crate) async fn ended(&self) {
+        self.more_ends_than(0).await;
+    }
+
+    /// Ready once an operation ends that is under way now.
+    pub(crate) async fn next_end(&self) {
+        let known = self.shared.done.borrow().events.len();
+        self.more_ends_than(known).await;
+    }
+
+    async fn more_ends_than(&self, count: usize) {
         poll_fn(|context| {
             let mut done = self.shared.done.borrow_mut();
-            if done.events.is_empty() {
+            if done.events.len() <= count {
                 done.waker = Some(context.waker().clone());
                 Poll::Pending
             } else {
@@ -127,16 +134,14 @@ impl Shared {
         self.directory.join(name)
     }
 
-    /// Does a small write to the log at once, unless it might block behind another operation.
+    /// Writes to the log at once, because replies wait for it. The ring would hand the write to a worker thread, which costs
+    /// more than the copy to the page cache, and may queue it behind a sync.
     fn write_inline(&self, operation: &DiskOperation) -> Option<io::Result<()>> {
         let (DiskTask::LogWrite, DiskAction::Write { offset, bytes }) =
             (operation.task, &operation.action)
         else {
             return None;
         };
-        if bytes.len() > INLINE_WRITE_BYTES || self.outstanding.any() {
-            return None;
-        }
         let mut segment = self.segment.borrow_mut();
         if segment
             .as_ref()
@@ -182,6 +187,10 @@ impl Shared {
             is_new,
         };
         let mut files = self.open.borrow_mut();
+        if let Some((_, kind)) = name.rsplit_once('.') {
+            // A new segment or snapshot ends the work on earlier ones.
+            files.retain(|other, open| open.is_new || !other.ends_with(kind));
+        }
         if files.len() >= OPEN_FILES {
             // Segments and snapshots are numbered, so that the oldest come first; whoever uses one keeps it alive.
             files.pop_first();
@@ -390,6 +399,36 @@ mod tests {
                 length: 2,
             };
             assert_eq!(disk.perform("a".into(), read).await.unwrap(), content);
+        });
+    }
+
+    #[test]
+    fn a_large_log_write_ends_at_once_beside_a_sync() {
+        in_directory(async |path: &Path| {
+            std::fs::write(path.join("log"), b"").unwrap();
+            let outstanding = Outstanding::default();
+            let disk = GlommioDisk::new(path, outstanding.clone());
+            let bytes = Bytes::from(vec![7; 5_000_000]);
+            for (task, action) in [
+                (DiskTask::LogSync, DiskAction::Sync),
+                (DiskTask::LogWrite, DiskAction::Write { offset: 0, bytes }),
+            ] {
+                let file = "log".into();
+                disk.start(DiskOperation { task, file, action });
+            }
+            let ended = |task| Event::Disk {
+                task,
+                result: Ok(Bytes::new()),
+            };
+            let mut events = Vec::new();
+            disk.collect(&mut events);
+            assert_eq!(events, [ended(DiskTask::LogWrite)]);
+            assert_eq!(path.join("log").metadata().unwrap().len(), 5_000_000);
+            while outstanding.any() {
+                super::super::executor::give_way().await;
+            }
+            disk.collect(&mut events);
+            assert_eq!(events[1..], [ended(DiskTask::LogSync)]);
         });
     }
 

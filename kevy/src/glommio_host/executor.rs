@@ -4,7 +4,7 @@
 //! [`Guard`] until it has completed; while there is one, the shard gives way to the executor each turn and sleeps by
 //! awaiting its poller *through* glommio.
 
-use futures_lite::future::{or, yield_now};
+use futures_lite::future::{or, poll_fn, poll_once, yield_now};
 use futures_lite::{AsyncReadExt, pin};
 use glommio::net::TcpStream;
 use glommio::timer::Timer;
@@ -12,6 +12,7 @@ use glommio_socket2::Socket;
 use rustix::fd::OwnedFd;
 use std::cell::Cell;
 use std::rc::Rc;
+use std::task::Poll;
 use std::time::Duration;
 
 /// Longest sleep through glommio: a timer must always be running, because glommio 0.9 can otherwise sleep for ever with
@@ -46,8 +47,33 @@ impl Drop for Guard {
 }
 
 /// Lets glommio submit, complete, and run whoever waits for that.
+///
+/// glommio drives its rings only when no task is runnable, or every 100 ms. A task that yields stays runnable, so this one
+/// sleeps on the shortest timer that has not expired by its first poll.
 pub(crate) async fn give_way() {
-    yield_now().await;
+    let mut delay = Duration::from_nanos(500);
+    loop {
+        let mut timer = Timer::new(delay);
+        if poll_once(&mut timer).await.is_none() {
+            suspend().await;
+            // Behind the tasks that were woken together with this one.
+            return yield_now().await;
+        }
+        delay *= 2;
+    }
+}
+
+/// Pending once, without waking the task.
+async fn suspend() {
+    let mut is_resumed = false;
+    poll_fn(|_| {
+        if std::mem::replace(&mut is_resumed, true) {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
+        }
+    })
+    .await;
 }
 
 /// Sleeps until `readiness` is readable, or `timeout` (at most [`LONGEST_SLEEP`]) is over.
@@ -107,6 +133,20 @@ mod tests {
             rings.join().unwrap();
             // Still readable: does not sleep at all.
             sleep_until_readable(readiness(), PATIENT).await;
+        });
+    }
+
+    #[test]
+    fn giving_way_runs_the_reactor() {
+        let executor = LocalExecutorBuilder::new(Placement::Unbound).make();
+        executor.unwrap().run(async {
+            let delay = Duration::from_millis(1);
+            let mut task = glommio::spawn_local(Timer::new(delay));
+            yield_now().await;
+            // A turn, during which the task's timer expires. Only the reactor can notice.
+            std::thread::sleep(delay);
+            give_way().await;
+            assert!(poll_once(&mut task).await.is_some());
         });
     }
 

@@ -45,6 +45,12 @@ use std::time::{Duration, Instant};
 
 /// Longest sleep. Doorbells make it needless; it bounds what a fault in them could cost.
 pub(crate) const LONGEST_PARK: Duration = Duration::from_millis(100);
+/// How often a busy shard drives glommio's rings at most: each time costs system calls.
+const DISK_INTERVAL: Duration = Duration::from_micros(200);
+/// Which part of a long turn's time a shard then waits for an operation on a file.
+const DISK_SHARE: u32 = 16;
+/// How long it waits for that at most.
+const LONGEST_DISK_WAIT: Duration = Duration::from_millis(5);
 /// How often the mesh is looked at for each look at the poller, which is a system call.
 const MESH_LOOKS_PER_SPIN: u32 = 8;
 
@@ -83,6 +89,8 @@ pub(crate) struct GlommioHost {
     /// None with fewer cores than shards: they would wait for each other.
     moderation: Option<Moderation>,
     has_reported_stop: bool,
+    turn_began: Instant,
+    disk_driven: Instant,
 }
 
 impl GlommioHost {
@@ -105,6 +113,8 @@ impl GlommioHost {
             contention: Contention::of_this_thread(),
             moderation: parts.may_spin.then(Moderation::new),
             has_reported_stop: false,
+            turn_began: Instant::now(),
+            disk_driven: Instant::now(),
         })
     }
 
@@ -119,6 +129,48 @@ impl GlommioHost {
             events.push(Event::ShutdownRequested);
         }
         Ok(!events.is_empty() || self.mesh.has_messages())
+    }
+
+    /// Advances operations on files, which a shard that never sleeps would starve.
+    async fn drive_disk(&mut self) {
+        let begin = Instant::now();
+        if begin - self.disk_driven < DISK_INTERVAL {
+            return;
+        }
+        executor::give_way().await;
+        // An operation is several round trips through the ring. After a long turn they get a share of the time, not a turn each.
+        let share = ((begin - self.turn_began) / DISK_SHARE).min(LONGEST_DISK_WAIT);
+        if share >= DISK_INTERVAL
+            && self.outstanding.any()
+            && let Some(disk) = &self.disk
+        {
+            or(disk.next_end(), glommio::timer::sleep(share)).await;
+        }
+        self.disk_driven = Instant::now();
+    }
+
+    async fn wait_for_events(
+        &mut self,
+        patience: Patience,
+        events: &mut Vec<Event>,
+    ) -> io::Result<()> {
+        if self.collect(Duration::ZERO, events)? || patience.none || self.pause(patience, events)? {
+            return Ok(());
+        }
+        let begin = Instant::now();
+        let (found, spun) = self.spin(patience, events)?;
+        if found {
+            return Ok(());
+        }
+        loop {
+            let left = patience.deadline - self.clock.monotonic();
+            if left.is_zero() || self.park(left, events).await? {
+                break;
+            }
+        }
+        let waited = begin.elapsed();
+        self.spin_for(patience).slept(spun, waited);
+        Ok(())
     }
 
     fn spin_for(&mut self, patience: Patience) -> &mut Spin {
@@ -199,8 +251,14 @@ impl GlommioHost {
         timeout: Duration,
         events: &mut Vec<Event>,
     ) -> io::Result<bool> {
-        let readiness = self.network.readiness()?;
-        let sleep = executor::sleep_until_readable(readiness, timeout);
+        let readiness = self.network.readiness();
+        let sleep = async {
+            match readiness {
+                Ok(readiness) => executor::sleep_until_readable(readiness, timeout).await,
+                // No descriptor is left to await the poller with, so it is polled.
+                Err(_) => glommio::timer::sleep(timeout.min(DISK_INTERVAL)).await,
+            }
+        };
         match &self.disk {
             Some(disk) => or(disk.ended(), sleep).await,
             None => sleep.await,
@@ -218,25 +276,11 @@ impl Transport for GlommioHost {
     async fn wait(&mut self, patience: Patience, events: &mut Vec<Event>) -> io::Result<()> {
         self.network.begin_turn();
         if self.outstanding.any() {
-            executor::give_way().await;
+            self.drive_disk().await;
         }
-        if self.collect(Duration::ZERO, events)? || patience.none || self.pause(patience, events)? {
-            return Ok(());
-        }
-        let begin = Instant::now();
-        let (found, spun) = self.spin(patience, events)?;
-        if found {
-            return Ok(());
-        }
-        loop {
-            let left = patience.deadline - self.clock.monotonic();
-            if left.is_zero() || self.park(left, events).await? {
-                break;
-            }
-        }
-        let waited = begin.elapsed();
-        self.spin_for(patience).slept(spun, waited);
-        Ok(())
+        let waited = self.wait_for_events(patience, events).await;
+        self.turn_began = Instant::now();
+        waited
     }
 
     fn receive_bytes(&mut self, slot: Slot, buffer: &mut [u8]) -> Received {
