@@ -65,6 +65,7 @@ fn abort_on_panic() {
 }
 
 fn serve(mut settings: Settings, process: &Process) -> Result<(), StartError> {
+    signals::ignore_harmless().map_err(StartError::while_doing("ignore signals"))?;
     probe::check_uring()?;
     limit_clients(&mut settings)?;
     let _lock = if settings.persistence.aof {

@@ -25,6 +25,7 @@ pub fn redis_stands_in() -> bool {
 pub struct Spec {
     threads: u16,
     is_durable: bool,
+    ulimit: Option<String>,
     arguments: Vec<OsString>,
 }
 
@@ -34,6 +35,7 @@ impl Spec {
         Self {
             threads,
             is_durable: false,
+            ulimit: None,
             arguments: Vec::new(),
         }
     }
@@ -48,6 +50,13 @@ impl Spec {
     #[must_use]
     pub fn durable(mut self) -> Self {
         self.is_durable = true;
+        self
+    }
+
+    /// Starts it under the shell's `ulimit` with these options.
+    #[must_use]
+    pub fn ulimit(mut self, options: &str) -> Self {
+        self.ulimit = Some(options.to_owned());
         self
     }
 
@@ -124,7 +133,12 @@ impl Spec {
     }
 
     fn kevy_command(&self, port: u16, directory: &Path) -> Command {
-        let mut command = bare_kevy();
+        let mut command = self.ulimit.as_ref().map_or_else(bare_kevy, |options| {
+            let mut shell = without_settings(Command::new("sh"));
+            let script = format!("ulimit {options} && exec \"$0\" \"$@\"");
+            shell.args(["-c", &script]).arg(binary::kevy());
+            shell
+        });
         command
             .args(["--bind", "127.0.0.1", "--port", &port.to_string()])
             .args(["--threads", &self.threads.to_string()])
@@ -271,7 +285,10 @@ pub(crate) fn wait_for_pong(process: &mut Process, port: u16) -> Result<(), Stri
 
 /// kevy without the settings that this process's environment would give it: those are the tests' own.
 pub(crate) fn bare_kevy() -> Command {
-    let mut command = Command::new(binary::kevy());
+    without_settings(Command::new(binary::kevy()))
+}
+
+fn without_settings(mut command: Command) -> Command {
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("KEVY_") {
             command.env_remove(name);

@@ -73,7 +73,12 @@ impl Core {
             None => ExpiryMode::Remove,
         };
         let clock = Clock::start();
-        let directory = config.data_dir.clone();
+        // The process may change its working directory later.
+        let directory = config
+            .data_dir
+            .as_ref()
+            .map(std::path::absolute)
+            .transpose()?;
         let lock = directory.as_deref().map(DirectoryLock::take).transpose()?;
         let known = directory.as_deref().and_then(log::shards_of);
         let count = match known.filter(|_| config.shards.is_none()) {

@@ -167,7 +167,7 @@ impl DirectoryLock {
     /// # Errors
     /// [`KevyError::Locked`] if a store or a server has it.
     pub(crate) fn take(directory: &Path) -> KevyResult<Self> {
-        fs::create_dir_all(directory)?;
+        create_durably(directory)?;
         let mut file = File::options()
             .read(true)
             .write(true)
@@ -189,6 +189,19 @@ impl DirectoryLock {
         writeln!(file, "{}", std::process::id())?;
         Ok(Self { _file: file })
     }
+}
+
+/// Creates `directory` and its missing ancestors. Each new name is synced in its parent, or a power loss could take the whole
+/// directory with it.
+fn create_durably(directory: &Path) -> io::Result<()> {
+    let directory = std::path::absolute(directory)?;
+    let missing = directory
+        .ancestors()
+        .take_while(|path| !path.exists())
+        .count();
+    fs::create_dir_all(&directory)?;
+    let mut parents = directory.ancestors().skip(1).take(missing);
+    parents.try_for_each(|parent| File::open(parent)?.sync_all())
 }
 
 fn owner(file: &File) -> String {

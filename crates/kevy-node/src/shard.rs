@@ -237,6 +237,9 @@ impl Shard {
     pub fn end_turn(&mut self) {
         let took = self.clock().saturating_since(self.now.monotonic);
         self.stats.longest_turn = self.stats.longest_turn.max(took);
+        if let Some(durability) = &mut self.durability {
+            durability.snapshots.last_turn = took;
+        }
     }
 
     /// Bytes came from a client.

@@ -2,6 +2,7 @@
 //!
 //! Nobody waits for a latch or the permit while holding a lock in here that another shard may want.
 
+use crate::durability::Startup;
 use crate::exec::Mailboxes;
 use crate::scripting::SharedScripts;
 use crate::shard::ShardConfig;
@@ -34,6 +35,7 @@ pub struct Shared {
     pub(crate) redirects: CachePadded<Redirects>,
     pub(crate) slow_log: Mutex<SlowLog>,
     pub(crate) backpressure: Backpressure,
+    pub(crate) startup: Startup,
     pub(crate) clock: ExpiryClock,
     by_shard: Box<[CachePadded<Status>]>,
 }
@@ -74,6 +76,7 @@ impl Shared {
             redirects: CachePadded::default(),
             slow_log: Mutex::default(),
             backpressure: Backpressure::default(),
+            startup: Startup::default(),
             clock: ExpiryClock(AtomicI64::new(config.now.unix.0)),
             by_shard: (0..shards).map(|_| CachePadded::default()).collect(),
         }

@@ -25,7 +25,7 @@ pub(crate) fn lock(directory: &Path) -> Result<DirectoryLock, StartError> {
         path: directory.to_owned(),
         error,
     };
-    fs::create_dir_all(directory).map_err(fault)?;
+    create_durably(directory).map_err(fault)?;
     let mut file = File::options()
         .read(true)
         .write(true)
@@ -43,7 +43,8 @@ pub(crate) fn lock(directory: &Path) -> Result<DirectoryLock, StartError> {
         }
         Err(TryLockError::Error(error)) => return Err(fault(error)),
     }
-    sign(&mut file).map_err(fault)?;
+    // The pid is only a hint for people: a full disk must not stop the start.
+    let _ = sign(&mut file);
     Ok(DirectoryLock { _file: file })
 }
 
@@ -51,6 +52,19 @@ fn sign(file: &mut File) -> io::Result<()> {
     file.set_len(0)?;
     file.rewind()?;
     writeln!(file, "{}", std::process::id())
+}
+
+/// Creates `directory` and its missing ancestors. Each new name is synced in its parent, or a power loss could take the whole
+/// directory with it.
+fn create_durably(directory: &Path) -> io::Result<()> {
+    let directory = std::path::absolute(directory)?;
+    let missing = directory
+        .ancestors()
+        .take_while(|path| !path.exists())
+        .count();
+    fs::create_dir_all(&directory)?;
+    let mut parents = directory.ancestors().skip(1).take(missing);
+    parents.try_for_each(|parent| File::open(parent)?.sync_all())
 }
 
 fn owner(file: &File) -> String {

@@ -2,7 +2,7 @@
 
 use super::service_manager::{State, notify};
 use crate::glommio_host::mesh::Doorbell;
-use signal_hook::consts::{SIGINT, SIGTERM, SIGXFSZ};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGXFSZ};
 use std::io::{self, Read};
 use std::os::unix::net::UnixStream;
 use std::sync::atomic::AtomicBool;
@@ -10,6 +10,17 @@ use std::sync::{Arc, Once};
 
 /// Exit code after the second signal.
 const EXIT_INTERRUPTED: i32 = 1;
+
+/// Ignores SIGHUP, as Redis does, and SIGXFSZ, so that a write beyond `RLIMIT_FSIZE` only fails.
+///
+/// # Errors
+/// As the system says.
+pub(crate) fn ignore_harmless() -> io::Result<()> {
+    for signal in [SIGHUP, SIGXFSZ] {
+        signal_hook::flag::register(signal, Arc::new(AtomicBool::new(false)))?;
+    }
+    Ok(())
+}
 
 /// Listens for signals in a thread of its own, for as long as the process lives.
 ///
@@ -20,8 +31,6 @@ pub(crate) fn listen(doorbells: Arc<[Doorbell]>) -> io::Result<()> {
     for signal in [SIGTERM, SIGINT] {
         signal_hook::low_level::pipe::register(signal, sender.try_clone()?)?;
     }
-    // A write beyond RLIMIT_FSIZE is then an error of that write, and not the end of the process.
-    signal_hook::flag::register(SIGXFSZ, Arc::new(AtomicBool::new(false)))?;
     std::thread::Builder::new()
         .name("signals".into())
         .spawn(move || {

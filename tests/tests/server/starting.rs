@@ -150,3 +150,12 @@ fn it_says_what_it_is() {
         );
     }
 }
+
+#[test]
+fn sighup_is_ignored() {
+    let mut server = Spec::threads(2).start();
+    server.process().signal(Signal::HUP);
+    assert_eq!(server.connect().run("ECHO alive").text(), "alive");
+    let (status, _) = server.stop(Signal::TERM);
+    assert!(status.success(), "{status}");
+}

@@ -218,6 +218,9 @@ impl Worker<'_> {
         if snapshots.is_wanted
             || snapshots.running.is_some()
             || percentage == 0
+            || !state
+                .journal
+                .allows_automatic_snapshot(self.log.clock.monotonic())
             || self.log.is_stopping.load(Ordering::Relaxed)
         {
             return;

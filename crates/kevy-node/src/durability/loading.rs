@@ -2,26 +2,24 @@
 //!
 //! 1. Each shard *surveys* its files and tells the others what it found of transactions over several shards.
 //! 2. With all surveys at hand each finds the same transactions incomplete, and *loads* what is left.
-//! 3. A torn tail is set aside and cut, and what is left made durable, for the process may have died before it was. The
+//! 3. What was read is made durable, for the process may have died before it was, and a torn tail is set aside and cut. The
 //!    first segment of this run begins and names what was dropped.
 //! 4. Once that is durable on every shard, earlier runs are settled for good. Requests are held from then on, until every
 //!    shard knows it: whoever is served by one is served by all.
 //!
-//! Until then sessions get `-LOADING`.
+//! Until then sessions get `-LOADING`, unless the disk is full (`full_disk`).
 
 use super::{Durability, SnapshotControl};
-use crate::command_table::{Found, Handler};
 use crate::events::NodeEvent;
 use crate::log::{
     DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask, Journal, JournalConfig, Judgement,
-    LoadProgress, Loader, Survey, SyncPolicy, changes_libraries, judge, replay,
+    LoadProgress, Loader, RETRY_AFTER, Survey, SyncPolicy, changes_libraries, judge, replay,
 };
 use crate::message::Message;
 use crate::pause::PauseMode;
 use crate::shard::{Shard, ShardConfig};
 use bytes::Bytes;
 use kevy_engine::keyspace::ExpiryMode;
-use kevy_proto::command::Flags;
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::{Entry, Requests, push_dropped, push_earlier_runs_settled, push_skipped};
 use kevy_proto::time::Instant;
@@ -53,6 +51,8 @@ pub(crate) struct Loading {
     early: Vec<(ShardId, Message)>,
     began: Instant,
     next_report: Instant,
+    /// When an operation that found no room is tried again.
+    retry_at: Instant,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,11 +61,11 @@ enum Step {
     /// The others' surveys are awaited.
     Compare,
     Load,
+    /// What was read becomes durable: the process may have died before it was.
+    Settle,
     /// The torn tail is copied.
     SetAside,
     Cut,
-    /// What was read becomes durable: the process may have died before it was.
-    Settle,
     /// The first segment begins.
     Open,
     /// What was dropped becomes durable, up to this position.
@@ -92,12 +92,18 @@ impl Loading {
             epoch: 0,
             early: Vec::new(),
             began: now,
+            retry_at: now,
             next_report: now + REPORT_INTERVAL,
         }))
     }
 
-    fn poll(&mut self, unix_ms: i64) -> Option<DiskOperation> {
-        if self.is_busy {
+    /// Whether the next segment has to wait: only the last one may be torn.
+    pub(super) fn has_torn_tail(&self) -> bool {
+        matches!(self.step, Step::SetAside | Step::Cut)
+    }
+
+    fn poll(&mut self, now: Instant, unix_ms: i64) -> Option<DiskOperation> {
+        if self.is_busy || now < self.retry_at {
             return None;
         }
         let operation = match self.step {
@@ -147,7 +153,7 @@ impl Loading {
 impl Shard {
     /// Whether the shard's data is still being loaded.
     pub fn is_loading(&self) -> bool {
-        self.loading.is_some()
+        self.loading.is_some() && self.startup_fault().is_none()
     }
 
     /// Why the shard cannot go on, if it cannot: the process has to stop.
@@ -155,20 +161,12 @@ impl Shard {
         self.failure.as_deref()
     }
 
-    /// Whether a command may run while data is loaded.
-    pub(crate) fn is_allowed_while_loading(found: Found) -> bool {
-        match found.handler {
-            Handler::Engine(command) => command.flags.contains(Flags::LOADING),
-            Handler::Node(command) => command.flags.contains(Flags::LOADING),
-        }
-    }
-
     pub(super) fn poll_loading(&mut self) -> Option<DiskOperation> {
-        let unix_ms = self.now.unix.0;
+        let unix_ms = self.config.now.unix.0;
         if self.failure.is_some() || !self.has_joined() {
             return None;
         }
-        self.loading.as_mut()?.poll(unix_ms)
+        self.loading.as_mut()?.poll(self.now.monotonic, unix_ms)
     }
 
     /// Takes what was read; false if it was not for the loader.
@@ -182,6 +180,9 @@ impl Shard {
         loading.is_busy = false;
         match result {
             Ok(bytes) => self.go_on_loading(&mut loading, bytes),
+            Err(fault) if loading.has_torn_tail() && fault.is_lack_of_room() => {
+                loading.retry_at = self.now.monotonic + RETRY_AFTER;
+            }
             Err(fault) => self.fail_loading(&loading, fault),
         }
         self.loading = Some(loading);
@@ -206,7 +207,7 @@ impl Shard {
                 self.report_progress(loading);
             }
             Step::SetAside => loading.step = Step::Cut,
-            Step::Cut => loading.step = Step::Settle,
+            Step::Cut => loading.step = Step::Open,
             Step::Settle => self.open_log(loading),
             Step::Compare
             | Step::Open
@@ -271,20 +272,7 @@ impl Shard {
                 loading.surveys[self.id.index()] = Some(survey.clone());
                 self.compare(loading);
             }
-            Step::Load => match loading.loader.torn_tail() {
-                Some(torn) => {
-                    self.emit(NodeEvent::TornTail);
-                    tracing::warn!(
-                        "{} ends with {} bytes that a crash has left behind byte {}: they are kept in {}.torn-* and cut",
-                        torn.file,
-                        torn.bytes.len(),
-                        torn.offset,
-                        torn.file
-                    );
-                    loading.step = Step::SetAside;
-                }
-                None => loading.step = Step::Settle,
-            },
+            Step::Load => loading.step = Step::Settle,
             Step::Compare
             | Step::SetAside
             | Step::Cut
@@ -343,6 +331,17 @@ impl Shard {
     /// Everything is loaded: from now on the shard logs.
     fn open_log(&mut self, loading: &mut Loading) {
         loading.step = Step::Open;
+        if let Some(torn) = loading.loader.torn_tail() {
+            self.emit(NodeEvent::TornTail);
+            tracing::warn!(
+                "{} ends with {} bytes that a crash has left behind byte {}: they are kept in {}.torn-* and cut",
+                torn.file,
+                torn.bytes.len(),
+                torn.offset,
+                torn.file
+            );
+            loading.step = Step::SetAside;
+        }
         self.epoch_base = loading.epoch + 1;
         self.epoch = self.epoch_base;
         let loader = &loading.loader;
@@ -357,6 +356,7 @@ impl Shard {
         let fsync = self.settings.persistence.appendfsync;
         let control = SnapshotControl::new(self.now);
         self.durability = Some(Box::new(Durability::new(journal, fsync, control)));
+        self.note_loaded(loader.replicated());
     }
 
     /// The first segment of this run has begun.

@@ -7,6 +7,7 @@
 //!
 //! `loading` reads it all back at the start, `reloading` while the shard serves, and `snapshots` keeps the log short.
 
+mod full_disk;
 mod gate;
 mod loading;
 mod reloading;
@@ -14,6 +15,7 @@ mod replicated;
 mod settle;
 mod snapshots;
 
+pub(crate) use full_disk::Startup;
 pub(crate) use gate::Gate;
 pub(crate) use loading::Loading;
 use replicated::Replicated;
@@ -120,12 +122,18 @@ impl Shard {
         if let Some(operation) = self.poll_ballot().or_else(|| self.poll_scope_storage()) {
             return Some(operation);
         }
+        if self.loading.as_deref().is_some_and(Loading::has_torn_tail) {
+            return None;
+        }
         let now = self.now.monotonic;
         self.durability.as_mut()?.journal.poll_operation(now)
     }
 
     /// An operation on a file has ended.
     pub fn handle_disk(&mut self, task: DiskTask, result: DiskResult) {
+        if let Err(fault) = &result {
+            self.note_startup_fault(fault);
+        }
         if self.handle_reload(task, &result)
             || self.handle_loading(task, &result)
             || self.handle_ballot(task, &result)
@@ -163,7 +171,8 @@ impl Shard {
 
     /// What is wrong with the disk, if something is.
     pub(crate) fn log_fault(&self) -> Option<&DiskFault> {
-        self.durability.as_ref()?.journal.fault()
+        let own = self.durability.as_ref()?.journal.fault();
+        own.or_else(|| self.startup_fault())
     }
 
     /// Whether the log holds so much back that clients must wait.

@@ -120,10 +120,12 @@ impl Shard {
     pub(super) fn drive_reload(&mut self) {
         let is_saving = self.is_saving() || self.has_other_use_of_snapshots();
         let completed = self.snapshots_completed();
+        let is_starting = self.loading.is_some();
         let Some(reload) = self.reload_mut() else {
             return;
         };
         match &reload.step {
+            _ if is_starting => self.end_reload(Err("the log is not open yet")),
             Step::Wanted => {
                 reload.step = Step::Saving(completed);
                 self.want_snapshot(SaveKind::Save, None);

@@ -25,11 +25,13 @@ use std::time::Duration;
 const ENTRIES_PER_STEP: usize = 64;
 /// How much longer a shutdown waits for a disk that fails than for clients.
 const LOG_GRACE: Duration = Duration::from_secs(5);
-/// How long a turn writes entries.
+/// How long a turn writes entries, unless turns are long anyway.
 const TIME_PER_TURN: Duration = Duration::from_micros(300);
 /// How many times as long it then leaves the shard to its clients.
 const REST_FACTOR: u32 = 3;
-/// How many steps a turn takes at most.
+/// By how much long turns stretch that time at most.
+const STRETCH_MAX: u32 = 128;
+/// How many steps a turn takes at most in [`TIME_PER_TURN`].
 const STEPS_PER_TURN: usize = 32;
 /// With so many segments the log is worth a snapshot, whatever its size: each start begins one.
 const SEGMENTS_MAX: u64 = 32;
@@ -58,6 +60,10 @@ pub(crate) struct SnapshotControl {
     pub(crate) report: SaveReport,
     /// Changes that had been counted when the last one began.
     changes_before: u64,
+    /// The same for the last one that succeeded.
+    changes_saved: u64,
+    /// How long the shard's last turn took.
+    pub(crate) last_turn: Duration,
     /// When the walk over the keys goes on.
     next_walk: Instant,
 }
@@ -80,7 +86,7 @@ pub struct SaveReport {
     pub last_save_took: Option<Duration>,
     /// How long the last one took that was to make the log shorter.
     pub last_rewrite_took: Option<Duration>,
-    /// Changes since the last one began.
+    /// Changes that the last complete one does not hold.
     pub changes_since: u64,
     /// The one under way, and for how long it has been.
     pub running: Option<(SaveKind, Duration)>,
@@ -109,8 +115,16 @@ impl SnapshotControl {
                 ..SaveReport::default()
             },
             changes_before: 0,
+            changes_saved: 0,
+            last_turn: Duration::ZERO,
             next_walk: now.monotonic,
         }
+    }
+
+    /// The factor on [`TIME_PER_TURN`] that keeps the snapshot's share of the time when clients make turns long.
+    fn stretch(&self) -> u32 {
+        let cycle = TIME_PER_TURN * (1 + REST_FACTOR);
+        (self.last_turn.div_duration_f32(cycle) as u32).clamp(1, STRETCH_MAX)
     }
 
     /// Whether one is under way or about to be.
@@ -158,13 +172,13 @@ impl Shard {
         let now = self.now.monotonic;
         let running = control.running;
         Some(SaveReport {
-            changes_since: self.latches.inspect(self.id, Store::changes)? - control.changes_before,
+            changes_since: self.latches.inspect(self.id, Store::changes)? - control.changes_saved,
             running: running.map(|(kind, since)| (kind, now.saturating_since(since))),
             is_scheduled: control.wanted.is_some(),
             log_bytes,
             base_bytes,
             held_bytes: durability.journal.held_bytes(),
-            has_write_fault: durability.journal.fault().is_some(),
+            has_write_fault: self.log_fault().is_some(),
             ..control.report.clone()
         })
     }
@@ -269,7 +283,11 @@ impl Shard {
             return;
         }
         let began = self.clock();
-        for _ in 0..STEPS_PER_TURN {
+        let stretch = self
+            .durability
+            .as_ref()
+            .map_or(1, |durability| durability.snapshots.stretch());
+        for _ in 0..STEPS_PER_TURN * stretch as usize {
             self.own_store();
             let Some(durability) = &mut self.durability else {
                 return;
@@ -295,7 +313,7 @@ impl Shard {
             }
             let clock = self.clock();
             let took = clock.saturating_since(began);
-            if took >= TIME_PER_TURN {
+            if took >= TIME_PER_TURN * stretch {
                 if let Some(durability) = &mut self.durability {
                     durability.snapshots.next_walk = clock + took * REST_FACTOR;
                 }
@@ -344,7 +362,10 @@ impl Shard {
             }
         }
         match fault {
-            None => report.last_save_seconds = now.unix.0 / 1000,
+            None => {
+                report.last_save_seconds = now.unix.0 / 1000;
+                control.changes_saved = control.changes_before;
+            }
             Some(fault) => tracing::error!(shard = self.id.0, "Writing a snapshot failed: {fault}"),
         }
         // Who asked while this one was under way means the next.
@@ -368,7 +389,12 @@ impl Shard {
         let Some(durability) = &self.durability else {
             return;
         };
-        if durability.snapshots.is_active() || self.loading.is_some() {
+        if durability.snapshots.is_active()
+            || self.loading.is_some()
+            || !durability
+                .journal
+                .allows_automatic_snapshot(self.now.monotonic)
+        {
             return;
         }
         let settings = &self.settings.persistence;
@@ -398,7 +424,8 @@ impl Shard {
 
     /// Whether a shutdown may end: everything is durable, or the disk has failed for a while after `until`.
     pub(crate) fn is_log_settled(&mut self, until: Instant) -> bool {
-        let Some(durability) = &mut self.durability else {
+        // While loading nothing was acknowledged, and earlier runs must not be marked as settled.
+        let (Some(durability), None) = (&mut self.durability, &self.loading) else {
             return true;
         };
         // A life may be too short for a snapshot that is due: a moment is left for it.

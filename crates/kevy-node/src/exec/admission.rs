@@ -130,7 +130,10 @@ impl Shard {
     pub(super) fn may_refuse(&self) -> bool {
         let View { own, others, .. } = &self.exec.admission;
         // Only replication refuses by the clock; all else is published when it changes, and refuses writes at least.
-        self.replication.is_some() || own.writes.is_some() || others.writes.is_some()
+        self.replication.is_some()
+            || self.loading.is_some()
+            || own.writes.is_some()
+            || others.writes.is_some()
     }
 
     /// Why writes are refused now, if they are.

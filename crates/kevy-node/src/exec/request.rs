@@ -184,10 +184,10 @@ impl Shard {
     /// Why the session may not ask for `found` now, if it may not.
     #[inline]
     fn refusal(&self, session: &Session, found: Found) -> Option<ErrorReply> {
-        if self.loading.is_some() && !Self::is_allowed_while_loading(found) {
-            return Some(ErrorReply::text(
-                "LOADING Redis is loading the dataset in memory",
-            ));
+        if self.loading.is_some()
+            && let Some(error) = self.refusal_while_loading(found)
+        {
+            return Some(error);
         }
         if self.replication.is_some()
             && let Some(error) = self.refusal_by_role(found)

@@ -8,6 +8,7 @@
 //! * **adopting a snapshot**: once its file is synced the manifest names it and the segments from its position on; what it
 //!   replaces is removed afterwards.
 
+mod backoff;
 mod endings;
 #[cfg(test)]
 mod tests;
@@ -56,6 +57,7 @@ pub struct Journal {
     is_chore_busy: bool,
     chore_retry_at: Option<Instant>,
     snapshot: Option<SnapshotWriter>,
+    backoff: backoff::Backoff,
     /// Every transaction that the snapshot holds is durable on all shards.
     is_snapshot_settled: bool,
     /// An operation is under way for a snapshot that was given up.
@@ -124,6 +126,7 @@ impl Journal {
             is_chore_busy: false,
             chore_retry_at: None,
             snapshot: None,
+            backoff: backoff::Backoff::default(),
             is_snapshot_settled: false,
             is_abandoned_busy: false,
             unneeded: VecDeque::new(),

@@ -138,6 +138,7 @@ impl SnapshotWriter {
         if self.is_busy {
             return None;
         }
+        self.join_waiting();
         let action = match (self.waiting.front(), self.state) {
             (Some(bytes), _) => DiskAction::Write {
                 offset: self.written,
@@ -148,6 +149,20 @@ impl SnapshotWriter {
         };
         self.is_busy = true;
         Some(action)
+    }
+
+    /// A shard completes one write per turn at most, so a busy one must write many frames at once.
+    fn join_waiting(&mut self) {
+        let mut total = 0;
+        let fitting = self.waiting.iter().take_while(|frame| {
+            total += frame.len();
+            total <= WAITING_BYTES
+        });
+        let count = fitting.count();
+        if count > 1 {
+            let frames: Vec<Bytes> = self.waiting.drain(..count).collect();
+            self.waiting.push_front(frames.concat().into());
+        }
     }
 
     /// What was asked for last has been done.

@@ -202,7 +202,8 @@ impl Shard {
         let Some(durability) = &self.durability else {
             return;
         };
-        if !durability.journal.may_begin_snapshot() {
+        let journal = &durability.journal;
+        if !journal.may_begin_snapshot() || !journal.allows_full_sync_snapshot(self.now.monotonic) {
             return;
         }
         let Some(replication) = &mut self.replication else {

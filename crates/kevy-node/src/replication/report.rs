@@ -4,7 +4,8 @@ use super::{Role, Upstream};
 use crate::shard::Shard;
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::HistoryId;
-use kevy_replicate::{ReplicaStatus, SinkStatus};
+use kevy_proto::rng::Rng;
+use kevy_replicate::{ReplicaStatus, Sink, SinkStatus};
 use std::time::Duration;
 
 /// What a shard knows of replication.
@@ -64,11 +65,29 @@ impl Standing {
 }
 
 impl Shard {
+    /// A replica whose start waits for disk space must not pass for a primary.
+    fn standing_without_replication(&self) -> Standing {
+        if self.startup_fault().is_none() || !self.starts_as_replica() {
+            return Standing::Alone;
+        }
+        let now = self.now.monotonic;
+        let upstream = self.settings.replication.upstream.as_deref();
+        Standing::Replica {
+            upstream: upstream.and_then(Upstream::parse),
+            link: Sink::new(self.sink_config(), None, Rng::from_seed(0), now).status(now),
+            staleness: None,
+            is_shown: true,
+        }
+    }
+
     /// What this shard knows of replication.
     pub(crate) fn replication_report(&self) -> ReplicationReport {
         let now = self.now.monotonic;
         let Some(replication) = &self.replication else {
-            return ReplicationReport::default();
+            return ReplicationReport {
+                standing: self.standing_without_replication(),
+                ..ReplicationReport::default()
+            };
         };
         let source = &replication.source;
         let branches = source.history().branches();

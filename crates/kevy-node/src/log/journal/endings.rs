@@ -1,5 +1,6 @@
 //! What follows when an operation has ended.
 
+use super::backoff::Backoff;
 use super::{Chore, Journal, JournalNews};
 use crate::log::manifest::Manifest;
 use crate::log::operation::{DiskFault, DiskResult, DiskTask};
@@ -11,7 +12,7 @@ impl Journal {
     /// An operation has ended.
     pub fn handle_done(&mut self, task: DiskTask, result: DiskResult, now: Instant) -> JournalNews {
         if task == DiskTask::Snapshot {
-            return self.handle_snapshot_done(result);
+            return self.handle_snapshot_done(result, now);
         }
         let well = result.is_ok();
         let news = match task {
@@ -36,6 +37,8 @@ impl Journal {
         };
         match result {
             Ok(_) if self.writer.is_failing() || self.chore_retry_at.is_some() => {}
+            // A header in the page cache does not show that the disk works.
+            Ok(_) if self.chore == Chore::HeaderSync => {}
             Ok(_) => self.note_recovery(),
             Err(fault) => self.note_fault(fault),
         }
@@ -62,6 +65,10 @@ impl Journal {
     fn handle_chore_done(&mut self, well: bool, now: Instant) -> JournalNews {
         self.is_chore_busy = false;
         if !well {
+            if self.chore == Chore::HeaderSync {
+                // The kernel may have dropped the page, and a second sync would succeed without it.
+                self.chore = Chore::Header;
+            }
             self.chore_retry_at = Some(now + RETRY_AFTER);
             return JournalNews::Nothing;
         }
@@ -101,6 +108,7 @@ impl Journal {
         if let Some(snapshot) = self.snapshot.take() {
             self.base_bytes = snapshot.len_bytes();
         }
+        self.backoff = Backoff::default();
         let files = self.config.files;
         let segments = old.segments.0..manifest.segments.0;
         let segments = segments.map(|segment| files.segment(manifest.shard, segment));
@@ -112,13 +120,14 @@ impl Journal {
         JournalNews::SnapshotAdopted
     }
 
-    fn handle_snapshot_done(&mut self, result: DiskResult) -> JournalNews {
+    fn handle_snapshot_done(&mut self, result: DiskResult, now: Instant) -> JournalNews {
         match (result, &mut self.snapshot) {
             (Ok(_), Some(snapshot)) => {
                 snapshot.handle_done();
                 JournalNews::Nothing
             }
             (Err(fault), Some(_)) => {
+                self.backoff.note_failure(now);
                 self.abandon_snapshot();
                 self.is_abandoned_busy = false;
                 JournalNews::SnapshotFailed(fault)

@@ -4,6 +4,7 @@ use super::*;
 use crate::log::writer::RETRY_AFTER;
 use kevy_proto::ids::ShardId;
 use std::io;
+use std::time::Duration;
 
 const BEGIN: Instant = Instant::from_nanos(1_000_000_000);
 
@@ -87,4 +88,46 @@ fn a_snapshot_that_is_not_complete_can_be_given_up() {
     assert!(journal.abandon_snapshot());
     assert!(run(&mut journal, BEGIN, |operation| removes(operation, &file)).is_some());
     assert!(journal.may_begin_snapshot());
+}
+
+fn full_disk() -> DiskFault {
+    io::Error::from(io::ErrorKind::StorageFull).into()
+}
+
+#[test]
+fn a_header_is_written_again_after_its_sync_failed() {
+    let mut journal = journal();
+    let header = journal.poll_operation(BEGIN).unwrap();
+    journal.handle_done(header.task, Ok(Bytes::new()), BEGIN);
+    let sync = journal.poll_operation(BEGIN).unwrap();
+    assert_eq!(sync.action, DiskAction::Sync);
+    journal.handle_done(sync.task, Err(full_disk()), BEGIN);
+    let now = BEGIN + RETRY_AFTER;
+    for expected in [header, sync] {
+        assert_eq!(journal.fault(), Some(&full_disk()));
+        assert_eq!(journal.poll_operation(now), Some(expected));
+        journal.handle_done(DiskTask::Files, Ok(Bytes::new()), now);
+    }
+    assert_eq!(run(&mut journal, now, |_| false), None);
+    assert_eq!(journal.fault(), None);
+}
+
+#[test]
+fn the_delay_after_failed_snapshots_doubles_until_one_succeeds() {
+    let mut journal = journal();
+    run(&mut journal, BEGIN, |_| false);
+    for seconds in [5, 10, 20, 40, 80, 160, 320, 600, 600] {
+        journal.begin_snapshot(None);
+        run(&mut journal, BEGIN, |next| next.task == DiskTask::Snapshot).unwrap();
+        journal.handle_done(DiskTask::Snapshot, Err(full_disk()), BEGIN);
+        run(&mut journal, BEGIN, |_| false);
+        assert!(!journal.allows_full_sync_snapshot(BEGIN));
+        assert!(!journal.allows_automatic_snapshot(BEGIN + Duration::from_secs(seconds - 1)));
+        assert!(journal.allows_automatic_snapshot(BEGIN + Duration::from_secs(seconds)));
+    }
+    journal.begin_snapshot(None);
+    journal.complete_snapshot(0);
+    journal.settle_snapshot(journal.snapshot_number().unwrap());
+    run(&mut journal, BEGIN, |_| false);
+    assert!(journal.allows_automatic_snapshot(BEGIN));
 }

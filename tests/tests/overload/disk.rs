@@ -1,0 +1,87 @@
+//! A full disk, made with `RLIMIT_FSIZE`. It also holds for the file behind standard error.
+
+use crate::set_limit;
+use kevy_tests::process::{Signal, poll};
+use kevy_tests::reply::Reply;
+use kevy_tests::server::{Server, Spec};
+use rustix::process::Resource;
+use std::io::Write;
+
+const MISCONF: &str = "MISCONF Errors writing to the AOF file: File too large";
+
+fn spec() -> Spec {
+    Spec::threads(3).durable()
+}
+
+fn restarted_on_a_full_disk(is_torn: bool) -> Server {
+    let server = spec().start();
+    assert_eq!(server.connect().run("MSET a 1 b 2 c 3"), Reply::ok());
+    assert_eq!(server.connect().run("PFADD seen x"), Reply::Integer(1));
+    let (_, directory) = server.stop(Signal::TERM);
+    if is_torn {
+        let segment = directory.path().join("1.shard-0.2.log");
+        let file = std::fs::File::options().append(true).open(segment);
+        file.and_then(|mut file| file.write_all(b"torn"))
+            .expect("the last segment");
+    }
+    spec().ulimit("-S -f 0").start_in(directory)
+}
+
+fn values(texts: [&str; 3]) -> Reply {
+    Reply::Array(texts.map(Reply::bulk).into())
+}
+
+#[test]
+fn a_start_on_a_full_disk_serves_reads_and_later_writes() {
+    for is_torn in [false, true] {
+        let mut server = restarted_on_a_full_disk(is_torn);
+        let mut client = server.connect();
+        assert_eq!(client.run("MGET a b c"), values(["1", "2", "3"]));
+        assert_eq!(client.run("PFCOUNT seen"), Reply::Integer(1));
+        for refused in [
+            "SET a 9",
+            "FLUSHALL",
+            "SAVE",
+            "REPLICAOF NO ONE",
+            "WAITAOF 1 0 0",
+        ] {
+            assert_eq!(client.run(refused).error(), MISCONF, "{refused}");
+        }
+        let script = client.ask(&["EVAL", "return redis.call('DEL', 'b')", "0"]);
+        assert!(script.error().starts_with(MISCONF), "{script:?}");
+        let info = client.run("INFO persistence").text();
+        assert!(
+            info.contains("aof_last_write_status:err") && info.contains("\nloading:0"),
+            "{info}"
+        );
+
+        set_limit(&mut server, Resource::Fsize, None);
+        poll(|| (client.run("MSET a 4 b 5") == Reply::ok()).then_some(())).expect("writes resume");
+        let server = spec().start_in(server.stop(Signal::TERM).1);
+        assert_eq!(server.connect().run("MGET a b c"), values(["4", "5", "3"]));
+    }
+}
+
+#[test]
+fn a_server_that_never_had_room_stops_cleanly() {
+    let (status, directory) = restarted_on_a_full_disk(true).stop(Signal::TERM);
+    assert!(status.success(), "{status}");
+    let server = spec().start_in(directory);
+    assert_eq!(server.connect().run("MGET a b c"), values(["1", "2", "3"]));
+}
+
+#[test]
+fn changes_stay_unsaved_after_a_failed_snapshot() {
+    let mut server = Spec::threads(1).durable().start();
+    let mut client = server.connect();
+    set_limit(&mut server, Resource::Fsize, Some(50_000));
+    assert_eq!(
+        client.run("SETRANGE large 99999 x"),
+        Reply::Integer(100_000)
+    );
+    assert_eq!(client.run("SAVE").error(), "ERR");
+    let info = client.run("INFO persistence").text();
+    assert!(info.contains("rdb_changes_since_last_save:1\r"), "{info}");
+    set_limit(&mut server, Resource::Fsize, None);
+    assert_eq!(client.run("SAVE"), Reply::ok());
+}
