@@ -116,7 +116,10 @@ impl Client {
         rng: &mut Rng,
     ) -> Result<Self, Failure> {
         let mut failure = Failure::Refused;
-        for _ in 0..RECONNECTS_MAX {
+        let disk_errors = || context.marks.count(Mark::DiskFailed);
+        let (errors_before, mut attempts) = (disk_errors(), 0);
+        while attempts < RECONNECTS_MAX + (disk_errors() - errors_before) * RECONNECTS_PER_ERROR {
+            attempts += 1;
             sleep(RECONNECT_AFTER).await;
             match Self::connect(context.clone(), number, rng).await {
                 Ok(mut client) => match client.call(request(["PING"])).await {
@@ -316,8 +319,10 @@ const VANISHES_MAX: u32 = 2;
 /// How many requests a player sends before it vanishes, at most.
 const REQUESTS_BEFORE_VANISHING: usize = 2;
 /// How often a player tries to reach a node that has crashed, at most, and after what time.
-const RECONNECTS_MAX: u32 = 500;
+const RECONNECTS_MAX: u64 = 500;
 const RECONNECT_AFTER: Duration = Duration::from_millis(5);
+/// A node retries a failed disk operation after one second, so each injected error may delay its start by that much.
+const RECONNECTS_PER_ERROR: u64 = 200;
 /// Longest pause between two batches of a player, in milliseconds.
 const PAUSE_MAX_MILLIS: u64 = 4;
 
