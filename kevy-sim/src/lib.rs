@@ -14,6 +14,7 @@ pub mod checks;
 pub mod client;
 pub mod cluster;
 mod events;
+mod faults;
 pub mod history;
 pub mod marks;
 pub mod members;

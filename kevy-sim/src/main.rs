@@ -76,7 +76,8 @@ struct Arguments {
     /// Let the elections of a cluster do something wrong on purpose: then a violation is what should come.
     #[arg(long, requires = "cluster", value_parser = mutation)]
     mutation: Option<Mutation>,
-    /// Of many seeds, only those whose troubles aim at this: anything, scattered, restarted, forgotten, slow-votes, late-words, late-answers or mid-vote.
+    /// Of many seeds, only those whose troubles aim at this: anything, scattered, restarted, forgotten, slow-votes, late-words, late-answers,
+    /// mid-vote, torn, mid-sync, mid-catch-up, resized or abandoned.
     #[arg(long, requires = "cluster", value_parser = aim)]
     aim: Option<Aim>,
     /// Nobody listens to what members of a cluster tell each other: only disks, acknowledgements and clients show what is wrong.
@@ -279,7 +280,7 @@ fn run_many(arguments: &Arguments) -> ExitCode {
     simulate_all(arguments, first..end, |options, report| {
         total.add(&options, &report);
         if let Some(violation) = &report.violation {
-            println!("seed {}: {violation}", options.seed);
+            println!("seed {}: {violation}\n  {options}", options.seed);
         }
         let is_first = broken
             .as_ref()

@@ -94,7 +94,7 @@ pub enum Mark {
     JobTaken,
     /// A member was asked for a key whose time had come.
     ExpiredKeyRead,
-    /// So many copies were lost that no majority is left that may vote: an operator has to decide.
+    /// The simulator destroyed a disk that a majority needed: an operator has to decide.
     OperatorNeeded,
     /// A scope was moved to another member.
     MoveCommitted,
@@ -116,11 +116,23 @@ pub enum Mark {
     WriterReturned,
     /// A fallback moved a scope back to its writer.
     HandedBack,
+    /// All members were down at once.
+    AllCrashed,
+    /// A member shut down gracefully.
+    Terminated,
+    /// A node was given another thread count.
+    ThreadsChanged,
+    /// A member crashed right after one shard had logged its part of a transaction.
+    CrashedInTransaction,
+    /// A member crashed while it received or installed a snapshot.
+    CrashedInFullSync,
+    /// An elected member crashed while it fetched from its voters.
+    CrashedInCatchUp,
 }
 
 impl Mark {
     /// All marks.
-    pub const ALL: [Self; 55] = [
+    pub const ALL: [Self; 61] = [
         Self::TransactionTried,
         Self::LockContended,
         Self::TransactionOrdered,
@@ -165,6 +177,12 @@ impl Mark {
         Self::SegmentLost,
         Self::JobTaken,
         Self::ExpiredKeyRead,
+        Self::AllCrashed,
+        Self::Terminated,
+        Self::ThreadsChanged,
+        Self::CrashedInTransaction,
+        Self::CrashedInFullSync,
+        Self::CrashedInCatchUp,
         Self::OperatorNeeded,
         Self::MoveCommitted,
         Self::MoveOffQuiescing,
@@ -185,10 +203,10 @@ impl Mark {
     /// Those that only a primary with replicas meets.
     pub const REPLICATED: &'static [Self] = Self::ALL.split_at(14).1.split_at(17).0;
     /// Those that members of a cluster meet, but [`Mark::OperatorNeeded`], which nobody wants.
-    pub const ELECTED: &'static [Self] = Self::ALL.split_at(31).1.split_at(13).0;
+    pub const ELECTED: &'static [Self] = Self::ALL.split_at(31).1.split_at(19).0;
 
     /// Those that members with scopes meet.
-    pub const SCOPED: &'static [Self] = Self::ALL.split_at(45).1;
+    pub const SCOPED: &'static [Self] = Self::ALL.split_at(51).1;
 
     /// The mark's name in reports.
     pub fn name(self) -> &'static str {
@@ -248,6 +266,12 @@ impl Mark {
             Self::FallbackWrote => "fallback-wrote",
             Self::WriterReturned => "writer-returned",
             Self::HandedBack => "handed-back",
+            Self::AllCrashed => "all-crashed",
+            Self::Terminated => "terminated",
+            Self::ThreadsChanged => "threads-changed",
+            Self::CrashedInTransaction => "crashed-in-transaction",
+            Self::CrashedInFullSync => "crashed-in-full-sync",
+            Self::CrashedInCatchUp => "crashed-in-catch-up",
         }
     }
 }

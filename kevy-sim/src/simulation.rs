@@ -3,6 +3,7 @@
 use crate::checks::Violation;
 use crate::client::{Client, Context, Failure, NODE, Player};
 use crate::cluster;
+use crate::faults::Threads;
 use crate::history::{History, Operation};
 use crate::marks::{Mark, Marks};
 use crate::members::Timeline;
@@ -148,6 +149,7 @@ fn kevy_shard(mut seat: Seat) -> crate::turmoil_host::Running {
 struct Stage {
     context: Context,
     node: Node,
+    threads: Threads,
     violations: Rc<RefCell<Vec<Violation>>>,
     /// Clients have begun, and not all have finished.
     are_playing: Rc<Cell<bool>>,
@@ -181,6 +183,7 @@ impl Stage {
         };
         Self {
             context,
+            threads: Threads::of(&node),
             node,
             violations: Rc::default(),
             are_playing: Rc::default(),
@@ -194,8 +197,7 @@ impl Stage {
             window_segments: 256,
         };
         let mut sim = World::new(&self.context.options, config);
-        let node = self.node.clone();
-        sim.host(NODE, move || node.clone().run());
+        self.threads.host(&mut sim, NODE, &self.node);
         let auditor = Auditor {
             context: self.context.clone(),
             are_playing: Rc::clone(&self.are_playing),
@@ -239,6 +241,10 @@ impl Stage {
             let back_at = sim.elapsed() + Duration::from_millis(1 + rng.below(20));
             while sim.elapsed() < back_at {
                 sim.step()?;
+            }
+            if self.context.options.changes_threads() {
+                self.threads.set(self.threads.draw_other(&mut rng));
+                self.context.marks.meet(Mark::ThreadsChanged);
             }
             sim.restart(NODE);
         }

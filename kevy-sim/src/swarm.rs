@@ -76,15 +76,17 @@ pub struct DiskOptions {
     pub power_permille: u64,
 }
 
+const POLICIES: [AppendFsync; 3] = [AppendFsync::Always, AppendFsync::Everysec, AppendFsync::No];
+
 impl DiskOptions {
     fn draw(rng: &mut Rng, workload: Workload) -> Self {
         let policies = if matches!(workload, Workload::Transfers | Workload::Moves) {
-            &[AppendFsync::Always, AppendFsync::Everysec, AppendFsync::No][..]
+            &POLICIES[..]
         } else {
-            // Only then everything that a client was told must be there afterwards.
+            // Their checks allow no loss, which after a power loss holds only under this policy.
             &[AppendFsync::Always][..]
         };
-        Self {
+        let mut drawn = Self {
             appendfsync: policies[rng.below(policies.len() as u64) as usize],
             rewrite_bytes: pick(rng, &[300, 2_000, 64 << 20]),
             faults: DiskFaults {
@@ -95,7 +97,12 @@ impl DiskOptions {
             crashes: 1 + rng.below(4) as u32,
             crash_after_max: Duration::from_millis(pick(rng, &[20, 100, 400])),
             power_permille: pick(rng, &[0, 500, 1000]),
+        };
+        if drawn.power_permille == 0 {
+            // A process kill loses nothing under any policy.
+            drawn.appendfsync = pick(rng, &POLICIES);
         }
+        drawn
     }
 }
 
@@ -145,6 +152,11 @@ impl Options {
             cluster: None,
             scopes: None,
         }
+    }
+
+    /// Whether nodes outside of a cluster come back from a crash with another thread count.
+    pub(crate) fn changes_threads(&self) -> bool {
+        self.seed % 7 == 5
     }
 
     /// A primary with replicas, as the seed decides.
@@ -259,6 +271,9 @@ impl fmt::Display for Options {
         if let Some(cluster) = &self.cluster {
             write!(f, " loss {}/1000 {cluster}", self.faults.loss_permille)?;
             return self.scopes.map_or(Ok(()), |scopes| write!(f, " {scopes}"));
+        }
+        if self.changes_threads() && (self.disk.is_some() || self.replication.is_some()) {
+            write!(f, " threads change")?;
         }
         if let Some(disk) = &self.disk {
             write!(f, " appendfsync {}", disk.appendfsync.name())?;

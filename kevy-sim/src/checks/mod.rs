@@ -1,6 +1,7 @@
 //! Checks over what clients were told. Each names what the node promises, and each has tests that show it a history which
 //! breaks the promise.
 
+pub(crate) mod durability;
 pub mod expiry;
 pub mod linearizable;
 pub mod moves;

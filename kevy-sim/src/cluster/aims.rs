@@ -1,21 +1,16 @@
 //! Troubles that belong together: each leads to one of the rare situations in which an election can go wrong.
-//!
-//! | aim | what happens | what it is for |
-//! | --- | --- | --- |
-//! | scattered | each shard reaches other replicas, until the primary crashes | the elected one lacks what was acknowledged, and has to catch up |
-//! | restarted | the primary is cut off, and at once all others crash and are back before its lease is over | they have forgotten what they promised |
-//! | forgotten | some replicas are cut off; of those that acknowledge one loses its disk, the others and the primary are gone | a majority of which the only one that knew has forgotten |
-//! | slow votes | the primary is gone, and votes take as long as candidacies | votes that come when the next candidacy is on |
-//! | late words | the primary stands still, or all it says is late, until there is another | words of an epoch that is over |
-//! | late answers | the primary stands still, and has to read what it was told before what is new | a lease that counts from when answers are read |
-//! | mid vote | the primary is gone, and those who vote crash while they do | what was said and is not remembered |
+//! docs/SIMULATION.md has a table of them.
 
+use super::ClusterOptions;
 use super::troubles::{Cut, Remedy, Troubles};
 use crate::members::Scene;
 use crate::turmoil_host::Crash;
 use crate::world::World;
 use kevy_proto::ids::ShardId;
 use std::time::Duration;
+
+/// `min_replicas_max_lag_ms` under [`Aim::Abandoned`].
+pub(super) const ABANDON_AFTER: Duration = Duration::from_secs(2);
 
 /// What the troubles of one simulation aim at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,11 +31,23 @@ pub enum Aim {
     LateAnswers,
     /// Members that crash while they vote.
     MidVote,
+    /// Crashes inside a cross-shard transaction.
+    Torn,
+    /// Crashes inside a full sync.
+    MidSync,
+    /// Crashes inside the catch-up of an elected member.
+    MidCatchUp,
+    /// Members with changed or unequal thread counts.
+    Resized,
+    /// Reads after the primary has given up on writes.
+    Abandoned,
 }
 
 impl Aim {
-    /// All of them; a good third of the simulations aims at nothing.
-    pub const ALL: [Self; 11] = [
+    /// All of them; a third of the simulations aims at nothing.
+    pub const ALL: [Self; 18] = [
+        Self::Anything,
+        Self::Anything,
         Self::Anything,
         Self::Anything,
         Self::Anything,
@@ -52,6 +59,11 @@ impl Aim {
         Self::LateWords,
         Self::LateAnswers,
         Self::MidVote,
+        Self::Torn,
+        Self::MidSync,
+        Self::MidCatchUp,
+        Self::Resized,
+        Self::Abandoned,
     ];
 
     /// Its name in the options of a seed.
@@ -65,6 +77,11 @@ impl Aim {
             Self::LateWords => "late-words",
             Self::LateAnswers => "late-answers",
             Self::MidVote => "mid-vote",
+            Self::Torn => "torn",
+            Self::MidSync => "mid-sync",
+            Self::MidCatchUp => "mid-catch-up",
+            Self::Resized => "resized",
+            Self::Abandoned => "abandoned",
         }
     }
 
@@ -75,7 +92,27 @@ impl Aim {
 
     /// How many shards there must be.
     pub(crate) fn shards_min(self) -> u16 {
-        if self == Self::Scattered { 2 } else { 1 }
+        if matches!(
+            self,
+            Self::Scattered | Self::Torn | Self::MidSync | Self::MidCatchUp
+        ) {
+            2
+        } else {
+            1
+        }
+    }
+
+    /// Sets the load and the backlog without which the situation hardly arises.
+    pub(super) fn prepare(self, options: &mut ClusterOptions) {
+        if matches!(self, Self::MidSync | Self::MidCatchUp | Self::Abandoned) {
+            options.pause_max = Duration::from_millis(200);
+        }
+        if self == Self::MidSync {
+            options.buffer_bytes = 500;
+        }
+        if self == Self::Abandoned {
+            options.min_replicas = options.members as u32 / 2;
+        }
     }
 
     /// How many troubles there must be.
@@ -119,6 +156,14 @@ impl Troubles {
             Aim::LateWords => self.speak_late(sim, primary),
             Aim::LateAnswers => self.stop_for_long(sim, primary),
             Aim::MidVote => self.crash_voters(sim, primary),
+            Aim::Torn => self.tear_transaction(primary),
+            Aim::MidSync => self.interrupt_full_sync(sim, primary),
+            Aim::MidCatchUp => self.interrupt_catch_up(sim, primary),
+            Aim::Resized => {
+                let first = self.any();
+                self.restart(sim, first, true);
+            }
+            Aim::Abandoned => self.starve(sim, primary),
         }
         true
     }
@@ -228,7 +273,23 @@ impl Troubles {
         }
     }
 
-    fn others_of(&self, member: usize) -> Vec<usize> {
+    /// The primary keeps its lease and streams to nobody until it has given up on the writes under way. Then it crashes.
+    fn starve(&mut self, sim: &World, primary: usize) {
+        self.record(sim, "all streams closed, then crash", primary, "");
+        let shards = self.play.context.options.shards;
+        let streams = |replica| (0..shards).map(move |shard| (replica, ShardId(shard)));
+        self.closed = self
+            .others_of(primary)
+            .into_iter()
+            .flat_map(streams)
+            .collect();
+        self.closed_until = sim.elapsed() + ABANDON_AFTER * 2;
+        self.next_at = self.next_at.max(self.closed_until);
+        let crash = Remedy::Crash(primary, self.down_afters(3.0));
+        self.remedies.push((self.closed_until, crash));
+    }
+
+    pub(super) fn others_of(&self, member: usize) -> Vec<usize> {
         let all = 0..self.nodes.len();
         all.filter(|other| *other != member).collect()
     }

@@ -27,7 +27,9 @@ pub(super) async fn audit(play: &Rc<Play>, client: u32) -> Result<(), Violation>
                 look_for_counts(play, &content)?;
                 let [waiting, taken] = &content.lists;
                 let is_lossless = play.options().keeps_what_it_acknowledged();
-                return play.jobs.borrow().check(waiting, taken, is_lossless);
+                let mut jobs = play.jobs.borrow_mut();
+                jobs.allow_for(&play.power_losses);
+                return jobs.check(waiting, taken, is_lossless);
             }
             Err(reason) => why = reason,
         }
@@ -80,14 +82,10 @@ fn look_for_counts(play: &Play, content: &Content) -> Result<(), Violation> {
     if !play.options().keeps_what_it_acknowledged() {
         return Ok(());
     }
-    for (client, counted) in &*play.counted.borrow() {
+    for (client, counter) in &mut *play.counted.borrow_mut() {
         let there = content.values.get(&own_key(*client));
         let there = there.and_then(|text| text.parse().ok()).unwrap_or(0);
-        if there < *counted {
-            let what =
-                format!("client {client} had counted to {counted}, in the end it is {there}");
-            return Err(Violation::new("no_lost_ack", what));
-        }
+        counter.observe(there, &play.power_losses)?;
     }
     Ok(())
 }

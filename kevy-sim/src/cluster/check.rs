@@ -6,9 +6,11 @@
 //! one without an answer, or whose primary lost its quorum meanwhile, may have been done at any later time, or never.
 
 use super::clients::is_refusal;
+use crate::checks::durability::PowerLoss;
 use crate::checks::{Violation, register};
 use crate::history::Operation;
 use crate::reply::Reply;
+use std::time::Duration;
 
 /// Whether the history is one that a cluster may show.
 ///
@@ -22,6 +24,19 @@ pub(super) fn check(operations: Vec<Operation>) -> Result<(), Violation> {
     let mut operations = operations;
     operations.retain(|operation| !was_refused(operation));
     register::check(&operations)
+}
+
+/// Makes the outcome of the writes unknown that a power loss may have cost, and that of the reads that may have shown them: a
+/// surviving primary has them until the next `failover`.
+pub(super) fn allow_for(operations: &mut [Operation], loss: PowerLoss, failover: Duration) {
+    for operation in operations {
+        let is_read = matches!(operation.name(), "GET" | "MGET");
+        if operation.invoked_at <= if is_read { failover } else { loss.at } {
+            operation.outcome.take_if(|outcome| {
+                outcome.returned_at >= loss.since && !matches!(outcome.reply, Reply::Error(_))
+            });
+        }
+    }
 }
 
 #[cfg(test)]
@@ -47,6 +62,21 @@ mod tests {
             operation(7, (12, 13), "MGET g0:a g0:b", strings(&["4", "4"])),
         ];
         assert_eq!(check_name(history), None);
+    }
+
+    #[test]
+    fn a_power_loss_explains_only_the_writes_in_its_window() {
+        for (since, found) in [(4, None), (5, Some("linearizability"))] {
+            let mut history = vec![
+                operation(1, (1, 2), "SET r0 1", Reply::OK),
+                operation(2, (3, 4), "SET r0 2", Reply::OK),
+                operation(3, (7, 8), "GET r0", bulk("2")),
+                operation(4, (10, 11), "GET r0", bulk("1")),
+            ];
+            let [since, at, failover] = [since, 6, 9].map(Duration::from_millis);
+            allow_for(&mut history, PowerLoss { node: 0, since, at }, failover);
+            assert_eq!(check_name(history), found);
+        }
     }
 
     #[test]

@@ -40,14 +40,13 @@ pub(super) fn is_refusal(reply: &Reply) -> bool {
 /// Works until it is told to end.
 pub(super) async fn work(play: Rc<Play>, number: u32) {
     let mut visitor = Visitor::new(&play, number);
-    let mut counted = 0;
     while !play.over.get() {
         let longest = play.options().pause_max.as_millis() as u64;
         sleep(Duration::from_millis(visitor.rng.below(longest + 1))).await;
         let key = format!("r{}", visitor.rng.below(SHARED_KEYS));
         let group = format!("g{}", visitor.rng.below(GROUPS));
         match visitor.rng.below(30) {
-            0..=5 => count(&mut visitor, &mut counted).await,
+            0..=5 => count(&mut visitor).await,
             6..=8 => {
                 let value = play.next_value().to_string();
                 visitor.share(request(["SET", &key, &value]), None).await;
@@ -74,20 +73,16 @@ pub(super) fn own_key(number: u32) -> String {
 }
 
 /// Adds one to the client's own key. Nobody else writes there, so what was told before is less than what is told now.
-async fn count(visitor: &mut Visitor, counted: &mut i64) {
+async fn count(visitor: &mut Visitor) {
     let (play, number) = (Rc::clone(&visitor.play), visitor.number);
     let replies = visitor.ask(vec![request(["INCR", &own_key(number)])]).await;
     match replies.as_deref() {
         Some([Reply::Integer(now)]) => {
-            if now <= counted && play.options().keeps_what_it_acknowledged() {
-                let (node, at) = (visitor.node, simulated_time().as_secs_f64());
-                let what = format!(
-                    "at {at:.3} s client {number} had counted to {counted}, and n{node} says {now}"
-                );
-                play.accuse(Violation::new("no_lost_ack", what));
+            if play.options().keeps_what_it_acknowledged() {
+                let mut counters = play.counted.borrow_mut();
+                let counter = counters.entry(number).or_default();
+                visitor.judge(counter.count(*now, visitor.ack, &play.power_losses));
             }
-            *counted = *now;
-            play.counted.borrow_mut().insert(number, *now);
         }
         Some([Reply::Error(text)]) => {
             if text.starts_with(b"NOREPLICAS primary lost quorum") {

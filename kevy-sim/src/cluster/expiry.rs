@@ -5,6 +5,7 @@
 
 use super::clients::Visitor;
 use crate::checks::Violation;
+use crate::checks::durability::Ack;
 use crate::marks::Mark;
 use crate::members::{Scene, clock_of};
 use crate::reply::{Reply, request};
@@ -23,6 +24,7 @@ const MISSING: i64 = -2;
 pub(super) struct Timed {
     key: String,
     deadline_millis: i64,
+    ack: Ack,
 }
 
 /// Writes a key that is gone at once, during a failover, or not in this run.
@@ -35,6 +37,7 @@ pub(super) async fn write(visitor: &mut Visitor) {
         visitor.play.timed.borrow_mut().push(Timed {
             key,
             deadline_millis,
+            ack: visitor.ack,
         });
     }
 }
@@ -59,6 +62,7 @@ pub(super) async fn read(visitor: &mut Visitor) {
     let until = simulated_time() + options.tick;
     let is_ahead = |member| clock_of(&*play, member).at(until).unix.0 < timed.deadline_millis;
     let must_be_there = options.keeps_what_it_acknowledged()
+        && !play.power_losses.may_lose(timed.ack)
         && was_primary
         && play.observer.is_newest(node)
         && (0..options.members).all(is_ahead);
@@ -79,6 +83,7 @@ impl Timed {
         let Self {
             key,
             deadline_millis,
+            ..
         } = self;
         let what = match told {
             MISSING if must_be_there => "is gone".into(),
@@ -101,6 +106,7 @@ mod tests {
         let timed = Timed {
             key: "k".into(),
             deadline_millis: 100,
+            ack: Ack::default(),
         };
         assert_eq!(timed.check(100, 100, true), Ok(()));
         assert_eq!(timed.check(MISSING, 50, false), Ok(()));

@@ -13,6 +13,7 @@ mod audit;
 mod bank;
 mod check;
 mod clients;
+mod crash_points;
 mod expiry;
 mod mutants;
 mod observer;
@@ -26,6 +27,7 @@ pub use mutants::{MUTATIONS, mutation_named, name_of_mutation};
 pub use options::{ClusterOptions, MEMBERS_MAX};
 
 use crate::checks::Violation;
+use crate::checks::durability::{Counter, PowerLosses};
 use crate::client::Context;
 use crate::history::History;
 use crate::marks::Mark;
@@ -35,13 +37,16 @@ use crate::swarm::Options;
 use crate::turmoil_host::{Hooks, MakeShard, Node, OnElection, Running, Seat};
 use crate::world::{Bell, TaskSet, World, simulated_time, sleep};
 use crate::{events, node_log};
+use crash_points::CrashPoints;
 use kevy_elect::{Mutation, Timing};
 use kevy_node::election::MemberConfig;
+use kevy_node::events::NodeEvent;
 use kevy_node::host::{Clock, Entropy};
 use kevy_node::replication::ReplicationConfig;
 use kevy_node::settings::Settings;
 use kevy_node::shard::{Process, Shard, ShardConfig};
 use kevy_proto::election::{Envelope, NodeId};
+use kevy_proto::rng::Rng;
 use observer::Observer;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -67,12 +72,14 @@ const WORK_ON_FOR: Duration = Duration::from_secs(4);
 pub(crate) struct Play {
     context: Context,
     observer: Observer,
+    power_losses: PowerLosses,
+    crash_points: CrashPoints,
     /// What members told each other, unless nobody listens.
     words: Option<RefCell<Words>>,
     /// What clients did with keys that they share.
     facts: History,
-    /// What each client was told last of its own key.
-    counted: RefCell<BTreeMap<u32, i64>>,
+    /// What each client was told of its own key.
+    counted: RefCell<BTreeMap<u32, Counter>>,
     jobs: RefCell<queue::Jobs>,
     /// Keys with deadlines.
     timed: RefCell<Vec<expiry::Timed>>,
@@ -102,6 +109,14 @@ impl Play {
         self.values.get()
     }
 
+    fn see_event(&self, name: &str, event: NodeEvent<'_>) {
+        self.observer.see_event(name, event);
+        if let Some(member) = number_of(name) {
+            self.crash_points
+                .see_event(member, self.observer.role(member), event);
+        }
+    }
+
     fn overhear(&self, envelope: &Envelope) {
         let member = |id: &NodeId| number_of(id.as_str());
         let (Some(from), Some(to)) = (member(&envelope.from), member(&envelope.to)) else {
@@ -127,6 +142,10 @@ impl Play {
 impl Scene for Play {
     fn context(&self) -> &Context {
         &self.context
+    }
+
+    fn power_losses(&self) -> &PowerLosses {
+        &self.power_losses
     }
 
     fn note_at(&self, at: Duration, member: usize, what: What) {
@@ -157,6 +176,14 @@ impl Scene for Play {
     fn disturb(troubles: &mut Troubles, sim: &mut World) {
         troubles.begin(sim);
     }
+
+    fn react(troubles: &mut Troubles, sim: &mut World) {
+        troubles.crash_tripped(sim);
+    }
+
+    fn healed(&self) {
+        self.crash_points.cancel();
+    }
 }
 
 /// Runs one simulation of a cluster.
@@ -165,7 +192,7 @@ pub(crate) fn simulate(options: Options, run: &Run) -> Report {
     let play = Rc::clone(&stage.play);
     let ear = Rc::clone(&play);
     let _events = events::subscribe(&play.context.marks, move |name, event| {
-        ear.observer.see_event(name, event)
+        ear.see_event(name, event)
     });
     let _log = run
         .keep_text
@@ -173,7 +200,13 @@ pub(crate) fn simulate(options: Options, run: &Run) -> Report {
     let mut sim = network(&stage);
     let mut violation = perform(&stage, &mut sim).err();
     if violation.is_none() && play.options().keeps_what_it_acknowledged() {
-        violation = check::check(play.facts.operations()).err();
+        let mut operations = play.facts.operations();
+        for loss in play.power_losses.all() {
+            if let Some(failover) = play.observer.next_opening(loss.at) {
+                check::allow_for(&mut operations, loss, failover);
+            }
+        }
+        violation = check::check(operations).err();
     }
     let simulated = sim.elapsed();
     drop(sim);
@@ -199,6 +232,8 @@ fn set(options: Options, run: &Run) -> Stage<Play> {
         counted: RefCell::default(),
         jobs: RefCell::default(),
         timed: RefCell::default(),
+        power_losses: PowerLosses::default(),
+        crash_points: CrashPoints::default(),
         values: Cell::new(0),
         violations: RefCell::default(),
         handover: Cell::new(None),
@@ -211,7 +246,24 @@ fn set(options: Options, run: &Run) -> Stage<Play> {
     let nodes = (0..members)
         .map(|number| node(&play, number, run))
         .collect();
-    Stage { play, nodes }
+    let stage = Stage::new(play, nodes);
+    for disk in stage.nodes.iter().flat_map(|node| &node.disk) {
+        stage.play.crash_points.add_member(&disk.tripwire);
+    }
+    let mut rng = Rng::from_seed(stage.play.context.options.seed ^ 0x73ad);
+    if stage.play.options().aim == Aim::Resized && rng.below(3) == 0 {
+        // The machines differ from the first start on.
+        for (member, threads) in stage.threads.iter().enumerate() {
+            let count = threads.draw_other(&mut rng);
+            threads.set(count);
+            stage.play.note_at(
+                Duration::ZERO,
+                member,
+                What::Trouble(format!("threads = {count}")),
+            );
+        }
+    }
+    stage
 }
 
 /// The members, their clients, and who looks at the end.
@@ -326,6 +378,9 @@ fn settings(number: usize, options: &Options) -> Settings {
     if let Some(cluster) = &options.cluster {
         settings.replication.min_replicas_to_write = cluster.min_replicas;
         settings.replication.replication_buffer_size = cluster.buffer_bytes;
+        if cluster.aim == Aim::Abandoned {
+            settings.replication.min_replicas_max_lag_ms = aims::ABANDON_AFTER.as_millis() as u64;
+        }
     }
     settings
 }

@@ -95,6 +95,19 @@ impl Observer {
             .push(Moment { at, member, what });
     }
 
+    pub(super) fn role(&self, member: usize) -> Role {
+        self.seen.borrow().roles[member]
+    }
+
+    /// When the first epoch after `at` was opened.
+    pub(super) fn next_opening(&self, at: Duration) -> Option<Duration> {
+        let seen = self.seen.borrow();
+        seen.opened
+            .values()
+            .map(|(_, opened)| *opened)
+            .find(|opened| *opened >= at)
+    }
+
     /// Who opened writes in the newest epoch, and that epoch.
     pub(super) fn newest(&self) -> Option<(u64, usize)> {
         let seen = self.seen.borrow();

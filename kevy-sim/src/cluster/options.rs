@@ -4,13 +4,24 @@ use super::aims::Aim;
 use crate::swarm::{DiskOptions, pick};
 use crate::turmoil_host::DiskFaults;
 use kevy_elect::Timing;
-use kevy_node::settings::AppendFsync;
+use kevy_node::settings::{AppendFsync, Settings};
 use kevy_proto::rng::Rng;
 use std::fmt;
 use std::time::Duration;
 
 /// The most members a cluster has.
 pub const MEMBERS_MAX: usize = 7;
+
+/// What `appendfsync` is drawn from. All members have the same.
+const POLICIES: [AppendFsync; 5] = [
+    AppendFsync::Always,
+    AppendFsync::Always,
+    AppendFsync::Everysec,
+    AppendFsync::Everysec,
+    AppendFsync::No,
+];
+/// How rarely all timers are set to their defaults: such seeds spend most of their time on heartbeats.
+const PRODUCTION_TIMINGS_ONE_IN: u64 = 20;
 
 /// A cluster that elects its primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +67,7 @@ impl ClusterOptions {
         let members = pick(rng, &[3, 3, 3, 4, 5, 5, 7]);
         let half = members as u32 / 2;
         let drift_max = pick(rng, &[0, 200, 50_000, 95_000]);
-        let drawn = Self {
+        let mut drawn = Self {
             members,
             min_replicas: pick(rng, &[half, half, 0]),
             disks: std::array::from_fn(|_| disk(rng, faulty)),
@@ -74,6 +85,18 @@ impl ClusterOptions {
             buffer_bytes: pick(rng, &[1_000, 256 << 20, 256 << 20]),
             held_bytes: pick(rng, &[None, None, None, Some(300)]),
         };
+        let appendfsync = pick(rng, &POLICIES);
+        for disk in &mut drawn.disks {
+            disk.appendfsync = appendfsync;
+        }
+        if rng.below(PRODUCTION_TIMINGS_ONE_IN) == 0 {
+            drawn.haste = 1;
+            drawn.heartbeat = Timing::default().heartbeat;
+            drawn.hz = Settings::default().server.hz;
+        }
+        if faulty {
+            drawn.aim.prepare(&mut drawn);
+        }
         let heartbeat = drawn.heartbeat / drawn.haste;
         let drawn = Self {
             lasts: drawn.lasts / drawn.haste,
@@ -126,7 +149,7 @@ impl ClusterOptions {
         simulated * self.haste
     }
 
-    /// Whether what was acknowledged may not be lost.
+    /// Whether what was acknowledged must survive a failover.
     pub fn keeps_what_it_acknowledged(&self) -> bool {
         self.min_replicas as usize >= self.members / 2
     }
@@ -135,7 +158,6 @@ impl ClusterOptions {
 fn disk(rng: &mut Rng, faulty: bool) -> DiskOptions {
     let error_permille = pick(rng, &[0, 0, 0, 5, 20]);
     DiskOptions {
-        // What a replica acknowledged must survive it.
         appendfsync: AppendFsync::Always,
         rewrite_bytes: pick(rng, &[2_000, 64 << 20, 64 << 20]),
         faults: DiskFaults {
@@ -153,6 +175,7 @@ impl fmt::Display for ClusterOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "members {}", self.members)?;
         write!(f, " min_replicas {}", self.min_replicas)?;
+        write!(f, " appendfsync {}", self.disks[0].appendfsync.name())?;
         let drifts = &self.drifts_ppm[..self.members];
         write!(f, " drifts {drifts:?} ppm")?;
         write!(f, " lasts {} s", self.lasts.as_secs())?;
@@ -175,6 +198,16 @@ impl fmt::Display for ClusterOptions {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_policy_meets_production_timings() {
+        let all = (0..600).map(|seed| ClusterOptions::draw(&mut Rng::from_seed(seed), true));
+        let hz = Settings::default().server.hz;
+        let production = all.filter(|o| o.timing() == Timing::default() && o.hz == hz);
+        let policies: Vec<_> = production.map(|o| o.disks[0].appendfsync).collect();
+        assert!(policies.len() >= 30, "{policies:?}");
+        assert!(POLICIES.iter().all(|policy| policies.contains(policy)));
+    }
 
     #[test]
     fn fewer_than_half_of_the_disks_are_lost() {

@@ -5,6 +5,7 @@
 
 use super::clients::Visitor;
 use crate::checks::Violation;
+use crate::checks::durability::{Ack, PowerLosses};
 use crate::marks::Mark;
 use crate::members::Scene;
 use crate::reply::{number, request};
@@ -19,9 +20,9 @@ pub(super) struct Jobs {
     /// Jobs from 1 to this were sent.
     sent: i64,
     /// Those whose push was acknowledged.
-    pushed: Vec<i64>,
+    pushed: Vec<(i64, Ack)>,
     /// Those that clients were handed.
-    handed: Vec<i64>,
+    handed: Vec<(i64, Ack)>,
 }
 
 /// Pushes a new job.
@@ -30,7 +31,12 @@ pub(super) async fn push(visitor: &mut Visitor) {
     let job = visitor.play.jobs.borrow().sent;
     let push = request(["RPUSH", LISTS[0], &job.to_string()]);
     if visitor.attempt(vec![push]).await.is_some() {
-        visitor.play.jobs.borrow_mut().pushed.push(job);
+        visitor
+            .play
+            .jobs
+            .borrow_mut()
+            .pushed
+            .push((job, visitor.ack));
     }
 }
 
@@ -38,12 +44,23 @@ pub(super) async fn push(visitor: &mut Visitor) {
 pub(super) async fn take(visitor: &mut Visitor) {
     let take = request(["BLMOVE", LISTS[0], LISTS[1], "LEFT", "RIGHT", "0.5"]);
     if let Some(job) = visitor.attempt(vec![take]).await.as_ref().and_then(number) {
-        visitor.play.jobs.borrow_mut().handed.push(job);
+        visitor
+            .play
+            .jobs
+            .borrow_mut()
+            .handed
+            .push((job, visitor.ack));
         visitor.play.context().marks.meet(Mark::JobTaken);
     }
 }
 
 impl Jobs {
+    /// Forgets the acknowledgements that a power loss may have undone.
+    pub(super) fn allow_for(&mut self, losses: &PowerLosses) {
+        self.pushed.retain(|(_, ack)| !losses.may_lose(*ack));
+        self.handed.retain(|(_, ack)| !losses.may_lose(*ack));
+    }
+
     /// Whether both lists, as they are in the end, fit what clients were told.
     ///
     /// # Errors
@@ -67,10 +84,12 @@ impl Jobs {
         if !is_lossless {
             return Ok(());
         }
-        none(repeated(&self.handed), "was handed out twice")?;
-        none(self.pushed.iter().find(|job| !all.contains(job)), "is lost")?;
+        let [pushed, handed]: [Vec<i64>; 2] =
+            [&self.pushed, &self.handed].map(|acks| acks.iter().map(|(job, _)| *job).collect());
+        none(repeated(&handed), "was handed out twice")?;
+        none(pushed.iter().find(|job| !all.contains(job)), "is lost")?;
         none(
-            self.handed.iter().find(|job| !taken.contains(job)),
+            handed.iter().find(|job| !taken.contains(job)),
             "was handed out and is not taken",
         )
     }
@@ -87,10 +106,11 @@ mod tests {
 
     /// Three jobs were sent, and nobody knows what became of the third.
     fn fault(handed: &[i64], waiting: &[i64], taken: &[i64], is_lossless: bool) -> String {
+        let acked = |jobs: &[i64]| jobs.iter().map(|job| (*job, Ack::default())).collect();
         let jobs = Jobs {
             sent: 3,
-            pushed: vec![1, 2],
-            handed: handed.to_vec(),
+            pushed: acked(&[1, 2]),
+            handed: acked(handed),
         };
         let found = jobs.check(waiting, taken, is_lossless).err();
         found.map(|violation| violation.what).unwrap_or_default()

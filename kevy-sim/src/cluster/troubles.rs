@@ -21,7 +21,7 @@ impl Troubles {
             return;
         }
         let (any, primary) = (self.any(), self.primary());
-        match self.rng.below(20) {
+        match self.rng.below(24) {
             0 | 1 => self.crash(sim, primary),
             2 | 3 => self.scatter(sim, primary),
             4 => self.crash(sim, any),
@@ -36,6 +36,10 @@ impl Troubles {
             13..=15 => self.break_one_link(sim, any),
             16 => self.stop_for_some_time(sim, primary),
             17 => self.stop_for_some_time(sim, any),
+            18 => self.crash_all(sim),
+            19 => self.restart(sim, primary, false),
+            20 => self.restart(sim, any, false),
+            21 => self.tear_transaction(primary),
             _ => {
                 self.play.handover.set(Some(any));
                 self.play.administrator.ring();

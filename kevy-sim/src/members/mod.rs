@@ -1,6 +1,7 @@
 //! Whole members of a cluster on simulated hosts of their own, with disks and clocks of their own: what every simulation of them needs,
 //! whatever they are for. `cluster` lets them elect their primary, `scopes` share out who writes what.
 
+mod restarts;
 mod timeline;
 mod troubles;
 mod visitor;
@@ -10,8 +11,10 @@ pub(crate) use troubles::{Cut, Remedy, Troubles};
 pub(crate) use visitor::{AWAY, Visitor};
 
 use crate::checks::Violation;
+use crate::checks::durability::PowerLosses;
 use crate::client::Context;
 use crate::cluster::{ClusterOptions, MEMBERS_MAX};
+use crate::faults::Threads;
 use crate::history::History;
 use crate::marks::Marks;
 use crate::simulation::{Report, Run};
@@ -53,6 +56,9 @@ pub(crate) trait Scene: Sized + 'static {
     /// What clients share.
     fn context(&self) -> &Context;
 
+    /// What may have cost acknowledged writes.
+    fn power_losses(&self) -> &PowerLosses;
+
     /// Something happened to a member, or to all if there is none of this number.
     fn note_at(&self, at: Duration, member: usize, what: What);
 
@@ -70,6 +76,12 @@ pub(crate) trait Scene: Sized + 'static {
 
     /// Lets the next thing go wrong.
     fn disturb(troubles: &mut Troubles<Self>, sim: &mut World);
+
+    /// Injects the faults that wait for an event. Called after each step.
+    fn react(_: &mut Troubles<Self>, _: &mut World) {}
+
+    /// No fault is to be injected any more.
+    fn healed(&self) {}
 
     /// What the seed decided about the members.
     fn options(&self) -> ClusterOptions {
@@ -166,9 +178,19 @@ pub(crate) fn settings(number: usize, options: &Options) -> Settings {
 pub(crate) struct Stage<P> {
     pub(crate) play: Rc<P>,
     pub(crate) nodes: Vec<Node>,
+    pub(crate) threads: Vec<Threads>,
 }
 
 impl<P: Scene> Stage<P> {
+    pub(crate) fn new(play: Rc<P>, nodes: Vec<Node>) -> Self {
+        let threads = nodes.iter().map(Threads::of).collect();
+        Self {
+            play,
+            nodes,
+            threads,
+        }
+    }
+
     /// A network with the members as its hosts.
     pub(crate) fn network(&self) -> World {
         let config = WorldConfig {
@@ -177,22 +199,29 @@ impl<P: Scene> Stage<P> {
             window_segments: 1024,
         };
         let mut sim = World::new(&self.play.context().options, config);
-        for (node, name) in self.nodes.iter().zip(NAMES) {
-            let node = node.clone();
-            sim.host(name, move || node.clone().run());
+        for ((node, threads), name) in self.nodes.iter().zip(&self.threads).zip(NAMES) {
+            threads.host(&mut sim, name, node);
         }
         sim
     }
 
     /// Things go wrong for as long as the seed says, and are healed.
     pub(crate) fn disturb(&self, sim: &mut World) -> Result<(), Violation> {
-        let mut troubles = Troubles::new(&self.play, &self.nodes, sim.elapsed());
+        let mut troubles = Troubles::new(self, sim.elapsed());
         let until = sim.elapsed() + self.play.options().lasts;
         while sim.elapsed() < until {
             self.step(sim)?;
+            P::react(&mut troubles, sim);
+            troubles.reap(sim)?;
             troubles.come_and_go(sim);
         }
         troubles.heal(sim);
+        self.play.healed();
+        while !troubles.exits.is_empty() {
+            self.step(sim)?;
+            troubles.reap(sim)?;
+            troubles.start_all(sim);
+        }
         Ok(())
     }
 

@@ -1,6 +1,8 @@
 //! What goes wrong with members and links, one thing after another and several at once, until everything is healed.
 
-use super::{Scene, What, name_of, other_than};
+use super::restarts::Exit;
+use super::{Scene, Stage, What, name_of, other_than};
+use crate::faults::Threads;
 use crate::marks::Mark;
 use crate::swarm::pick;
 use crate::trace::Event;
@@ -8,6 +10,7 @@ use crate::turmoil_host::{Crash, DiskFaults, Node};
 use crate::world::World;
 use kevy_proto::ids::ShardId;
 use kevy_proto::rng::Rng;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -26,6 +29,10 @@ pub(crate) enum Remedy {
     Break(usize, Others),
     /// A member stands still.
     Stop(usize),
+    /// A member shuts down gracefully, and stays down for so long.
+    Terminate(usize, Duration),
+    /// A member has so many threads from its next start on.
+    Resize(usize, u16),
 }
 
 /// Which other members: one bit each.
@@ -50,13 +57,16 @@ pub(crate) enum Cut {
 pub(crate) struct Troubles<P> {
     pub(crate) play: Rc<P>,
     pub(crate) nodes: Vec<Node>,
+    pub(super) threads: Vec<Threads>,
+    /// Members that are shutting down.
+    pub(super) exits: BTreeMap<usize, Exit>,
     pub(crate) rng: Rng,
     /// How many are still to come.
     left: u32,
     pub(crate) next_at: Duration,
     pub(crate) remedies: Vec<(Duration, Remedy)>,
     /// Members that do not run.
-    down: Vec<usize>,
+    pub(super) down: Vec<usize>,
     pub(crate) wipes_left: u32,
     /// Which shards of which replicas do not reach the primary, and until when.
     pub(crate) closed: Vec<(usize, ShardId)>,
@@ -64,10 +74,17 @@ pub(crate) struct Troubles<P> {
 }
 
 impl<P: Scene> Troubles<P> {
-    pub(crate) fn new(play: &Rc<P>, nodes: &[Node], now: Duration) -> Self {
+    pub(crate) fn new(stage: &Stage<P>, now: Duration) -> Self {
+        let Stage {
+            play,
+            nodes,
+            threads,
+        } = stage;
         let mut troubles = Self {
             play: Rc::clone(play),
-            nodes: nodes.to_vec(),
+            nodes: nodes.clone(),
+            threads: threads.clone(),
+            exits: BTreeMap::new(),
             rng: Rng::from_seed(play.context().options.seed ^ 0x7205),
             left: play.options().troubles,
             next_at: now,
@@ -108,7 +125,7 @@ impl<P: Scene> Troubles<P> {
         self.note(sim, Event::Fault { what, node }, member, text);
     }
 
-    fn record_remedy(&self, sim: &World, what: &'static str, member: usize, more: &str) {
+    pub(super) fn record_remedy(&self, sim: &World, what: &'static str, member: usize, more: &str) {
         let node = member as u16;
         let text = format!("{what}{more}");
         self.note(sim, Event::Remedy { what, node }, member, text);
@@ -164,6 +181,8 @@ impl<P: Scene> Troubles<P> {
                 self.cut(sim, member, others, again - 1);
             }
             Remedy::Break(member, others) => self.cut(sim, member, others, 0),
+            Remedy::Terminate(member, down_for) => self.terminate(sim, member, down_for),
+            Remedy::Resize(member, threads) => self.resize(sim, member, threads),
             Remedy::Stop(member) => self.stop_for_some_time(sim, member),
         }
     }
@@ -181,7 +200,7 @@ impl<P: Scene> Troubles<P> {
         self.crash_for(sim, member, crash, is_wiped, down_for);
     }
 
-    fn draw_crash(&mut self, member: usize) -> Crash {
+    pub(crate) fn draw_crash(&mut self, member: usize) -> Crash {
         let power = self.play.options().disks[member].power_permille;
         if self.rng.below(1000) < power {
             Crash::Power
@@ -201,24 +220,50 @@ impl<P: Scene> Troubles<P> {
         if self.down.contains(&member) {
             return;
         }
-        sim.crash(name_of(member));
-        self.down.push(member);
-        if let Some(disk) = &self.nodes[member].disk {
+        self.take_down(sim, member, is_wiped, down_for);
+        let node = &self.nodes[member];
+        if let Some(disk) = &node.disk {
             disk.crash(crash);
-            if is_wiped {
-                disk.wipe();
+            match crash {
+                _ if is_wiped => disk.wipe(),
+                Crash::Power => self.play.power_losses().record(member, node, sim.elapsed()),
+                // The simulated kernel never writes back by itself.
+                Crash::Process => disk.stalls.note(sim.elapsed(), down_for),
             }
         }
-        self.nodes[member].hooks.stopped_until.set(Duration::ZERO);
-        self.play.crashed(sim.elapsed(), member, is_wiped);
         let more = match (crash, is_wiped) {
             (_, true) => ", disk lost",
             (Crash::Power, false) => " (power)",
             (Crash::Process, false) => "",
         };
         self.record(sim, "crash", member, more);
+    }
+
+    /// Ends a member's process and schedules its next start.
+    pub(super) fn take_down(
+        &mut self,
+        sim: &mut World,
+        member: usize,
+        is_wiped: bool,
+        down_for: Duration,
+    ) {
+        sim.crash(name_of(member));
+        self.down.push(member);
+        if self.down.len() == self.nodes.len() {
+            self.meet(Mark::AllCrashed);
+        }
+        self.exits.remove(&member);
+        self.nodes[member].stop.silence();
+        self.nodes[member].hooks.stopped_until.set(Duration::ZERO);
+        self.play.crashed(sim.elapsed(), member, is_wiped);
         let back_at = sim.elapsed() + down_for;
         self.remedies.push((back_at, Remedy::Start(member)));
+    }
+
+    pub(super) fn start_all(&mut self, sim: &mut World) {
+        for member in std::mem::take(&mut self.down) {
+            self.start(sim, member);
+        }
     }
 
     fn start(&mut self, sim: &mut World, member: usize) {
@@ -237,6 +282,9 @@ impl<P: Scene> Troubles<P> {
     pub(crate) fn stop(&mut self, sim: &World, member: usize, span: Duration) {
         let until = sim.elapsed() + span;
         self.nodes[member].hooks.stopped_until.set(until);
+        if let Some(disk) = &self.nodes[member].disk {
+            disk.stalls.note(sim.elapsed(), span);
+        }
         self.meet(Mark::MemberStopped);
         let more = format!(" until {:.1}", until.as_secs_f64());
         self.record(sim, "stopped", member, &more);
@@ -329,9 +377,7 @@ impl<P: Scene> Troubles<P> {
 
     /// Nothing goes wrong any more.
     pub(crate) fn heal(&mut self, sim: &mut World) {
-        for node in std::mem::take(&mut self.down) {
-            self.start(sim, node);
-        }
+        self.start_all(sim);
         for member in 0..self.nodes.len() {
             self.mend(sim, member, self.all_but(member));
         }
@@ -340,6 +386,7 @@ impl<P: Scene> Troubles<P> {
             node.hooks.loss_permille.set(0);
             if let Some(disk) = &node.disk {
                 disk.set_faults(DiskFaults::default());
+                disk.tripwire.disarm();
             }
         }
         self.remedies.clear();

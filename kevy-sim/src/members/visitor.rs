@@ -2,9 +2,10 @@
 //! others keeps its clients, and must not tell them what is not true.
 
 use super::{Scene, name_of, other_than};
+use crate::checks::durability::Ack;
 use crate::client::{Client, Context, Failure};
 use crate::reply::{Reply, Request};
-use crate::world::{sleep, timeout};
+use crate::world::{simulated_time, sleep, timeout};
 use kevy_proto::rng::Rng;
 use std::rc::Rc;
 use std::time::Duration;
@@ -23,6 +24,8 @@ pub(crate) struct Visitor<P> {
     pub(crate) number: u32,
     /// How long it waits for replies.
     pub(crate) patience: Duration,
+    /// When the last answered requests were sent and answered.
+    pub(crate) ack: Ack,
     client: Option<Client>,
 }
 
@@ -36,6 +39,7 @@ impl<P: Scene> Visitor<P> {
             rng,
             number,
             patience: PATIENCE,
+            ack: Ack::default(),
             client: None,
         }
     }
@@ -56,8 +60,10 @@ impl<P: Scene> Visitor<P> {
 
     /// Sends requests to the member and returns all replies; nothing if they did not all come in time.
     pub(crate) async fn ask(&mut self, requests: Vec<Request>) -> Option<Vec<Reply>> {
+        let sent = simulated_time();
         let asked = timeout(self.patience, self.try_to_ask(requests)).await;
         if let Ok(Ok(replies)) = asked {
+            self.ack = Ack::since(sent);
             return Some(replies);
         }
         self.client = None;

@@ -3,6 +3,7 @@
 use super::Play;
 use super::options::{REPLICAS_MAX, ReplicationOptions};
 use crate::checks::Violation;
+use crate::checks::durability::{Ack, Counter};
 use crate::checks::replica::{Fact, NodeNumber, Read, ReadTimed, unix_millis};
 use crate::client::{Client, Context, Failure};
 use crate::marks::Mark;
@@ -129,9 +130,10 @@ fn pair_keys(writer: u32) -> [String; 2] {
 pub(super) async fn write(play: Rc<Play>, writer: u32) -> Result<(), Failure> {
     let mut visitor = Visitor::new(&play, 0, writer);
     let (mut count, mut timed) = (0, 0);
+    let mut counter = Counter::default();
     while !play.over.get() {
         visitor.pause().await;
-        match visitor.rng.below(20) {
+        match visitor.rng.below(25) {
             0..=6 => {
                 count += 1;
                 let requests = write_group(&mut visitor.rng, writer, count);
@@ -159,6 +161,7 @@ pub(super) async fn write(play: Rc<Play>, writer: u32) -> Result<(), Failure> {
                 let request = write_timed(&mut visitor, writer, timed);
                 visitor.ask(vec![request]).await?;
             }
+            16..=20 => increment(&play, &mut visitor, &mut counter).await?,
             _ => {
                 let requests = (0..=visitor.rng.below(3))
                     .map(|_| write_anything(&mut visitor.rng))
@@ -166,6 +169,23 @@ pub(super) async fn write(play: Rc<Play>, writer: u32) -> Result<(), Failure> {
                 visitor.ask(requests).await?;
             }
         }
+    }
+    Ok(())
+}
+
+/// Increments the writer's own key, which shows every acknowledged increment that the primary has lost.
+async fn increment(
+    play: &Play,
+    visitor: &mut Visitor,
+    counter: &mut Counter,
+) -> Result<(), Failure> {
+    let (key, sent) = (format!("own:{}", visitor.number), simulated_time());
+    let replies = visitor.ask(vec![request(["INCR", &key])]).await?;
+    if let Some([Reply::Integer(value)]) = replies.as_deref()
+        && let Err(violation) = counter.count(*value, Ack::since(sent), &play.power_losses)
+        && !play.facts.borrow().contains(&Fact::Flushing)
+    {
+        play.accuse(violation);
     }
     Ok(())
 }

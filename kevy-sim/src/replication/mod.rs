@@ -16,8 +16,10 @@ mod troubles;
 pub use options::{REPLICAS_MAX, ReplicationOptions};
 
 use crate::checks::Violation;
+use crate::checks::durability::PowerLosses;
 use crate::checks::replica::{self, Fact, NodeNumber};
 use crate::client::Context;
+use crate::faults::Threads;
 use crate::history::History;
 use crate::reply::request;
 use crate::simulation::{Report, Run};
@@ -66,6 +68,8 @@ fn number_of(name: &str) -> NodeNumber {
 pub(crate) struct Play {
     context: Context,
     observer: Observer,
+    /// Those of the primary.
+    power_losses: PowerLosses,
     facts: RefCell<Vec<Fact>>,
     violations: RefCell<Vec<Violation>>,
     /// How many times each node has crashed.
@@ -145,6 +149,7 @@ pub(crate) fn simulate(options: Options, run: &Run) -> Report {
 struct Stage {
     play: Rc<Play>,
     nodes: Vec<Node>,
+    threads: Vec<Threads>,
 }
 
 impl Stage {
@@ -159,6 +164,7 @@ impl Stage {
         };
         let play = Rc::new(Play {
             observer: Observer::default(),
+            power_losses: PowerLosses::default(),
             facts: RefCell::default(),
             violations: RefCell::default(),
             crashes: Rc::default(),
@@ -169,10 +175,15 @@ impl Stage {
             healed: Cell::new(false),
             context,
         });
-        let nodes = (0..=play.options().replicas)
+        let nodes: Vec<_> = (0..=play.options().replicas)
             .map(|number| node(&play, number, run))
             .collect();
-        Self { play, nodes }
+        let threads = nodes.iter().map(Threads::of).collect();
+        Self {
+            play,
+            nodes,
+            threads,
+        }
     }
 
     fn sim(&self) -> World {
@@ -182,9 +193,8 @@ impl Stage {
             window_segments: 256,
         };
         let mut sim = World::new(&self.play.context.options, config);
-        for (node, name) in self.nodes.iter().zip(NODES) {
-            let node = node.clone();
-            sim.host(name, move || node.clone().run());
+        for ((node, threads), name) in self.nodes.iter().zip(&self.threads).zip(NODES) {
+            threads.host(&mut sim, name, node);
         }
         let play = Rc::clone(&self.play);
         sim.client("clients", async move {
@@ -200,7 +210,7 @@ impl Stage {
         while !play.prepared.get() {
             sim.step()?;
         }
-        let mut troubles = Troubles::new(play, &self.nodes, sim.elapsed());
+        let mut troubles = Troubles::new(self, sim.elapsed());
         let mut flaps = Flaps::new(play, &self.nodes);
         let until = sim.elapsed() + play.options().lasts;
         while sim.elapsed() < until {

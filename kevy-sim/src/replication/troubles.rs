@@ -1,7 +1,8 @@
 //! What goes wrong with nodes and links, one thing after another and several at once, until everything is healed.
 
-use super::{NODES, Play, heal_disk};
+use super::{NODES, Play, Stage, heal_disk};
 use crate::checks::replica::{Fact, NodeNumber};
+use crate::faults::Threads;
 use crate::marks::Mark;
 use crate::swarm::pick;
 use crate::trace::Event;
@@ -37,6 +38,7 @@ enum Cut {
 pub(super) struct Troubles {
     play: Rc<Play>,
     nodes: Vec<Node>,
+    threads: Vec<Threads>,
     rng: Rng,
     /// How many are still to come.
     left: u32,
@@ -47,10 +49,12 @@ pub(super) struct Troubles {
 }
 
 impl Troubles {
-    pub(super) fn new(play: &Rc<Play>, nodes: &[Node], now: Duration) -> Self {
+    pub(super) fn new(stage: &Stage, now: Duration) -> Self {
+        let play = &stage.play;
         let mut troubles = Self {
             play: Rc::clone(play),
-            nodes: nodes.to_vec(),
+            nodes: stage.nodes.clone(),
+            threads: stage.threads.clone(),
             rng: Rng::from_seed(play.context.options.seed ^ 0x7205),
             left: play.options().troubles,
             next_at: now,
@@ -143,7 +147,6 @@ impl Troubles {
         sim.crash(NODES[node]);
         self.down.push(node);
         self.play.crashes.borrow_mut()[node] += 1;
-        self.record(sim, "crash", node);
         if self.play.observer.installing[node].replace(false) {
             self.meet(Mark::CrashedInstalling);
         }
@@ -153,6 +156,12 @@ impl Troubles {
         let may_forget = options.appendfsync != AppendFsync::Always;
         self.play.note(Fact::Crashed { node, may_forget });
         let is_power = self.rng.below(1000) < options.power_permille;
+        self.record(sim, if is_power { "power loss" } else { "crash" }, node);
+        if is_power && node == 0 {
+            self.play
+                .power_losses
+                .record(node, &self.nodes[node], sim.elapsed());
+        }
         if let Some(disk) = &self.nodes[node].disk {
             disk.crash(if is_power {
                 Crash::Power
@@ -165,8 +174,17 @@ impl Troubles {
             }
         }
         let below = pick(&mut self.rng, &[20, 300, 3000]);
-        let back_at = sim.elapsed() + self.millis(below);
-        self.remedies.push((back_at, Remedy::Start(node)));
+        let down_for = self.millis(below);
+        if let (false, Some(disk)) = (is_power, &self.nodes[node].disk) {
+            disk.stalls.note(sim.elapsed(), down_for);
+        }
+        if self.play.context.options.changes_threads() {
+            let threads = &self.threads[node];
+            threads.set(threads.draw_other(&mut self.rng));
+            self.meet(Mark::ThreadsChanged);
+        }
+        self.remedies
+            .push((sim.elapsed() + down_for, Remedy::Start(node)));
     }
 
     fn start(&mut self, sim: &mut World, node: NodeNumber) {

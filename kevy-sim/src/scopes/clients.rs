@@ -8,6 +8,7 @@ use super::Play;
 use super::observer::COUNT_FROM;
 use super::values::{Kind, Known};
 use crate::checks::Violation;
+use crate::checks::durability::{Ack, Counter, PowerLosses};
 use crate::members::{AWAY, Scene, Visitor, number_of};
 use crate::reply::{Reply, Request, elements, request};
 use crate::world::{simulated_time, sleep};
@@ -36,7 +37,7 @@ const FENCED: &str = "NOREPLICAS ";
 pub(super) struct Ledger {
     /// What it was told last belongs to this ([`Observer::lineage`](super::observer::Observer::lineage)).
     lineage: u64,
-    counted: i64,
+    counter: Counter,
     values: [Known; Kind::ALL.len()],
 }
 
@@ -45,18 +46,9 @@ impl Ledger {
     fn follow(&mut self, lineage: u64) {
         if self.lineage != lineage {
             self.lineage = lineage;
-            self.counted = 0;
+            self.counter = Counter::default();
             self.values.iter_mut().for_each(Known::lose);
         }
-    }
-
-    fn count(&mut self, now: i64) -> Result<(), Violation> {
-        if now <= self.counted {
-            let what = format!("counted to {}, and now it is {now}", self.counted);
-            return Err(Violation::new("no_lost_ack", what));
-        }
-        self.counted = now;
-        Ok(())
     }
 }
 
@@ -150,10 +142,19 @@ impl Worker {
             .await;
         let last = replies.as_ref().and_then(|replies| replies.last());
         let after = play.observer.lineage(scope);
+        let ack = Ack {
+            holder: Some(self.visitor.node),
+            ..self.visitor.ack
+        };
         let result = play.with_ledger(place, |ledger| {
             ledger.follow(after);
             // If it has changed meanwhile, nobody knows to what this belongs.
-            round.conclude(ledger, last, before == after)
+            round.conclude(
+                ledger,
+                last,
+                (before == after).then_some(ack),
+                &play.power_losses,
+            )
         });
         match result {
             Ok(is_done) => is_done,
@@ -260,7 +261,8 @@ impl Round {
         &self,
         ledger: &mut Ledger,
         last: Option<&Reply>,
-        is_known: bool,
+        ack: Option<Ack>,
+        losses: &PowerLosses,
     ) -> Result<bool, Violation> {
         let kind = self.kinds.first().map_or(0, |kind| *kind as usize);
         match last {
@@ -269,15 +271,15 @@ impl Round {
                     Some(Reply::Integer(counted)) => *counted,
                     _ => return Err(Violation::new("replies", format!("{replies:?}"))),
                 };
-                if !is_known {
+                let Some(ack) = ack else {
                     return Ok(true);
-                }
-                ledger.count(counted)?;
+                };
+                ledger.counter.count(counted, ack, losses)?;
                 for (kind, seen) in self.kinds.iter().zip(replies[2..].chunks(2)) {
-                    ledger.values[*kind as usize].check(*kind, seen)?;
+                    ledger.values[*kind as usize].check(*kind, seen, losses)?;
                 }
                 if let Some(number) = self.new {
-                    ledger.values[kind].acknowledge(number);
+                    ledger.values[kind].acknowledge(number, ack);
                 }
                 Ok(true)
             }

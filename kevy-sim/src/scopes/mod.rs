@@ -21,6 +21,7 @@ pub use mutants::{MUTATIONS, mutation_named, name_of_mutation};
 pub use options::ScopesOptions;
 
 use crate::checks::Violation;
+use crate::checks::durability::PowerLosses;
 use crate::client::Context;
 use crate::members::{self, Equipment, Scene, Stage, What, name_of};
 use crate::simulation::{Report, Run};
@@ -61,6 +62,7 @@ const CLIENTS_DONE_WITHIN: Duration = Duration::from_secs(20);
 pub(crate) struct Play {
     context: Context,
     observer: Observer,
+    power_losses: PowerLosses,
     /// Of the scopes, in the order of their table.
     prefixes: Vec<String>,
     disks: RefCell<Vec<SimulatedDisk>>,
@@ -106,6 +108,10 @@ impl Play {
 impl Scene for Play {
     fn context(&self) -> &Context {
         &self.context
+    }
+
+    fn power_losses(&self) -> &PowerLosses {
+        &self.power_losses
     }
 
     fn note_at(&self, at: Duration, member: usize, what: What) {
@@ -166,6 +172,7 @@ fn set(options: Options, run: &Run) -> Stage<Play> {
         observer: Observer::new(table, members, &context.marks),
         disks: RefCell::default(),
         ledgers: RefCell::default(),
+        power_losses: PowerLosses::default(),
         values: Cell::new(0),
         violations: RefCell::default(),
         order: Cell::new(None),
@@ -177,7 +184,7 @@ fn set(options: Options, run: &Run) -> Stage<Play> {
     let nodes = (0..members)
         .map(|number| node(&play, number, run))
         .collect();
-    Stage { play, nodes }
+    Stage::new(play, nodes)
 }
 
 /// The members, their clients, and who looks at the end.

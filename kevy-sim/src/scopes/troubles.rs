@@ -16,12 +16,15 @@ impl Troubles {
         let any = self.any();
         let scope = self.rng.below(self.play.prefixes.len() as u64) as usize;
         let writer = self.play.observer.writer(scope).unwrap_or(any);
-        match self.rng.below(20) {
+        match self.rng.below(24) {
             0..=11 => self.disturb_move(sim, scope, writer),
             12..=14 => self.crash(sim, writer),
             15 | 16 => self.cut(sim, writer, self.all_but(writer), 0),
             17 => self.break_one_link(sim, any),
             18 => self.stop_for_some_time(sim, writer),
+            19 => self.crash_all(sim),
+            20 => self.restart(sim, writer, false),
+            21 | 22 => self.restart(sim, writer, true),
             _ => {
                 for member in 0..self.nodes.len() {
                     self.crash(sim, member);
@@ -44,13 +47,15 @@ impl Troubles {
         let when = sim.elapsed() + Duration::from_millis(50) + self.millis(100 + 25 * tick);
         let down_for = self.span(&[50, 50, 2_000, 8_000, 16_000]);
         let any = self.any();
-        let remedy = match self.rng.below(9) {
+        let remedy = match self.rng.below(11) {
             0 | 1 => Remedy::Crash(source, down_for),
             2 | 3 => Remedy::Crash(target, down_for),
             4 => Remedy::Crash(any, down_for),
             5 => Remedy::Break(source, 1 << target),
             6 => Remedy::Break(source, self.all_but(source)),
             7 => Remedy::Break(target, self.all_but(target)),
+            8 => Remedy::Terminate(source, down_for),
+            9 => Remedy::Terminate(target, down_for),
             _ => Remedy::Stop(if down_for.as_millis().is_multiple_of(2) {
                 source
             } else {

@@ -4,6 +4,7 @@
 //! type and its deadline, or a mistake.
 
 use crate::checks::Violation;
+use crate::checks::durability::{Ack, PowerLosses};
 use crate::reply::{Reply, Request, bulk, request};
 use crate::turmoil_host::UNIX_START_MILLIS;
 
@@ -123,6 +124,8 @@ pub(super) struct Known {
     /// Of those: writes of which nobody knows whether and when they were done.
     open: Vec<u64>,
     told: Told,
+    /// Each acknowledged write, with what it replaced.
+    replaced: Vec<(Ack, Told)>,
 }
 
 /// What must be there, unless a write that is open was done.
@@ -155,7 +158,8 @@ impl Known {
     }
 
     /// It was done.
-    pub(super) fn acknowledge(&mut self, number: u64) {
+    pub(super) fn acknowledge(&mut self, number: u64, ack: Ack) {
+        self.replaced.push((ack, self.told));
         self.refuse(number);
         self.told = Told::Made(number);
     }
@@ -164,16 +168,26 @@ impl Known {
     ///
     /// # Errors
     /// Something else is.
-    pub(super) fn check(&self, kind: Kind, seen: &[Reply]) -> Result<(), Violation> {
+    pub(super) fn check(
+        &self,
+        kind: Kind,
+        seen: &[Reply],
+        losses: &PowerLosses,
+    ) -> Result<(), Violation> {
         let is = |number: Option<u64>| kind.shown(number) == seen;
         let may_be = |number: &u64| is(Some(*number));
         let was = || self.tried.iter().any(may_be) || is(None);
-        let is_told = match self.told {
+        let fits = |told| match told {
             Told::Nothing => is(None),
             Told::Made(number) => is(Some(number)),
             Told::Anything => was(),
         };
-        if is_told || self.open.iter().any(may_be) {
+        let mut undone = self
+            .replaced
+            .iter()
+            .rev()
+            .take_while(|(ack, _)| losses.may_lose(*ack));
+        if fits(self.told) || undone.any(|(_, told)| fits(*told)) || self.open.iter().any(may_be) {
             return Ok(());
         }
         let was = was();
@@ -201,7 +215,7 @@ mod tests {
 
     fn check_name(known: &Known, kind: Kind, seen: &[Reply]) -> Option<&'static str> {
         known
-            .check(kind, seen)
+            .check(kind, seen, &PowerLosses::default())
             .err()
             .map(|violation| violation.check)
     }
@@ -212,7 +226,7 @@ mod tests {
             let mut known = Known::default();
             assert_eq!(check_name(&known, kind, &kind.shown(None)), None);
             known.attempt(7);
-            known.acknowledge(7);
+            known.acknowledge(7, Ack::default());
             known.attempt(8);
             known.attempt(9);
             known.refuse(9);
@@ -231,7 +245,7 @@ mod tests {
     fn a_value_without_its_deadline_or_of_another_type_is_found() {
         let mut known = Known::default();
         known.attempt(8);
-        known.acknowledge(8);
+        known.acknowledge(8, Ack::default());
         let [value, _] = Kind::Hash.shown(Some(8));
         let without = [value, Reply::Integer(-1)];
         assert_eq!(

@@ -4,7 +4,8 @@
 //! at any byte. Names are durable once their directory was synced: a new file may vanish, a removed one come back. When
 //! only the process dies, what the system took stays. Operations take time, fail, and find the disk full.
 
-use crate::world::sleep;
+use crate::faults::{Stalls, Tripwire};
+use crate::world::{simulated_time, sleep};
 use bytes::{Bytes, BytesMut};
 use kevy_node::host::Disk;
 use kevy_node::log::{DiskAction, DiskFault, DiskResult};
@@ -50,6 +51,8 @@ pub enum Crash {
 pub struct SimulatedDisk {
     inner: Rc<RefCell<Inner>>,
     faults: Rc<Cell<DiskFaults>>,
+    pub(crate) stalls: Rc<Stalls>,
+    pub(crate) tripwire: Rc<Tripwire>,
 }
 
 #[derive(Debug)]
@@ -110,6 +113,8 @@ impl SimulatedDisk {
         Self {
             inner: Rc::new(RefCell::new(inner)),
             faults: Rc::new(Cell::new(faults)),
+            stalls: Rc::default(),
+            tripwire: Rc::default(),
         }
     }
 
@@ -117,8 +122,8 @@ impl SimulatedDisk {
     #[must_use]
     pub fn reliable(&self) -> Self {
         Self {
-            inner: Rc::clone(&self.inner),
             faults: Rc::default(),
+            ..self.clone()
         }
     }
 
@@ -142,6 +147,7 @@ impl SimulatedDisk {
 
     /// The node has crashed: leaves what a disk would have.
     pub fn crash(&self, crash: Crash) {
+        self.tripwire.disarm();
         let mut inner = self.inner.borrow_mut();
         let Inner {
             rng,
@@ -192,6 +198,8 @@ impl SimulatedDisk {
             let millis = rng.below(faults.latency_max.as_millis() as u64 + 1);
             (millis, rng.below(1000) < faults.error_permille)
         };
+        self.stalls
+            .note_operation(simulated_time(), Duration::from_millis(millis), fails);
         if millis > 0 {
             sleep(Duration::from_millis(millis)).await;
         }
@@ -330,6 +338,9 @@ impl SimulatedDisk {
 
 impl Disk for SimulatedDisk {
     async fn perform(&mut self, file: &str, action: DiskAction) -> DiskResult {
+        if self.tripwire.blocks(&action) {
+            std::future::pending::<()>().await;
+        }
         self.act(file, action).await.map_err(DiskFault::from)
     }
 

@@ -1,4 +1,3 @@
-
 use super::*;
 use kevy_proto::election::{Accept, NodeId, Offer, ShardPosition};
 use kevy_proto::replication::Epoch;

@@ -1,4 +1,3 @@
-
 use super::*;
 use kevy_proto::election::NodeId;
 use kevy_proto::scope::{Given, Staged};

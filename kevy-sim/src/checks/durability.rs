@@ -1,0 +1,133 @@
+//! Which acknowledged writes may be lost: only those that a power loss found unsynced, as far as `appendfsync` allows. A process
+//! kill or a graceful restart loses none.
+
+use super::Violation;
+use crate::turmoil_host::Node;
+use crate::world::simulated_time;
+use kevy_node::settings::AppendFsync;
+use std::cell::RefCell;
+use std::time::Duration;
+
+/// The acknowledgement of a write.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Ack {
+    pub(crate) sent: Duration,
+    pub(crate) received: Duration,
+    /// The node that holds the only copy; none if the write is replicated.
+    pub(crate) holder: Option<usize>,
+}
+
+impl Ack {
+    /// One that has just arrived.
+    pub(crate) fn since(sent: Duration) -> Self {
+        Self {
+            sent,
+            received: simulated_time(),
+            holder: None,
+        }
+    }
+}
+
+/// A power loss that may have cost the writes since some moment.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PowerLoss {
+    pub(crate) node: usize,
+    pub(crate) since: Duration,
+    pub(crate) at: Duration,
+}
+
+/// The power losses of one simulation under `everysec` or `no`.
+#[derive(Debug, Default)]
+pub(crate) struct PowerLosses(RefCell<Vec<PowerLoss>>);
+
+impl PowerLosses {
+    pub(crate) fn record(&self, number: usize, node: &Node, at: Duration) {
+        let (Some(options), Some(disk)) = (node.options.disk, &node.disk) else {
+            return;
+        };
+        let since = match options.appendfsync {
+            AppendFsync::Always => return,
+            AppendFsync::Everysec => disk.stalls.synced_before(at),
+            AppendFsync::No => Duration::ZERO,
+        };
+        self.0.borrow_mut().push(PowerLoss {
+            node: number,
+            since,
+            at,
+        });
+    }
+
+    pub(crate) fn all(&self) -> Vec<PowerLoss> {
+        self.0.borrow().clone()
+    }
+
+    pub(crate) fn may_lose(&self, ack: Ack) -> bool {
+        self.0.borrow().iter().any(|loss| {
+            ack.holder.is_none_or(|holder| holder == loss.node)
+                && ack.sent <= loss.at
+                && loss.since <= ack.received
+        })
+    }
+}
+
+/// The acknowledged values of a key that only one client increments, in ascending order.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Counter(Vec<(i64, Ack)>);
+
+impl Counter {
+    /// `INCR` returned `value`.
+    pub(crate) fn count(
+        &mut self,
+        value: i64,
+        ack: Ack,
+        losses: &PowerLosses,
+    ) -> Result<(), Violation> {
+        let verdict = self.observe(value - 1, losses);
+        self.0.push((value, ack));
+        verdict
+    }
+
+    /// The key holds `value`: a power loss must explain every higher one.
+    pub(crate) fn observe(&mut self, value: i64, losses: &PowerLosses) -> Result<(), Violation> {
+        while let Some((lost, ack)) = self.0.pop_if(|(counted, _)| *counted > value) {
+            if !losses.may_lose(ack) {
+                let at = ack.received.as_secs_f64();
+                let what = format!(
+                    "a counter is back at {value}, but {lost} was acknowledged at {at:.3} s"
+                );
+                return Err(Violation::new("no_lost_ack", what));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Node 0 acknowledges `n` at second `n`, up to `last`. `node` loses the power at second 5. Then the key holds `value`.
+    fn passes(node: usize, last: u64, value: i64) -> bool {
+        let [since, at] = [3, 5].map(Duration::from_secs);
+        let losses = PowerLosses(RefCell::new(vec![PowerLoss { node, since, at }]));
+        let mut counter = Counter::default();
+        for n in 1..=last {
+            let sent = Duration::from_secs(n);
+            let ack = Ack {
+                sent,
+                received: sent,
+                holder: Some(0),
+            };
+            counter.count(n as i64, ack, &losses).unwrap();
+        }
+        counter.observe(value, &losses).is_ok()
+    }
+
+    #[test]
+    fn a_power_loss_explains_only_its_own_window() {
+        assert!(passes(0, 5, 2));
+        assert!(!passes(0, 5, 1), "before the window");
+        assert!(!passes(0, 6, 5), "after it");
+        assert!(!passes(1, 5, 4), "on another node");
+    }
+}
