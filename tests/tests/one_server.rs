@@ -6,6 +6,7 @@ use kevy_tests::reply::Reply;
 use kevy_tests::server::{Server, Spec};
 use kevy_tests::slots::key_on_each_shard;
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 const CLIENTS: usize = 8;
@@ -273,4 +274,51 @@ fn a_shutdown_within_a_slow_script_keeps_nothing_of_its_transaction() {
     assert!(replies.ends_with(b"+QUEUED\r\n-ERR The server is shutting down\r\n"));
     let server = Spec::threads(4).durable().start_in(server.ended().1);
     assert_eq!(server.connect().run("DBSIZE"), Reply::Integer(0));
+}
+
+#[test]
+fn no_key_expires_under_a_running_script() {
+    // The keys are all alive or all gone when it begins, whichever the machine's speed makes it.
+    let slow = "local first = redis.call('exists', 'k1') for i = 1, 6e7 do end \
+                local n = 0 for i = 1, 100 do n = n + redis.call('exists', 'k' .. i) end return n - 100 * first";
+    let fill = "for i = 1, 100 do redis.call('set', 'k' .. i, 1, 'px', 30) end";
+    for server in servers() {
+        let is_over = AtomicBool::new(false);
+        concurrently(&server, |connection, number| {
+            if number == 0 {
+                let replies = pipeline(connection, &[&["EVAL", fill, "0"], &["EVAL", slow, "0"]]);
+                is_over.store(true, Relaxed);
+                assert_eq!(replies[1], Reply::Integer(0));
+            }
+            eventually("the script ends", || {
+                connection.run(&format!("GET k{number}"));
+                is_over.load(Relaxed)
+            });
+        });
+    }
+}
+
+#[test]
+fn info_in_a_script_counts_every_answered_request() {
+    for server in servers() {
+        let mut asker = server.connect();
+        let mut others = Vec::new();
+        for count in 1..=40 {
+            let mut other = server.connect();
+            other.run(&format!("INCR k{count}"));
+            other.run("CLIENT TRACKING on");
+            other.run("ECHO hello");
+            others.push(other);
+            let info = asker
+                .ask(&["EVAL", "return redis.call('info', 'everything')", "0"])
+                .text();
+            for field in [
+                format!("cmdstat_incr:calls={count},"),
+                format!("cmdstat_echo:calls={count},"),
+                format!("tracking_clients:{count}\r"),
+            ] {
+                assert!(info.contains(&field), "{field} in {info}");
+            }
+        }
+    }
 }

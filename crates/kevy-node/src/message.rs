@@ -69,8 +69,7 @@ pub enum Message {
     Scope(Box<ScopeMessage>),
     /// Nobody waits for the answer to a question any more that replicas are to answer.
     StopAsking(TransactionId),
-    /// Ask all shards but me how far they are, behind whatever you have sent them: for my snapshot of this number.
-    AskHowFar(u64),
+
     /// How far is your stream? For this shard's snapshot of this number; `SoFar` answers it.
     HowFar(ShardId, u64),
     /// So far.
@@ -139,6 +138,8 @@ pub enum Message {
     Notify(Arc<[Publication]>),
     #[doc(hidden)]
     Monitor(Bytes),
+    #[doc(hidden)]
+    AskHowFar(u64),
 }
 
 /// A request for a claim on a store. Only `transaction` and `claim` are read.

@@ -18,7 +18,8 @@ use kevy_proto::rng::Rng;
 use kevy_proto::time::UnixMillis;
 use parking_lot::Mutex;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize};
 
 /// How many bytes may wait for one shard, in its log buffer or in its mailbox, before no shard reads from clients.
 const BACKLOG_BYTES: usize = 64 * 1024 * 1024;
@@ -48,7 +49,7 @@ pub(crate) struct Status {
     pub(crate) has_unlogged: AtomicBool,
     /// On a replica: when it last had everything, in nanoseconds of the monotonic clock; 0 if it never had.
     pub(crate) current_at: AtomicU64,
-    /// Its counters at its last cron, for scripts, which cannot wait for an answer.
+    /// Its counters as of the last replies that it sent, for scripts, which cannot wait for an answer.
     pub(crate) summary: Mutex<Option<Summary>>,
 }
 
@@ -124,15 +125,15 @@ pub(crate) struct ExpiryClock(AtomicI64);
 impl ExpiryClock {
     #[inline]
     pub(crate) fn now(&self) -> UnixMillis {
-        UnixMillis(self.0.load(Relaxed))
+        UnixMillis(self.0.load(SeqCst))
     }
 
     /// Takes a shard's new reading. One that is earlier than the same shard's last means that the clock was set back.
     pub(crate) fn note(&self, before: UnixMillis, now: UnixMillis) {
         if now < before {
-            self.0.store(now.0, Relaxed);
+            self.0.store(now.0, SeqCst);
         } else if now > self.now() {
-            self.0.fetch_max(now.0, Relaxed);
+            self.0.fetch_max(now.0, SeqCst);
         }
     }
 }

@@ -16,6 +16,9 @@ pub const MAX_ERROR_CODES: usize = 128;
 /// The number of a command that is not counted.
 pub const UNKNOWN_COMMAND: usize = usize::MAX;
 
+/// How many commands' counters are published together.
+const BLOCK_COMMANDS: usize = 8;
+
 /// What is counted of one command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CommandStats {
@@ -101,6 +104,10 @@ pub struct Stats {
     /// Most bytes that keys and values took when a sample was taken.
     pub peak_bytes: usize,
     sampled: Sampled,
+    /// A bit for each block of `commands` that has changed since the counters were published.
+    changed_blocks: u128,
+    /// More than counters has changed since then.
+    is_stale: bool,
 }
 
 impl Stats {
@@ -132,6 +139,8 @@ impl Stats {
             input_bytes_per_second: 0,
             output_bytes_per_second: 0,
             peak_bytes: 0,
+            changed_blocks: 0,
+            is_stale: true,
             sampled: Sampled {
                 at: now.monotonic,
                 ..Sampled::default()
@@ -186,7 +195,34 @@ impl Stats {
         if self.commands.len() <= index && index != UNKNOWN_COMMAND {
             self.commands.resize(index + 1, CommandStats::default());
         }
-        self.commands.get_mut(index)
+        let command = self.commands.get_mut(index)?;
+        self.changed_blocks |= 1 << (index / BLOCK_COMMANDS % u128::BITS as usize);
+        Some(command)
+    }
+
+    /// Has the whole summary published at the end of the turn.
+    pub(crate) fn mark_stale(&mut self) {
+        self.is_stale = true;
+    }
+
+    /// Brings the published copy up to date.
+    fn publish_to(&mut self, copy: &mut Self) {
+        copy.commands
+            .resize(self.commands.len(), CommandStats::default());
+        while self.changed_blocks != 0 {
+            let start = self.changed_blocks.trailing_zeros() as usize * BLOCK_COMMANDS;
+            let block = start..self.commands.len().min(start + BLOCK_COMMANDS);
+            copy.commands[block.clone()].copy_from_slice(&self.commands[block]);
+            self.changed_blocks &= self.changed_blocks - 1;
+        }
+        if copy.error_replies != self.error_replies {
+            copy.errors.clone_from(&self.errors);
+        }
+        *copy = Self {
+            commands: std::mem::take(&mut copy.commands),
+            errors: std::mem::take(&mut copy.errors),
+            ..*self
+        };
     }
 
     /// Takes a sample for what `INFO` tells per second, once a cron.
@@ -333,6 +369,23 @@ impl Shard {
         summary
     }
 
+    /// Publishes the counters for `INFO` in scripts on other shards. Once a turn, before its replies leave.
+    pub(crate) fn publish_counters(&mut self) {
+        if self.shards() == 1 {
+            return;
+        }
+        if std::mem::take(&mut self.stats.is_stale) || self.pausing.is_on() {
+            self.latch_alone(self.id);
+            let summary = self.counters();
+            self.latches.release();
+            *self.shared.status(self.id).summary.lock() = Some(summary);
+        } else if let Some(summary) = &mut *self.shared.status(self.id).summary.lock() {
+            self.stats.publish_to(&mut summary.stats);
+            summary.clients = self.connections.len();
+            summary.blocked_clients = self.blocked_sessions();
+        }
+    }
+
     /// As [`Shard::summary`], without the names of channels, which may be many.
     pub(crate) fn counters(&self) -> Summary {
         let sessions = || self.sessions.iter().flatten();
@@ -343,7 +396,7 @@ impl Shard {
         Summary {
             stats: self.stats.clone(),
             keyspace: figures.keyspace,
-            clients: sessions().count(),
+            clients: self.connections.len(),
             blocked_clients: sessions()
                 .filter(|session| session.is_blocked() || session.is_paused())
                 .count(),

@@ -95,6 +95,7 @@ pub struct Keyspace {
     encoding_limits: EncodingLimits,
     events: Events,
     longest_string_bytes: usize,
+    sorts_sets: bool,
     eviction_samples: u32,
     /// Set while a snapshot is taken.
     snapshot: Option<Box<Snapshot>>,
@@ -127,6 +128,7 @@ impl Keyspace {
             },
             events: Events::default(),
             longest_string_bytes: LONGEST_STRING_BYTES,
+            sorts_sets: false,
             eviction_samples: eviction::DEFAULT_SAMPLES,
             snapshot: None,
         }
@@ -344,6 +346,15 @@ impl Keyspace {
     /// Changes how long a string a command may make, in bytes (`proto-max-bulk-len`).
     pub fn set_longest_string(&mut self, bytes: usize) {
         self.longest_string_bytes = bytes;
+    }
+
+    /// Makes `SORT` order a set even `BY` a constant, as Redis does in scripts.
+    pub fn set_sorts_sets(&mut self, sorts: bool) {
+        self.sorts_sets = sorts;
+    }
+
+    pub(crate) fn sorts_sets(&self) -> bool {
+        self.sorts_sets
     }
 
     /// Changes how many keys are compared to find the one to evict (`maxmemory-samples`).

@@ -205,6 +205,7 @@ impl Options {
         tracking.is_broken = false;
         tracking.no_loop = self.no_loop;
         shard.shared.redirects.set(session.id, Some(tracking));
+        shard.stats.mark_stale();
         if mode == Mode::Broadcast {
             tracking.prefixes.extend(self.listened());
         }
@@ -231,6 +232,7 @@ impl Shard {
             return;
         };
         self.shared.redirects.set(session.id, None);
+        self.stats.mark_stale();
         if tracking.mode == Mode::Broadcast {
             self.stop_listening(session.id);
         }

@@ -80,6 +80,9 @@ impl Shard {
             self.other_shards().for_each(|shard| self.wake(shard));
         }
         self.shared.admissions.set(self.id, admission.clone());
+        if admission.writes != self.exec.admission.own.writes {
+            self.stats.mark_stale();
+        }
         self.exec.admission.own = admission;
     }
 

@@ -30,11 +30,19 @@ const UNBLOCKED: ErrorReply = ErrorReply::text("UNBLOCKED client unblocked via C
 #[derive(Debug, Default)]
 pub(super) struct Blocking {
     deadlines: BTreeSet<(Instant, Slot)>,
+    /// Each blocked session holds a clone, so they are counted however their waits end.
+    counter: Arc<()>,
     /// Changed keys that have waiters, in the order of the changes.
     ready: VecDeque<(ShardId, Vec<u8>)>,
 }
 
 impl Blocking {
+    fn remove_deadline(&mut self, blocked: &Blocked, slot: Slot) {
+        if let Some(deadline) = blocked.deadline {
+            self.deadlines.remove(&(deadline, slot));
+        }
+    }
+
     pub(super) fn note_ready(&mut self, id: ShardId, key: &[u8]) {
         if self.ready.back().is_none_or(|(_, last)| last != key) {
             self.ready.push_back((id, key.to_vec()));
@@ -54,6 +62,7 @@ pub(crate) struct Blocked {
     deadline: Option<Instant>,
     reply_number: u64,
     timeout_reply: BytesMut,
+    _counted: Arc<()>,
 }
 
 impl Shard {
@@ -127,6 +136,7 @@ impl Shard {
             deadline,
             reply_number,
             timeout_reply,
+            _counted: Arc::clone(&self.exec.blocking.counter),
         }));
     }
 
@@ -261,12 +271,7 @@ impl Shard {
 
     fn end_wait(&mut self, session: &mut Session, reply: BytesMut) {
         if let Some(blocked) = session.blocked.take() {
-            if let Some(deadline) = blocked.deadline {
-                self.exec
-                    .blocking
-                    .deadlines
-                    .remove(&(deadline, session.slot));
-            }
+            self.exec.blocking.remove_deadline(&blocked, session.slot);
             session.replies.complete(blocked.reply_number, reply);
         }
     }
@@ -276,12 +281,8 @@ impl Shard {
         let Some(blocked) = &session.blocked else {
             return false;
         };
-        if let Some(deadline) = blocked.deadline {
-            self.exec
-                .blocking
-                .deadlines
-                .remove(&(deadline, session.slot));
-        }
+        // Also if its reply is in the mail: the slot may have a new session by the deadline.
+        self.exec.blocking.remove_deadline(blocked, session.slot);
         let is_cancelled = blocked.cancel(&mut self.exec.leftovers);
         if is_cancelled {
             self.end_wait(session, BytesMut::new());
@@ -309,6 +310,10 @@ impl Shard {
         }
         self.unblock(slot, reply);
         true
+    }
+
+    pub(crate) fn blocked_sessions(&self) -> usize {
+        Arc::strong_count(&self.exec.blocking.counter) - 1
     }
 
     /// When the next wait times out.

@@ -97,7 +97,9 @@ impl Shard {
     /// Evicts a key, as a unit of its own. False if no write is admitted now.
     fn evict_key(&mut self, id: ShardId, key: &[u8]) -> bool {
         self.latch_alone(id);
-        self.begin_unit();
+        while !self.begin_unit() {
+            self.take_permit();
+        }
         if self.is_closed() || self.write_refusal().is_some() {
             self.latches.release();
             return false;

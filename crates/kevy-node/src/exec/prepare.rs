@@ -52,7 +52,11 @@ impl Shard {
         };
         let next = next.unwrap_or(Next::Busy);
         if next == Next::Unit {
-            self.begin_unit();
+            while !self.begin_unit() {
+                if self.acquire_with_permit().is_err() {
+                    return Next::Busy;
+                }
+            }
             if self.is_closed() {
                 self.latches.release();
                 self.park(session);

@@ -97,7 +97,7 @@ impl Shard {
     }
 
     /// Outside of units: takes the permit in place of whatever is held.
-    pub(super) fn take_permit(&mut self) {
+    pub(crate) fn take_permit(&mut self) {
         self.latches.release();
         if !self.latches.try_permit() {
             self.wait_attending(Latches::wait_for_permit);
@@ -124,11 +124,15 @@ impl Shard {
         self.log_buffered();
     }
 
-    /// The latches are held: fixes the unit's time and what is allowed.
+    /// The latches are held: fixes the unit's time and what is allowed. False if it has to wait for the permit first.
     #[inline]
-    pub(super) fn begin_unit(&mut self) {
-        self.now.unix = self.shared.clock.now();
+    pub(super) fn begin_unit(&mut self) -> bool {
+        let Some(now) = self.latches.time(|| self.shared.clock.now()) else {
+            return false;
+        };
+        self.now.unix = now;
         self.refresh_admission();
+        true
     }
 
     /// Serves the clients that the unit has unblocked, commits, and releases. `output` gets what replies have to wait for.

@@ -39,7 +39,7 @@ pub(super) struct FullSync {
     frames: SnapshotFrames,
     /// How far the other shards have come.
     reached: BTreeMap<ShardId, u64>,
-    /// How many answers have not come: one for each shard that asked, and each that was asked.
+    /// How many shards have not answered.
     unheard: u32,
     /// The walk is over: so many keys.
     keys: Option<u64>,
@@ -131,23 +131,13 @@ impl Shard {
             links,
             frames,
             reached: BTreeMap::new(),
-            unheard: shards * (shards - 1),
+            unheard: shards - 1,
             keys: None,
         }));
         self.own_store().keyspace.begin_snapshot();
-        // A part that is here has counterparts that may still be on their way, from its coordinator. What that coordinator
-        // sends now arrives behind them.
-        for index in 0..self.shards() {
-            self.send(ShardId(index), Message::AskHowFar(number));
-        }
-    }
-
-    /// Asks all shards but `whose` how far they are, for its snapshot.
-    pub(crate) fn ask_how_far(&mut self, whose: ShardId, number: u64) {
-        for shard in (0..self.shards()).map(ShardId) {
-            if shard != whose {
-                self.send(shard, Message::HowFar(whose, number));
-            }
+        // The counterparts of the parts in it are in the log buffers of the other stores by now.
+        for shard in self.other_shards() {
+            self.send(shard, Message::HowFar(self.id, number));
         }
     }
 

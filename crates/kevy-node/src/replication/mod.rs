@@ -378,6 +378,7 @@ impl Shard {
             return;
         }
         self.handle_local();
+        self.publish_counters();
         if self.durability.is_none() {
             return;
         }

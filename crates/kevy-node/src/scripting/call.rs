@@ -150,6 +150,13 @@ impl Shard {
         }
         self.measure(found.index, args.len());
         let ran = match found.handler {
+            Handler::Engine(command) if matches!(command.name, "sort" | "sort_ro") => {
+                let id = self.map.owner_of_key(args.at(1));
+                self.latches.get(id).keyspace.set_sorts_sets(true);
+                self.run_command(command, args, version, out);
+                self.latches.get(id).keyspace.set_sorts_sets(false);
+                Ok(())
+            }
             Handler::Engine(command) => {
                 self.run_command(command, args, version, out);
                 Ok(())

@@ -31,9 +31,7 @@ impl Shard {
         let used_bytes = self.own_store().keyspace.used_bytes();
         self.stats.sample(self.now, used_bytes);
         self.want_snapshot_if_due();
-        if self.shards() > 1 {
-            *self.shared.status(self.id).summary.lock() = Some(self.counters());
-        }
+        self.stats.mark_stale();
         self.latches.release();
     }
 
@@ -46,6 +44,10 @@ impl Shard {
         }
         self.asker = Asker::default();
         let expiring = self.own_store().keyspace.expires_len();
+        while self.latches.time(|| self.shared.clock.now()).is_none() {
+            self.take_permit();
+            self.latches.get(self.id);
+        }
         let added = self
             .expiry_backlog
             .map_or(0, |before| expiring.saturating_sub(before));

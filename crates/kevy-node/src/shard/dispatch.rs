@@ -63,7 +63,7 @@ impl Shard {
                 self.take_replication_message(from, message);
             }
             Message::StopAsking(id) => self.stop_waiting_for_replicas((from, id)),
-            Message::AskHowFar(number) => self.ask_how_far(from, number),
+
             Message::HowFar(whose, number) => self.tell_how_far(whose, number),
             Message::SoFar(number, offset) => self.take_so_far(from, number, offset),
             Message::ShutDown => self.handle_shutdown(),

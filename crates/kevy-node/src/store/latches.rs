@@ -6,10 +6,12 @@
 use super::Store;
 use crossbeam_utils::CachePadded;
 use kevy_proto::ids::ShardId;
+use kevy_proto::time::UnixMillis;
 use parking_lot::{ArcMutexGuard, Mutex, RawMutex};
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicI64, AtomicUsize};
 use std::time::Duration;
 
 /// How often a taken latch is looked at before the attempt fails: a few microseconds, longer than most commands hold it.
@@ -22,6 +24,8 @@ const WAIT: Duration = Duration::from_millis(5);
 pub(crate) struct Stores {
     by_shard: Box<[Arc<Mutex<Store>>]>,
     permit: Arc<Mutex<()>>,
+    /// The time at which the holder of the permit runs, in Unix milliseconds; `i64::MAX` while there is none.
+    pinned_time: CachePadded<AtomicI64>,
     /// Memory of all keys and values. Kept up only under `maxmemory`, as are `sizes`.
     used_bytes: CachePadded<AtomicUsize>,
     sizes: Box<[CachePadded<Size>]>,
@@ -40,6 +44,7 @@ impl Stores {
             sizes: stores.iter().map(|_| CachePadded::default()).collect(),
             by_shard: stores,
             permit: Arc::default(),
+            pinned_time: AtomicI64::new(i64::MAX).into(),
             // Even an empty server is above a limit of a few bytes, as Redis is.
             used_bytes: AtomicUsize::new(size_of::<Store>()).into(),
         }
@@ -193,11 +198,29 @@ impl Latches {
         );
     }
 
+    /// The time at which the latched stores may be used. `None` while the holder of the permit runs at an earlier one: it may
+    /// still come to these stores, and must find the keys that were alive when it began.
+    #[inline]
+    pub(crate) fn time(&self, clock: impl Fn() -> UnixMillis) -> Option<UnixMillis> {
+        let (pinned, mut now) = (&self.stores.pinned_time, clock());
+        if !self.has_permit() {
+            return (now.0 <= pinned.load(SeqCst)).then_some(now);
+        }
+        // Another shard may have read a later time just before the pin was set.
+        while pinned.load(Relaxed) != now.0 {
+            pinned.store(now.0, SeqCst);
+            now = clock();
+        }
+        Some(now)
+    }
+
     /// Releases all latches and the permit.
     #[inline]
     pub(crate) fn release(&mut self) {
         self.release_stores();
-        self.permit = None;
+        if let Some(_permit) = self.permit.take() {
+            self.stores.pinned_time.store(i64::MAX, SeqCst);
+        }
     }
 
     /// Releases all latches, but not the permit.

@@ -16,6 +16,7 @@ pub(super) fn load<'a>(
     key: &[u8],
     mut options: Options<'a>,
 ) -> Result<(Vec<Vec<u8>>, Options<'a>), ErrorReply> {
+    let sorts_sets = options.destination.is_some() || cx.keyspace.sorts_sets();
     let Some(entry) = cx.keyspace.lookup(key, cx.now, cx.effects) else {
         return Ok((Vec::new(), options));
     };
@@ -28,7 +29,7 @@ pub(super) fn load<'a>(
         Value::List(list) => list.iter().map(<[u8]>::to_vec).collect(),
         Value::SortedSet(set) if unsorted => sorted_set_part(set, &options),
         Value::SortedSet(set) => set.elements().map(|(member, _)| member.to_vec()).collect(),
-        Value::Set(set) if unsorted && options.destination.is_none() => set_part(set, &options),
+        Value::Set(set) if unsorted && !sorts_sets => set_part(set, &options),
         Value::Set(set) => {
             if unsorted {
                 options.order = Order::By {
