@@ -10,15 +10,13 @@ use kevy_tests::server::{Server, Spec};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle, sleep};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tempfile::TempDir;
 
 /// Clients that write at once.
 const WRITERS: usize = 4;
 /// Keys of a group that is written by one `MSET`; they lie on different shards mostly.
 const GROUP: usize = 5;
-/// What `everysec` may lose, and as much again for a machine that is busy.
-const WINDOW: Duration = Duration::from_secs(3);
 
 fn rounds(default: u32) -> u32 {
     let asked = std::env::var("KEVY_CRASH_ROUNDS");
@@ -27,13 +25,11 @@ fn rounds(default: u32) -> u32 {
     })
 }
 
-/// What one writer knows: numbers that it sent, in order, and up to which it had replies when.
+/// What one writer knows: numbers that it sent, in order, and up to which it had replies.
 #[derive(Clone, Debug, Default)]
 struct Known {
     sent: u64,
     acknowledged: u64,
-    /// Acknowledged before the window that may be lost began.
-    safe: u64,
 }
 
 struct Writers {
@@ -45,8 +41,6 @@ struct Writer {
     /// Ends the names of its keys: each round has keys of its own.
     name: String,
     known: Known,
-    /// When each number was acknowledged.
-    times: Vec<(Instant, u64)>,
 }
 
 impl Writer {
@@ -85,7 +79,7 @@ impl Writer {
             }
         }
         self.known.acknowledged = next;
-        self.times.push((Instant::now(), next));
+
         true
     }
 }
@@ -100,7 +94,6 @@ impl Writers {
                 let mut writer = Writer {
                     name: format!("{round}:{number}"),
                     known: Known::default(),
-                    times: Vec::new(),
                 };
                 while !stop.load(Ordering::Relaxed) && writer.write(&mut connection) {}
                 writer
@@ -110,21 +103,12 @@ impl Writers {
         Self { stop, threads }
     }
 
-    /// What each of them knows, once the server was killed at `killed`.
-    fn end(self, killed: Instant) -> Vec<(String, Known)> {
+    /// What each of them knows, once the server was killed.
+    fn end(self) -> Vec<(String, Known)> {
         self.stop.store(true, Ordering::Relaxed);
         let ended = self.threads.into_iter().map(|thread| {
             let writer = thread.join().expect("a writer");
-            let mut known = writer.known;
-            let before = writer
-                .times
-                .iter()
-                .filter(|(time, _)| *time + WINDOW < killed);
-            known.safe = before
-                .map(|(_, number)| *number)
-                .next_back()
-                .unwrap_or(known.safe);
-            (writer.name, known)
+            (writer.name, writer.known)
         });
         ended.collect()
     }
@@ -138,13 +122,8 @@ fn number(reply: &Reply) -> u64 {
 }
 
 /// Compares what is there with what a writer knows.
-fn audit(connection: &mut Connection, writer: &str, known: &Known, may_lose: bool) {
-    let least = if may_lose {
-        known.safe
-    } else {
-        known.acknowledged
-    };
-    let allowed = least..=known.sent;
+fn audit(connection: &mut Connection, writer: &str, known: &Known) {
+    let allowed = known.acknowledged..=known.sent;
     let single = number(&connection.run(&format!("GET single:{writer}")));
     assert!(
         allowed.contains(&single),
@@ -199,7 +178,7 @@ fn kill_again_and_again(appendfsync: &str, threads: &[u16], rounds: u32) {
     );
     let path = directory.path().join("kevy.toml");
     std::fs::write(&path, config).expect("the directory is writable");
-    let may_lose = appendfsync != "always";
+
     let mut known: Vec<(String, Known)> = Vec::new();
     for round in 0..rounds {
         let shards = threads[round as usize % threads.len()];
@@ -212,7 +191,7 @@ fn kill_again_and_again(appendfsync: &str, threads: &[u16], rounds: u32) {
         let server = spec.start_in(directory);
         let mut connection = server.connect();
         for (writer, known) in &known {
-            audit(&mut connection, writer, known, may_lose);
+            audit(&mut connection, writer, known);
         }
         let writers = Writers::start(&server, round);
         // Kills come at any moment; some while a snapshot is written.
@@ -221,15 +200,15 @@ fn kill_again_and_again(appendfsync: &str, threads: &[u16], rounds: u32) {
             connection.run("BGSAVE");
             sleep(Duration::from_millis(u64::from(round % 7)));
         }
-        let killed = Instant::now();
+
         let (_, left) = server.stop(Signal::KILL);
-        known = writers.end(killed);
+        known = writers.end();
         directory = left;
     }
     let server = Spec::threads(threads[0]).durable().start_in(directory);
     let mut connection = server.connect();
     for (writer, known) in &known {
-        audit(&mut connection, writer, known, may_lose);
+        audit(&mut connection, writer, known);
     }
 }
 
@@ -244,7 +223,12 @@ fn always_loses_nothing_on_four_shards() {
 }
 
 #[test]
-fn everysec_loses_no_more_than_its_window() {
+fn a_kill_loses_nothing_without_syncs() {
+    kill_again_and_again("no", &[4, 1], rounds(8));
+}
+
+#[test]
+fn a_kill_loses_nothing_under_everysec() {
     kill_again_and_again("everysec", &[1, 4], rounds(8));
 }
 

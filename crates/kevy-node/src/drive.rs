@@ -1,7 +1,7 @@
 //! The loop that joins a [`Shard`] to its [`Host`]: the only async code of the node.
 //!
-//! A turn: wait; hand in what happened (connections, bytes, messages, files, time); then drain what came out: what is to be
-//! written first, then messages so that other shards start early, then replies. The shard decides everything; the loop only carries.
+//! A turn: wait; hand in what happened (connections, bytes, messages, files, time); then drain what came out: messages
+//! so that other shards start early, then what is to be written, then replies. The shard decides everything; the loop only carries.
 
 use crate::host::{Event, Host, Patience, Received, Sent, Slot};
 use crate::shard::Shard;
@@ -41,7 +41,7 @@ pub async fn drive<H: Host + 'static>(
         let patience = Patience {
             none: driver.has_work_left,
             deadline: shard.deadline(),
-            expects_messages: shard.expects_messages(),
+            expects_messages: shard.expects_messages() || shard.awaits_log_writes(),
         };
         host.borrow_mut().wait(patience, &mut driver.events).await?;
         driver.turn(&mut shard, &host);
@@ -182,12 +182,11 @@ impl Driver {
             self.read(shard, host, slot);
         }
         shard.replicate();
+        self.write_log(shard, host);
         while let Some((number, address)) = shard.poll_connect() {
             host.borrow_mut().connect(number, &address);
         }
-        while let Some(operation) = shard.poll_disk() {
-            host.borrow_mut().start(operation);
-        }
+
         let blocked = send_messages(shard, host);
         send_replies(shard, host);
         shard.end_turn();
@@ -197,6 +196,22 @@ impl Driver {
             || !self.pending.borrow().is_empty()
             || shard.has_output()
             || shard.has_readable();
+    }
+
+    /// Starts what is to be done with files. Other shards are woken first: they write their logs meanwhile.
+    fn write_log<H: Host>(&mut self, shard: &mut Shard, host: &RefCell<H>) {
+        send_messages(shard, host);
+        start_operations(shard, host);
+        host.borrow_mut().poll_ended(&mut self.events);
+        if self.events.is_empty() {
+            return;
+        }
+        self.pending.borrow_mut().extend(self.events.drain(..));
+        while let Some(event) = self.next_event() {
+            self.handle(shard, host, event);
+        }
+        shard.replicate();
+        start_operations(shard, host);
     }
 
     fn next_event(&self) -> Option<Event> {
@@ -235,6 +250,12 @@ impl Driver {
         if !self.unread.contains(&slot) {
             self.unread.push_back(slot);
         }
+    }
+}
+
+fn start_operations<H: Host>(shard: &mut Shard, host: &RefCell<H>) {
+    while let Some(operation) = shard.poll_disk() {
+        host.borrow_mut().start(operation);
     }
 }
 

@@ -214,6 +214,10 @@ pub trait Storage {
     /// Begins `operation`; its end comes as [`Event::Disk`]. Operations on one file may overlap only in that a sync covers
     /// the writes that had ended before it began.
     fn start(&mut self, operation: DiskOperation);
+
+    /// Appends the ends of operations that are over already, so that replies which wait for them leave in the same turn. A host
+    /// may leave them for [`Transport::wait`].
+    fn poll_ended(&mut self, _events: &mut Vec<Event>) {}
 }
 
 /// Files of the data directory, one operation after the other: at the start, and for tools. Each name is a plain file name

@@ -315,6 +315,12 @@ impl Mesh for GlommioHost {
 }
 
 impl Storage for GlommioHost {
+    fn poll_ended(&mut self, events: &mut Vec<Event>) {
+        if let Some(disk) = &self.disk {
+            disk.collect(events);
+        }
+    }
+
     fn start(&mut self, operation: DiskOperation) {
         match &self.disk {
             Some(disk) => disk.start(operation),

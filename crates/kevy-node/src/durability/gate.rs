@@ -1,4 +1,4 @@
-//! Output waits at the gate until what it tells of is durable, and on enough replicas, as far as that is asked for.
+//! Output waits at the gate until what it tells of is in the log, and on enough replicas, as far as that is asked for.
 
 use crate::host::Slot;
 use crate::session::Session;
@@ -43,11 +43,14 @@ impl Gate {
 }
 
 impl Shard {
-    /// Whether replies wait for the disk, for replicas or for a lease.
-    #[inline]
-    pub(crate) fn holds_replies(&self) -> bool {
-        let durability = self.durability.as_ref();
-        durability.is_some_and(|durability| durability.is_gated || durability.replicated.is_some())
+    /// Whether output waits for nothing slower than another shard's write to its log.
+    pub(crate) fn awaits_log_writes(&self) -> bool {
+        !self.gate.held.is_empty()
+            && self.replication.is_none()
+            && self
+                .durability
+                .as_ref()
+                .is_some_and(|durability| !durability.is_always())
     }
 
     /// If replies wait for replicas or a lease: the number of the present view of scopes.
@@ -69,7 +72,6 @@ impl Shard {
         }
         let number = self.gate.next_number;
         self.gate.next_number += 1;
-        session.replies.hold_until(number);
         // A reply that is not in the output yet queues behind this hold, so it waits for the same.
         let dependencies = std::mem::take(&mut session.dependencies);
         let hold = Hold {
@@ -77,6 +79,14 @@ impl Shard {
             dependencies,
             since: self.now.monotonic,
         };
+        let may_go = !self.gate.held.contains_key(&slot) && self.judge(&hold) == Verdict::Send;
+        let Some(session) = self.session_mut(slot) else {
+            return;
+        };
+        if may_go {
+            return session.replies.let_go();
+        }
+        session.replies.hold_until(number);
         self.gate.held.entry(slot).or_default().push_back(hold);
         self.release_output(slot);
     }

@@ -1,8 +1,8 @@
 //! Nothing acknowledged is lost: what commands did goes to the log, and replies wait for it where they must.
 //!
 //! * The effects of a unit become an entry of the log, or a *part* of a commit group if it used several stores (`settle`).
-//! * Under `appendfsync always` a reply waits until what it tells of is stable (`gate`). Reads wait, too: nobody sees what a
-//!   crash could still undo.
+//! * A reply waits until what it tells of survives a kill of the process, and under `appendfsync always` a power loss (`gate`).
+//!   Reads wait, too.
 //! * While a log cannot be written, writes are refused.
 //!
 //! `loading` reads it all back at the start, `reloading` while the shard serves, and `snapshots` keeps the log short.
@@ -45,8 +45,7 @@ pub(crate) struct Durability {
     pub(crate) journal: Journal,
     pub(crate) snapshots: SnapshotControl,
     reloads: reloading::Reloads,
-    /// Whether replies wait for the log.
-    is_gated: bool,
+    fsync: AppendFsync,
     /// What replies wait for of replicas, if they do.
     replicated: Option<Replicated>,
     unsettled: settle::Unsettled,
@@ -62,7 +61,7 @@ impl Durability {
             journal,
             snapshots,
             reloads: VecDeque::new(),
-            is_gated: false,
+            fsync,
             replicated: None,
             unsettled: settle::Unsettled::default(),
             is_closed: false,
@@ -74,7 +73,7 @@ impl Durability {
 
     /// Changes when the log is synced.
     pub(crate) fn set_policy(&mut self, fsync: AppendFsync) {
-        self.is_gated = fsync == AppendFsync::Always;
+        self.fsync = fsync;
         self.journal.set_policy(match fsync {
             AppendFsync::Always => SyncPolicy::Always,
             AppendFsync::Everysec => SyncPolicy::EverySecond,
@@ -84,19 +83,16 @@ impl Durability {
 
     /// Whether everything is to be durable before it is told (`appendfsync always`).
     pub(crate) fn is_always(&self) -> bool {
-        self.is_gated
+        self.fsync == AppendFsync::Always
     }
 
     /// Up to where replies may tell of the log.
     fn settled(&self) -> u64 {
-        let stable = if self.is_gated {
-            self.stable()
-        } else {
-            u64::MAX
-        };
-        self.replicated
+        let replicated = self
+            .replicated
             .as_ref()
-            .map_or(stable, |replicated| stable.min(replicated.settled()))
+            .map_or(u64::MAX, Replicated::settled);
+        self.safe().min(replicated)
     }
 }
 

@@ -97,11 +97,7 @@ impl Shard {
             return;
         }
         // The lease is looked at when a reply leaves, which is after the disk.
-        let synced = if elects && durability.is_gated {
-            durability.stable()
-        } else {
-            u64::MAX
-        };
+        let synced = if elects { durability.safe() } else { u64::MAX };
         let Some(replicated) = &mut durability.replicated else {
             return;
         };

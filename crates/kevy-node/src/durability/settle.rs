@@ -3,6 +3,7 @@
 use super::{Durability, UNSYNCED_PARTS};
 use crate::exec::{Mutation, key_of};
 use crate::message::Message;
+use crate::settings::AppendFsync;
 use crate::shard::Shard;
 use crate::store::Records;
 use kevy_proto::ids::{ShardId, TransactionId};
@@ -14,8 +15,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// How often the log buffer is collected while nobody waits for it.
-const COLLECTION_INTERVAL: Duration = Duration::from_millis(4);
+/// Under `everysec` nothing is acknowledged while a commit of this age is not stable. That bounds what a power loss costs.
+const POWER_LOSS_WINDOW: Duration = Duration::from_secs(2);
+/// Commits within this time count as one for that.
+const AGE_RESOLUTION: Duration = Duration::from_millis(50);
 
 /// A commit group, for one participant.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,9 +57,15 @@ pub(super) struct Unsettled {
     parts: VecDeque<LoggedPart>,
     /// How many of them the ledger knows to be durable.
     durable_parts: usize,
+    /// How many it knows to be written.
+    written_parts: usize,
+    /// The first group that is not written everywhere.
+    written_below: u64,
+    /// Under `everysec`: since when the log up to each position has waited to become stable.
+    ages: VecDeque<(Instant, u64)>,
     /// Commits of the store that replies still wait for, each with the end of the log behind it.
     commits: VecDeque<(u64, u64)>,
-    /// Under `always`: the keys that those commits changed, by the end of the log behind them.
+    /// The keys that those commits changed, by the end of the log behind them.
     keys: VecDeque<(u64, ChangedKeys)>,
     /// The keys of what is being logged.
     new_keys: ChangedKeys,
@@ -66,7 +75,6 @@ pub(super) struct Unsettled {
     messages: VecDeque<(u64, ShardId, Message)>,
     /// Empty between uses.
     spare: Records,
-    collected_at: Instant,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -80,6 +88,23 @@ struct LoggedPart {
 struct ChangedKeys {
     keys: RequestBuffer,
     is_all: bool,
+    /// Effects whose keys are looked for only if a log fails.
+    unread: Records,
+}
+
+impl ChangedKeys {
+    fn add(&mut self, effects: &Requests<'_>) {
+        effects.for_each(|effect| match key_of(effect) {
+            Some(key) => self.keys.push(key),
+            None => self.is_all = true,
+        });
+    }
+
+    fn read_all(&mut self) {
+        for (_, effects) in std::mem::take(&mut self.unread).iter() {
+            self.add(&effects);
+        }
+    }
 }
 
 impl Unsettled {
@@ -100,20 +125,46 @@ impl Durability {
         self.journal.synced().min(first)
     }
 
-    /// Notes the keys of effects that are being logged.
-    pub(crate) fn note_keys(&mut self, effects: &Requests<'_>) {
-        if self.is_gated {
-            let changed = &mut self.unsettled.new_keys;
-            effects.for_each(|effect| match key_of(effect) {
-                Some(key) => changed.keys.push(key),
-                None => changed.is_all = true,
-            });
+    /// Up to where the log survives what `appendfsync` promises to survive: a power loss, or only a kill of the process.
+    pub(crate) fn safe(&self) -> u64 {
+        if self.is_always() {
+            self.stable()
+        } else {
+            self.written()
         }
+    }
+
+    /// Up to where the log survives a kill: the kernel has it, and every part of the groups before.
+    pub(crate) fn written(&self) -> u64 {
+        let Unsettled {
+            parts,
+            written_below,
+            ..
+        } = &self.unsettled;
+        let first = parts.get(parts.partition_point(|part| part.group < *written_below));
+        self.journal
+            .written()
+            .min(first.map_or(u64::MAX, |part| part.start))
+    }
+
+    /// Whether syncs are so far behind that replies have to wait for them.
+    fn is_sync_overdue(&self, now: Instant) -> bool {
+        self.fsync == AppendFsync::Everysec
+            && self
+                .unsettled
+                .ages
+                .front()
+                .is_some_and(|(since, _)| *since + POWER_LOSS_WINDOW <= now)
+    }
+
+    /// Notes the keys of effects that are logged without the log buffer.
+    pub(crate) fn note_keys(&mut self, effects: &Requests<'_>) {
+        self.unsettled.new_keys.add(effects);
     }
 }
 
 impl Shard {
-    /// When the log buffer is to be collected. Waiting makes commit groups larger, and spares other shards a wake-up per command.
+    /// When the log buffer is to be collected.
     pub(crate) fn collection_deadline(&self) -> Option<Instant> {
         let durability = self.durability.as_ref()?;
         if !self
@@ -124,15 +175,9 @@ impl Shard {
         {
             return None;
         }
-        let unsettled = &durability.unsettled;
-        if durability.is_gated {
-            // Nothing behind an unsettled group can be acknowledged. Its participants begin their next sync together.
-            unsettled.parts.is_empty().then_some(self.now.monotonic)
-        } else if self.replication.is_some() || self.shards() == 1 {
-            Some(self.now.monotonic)
-        } else {
-            Some(unsettled.collected_at + COLLECTION_INTERVAL)
-        }
+        // Under `always` nothing behind an unsettled group can be acknowledged. Its participants begin their next sync together.
+        (!durability.is_always() || durability.unsettled.parts.is_empty())
+            .then_some(self.now.monotonic)
     }
 
     /// Logs what units have committed to this shard's store. Once a turn.
@@ -160,7 +205,7 @@ impl Shard {
         let durability = self.durability.as_mut().filter(|_| !log.is_empty())?;
         let mut records = std::mem::take(&mut durability.unsettled.spare);
         log.swap(&mut records);
-        durability.unsettled.collected_at = self.now.monotonic;
+
         self.shared
             .status(self.id)
             .has_unlogged
@@ -170,7 +215,7 @@ impl Shard {
     }
 
     fn log_records(&mut self, taken: Option<(Records, u64)>) {
-        let Some((mut records, sequence)) = taken else {
+        let Some((records, sequence)) = taken else {
             return;
         };
         for (group, effects) in records.iter() {
@@ -178,18 +223,14 @@ impl Shard {
                 group.map(|group| self.commit_of_group(group, self.shared.ledger.seal(group)));
             self.log_effects(commit.as_ref(), &effects);
         }
-        records.clear();
         if let Some(durability) = &mut self.durability {
-            durability.unsettled.spare = records;
+            durability.unsettled.new_keys.unread = records;
         }
         self.note_logged(sequence);
     }
 
     /// Logs one entry of a primary: a part of `commit`, or plain effects.
     fn log_effects(&mut self, commit: Option<&Commit>, effects: &Requests<'_>) {
-        if let Some(durability) = &mut self.durability {
-            durability.note_keys(effects);
-        }
         let Some(part) = commit.and_then(Commit::part) else {
             return self.log_counted(|out| push_encoded_effects(out, effects));
         };
@@ -204,6 +245,9 @@ impl Shard {
     /// Logs what the owner itself has done to its store for `commit`.
     pub(crate) fn log_commit(&mut self, commit: &Commit, effects: &Requests<'_>) {
         self.own_store();
+        if let Some(durability) = &mut self.durability {
+            durability.note_keys(effects);
+        }
         self.log_effects(Some(commit), effects);
         self.note_logged_directly();
     }
@@ -243,10 +287,16 @@ impl Shard {
         if let Some(durability) = &mut self.durability {
             let (end, unsettled) = (durability.journal.end(), &mut durability.unsettled);
             unsettled.commits.push_back((sequence, end));
-            if durability.is_gated {
-                unsettled
-                    .keys
-                    .push_back((end, std::mem::take(&mut unsettled.new_keys)));
+            unsettled
+                .keys
+                .push_back((end, std::mem::take(&mut unsettled.new_keys)));
+            if durability.fsync == AppendFsync::Everysec {
+                match unsettled.ages.back_mut() {
+                    Some((since, last)) if self.now.monotonic < *since + AGE_RESOLUTION => {
+                        *last = end
+                    }
+                    Some(_) | None => unsettled.ages.push_back((self.now.monotonic, end)),
+                }
             }
         }
     }
@@ -276,13 +326,33 @@ impl Shard {
         }
     }
 
-    /// Tells the ledger which parts have become durable, and learns which groups are settled.
+    /// Tells the ledger which parts are written or durable, and learns which groups are settled.
     pub(crate) fn advance_stable(&mut self) {
         let is_mutant = self.is_mutant(Mutation::IgnoredLedger);
         let Some(durability) = &mut self.durability else {
             return;
         };
         let (synced, unsettled) = (durability.journal.synced(), &mut durability.unsettled);
+        let end = durability.journal.written();
+        let written = unsettled.parts.partition_point(|part| part.end <= end);
+        if written > unsettled.written_parts {
+            let parts = unsettled.parts.range(unsettled.written_parts..written);
+            for shard in self
+                .shared
+                .ledger
+                .note_written(parts.map(|part| part.group))
+            {
+                if durability.fsync != AppendFsync::Always {
+                    self.outbox.wake(shard);
+                }
+            }
+            unsettled.written_parts = written;
+        }
+        unsettled.written_below = if is_mutant {
+            u64::MAX
+        } else {
+            self.shared.ledger.written_below()
+        };
         let durable = unsettled.parts.partition_point(|part| part.end <= synced);
         if durable > unsettled.durable_parts {
             let groups = unsettled
@@ -299,8 +369,15 @@ impl Shard {
         {
             unsettled.parts.pop_front();
             unsettled.durable_parts -= 1;
+            unsettled.written_parts -= 1;
         }
         let stable = durability.stable();
+        while durability
+            .unsettled
+            .ages
+            .pop_front_if(|(_, end)| *end <= stable)
+            .is_some()
+        {}
         durability.settle_snapshot();
         while let Some(durability) = &mut self.durability
             && let Some((_, to, message)) = durability
@@ -330,12 +407,15 @@ impl Shard {
         let Some(durability) = &mut self.durability else {
             return;
         };
-        let (settled, unsettled) = (durability.settled(), &mut durability.unsettled);
-        while unsettled
-            .keys
-            .pop_front_if(|(end, _)| *end <= settled)
-            .is_some()
-        {}
+        let mut settled = durability.settled();
+        if durability.is_sync_overdue(self.now.monotonic) {
+            settled = settled.min(durability.stable());
+        }
+        let unsettled = &mut durability.unsettled;
+        while let Some((_, changed)) = unsettled.keys.pop_front_if(|(end, _)| *end <= settled) {
+            unsettled.spare = changed.unread;
+            unsettled.spare.clear();
+        }
         let commits =
             std::iter::from_fn(|| unsettled.commits.pop_front_if(|(_, end)| *end <= settled));
         if let Some((sequence, _)) = commits.last() {
@@ -355,15 +435,16 @@ impl Shard {
     /// A log fails, so the watermark may stand for long: lets reads of the keys that are not concerned go on.
     fn tell_unstable_keys(&mut self) {
         self.own_store();
-        let Some(durability) = self
-            .durability
-            .as_mut()
-            .filter(|durability| durability.is_gated)
-        else {
+        let Some(durability) = self.durability.as_mut() else {
             return;
         };
         let state = Some((durability.settled(), durability.journal.end()));
         if std::mem::replace(&mut durability.unsettled.told_keys, state) != state {
+            durability
+                .unsettled
+                .keys
+                .iter_mut()
+                .for_each(|(_, changed)| changed.read_all());
             let changed = || durability.unsettled.keys.iter().map(|(_, changed)| changed);
             let keys = changed()
                 .flat_map(|changed| changed.keys.args().iter())

@@ -178,9 +178,7 @@ impl Shard {
                     .store(true, Ordering::Release);
                 self.wake(id);
             }
-            if self.holds_replies() {
-                self.depend_on(id);
-            }
+            self.depend_on(id);
         }
     }
 
@@ -216,10 +214,10 @@ impl Shard {
         self.stop_admitting();
     }
 
-    /// `command` has looked at a store: if replies wait for the log, its reply waits for what it may have seen.
+    /// `command` has looked at a store: its reply waits until what it may have seen is in the log.
     #[inline]
     pub(super) fn depend_on_read(&mut self, id: ShardId, command: &Command, args: Args<'_>) {
-        if self.holds_replies() && !self.reads_stable_keys(id, command, args) {
+        if self.durability.is_some() && !self.reads_stable_keys(id, command, args) {
             self.depend_on(id);
         }
     }

@@ -164,6 +164,11 @@ impl Journal {
         self.writer.synced()
     }
 
+    /// Up to where the kernel has the log.
+    pub fn written(&self) -> u64 {
+        self.writer.written()
+    }
+
     /// Hands out what was appended and is not known to be durable; `None` for what is too long to stand in one frame.
     pub fn for_each_undurable(&self, mut take: impl FnMut(Option<Requests<'_>>)) {
         for entry in self.writer.undurable().flat_map(Entries::of).flatten() {
@@ -324,23 +329,36 @@ impl Journal {
     /// The next thing to be done with a file, if there is one now.
     pub fn poll_operation(&mut self, now: Instant) -> Option<DiskOperation> {
         self.roll_if_long();
-        self.poll_log(now)
+        let operation = self.writer.poll_operation(now);
+        operation
+            .map(|operation| self.on_segment(operation))
             .or_else(|| self.poll_chore(now))
             .or_else(|| self.poll_snapshot())
             .or_else(|| self.poll_removal())
     }
 
+    /// No entry is written during a roll, and replies wait for that. So the bulk of the segment is synced before.
     fn roll_if_long(&mut self) {
-        let length = self.writer.end() - self.writer.segment_start();
-        if length >= SEGMENT_BYTES && self.chore == Chore::None && self.is_open {
-            self.writer.roll();
-            self.chore = Chore::Drain;
+        let limit = self.writer.segment_start() + SEGMENT_BYTES;
+        if self.writer.end() < limit || self.chore != Chore::None || !self.is_open {
+            return;
         }
+        if self.writer.synced() < limit {
+            return self.writer.request_sync();
+        }
+        self.writer.roll();
+        self.chore = Chore::Drain;
     }
 
-    fn poll_log(&mut self, now: Instant) -> Option<DiskOperation> {
+    /// The next write to the log, for a host that writes on the caller's thread and leaves all else to another.
+    pub fn poll_write(&mut self, now: Instant) -> Option<DiskOperation> {
+        let operation = self.writer.poll_write(now)?;
+        Some(self.on_segment(operation))
+    }
+
+    fn on_segment(&self, operation: Operation) -> DiskOperation {
         let file = Arc::clone(&self.segment_file);
-        Some(match self.writer.poll_operation(now)? {
+        match operation {
             Operation::Write { offset, bytes, .. } => DiskOperation {
                 task: DiskTask::LogWrite,
                 file,
@@ -351,7 +369,7 @@ impl Journal {
                 file,
                 action: DiskAction::Sync,
             },
-        })
+        }
     }
 
     fn poll_chore(&mut self, now: Instant) -> Option<DiskOperation> {

@@ -13,9 +13,11 @@ use std::time::Duration;
 
 /// How long after a failed operation it is tried again.
 pub const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// How long entries are collected after a write before the next is begun, unless replies wait for them.
+/// Unused: entries are written without delay.
+#[doc(hidden)]
 pub const WRITE_DELAY: Duration = Duration::from_millis(10);
-/// How many bytes of entries are written without delay.
+/// Unused, as [`WRITE_DELAY`].
+#[doc(hidden)]
 pub const WRITE_BYTES: usize = 64 * 1024;
 /// How many bytes of several frames are joined for one write.
 const JOINED_BYTES: u64 = 1024 * 1024;
@@ -91,8 +93,7 @@ pub struct LogWriter {
     last_sync: Instant,
     /// Before that `always` begins no sync.
     sync_after: Instant,
-    /// When a write was begun last.
-    last_write: Option<Instant>,
+
     /// Something is to be made durable whatever the policy says.
     sync_up_to: u64,
     /// An operation failed; nothing is tried before.
@@ -120,7 +121,7 @@ impl LogWriter {
             syncing: None,
             last_sync: now,
             sync_after: now,
-            last_write: None,
+
             sync_up_to: position,
             retry_at: None,
         }
@@ -139,6 +140,11 @@ impl LogWriter {
     /// Up to where the log is durable.
     pub fn synced(&self) -> u64 {
         self.synced
+    }
+
+    /// Up to where the kernel has the log: that much survives a kill of the process.
+    pub fn written(&self) -> u64 {
+        self.written
     }
 
     /// Whether the last operation failed: writes are better refused than collected.
@@ -203,21 +209,6 @@ impl LogWriter {
         }
     }
 
-    /// Whether entries are to be written at once.
-    fn is_urgent(&self) -> bool {
-        self.policy == SyncPolicy::Always
-            || self.sync_up_to > self.sealed
-            || self.entries.len() >= WRITE_BYTES
-    }
-
-    fn write_due(&self) -> Option<Instant> {
-        let since = self.collecting_since?;
-        Some(match self.last_write {
-            Some(last) if !self.is_urgent() => since.max(last + WRITE_DELAY),
-            Some(_) | None => since,
-        })
-    }
-
     /// Changes the policy from now on.
     pub fn set_policy(&mut self, policy: SyncPolicy) {
         self.policy = policy;
@@ -230,21 +221,19 @@ impl LogWriter {
 
     /// The next thing to be done, if there is one now.
     pub fn poll_operation(&mut self, now: Instant) -> Option<Operation> {
-        if self.retry_at.is_some_and(|retry_at| now < retry_at) {
-            return None;
-        }
         self.poll_write(now).or_else(|| self.poll_sync(now))
     }
 
-    fn poll_write(&mut self, now: Instant) -> Option<Operation> {
-        if self.writing.is_some() || self.roll_at == Some(self.written) {
+    pub(super) fn poll_write(&mut self, now: Instant) -> Option<Operation> {
+        if self.is_backing_off(now) || self.writing.is_some() || self.roll_at == Some(self.written)
+        {
             return None;
         }
-        if self.roll_at.is_none() && self.write_due().is_some_and(|due| due <= now) {
+        if self.roll_at.is_none() {
             self.seal();
         }
         let bytes = self.unwritten()?;
-        self.last_write = Some(now);
+
         self.writing = Some((self.written, self.written + bytes.len() as u64));
         Some(Operation::Write {
             segment: self.segment,
@@ -291,7 +280,11 @@ impl LogWriter {
     }
 
     fn poll_sync(&mut self, now: Instant) -> Option<Operation> {
-        if self.syncing.is_some() || self.written == self.synced || !self.sync_is_due(now) {
+        if self.is_backing_off(now)
+            || self.syncing.is_some()
+            || self.written == self.synced
+            || !self.sync_is_due(now)
+        {
             return None;
         }
         self.syncing = Some(self.written);
@@ -348,6 +341,10 @@ impl LogWriter {
         self.sync_after = now + if others_wait { delay } else { Duration::ZERO };
     }
 
+    fn is_backing_off(&self, now: Instant) -> bool {
+        self.retry_at.is_some_and(|retry_at| now < retry_at)
+    }
+
     fn fail(&mut self, now: Instant) {
         self.retry_at = Some(now + RETRY_AFTER);
     }
@@ -372,7 +369,7 @@ impl LogWriter {
             SyncPolicy::EverySecond | SyncPolicy::Always | SyncPolicy::Never => None,
         };
         let may_write = self.writing.is_none() && self.roll_at.is_none();
-        let write = self.write_due().filter(|_| may_write);
+        let write = self.collecting_since.filter(|_| may_write);
         Instant::earliest(&[sync, write])
     }
 }

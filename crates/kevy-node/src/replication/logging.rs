@@ -44,6 +44,14 @@ impl Marks {
         news
     }
 
+    /// The last entry before `position` of the log, which is not before its durable end.
+    fn offset_at(&self, position: u64) -> u64 {
+        let count = self.waiting.partition_point(|(end, _)| *end <= position);
+        count
+            .checked_sub(1)
+            .map_or(self.durable, |last| self.waiting[last].1)
+    }
+
     /// What was noted is of another state.
     fn restart(&mut self, durable: u64) {
         self.waiting.clear();
@@ -158,18 +166,15 @@ impl Shard {
         let news = replication.marks.settle(durability.stable());
         match &mut replication.role {
             Role::Primary => {
-                // A crash must not forget what replicas have, if it is to forget nothing.
-                let is_bounded = durability.is_always();
-                let durable = replication.marks.durable;
-                let is_durable = replication.marks.waiting.is_empty();
-                let sendable = if is_bounded && !is_durable {
-                    durable
-                } else {
-                    u64::MAX
-                };
+                // Replicas get nothing that a restart could take from the primary.
+                let sendable = replication.marks.offset_at(durability.safe());
                 replication.source.set_sendable(sendable);
             }
             Role::Replica(following) => {
+                replication.source.set_sendable(u64::MAX);
+                following
+                    .sink
+                    .limit_acks(replication.marks.offset_at(durability.written()));
                 if let Some(offset) = news {
                     following.sink.durable(offset);
                 }

@@ -2,7 +2,8 @@
 //!
 //! Commands that write over several stores join the open group. The first owner that logs its part seals the group, which
 //! fixes its participants. Recovery drops the first incomplete group and everything logged behind it or a later one
-//! (decision 0008), so a group is *settled* only once it and all earlier ones are durable everywhere.
+//! (decision 0008), so a group is *settled* only once it and all earlier ones are durable everywhere. Likewise it
+//! survives a kill of the process only once it and all earlier ones are written everywhere.
 
 use kevy_proto::ids::ShardId;
 use parking_lot::Mutex;
@@ -15,12 +16,15 @@ pub(crate) struct Ledger {
     groups: Mutex<VecDeque<Group>>,
     /// The number of the first of `groups`. Changed only under their lock.
     settled_below: AtomicU64,
+    /// Changed only under their lock.
+    written_below: AtomicU64,
 }
 
 #[derive(Debug, Default)]
 struct Group {
     /// Sorted.
     participants: Vec<ShardId>,
+    written_parts: usize,
     durable_parts: usize,
     is_sealed: bool,
 }
@@ -57,6 +61,7 @@ impl Ledger {
         let mut groups = self.groups.lock();
         groups.push_back(Group {
             participants,
+            written_parts: 0,
             durable_parts: 0,
             is_sealed: true,
         });
@@ -71,12 +76,34 @@ impl Ledger {
         group.participants.clone()
     }
 
-    /// One part of each of these groups is durable. Returns the participants of the groups that this settles.
+    /// All groups before this one are written to all of their logs.
+    pub(crate) fn written_below(&self) -> u64 {
+        self.written_below.load(Ordering::Acquire)
+    }
+
+    /// One part of each of these groups is written. Returns the participants of the groups that now survive a kill.
+    pub(crate) fn note_written(&self, numbers: impl Iterator<Item = u64>) -> Vec<ShardId> {
+        let mut groups = self.groups.lock();
+        let first = self.settled_below();
+        for number in numbers {
+            groups[(number - first) as usize].written_parts += 1;
+        }
+        let mut concerned = Vec::new();
+        while let Some(group) = groups.get((self.written_below() - first) as usize)
+            && group.written_parts == group.participants.len()
+        {
+            concerned.extend(&group.participants);
+            self.written_below.fetch_add(1, Ordering::Release);
+        }
+        concerned
+    }
+
+    /// One written part of each of these groups is durable. Returns the participants of the groups that this settles.
     pub(crate) fn note_durable(&self, numbers: impl Iterator<Item = u64>) -> Vec<ShardId> {
         let mut groups = self.groups.lock();
         for number in numbers {
             let group = &mut groups[(number - self.settled_below()) as usize];
-            debug_assert!(group.is_sealed && group.durable_parts < group.participants.len());
+            debug_assert!(group.is_sealed && group.durable_parts < group.written_parts);
             group.durable_parts += 1;
         }
         let mut concerned = Vec::new();
@@ -114,10 +141,14 @@ mod tests {
     }
 
     #[test]
-    fn a_durable_group_is_not_settled_before_earlier_ones() {
+    fn a_group_is_neither_written_nor_settled_before_earlier_ones() {
         let ledger = Ledger::default();
         ledger.add_sealed(vec![A, B]);
         ledger.add_sealed(vec![B, C]);
+        assert_eq!(ledger.note_written([0, 1, 1].into_iter()), []);
+        assert_eq!(ledger.written_below(), 0);
+        assert_eq!(ledger.note_written([0].into_iter()), [A, B, B, C]);
+        assert_eq!(ledger.written_below(), 2);
         assert_eq!(ledger.note_durable([0, 1, 1].into_iter()), []);
         assert_eq!(ledger.settled_below(), 0);
         assert_eq!(ledger.note_durable([0].into_iter()), [A, B, C]);

@@ -84,6 +84,7 @@ pub struct Sink {
     greeting: Option<Bytes>,
     ack_due: bool,
     withholds_acks: bool,
+    ack_limit: u64,
     ack_at: Instant,
     heard_at: Instant,
     progress_at: Instant,
@@ -121,6 +122,7 @@ impl Sink {
             greeting: None,
             ack_due: false,
             withholds_acks: false,
+            ack_limit: u64::MAX,
             ack_at: now,
             heard_at: now,
             progress_at: now,
@@ -159,7 +161,7 @@ impl Sink {
         let offset = if self.withholds_acks {
             0
         } else {
-            self.acknowledged()
+            self.acknowledged().min(self.ack_limit)
         };
         push_ack(&mut out, offset, self.durable.map(|at| at.min(offset)));
         Some(out.freeze())
@@ -169,6 +171,12 @@ impl Sink {
     pub fn withhold_acks(&mut self, withholds: bool) {
         self.withholds_acks = withholds;
         self.ack_due |= !withholds && matches!(self.state, State::Streaming);
+    }
+
+    /// No entry behind `offset` is acknowledged: it is applied, but not in the owner's log yet.
+    pub fn limit_acks(&mut self, offset: u64) {
+        self.ack_due |= offset > self.ack_limit && matches!(self.state, State::Streaming);
+        self.ack_limit = offset;
     }
 
     /// What may be told to the primary of this connection: nothing while a snapshot is to replace what is here.
