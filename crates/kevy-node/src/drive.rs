@@ -35,6 +35,7 @@ pub async fn drive<H: Host + 'static>(
     let host = Rc::new(RefCell::new(host));
     attend(&mut shard, &host, &driver.pending);
     shard.set_clock(host.clone());
+    shard.fit_clients = host.borrow().client_fitter();
     shard.inject(host.borrow_mut().injection());
     let mut on_open = Some(on_open);
     while !shard.has_finished() {

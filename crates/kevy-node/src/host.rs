@@ -5,6 +5,7 @@
 
 use crate::log::{DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask};
 use crate::message::Message;
+use crate::settings::Settings;
 use crate::shard::Injection;
 use core::net::IpAddr;
 use kevy_proto::ids::ShardId;
@@ -85,7 +86,7 @@ pub struct Peer {
     /// The IP the client connected to: what `-MOVED` and `CLUSTER SLOTS` advertise by default. None on a Unix socket.
     pub local_ip: Option<IpAddr>,
     /// Connections of clients of the whole process, this one included: for `maxclients`. 0 for a connection that is no
-    /// client's ([`Door::is_for_clients`]).
+    /// client's ([`Door::is_for_clients`]), `usize::MAX` for one that the host has no room for.
     pub connected_total: usize,
 }
 
@@ -157,6 +158,9 @@ pub struct Patience {
     pub expects_messages: bool,
 }
 
+/// Raises the limit on open files for the `maxclients` of these settings, and returns how many clients fit.
+pub type FitClients = fn(&Settings) -> u32;
+
 /// The connections of one shard, non-blocking.
 pub trait Transport {
     /// Waits until an event happened, a message arrived in the mesh, or the patience is over, and appends the events.
@@ -186,6 +190,11 @@ pub trait Transport {
     /// It ends as [`Event::Connected`] with [`Door::Upstream`] of `number`, or as [`Event::NotConnected`], within
     /// [`CONNECT_TIMEOUT`].
     fn connect(&mut self, number: u64, address: &str);
+
+    /// How to make room for more clients, if the host has a limit. Asked once.
+    fn client_fitter(&self) -> Option<FitClients> {
+        None
+    }
 
     /// Stops accepting connections, replicas' too, for a clean shutdown.
     fn stop_accepting(&mut self);

@@ -54,8 +54,15 @@ impl Shard {
                 limit_of(session, limits).hard_bytes,
             );
             (hard_bytes > 0 && held > hard_bytes)
+                || session.has_overflowed
                 || (session.is_monitor && held > MONITOR_OUTPUT_BYTES)
         })
+    }
+
+    /// The hard limit of a session's class, in bytes; 0 if there is none.
+    #[inline]
+    pub(crate) fn hard_output_limit(&self, session: &Session) -> u64 {
+        limit_of(session, &self.settings.server.client_output_buffer_limit).hard_bytes
     }
 
     pub(crate) fn close_if_overflowing(&mut self, slot: Slot) {

@@ -47,6 +47,8 @@ pub struct Session {
     pub(crate) is_input_closed: bool,
     /// Nothing can be sent to the client any more.
     pub(crate) is_output_closed: bool,
+    /// A reply outgrew `client_output_buffer_limit` while it was produced.
+    pub(crate) has_overflowed: bool,
     /// Between requests it is idle; in the middle of one it knows how far it came.
     pub(crate) decoder: Decoder,
     /// Received, not yet executed.
@@ -157,6 +159,7 @@ impl Session {
             is_throttled: false,
             is_input_closed: false,
             is_output_closed: false,
+            has_overflowed: false,
             decoder: Decoder::with_limits(limits),
             input: BytesMut::new(),
             queue: None,

@@ -20,7 +20,7 @@ use crate::election::{Links, Part};
 use crate::exec::Exec;
 pub use crate::exec::{Injection, Mutation};
 use crate::histogram::Histograms;
-use crate::host::Slot;
+use crate::host::{FitClients, Slot};
 use crate::latency::Latencies;
 use crate::message::Message;
 use crate::monitor::Monitors;
@@ -72,6 +72,7 @@ pub struct Shard {
     /// The moment of this turn.
     pub(crate) now: Now,
     time: Time,
+    pub(crate) fit_clients: Option<FitClients>,
     /// What all shards share. Empty until this one has joined.
     pub(crate) shared: Arc<Shared>,
     has_joined: bool,
@@ -141,6 +142,7 @@ impl Shard {
         let common = Arc::new(Shared::new(&config, if is_first { shards } else { 0 }));
         let mut shard = Self {
             time: Time::default(),
+            fit_clients: None,
             latches: Latches::new(Arc::clone(&common.stores)),
             shared: common,
             has_joined: is_first,

@@ -19,12 +19,42 @@ pub enum RespVersion {
 pub struct Encoder<'a> {
     out: &'a mut BytesMut,
     version: RespVersion,
+    limit: usize,
 }
 
 impl<'a> Encoder<'a> {
     /// Writes to the end of `out` in `version`.
     pub fn new(out: &'a mut BytesMut, version: RespVersion) -> Self {
-        Self { out, version }
+        Self {
+            out,
+            version,
+            limit: usize::MAX,
+        }
+    }
+
+    /// Stops writing once the buffer is longer than `limit` bytes. Its content is then no valid RESP and must be discarded.
+    #[must_use]
+    pub fn with_limit(self, limit: usize) -> Self {
+        Self { limit, ..self }
+    }
+
+    /// Whether the buffer is longer than the limit, so that something may be missing from it.
+    #[inline]
+    pub fn is_over_limit(&self) -> bool {
+        self.out.len() > self.limit
+    }
+
+    #[inline]
+    fn fits(&self, bytes: &[u8]) -> bool {
+        self.out.len() + bytes.len() <= self.limit
+    }
+
+    /// Takes the place of bytes that do not fit. The length of the buffer is what records it.
+    #[cold]
+    fn overflow(&mut self) {
+        if !self.is_over_limit() {
+            self.out.resize(self.limit + 1, 0);
+        }
     }
 
     /// The version replies are written in.
@@ -44,7 +74,11 @@ impl<'a> Encoder<'a> {
 
     /// Appends bytes that are RESP already.
     pub fn raw(&mut self, bytes: &[u8]) {
-        self.out.extend_from_slice(bytes);
+        if self.fits(bytes) {
+            self.out.extend_from_slice(bytes);
+        } else {
+            self.overflow();
+        }
     }
 
     /// `+OK`.
@@ -59,6 +93,9 @@ impl<'a> Encoder<'a> {
 
     /// An error, on one line whatever it quotes.
     pub fn error(&mut self, error: &ErrorReply) {
+        if self.is_over_limit() {
+            return;
+        }
         self.out.put_u8(b'-');
         error.render(self.out);
         self.raw(b"\r\n");
@@ -76,7 +113,11 @@ impl<'a> Encoder<'a> {
 
     /// A binary-safe string.
     pub fn bulk(&mut self, bytes: &[u8]) {
-        put_bulk(self.out, b'$', bytes);
+        if self.fits(bytes) {
+            put_bulk(self.out, b'$', bytes);
+        } else {
+            self.overflow();
+        }
     }
 
     /// A number as a bulk string.
@@ -173,7 +214,7 @@ impl<'a> Encoder<'a> {
             RespVersion::V3 => {
                 self.header(b'=', text.len() as i64 + 4);
                 self.raw(format);
-                self.out.put_u8(b':');
+                self.raw(b":");
                 self.raw(text);
                 self.raw(b"\r\n");
             }
@@ -189,6 +230,9 @@ impl<'a> Encoder<'a> {
 
     /// An error whose text is given; on one line whatever that holds.
     pub(super) fn error_line(&mut self, text: &[u8]) {
+        if !self.fits(text) {
+            return self.overflow();
+        }
         self.out.put_u8(b'-');
         put_on_one_line(self.out, text);
         self.raw(b"\r\n");
@@ -199,6 +243,9 @@ impl<'a> Encoder<'a> {
             memchr::memchr2(b'\r', b'\n', text).is_none(),
             "this type is one line"
         );
+        if !self.fits(text) {
+            return self.overflow();
+        }
         self.out.reserve(text.len() + 3);
         self.out.put_u8(kind);
         self.raw(text);
@@ -206,7 +253,9 @@ impl<'a> Encoder<'a> {
     }
 
     fn header(&mut self, kind: u8, number: i64) {
-        put_header(self.out, kind, number);
+        if !self.is_over_limit() {
+            put_header(self.out, kind, number);
+        }
     }
 }
 

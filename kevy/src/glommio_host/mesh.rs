@@ -133,6 +133,11 @@ pub(crate) fn mesh<M>(doorbells: &Arc<[Doorbell]>) -> Vec<MeshPort<M>> {
 }
 
 impl<M> MeshPort<M> {
+    /// How many shards the process has.
+    pub(crate) fn shards(&self) -> usize {
+        self.doorbells.len()
+    }
+
     /// Queues `message` for `to`, and rings if `to` sleeps.
     ///
     /// # Errors

@@ -11,6 +11,7 @@
 pub(crate) mod clock;
 pub(crate) mod connecting;
 pub(crate) mod contention;
+mod descriptors;
 pub(crate) mod disk;
 pub(crate) mod entropy;
 pub(crate) mod executor;
@@ -28,7 +29,9 @@ use contention::Contention;
 use disk::GlommioDisk;
 use executor::Outstanding;
 use futures_lite::future::or;
-use kevy_node::host::{Clock, Event, Mesh, Patience, Received, Sent, Slot, Storage, Transport};
+use kevy_node::host::{
+    Clock, Event, FitClients, Mesh, Patience, Received, Sent, Slot, Storage, Transport,
+};
 use kevy_node::log::DiskOperation;
 use kevy_node::message::Message;
 use kevy_proto::ids::ShardId;
@@ -104,7 +107,13 @@ impl GlommioHost {
         let connecting = Connecting::new(parts.mesh.bell(), parts.tcp_keepalive);
         Ok(Self {
             disk: directory.map(|directory| GlommioDisk::new(directory, outstanding.clone())),
-            network: Network::new(parts.poll, parts.listeners, parts.count, connecting)?,
+            network: Network::new(
+                parts.poll,
+                parts.listeners,
+                parts.count,
+                connecting,
+                parts.mesh.shards(),
+            )?,
             mesh: parts.mesh,
             clock: parts.clock,
             outstanding,
@@ -297,6 +306,14 @@ impl Transport for GlommioHost {
 
     fn connect(&mut self, number: u64, address: &str) {
         self.network.connect(number, address);
+    }
+
+    fn client_fitter(&self) -> Option<FitClients> {
+        Some(|settings| {
+            let server = &settings.server;
+            probe::fit_clients(server.maxclients, server.threads, settings.replicates())
+                .unwrap_or(0)
+        })
     }
 
     fn stop_accepting(&mut self) {

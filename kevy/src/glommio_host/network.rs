@@ -6,6 +6,7 @@
 //! its stream together, listeners that stopped at a limit.
 
 use super::connecting::{Connecting, Made};
+use super::descriptors::Reserve;
 use super::listener::{Accepted, Listener};
 use kevy_node::host::{Door, Event, Peer, Received, Sent, Slot};
 use mio::unix::SourceFd;
@@ -101,6 +102,7 @@ pub(crate) struct Network {
     unread_ends: Vec<Slot>,
     count: ConnectionCount,
     connecting: Connecting,
+    reserve: Reserve,
 }
 
 impl Network {
@@ -113,7 +115,11 @@ impl Network {
         listeners: Vec<Listener>,
         count: ConnectionCount,
         connecting: Connecting,
+        shards: usize,
     ) -> io::Result<Self> {
+        let has_peers = listeners
+            .iter()
+            .any(|listener| !listener.door().is_for_clients());
         for (index, listener) in listeners.iter().enumerate() {
             poll.registry().register(
                 &mut SourceFd(&listener.socket().as_raw_fd()),
@@ -134,6 +140,7 @@ impl Network {
             unread_ends: Vec::new(),
             count,
             connecting,
+            reserve: Reserve::new(shards, has_peers),
         })
     }
 
@@ -331,7 +338,16 @@ impl Network {
             match listener.accept() {
                 Ok(accepted) => {
                     let door = listener.door();
-                    self.admit(accepted, door, events);
+                    let is_surplus =
+                        accepted.socket.as_raw_fd() as u64 >= self.reserve.ceiling(door);
+                    if is_surplus && !door.is_for_clients() {
+                        return self.pause_accepting(index, Errno::MFILE);
+                    }
+                    self.admit(accepted, door, is_surplus, events);
+                    if is_surplus {
+                        // The shard rejects and closes it in this turn, before the next one is accepted.
+                        break;
+                    }
                 }
                 Err(Errno::WOULDBLOCK) => {
                     self.has_accept_fault = false;
@@ -351,7 +367,7 @@ impl Network {
         if !self.has_accept_fault {
             self.has_accept_fault = true;
             tracing::warn!(
-                "Accepting client connections: {error}; trying every {} ms until it works",
+                "Accepting connections: {error}; trying every {} ms until it works. Check `ulimit -n` and free memory",
                 ACCEPT_PAUSE.as_millis()
             );
         }
@@ -372,7 +388,7 @@ impl Network {
         })
     }
 
-    fn admit(&mut self, accepted: Accepted, door: Door, events: &mut Vec<Event>) {
+    fn admit(&mut self, accepted: Accepted, door: Door, is_surplus: bool, events: &mut Vec<Event>) {
         let counted = door.is_for_clients().then(|| self.count.enter());
         let (counted, connected_total) = counted.unzip();
         let connection = Connection {
@@ -399,7 +415,11 @@ impl Network {
             address: accepted.address,
             local_address: accepted.local_address,
             local_ip: accepted.local_ip,
-            connected_total: connected_total.unwrap_or_default(),
+            connected_total: if is_surplus {
+                usize::MAX
+            } else {
+                connected_total.unwrap_or_default()
+            },
         };
         events.push(Event::Connected { slot, peer });
     }

@@ -1,6 +1,8 @@
 //! A server that runs out of disk space, descriptors or room for replies stays up.
 
+mod descriptors;
 mod disk;
+mod output;
 
 use kevy_tests::server::Server;
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};

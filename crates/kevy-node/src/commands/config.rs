@@ -4,6 +4,7 @@ use super::{ADMIN, Answered, HELP, NodeCommand, Outcome, ROW, help, ok};
 use crate::query::{Finish, Query};
 use crate::session::Session;
 use crate::settings::Settings;
+use crate::settings::live::failed;
 use crate::settings::rewrite::rewritten;
 use crate::shard::Shard;
 use bytes::BytesMut;
@@ -83,10 +84,27 @@ fn get(shard: &mut Shard, session: &mut Session, args: Args<'_>, reply: &mut Byt
 fn set(shard: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
     let arguments: Vec<&[u8]> = args.skip(2).iter().collect();
     let change = shard.settings.config_set(&arguments)?;
+    make_room_for_clients(shard, &change.settings)?;
     Ok(Outcome::Ask(
         Query::Configure(Box::new(change.settings)),
         Finish::ok(),
     ))
+}
+
+fn make_room_for_clients(shard: &Shard, settings: &Settings) -> Result<(), ErrorReply> {
+    let wanted = settings.server.maxclients;
+    let fit = shard
+        .fit_clients
+        .filter(|_| wanted > shard.settings.server.maxclients);
+    match fit.map(|fit| fit(settings)) {
+        Some(fitting) if fitting < wanted => Err(failed(
+            "maxclients",
+            &format!(
+                "The operating system is not able to handle the specified number of clients, try with {fitting}"
+            ),
+        )),
+        Some(_) | None => Ok(()),
+    }
 }
 
 fn rewrite(

@@ -116,6 +116,9 @@ impl Shard {
                 proxy.input.unsplit(std::mem::take(&mut session.input));
                 session.input = proxy.input;
             }
+            if proxy.has_overflowed {
+                session.overflow();
+            }
             self.resume(proxy.slot);
         }
     }

@@ -207,17 +207,19 @@ impl Shard {
     /// Leaves the effects to be recorded, and in `asker` their cause.
     #[inline]
     fn call_engine(&mut self, id: ShardId, call: Call<'_>, out: &mut BytesMut) -> Ran {
+        let limit = self.command_reply_limit();
         let keyspace = &mut self.latches.get(id).keyspace;
         let expired_before = keyspace.stats().expired;
         keyspace.set_touching(!self.exec.unit.no_touch);
         let mut context = Context {
             keyspace,
-            reply: Encoder::new(out, call.version),
+            reply: Encoder::new(out, call.version).with_limit(limit),
             effects: &mut self.effects,
             now: self.now,
             wait: None,
         };
         let ran = context.run(call.command, call.args);
+        self.exec.reply_limit.is_exceeded |= context.reply.is_over_limit();
         if context.keyspace.stats().expired != expired_before || !call.command.is_write() {
             // Expiry is not the connection's doing, so it hears of it even under `NOLOOP`.
             self.asker.connection = None;
@@ -228,7 +230,7 @@ impl Shard {
     /// `MGET` is frequent enough for a loop of its own, which writes straight to the reply.
     fn run_mget(&mut self, call: Call<'_>, out: &mut BytesMut) {
         let keys = std::mem::take(&mut self.exec.plan.keys);
-        let mut reply = Encoder::new(out, call.version);
+        let mut reply = Encoder::new(out, call.version).with_limit(self.command_reply_limit());
         reply.array(keys.len());
         self.effects.want(true);
         // Its only effects are those of expiry.
@@ -242,6 +244,7 @@ impl Shard {
                 self.record_effects(id);
             }
         }
+        self.exec.reply_limit.is_exceeded |= reply.is_over_limit();
         self.depend_on_all_read(call);
         self.asker = asker;
         self.exec.plan.keys = keys;

@@ -18,6 +18,7 @@ mod mutation;
 mod prepare;
 mod questions;
 pub(crate) mod queue;
+mod reply_limit;
 mod request;
 mod scan;
 mod unit;
@@ -40,6 +41,7 @@ use std::collections::VecDeque;
 #[derive(Debug, Default)]
 pub(crate) struct Exec {
     unit: unit::Unit,
+    pub(crate) reply_limit: reply_limit::ReplyLimit,
     plan: keys::Plan,
     admission: admission::View,
     blocking: blocking::Blocking,

@@ -142,6 +142,12 @@ impl Shard {
         if session.client.reply_mode == ReplyMode::Off {
             reply.truncate(mark);
         }
+        let limit = &mut self.exec.reply_limit;
+        limit.is_exceeded |= reply.len() > limit.bytes;
+        if limit.is_exceeded {
+            limit.bytes = 0;
+            reply.clear();
+        }
         self.stopwatch.note_run();
         if self.stopwatch.is_due() {
             self.settle_request(session, args);

@@ -108,8 +108,22 @@ impl Shard {
             pending.reply.unsplit(asking.before);
             let mut reply = Encoder::new(&mut pending.reply, asking.version);
             asking.finish.call(self, pending.slot, answers, &mut reply);
+            self.limit_pending(&mut pending);
             self.ask_next(pending);
         }
+    }
+
+    /// Drops a reply that has outgrown the output limit, or whose client is gone. Its other questions are still asked.
+    fn limit_pending(&mut self, pending: &mut Pending) {
+        let session = self
+            .session(pending.slot)
+            .filter(|session| session.id == pending.connection);
+        match session {
+            Some(session) if pending.reply.len() <= self.longest_reply(session) => return,
+            Some(_) => self.close_slow(pending.slot),
+            None => {}
+        }
+        pending.reply.clear();
     }
 
     fn conclude(&mut self, mut pending: Pending) {
@@ -175,6 +189,7 @@ impl Shard {
                 finish.call(shard, slot, answers, reply);
             });
         }
+        self.exec.reply_limit.spend(reply.len());
         Some(Asking {
             before: reply.split(),
             query,

@@ -88,8 +88,15 @@ impl Shard {
         if matches!(next, Next::Wait | Next::Dispatch(_)) {
             return next;
         }
+        let wants_reply = session.client.reply_mode == ReplyMode::On;
+        if next == Next::Unit {
+            self.exec.reply_limit.bytes = self.longest_reply(session);
+        }
         self.execute(session, found, args, next);
         if next == Next::Unit {
+            if std::mem::take(&mut self.exec.reply_limit).is_exceeded && wants_reply {
+                session.overflow();
+            }
             self.end_unit(&mut session.dependencies);
         }
         if session.is_blocked() {

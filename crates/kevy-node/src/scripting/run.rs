@@ -335,12 +335,15 @@ impl Shard {
                     }
                 }
                 let mut writer = Writer {
-                    reply: Encoder::new(out, version),
+                    reply: Encoder::new(out, version).with_limit(self.exec.reply_limit.bytes),
                     script_version: vm.version.load(),
                 };
                 let mark = writer.reply.mark();
                 match unmetered(&vm.lua, 0, || writer.value(&vm.lua, &value)) {
-                    Ok(()) => return Ok(()),
+                    Ok(()) => {
+                        self.exec.reply_limit.is_exceeded |= writer.reply.is_over_limit();
+                        return Ok(());
+                    }
                     Err(error) => {
                         writer.reply.truncate(mark);
                         Fault::of_error(&error)

@@ -168,7 +168,7 @@ fn is_yes_or_no(value: &str) -> bool {
         .any(|word| word.eq_ignore_ascii_case(value))
 }
 
-fn failed(name: &str, reason: &str) -> ErrorReply {
+pub(crate) fn failed(name: &str, reason: &str) -> ErrorReply {
     let text = format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}");
     ErrorReply::Other(text.into())
 }
