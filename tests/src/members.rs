@@ -1,17 +1,18 @@
 //! Members of a cluster that elects its primary, or shares out who writes what, as real processes, and writers that go wherever it is.
 
+mod writers;
+
+pub use writers::{Writers, assert_kept};
+
 use crate::connection::Connection;
 use crate::ports::{self, PortRange};
 use crate::process::{self, Process, Signal};
 use crate::reply::Reply;
 use crate::server::{bare_kevy, wait_for_pong};
-use std::collections::BTreeSet;
 use std::fs;
 use std::net::Ipv4Addr;
+use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::thread::{self, JoinHandle};
 use std::time::Duration;
 use tempfile::TempDir;
 
@@ -32,6 +33,7 @@ struct Member {
     // Before its directory, where its words are.
     process: Option<Process>,
     ports: PortRange,
+    threads: u16,
     directory: TempDir,
 }
 
@@ -70,10 +72,12 @@ impl Members {
         members.start_all()
     }
 
-    fn new(count: usize, shards: u16, config: &str) -> Self {
+    /// Members that are not started yet, with ports for `shards` shards each.
+    pub fn new(count: usize, shards: u16, config: &str) -> Self {
         let member = |_| Member {
             ports: ports::free_ports(STREAMS + shards),
             directory: TempDir::new().expect("a temporary directory"),
+            threads: shards,
             process: None,
         };
         Self {
@@ -85,7 +89,20 @@ impl Members {
         }
     }
 
-    fn start_all(mut self) -> Self {
+    /// Sets where the first number's member finds the second one's.
+    pub fn set_hosts(&mut self, host: fn(usize, usize) -> Ipv4Addr) {
+        self.host = host;
+    }
+
+    /// Sets a member's `threads` for its next start.
+    pub fn set_threads(&mut self, index: usize, threads: u16) {
+        assert!(threads <= self.shards, "it has too few ports");
+        self.all[index].threads = threads;
+    }
+
+    /// Starts all members.
+    #[must_use]
+    pub fn start_all(mut self) -> Self {
         for index in 0..self.count() {
             self.start_again(index);
         }
@@ -113,7 +130,17 @@ impl Members {
     /// # Panics
     /// When it does not answer.
     pub fn start_again(&mut self, index: usize) {
-        let (shards, table) = (self.shards, self.table(index));
+        self.spawn(index);
+        let port = self.port(index);
+        let process = self.all[index].process.as_mut().expect("just spawned");
+        if let Err(words) = wait_for_pong(process, port) {
+            panic!("member {} did not start: {words}", Self::name(index));
+        }
+    }
+
+    /// As [`Members::start_again`], without waiting for an answer.
+    pub fn spawn(&mut self, index: usize) {
+        let (shards, table) = (self.all[index].threads, self.table(index));
         let (cluster, config) = (&self.cluster, &self.config);
         let member = &mut self.all[index];
         let (port, streams) = (member.ports.at(CLIENTS), member.ports.at(STREAMS));
@@ -129,10 +156,7 @@ impl Members {
         command.args(["--bind", "127.0.0.1"]);
         command.arg("--config").arg(path);
         command.arg("--dir").arg(directory).current_dir(directory);
-        let mut process = Process::spawn(&format!("member-{name}"), command, directory);
-        if let Err(words) = wait_for_pong(&mut process, port) {
-            panic!("member {name} did not start: {words}");
-        }
+        let process = Process::spawn(&format!("member-{name}"), command, directory);
         member.process = Some(process);
     }
 
@@ -145,7 +169,29 @@ impl Members {
     pub fn kill(&mut self, index: usize) {
         let mut process = self.all[index].process.take().expect("a running one");
         process.signal(Signal::KILL);
-        process.wait();
+        let status = process.wait();
+        assert_eq!(
+            status.signal(),
+            Some(Signal::KILL.as_raw()),
+            "member {index} had ended by itself"
+        );
+    }
+
+    /// Waits for the clean exit of a member that was told to stop. Returns its log.
+    pub fn await_exit(&mut self, index: usize) -> String {
+        let mut process = self.all[index].process.take().expect("a running one");
+        let status = process.wait();
+        assert!(status.success(), "member {index}: {status}");
+        process.stderr()
+    }
+
+    /// Waits until a member follows the primary.
+    pub fn await_following(&self, index: usize) {
+        let follows = process::poll(|| {
+            self.info(index, "master_link_status")
+                .filter(|status| status == "up")
+        });
+        assert!(follows.is_some(), "member {index} follows nobody");
     }
 
     /// Takes all files from a member that is down.
@@ -295,148 +341,4 @@ fn info(port: u16, field: &str) -> Option<String> {
 fn is_primary(port: u16) -> bool {
     info(port, "election_role").as_deref() == Some("primary")
         && info(port, "election_lease").as_deref() == Some("1")
-}
-
-/// Clients that write to whoever is primary, and remember what was acknowledged.
-#[derive(Debug)]
-pub struct Writers {
-    stop: Arc<AtomicBool>,
-    acknowledged: Arc<Mutex<BTreeSet<String>>>,
-    threads: Vec<JoinHandle<()>>,
-}
-
-impl Writers {
-    /// Starts `count` of them.
-    pub fn start(members: &Members, count: u64) -> Self {
-        let stop = Arc::new(AtomicBool::new(false));
-        let acknowledged = Arc::default();
-        let next = Arc::new(AtomicU64::new(0));
-        let threads = (0..count).map(|_| {
-            let writer = Writer {
-                ports: members.ports(),
-                stop: Arc::clone(&stop),
-                acknowledged: Arc::clone(&acknowledged),
-                next: Arc::clone(&next),
-            };
-            thread::spawn(move || writer.work())
-        });
-        Self {
-            threads: threads.collect(),
-            stop,
-            acknowledged,
-        }
-    }
-
-    /// Waits until so many more writes are acknowledged.
-    ///
-    /// # Panics
-    /// When they are not in time.
-    pub fn await_more(&self, count: usize) {
-        let goal = self.count() + count;
-        let reached = process::poll(|| (self.count() >= goal).then_some(()));
-        assert!(reached.is_some(), "{} of {goal}", self.count());
-    }
-
-    /// How many writes are acknowledged.
-    pub fn count(&self) -> usize {
-        let acknowledged = self.acknowledged.lock();
-        acknowledged.unwrap_or_else(PoisonError::into_inner).len()
-    }
-
-    /// Stops them. What was acknowledged: the names of keys, whose value is their name.
-    ///
-    /// # Panics
-    /// When one of them got a reply that it should not have got.
-    pub fn end(mut self) -> Vec<String> {
-        self.stop.store(true, Ordering::Relaxed);
-        for thread in std::mem::take(&mut self.threads) {
-            thread.join().expect("a writer");
-        }
-        let acknowledged = self.acknowledged.lock();
-        let acknowledged = acknowledged.unwrap_or_else(PoisonError::into_inner);
-        acknowledged.iter().cloned().collect()
-    }
-}
-
-impl Drop for Writers {
-    fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
-    }
-}
-
-struct Writer {
-    ports: Vec<u16>,
-    stop: Arc<AtomicBool>,
-    acknowledged: Arc<Mutex<BTreeSet<String>>>,
-    next: Arc<AtomicU64>,
-}
-
-impl Writer {
-    fn work(&self) {
-        while !self.stop.load(Ordering::Relaxed) {
-            let primary = self.ports.iter().find(|port| is_primary(**port));
-            if let Some(port) = primary {
-                self.write_to(*port);
-            }
-            thread::sleep(Duration::from_millis(10));
-        }
-    }
-
-    /// Writes until something goes wrong: a key, or two of which nobody may see only one.
-    fn write_to(&self, port: u16) {
-        let Ok(mut connection) = Connection::connect(port) else {
-            return;
-        };
-        connection.limit(Duration::from_secs(3));
-        while !self.stop.load(Ordering::Relaxed) {
-            let number = self.next.fetch_add(1, Ordering::Relaxed);
-            let (key, twin) = (format!("key:{number}"), format!("twin:{number}"));
-            let words = match number % 2 {
-                0 => vec!["SET", &key, &key],
-                _ => vec!["MSET", &key, &key, &twin, &twin],
-            };
-            let Ok(reply) = connection.try_ask_bytes(&words) else {
-                return;
-            };
-            if reply != b"+OK\r\n" {
-                let text = String::from_utf8_lossy(&reply);
-                let is_known = ["-NOREPLICAS", "-READONLY", "-QUIESCED", "-LOADING"]
-                    .iter()
-                    .any(|known| text.starts_with(known));
-                assert!(is_known, "{text}");
-                return;
-            }
-            let acknowledged = self.acknowledged.lock();
-            let mut acknowledged = acknowledged.unwrap_or_else(PoisonError::into_inner);
-            let written = words.len() / 2;
-            let names = [key, twin].into_iter().take(written);
-            acknowledged.extend(names);
-        }
-    }
-}
-
-/// Looks for what was acknowledged, and for halves of what was written together.
-///
-/// # Panics
-/// When something is missing.
-pub fn assert_kept(connection: &mut Connection, acknowledged: &[String]) {
-    for names in acknowledged.chunks(100) {
-        let words: Vec<&str> = ["MGET"]
-            .into_iter()
-            .chain(names.iter().map(String::as_str))
-            .collect();
-        let reply = connection.ask(&words);
-        for (name, value) in names.iter().zip(reply.items()) {
-            assert_eq!(*value, Reply::bulk(name), "of an acknowledged write");
-        }
-    }
-    let twins = connection.run("KEYS twin:*");
-    for twin in twins.items() {
-        let key = twin.text().replace("twin", "key");
-        assert_eq!(
-            connection.ask(&["GET", &key]),
-            Reply::bulk(&key),
-            "the other half"
-        );
-    }
 }

@@ -133,6 +133,10 @@ fn accept(listener: &TcpListener, port: u16, shared: &Arc<Shared>) {
         let Ok(primary) = TcpStream::connect((Ipv4Addr::LOCALHOST, port)) else {
             continue;
         };
+        for stream in [&replica, &primary] {
+            // Fails only if the connection is gone.
+            let _ = stream.set_nodelay(true);
+        }
         let clone = |stream: &TcpStream| stream.try_clone().expect("a descriptor");
         shared.pairs().push((clone(&replica), clone(&primary)));
         for (from, to, is_primary) in [

@@ -54,6 +54,9 @@ pub async fn drive<H: Host + 'static>(
         {
             on_open();
         }
+        if std::mem::take(&mut shard.has_aborted_shutdown) {
+            host.borrow_mut().shutdown_aborted();
+        }
         if shard.is_shutting_down() {
             host.borrow_mut().stop_accepting();
         }
@@ -117,9 +120,10 @@ fn attend_to<H: Host>(
                 return Some(Event::Readable(slot));
             }
         }
-        Event::ShutdownRequested => {
+        Event::ShutdownRequested | Event::ShutdownForced => {
             shard.end_slow_scripts();
-            return Some(event);
+            // What the script has half done must not reach a replica in a full sync.
+            return Some(Event::ShutdownForced);
         }
         Event::Writable(_) | Event::NotConnected { .. } | Event::Disk { .. } => return Some(event),
     }
@@ -225,7 +229,8 @@ impl Driver {
             Event::NotConnected { number, reason } => shard.handle_not_connected(number, &reason),
             Event::Readable(slot) => self.read(shard, host, slot),
             Event::Writable(slot) => send(shard, host, slot),
-            Event::ShutdownRequested => shard.handle_shutdown(),
+            Event::ShutdownRequested => shard.request_shutdown(),
+            Event::ShutdownForced => shard.handle_shutdown(),
             Event::Disk { task, result } => shard.handle_disk(task, result),
         }
     }

@@ -113,6 +113,8 @@ pub enum Event {
     Writable(Slot),
     /// The process was asked to stop (SIGTERM, SIGINT).
     ShutdownRequested,
+    /// The process has to stop without waiting for replicas: another shard has ended.
+    ShutdownForced,
     /// An operation on a file has ended.
     Disk {
         /// What it was for.
@@ -195,6 +197,9 @@ pub trait Transport {
     fn client_fitter(&self) -> Option<FitClients> {
         None
     }
+
+    /// A client has aborted the shutdown: the next signal counts as the first. Said on shard 0.
+    fn shutdown_aborted(&mut self) {}
 
     /// Stops accepting connections, replicas' too, for a clean shutdown.
     fn stop_accepting(&mut self);

@@ -33,6 +33,8 @@ struct Pause {
 #[derive(Debug, Default)]
 pub(crate) struct Pausing {
     pause: Option<Pause>,
+    /// Writes wait for a shutdown, whatever `CLIENT UNPAUSE` says.
+    is_for_shutdown: bool,
     waiting: Vec<Slot>,
 }
 
@@ -40,7 +42,7 @@ impl Pausing {
     /// Whether a pause is on.
     #[inline]
     pub(crate) fn is_on(&self) -> bool {
-        self.pause.is_some()
+        self.pause.is_some() || self.is_for_shutdown
     }
 
     /// When it is over.
@@ -63,6 +65,18 @@ impl Shard {
     /// Ends the pause: what waited is executed.
     pub(crate) fn unpause(&mut self) {
         self.pausing.pause = None;
+        self.review_paused();
+    }
+
+    /// Begins or ends the pause of writes before a shutdown.
+    pub(crate) fn pause_for_shutdown(&mut self, is_on: bool) {
+        if std::mem::replace(&mut self.pausing.is_for_shutdown, is_on) != is_on {
+            self.review_paused();
+        }
+    }
+
+    /// Lets paused sessions try again.
+    fn review_paused(&mut self) {
         self.publish_state();
         for slot in std::mem::take(&mut self.pausing.waiting) {
             if let Some(session) = self.session_mut(slot).filter(|session| session.is_paused()) {
@@ -112,11 +126,12 @@ impl Shard {
         found: Found,
         args: Args<'_>,
     ) -> bool {
-        let Some(pause) = self.pausing.pause else {
+        let for_shutdown = self.pausing.is_for_shutdown.then_some(PauseMode::Write);
+        let Some(mode) = self.pausing.pause.map(|pause| pause.mode).or(for_shutdown) else {
             return false;
         };
         self.sync_libraries();
-        if pause.mode == PauseMode::Write && !writes(self, session, found, args) {
+        if mode == PauseMode::Write && !writes(self, session, found, args) {
             return false;
         }
         session.state = State::Paused;

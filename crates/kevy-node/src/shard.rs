@@ -7,6 +7,7 @@
 
 mod config;
 mod cron;
+mod departure;
 mod dispatch;
 mod outbox;
 mod sessions;
@@ -130,6 +131,9 @@ pub struct Shard {
     /// Set while expired keys are left: how many keys had a deadline after the last step.
     expiry_backlog: Option<usize>,
     shutdown: Shutdown,
+    departure: Option<departure::Departure>,
+    /// The host is still to be told of a `SHUTDOWN ABORT`.
+    pub(crate) has_aborted_shutdown: bool,
 }
 
 impl Shard {
@@ -185,6 +189,8 @@ impl Shard {
             next_cron: config.now.monotonic,
             expiry_backlog: None,
             shutdown: Shutdown::No,
+            departure: None,
+            has_aborted_shutdown: false,
             settings,
             config,
         };

@@ -5,6 +5,7 @@
 use crate::durability::Startup;
 use crate::exec::Mailboxes;
 use crate::scripting::SharedScripts;
+use crate::settings::shutdown_timeout;
 use crate::shard::ShardConfig;
 use crate::slow_log::SlowLog;
 use crate::stats::Summary;
@@ -37,6 +38,8 @@ pub struct Shared {
     pub(crate) slow_log: Mutex<SlowLog>,
     pub(crate) backpressure: Backpressure,
     pub(crate) startup: Startup,
+    /// `shutdown-timeout`, in seconds.
+    pub(crate) shutdown_timeout: AtomicU64,
     pub(crate) clock: ExpiryClock,
     by_shard: Box<[CachePadded<Status>]>,
 }
@@ -78,6 +81,7 @@ impl Shared {
             slow_log: Mutex::default(),
             backpressure: Backpressure::default(),
             startup: Startup::default(),
+            shutdown_timeout: AtomicU64::new(shutdown_timeout::DEFAULT_SECONDS),
             clock: ExpiryClock(AtomicI64::new(config.now.unix.0)),
             by_shard: (0..shards).map(|_| CachePadded::default()).collect(),
         }

@@ -34,6 +34,10 @@ pub(crate) struct Doorbell {
     /// Bit `n % 64` is set when shard `n` has queued a message, so that idle rings are never looked at.
     senders: CachePadded<AtomicU64>,
     stop: AtomicBool,
+    /// A signal has come that the shard has not seen yet.
+    signal: AtomicBool,
+    /// A signal has come, and its shutdown was not aborted.
+    is_signalled: AtomicBool,
     waker: Waker,
 }
 
@@ -44,11 +48,13 @@ impl Doorbell {
             flag: ParkFlag::new(),
             senders: CachePadded::default(),
             stop: AtomicBool::new(false),
+            signal: AtomicBool::new(false),
+            is_signalled: AtomicBool::new(false),
             waker,
         }
     }
 
-    /// Asks the shard to shut down. Works from any thread and at any time.
+    /// Asks the shard to shut down without waiting for replicas. Works from any thread and at any time.
     ///
     /// # Errors
     /// As writing to an eventfd says; the request then stands all the same, and is seen within
@@ -61,6 +67,29 @@ impl Doorbell {
     /// Whether the shard was asked to shut down.
     pub(crate) fn stop_requested(&self) -> bool {
         self.stop.load(Ordering::Relaxed)
+    }
+
+    /// Passes SIGTERM or SIGINT on to the shard.
+    pub(crate) fn signal(&self) {
+        self.is_signalled.store(true, Ordering::SeqCst);
+        self.signal.store(true, Ordering::SeqCst);
+        // Refused only when the counter is full: then the shard wakes anyway.
+        let _ = self.waker.wake();
+    }
+
+    /// Whether a signal has come since the last call.
+    pub(crate) fn take_signal(&self) -> bool {
+        self.signal.load(Ordering::Relaxed) && self.signal.swap(false, Ordering::SeqCst)
+    }
+
+    /// Whether a signal's shutdown is under way.
+    pub(crate) fn is_signalled(&self) -> bool {
+        self.is_signalled.load(Ordering::SeqCst)
+    }
+
+    /// That shutdown was aborted.
+    pub(crate) fn forget_signal(&self) {
+        self.is_signalled.store(false, Ordering::SeqCst);
     }
 
     /// The flag that tells producers whether to ring.

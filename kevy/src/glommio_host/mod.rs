@@ -135,6 +135,9 @@ impl GlommioHost {
         }
         if !self.has_reported_stop && self.mesh.doorbell().stop_requested() {
             self.has_reported_stop = true;
+            events.push(Event::ShutdownForced);
+        }
+        if self.mesh.doorbell().take_signal() {
             events.push(Event::ShutdownRequested);
         }
         Ok(!events.is_empty() || self.mesh.has_messages())
@@ -314,6 +317,10 @@ impl Transport for GlommioHost {
             probe::fit_clients(server.maxclients, server.threads, settings.replicates())
                 .unwrap_or(0)
         })
+    }
+
+    fn shutdown_aborted(&mut self) {
+        self.mesh.doorbell().forget_signal();
     }
 
     fn stop_accepting(&mut self) {

@@ -100,7 +100,7 @@ impl Echo {
                     }
                     Event::Readable(slot) => self.read(&mut host, slot),
                     Event::Writable(slot) => self.send(&mut host, slot),
-                    Event::ShutdownRequested => return,
+                    Event::ShutdownRequested | Event::ShutdownForced => return,
                     Event::Disk { .. } | Event::NotConnected { .. } => {
                         unreachable!("nothing is written and no connection asked for here")
                     }
@@ -302,7 +302,7 @@ fn a_shutdown_is_reported_once() {
         host.wait(soon, &mut events).await.unwrap();
         assert_eq!(events, [Event::ShutdownRequested]);
     });
-    doorbells[0].request_stop().unwrap();
+    doorbells[0].signal();
     shard.join().unwrap();
 }
 

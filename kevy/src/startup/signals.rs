@@ -36,21 +36,19 @@ pub(crate) fn listen(doorbells: Arc<[Doorbell]>) -> io::Result<()> {
         .spawn(move || {
             // Each signal is one byte.
             let mut byte = [0];
-            let mut is_first = true;
             while signals.read_exact(&mut byte).is_ok() {
-                if !is_first {
+                if doorbells[0].is_signalled() {
                     tracing::warn!("Second signal: exiting at once");
                     std::process::exit(EXIT_INTERRUPTED);
                 }
-                is_first = false;
                 tracing::info!("Signal received, shutting down");
-                stop_all(&doorbells);
+                doorbells.iter().for_each(Doorbell::signal);
             }
         })?;
     Ok(())
 }
 
-/// Asks every shard to shut down. May be called again: by a signal, and by each shard that ends.
+/// Makes every shard shut down without waiting for replicas. Called by each shard that ends.
 pub(crate) fn stop_all(doorbells: &[Doorbell]) {
     static TOLD: Once = Once::new();
     TOLD.call_once(|| notify(State::Stopping));

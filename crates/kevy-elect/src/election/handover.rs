@@ -85,6 +85,44 @@ impl Election {
         Ok(())
     }
 
+    /// Asks the followers how far they are, ahead of the next heartbeat, in a round that began no earlier than `since`.
+    pub fn probe_followers(&mut self, since: Instant, now: Instant) {
+        if self.rounds.sent_at(self.rounds.last()) < Some(since) {
+            self.begin_round(now);
+        }
+        for index in self.others() {
+            self.peers[index].due.heartbeat = true;
+        }
+    }
+
+    /// The followers that have everything, and have answered a round that began no earlier than `since`.
+    pub fn caught_up_followers(&self, since: Instant) -> impl Iterator<Item = NodeId> {
+        let is_caught_up = move |index: &usize| {
+            let peer = &self.peers[*index];
+            !peer.down
+                && peer.granted_at >= Some(since)
+                && peer
+                    .positions
+                    .as_ref()
+                    .is_some_and(|theirs| theirs.covers(&self.positions))
+        };
+        self.others()
+            .filter(is_caught_up)
+            .map(|index| self.id_of(index))
+    }
+
+    /// The best target of a handover among the followers that `is_eligible` accepts: the furthest of those that answered last.
+    pub fn best_follower(&self, is_eligible: impl Fn(&NodeId) -> bool) -> Option<NodeId> {
+        let followers = self.others().filter_map(|index| {
+            let peer = &self.peers[index];
+            Some(((peer.granted_at?, peer.rank()?), self.id_of(index)))
+        });
+        let best = followers
+            .filter(|(_, id)| is_eligible(id))
+            .max_by_key(|(merit, _)| *merit);
+        best.map(|(_, id)| id)
+    }
+
     /// Takes a handover back.
     ///
     /// # Errors
@@ -141,9 +179,22 @@ impl Election {
             self.adopt(epoch, Vote::None, now);
         }
         self.resigned = self.resigned.max(epoch);
+        self.end_needless_wait(now);
         self.release_leader(now);
         if self.role == Role::Follower(None) && self.is_free(now) && !self.is_mixed() {
             self.stand(now);
+        }
+    }
+
+    /// A member waits after its start because it may have forgotten a promise. None was for a later epoch than its ballot's,
+    /// so all are void once that epoch is given up. This lets a rolling restart hand over to members that have just started.
+    pub(super) fn end_needless_wait(&mut self, now: Instant) {
+        let is_given_up = self
+            .ballot
+            .is_some_and(|ballot| Epoch(0) < ballot.epoch && ballot.epoch <= self.resigned);
+        if is_given_up {
+            self.vote_from = self.vote_from.min(now);
+            self.wake(now);
         }
     }
 

@@ -123,6 +123,7 @@ impl Election {
 
     pub(super) fn handle_offer(&mut self, from: usize, offer: &Offer, now: Instant) {
         self.resigned = self.resigned.max(offer.resigned);
+        self.end_needless_wait(now);
         let judged = self.judge(from, offer, now);
         let (candidate, epoch) = (self.id_of(from), offer.epoch);
         let answer = match judged {

@@ -91,3 +91,29 @@ fn only_a_primary_with_a_lease_can_hand_over_and_only_to_others() {
     assert!(matches!(table.election(0).role(), Role::Primary(_)));
     assert_eq!(ask(&mut table, 0, 1), Err(HandoverRefused::NotPrimary));
 }
+
+#[test]
+fn members_that_have_just_started_take_part_in_a_handover() {
+    let mut table = Table::settled(5, 1);
+    for member in 1..5 {
+        table.restart(member);
+    }
+    table.pass(500);
+    table.cluster.hand_over(0, 2, LONG);
+    let millis = table.until(1_000, |table| table.primary() == Some(2));
+    assert!(millis <= 300, "{millis}");
+}
+
+#[test]
+fn a_silent_follower_is_no_successor() {
+    let mut table = Table::settled(3, 1);
+    table.isolate(2);
+    let since = table.now(0);
+    table.pass(500);
+    let election = table.election(0);
+    assert_eq!(
+        election.caught_up_followers(since).collect::<Vec<_>>(),
+        [id(1)]
+    );
+    assert_eq!(election.best_follower(|_| true), Some(id(1)));
+}

@@ -3,13 +3,14 @@
 use super::{ADMIN, Answered, HELP, NodeCommand, Outcome, ROW, help, ok};
 use crate::query::{Finish, Query};
 use crate::session::Session;
-use crate::settings::Settings;
 use crate::settings::live::failed;
 use crate::settings::rewrite::rewritten;
+use crate::settings::{Settings, shutdown_timeout};
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
+use std::sync::atomic::Ordering;
 
 /// The commands of this family.
 pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
@@ -69,9 +70,17 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
 
 fn get(shard: &mut Shard, session: &mut Session, args: Args<'_>, reply: &mut BytesMut) -> Answered {
     let patterns: Vec<&[u8]> = args.skip(2).iter().collect();
-    let found = shard
+    let mut found = shard
         .settings
         .config_get(&patterns, kevy_engine::glob::matches);
+    let name = shutdown_timeout::NAME;
+    if patterns
+        .iter()
+        .any(|pattern| kevy_engine::glob::matches(&pattern.to_ascii_lowercase(), name.as_bytes()))
+    {
+        let seconds = shard.shared.shutdown_timeout.load(Ordering::Relaxed);
+        found.push((name.into(), seconds.to_string()));
+    }
     let mut reply = Encoder::new(reply, session.client.version);
     reply.map(found.len());
     for (name, value) in found {
@@ -82,9 +91,16 @@ fn get(shard: &mut Shard, session: &mut Session, args: Args<'_>, reply: &mut Byt
 }
 
 fn set(shard: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
-    let arguments: Vec<&[u8]> = args.skip(2).iter().collect();
+    let mut arguments: Vec<&[u8]> = args.skip(2).iter().collect();
+    let timeout = shutdown_timeout::extract(&mut arguments)?;
     let change = shard.settings.config_set(&arguments)?;
     make_room_for_clients(shard, &change.settings)?;
+    if let Some(seconds) = timeout {
+        shard
+            .shared
+            .shutdown_timeout
+            .store(seconds, Ordering::Relaxed);
+    }
     Ok(Outcome::Ask(
         Query::Configure(Box::new(change.settings)),
         Finish::ok(),

@@ -22,7 +22,7 @@ mod memory;
 pub(crate) mod monitor;
 mod persistence;
 pub(crate) mod pubsub;
-mod replication;
+pub(crate) mod replication;
 mod scope;
 mod server;
 mod slowlog;

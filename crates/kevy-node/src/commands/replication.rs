@@ -52,7 +52,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
     },
     NodeCommand {
         name: "failover",
-        arity: -2,
+        arity: -1,
         flags: CHANGES,
         since: "6.2.0",
         summary: "Hands the right to write over to a replica that has everything, and follows it.",
@@ -147,7 +147,8 @@ pub(super) fn replicas_together(reports: &[ReplicationReport]) -> BTreeMap<Strin
     together
 }
 
-fn address_of(replica: &ReplicaStatus) -> (String, u16) {
+/// The host and port that `ROLE` prints for a replica.
+pub(crate) fn address_of(replica: &ReplicaStatus) -> (String, u16) {
     let host = replica.peer.rsplit_once(':').map_or("", |(host, _)| host);
     (
         host.trim_matches(['[', ']']).into(),
@@ -221,35 +222,41 @@ fn replica_of(
     Ok(change_role(RoleWish::Follow { host, port }))
 }
 
-/// `FAILOVER host port [TIMEOUT milliseconds]`, `FAILOVER ABORT`.
+/// `FAILOVER [[TO] host port] [TIMEOUT milliseconds]`, `FAILOVER ABORT`.
 fn fail_over(_: &mut Shard, session: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
     refuse_in_transaction(session)?;
     if args.len() == 2 && is(args.at(1), "abort") {
         return Ok(change_role(RoleWish::Abort));
     }
-    // As Redis has it: FAILOVER [TO host port] ...
-    let args = if is(args.at(1), "to") {
-        args.skip(1)
-    } else {
-        args
-    };
-    let (Some(host), Some(port)) = (args.get(1), args.get(2)) else {
-        return Err(ErrorReply::Syntax);
-    };
-    let (host, port) = host_and_port(host, port)?;
-    let timeout = match (args.get(3), args.get(4)) {
-        (None, _) => DEFAULT_FAILOVER,
-        (Some(word), Some(timeout)) if is(word, "timeout") && args.len() == 5 => {
-            timeout_of(timeout)?.ok_or(ErrorReply::text(
-                "ERR FAILOVER timeout must be greater than 0",
-            ))?
-        }
-        _ => return Err(ErrorReply::Syntax),
-    };
-    Ok(change_role(RoleWish::FailOver {
-        host,
-        port,
-        timeout,
+    let words: Vec<&[u8]> = args.skip(1).iter().collect();
+    let (mut rest, mut target, mut timeout) = (&words[..], None, None);
+    while !rest.is_empty() {
+        rest = match rest {
+            [word, millis, rest @ ..] if is(word, "timeout") && timeout.is_none() => {
+                let millis = u64::try_from(integer(millis)?).ok().filter(|ms| *ms > 0);
+                let refusal = ErrorReply::text("ERR FAILOVER timeout must be greater than 0");
+                timeout = Some(Duration::from_millis(millis.ok_or(refusal)?));
+                rest
+            }
+            [word, rest @ ..] if is(word, "to") && rest.len() >= 2 && target.is_none() => {
+                target = Some(host_and_port(rest[0], rest[1])?);
+                &rest[2..]
+            }
+            [host, port, after @ ..] if rest.len() == words.len() && !is(host, "to") => {
+                target = Some(host_and_port(host, port)?);
+                after
+            }
+            _ => return Err(ErrorReply::Syntax),
+        };
+    }
+    let timeout = timeout.unwrap_or(DEFAULT_FAILOVER);
+    Ok(change_role(match target {
+        Some((host, port)) => RoleWish::FailOver {
+            host,
+            port,
+            timeout,
+        },
+        None => RoleWish::FailOverToAny { timeout },
     }))
 }
 

@@ -3,6 +3,7 @@
 use super::{
     ADMIN, ALWAYS, Answered, NodeCommand, Outcome, REDIS_VERSION, ROW, help, info, integer, is,
 };
+use crate::query::{Answer, Finish, Query};
 use crate::scripting::busy_error;
 use crate::session::Session;
 use crate::shard::Shard;
@@ -123,6 +124,7 @@ fn shutdown(
     _: &mut BytesMut,
 ) -> Answered {
     let mut save = None;
+    let mut is_now = shard.replication.is_none();
     for option in args.skip(1).iter() {
         match (
             is(option, "save"),
@@ -131,9 +133,12 @@ fn shutdown(
         ) {
             (true, ..) if save != Some(false) => save = Some(true),
             (_, true, _) if save != Some(true) => save = Some(false),
-            (_, _, true) => {}
+            (_, _, true) => is_now |= is(option, "now"),
             _ if is(option, "abort") && args.len() == 2 => {
-                return Err(ErrorReply::text("ERR No shutdown in progress."));
+                if is_now {
+                    return Err(ErrorReply::text("ERR No shutdown in progress."));
+                }
+                return Ok(ask_first_shard(Query::AbortShutdown, b"+OK\r\n"));
             }
             _ => return Err(ErrorReply::Syntax),
         }
@@ -145,6 +150,8 @@ fn shutdown(
             return Err(busy_error(script.is_function));
         }
         scripts.kill_all();
+        // What the script has half done must not reach a replica in a full sync.
+        is_now = true;
     }
     if save == Some(true) && shard.config.journal.is_none() {
         return Err(ErrorReply::text(
@@ -152,8 +159,21 @@ fn shutdown(
         ));
     }
     tracing::warn!(client = %session.id, "a client asked for SHUTDOWN");
+    if !is_now {
+        return Ok(ask_first_shard(Query::Shutdown, b""));
+    }
     shard.shut_all_down();
     Ok(Outcome::Silent)
+}
+
+fn ask_first_shard(query: Query, success: &'static [u8]) -> Outcome {
+    let finish = Finish::new(move |_, _, answers, reply| {
+        match answers.into_iter().find_map(Answer::failure) {
+            Some(error) => reply.error(&error),
+            None => reply.raw(success),
+        }
+    });
+    Outcome::Ask(query, finish)
 }
 
 fn swap_db(_: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {

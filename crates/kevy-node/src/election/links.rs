@@ -119,6 +119,11 @@ impl Links {
         }
     }
 
+    /// Whether the connection to a member is open. It closes as soon as that member's process ends.
+    pub(super) fn is_open(&self, index: usize) -> bool {
+        matches!(self.outgoing[index].state, State::Open { .. })
+    }
+
     fn place_of(&self, number: u64) -> Option<usize> {
         let is_it = |out: &Outgoing| out.state == State::Connecting { number };
         self.outgoing.iter().position(is_it)

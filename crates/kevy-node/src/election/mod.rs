@@ -20,6 +20,7 @@ mod report;
 mod steps;
 
 pub use ballot::{BallotError, read_ballot};
+pub(crate) use handover::Succession;
 pub use links::is_of_election;
 pub(crate) use part::Part;
 
@@ -82,6 +83,7 @@ pub(crate) struct Elector {
     has_fetched: bool,
     /// Where the shards were when they were last shown; empty while they are.
     hidden_at: BTreeMap<ShardId, ShardPosition>,
+    is_handing_over: bool,
     /// Who waits for a handover.
     asker: Option<(ShardId, TransactionId)>,
     /// What the shards know of the lease.
@@ -184,6 +186,7 @@ impl Shard {
             targets: Vec::new(),
             has_fetched: false,
             hidden_at: BTreeMap::new(),
+            is_handing_over: false,
             asker: None,
             told_lease: None,
         }));

@@ -111,7 +111,7 @@ impl Shard {
     /// Writes stop, so that the election can make another member primary.
     pub(crate) fn begin_to_give(
         &mut self,
-        asker: (ShardId, TransactionId),
+        asker: Option<(ShardId, TransactionId)>,
         member: NodeId,
         address: String,
         timeout: Duration,
@@ -120,7 +120,7 @@ impl Shard {
         if let Some(node) = self.node_mut() {
             node.change = Some(Change {
                 wish: RoleWish::Decided,
-                asker: Some(asker),
+                asker,
                 step: Step::Fencing {
                     left,
                     next: Next::GiveTo(member),
@@ -171,6 +171,7 @@ impl Shard {
 
     /// What the other node has answered.
     pub(super) fn take_node_answer(&mut self, answer: Result<&[u8], &str>) {
+        let elects = self.elects();
         let change = self.node_mut().and_then(|node| node.change.as_ref());
         let Some(change) = change else {
             return;
@@ -179,6 +180,22 @@ impl Shard {
             (Step::Asking | Step::Promoting(_), _, Err(why)) => {
                 let why = format!("the other node cannot be asked: {why}");
                 self.fail_change(&why);
+            }
+            (
+                Step::Asking,
+                RoleWish::FailOver {
+                    host,
+                    port,
+                    timeout,
+                },
+                Ok(text),
+            ) if elects => {
+                self.forget_asked_node();
+                let change = self.node_mut().and_then(|node| node.change.take());
+                if let Some(asker) = change.and_then(|change| change.asker) {
+                    let name = field(text, "election_node_id");
+                    self.fail_over_to_named(asker, name, address(&host, port), timeout);
+                }
             }
             (Step::Asking, wish, Ok(text)) => self.take_port_base(&wish, text),
             (Step::Promoting(upstream), _, Ok(text)) => {
@@ -323,9 +340,7 @@ impl Shard {
             return;
         };
         let left = until.map(|until| until.saturating_since(self.now.monotonic));
-        if let Some(asker) = asker {
-            self.hand_over_to(asker, member, left.unwrap_or_default());
-        }
+        self.hand_over_to(asker, member, left.unwrap_or_default());
     }
 
     /// The shards take no more from the primary: what they have is what the next one is asked to continue from, if it is a state

@@ -24,6 +24,7 @@ mod refusal;
 mod release;
 mod report;
 mod steps;
+mod target;
 mod upstream;
 mod waits;
 mod wishes;
@@ -35,6 +36,7 @@ pub use node::{NodeMessage, ShardMessage};
 pub use report::{ReplicationReport, Standing};
 pub use upstream::Upstream;
 pub use waits::{Awaited, ReplicaQuestion, ReplicaWait, Token};
+pub(crate) use wishes::NO_REPLICAS;
 pub use wishes::RoleWish;
 
 use crate::shard::Shard;
@@ -92,8 +94,8 @@ pub(crate) struct Replication {
     settling_at: Option<u64>,
     /// Writes are refused for a while.
     fence: Option<Fence>,
-    /// The replica, by the port of its clients, that is to have everything.
-    hands_over_to: Option<u16>,
+    /// The replica that is to have everything.
+    hands_over_to: Option<target::Target>,
     /// No more is taken from the primary; what was taken is being applied.
     is_stopping: bool,
     /// What another node is asked.

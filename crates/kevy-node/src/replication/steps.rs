@@ -2,6 +2,7 @@
 
 use super::change::Fence;
 use super::node::NodeMessage;
+use super::target::Target;
 use super::upstream::Upstream;
 use super::{Following, OpenParts, Replication, Role};
 use crate::durability::Commit;
@@ -49,8 +50,10 @@ impl Shard {
 
     /// Says when the replica whose clients connect to `port` has everything.
     pub(super) fn hand_over(&mut self, port: u16) {
-        if let Some(replication) = &mut self.replication {
-            replication.hands_over_to = Some(port);
+        if let Some(replication) = &mut self.replication
+            && let Some(Fence::Migration(address)) = &replication.fence
+        {
+            replication.hands_over_to = Some(Target::new(address.clone(), port));
         }
         self.tell_handed_over();
     }
@@ -60,14 +63,11 @@ impl Shard {
         let Some(replication) = &mut self.replication else {
             return;
         };
-        let Some(port) = replication.hands_over_to else {
+        let Some(target) = &mut replication.hands_over_to else {
             return;
         };
-        let last = replication.source.last_offset();
-        let has_all = replication.source.replicas(now).any(|replica| {
-            replica.port == Some(port) && replica.state == "online" && replica.offset >= last
-        });
-        if has_all {
+        let replicas: Vec<_> = replication.source.replicas(now).collect();
+        if target.has_everything(&replicas) {
             replication.hands_over_to = None;
             self.tell_node(NodeMessage::HandedOver);
         }

@@ -1,16 +1,21 @@
 //! What clients wish a node to become: `REPLICAOF host port`, `REPLICAOF NO ONE`, `FAILOVER`.
 
 use super::change::{Change, Next, Step, address};
+use crate::commands::replication::address_of;
 use crate::message::Message;
 use crate::query::Answer;
 use crate::shard::Shard;
 use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::replication::Epoch;
 use kevy_proto::resp::ErrorReply;
+use kevy_replicate::ReplicaStatus;
+use std::cmp::Reverse;
 use std::time::Duration;
 
 /// How long another node may take to answer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(crate) const NO_REPLICAS: &str = "ERR FAILOVER requires connected replicas.";
 
 /// What a node is to become.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +38,11 @@ pub enum RoleWish {
         /// How long all of it may take.
         timeout: Duration,
     },
+    /// As `FailOver`, to the replica that is furthest.
+    FailOverToAny {
+        /// How long all of it may take.
+        timeout: Duration,
+    },
     /// Give a `FailOver` under way up.
     Abort,
     /// What the election has decided, step by step. Nobody else can wish for it.
@@ -45,6 +55,9 @@ impl Shard {
         if self.id != ShardId(0) {
             // Shard 0 decides; the others only answer that they were asked.
             return self.send(from, Message::Told(id, Box::new(Answer::Done)));
+        }
+        if matches!(wish, RoleWish::FailOverToAny { .. }) && self.replication.is_none() {
+            return self.refuse_change((from, id), NO_REPLICAS);
         }
         if self.durability.is_none() {
             return self.refuse_change(
@@ -65,6 +78,10 @@ impl Shard {
         if *wish == RoleWish::Abort {
             return self.abort_failover((from, id));
         }
+        self.begin_wished_change(from, id, wish);
+    }
+
+    fn begin_wished_change(&mut self, from: ShardId, id: TransactionId, wish: &RoleWish) {
         let now = self.now.monotonic;
         let is_replica = self.is_replica();
         let Some(node) = self.node_mut() else {
@@ -74,7 +91,9 @@ impl Shard {
             return self.refuse_change((from, id), "ERR another change of role is under way");
         }
         let until = match wish {
-            RoleWish::FailOver { timeout, .. } => Some(now + *timeout),
+            RoleWish::FailOver { timeout, .. } | RoleWish::FailOverToAny { timeout } => {
+                Some(now + *timeout)
+            }
             RoleWish::Follow { .. } => Some(now + ASK_TIMEOUT),
             RoleWish::Lead | RoleWish::Abort | RoleWish::Decided => None,
         };
@@ -93,7 +112,7 @@ impl Shard {
                 }));
                 self.stop_following_if_still();
             }
-            RoleWish::FailOver { .. } if is_replica => {
+            RoleWish::FailOver { .. } | RoleWish::FailOverToAny { .. } if is_replica => {
                 self.refuse_change(
                     (from, id),
                     "ERR FAILOVER is not valid when server is a replica.",
@@ -104,7 +123,72 @@ impl Shard {
                 let address = address(host, *port);
                 self.ask_node(&address, &["INFO", "replication"]);
             }
+            &RoleWish::FailOverToAny { timeout } => match self.furthest_replica() {
+                Some((host, port)) => self.begin_wished_change(
+                    from,
+                    id,
+                    &RoleWish::FailOver {
+                        host,
+                        port,
+                        timeout,
+                    },
+                ),
+                None => self.refuse_change((from, id), NO_REPLICAS),
+            },
             RoleWish::Abort | RoleWish::Decided => {}
+        }
+    }
+
+    /// The replicas that are connected to this shard.
+    pub(crate) fn connected_replicas(&self) -> impl Iterator<Item = ReplicaStatus> {
+        let all = self
+            .replication
+            .iter()
+            .flat_map(|r| r.source.replicas(self.now.monotonic));
+        all.filter(|replica| !replica.peer.is_empty())
+    }
+
+    /// Embedded replicas have no port, and cannot lead.
+    fn furthest_replica(&self) -> Option<(String, u16)> {
+        let servers = self
+            .connected_replicas()
+            .filter(|replica| replica.port.is_some());
+        let best = servers.max_by_key(|replica| {
+            (
+                replica.state == "online",
+                replica.offset,
+                replica.lag.map(Reverse),
+            )
+        });
+        best.as_ref().map(address_of)
+    }
+
+    /// Whether `ROLE` lists this address.
+    pub(crate) fn has_replica_at(&self, host: &str, port: u16) -> bool {
+        let wanted = (host.to_owned(), port);
+        self.connected_replicas()
+            .any(|replica| address_of(&replica) == wanted)
+    }
+
+    /// Asks the target of a `FAILOVER` which member it is.
+    pub(crate) fn ask_for_member_name(&mut self, asker: (ShardId, TransactionId), wish: &RoleWish) {
+        let now = self.now.monotonic;
+        if let (
+            RoleWish::FailOver {
+                host,
+                port,
+                timeout,
+            },
+            Some(node),
+        ) = (wish, self.node_mut())
+        {
+            node.change = Some(Change {
+                wish: wish.clone(),
+                asker: Some(asker),
+                step: Step::Asking,
+                until: Some(now + ASK_TIMEOUT.min(*timeout)),
+            });
+            self.ask_node(&address(host, *port), &["INFO", "replication"]);
         }
     }
 
@@ -124,7 +208,7 @@ impl Shard {
         self.send(asker.0, Message::Told(asker.1, Box::new(answer)));
     }
 
-    fn abort_failover(&mut self, asker: (ShardId, TransactionId)) {
+    pub(crate) fn abort_failover(&mut self, asker: (ShardId, TransactionId)) {
         let change = self.node_mut().and_then(|node| node.change.as_ref());
         match change {
             // Once the target was asked to lead there is no way back but its refusal.

@@ -92,6 +92,19 @@ const TABLE_HEAD: &str = "
 ";
 
 const CONSTANTS_HEAD: &str = "
+## Set at run time only
+
+`CONFIG SET shutdown-timeout <seconds>` bounds how long a primary waits for its replicas when it is [stopped](AVAILABILITY.md#stopping-a-primary).
+It is 10 at every start; 0 turns the wait off. The file has no key for it.
+
+## Overload
+
+* **Descriptors.** At the start and on `CONFIG SET maxclients`, kevy raises `RLIMIT_NOFILE` to fit. If it cannot, the start lowers `maxclients`
+  and `CONFIG SET` fails. The last 10 descriptors per shard are kept for files, and 16 more for replicas and members. A client that would take
+  one gets `-ERR max number of clients reached`.
+* **Output.** The hard limit of `client_output_buffer_limit` applies while a reply is produced. The command, script or transaction completes,
+  its reply is dropped, and the client is closed. Published messages count against a subscriber once the script or transaction has ended.
+
 ## What never changes
 
 `CONFIG GET` also answers for these, since clients ask.

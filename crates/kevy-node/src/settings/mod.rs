@@ -56,6 +56,7 @@ mod notification;
 pub mod replication;
 pub mod rewrite;
 pub mod save_points;
+pub(crate) mod shutdown_timeout;
 pub mod sources;
 mod together;
 

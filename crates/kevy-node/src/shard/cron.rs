@@ -20,6 +20,7 @@ impl Shard {
 
         self.settle_if_due();
 
+        self.drive_departure();
         self.advance_shutdown();
     }
 

@@ -1,0 +1,78 @@
+//! Which replica a static primary waits for in a `FAILOVER`. Replicas on different machines usually share a port.
+
+use super::change::address;
+use crate::commands::replication::address_of;
+use kevy_replicate::ReplicaStatus;
+
+/// The replica that is to lead.
+#[derive(Debug)]
+pub(super) struct Target {
+    address: String,
+    port: u16,
+    /// The replicas that may be meant. They stay the same when one of them disconnects.
+    ids: Vec<String>,
+}
+
+impl Target {
+    pub(super) fn new(address: String, port: u16) -> Self {
+        Self {
+            address,
+            port,
+            ids: Vec::new(),
+        }
+    }
+
+    /// Whether it has every entry. If its address is not one that `ROLE` prints, all replicas with its port must have.
+    pub(super) fn has_everything(&mut self, replicas: &[ReplicaStatus]) -> bool {
+        if self.ids.is_empty() {
+            let is_exact = |replica: &ReplicaStatus| {
+                let (host, port) = address_of(replica);
+                address(&host, port) == self.address
+            };
+            let has_exact = replicas.iter().any(is_exact);
+            let meant = replicas.iter().filter(|replica| {
+                !replica.peer.is_empty()
+                    && replica.port == Some(self.port)
+                    && is_exact(replica) == has_exact
+            });
+            self.ids = meant.map(|replica| replica.id.clone()).collect();
+        }
+        let has_all = |id: &String| {
+            replicas.iter().any(|replica| {
+                replica.id == *id && replica.state == "online" && replica.lag_entries == 0
+            })
+        };
+        !self.ids.is_empty() && self.ids.iter().all(has_all)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn replica(host: &str, lag_entries: u64) -> ReplicaStatus {
+        ReplicaStatus {
+            id: host.into(),
+            peer: format!("{host}:50000"),
+            port: Some(6004),
+            state: "online",
+            offset: 9 - lag_entries,
+            durable: 0,
+            lag_entries,
+            lag: None,
+            full_syncs: 0,
+            partial_syncs: 1,
+        }
+    }
+
+    #[test]
+    fn another_replica_with_the_same_port_does_not_count() {
+        let replicas = [replica("127.0.0.2", 0), replica("127.0.0.3", 4)];
+        let target = |host| Target::new(address(host, 6004), 6004);
+        assert!(target("127.0.0.2").has_everything(&replicas));
+        assert!(!target("localhost").has_everything(&replicas));
+        let mut behind = target("127.0.0.3");
+        assert!(!behind.has_everything(&replicas));
+        assert!(!behind.has_everything(&replicas[..1]));
+    }
+}

@@ -1,0 +1,167 @@
+//! Before a primary shuts down: writes pause, replicas catch up, and an elected primary hands over.
+//!
+//! Shard 0 polls all shards in rounds. The first round pauses writes. Only later rounds tell how far replicas are, because
+//! until every shard has paused, any of them may write to any store.
+
+use super::Shard;
+use crate::election::Succession;
+use crate::message::Message;
+use crate::query::Answer;
+use crate::replication::{NodeMessage, ShardMessage};
+use kevy_proto::ids::{ShardId, TransactionId};
+use kevy_proto::resp::ErrorReply;
+use kevy_proto::time::Instant;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+const ROUND_INTERVAL: Duration = Duration::from_millis(10);
+/// How long a handover waits for all replicas. After that one follower is enough, so a slow one does not hold up writes.
+const STRAGGLER_WAIT: Duration = Duration::from_millis(200);
+
+/// A shutdown that waits for replicas, on shard 0.
+#[derive(Debug)]
+pub(super) struct Departure {
+    /// Tells this shutdown's reports from those of an aborted one.
+    id: TransactionId,
+    began: Instant,
+    until: Instant,
+    next_round: Instant,
+    rounds: u64,
+    /// Shards that have not reported in this round.
+    awaited: u16,
+    /// Whether a connected replica lacks something, by this round's reports.
+    is_replica_behind: bool,
+    /// Clients that wait in `SHUTDOWN`; `maxclients` bounds them.
+    askers: Vec<(ShardId, TransactionId)>,
+}
+
+impl Shard {
+    /// The process got SIGTERM or SIGINT. Every shard is told.
+    pub(crate) fn request_shutdown(&mut self) {
+        if self.replication.is_none() {
+            self.handle_shutdown();
+        } else if self.id == ShardId(0) {
+            self.depart(None);
+            self.handle_local();
+        }
+    }
+
+    /// Shuts the process down once its replicas allow it. `asker` is answered then, or when the shutdown is aborted.
+    pub(crate) fn depart(&mut self, asker: Option<(ShardId, TransactionId)>) {
+        let (id, now) = (self.new_transaction_id(), self.now.monotonic);
+        let timeout = Duration::from_secs(self.shared.shutdown_timeout.load(Ordering::Relaxed));
+        let is_new = self.departure.is_none();
+        let departure = self.departure.get_or_insert(Departure {
+            id,
+            began: now,
+            until: now + timeout,
+            next_round: now,
+            rounds: 0,
+            awaited: 0,
+            is_replica_behind: false,
+            askers: Vec::new(),
+        });
+        departure.askers.extend(asker);
+        if !is_new {
+            return;
+        }
+        let leads = !self.is_replica()
+            || self
+                .elector()
+                .is_some_and(|elector| elector.election.role().leads());
+        if leads && self.replication.is_some() && !timeout.is_zero() && !self.is_shutting_down() {
+            tracing::info!("Waiting for replicas before shutting down, for at most {timeout:?}");
+            self.drive_departure();
+        } else {
+            self.end_departure();
+        }
+    }
+
+    /// Begins the next round, or gives up. Part of the cron.
+    pub(super) fn drive_departure(&mut self) {
+        let (shards, now, is_overtaken) =
+            (self.shards(), self.now.monotonic, self.is_shutting_down());
+        let Some(departure) = &mut self.departure else {
+            return;
+        };
+        if is_overtaken {
+            return self.end_departure();
+        }
+        if now >= departure.until {
+            tracing::warn!(
+                "shutdown-timeout is over before replicas caught up or took over: the latest writes may exist only in this server's data directory"
+            );
+            return self.end_departure();
+        }
+        self.next_cron = self.next_cron.min(now + ROUND_INTERVAL);
+        if departure.awaited == 0 && now >= departure.next_round {
+            departure.next_round = now + ROUND_INTERVAL;
+            departure.rounds += 1;
+            (departure.awaited, departure.is_replica_behind) = (shards, false);
+            let message = ShardMessage::PrepareShutdown(departure.id);
+            self.tell_shards(&message);
+        }
+    }
+
+    /// A shard's part in a round. Once another node leads, paused writers get `-READONLY` and can go there.
+    pub(crate) fn prepare_shutdown(&mut self, id: TransactionId) {
+        self.pause_for_shutdown(!self.is_replica());
+        self.own_store();
+        self.tell_election_position();
+        let is_behind = !self.is_replica()
+            && self
+                .connected_replicas()
+                .any(|replica| replica.state != "online" || replica.lag_entries > 0);
+        self.tell_node(NodeMessage::ShutdownPrepared(id, is_behind));
+    }
+
+    /// A shard has reported.
+    pub(crate) fn note_shutdown_prepared(&mut self, id: TransactionId, is_replica_behind: bool) {
+        let Some(departure) = self
+            .departure
+            .as_mut()
+            .filter(|departure| departure.id == id)
+        else {
+            return;
+        };
+        departure.awaited -= 1;
+        departure.is_replica_behind |= is_replica_behind;
+        if departure.awaited > 0 || departure.rounds < 2 {
+            return;
+        }
+        let (began, is_behind) = (departure.began, departure.is_replica_behind);
+        match self.succession() {
+            Succession::Possible if is_behind && self.now.monotonic < began + STRAGGLER_WAIT => {}
+            Succession::Possible => self.seek_successor(began),
+            Succession::Impossible if is_behind || self.is_changing() => {}
+            Succession::Impossible | Succession::Complete => self.end_departure(),
+        }
+    }
+
+    fn end_departure(&mut self) {
+        self.shut_all_down();
+        for (shard, id) in self
+            .departure
+            .take()
+            .into_iter()
+            .flat_map(|departure| departure.askers)
+        {
+            self.send(shard, Message::Told(id, Box::new(Answer::Done)));
+        }
+    }
+
+    /// `SHUTDOWN ABORT`. A handover that has begun goes on.
+    pub(crate) fn abort_departure(&mut self) -> Answer {
+        let is_too_late = self.is_shutting_down();
+        let Some(departure) = self.departure.take_if(|_| !is_too_late) else {
+            return Answer::Failed(ErrorReply::text("ERR No shutdown in progress."));
+        };
+        tracing::warn!("Shutdown manually aborted");
+        self.tell_shards(&ShardMessage::AbortShutdown);
+        self.has_aborted_shutdown = true;
+        for asker in departure.askers {
+            self.refuse_change(asker, "ERR Errors trying to SHUTDOWN. Check logs.");
+        }
+        Answer::Done
+    }
+}
