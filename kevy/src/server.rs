@@ -18,6 +18,7 @@ use kevy_node::host::{Clock, Door, Entropy};
 use kevy_node::log::{JournalConfig, Opener, open_directory};
 use kevy_node::message::Message;
 use kevy_node::replication::ReplicationConfig;
+use kevy_node::restart::{Restart, keep_shard_count};
 use kevy_node::scopes::{ScopesConfig, read_scopes};
 use kevy_node::settings::Settings;
 use kevy_node::shard::{Process, Shard, ShardConfig};
@@ -67,15 +68,33 @@ fn abort_on_panic() {
 fn serve(mut settings: Settings, process: &Process) -> Result<(), StartError> {
     signals::ignore_harmless().map_err(StartError::while_doing("ignore signals"))?;
     probe::check_uring()?;
-    limit_clients(&mut settings)?;
+
     let _lock = if settings.persistence.aof {
         Some(data_directory::lock(Path::new(&settings.server.dir))?)
     } else {
         // Nothing is written, so servers without a log may share a directory.
         None
     };
-    let listeners = ports::bind(&settings)?;
     warn_if_open(&settings);
+    let directory = PathBuf::from(&settings.server.dir);
+    block_on(keep_shard_count(
+        &mut StdDisk::new(&directory),
+        &mut settings,
+    ))
+    .map_err(|fault| StartError::Data {
+        directory,
+        error: fault.to_string(),
+    })?;
+    while let Some(restart) = open_and_run(settings, process)? {
+        settings = restart.settings().clone();
+    }
+    Ok(())
+}
+
+/// Serves from the locked directory until the shards stop. They may ask to be started again.
+fn open_and_run(mut settings: Settings, process: &Process) -> Result<Option<Restart>, StartError> {
+    limit_clients(&mut settings)?;
+    let listeners = ports::bind(&settings)?;
     let journals = open_data(&settings)?;
     let member = Memories {
         election: remember_elections(&settings)?,
@@ -171,7 +190,7 @@ fn run_shards(
     listeners: ListenersByShard,
     journals: Vec<JournalConfig>,
     member: &Memories,
-) -> Result<(), StartError> {
+) -> Result<Option<Restart>, StartError> {
     let addresses_for_replicas = addresses(&listeners, |door| !door.is_for_clients());
     let addresses = addresses(&listeners, Door::is_for_clients);
     let plan = Plan::new(settings.server.threads, settings.server.port);
@@ -193,7 +212,7 @@ fn run_shards(
     }
     let (ready, all_ready) = channel();
     let mut running = Vec::with_capacity(seats.len());
-    let mut result = Ok(());
+    let mut result = Ok(None);
     for seat in seats {
         match seat.start(&plan, ready.clone()) {
             Ok(executor) => running.push(executor),
@@ -223,10 +242,14 @@ fn all_are_ready(ready: &Receiver<()>, shards: usize) -> bool {
     ready.iter().take(shards).count() == shards
 }
 
-fn end(executor: ExecutorJoinHandle<io::Result<()>>, shard: u16) -> Result<(), StartError> {
+fn end(
+    executor: ExecutorJoinHandle<io::Result<()>>,
+    shard: u16,
+) -> Result<Option<Restart>, StartError> {
     let fault = |error| StartError::Executor { shard, error };
     match executor.join() {
-        Ok(Ok(())) => Ok(()),
+        Ok(Ok(())) => Ok(None),
+        Ok(Err(ref error)) if let Some(restart) = Restart::of(error) => Ok(Some(restart.clone())),
         Ok(Err(error)) => Err(fault(error.to_string())),
         Err(error) => Err(fault(error.to_string())),
     }
@@ -341,7 +364,9 @@ impl Seat {
             }
             Err(error) => Err(error),
         };
-        signals::stop_all(&self.doorbells);
+        if result.as_ref().err().and_then(Restart::of).is_none() {
+            signals::stop_all(&self.doorbells);
+        }
         result
     }
 }

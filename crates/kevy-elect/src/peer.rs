@@ -1,12 +1,12 @@
 //! What a member knows of another, and what it still has to tell it.
 
+use core::cmp::Reverse;
 use core::time::Duration;
 use kevy_proto::election::{Echo, Positions, Rank, Refusal};
 use kevy_proto::replication::Epoch;
 use kevy_proto::time::Instant;
 
 /// Another member.
-#[allow(clippy::struct_excessive_bools)] // four independent facts
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Peer {
     /// When it was heard last; at first, when this member started.
@@ -21,8 +21,8 @@ pub(crate) struct Peer {
     pub(crate) positions: Option<Positions>,
     /// Where its shard 0 streams its log, as it said last.
     pub(crate) stream_port: Option<u16>,
-    /// It was reported to have another number of shards.
-    pub(crate) mismatched: bool,
+    /// If it has another number of shards: what it said last, and when.
+    pub(crate) mismatched: Option<(Precedence, Instant)>,
     /// What is to be echoed to it.
     pub(crate) echo: Option<Echo>,
     /// When the newest round was sent that it answered.
@@ -33,6 +33,24 @@ pub(crate) struct Peer {
     pub(crate) witness: Option<Witness>,
     /// What it is to be told.
     pub(crate) due: Due,
+}
+
+/// Whose shard count a group takes: that of the newest data, else of a member that has a ballot, else the smallest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct Precedence {
+    rank: Rank,
+    has_ballot: bool,
+    pub(crate) shards: Reverse<u16>,
+}
+
+impl Precedence {
+    pub(crate) fn of(positions: &Positions, blank: bool) -> Self {
+        Self {
+            rank: positions.rank(),
+            has_ballot: !blank,
+            shards: Reverse(positions.shards().len() as u16),
+        }
+    }
 }
 
 /// What a member said of its memory, and when it must have been said after.
@@ -70,7 +88,7 @@ impl Peer {
             blank: true,
             positions: None,
             stream_port: None,
-            mismatched: false,
+            mismatched: None,
             echo: None,
             answered_at: None,
             granted_at: None,

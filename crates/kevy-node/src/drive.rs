@@ -4,7 +4,7 @@
 //! so that other shards start early, then what is to be written, then replies. The shard decides everything; the loop only carries.
 
 use crate::host::{Event, Host, Patience, Received, Sent, Slot};
-use crate::shard::Shard;
+use crate::shard::{SHUTDOWN_GRACE, Shard};
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::io;
@@ -21,7 +21,7 @@ pub const MESSAGES_PER_TURN: usize = 1024;
 ///
 /// # Errors
 /// What [`Transport::wait`](crate::host::Transport::wait) says: the host cannot go on. Or what the shard says: its data
-/// cannot be loaded, or not be written.
+/// cannot be loaded, or not be written. Or a [`Restart`](crate::restart::Restart).
 #[expect(
     clippy::await_holding_refcell_ref,
     reason = "while the host waits nothing else asks it for anything"
@@ -61,7 +61,11 @@ pub async fn drive<H: Host + 'static>(
             host.borrow_mut().stop_accepting();
         }
     }
-    Ok(())
+    let Some(restart) = shard.shared.restart.get() else {
+        return Ok(());
+    };
+    driver.await_operations(&mut *host.borrow_mut()).await?;
+    Err(io::Error::other(restart.clone()))
 }
 
 /// What the loop keeps between turns.
@@ -71,6 +75,8 @@ struct Driver {
     /// Connections that had more bytes than one turn reads.
     unread: VecDeque<Slot>,
     has_work_left: bool,
+    /// Operations on files that have not ended.
+    operations: usize,
     /// Events that have not been handled: also in the middle of a script they can be looked at.
     pending: Pending,
 }
@@ -164,6 +170,7 @@ impl Driver {
             buffer,
             unread: VecDeque::new(),
             has_work_left: false,
+            operations: 0,
             pending: Pending::default(),
         }
     }
@@ -206,7 +213,7 @@ impl Driver {
     /// Starts what is to be done with files. Other shards are woken first: they write their logs meanwhile.
     fn write_log<H: Host>(&mut self, shard: &mut Shard, host: &RefCell<H>) {
         send_messages(shard, host);
-        start_operations(shard, host);
+        self.start_operations(shard, host);
         host.borrow_mut().poll_ended(&mut self.events);
         if self.events.is_empty() {
             return;
@@ -216,7 +223,36 @@ impl Driver {
             self.handle(shard, host, event);
         }
         shard.replicate();
-        start_operations(shard, host);
+        self.start_operations(shard, host);
+    }
+
+    fn start_operations<H: Host>(&mut self, shard: &mut Shard, host: &RefCell<H>) {
+        while let Some(operation) = shard.poll_disk() {
+            self.operations += 1;
+            host.borrow_mut().start(operation);
+        }
+    }
+
+    /// No operation of the old shards may reach the directory once it is opened again.
+    async fn await_operations(&mut self, host: &mut impl Host) -> io::Result<()> {
+        self.events.extend(self.pending.take());
+        loop {
+            self.operations -= self
+                .events
+                .drain(..)
+                .filter(|event| matches!(event, Event::Disk { .. }))
+                .count();
+            if self.operations == 0 {
+                return Ok(());
+            }
+            while host.receive_message().is_some() {}
+            let patience = Patience {
+                none: false,
+                deadline: host.now().monotonic + SHUTDOWN_GRACE,
+                expects_messages: false,
+            };
+            host.wait(patience, &mut self.events).await?;
+        }
     }
 
     fn next_event(&self) -> Option<Event> {
@@ -231,7 +267,10 @@ impl Driver {
             Event::Writable(slot) => send(shard, host, slot),
             Event::ShutdownRequested => shard.request_shutdown(),
             Event::ShutdownForced => shard.handle_shutdown(),
-            Event::Disk { task, result } => shard.handle_disk(task, result),
+            Event::Disk { task, result } => {
+                self.operations -= 1;
+                shard.handle_disk(task, result);
+            }
         }
     }
 
@@ -256,12 +295,6 @@ impl Driver {
         if !self.unread.contains(&slot) {
             self.unread.push_back(slot);
         }
-    }
-}
-
-fn start_operations<H: Host>(shard: &mut Shard, host: &RefCell<H>) {
-    while let Some(operation) = shard.poll_disk() {
-        host.borrow_mut().start(operation);
     }
 }
 

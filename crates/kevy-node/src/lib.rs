@@ -32,6 +32,7 @@ pub mod process;
 pub mod query;
 pub mod replication;
 pub mod reply_order;
+pub mod restart;
 mod retired;
 pub mod route;
 pub mod scopes;

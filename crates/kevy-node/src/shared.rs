@@ -4,6 +4,8 @@
 
 use crate::durability::Startup;
 use crate::exec::Mailboxes;
+use crate::log::ShardImage;
+use crate::restart::Restart;
 use crate::scripting::SharedScripts;
 use crate::settings::shutdown_timeout;
 use crate::shard::ShardConfig;
@@ -18,9 +20,9 @@ use kevy_proto::ids::ShardId;
 use kevy_proto::rng::Rng;
 use kevy_proto::time::UnixMillis;
 use parking_lot::Mutex;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize};
+use std::sync::{Arc, OnceLock};
 
 /// How many bytes may wait for one shard, in its log buffer or in its mailbox, before no shard reads from clients.
 const BACKLOG_BYTES: usize = 64 * 1024 * 1024;
@@ -41,6 +43,8 @@ pub struct Shared {
     /// `shutdown-timeout`, in seconds.
     pub(crate) shutdown_timeout: AtomicU64,
     pub(crate) clock: ExpiryClock,
+    /// Set if the shards stop in order to be started again.
+    pub(crate) restart: OnceLock<Restart>,
     by_shard: Box<[CachePadded<Status>]>,
 }
 
@@ -54,6 +58,8 @@ pub(crate) struct Status {
     pub(crate) current_at: AtomicU64,
     /// Its counters as of the last replies that it sent, for scripts, which cannot wait for an answer.
     pub(crate) summary: Mutex<Option<Summary>>,
+    /// The files that it has pinned last for a checkpoint.
+    pub(crate) image: Mutex<Option<ShardImage>>,
 }
 
 impl Shared {
@@ -79,6 +85,7 @@ impl Shared {
             scripts: CachePadded::default(),
             redirects: CachePadded::default(),
             slow_log: Mutex::default(),
+            restart: OnceLock::new(),
             backpressure: Backpressure::default(),
             startup: Startup::default(),
             shutdown_timeout: AtomicU64::new(shutdown_timeout::DEFAULT_SECONDS),

@@ -21,12 +21,14 @@ pub use shard_host::ShardHost;
 use crate::marks::Marks;
 use crate::swarm::Options;
 use crate::trace::Trace;
-use crate::world::{Bell, Task, TaskSet, simulated_time, spawn};
+use crate::world::{Bell, Task, TaskSet, simulated_time, sleep, spawn};
 use connection::{Connection, Inbox};
 use kevy_elect::Memory;
 use kevy_node::election::{is_of_election, read_ballot};
 use kevy_node::log::{JournalConfig, Opener, open_directory};
+use kevy_node::restart::{Restart, keep_shard_count};
 use kevy_node::scopes::read_scopes;
+use kevy_node::settings::Settings;
 use kevy_proto::election::Envelope;
 use kevy_proto::ids::ShardId;
 use kevy_proto::rng::Rng;
@@ -178,7 +180,30 @@ impl Node {
     ///
     /// # Errors
     /// The first error of a shard.
-    pub async fn run(self) -> io::Result<()> {
+    pub async fn run(mut self) -> io::Result<()> {
+        let mut settings = Settings::default();
+        settings.server.threads = self.options.shards;
+        settings.server.accept_shards = Some(self.options.accept_shards);
+        if let Some(disk) = self.disk.as_ref().filter(|_| self.elects()) {
+            settings.cluster.peers = Some(String::new());
+            keep_shard_count(&mut disk.reliable(), &mut settings)
+                .await
+                .map_err(io::Error::other)?;
+        }
+        loop {
+            let options = Rc::make_mut(&mut self.options);
+            (options.shards, options.accept_shards) =
+                (settings.server.threads, settings.accepting_shards());
+            match self.run_shards().await? {
+                Some(restart) => settings = restart.settings().clone(),
+                None => return Ok(()),
+            }
+            // The aborted acceptors free their ports.
+            sleep(Duration::from_millis(1)).await;
+        }
+    }
+
+    async fn run_shards(&self) -> io::Result<Option<Restart>> {
         let process = Rc::new(self.process());
         self.starts.set(self.starts.get() + 1);
         let mut journals = self.open_data(process.now()).await?.into_iter();
@@ -202,13 +227,21 @@ impl Node {
             };
             shards.spawn((self.make_shard)(seat));
         }
-        let stopper = spawn(ask_to_stop(self.stop, Rc::clone(&process)));
+        let is_stopped = Rc::new(Cell::new(false));
+        let stopper = spawn(ask_to_stop(
+            Rc::clone(&self.stop),
+            Rc::clone(&process),
+            Rc::clone(&is_stopped),
+        ));
+        let mut restart = None;
         while let Some(ended) = shards.join_next().await {
-            ended?;
+            if let Err(error) = ended {
+                restart = Some(Restart::of(&error).cloned().ok_or(error)?);
+            }
         }
         stopper.abort();
         process.stop_accepting();
-        Ok(())
+        Ok(restart.filter(|_| !is_stopped.get()))
     }
 
     /// Makes the node's files ready for its shards.
@@ -295,8 +328,9 @@ impl Process {
     }
 }
 
-async fn ask_to_stop(stop: Rc<Bell>, process: Rc<Process>) {
+async fn ask_to_stop(stop: Rc<Bell>, process: Rc<Process>, is_stopped: Rc<Cell<bool>>) {
     stop.rung().await;
+    is_stopped.set(true);
     for inbox in &process.inboxes {
         inbox.request_shutdown();
     }

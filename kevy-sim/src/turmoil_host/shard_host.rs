@@ -48,6 +48,14 @@ pub struct ShardHost {
     connecting: Rc<Cell<usize>>,
 }
 
+impl Drop for ShardHost {
+    fn drop(&mut self) {
+        for (connection, _) in self.slots.iter().flatten() {
+            connection.close();
+        }
+    }
+}
+
 impl ShardHost {
     pub(crate) fn new(process: Rc<Process>, shard: ShardId, rng: Rng) -> Self {
         Self {

@@ -4,7 +4,7 @@ use super::Election;
 use crate::peer::Witness;
 use crate::{Effect, Leader, Mutation, Report, Role};
 use alloc::vec::Vec;
-use kevy_proto::election::{Ballot, Echo, Heartbeat, NodeId, Positions, Standing, Vote};
+use kevy_proto::election::{Ballot, Echo, Heartbeat, NodeId, Standing, Vote};
 use kevy_proto::replication::Epoch;
 use kevy_proto::time::Instant;
 
@@ -57,28 +57,15 @@ impl Election {
 
     /// What a member says of itself: nothing that gives it any right.
     fn observe(&mut self, from: usize, heartbeat: &Heartbeat) {
-        let positions = self.fitting(from, &heartbeat.positions);
         let peer = &mut self.peers[from];
         peer.free = heartbeat.free;
         peer.blank = heartbeat.blank;
-        peer.positions = positions;
+        peer.positions = Some(heartbeat.positions.clone());
         peer.stream_port = heartbeat.stream_port;
         peer.echo = Some(Echo {
             round: heartbeat.round,
             promise: None,
         });
-    }
-
-    /// Positions of as many shards as there are here; others are reported once.
-    pub(super) fn fitting(&mut self, from: usize, positions: &Positions) -> Option<Positions> {
-        let shards = positions.shards().len();
-        let fits = shards == usize::from(self.config.0.shards);
-        let mismatched = core::mem::replace(&mut self.peers[from].mismatched, !fits);
-        if !fits && !mismatched {
-            let member = self.id_of(from);
-            self.report(Report::ShardsMismatch { member, shards });
-        }
-        fits.then(|| positions.clone())
     }
 
     /// A member says which of this member's rounds it had: the send time of that round counts, not now.

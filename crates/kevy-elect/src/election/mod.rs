@@ -16,6 +16,7 @@
 mod catching_up;
 mod handover;
 mod hearing;
+mod shard_count;
 mod speaking;
 mod voting;
 
@@ -173,6 +174,9 @@ impl Election {
         let Some(from) = self.admit(envelope) else {
             return;
         };
+        if !self.is_compatible(from, &envelope.message, now) {
+            return;
+        }
         self.hear(from, now);
         match &envelope.message {
             Message::Heartbeat(heartbeat) => self.handle_heartbeat(from, heartbeat, now),

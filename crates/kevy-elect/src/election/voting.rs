@@ -168,8 +168,7 @@ impl Election {
         if offer.epoch > ballot.epoch {
             self.adopt(offer.epoch, Vote::None, now);
         }
-        let positions = self.fitting(from, &offer.positions);
-        let positions = positions.ok_or(Refusal::Behind)?;
+        let positions = offer.positions.clone();
         match self.ballot.map(|ballot| ballot.vote) {
             Some(Vote::For(other)) if other != candidate => Err(Refusal::Voted),
             // Also a vote that was withheld stays so, when it is asked for again. Who has joined the elected one's branch is further by that.
@@ -253,9 +252,7 @@ impl Election {
         if accept.epoch != self.epoch() && !self.mutated(Mutation::CountOldVotes) {
             return;
         }
-        let Some(positions) = self.fitting(from, &accept.positions) else {
-            return;
-        };
+        let positions = accept.positions.clone();
         match &mut self.role {
             Role::Candidate(candidacy) if now < candidacy.until => {
                 candidacy.accepted.insert(from, positions);

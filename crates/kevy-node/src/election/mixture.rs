@@ -5,16 +5,16 @@
 //! when they were hidden.
 
 use crate::shard::Shard;
+use kevy_elect::Role;
 use kevy_proto::election::Positions;
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::Epoch;
+use kevy_proto::time::Instant;
 
 impl Shard {
     /// This shard is hidden, or shown again.
     pub(crate) fn tell_election_hidden(&mut self, is_hidden: bool) {
-        if self.elects()
-            && let Some(sink) = self.replication.as_mut().and_then(|r| r.sink_mut())
-        {
+        if let Some(sink) = self.replication.as_mut().and_then(|r| r.sink_mut()) {
             sink.withhold_acks(is_hidden);
         }
         self.tell_election_position();
@@ -52,6 +52,28 @@ impl Shard {
             tracing::info!("the copy is a mixture no more");
             elector.hidden_at.clear();
             elector.election.handle_mixture(None, now);
+        }
+    }
+
+    /// A mixture that no primary completes can keep a majority from electing one. A restart rolls it back to the checkpoint.
+    pub(super) fn roll_back_if_stranded(&mut self, now: Instant) {
+        let Some(elector) = self.elector_mut() else {
+            return;
+        };
+        let election = &elector.election;
+        if !election.is_mixed()
+            || election.role().leads()
+            || matches!(election.role(), Role::Follower(Some(_)))
+        {
+            elector.stranded_since = None;
+            return;
+        }
+        let due =
+            *elector.stranded_since.get_or_insert(now) + election.config().timing.election_timeout;
+        if due <= now && self.restart(self.settings.clone()) {
+            tracing::warn!(
+                "The primary was lost during a resync: reloading the previous copy to take part in elections"
+            );
         }
     }
 

@@ -81,6 +81,10 @@ pub(crate) struct Elector {
     targets: Vec<Missing>,
     /// In this run the shards have been told to take something from another member.
     has_fetched: bool,
+    /// Since when it has been a mixture without a primary.
+    stranded_since: Option<Instant>,
+    /// Its shards hold keys although they have no position.
+    is_lost: bool,
     /// Where the shards were when they were last shown; empty while they are.
     hidden_at: BTreeMap<ShardId, ShardPosition>,
     is_handing_over: bool,
@@ -185,6 +189,8 @@ impl Shard {
             pursuit: None,
             targets: Vec::new(),
             has_fetched: false,
+            stranded_since: None,
+            is_lost,
             hidden_at: BTreeMap::new(),
             is_handing_over: false,
             asker: None,
@@ -220,6 +226,12 @@ impl Shard {
         if elector.election.deadline() <= now {
             elector.election.handle_timeout(random, now);
         }
+        if !elector.is_lost
+            && let Some(shards) = elector.election.shards_to_adopt(now)
+        {
+            self.adopt_shards(shards);
+        }
+        self.roll_back_if_stranded(now);
         self.tend_member_links(now);
         self.check_caught_up(now);
         loop {

@@ -115,8 +115,9 @@ fn log_report(report: &Report) {
         Report::NotCaughtUp { epoch } => {
             tracing::debug!("more is missing than was known in epoch {epoch}");
         }
-        Report::ShardsMismatch { member, shards } => tracing::error!(
-            "member {member} has {shards} shards: give all members as many [server] threads"
+        Report::ShardsMismatch { member, shards } => tracing::warn!(
+            "member {member} has another shard count ({shards}) and is ignored. A member without data adopts the group's count by itself; \
+             one with data stays out until it is started with an empty data directory"
         ),
         Report::OtherTable { member } => {
             tracing::error!(

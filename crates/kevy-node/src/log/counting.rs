@@ -28,10 +28,10 @@ impl Counting {
         if !in_log {
             return;
         }
-        if is_dropped || (self.has_gap && !is_skipped) {
-            self.position = Some(doubtful());
-        } else if is_skipped {
+        if is_skipped || is_dropped {
             self.has_gap = true;
+        } else if self.has_gap {
+            self.position = Some(doubtful());
         } else if let Some(position) = &mut self.position {
             position.offset += 1;
         }

@@ -7,6 +7,7 @@
 //! replacing the layout is the step that makes it count. A crash before it leaves files of a generation that is to come,
 //! which are removed; a crash after it leaves files of one that has been, which are set aside.
 
+use super::checkpoint::{CHECKPOINT_FILE, read_checkpoint, roll_back};
 use super::journal::JournalConfig;
 use super::load_fault::LoadFault;
 use super::loader::Loader;
@@ -74,6 +75,7 @@ pub async fn open_directory(
         None => make(disk, opener).await?,
     };
     clean(disk, layout).await?;
+    roll_back(disk, layout).await?;
     set_aside(disk, layout, opener.now).await?;
     let layout = if layout.shards == opener.shards {
         layout
@@ -105,7 +107,7 @@ pub async fn load_directory(
     Ok(load(disk, layout, opener).await?.keyspaces)
 }
 
-fn files(layout: Layout) -> Files {
+pub(super) fn files(layout: Layout) -> Files {
     Files {
         generation: layout.generation,
     }
@@ -211,25 +213,19 @@ async fn clean(disk: &mut impl Disk, layout: Layout) -> Result<(), DirectoryFaul
 /// Whether a file of ours was being written to take the place of another.
 pub(super) fn is_unfinished(name: &str) -> bool {
     let replaced = name.strip_suffix(TEMPORARY_SUFFIX);
-    replaced.is_some_and(|name| name == LAYOUT_FILE || Files::generation_of(name).is_some())
+    replaced.is_some_and(|name| {
+        [LAYOUT_FILE, CHECKPOINT_FILE].contains(&name) || Files::generation_of(name).is_some()
+    })
 }
 
 /// Removes segments and snapshots that the manifest does not name: what work on the files left when it was cut short.
-async fn remove_unnamed(
+pub(super) async fn remove_unnamed(
     disk: &mut impl Disk,
     layout: Layout,
     manifest: &Manifest,
 ) -> Result<(), DirectoryFault> {
     let files = files(layout);
-    let (first, last) = manifest.segments;
-    let mut named: Vec<String> = (first..=last)
-        .map(|segment| files.segment(manifest.shard, segment))
-        .collect();
-    named.extend(
-        manifest
-            .snapshot
-            .map(|file| files.snapshot(manifest.shard, file.number)),
-    );
+    let named = files.named_by(manifest);
     let prefix = files.prefix(manifest.shard);
     for name in list(disk).await? {
         let kind = name
@@ -267,13 +263,23 @@ async fn load(
     layout: Layout,
     opener: &Opener,
 ) -> Result<Loaded, DirectoryFault> {
-    let manifests = read_manifests(disk, layout).await?;
+    let images = read_checkpoint(disk, layout).await?;
+    let end_of = |index: usize| {
+        images
+            .get(index)
+            .map_or(u64::MAX, |image| image.last_segment_bytes)
+    };
+    let manifests = if images.is_empty() {
+        read_manifests(disk, layout).await?
+    } else {
+        images.iter().map(|image| image.manifest).collect()
+    };
     let mut loaders: Vec<Loader> = manifests
         .iter()
         .map(|manifest| Loader::new(files(layout), *manifest))
         .collect();
-    for loader in &mut loaders {
-        run_pass(disk, loader, None).await?;
+    for (index, loader) in loaders.iter_mut().enumerate() {
+        run_pass(disk, loader, end_of(index), None).await?;
     }
     let surveys: Vec<Survey> = loaders
         .iter()
@@ -282,7 +288,7 @@ async fn load(
     let judgement = judge(&surveys);
     let mut commands = CommandTable::new();
     let mut loaded = Loaded::default();
-    for loader in &mut loaders {
+    for (index, loader) in loaders.iter_mut().enumerate() {
         let mut keyspace = Keyspace::new(opener.seed);
         keyspace.set_expiry_mode(ExpiryMode::Ignore);
         loader.begin_load(&judgement);
@@ -292,21 +298,25 @@ async fn load(
             libraries: Vec::new(),
             now: opener.now,
         };
-        run_pass(disk, loader, Some(&mut target)).await?;
+        run_pass(disk, loader, end_of(index), Some(&mut target)).await?;
         loaded.libraries = target.libraries;
         loaded.keyspaces.push(keyspace);
     }
     Ok(loaded)
 }
 
-/// One pass over a shard's files; `target` is what to carry it out on.
+/// One pass over a shard's files, of which the last counts up to `end`; `target` is what to carry it out on.
 async fn run_pass(
     disk: &mut impl Disk,
     loader: &mut Loader,
+    end: u64,
     mut target: Option<&mut Target<'_>>,
 ) -> Result<(), DirectoryFault> {
     while let Some(piece) = loader.next_piece() {
-        let (offset, length) = (piece.offset, piece.length);
+        let (offset, mut length) = (piece.offset, piece.length);
+        if piece.file == loader.last_file() {
+            length = length.min(end.saturating_sub(offset) as usize);
+        }
         let bytes = match disk
             .perform(&piece.file, DiskAction::Read { offset, length })
             .await

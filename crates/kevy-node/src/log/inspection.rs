@@ -4,6 +4,7 @@
 //! this goes on: a person who has to decide wants to know what is whole before a fault and what can be read behind it.
 //! What to do about a fault is a matter of [`repair`](super::repair).
 
+use super::checkpoint::read_checkpoint;
 use super::decisions::Decision;
 use super::directory::{DirectoryFault, is_unfinished, list};
 use super::expected::Expected;
@@ -269,7 +270,11 @@ async fn leftovers(
     layout: Layout,
     shards: &[ShardInspection],
 ) -> Result<Vec<(String, Leftover)>, DirectoryFault> {
-    let names = list(disk).await?;
+    let mut names = list(disk).await?;
+    for image in read_checkpoint(disk, layout).await? {
+        let kept = super::directory::files(layout).named_by(&image.manifest);
+        names.retain(|name| !kept.contains(name));
+    }
     let of_state = |name: &String| {
         let files = Files {
             generation: layout.generation,

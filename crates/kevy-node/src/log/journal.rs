@@ -10,9 +10,11 @@
 
 mod backoff;
 mod endings;
+mod pinning;
 #[cfg(test)]
 mod tests;
 
+use super::checkpoint::CHECKPOINT_FILE;
 use super::manifest::{Files, Manifest, SnapshotFile};
 use super::operation::{DiskAction, DiskFault, DiskOperation, DiskTask};
 use super::snapshot::SnapshotWriter;
@@ -65,6 +67,7 @@ pub struct Journal {
     /// Files that are not needed any more; the first is being removed if `is_removing`.
     unneeded: VecDeque<Arc<str>>,
     is_removing: bool,
+    pin: pinning::Pin,
     /// What went wrong last, until something succeeds.
     fault: Option<DiskFault>,
     /// Size of the snapshot that the log builds on, in bytes.
@@ -84,6 +87,8 @@ enum Chore {
     HeaderSync,
     /// The manifest is replaced by this one.
     Manifest(Manifest),
+    /// The checkpoint is replaced by this text.
+    Checkpoint(Bytes),
 }
 
 /// What has become of a journal's work.
@@ -131,6 +136,7 @@ impl Journal {
             is_abandoned_busy: false,
             unneeded: VecDeque::new(),
             is_removing: false,
+            pin: pinning::Pin::default(),
             fault: None,
             base_bytes,
             is_open: false,
@@ -380,6 +386,7 @@ impl Journal {
             self.chore = Chore::Header;
         }
         self.adopt_snapshot_if_ready();
+        self.begin_checkpoint_if_due();
         let shard = self.config.manifest.shard;
         let next_segment = || Arc::from(self.config.files.segment(shard, self.next_segment()));
         let (file, action) = match &self.chore {
@@ -390,6 +397,7 @@ impl Journal {
                 (next_segment(), DiskAction::Write { offset: 0, bytes })
             }
             Chore::HeaderSync => (next_segment(), DiskAction::Sync),
+            Chore::Checkpoint(text) => (CHECKPOINT_FILE.into(), DiskAction::Replace(text.clone())),
             Chore::Manifest(manifest) => {
                 let text = Bytes::from(manifest.to_string());
                 let name = self.config.files.manifest(shard);

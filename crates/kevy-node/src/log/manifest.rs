@@ -95,6 +95,18 @@ impl Files {
         format!("{}.shard-{shard}.{number}.snapshot", self.generation)
     }
 
+    /// The segments and the snapshot that `manifest` names.
+    pub(super) fn named_by(self, manifest: &Manifest) -> Vec<String> {
+        let (shard, (first, last)) = (manifest.shard, manifest.segments);
+        let snapshot = manifest
+            .snapshot
+            .map(|file| self.snapshot(shard, file.number));
+        (first..=last)
+            .map(|segment| self.segment(shard, segment))
+            .chain(snapshot)
+            .collect()
+    }
+
     /// The generation that a file belongs to, if it belongs to any.
     pub fn generation_of(name: &str) -> Option<u64> {
         let (generation, rest) = name.split_once('.')?;
@@ -127,13 +139,13 @@ impl fmt::Display for Manifest {
 }
 
 /// Adds the checksum line.
-fn sealed(text: String) -> String {
+pub(super) fn sealed(text: String) -> String {
     let sum = checksum(text.as_bytes());
     text + &format!("crc32c {sum:08x}\n")
 }
 
 /// The lines between the title and the checksum line.
-fn unsealed<'a>(text: &'a str, title: &str) -> Result<Vec<&'a str>, ManifestFault> {
+pub(super) fn unsealed<'a>(text: &'a str, title: &str) -> Result<Vec<&'a str>, ManifestFault> {
     let without_end = text.strip_suffix('\n').ok_or(ManifestFault::Checksum)?;
     let end = without_end.rfind('\n').ok_or(ManifestFault::Checksum)? + 1;
     let (body, sum) = text.split_at(end);

@@ -3,6 +3,7 @@
 //! Pure machines again: they say what is to be written, synced or read, and are told how that ended. The host does it
 //! beside the shard's turns. Decision record 0008 tells why the log looks as it does; `kevy_proto::log` draws its bytes.
 
+mod checkpoint;
 mod counting;
 #[cfg(test)]
 mod damage;
@@ -29,6 +30,7 @@ mod survey;
 mod texts;
 mod writer;
 
+pub(crate) use checkpoint::{Checkpoint, ShardImage};
 pub use directory::{DirectoryFault, Opener, load_directory, open_directory};
 pub use directory_writer::DirectoryWriter;
 pub use file_inspection::{Count, FileInspection, FileState};
@@ -46,6 +48,7 @@ pub use replay::replay;
 pub use snapshot::SnapshotWriter;
 pub use streamed::{SnapshotFrames, SnapshotReader};
 pub use survey::{Judgement, Survey, judge};
+pub(crate) use texts::read_layout;
 pub use writer::{
     LogWriter, Operation, RETRY_AFTER, SYNC_INTERVAL, SyncPolicy, WRITE_BYTES, WRITE_DELAY,
 };

@@ -7,14 +7,14 @@ use crate::host::Disk;
 use kevy_proto::ids::ShardId;
 use std::io;
 
-/// Longest text that is read as a layout or manifest, in bytes.
-const TEXT_BYTES: usize = 64 * 1024;
+/// Longest text that is read as a layout, manifest or checkpoint, in bytes.
+const TEXT_BYTES: usize = 256 * 1024;
 
 /// The layout; none in a directory that holds nothing of kevy's.
 ///
 /// # Errors
 /// If it is missing although there are other files, or cannot be read.
-pub(super) async fn read_layout(disk: &mut impl Disk) -> Result<Option<Layout>, DirectoryFault> {
+pub(crate) async fn read_layout(disk: &mut impl Disk) -> Result<Option<Layout>, DirectoryFault> {
     let Some(text) = read_text(disk, LAYOUT_FILE).await? else {
         let names = list(disk).await?;
         let orphan = names
@@ -74,7 +74,10 @@ pub(super) async fn read_manifest(
     Ok(manifest)
 }
 
-async fn read_text(disk: &mut impl Disk, name: &str) -> Result<Option<String>, DirectoryFault> {
+pub(super) async fn read_text(
+    disk: &mut impl Disk,
+    name: &str,
+) -> Result<Option<String>, DirectoryFault> {
     let action = DiskAction::Read {
         offset: 0,
         length: TEXT_BYTES,

@@ -85,7 +85,13 @@ impl Shard {
             SinkEffect::SnapshotChunk(chunk) => self.take_chunk(&chunk),
             SinkEffect::SnapshotEnd(position) => self.end_install(position),
             SinkEffect::SnapshotAbort => self.abort_install(),
-            SinkEffect::Report(report) => self.report_sink(&report),
+            SinkEffect::Report(report) => match report.primary_shards() {
+                Some(shards)
+                    if !self.elects()
+                        && !self.settings.replication.single_source
+                        && self.adopt_shards(shards) => {}
+                Some(_) | None => self.report_sink(&report),
+            },
         }
     }
 
@@ -206,6 +212,7 @@ impl Shard {
                 && let Some(sink) = replication.sink_mut()
             {
                 sink.doubt(now);
+                replication.is_diverged = true;
             }
         }
     }

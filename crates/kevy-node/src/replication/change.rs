@@ -351,7 +351,7 @@ impl Shard {
             return;
         };
         let anew = !node.is_sound_once_stopped();
-        node.restart(shards);
+        node.restart(shards, anew);
         if let Some(change) = &mut node.change {
             change.step = Step::Beginning { left: shards };
         }
@@ -404,7 +404,7 @@ impl Shard {
 
     fn lead_if_sound(&mut self, epoch: Epoch) {
         let shards = self.shards();
-        let branch = self.draw_branch();
+
         let has_fetched_all = self.has_fetched_all();
         let Some(node) = self.node_mut() else {
             return;
@@ -412,7 +412,7 @@ impl Shard {
         if !node.is_sound_once_stopped() && epoch == Epoch(0) {
             self.tell_shards(&ShardMessage::Resume);
             return self.fail_change(
-                "the data is not complete: wait until master_link_status is up, and try again",
+                "the data is not complete: wait until master_link_status is up, or restart this replica to roll back to its previous copy, and try again",
             );
         }
         if !node.is_sound_once_stopped() && !has_fetched_all {
@@ -420,21 +420,16 @@ impl Shard {
             self.resign(epoch);
             return self.end_change(Ok(()));
         }
-        node.restart(shards);
+        node.restart(shards, false);
+        node.leads_when_shown = Some(epoch);
         if let Some(change) = &mut node.change {
             change.step = Step::Beginning { left: shards };
         }
-        self.note_whole();
-        let opening = self.opening();
-        self.tell_shards(&ShardMessage::Lead {
-            branch,
-            epoch,
-            opening,
-        });
+        self.lead_if_shown();
     }
 
     /// The empty transaction over all shards with which an elected member begins.
-    fn opening(&mut self) -> Option<Commit> {
+    pub(super) fn opening(&mut self) -> Option<Commit> {
         if !self.elects() {
             return None;
         }

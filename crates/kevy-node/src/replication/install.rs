@@ -1,7 +1,7 @@
 //! A snapshot from the primary: built beside the keys, put in their place at once, written to disk, and only then gone on from.
 //!
 //! While it comes, nobody reads: a replica that is to be replaced is nobody's state. The old keys stay until the new ones are
-//! complete. Until the new state's snapshot file is adopted the files tell the old state, and nothing is logged behind it.
+//! complete. On disk they stay until all shards are consistent again (`visibility`).
 
 use super::{NodeMessage, Replication, doubtful};
 use crate::durability::SaveKind;
@@ -241,6 +241,7 @@ impl Shard {
         let tip = history.tip().map(|tip| tip.id);
         replication.source.adopt(history, offset, true);
         replication.is_mixture = false;
+        replication.is_diverged = false;
         if let Some(sink) = replication.sink_mut() {
             // It is durable once its position is, which is written when the state is shown.
             sink.installed(now);

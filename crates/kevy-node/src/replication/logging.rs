@@ -217,7 +217,7 @@ impl Shard {
         }
     }
 
-    /// What the state is is not known until it is said anew: a crash before that leaves what must be replaced.
+    /// The log has no position until the state is consistent again.
     pub(super) fn log_unknown_position(&mut self) {
         if let Some(replication) = &self.replication
             && !replication.is_position_unknown
@@ -226,8 +226,12 @@ impl Shard {
         }
     }
 
-    /// Makes what is logged durable, and then says so.
+    /// Makes the state durable with its position, and then says so. No snapshot is put in place from now on.
     pub(super) fn settle_state(&mut self) {
+        if let Some(replication) = &mut self.replication {
+            replication.is_hidden_everywhere = false;
+        }
+        self.log_position();
         let (Some(replication), Some(durability)) = (&mut self.replication, &mut self.durability)
         else {
             return;
@@ -239,7 +243,7 @@ impl Shard {
 
     /// Tells the node that what it asked for is durable.
     pub(super) fn tell_settled(&mut self) {
-        let (Some(replication), Some(durability)) = (&mut self.replication, &self.durability)
+        let (Some(replication), Some(durability)) = (&mut self.replication, &mut self.durability)
         else {
             return;
         };
@@ -249,6 +253,7 @@ impl Shard {
             .take_if(|at| *at <= synced)
             .is_some()
         {
+            *self.shared.status(self.id).image.lock() = Some(durability.journal.pin());
             self.tell_node(NodeMessage::Settled);
         }
     }

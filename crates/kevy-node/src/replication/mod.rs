@@ -26,6 +26,7 @@ mod report;
 mod steps;
 mod target;
 mod upstream;
+mod visibility;
 mod waits;
 mod wishes;
 
@@ -82,7 +83,9 @@ pub(crate) struct Replication {
     pub(crate) is_shown: bool,
     /// What is here may be a mixture of two states: only a whole snapshot ends that.
     is_mixture: bool,
-    /// No shard of this node shows anything.
+    /// The keys are of no position until they are replaced: the log said so, or an entry could not be applied.
+    is_diverged: bool,
+    /// No shard of this node shows anything, and a crash rolls back to the checkpoint.
     is_hidden_everywhere: bool,
     /// Commands that wait for replicas.
     waits: Vec<ReplicaWait>,
@@ -147,6 +150,7 @@ impl Replication {
             is_apply_queued: false,
             is_shown: true,
             is_mixture: false,
+            is_diverged: false,
             is_hidden_everywhere: false,
             waits: Vec::new(),
             node: is_first.then(|| Box::new(Node::new(shards))),
@@ -183,15 +187,23 @@ impl Replication {
         matches!(self.role, Role::Replica(_))
     }
 
-    /// What the state is, as replication counts it; unknown while it must not be shown.
+    /// What the state is, as replication counts it; unknown while it may be inconsistent.
     pub(crate) fn position(&self) -> Option<Position> {
+        let applied = || Position {
+            history: self.source.history().clone(),
+            offset: self.source.last_offset(),
+        };
         match &self.role {
-            Role::Primary => Some(Position {
-                history: self.source.history().clone(),
-                offset: self.source.last_offset(),
+            Role::Primary => Some(applied()),
+            Role::Replica(_) if self.is_hidden_everywhere || self.is_diverged => None,
+            // A copy that is to be replaced keeps its position until it is.
+            Role::Replica(following) => following.sink.position().cloned().or_else(|| {
+                Some(if self.source.history().is_unknown() {
+                    Position::empty()
+                } else {
+                    applied()
+                })
             }),
-            Role::Replica(_) if !self.is_shown => None,
-            Role::Replica(following) => following.sink.position().cloned(),
         }
     }
 }
@@ -296,7 +308,14 @@ impl Shard {
             self.lead(recovered, branch, Epoch(0));
             return self.begin_scopes();
         }
-        match self.settings.replication.role {
+        // Only a restart after `REPLICAOF` gives another role an upstream.
+        let settings = &mut self.settings.replication;
+        if settings.role != Wish::Replica
+            && let Some(upstream) = settings.upstream.take()
+        {
+            return self.begin_to_follow(recovered, is_doubtful, Upstream::parse(&upstream));
+        }
+        match settings.role {
             // What it writes is not of any history.
             Wish::Standalone if recovered.is_some() => self.log_unrelated(),
             Wish::Standalone => {}
@@ -365,6 +384,7 @@ impl Shard {
         }
         replication.role = Role::Replica(Box::new(Following { sink, upstream }));
         replication.is_shown = is_known;
+        replication.is_diverged = is_doubtful;
         self.replication = Some(Box::new(replication));
         self.publish_state();
         self.log_position();
@@ -410,6 +430,7 @@ impl Shard {
         }
         self.note_durable_offsets();
         self.tell_settled();
+        self.advance_node();
         self.take_effects();
         self.go_on_installing();
         self.drive_full_sync();

@@ -7,6 +7,7 @@
 use super::change::{Change, Fence};
 use super::release::Releasing;
 use super::upstream::Upstream;
+use super::visibility::Visibility;
 use crate::durability::Commit;
 use crate::events::NodeEvent;
 use crate::message::Message;
@@ -63,7 +64,7 @@ pub enum NodeMessage {
 pub enum ShardMessage {
     /// Show nothing; answer.
     Hide,
-    /// Nobody shows anything.
+    /// Nobody shows anything, and the checkpoint is on disk.
     AllHidden,
     /// The state is one that the primary had: make it durable; answer.
     Settle,
@@ -146,25 +147,18 @@ pub enum ShardMessage {
 pub(crate) struct Node {
     pub(super) together: Together,
     /// Shards whose keys are being replaced.
-    syncing: Vec<bool>,
-    visibility: Visibility,
+    pub(super) syncing: Vec<bool>,
+    pub(super) visibility: Visibility,
+    /// The state is consistent once the release that was begun last is applied.
+    pub(super) is_whole_after_release: bool,
+    /// The epoch to open as soon as the state is shown.
+    pub(super) leads_when_shown: Option<Epoch>,
     /// The release under way.
     pub(super) releasing: Option<Releasing>,
     /// The next one, which waits until nothing is shown.
-    next: Option<Release>,
+    pub(super) next: Option<Release>,
     /// What the node is about to become.
     pub(super) change: Option<Change>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Visibility {
-    Shown,
-    /// So many shards have not said that they show nothing.
-    Hiding(u16),
-    Hidden,
-    /// So many shards have not made a state durable that may be shown; whether it was none meanwhile. What says that it is known
-    /// must not survive what it was made of on other shards.
-    Settling(u16, bool),
 }
 
 impl Node {
@@ -173,17 +167,24 @@ impl Node {
             together: Together::new(shards),
             syncing: vec![false; usize::from(shards)],
             visibility: Visibility::Shown,
+            is_whole_after_release: false,
+            leads_when_shown: None,
             releasing: None,
             next: None,
             change: None,
         }
     }
 
-    /// Nothing is known of the shards' streams any more.
-    pub(super) fn restart(&mut self, shards: u16) {
-        let change = self.change.take();
-        *self = Self::new(shards);
-        self.change = change;
+    /// Nothing is known of the shards' streams any more. If `anew`, the keys of all shards are to be replaced.
+    pub(super) fn restart(&mut self, shards: u16, anew: bool) {
+        *self = Self {
+            change: self.change.take(),
+            visibility: self.visibility,
+            ..Self::new(shards)
+        };
+        if anew {
+            (0..shards).for_each(|index| self.take(ShardId(index), NodeMessage::Syncing));
+        }
     }
 
     /// As [`Node::is_sound`], when no more comes: what was found to go together later did not go.
@@ -199,17 +200,6 @@ impl Node {
             && self.next.is_none()
     }
 
-    /// What is to be let go next. A voter's snapshot does not name the transactions in it, so their other parts would wait for ever:
-    /// an elected member that shows nothing anyway applies all as it comes.
-    fn poll_release(&mut self, is_catching_up: bool) -> Option<Release> {
-        if is_catching_up && self.visibility == Visibility::Hidden {
-            for shard in (0..self.syncing.len() as u16).map(ShardId) {
-                self.together.handle_full(shard);
-            }
-        }
-        self.together.poll_release()
-    }
-
     fn take(&mut self, from: ShardId, message: NodeMessage) {
         match message {
             NodeMessage::Part(notice) => self.together.handle_part(from, &notice),
@@ -220,18 +210,13 @@ impl Node {
             NodeMessage::Contained(contained, tip) => {
                 self.together.handle_contained(from, &contained, tip);
             }
-            NodeMessage::Syncing => self.syncing[from.index()] = true,
+            NodeMessage::Syncing => {
+                self.syncing[from.index()] = true;
+                self.is_whole_after_release = false;
+                self.visibility.interrupt();
+            }
             NodeMessage::SyncEnded => self.syncing[from.index()] = false,
-            NodeMessage::Settled => {
-                if let Visibility::Settling(left, _) = &mut self.visibility {
-                    *left = left.saturating_sub(1);
-                }
-            }
-            NodeMessage::Hidden => {
-                if let Visibility::Hiding(left) = &mut self.visibility {
-                    *left = left.saturating_sub(1);
-                }
-            }
+            NodeMessage::Settled | NodeMessage::Hidden => self.visibility.count_answer(),
             NodeMessage::Quiesced
             | NodeMessage::HandedOver
             | NodeMessage::Stopped
@@ -294,77 +279,6 @@ impl Shard {
         }
     }
 
-    /// Takes the next step that the shards have to take together.
-    pub(super) fn advance_node(&mut self) {
-        let shards = self.shards();
-        loop {
-            let (is_stopping, is_catching_up) = (self.is_stopping(), self.is_catching_up());
-            let Some(node) = self.node_mut() else {
-                return;
-            };
-            match node.visibility {
-                Visibility::Hiding(0) => {
-                    node.visibility = Visibility::Hidden;
-                    self.tell_shards(&ShardMessage::AllHidden);
-                }
-                Visibility::Hiding(_) => return,
-                Visibility::Shown | Visibility::Hidden | Visibility::Settling(..) => {
-                    if node.releasing.is_none() && node.next.is_none() && !is_stopping {
-                        node.next = node.poll_release(is_catching_up);
-                    }
-                    let is_whole = node.together.is_whole();
-                    let breaks = |next: &Release| !next.consistent || !is_whole;
-                    let breaks = node.next.as_ref().is_some_and(breaks);
-                    let must_hide = breaks || node.syncing.contains(&true);
-                    if must_hide && node.visibility == Visibility::Shown {
-                        node.visibility = Visibility::Hiding(shards);
-                        self.tell_shards(&ShardMessage::Hide);
-                        return;
-                    }
-                    if is_stopping {
-                        // Nothing more goes, and what is hidden stays so.
-                        return;
-                    }
-                    if node.releasing.is_none()
-                        && let Some(release) = node.next.take()
-                    {
-                        self.begin_release(release);
-                        continue;
-                    }
-                    return self.settle_or_show();
-                }
-            }
-        }
-    }
-
-    /// Has a sound state made durable on all shards, and then shown.
-    fn settle_or_show(&mut self) {
-        let shards = self.shards();
-        let Some(node) = self.node_mut() else {
-            return;
-        };
-        let is_sound = node.is_sound();
-        if let Visibility::Settling(_, was_unsound) = &mut node.visibility {
-            *was_unsound |= !is_sound;
-        }
-        match node.visibility {
-            Visibility::Settling(0, false) => {
-                node.visibility = Visibility::Shown;
-                self.note_whole();
-                self.tell_shards(&ShardMessage::Show);
-            }
-            Visibility::Hidden | Visibility::Settling(0, true) if is_sound => {
-                node.visibility = Visibility::Settling(shards, false);
-                self.tell_shards(&ShardMessage::Settle);
-            }
-            Visibility::Settling(0, true) => node.visibility = Visibility::Hidden,
-            Visibility::Shown
-            | Visibility::Hiding(_)
-            | Visibility::Hidden
-            | Visibility::Settling(..) => {}
-        }
-    }
-
     /// The node tells this shard something.
     pub(crate) fn take_shard_message(&mut self, message: ShardMessage) {
         match message {
@@ -373,7 +287,7 @@ impl Shard {
                     replication.is_shown = false;
                 }
                 self.publish_admission();
-                self.log_unknown_position();
+
                 self.tell_election_hidden(true);
                 self.tell_node(NodeMessage::Hidden);
                 self.tell_position();
@@ -382,14 +296,16 @@ impl Shard {
                 if let Some(replication) = &mut self.replication {
                     replication.is_hidden_everywhere = true;
                 }
+                self.log_unknown_position();
             }
             ShardMessage::Settle => self.settle_state(),
             ShardMessage::Show => {
                 if let Some(replication) = &mut self.replication {
                     replication.is_shown = true;
-                    replication.is_hidden_everywhere = false;
                 }
-                self.log_position();
+                if let Some(durability) = &mut self.durability {
+                    durability.journal.unpin();
+                }
                 self.publish_admission();
                 self.tell_election_hidden(false);
                 self.emit(NodeEvent::Shown);

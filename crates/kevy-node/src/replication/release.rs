@@ -143,9 +143,10 @@ impl Shard {
     /// Some shards have lost their parts: nobody applies any. A half that was applied could not be taken back, should the primary be gone
     /// with the other half.
     fn call_off_release(&mut self, id: TransactionId, release: &Release, keepers: &[ShardId]) {
-        let again = self
-            .node_mut()
-            .map(|node| node.together.call_off(release, keepers));
+        let again = self.node_mut().map(|node| {
+            node.is_whole_after_release = false;
+            node.together.call_off(release, keepers)
+        });
         for shard in again.unwrap_or_default() {
             let message = Message::FromNode(Box::new(ShardMessage::StartOver));
             self.send(shard, message);

@@ -207,6 +207,7 @@ impl Shard {
         replication.open = OpenParts::default();
         replication.is_shown = true;
         replication.is_mixture = false;
+        replication.is_diverged = false;
         replication.is_hidden_everywhere = false;
         replication.source.lead(branch, epoch);
         tracing::info!(

@@ -107,3 +107,17 @@ pub enum SinkReport {
     /// Parts of transactions that were to go could not: other shards have lost theirs. They are asked for anew.
     CalledOff,
 }
+
+impl SinkReport {
+    /// The primary's shard count, if the link failed because it differs from the replica's.
+    pub fn primary_shards(&self) -> Option<u16> {
+        if let Self::ShardsMismatch { primary, .. } = self {
+            return Some(*primary);
+        }
+        let Self::Refused(text) = self else {
+            return None;
+        };
+        let (_, counts) = text.split_once("shard count mismatch: the primary has ")?;
+        counts.split_once(',')?.0.parse().ok()
+    }
+}

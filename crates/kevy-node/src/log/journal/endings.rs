@@ -6,7 +6,6 @@ use crate::log::manifest::Manifest;
 use crate::log::operation::{DiskFault, DiskResult, DiskTask};
 use crate::log::writer::RETRY_AFTER;
 use kevy_proto::time::Instant;
-use std::sync::Arc;
 
 impl Journal {
     /// An operation has ended.
@@ -74,7 +73,7 @@ impl Journal {
         }
         self.chore_retry_at = None;
         match std::mem::replace(&mut self.chore, Chore::None) {
-            Chore::None | Chore::Drain => JournalNews::Nothing,
+            Chore::None | Chore::Drain | Chore::Checkpoint(_) => JournalNews::Nothing,
             Chore::Header => {
                 self.chore = Chore::HeaderSync;
                 JournalNews::Nothing
@@ -115,8 +114,9 @@ impl Journal {
         let snapshot = old
             .snapshot
             .map(|old| files.snapshot(manifest.shard, old.number));
-        self.unneeded
-            .extend(segments.chain(snapshot).map(Arc::from));
+        segments
+            .chain(snapshot)
+            .for_each(|file| self.remove_unless_pinned(file));
         JournalNews::SnapshotAdopted
     }
 
