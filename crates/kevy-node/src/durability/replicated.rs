@@ -2,7 +2,7 @@
 //!
 //! A write is refused while there are too few good replicas. One that was carried out and does not get to enough of them in
 //! `min_replicas_max_lag_ms` is neither acknowledged nor refused: whoever waits for it is disconnected, as nobody knows what
-//! will become of it.
+//! will become of it. Where failovers promise to lose nothing, such an *abandoned* write is not shown before a majority has it.
 
 use crate::replication::Role;
 use crate::settings::AppendFsync;
@@ -18,6 +18,8 @@ pub(super) struct Replicated {
     waiting: VecDeque<Waiting>,
     /// Where the log ended behind the last that is.
     up_to: u64,
+    /// How many of the first of `waiting` are abandoned.
+    abandoned: usize,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -28,9 +30,20 @@ struct Waiting {
 }
 
 impl Replicated {
-    /// The position of the log that replies have to wait for, if they have to.
-    pub(super) fn awaited(&self) -> Option<u64> {
-        self.waiting.back().map(|waiting| waiting.end)
+    /// Since when the oldest write has waited that may still be acknowledged.
+    fn oldest(&self) -> Option<Instant> {
+        Some(self.waiting.get(self.abandoned)?.since)
+    }
+
+    pub(super) fn has_abandoned(&self) -> bool {
+        self.abandoned > 0
+    }
+
+    /// No failover can undo the entries up to `offset`.
+    fn show_abandoned(&mut self, offset: u64) {
+        if let Some(last) = self.abandoned.checked_sub(1) {
+            self.settle(offset, self.waiting[last].end);
+        }
     }
 
     /// Up to where what is logged is on enough replicas.
@@ -43,8 +56,9 @@ impl Replicated {
     }
 
     fn note(&mut self, waiting: Waiting, is_new_turn: bool) {
+        let may_join = !is_new_turn && self.oldest().is_some();
         match self.waiting.back_mut() {
-            Some(last) if !is_new_turn => (last.end, last.offset) = (waiting.end, waiting.offset),
+            Some(last) if may_join => (last.end, last.offset) = (waiting.end, waiting.offset),
             Some(_) | None => self.waiting.push_back(waiting),
         }
     }
@@ -56,6 +70,7 @@ impl Replicated {
             .pop_front_if(|waiting| waiting.offset <= offset && waiting.end <= end)
         {
             self.up_to = settled.end;
+            self.abandoned = self.abandoned.saturating_sub(1);
         }
     }
 }
@@ -108,10 +123,22 @@ impl Shard {
             _ => replication.source.acknowledged_offset(wanted, durably),
         };
         replicated.settle(offset, synced);
-        let oldest = replicated.waiting.front().map(|waiting| waiting.since);
-
-        if oldest.is_some_and(|since| since + self.max_lag() <= self.now.monotonic) {
-            self.give_up_on_replicas();
+        if replicated.has_abandoned() {
+            let peers = self.settings.cluster.peers.as_deref();
+            let half = peers.map_or(0, |peers| peers.split(',').count() / 2);
+            let needed = if self.part.is_some() && wanted >= half {
+                half
+            } else {
+                0
+            };
+            replicated.show_abandoned(replication.source.acknowledged_offset(needed, durably));
+        }
+        if replicated
+            .oldest()
+            .is_some_and(|since| since + self.max_lag() <= self.now.monotonic)
+        {
+            self.abandon_unreplicated();
+            self.note_replicated();
         }
     }
 
@@ -122,30 +149,36 @@ impl Shard {
     /// When [`Shard::note_replicated`] is due.
     pub(crate) fn replicated_deadline(&self) -> Option<Instant> {
         let replicated = self.durability.as_ref()?.replicated.as_ref()?;
-        let oldest = replicated.waiting.front()?;
-        Some(oldest.since + self.max_lag())
+        Some(replicated.oldest()? + self.max_lag())
+    }
+
+    /// This node has lost its right to write: nothing waits for replicas any more.
+    pub(crate) fn give_up_on_replicas(&mut self) {
+        self.abandon_unreplicated();
+        if let Some(durability) = &mut self.durability
+            && let Some(replicated) = &mut durability.replicated
+        {
+            replicated.show_abandoned(u64::MAX);
+        }
+        self.advance_watermark();
     }
 
     /// What waits will not be acknowledged: whoever waits for it is disconnected.
-    pub(crate) fn give_up_on_replicas(&mut self) {
+    fn abandon_unreplicated(&mut self) {
         let sequence = self.own_store().log.sequence();
         let replicated = self
             .durability
             .as_mut()
             .and_then(|durability| durability.replicated.as_mut());
-        let Some((end, replicated)) =
-            replicated.and_then(|replicated| Some((replicated.awaited()?, replicated)))
-        else {
+        let Some(replicated) = replicated.filter(|replicated| replicated.oldest().is_some()) else {
             return;
         };
-        replicated.waiting.clear();
-        replicated.up_to = end;
+        replicated.abandoned = replicated.waiting.len();
         tracing::warn!(
             shard = self.id.0,
             "writes could not be acknowledged in time, without enough replicas or without a lease: clients that wait for that are disconnected"
         );
         let waiting = self.shared.status(self.id).watermark.give_up(sequence);
         self.wake_gates(waiting);
-        self.advance_watermark();
     }
 }

@@ -1,6 +1,6 @@
 //! From a store's log buffer into the log, and on until it is *stable*: no crash can undo it (decision 0008).
 
-use super::{Durability, UNSYNCED_PARTS};
+use super::{Durability, Replicated, UNSYNCED_PARTS};
 use crate::exec::{Mutation, key_of};
 use crate::message::Message;
 use crate::settings::AppendFsync;
@@ -155,6 +155,11 @@ impl Durability {
                 .ages
                 .front()
                 .is_some_and(|(since, _)| *since + POWER_LOSS_WINDOW <= now)
+    }
+
+    /// What is logged next concerns every key.
+    pub(crate) fn note_all_keys(&mut self) {
+        self.unsettled.new_keys.is_all = true;
     }
 
     /// Notes the keys of effects that are logged without the log buffer.
@@ -411,6 +416,10 @@ impl Shard {
         if durability.is_sync_overdue(self.now.monotonic) {
             settled = settled.min(durability.stable());
         }
+        let has_abandoned = durability
+            .replicated
+            .as_ref()
+            .is_some_and(Replicated::has_abandoned);
         let unsettled = &mut durability.unsettled;
         while let Some((_, changed)) = unsettled.keys.pop_front_if(|(end, _)| *end <= settled) {
             unsettled.spare = changed.unread;
@@ -422,7 +431,7 @@ impl Shard {
             let waiting = self.shared.status(self.id).watermark.settle(sequence);
             self.wake_gates(waiting);
         }
-        if self.log_fault().is_some() || self.admission_elsewhere().has_log_fault {
+        if has_abandoned || self.log_fault().is_some() || self.admission_elsewhere().has_log_fault {
             self.tell_unstable_keys();
         }
     }
@@ -432,7 +441,7 @@ impl Shard {
         shards.into_iter().for_each(|shard| self.wake(shard));
     }
 
-    /// A log fails, so the watermark may stand for long: lets reads of the keys that are not concerned go on.
+    /// A log fails or replicas are missing, so the watermark may stand for long: lets reads of the keys that are not concerned go on.
     fn tell_unstable_keys(&mut self) {
         self.own_store();
         let Some(durability) = self.durability.as_mut() else {

@@ -255,7 +255,9 @@ impl Shard {
             return self.reply_error(session, &self.redirection(session, args));
         }
         if (self.may_refuse() || self.is_out_of_memory())
-            && let Some(error) = self.refusal_on_keys(command)
+            && let Some(error) = self
+                .refusal_on_keys(command)
+                .or_else(|| self.refusal_of_abandoned(command, args))
         {
             return self.refuse(session, Some(self.stopwatch.current), &error);
         }

@@ -3,9 +3,14 @@
 use crate::shard::Shard;
 use crate::store::{Dependencies, Latches, Store};
 use kevy_engine::Command;
+use kevy_proto::command::Flags;
 use kevy_proto::ids::ShardId;
-use kevy_proto::resp::Args;
+use kevy_proto::resp::{Args, ErrorReply};
 use std::sync::atomic::Ordering;
+
+const UNREPLICATED: ErrorReply = ErrorReply::text(
+    "NOREPLICAS The last write to these keys has not reached a majority; try again later.",
+);
 
 /// What is known of the unit at work.
 #[derive(Debug, Default)]
@@ -220,6 +225,34 @@ impl Shard {
         if self.durability.is_some() && !self.reads_stable_keys(id, command, args) {
             self.depend_on(id);
         }
+    }
+
+    /// Refuses the planned read if it would show a write that a failover may still undo.
+    pub(super) fn refusal_of_abandoned(
+        &mut self,
+        command: &Command,
+        args: Args<'_>,
+    ) -> Option<ErrorReply> {
+        if !self.elects() || command.flags.contains(Flags::LOADING) {
+            return None;
+        }
+        let reaches_all = self.latches.held().is_empty() && command.flags.contains(Flags::READONLY);
+        let count = if reaches_all {
+            usize::from(self.shards())
+        } else {
+            self.latches.held().len()
+        };
+        (0..count)
+            .any(|at| {
+                let id = if reaches_all {
+                    ShardId(at as u16)
+                } else {
+                    self.latches.held()[at]
+                };
+                self.shared.status(id).watermark.hides_abandoned()
+                    && !self.reads_stable_keys(id, command, args)
+            })
+            .then_some(UNREPLICATED)
     }
 
     fn reads_stable_keys(&mut self, id: ShardId, command: &Command, args: Args<'_>) -> bool {

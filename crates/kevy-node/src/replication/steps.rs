@@ -228,6 +228,10 @@ impl Shard {
     /// Writes the first entry of an epoch, which changes nothing. By it all shards of a replica enter the epoch at once; and replies
     /// wait for it as for any write, so nobody reads what was inherited before enough replicas have it (decision 0017).
     fn open_epoch(&mut self, opening: &Commit) {
+        self.own_store();
+        if let Some(durability) = &mut self.durability {
+            durability.note_all_keys();
+        }
         self.log_commit(opening, &Requests::none());
         self.tell_election_position();
     }

@@ -26,6 +26,11 @@ impl Watermark {
         sequence <= self.given_up.load(Ordering::Acquire)
     }
 
+    /// Whether a commit that was given up must not be shown yet.
+    pub(crate) fn hides_abandoned(&self) -> bool {
+        !self.is_settled(self.given_up.load(Ordering::Acquire))
+    }
+
     /// As [`Watermark::is_settled`]. If the answer is no, `shard` is woken when the watermark moves.
     pub(crate) fn poll(&self, sequence: u64, shard: ShardId) -> bool {
         if self.is_settled(sequence) {
