@@ -203,8 +203,7 @@ impl Source {
     fn attach(&mut self, link: LinkId, handshake: &Handshake, continues: bool, now: Instant) {
         let slot = self.slots.entry(handshake.id.clone()).or_default();
         let before = slot.link.filter(|before| *before != link);
-        // What it has applied counts only if it is of this history.
-        slot.attach(link, continues.then_some(handshake.from), handshake.port);
+        slot.attach(link, continues, handshake.port);
         if let Some(before) = before {
             self.close(before, CloseReason::Replaced);
         }

@@ -50,14 +50,12 @@ pub struct ReplicaStatus {
 }
 
 impl Slot {
-    pub(super) fn attach(&mut self, link: LinkId, continues_at: Option<u64>, port: Option<u16>) {
-        let (full_syncs, partial_syncs) = match continues_at {
-            Some(_) => (self.full_syncs, self.partial_syncs + 1),
-            None => (self.full_syncs + 1, self.partial_syncs),
-        };
+    /// The offset in a handshake acknowledges nothing: a hidden replica has entries that it may not vouch for.
+    pub(super) fn attach(&mut self, link: LinkId, continues: bool, port: Option<u16>) {
+        let full_syncs = self.full_syncs + u64::from(!continues);
+        let partial_syncs = self.partial_syncs + u64::from(continues);
         *self = Self {
             link: Some(link),
-            acked: continues_at.unwrap_or(0),
             port,
             full_syncs,
             partial_syncs,

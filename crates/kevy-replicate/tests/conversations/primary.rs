@@ -87,6 +87,7 @@ fn bug_29_whoever_claims_nothing_gets_what_was_there_before_the_history() {
 fn bug_33_what_was_sent_is_not_what_was_applied() {
     let mut source = source(1 << 20, 10);
     greet(&mut source, 1, &at(A, 1, 4));
+    ack(&mut source, 1, 4, NOW);
     assert_eq!(
         (source.acknowledged_by(4), source.acknowledged_by(5)),
         (1, 0)
@@ -98,6 +99,7 @@ fn bug_33_what_was_sent_is_not_what_was_applied() {
     );
     // It comes again, and has less than it said: it had lost it in a crash.
     greet(&mut source, 2, &at(A, 1, 6));
+    ack(&mut source, 2, 6, NOW);
     assert_eq!(
         (source.acknowledged_by(6), source.acknowledged_by(7)),
         (1, 0)
@@ -159,6 +161,22 @@ fn bug_33_a_replica_that_acknowledges_what_it_was_never_sent_is_cut_off() {
     let (link, reason) = (LinkId(1), CloseReason::FalseAcknowledgement);
     assert!(events(&mut source).contains(&SourceEvent::Close { link, reason }));
     assert_eq!(source.acknowledged_by(1), 0);
+}
+
+#[test]
+fn a_replica_that_withholds_acknowledgements_does_not_count_by_its_handshake() {
+    let mut source = source(1 << 20, 10);
+    let mut sink = crate::streaming(10);
+    sink.withhold_acks(true);
+    greet(&mut source, 1, &at(A, 1, 10));
+    assert_eq!(source.acknowledged_offset(1, false), 0);
+    sink.handle_timeout(seconds(2));
+    source.handle_bytes(LinkId(1), &sink.poll_transmit().expect("an ack"), NOW);
+    assert_eq!(source.acknowledged_by(10), 0);
+    assert_eq!(source.good_replicas(NOW, Duration::from_secs(10)), 0);
+    sink.withhold_acks(false);
+    source.handle_bytes(LinkId(1), &sink.poll_transmit().expect("an ack"), NOW);
+    assert_eq!(source.acknowledged_offset(1, false), 10);
 }
 
 #[test]
