@@ -191,7 +191,7 @@ impl Arguments {
 
     /// The situations that many seeds must have met and did not. Only kinds count that had enough seeds of their own.
     fn missing(&self, marks: &Marks) -> Vec<Mark> {
-        if self.workload.is_some() {
+        if self.workload.is_some() || self.aim.is_some() {
             return Vec::new();
         }
         let kinds = Kind::ALL.iter();

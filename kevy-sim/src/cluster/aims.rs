@@ -9,9 +9,6 @@ use crate::world::World;
 use kevy_proto::ids::ShardId;
 use std::time::Duration;
 
-/// `min_replicas_max_lag_ms` under [`Aim::Abandoned`].
-pub(super) const ABANDON_AFTER: Duration = Duration::from_secs(2);
-
 /// What the troubles of one simulation aim at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Aim {
@@ -104,7 +101,7 @@ impl Aim {
 
     /// Sets the load and the backlog without which the situation hardly arises.
     pub(super) fn prepare(self, options: &mut ClusterOptions) {
-        if matches!(self, Self::MidSync | Self::MidCatchUp | Self::Abandoned) {
+        if matches!(self, Self::MidSync | Self::MidCatchUp) {
             options.pause_max = Duration::from_millis(200);
         }
         if self == Self::MidSync {
@@ -271,22 +268,6 @@ impl Troubles {
             let back_soon = self.millis(300);
             self.remedies.push((when, Remedy::Crash(member, back_soon)));
         }
-    }
-
-    /// The primary keeps its lease and streams to nobody until it has given up on the writes under way. Then it crashes.
-    fn starve(&mut self, sim: &World, primary: usize) {
-        self.record(sim, "all streams closed, then crash", primary, "");
-        let shards = self.play.context.options.shards;
-        let streams = |replica| (0..shards).map(move |shard| (replica, ShardId(shard)));
-        self.closed = self
-            .others_of(primary)
-            .into_iter()
-            .flat_map(streams)
-            .collect();
-        self.closed_until = sim.elapsed() + ABANDON_AFTER * 2;
-        self.next_at = self.next_at.max(self.closed_until);
-        let crash = Remedy::Crash(primary, self.down_afters(3.0));
-        self.remedies.push((self.closed_until, crash));
     }
 
     pub(super) fn others_of(&self, member: usize) -> Vec<usize> {

@@ -7,12 +7,12 @@
 //! and not only at the end. Keys that clients share (`r0`, ...) and groups of keys over several shards (`g0:a`, ...) become a
 //! history, see `check.rs`. In between they move money (`bank.rs`), take jobs (`queue.rs`) and let keys expire (`expiry.rs`).
 
-use super::{Play, bank, expiry, queue};
+use super::{Play, abandoned, bank, expiry, queue};
 use crate::checks::Violation;
 use crate::marks::Mark;
 use crate::members::{AWAY, Scene, name_of};
 use crate::reply::{Reply, Request, elements, number, request};
-use crate::world::{simulated_time, sleep};
+use crate::world::{simulated_time, sleep, spawn};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -127,7 +127,7 @@ impl Visitor {
 
     /// Does something that becomes part of the shared history: `request`, if need be by way of other requests, of which the
     /// last reply tells how it ended.
-    async fn share(&mut self, request: Request, by: Option<Vec<Request>>) {
+    pub(super) async fn share(&mut self, request: Request, by: Option<Vec<Request>>) {
         let play = Rc::clone(&self.play);
         let is_read = matches!(&request[0][..], b"GET" | b"MGET");
         let requests = by.unwrap_or_else(|| vec![request.clone()]);
@@ -210,11 +210,14 @@ async fn read_group(visitor: &mut Visitor, group: &str) {
     }
 }
 
-/// Hands the primary over, when it is asked to.
+/// Hands the primary over or starts a probe, when it is asked to.
 pub(super) async fn administrate(play: Rc<Play>, number: u32) {
     let mut visitor = Visitor::new(&play, number);
     while !play.over.get() {
         play.administrator.rung().await;
+        if play.wants_probe.take() {
+            spawn(abandoned::probe(Rc::clone(&play)));
+        }
         let (Some(target), Some(primary)) = (play.handover.take(), play.observer.primary()) else {
             continue;
         };

@@ -8,6 +8,7 @@
 //! 3   clients end; all members must come to be the same, with all that was acknowledged
 //! ```
 
+mod abandoned;
 mod aims;
 mod audit;
 mod bank;
@@ -87,7 +88,9 @@ pub(crate) struct Play {
     violations: RefCell<Vec<Violation>>,
     /// Whom the administrator is to make primary.
     handover: Cell<Option<usize>>,
-    /// Rung when there is one, or clients are to end.
+    /// The administrator is to start an [`abandoned::probe`].
+    wants_probe: Cell<bool>,
+    /// Rung when the administrator has work, or clients are to end.
     administrator: Bell,
     /// Clients are to end.
     over: Cell<bool>,
@@ -237,6 +240,7 @@ fn set(options: Options, run: &Run) -> Stage<Play> {
         values: Cell::new(0),
         violations: RefCell::default(),
         handover: Cell::new(None),
+        wants_probe: Cell::new(false),
         administrator: Bell::default(),
         over: Cell::new(false),
         finished: Cell::new(0),
@@ -379,7 +383,7 @@ fn settings(number: usize, options: &Options) -> Settings {
         settings.replication.min_replicas_to_write = cluster.min_replicas;
         settings.replication.replication_buffer_size = cluster.buffer_bytes;
         if cluster.aim == Aim::Abandoned {
-            settings.replication.min_replicas_max_lag_ms = aims::ABANDON_AFTER.as_millis() as u64;
+            settings.replication.min_replicas_max_lag_ms = abandoned::MAX_LAG.as_millis() as u64;
         }
     }
     settings

@@ -33,6 +33,8 @@ pub(crate) enum Remedy {
     Terminate(usize, Duration),
     /// A member has so many threads from its next start on.
     Resize(usize, u16),
+    /// The streams in [`Troubles::closed`] are closed until then.
+    CloseStreams(Duration),
 }
 
 /// Which other members: one bit each.
@@ -183,6 +185,7 @@ impl<P: Scene> Troubles<P> {
             Remedy::Break(member, others) => self.cut(sim, member, others, 0),
             Remedy::Terminate(member, down_for) => self.terminate(sim, member, down_for),
             Remedy::Resize(member, threads) => self.resize(sim, member, threads),
+            Remedy::CloseStreams(until) => self.closed_until = until,
             Remedy::Stop(member) => self.stop_for_some_time(sim, member),
         }
     }
