@@ -41,6 +41,8 @@ struct Seen {
     staged: BTreeSet<MoveId>,
     /// Moves of which the source has remembered that the scope is given away.
     committed: BTreeSet<MoveId>,
+    /// Moves whose keys the target has begun to put in place.
+    applied: BTreeSet<MoveId>,
     /// By scope: how often a fallback that had not received everything has accepted writes.
     lineages: Vec<u64>,
     moments: Vec<Moment>,
@@ -177,6 +179,9 @@ impl Observer {
             Effect::Closed { scope } => {
                 self.seen.borrow_mut().stands[member][scope.index()].is_open = false;
             }
+            Effect::ApplyStage { id, .. } => {
+                self.seen.borrow_mut().applied.insert(*id);
+            }
             Effect::MoveEnded { report } => self.end_move(member, report),
             Effect::Report(Report::GaveBack { .. }) => self.marks.meet(Mark::WriterReturned),
             Effect::Report(_) => {}
@@ -285,7 +290,9 @@ impl Observer {
         else {
             return;
         };
-        let is_taken = record.data >= Some(staged.term);
+        // A fallback that has taken over meanwhile has newer data of its own.
+        let had_newer = before.data > Some(staged.term) && !seen.applied.contains(&staged.id);
+        let is_taken = record.data >= Some(staged.term) && !had_newer;
         let is_committed = seen.committed.contains(&staged.id);
         drop(seen);
         if is_taken != is_committed {

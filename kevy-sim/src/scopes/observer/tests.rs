@@ -104,3 +104,18 @@ fn a_fallback_that_writes_begins_anew() {
     record(&observer, 1, |record| record.data = Some(Term(1)));
     assert_eq!(observer.lineage(0), 1);
 }
+
+#[test]
+fn a_target_with_newer_data_may_drop_an_uncommitted_stage_but_not_apply_it() {
+    for (applies, found) in [(false, None), (true, Some("ingest_all_or_nothing"))] {
+        let observer = observer();
+        record(&observer, 1, |record| record.data = Some(Term(1)));
+        record(&observer, 1, stage);
+        if applies {
+            let scope = observer.table.find(b"a:").unwrap();
+            observer.see_effect(1, &Effect::ApplyStage { id: MOVE, scope });
+        }
+        record(&observer, 1, |record| record.staged = None);
+        assert_eq!(check_name(&observer), found);
+    }
+}
