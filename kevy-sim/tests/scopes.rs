@@ -2,13 +2,16 @@
 //!
 //! `KEVY_SIM_SEEDS` says how many seeds there are.
 
+mod mutants;
 mod seeds;
 
-use kevy_scope::Mutation;
 use kevy_sim::marks::Mark;
-use kevy_sim::scopes::name_of_mutation;
-use kevy_sim::simulation::{Run, simulate};
+use kevy_sim::scopes::MUTATIONS;
+use kevy_sim::simulation::Run;
 use kevy_sim::swarm::Options;
+
+/// The default sweep, which has to catch every mutant.
+const SEEDS: u64 = 500;
 
 fn scopes(seed: u64) -> Options {
     Options::from_seed(seed, None).with_scopes()
@@ -16,7 +19,7 @@ fn scopes(seed: u64) -> Options {
 
 #[test]
 fn one_writer_at_a_time_and_moves_lose_nothing() {
-    seeds::hold(scopes, 60, Mark::SCOPED);
+    seeds::hold(scopes, SEEDS, Mark::SCOPED);
 }
 
 #[test]
@@ -24,33 +27,14 @@ fn a_seed_gives_the_same_trace_every_time() {
     seeds::repeat(scopes);
 }
 
-/// By mutation: the first seed at which it is found (docs/SIMULATION.md).
-const FOUND: [(Mutation, u64); 10] = [
-    (Mutation::SkipLease, 10),
-    (Mutation::LeaseFromArrival, 10),
-    (Mutation::ForgetDownAfter, 22),
-    (Mutation::ForgetGrant, 0),
-    (Mutation::ForgetFirstWrite, 4),
-    (Mutation::ForgetCommit, 0),
-    (Mutation::CommitBeforeOk, 0),
-    (Mutation::GiveAfterWrites, 83),
-    (Mutation::ApplyWhenSealed, 0),
-    (Mutation::TrustOldWords, 0),
-];
-/// What changes when things happen moves a mutation to another seed, which is not far away.
-const SEEDS_A_MUTATION: u64 = 100;
-
 #[test]
 fn scopes_that_do_wrong_are_found() {
-    for (scope_mutation, first) in FOUND {
+    let mutants = MUTATIONS.map(|(scope_mutation, name)| {
         let run = Run {
             scope_mutation,
             ..Run::default()
         };
-        let found = (first..first + SEEDS_A_MUTATION)
-            .find_map(|seed| Some((seed, simulate(scopes(seed), &run).violation?)));
-        let name = name_of_mutation(scope_mutation);
-        let (seed, violation) = found.expect(name);
-        println!("{name}: seed {seed}, {violation}");
-    }
+        (name, run)
+    });
+    mutants::catch(scopes, SEEDS, &mutants);
 }

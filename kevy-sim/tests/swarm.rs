@@ -2,15 +2,25 @@
 //!
 //! `KEVY_SIM_SEEDS` says how many seeds each workload gets (200 for atomicity, a part of that for the others).
 
+use kevy_node::settings::AppendFsync;
 use kevy_sim::marks::{Mark, Marks};
 use kevy_sim::simulation::{Report, Run, simulate};
 use kevy_sim::swarm::{Options, replay_command};
 use kevy_sim::turmoil_host::Sabotage;
 use kevy_sim::workloads::Workload;
+use std::time::Duration;
+
+const SEEDS: u64 = 200;
+/// A node with a disk gets so many times as many.
+const DISK_FACTOR: u64 = 5;
+
+fn on_disk(seed: u64) -> Options {
+    Options::from_seed(seed, None).with_disk()
+}
 
 fn seeds() -> u64 {
     let asked = std::env::var("KEVY_SIM_SEEDS");
-    asked.map_or(200, |text| {
+    asked.map_or(SEEDS, |text| {
         text.parse().expect("KEVY_SIM_SEEDS is a number")
     })
 }
@@ -48,8 +58,22 @@ fn groups_of_keys_change_as_one() {
 /// Nothing that was acknowledged is lost, no transaction is there in part, and no crash keeps a node from starting.
 #[test]
 fn crashes_lose_nothing_that_was_acknowledged() {
-    swarm_of(seeds() * 2, Mark::ON_DISK, |seed| {
-        Options::from_seed(seed, None).with_disk()
+    swarm_of(seeds() * DISK_FACTOR, Mark::ON_DISK, on_disk);
+}
+
+/// The log of the source's shard fails, that of the destination's does not, and the node crashes before the retry.
+#[test]
+fn a_copy_does_not_survive_a_crash_without_its_source() {
+    swarm_of(seeds() * 2, &[Mark::DiskFailed, Mark::Crashed], |seed| {
+        let mut options = Options::from_seed(seed, Some(Workload::Moves)).with_disk();
+        (options.shards, options.accept_shards, options.clients) = (2, 2, 12);
+        options.chunk_bytes = 1 << 16;
+        let disk = options.disk.as_mut().expect("a disk");
+        disk.appendfsync = AppendFsync::Always;
+        disk.faults.error_permille = 30;
+        disk.faults.latency_max = Duration::from_millis(30);
+        (disk.crashes, disk.crash_after_max) = (20, Duration::from_millis(400));
+        options
     });
 }
 
@@ -126,7 +150,7 @@ fn keeping_the_text_changes_nothing() {
     assert_eq!(lines as u64, kept.events);
 }
 
-/// Which checks find what the mesh does wrong, over some seeds of a workload.
+/// Which checks find what the mesh does wrong, over the first seeds of the workload's default sweep.
 fn found_under(sabotage: Sabotage, workload: Workload) -> Vec<&'static str> {
     found_among(sabotage, 24, |seed| {
         Options::from_seed(seed, Some(workload))
@@ -156,7 +180,7 @@ fn the_checks_find_a_mesh_that_loses_replies() {
 fn the_checks_find_a_mesh_that_loses_releases() {
     // Only a replica claims stores.
     let found = found_among(Sabotage::LostReleases, 24, |seed| {
-        Options::from_seed(seed, Some(Workload::Pairs)).with_replication()
+        Options::from_seed(seed, None).with_replication()
     });
     assert!(found.contains(&"liveness"), "{found:?}");
 }
@@ -185,8 +209,12 @@ fn the_checks_find_entries_that_are_lost() {
 
 #[test]
 fn the_checks_find_what_is_kept_behind_an_unsettled_commit_group() {
-    let found = found_among(Sabotage::IgnoredLedger, 200, |seed| {
-        Options::from_seed(seed, Some(Workload::Transfers)).with_disk()
-    });
-    assert!(found.contains(&"constant sum"), "{found:?}");
+    let run = Run {
+        sabotage: Some(Sabotage::IgnoredLedger),
+        ..Run::default()
+    };
+    let fails = |seed, run: &Run| simulate(on_disk(seed), run).violation.is_some();
+    assert!(
+        (0..SEEDS * DISK_FACTOR).any(|seed| fails(seed, &run) && !fails(seed, &Run::default()))
+    );
 }
