@@ -9,6 +9,7 @@
 //! * [`contents`] fills a server with keys of every type and tells what it holds;
 //! * [`replicas`] starts primaries and replicas and compares them; [`load`] writes to them, [`proxy`] is a link that fails;
 //! * [`members`] starts members of a cluster that elects its primary, and writers that find it;
+//! * [`chaos`] injects random faults into such a cluster, and audits a load on it;
 //! * [`script`] reads the engine's conversations;
 //! * [`oracle`] makes, runs, compares and shrinks random command sequences;
 //! * [`tidy`] holds the rules of the repository as functions on text;
@@ -20,6 +21,7 @@
 )]
 
 pub mod binary;
+pub mod chaos;
 pub mod clients;
 pub mod connection;
 pub mod contents;

@@ -10,6 +10,7 @@ use crate::process::{self, Process, Signal};
 use crate::reply::Reply;
 use crate::server::{bare_kevy, wait_for_pong};
 use std::fs;
+use std::io::Write;
 use std::net::Ipv4Addr;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
@@ -156,6 +157,15 @@ impl Members {
         command.args(["--bind", "127.0.0.1"]);
         command.arg("--config").arg(path);
         command.arg("--dir").arg(directory).current_dir(directory);
+        if let Ok(last_run) = fs::read(directory.join(format!("member-{name}.stderr"))) {
+            let earlier = fs::File::options()
+                .create(true)
+                .append(true)
+                .open(directory.join("earlier-runs.stderr"));
+            earlier
+                .and_then(|mut file| file.write_all(&last_run))
+                .expect("the directory is writable");
+        }
         let process = Process::spawn(&format!("member-{name}"), command, directory);
         member.process = Some(process);
     }
@@ -204,6 +214,14 @@ impl Members {
     pub fn signal(&self, index: usize, signal: Signal) {
         let process = self.all[index].process.as_ref();
         process.expect("a running one").signal(signal);
+    }
+
+    /// Leaves the members' directories in place after the test, and says where.
+    pub fn keep_directories(&mut self) {
+        for member in &mut self.all {
+            member.directory.disable_cleanup(true);
+            eprintln!("kept {}", member.directory.path().display());
+        }
     }
 
     /// Where a member keeps its files.
@@ -267,6 +285,23 @@ impl Members {
         let mut client = self.connect(index);
         let written = process::poll(|| (client.run(line) == Reply::ok()).then_some(()));
         assert!(written.is_some(), "{line}: {}", self.words(index));
+    }
+
+    /// Repeats a write on whichever member is primary, until all others have acknowledged it.
+    pub fn write_everywhere(&self, line: &str) {
+        let (words, others): (Vec<_>, _) = (line.split(' ').collect(), self.count() - 1);
+        let written = process::poll(|| {
+            let mut client = self.connect(self.primary());
+            client
+                .try_ask(&words)
+                .ok()
+                .filter(|reply| *reply == Reply::ok())?;
+            let count = client
+                .try_ask(&["WAIT", &others.to_string(), "1000"])
+                .ok()?;
+            (count == Reply::Integer(others as i64)).then_some(())
+        });
+        assert!(written.is_some(), "{line} does not reach every member");
     }
 
     /// A field of `INFO replication` of a member, if it answers.

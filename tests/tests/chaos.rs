@@ -1,0 +1,85 @@
+//! Three real members under cross-shard load and random faults lose no acknowledged write, and recover by themselves.
+//!
+//! `KEVY_CHAOS_SECONDS` (60) sets for how long faults are injected. `KEVY_CHAOS_SEED` repeats the faults of a run, though not
+//! the timing of its processes.
+
+use fastrand::Rng;
+use kevy_tests::chaos::{Cluster, Workload, audit};
+use kevy_tests::members::Members;
+use kevy_tests::reply::Reply;
+use std::time::{Duration, Instant};
+
+/// After this long the data is audited and flushed, so that a long run stays small.
+const ROUND: Duration = Duration::from_mins(1);
+/// About 400 writes fit into the backlog.
+const REPLICATION: &str = "min_replicas_to_write = 1\nreplication_buffer_size = 100000\n";
+
+fn variable(name: &str) -> Option<u64> {
+    let text = std::env::var(name).ok()?;
+    Some(
+        text.parse()
+            .unwrap_or_else(|_| panic!("{name} must be a number, not {text:?}")),
+    )
+}
+
+/// Shows that a short absence overruns the backlog.
+fn force_a_full_sync(members: &mut Members, workload: &Workload) {
+    workload.await_more(100);
+    let primary = members.primary();
+    let full_syncs = |members: &Members| {
+        let stats = members.connect(primary).run("INFO stats").text();
+        stats
+            .lines()
+            .find(|line| line.starts_with("sync_full:"))
+            .map(str::to_owned)
+    };
+    let (follower, before) = ((primary + 1) % 3, full_syncs(members));
+    members.kill(follower);
+    workload.await_more(1500);
+    members.start_again(follower);
+    members.await_following(follower);
+    assert_ne!(full_syncs(members), before);
+}
+
+fn survives_chaos(persistence: &str) {
+    let seed = variable("KEVY_CHAOS_SEED").unwrap_or_else(|| fastrand::u64(..));
+    println!("KEVY_CHAOS_SEED={seed}");
+    let mut rng = Rng::with_seed(seed);
+    let mut cluster = Cluster::start(&format!("{REPLICATION}{persistence}"), rng.fork());
+    cluster.members.primary();
+    let end = Instant::now() + Duration::from_secs(variable("KEVY_CHAOS_SECONDS").unwrap_or(60));
+    for round in (0..).take_while(|round| *round == 0 || Instant::now() < end) {
+        let round_end = end.min(Instant::now() + ROUND);
+        let workload = Workload::start(&cluster.members.ports(), round, &mut rng);
+        if round == 0 {
+            force_a_full_sync(&mut cluster.members, &workload);
+        }
+        while Instant::now() < round_end {
+            cluster.disturb();
+            workload.await_more(rng.usize(20..600));
+        }
+        let acknowledged = workload.acknowledged();
+        let histories = workload.end();
+        let members = &cluster.members;
+        members.write_everywhere("SET audited 1");
+        members.await_same();
+        for index in 0..members.count() {
+            let mut connection = members.connect(index);
+            histories
+                .iter()
+                .for_each(|history| audit(&mut connection, history));
+        }
+        println!("round {round}: {acknowledged} acknowledged writes are on every member");
+        members.await_reply(members.primary(), "FLUSHALL", |reply| *reply == Reply::ok());
+    }
+}
+
+#[test]
+fn with_the_default_everysec() {
+    survives_chaos("");
+}
+
+#[test]
+fn with_always() {
+    survives_chaos("[persistence]\nappendfsync = \"always\"\n");
+}
