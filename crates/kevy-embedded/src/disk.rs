@@ -50,7 +50,7 @@ impl FileDisk {
     }
 
     fn do_act(&mut self, name: &str, action: DiskAction) -> io::Result<Bytes> {
-        let path = self.directory.join(name);
+        let path = || self.directory.join(name);
         match action {
             DiskAction::Write { offset, bytes } => {
                 self.opened(name)?.file.write_all_at(&bytes, offset)?;
@@ -61,24 +61,24 @@ impl FileDisk {
                 let mut file = File::create(&temporary)?;
                 file.write_all(&bytes)?;
                 file.sync_all()?;
-                fs::rename(temporary, path)?;
+                fs::rename(temporary, path())?;
                 self.sync_directory()?;
             }
             DiskAction::Cut { length } => {
-                let file = OpenOptions::new().write(true).open(path)?;
+                let file = OpenOptions::new().write(true).open(path())?;
                 file.set_len(length)?;
                 file.sync_all()?;
             }
-            DiskAction::Remove => match fs::remove_file(path) {
+            DiskAction::Remove => match fs::remove_file(path()) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 Ok(()) | Err(_) => {}
             },
             DiskAction::Rename { to } => {
-                fs::rename(path, self.directory.join(to))?;
+                fs::rename(path(), self.directory.join(to))?;
                 self.sync_directory()?;
             }
             DiskAction::Read { offset, length } => {
-                let mut file = File::open(path)?;
+                let mut file = File::open(path())?;
                 file.seek(SeekFrom::Start(offset))?;
                 let mut content = Vec::new();
                 file.take(length as u64).read_to_end(&mut content)?;

@@ -1,7 +1,6 @@
-//! Transactions over several shards, on their way to be durable on all of them, and the epochs that order them.
+//! Transactions over several shards, on their way to be durable on all of them.
 //!
-//! As in a server (docs/decisions/0008): what follows from something has no earlier epoch, here because an epoch is read under
-//! the locks of all shards that it concerns; a part says below which number all transactions are durable everywhere.
+//! As in a server (docs/decisions/0008), a part says below which number all transactions are durable everywhere.
 
 use std::collections::BTreeMap;
 
@@ -12,8 +11,6 @@ pub(crate) type Awaited = (usize, u64);
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
     next: u64,
-    /// Nothing from now on has an earlier epoch.
-    floor: u64,
     /// Transactions that are not known to be durable everywhere, with what they wait for: nothing yet while they are appended.
     open: BTreeMap<u64, Vec<Awaited>>,
 }
@@ -23,12 +20,11 @@ pub(super) struct Ledger {
 pub(super) struct Ticket {
     pub(super) sequence: u64,
     pub(super) settled_below: u64,
-    pub(super) epoch: u64,
 }
 
 impl Ledger {
-    /// Begins a transaction; the clock says `epoch`.
-    pub(super) fn begin(&mut self, epoch: u64, synced: impl Fn(usize) -> u64) -> Ticket {
+    /// Begins a transaction.
+    pub(super) fn begin(&mut self, synced: impl Fn(usize) -> u64) -> Ticket {
         self.retire(synced);
         let sequence = self.next;
         self.next += 1;
@@ -37,7 +33,6 @@ impl Ledger {
         Ticket {
             sequence,
             settled_below: earliest.unwrap_or(sequence),
-            epoch: epoch.max(self.floor),
         }
     }
 
@@ -46,11 +41,9 @@ impl Ledger {
         self.open.insert(sequence, awaited);
     }
 
-    /// A snapshot begins: whatever comes later has a later epoch. Gives below which number transactions have to be durable
-    /// everywhere before it may take the place of the log, and the epoch from now on.
-    pub(super) fn begin_snapshot(&mut self, epoch: u64) -> (u64, u64) {
-        self.floor = self.floor.max(epoch + 1);
-        (self.next, self.floor)
+    /// A snapshot that begins now may replace the log once all transactions below this number are durable everywhere.
+    pub(super) fn next_sequence(&self) -> u64 {
+        self.next
     }
 
     /// Whether all transactions below `sequence` are durable everywhere.
@@ -68,7 +61,11 @@ impl Ledger {
         let is_open = |awaited: &[Awaited]| {
             awaited.is_empty() || awaited.iter().any(|(shard, end)| synced(*shard) < *end)
         };
-        self.open.retain(|_, awaited| is_open(awaited));
+        while let Some(oldest) = self.open.first_entry()
+            && !is_open(oldest.get())
+        {
+            oldest.remove();
+        }
     }
 }
 
@@ -80,24 +77,18 @@ mod tests {
     fn transactions_are_settled_once_all_their_shards_are_durable() {
         let mut ledger = Ledger::default();
         let synced = |_| 10;
-        let first = ledger.begin(5, synced);
-        assert_eq!(
-            (first.sequence, first.settled_below, first.epoch),
-            (0, 0, 5)
-        );
+        let first = ledger.begin(synced);
+        assert_eq!((first.sequence, first.settled_below), (0, 0));
         assert!(!ledger.is_settled_below(1, synced));
         ledger.appended(0, vec![(0, 10), (1, 11)]);
-        let second = ledger.begin(5, synced);
+        let second = ledger.begin(synced);
         assert_eq!((second.sequence, second.settled_below), (1, 0));
         ledger.appended(1, vec![(0, 9)]);
-        assert_eq!(ledger.begin_snapshot(7), (2, 8));
+        assert_eq!(ledger.next_sequence(), 2);
         assert!(!ledger.is_settled_below(2, synced));
         assert!(ledger.is_settled_below(2, |_| 11));
-        let third = ledger.begin(5, synced);
-        assert_eq!(
-            (third.sequence, third.settled_below, third.epoch),
-            (2, 2, 8)
-        );
+        let third = ledger.begin(synced);
+        assert_eq!((third.sequence, third.settled_below), (2, 2));
         assert!(ledger.is_settled_below(2, synced));
         assert!(!ledger.is_settled_below(3, |_| u64::MAX));
     }

@@ -1,8 +1,8 @@
 //! What a store with files keeps on disk: the server's log and snapshots, one set for each shard.
 //!
 //! The machines are the server's (`kevy_node::log`); here is who asks them. What a command did is appended under its shard's
-//! lock. A thread for each shard ([`worker`]) does what the journal says and tells it how that ended; [`opening`] reads it all
-//! back. Locks are taken in this order: a shard's keys, its log, the ledger. A worker never waits for keys: whoever holds
+//! lock, and written there unless the call waits for a sync anyway. A thread for each shard ([`worker`]) does the rest; [`opening`] reads it all
+//! back. Locks are taken in this order: a shard's keys, `commit`, its log, the ledger. A worker never waits for keys: whoever holds
 //! them may wait for the worker.
 
 mod ledger;
@@ -16,7 +16,7 @@ pub(crate) use worker::start as start_worker;
 use crate::clock::Clock;
 use crate::config::AppendFsync;
 use crate::core::lock;
-use crate::disk::DirectoryLock;
+use crate::disk::{DirectoryLock, FileDisk};
 use crate::held::Held;
 use crate::{KevyError, KevyResult};
 use kevy_node::log::{Journal, SyncPolicy};
@@ -28,10 +28,8 @@ pub(crate) use ledger::Awaited;
 use ledger::Ledger;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Condvar, Mutex, PoisonError};
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
-/// How long an epoch is.
-const EPOCH_NANOS: u64 = 10_000_000;
 /// How many bytes a shard's log may hold back before who writes waits.
 const HELD_BYTES: u64 = 256 * 1024 * 1024;
 
@@ -42,9 +40,11 @@ pub(crate) struct Log {
     clock: Clock,
     shards: Box<[ShardLog]>,
     ledger: Mutex<Ledger>,
-    /// The ledger's floor.
-    epoch_floor: AtomicU64,
-    epoch_base: u64,
+    /// Held while the parts of a transaction are logged, so a kill can tear only the newest one.
+    commit: Mutex<()>,
+    /// The epoch of the last transaction whose parts are all logged. Recovery drops a torn transaction's epoch and all later
+    /// ones, so what other shards log meanwhile must have an earlier one.
+    epoch: AtomicU64,
     /// Who reads or writes waits until it is durable.
     pub(crate) is_always: bool,
     rewrite_percentage: u64,
@@ -69,6 +69,8 @@ pub(crate) struct ShardLog {
 #[derive(Debug)]
 struct State {
     journal: Journal,
+    /// For writes on the callers' threads.
+    disk: FileDisk,
     /// Until when the worker sleeps if nobody wakes it; `None`: it does not sleep.
     sleeps_until: Option<Instant>,
     /// The worker is to look again before it sleeps.
@@ -100,6 +102,8 @@ pub(crate) struct Gate {
     pub(crate) awaited: Vec<Awaited>,
     /// The locks stay until then: nobody is to see what a crash could still undo.
     pub(crate) is_isolated: bool,
+    /// Why the entry would not survive a kill of the process.
+    fault: Option<String>,
 }
 
 /// What the files are like.
@@ -145,14 +149,14 @@ impl Log {
         if writers.len() > 1 {
             self.append_parts(held, &writers, now, &mut gate);
         } else if !writers.is_empty() {
-            let epoch = self.epoch(now);
+            let epoch = self.epoch();
             for (index, shard) in held.shards() {
                 if !shard.effects.is_empty() {
                     let mut state = self.shards[index].lock();
                     let effects = shard.effects.iter();
                     let push = |out: &mut _| push_effects(out, effects);
                     state.journal.append(now.monotonic, epoch, push);
-                    self.shards[index].wake_if_due(&mut state);
+                    self.hand_to_kernel(index, state, &mut gate);
                 }
             }
         }
@@ -168,7 +172,9 @@ impl Log {
     /// Each writer's log gets its part. It counts if every part is there.
     fn append_parts(&self, held: &mut Held<'_>, writers: &[usize], now: Now, gate: &mut Gate) {
         let synced = |index: usize| self.shards[index].synced.load(Ordering::Acquire);
-        let ticket = lock(&self.ledger).begin(self.clock_epoch(now), synced);
+        let _commit = lock(&self.commit);
+        let epoch = self.epoch() + 1;
+        let ticket = lock(&self.ledger).begin(synced);
         let mut part = TransactionPart {
             id: TransactionId {
                 coordinator: ShardId(0),
@@ -176,7 +182,7 @@ impl Log {
             },
             settled_below: ticket.settled_below,
             participants: writers.iter().map(|index| ShardId(*index as u16)).collect(),
-            epoch: ticket.epoch,
+            epoch,
             is_isolated: self.is_always,
         };
         part.participants.sort_unstable();
@@ -189,12 +195,49 @@ impl Log {
             state.journal.note_part(&part);
             let effects = shard.effects.iter();
             let push = |out: &mut _| push_part(out, &part, effects);
-            state.journal.append(now.monotonic, ticket.epoch, push);
+            state.journal.append(now.monotonic, epoch, push);
             ends.push((index, state.journal.end()));
-            self.shards[index].wake_if_due(&mut state);
+            self.hand_to_kernel(index, state, gate);
         }
         lock(&self.ledger).appended(ticket.sequence, ends);
+        self.epoch.store(epoch, Ordering::Release);
         gate.is_isolated = self.is_always;
+    }
+
+    /// Writes what was appended to a shard's log. Under `always` the worker does, for all callers that share a sync.
+    fn hand_to_kernel(&self, index: usize, mut state: MutexGuard<'_, State>, gate: &mut Gate) {
+        let shard = &self.shards[index];
+        if self.is_always {
+            return shard.wake_if_due(&mut state);
+        }
+        let end = state.journal.end();
+        while state.journal.written() < end {
+            let now = self.clock.monotonic();
+            if let Some(fault) = state.journal.fault() {
+                shard.is_faulty.store(true, Ordering::Relaxed);
+                gate.fault = Some(fault.to_string());
+                break;
+            } else if let Some(write) = state.journal.poll_write(now) {
+                let result = state.disk.act(&write.file, write.action);
+                state.journal.handle_done(write.task, result, now);
+            } else if state.is_closed {
+                gate.fault = Some("the store was shut down".into());
+                break;
+            } else {
+                // The worker is writing, or begins a new segment.
+                shard.poke(&mut state);
+                state = shard
+                    .progress
+                    .wait(state)
+                    .unwrap_or_else(PoisonError::into_inner);
+            }
+        }
+        shard.wake_if_due(&mut state);
+        drop(state);
+        // The entry falls with an earlier transaction that another shard could not write.
+        if let Err(KevyError::NotDurable(fault)) = self.check() {
+            gate.fault = Some(fault);
+        }
     }
 
     fn wait_if_due(&self, index: usize, gate: &mut Gate) {
@@ -217,6 +260,9 @@ impl Log {
     /// # Errors
     /// [`KevyError::NotDurable`] if the disk fails meanwhile.
     pub(crate) fn wait(&self, gate: &Gate) -> KevyResult<()> {
+        if let Some(fault) = &gate.fault {
+            return Err(KevyError::NotDurable(fault.clone()));
+        }
         for (index, end) in &gate.awaited {
             let shard = &self.shards[*index];
             let mut state = shard.lock();
@@ -254,13 +300,8 @@ impl Log {
         }
     }
 
-    fn clock_epoch(&self, now: Now) -> u64 {
-        self.epoch_base + now.monotonic.nanos / EPOCH_NANOS
-    }
-
-    fn epoch(&self, now: Now) -> u64 {
-        let floor = self.epoch_floor.load(Ordering::Acquire);
-        self.clock_epoch(now).max(floor)
+    fn epoch(&self) -> u64 {
+        self.epoch.load(Ordering::Acquire)
     }
 
     // ---- what is asked for ---------------------------------------------------------------------------------------
@@ -360,11 +401,12 @@ impl Log {
 }
 
 impl ShardLog {
-    fn new(journal: Journal, libraries: Vec<RequestBuffer>) -> Self {
+    fn new(journal: Journal, disk: FileDisk, libraries: Vec<RequestBuffer>) -> Self {
         Self {
             synced: AtomicU64::new(journal.synced()),
             state: Mutex::new(State {
                 journal,
+                disk,
                 sleeps_until: None,
                 is_poked: false,
                 snapshots: Snapshots::default(),
@@ -377,7 +419,7 @@ impl ShardLog {
         }
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, State> {
         lock(&self.state)
     }
 

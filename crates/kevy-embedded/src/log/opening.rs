@@ -114,11 +114,13 @@ pub(crate) fn open(
             directory: directory.to_owned(),
             clock,
             shards: logs
-                .map(|(journal, libraries)| ShardLog::new(journal, libraries))
+                .map(|(journal, libraries)| {
+                    ShardLog::new(journal, FileDisk::new(directory), libraries)
+                })
                 .collect(),
             ledger: Mutex::default(),
-            epoch_floor: AtomicU64::new(0),
-            epoch_base,
+            commit: Mutex::default(),
+            epoch: AtomicU64::new(epoch_base),
             is_always: config.appendfsync == crate::AppendFsync::Always,
             rewrite_percentage: config.rewrite_percentage,
             rewrite_min_bytes: config.rewrite_min_bytes,

@@ -9,7 +9,6 @@ use kevy_engine::keyspace::SnapshotProgress;
 use kevy_node::log::JournalNews;
 use kevy_proto::log::push_earlier_runs_settled;
 use kevy_proto::resp::RequestBuffer;
-use kevy_proto::time::Now;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::thread::{Builder, JoinHandle};
@@ -158,7 +157,6 @@ impl Worker<'_> {
         let Some(mut keys) = self.core.try_lock_shard(self.index) else {
             return false;
         };
-        let now = self.log.clock.now();
         let mut state = self.shard.lock();
         if std::mem::take(&mut state.snapshots.abandons_walk) && keys.walk == Walk::File {
             keys.keyspace.abandon_snapshot();
@@ -171,7 +169,7 @@ impl Worker<'_> {
             && keys.walk == Walk::None
             && state.journal.may_begin_snapshot();
         if may_begin {
-            self.begin(&mut state, now);
+            self.begin(&mut state);
             keys.keyspace.begin_snapshot();
             keys.walk = Walk::File;
             drop((state, keys));
@@ -181,14 +179,9 @@ impl Worker<'_> {
         may_begin
     }
 
-    fn begin(&self, state: &mut State, now: Now) {
-        let (below, floor) = {
-            let mut ledger = crate::core::lock(&self.log.ledger);
-            let begun = ledger.begin_snapshot(self.log.clock_epoch(now));
-            self.log.epoch_floor.fetch_max(begun.1, Ordering::AcqRel);
-            begun
-        };
-        tracing::debug!(shard = self.index, below, floor, "A snapshot begins");
+    fn begin(&self, state: &mut State) {
+        let below = crate::core::lock(&self.log.ledger).next_sequence();
+        tracing::debug!(shard = self.index, below, "A snapshot begins");
         state.journal.begin_snapshot(None);
         let libraries = state.libraries.iter().map(RequestBuffer::args);
         state.journal.push_entries(libraries);
@@ -246,7 +239,7 @@ impl Worker<'_> {
             // A last frame that bears witness: everything before it was durable.
             state.is_closed = true;
             let now = self.log.clock.now();
-            let epoch = self.log.epoch(now);
+            let epoch = self.log.epoch();
             let push = push_earlier_runs_settled;
             state.journal.append(now.monotonic, epoch, push);
         }
