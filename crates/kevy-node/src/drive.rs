@@ -54,7 +54,7 @@ pub async fn drive<H: Host + 'static>(
         {
             on_open();
         }
-        if std::mem::take(&mut shard.has_aborted_shutdown) {
+        if std::mem::take(&mut shard.stop_flags.is_aborted) {
             host.borrow_mut().shutdown_aborted();
         }
         if shard.is_shutting_down() {
@@ -126,10 +126,10 @@ fn attend_to<H: Host>(
                 return Some(Event::Readable(slot));
             }
         }
-        Event::ShutdownRequested | Event::ShutdownForced => {
+        Event::ShutdownRequested => {
             shard.end_slow_scripts();
-            // What the script has half done must not reach a replica in a full sync.
-            return Some(Event::ShutdownForced);
+            shard.stop_flags.must_not_wait = true;
+            return Some(event);
         }
         Event::Writable(_) | Event::NotConnected { .. } | Event::Disk { .. } => return Some(event),
     }
@@ -265,8 +265,10 @@ impl Driver {
             Event::NotConnected { number, reason } => shard.handle_not_connected(number, &reason),
             Event::Readable(slot) => self.read(shard, host, slot),
             Event::Writable(slot) => send(shard, host, slot),
+            Event::ShutdownRequested if host.borrow().is_shutdown_forced() => {
+                shard.handle_shutdown();
+            }
             Event::ShutdownRequested => shard.request_shutdown(),
-            Event::ShutdownForced => shard.handle_shutdown(),
             Event::Disk { task, result } => {
                 self.operations -= 1;
                 shard.handle_disk(task, result);

@@ -113,8 +113,6 @@ pub enum Event {
     Writable(Slot),
     /// The process was asked to stop (SIGTERM, SIGINT).
     ShutdownRequested,
-    /// The process has to stop without waiting for replicas: another shard has ended.
-    ShutdownForced,
     /// An operation on a file has ended.
     Disk {
         /// What it was for.
@@ -196,6 +194,11 @@ pub trait Transport {
     /// How to make room for more clients, if the host has a limit. Asked once.
     fn client_fitter(&self) -> Option<FitClients> {
         None
+    }
+
+    /// Whether [`Event::ShutdownRequested`] must not wait for replicas, because another shard has ended.
+    fn is_shutdown_forced(&self) -> bool {
+        false
     }
 
     /// A client has aborted the shutdown: the next signal counts as the first. Said on shard 0.

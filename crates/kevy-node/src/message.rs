@@ -20,6 +20,7 @@ use std::sync::Arc;
 pub use crate::exec::Pipelines;
 #[doc(hidden)]
 pub use crate::retired::{Batch, Held, Hopped, Obstacle, Part, Partial, Restored};
+pub use crate::shard::control::Control;
 pub use crate::shared::Shared;
 
 /// A message between two shards.
@@ -74,6 +75,8 @@ pub enum Message {
     HowFar(ShardId, u64),
     /// So far.
     SoFar(u64, u64),
+    /// Something about a shutdown or a failover.
+    Control(Box<Control>),
     /// The process is to stop.
     ShutDown,
     /// The sender has no sessions left: it needs nobody any more.

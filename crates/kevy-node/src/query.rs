@@ -81,10 +81,6 @@ pub enum Query {
     },
     /// Become something to other nodes; shard 0 answers when it is done.
     ChangeRole(RoleWish),
-    /// Shut down once replicas have caught up.
-    Shutdown,
-    /// Give that up.
-    AbortShutdown,
     /// Do something about scopes; shard 0 answers when it is done.
     Scopes(ScopeRequest),
     /// Wait for replicas, until then at the latest; what has come of it.
@@ -343,9 +339,6 @@ impl Shard {
                 self.want_snapshot(kind, None);
                 Answer::Done
             }
-            Query::Shutdown | Query::AbortShutdown if self.id != ShardId(0) => Answer::Done,
-            Query::Shutdown => return self.depart(Some((from, id))),
-            Query::AbortShutdown => self.abort_departure(),
             Query::ChangeRole(wish) => return self.wish_for_role(from, id, &wish),
             Query::Scopes(request) => return self.request_of_scopes(from, id, request),
             Query::AwaitReplicas(question, until) => {

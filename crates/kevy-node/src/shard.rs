@@ -6,6 +6,7 @@
 //! The other files of this crate add to it: `exec` (requests of a session), `commands` (what a session or the control plane answers).
 
 mod config;
+pub(crate) mod control;
 mod cron;
 mod departure;
 mod dispatch;
@@ -132,8 +133,7 @@ pub struct Shard {
     expiry_backlog: Option<usize>,
     shutdown: Shutdown,
     departure: Option<departure::Departure>,
-    /// The host is still to be told of a `SHUTDOWN ABORT`.
-    pub(crate) has_aborted_shutdown: bool,
+    pub(crate) stop_flags: departure::StopFlags,
 }
 
 impl Shard {
@@ -190,7 +190,7 @@ impl Shard {
             expiry_backlog: None,
             shutdown: Shutdown::No,
             departure: None,
-            has_aborted_shutdown: false,
+            stop_flags: departure::StopFlags::default(),
             settings,
             config,
         };

@@ -299,6 +299,7 @@ pub fn kind(message: &Message) -> &'static str {
         Message::AskHowFar(_) => "ask-how-far",
         Message::HowFar(..) => "how-far",
         Message::SoFar(..) => "so-far",
+        Message::Control(_) => "control",
         Message::ShutDown => "shut-down",
         Message::Goodbye => "goodbye",
     }

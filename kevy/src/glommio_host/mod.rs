@@ -135,7 +135,7 @@ impl GlommioHost {
         }
         if !self.has_reported_stop && self.mesh.doorbell().stop_requested() {
             self.has_reported_stop = true;
-            events.push(Event::ShutdownForced);
+            events.push(Event::ShutdownRequested);
         }
         if self.mesh.doorbell().take_signal() {
             events.push(Event::ShutdownRequested);
@@ -317,6 +317,10 @@ impl Transport for GlommioHost {
             probe::fit_clients(server.maxclients, server.threads, settings.replicates())
                 .unwrap_or(0)
         })
+    }
+
+    fn is_shutdown_forced(&self) -> bool {
+        self.has_reported_stop
     }
 
     fn shutdown_aborted(&mut self) {

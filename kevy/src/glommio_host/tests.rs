@@ -100,7 +100,7 @@ impl Echo {
                     }
                     Event::Readable(slot) => self.read(&mut host, slot),
                     Event::Writable(slot) => self.send(&mut host, slot),
-                    Event::ShutdownRequested | Event::ShutdownForced => return,
+                    Event::ShutdownRequested => return,
                     Event::Disk { .. } | Event::NotConnected { .. } => {
                         unreachable!("nothing is written and no connection asked for here")
                     }

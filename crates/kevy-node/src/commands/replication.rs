@@ -1,8 +1,10 @@
 //! Commands about other nodes: roles, and waiting for replicas.
 
+mod roles;
+
 use super::{ALWAYS, Answered, NodeCommand, Outcome, ROW, integer, is};
 use crate::query::{Answer, Finish, Query};
-use crate::replication::{ReplicaQuestion, ReplicationReport, RoleWish, Standing, Token};
+use crate::replication::{ReplicaQuestion, ReplicationReport, Standing, Token};
 use crate::session::{Session, State};
 use crate::shard::Shard;
 use bytes::BytesMut;
@@ -10,6 +12,7 @@ use kevy_proto::command::Flags;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use kevy_proto::time::Instant;
 use kevy_replicate::ReplicaStatus;
+use roles::{fail_over, replica_of};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -101,9 +104,6 @@ const CHANGES: Flags = Flags::ADMIN
     .with(Flags::NOSCRIPT)
     .with(Flags::STALE)
     .with(Flags::NO_ASYNC_LOADING);
-
-/// How long a failover may take if it is not told.
-const DEFAULT_FAILOVER: Duration = Duration::from_secs(10);
 
 /// Reports of all shards, in the order of their numbers.
 pub(super) fn reports(answers: Vec<Answer>) -> Vec<ReplicationReport> {
@@ -198,99 +198,6 @@ fn worst_state(reports: &[ReplicationReport]) -> &'static str {
         Standing::Alone | Standing::Primary => None,
     });
     order[states.min().unwrap_or(0)]
-}
-
-// ---- changes of role -------------------------------------------------------------------------------------------------
-
-/// `REPLICAOF host port`, `REPLICAOF NO ONE`.
-fn replica_of(
-    shard: &mut Shard,
-    session: &mut Session,
-    args: Args<'_>,
-    _: &mut BytesMut,
-) -> Answered {
-    refuse_in_transaction(session)?;
-    if shard.settings.cluster.enabled && shard.replication.is_none() {
-        return Err(ErrorReply::text(
-            "ERR REPLICAOF not allowed in cluster mode.",
-        ));
-    }
-    if is(args.at(1), "no") && is(args.at(2), "one") {
-        return Ok(change_role(RoleWish::Lead));
-    }
-    let (host, port) = host_and_port(args.at(1), args.at(2))?;
-    Ok(change_role(RoleWish::Follow { host, port }))
-}
-
-/// `FAILOVER [[TO] host port] [TIMEOUT milliseconds]`, `FAILOVER ABORT`.
-fn fail_over(_: &mut Shard, session: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
-    refuse_in_transaction(session)?;
-    if args.len() == 2 && is(args.at(1), "abort") {
-        return Ok(change_role(RoleWish::Abort));
-    }
-    let words: Vec<&[u8]> = args.skip(1).iter().collect();
-    let (mut rest, mut target, mut timeout) = (&words[..], None, None);
-    while !rest.is_empty() {
-        rest = match rest {
-            [word, millis, rest @ ..] if is(word, "timeout") && timeout.is_none() => {
-                let millis = u64::try_from(integer(millis)?).ok().filter(|ms| *ms > 0);
-                let refusal = ErrorReply::text("ERR FAILOVER timeout must be greater than 0");
-                timeout = Some(Duration::from_millis(millis.ok_or(refusal)?));
-                rest
-            }
-            [word, rest @ ..] if is(word, "to") && rest.len() >= 2 && target.is_none() => {
-                target = Some(host_and_port(rest[0], rest[1])?);
-                &rest[2..]
-            }
-            [host, port, after @ ..] if rest.len() == words.len() && !is(host, "to") => {
-                target = Some(host_and_port(host, port)?);
-                after
-            }
-            _ => return Err(ErrorReply::Syntax),
-        };
-    }
-    let timeout = timeout.unwrap_or(DEFAULT_FAILOVER);
-    Ok(change_role(match target {
-        Some((host, port)) => RoleWish::FailOver {
-            host,
-            port,
-            timeout,
-        },
-        None => RoleWish::FailOverToAny { timeout },
-    }))
-}
-
-/// A change of role waits for transactions to end.
-fn refuse_in_transaction(session: &Session) -> Result<(), ErrorReply> {
-    if session.state == State::Blocked {
-        return Err(ErrorReply::text(
-            "ERR roles do not change within a transaction",
-        ));
-    }
-    Ok(())
-}
-
-fn host_and_port(host: &[u8], port: &[u8]) -> Result<(String, u16), ErrorReply> {
-    const INVALID: ErrorReply = ErrorReply::text("ERR Invalid master port");
-    let port = integer(port)?;
-    let port = u16::try_from(port).ok().filter(|port| *port > 0);
-    let host = String::from_utf8_lossy(host).into_owned();
-    let is_name = (1..=253).contains(&host.len()) && !host.contains(char::is_whitespace);
-    match port {
-        Some(port) if is_name => Ok((host, port)),
-        Some(_) | None => Err(INVALID),
-    }
-}
-
-fn change_role(wish: RoleWish) -> Outcome {
-    let finish =
-        Finish::new(
-            |_, _, answers, reply| match answers.into_iter().find_map(Answer::failure) {
-                Some(error) => reply.error(&error),
-                None => reply.ok(),
-            },
-        );
-    Outcome::Ask(Query::ChangeRole(wish), finish)
 }
 
 // ---- waiting ---------------------------------------------------------------------------------------------------------

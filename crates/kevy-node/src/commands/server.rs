@@ -3,10 +3,10 @@
 use super::{
     ADMIN, ALWAYS, Answered, NodeCommand, Outcome, REDIS_VERSION, ROW, help, info, integer, is,
 };
-use crate::query::{Answer, Finish, Query};
 use crate::scripting::busy_error;
 use crate::session::Session;
 use crate::shard::Shard;
+use crate::shard::control::ControlRequest;
 use bytes::BytesMut;
 use kevy_proto::command::Flags;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
@@ -138,7 +138,8 @@ fn shutdown(
                 if is_now {
                     return Err(ErrorReply::text("ERR No shutdown in progress."));
                 }
-                return Ok(ask_first_shard(Query::AbortShutdown, b"+OK\r\n"));
+                shard.request_control(session, ControlRequest::AbortShutdown, b"+OK\r\n");
+                return Ok(Outcome::Later);
             }
             _ => return Err(ErrorReply::Syntax),
         }
@@ -160,20 +161,11 @@ fn shutdown(
     }
     tracing::warn!(client = %session.id, "a client asked for SHUTDOWN");
     if !is_now {
-        return Ok(ask_first_shard(Query::Shutdown, b""));
+        shard.request_control(session, ControlRequest::Shutdown, b"");
+        return Ok(Outcome::Later);
     }
     shard.shut_all_down();
     Ok(Outcome::Silent)
-}
-
-fn ask_first_shard(query: Query, success: &'static [u8]) -> Outcome {
-    let finish = Finish::new(move |_, _, answers, reply| {
-        match answers.into_iter().find_map(Answer::failure) {
-            Some(error) => reply.error(&error),
-            None => reply.raw(success),
-        }
-    });
-    Outcome::Ask(query, finish)
 }
 
 fn swap_db(_: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {

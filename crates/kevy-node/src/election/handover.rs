@@ -1,6 +1,6 @@
 //! An elected primary hands its role to another member.
 
-use crate::replication::{NO_REPLICAS, RoleWish, ShardMessage};
+use crate::replication::{RoleWish, ShardMessage};
 use crate::shard::Shard;
 use kevy_elect::{HandoverRefused, Member};
 use kevy_proto::election::NodeId;
@@ -30,13 +30,12 @@ impl Shard {
         asker: (ShardId, TransactionId),
         wish: &RoleWish,
     ) {
-        let (address, timeout) = match wish {
+        let (host, port, timeout) = match wish {
             RoleWish::FailOver {
                 host,
                 port,
                 timeout,
-            } => (Some((host.as_str(), *port)), *timeout),
-            RoleWish::FailOverToAny { timeout } => (None, *timeout),
+            } => (host.as_str(), *port, *timeout),
             RoleWish::Abort => return self.take_handover_back(asker),
             RoleWish::Follow { .. } | RoleWish::Lead | RoleWish::Decided => {
                 return self.refuse_change(
@@ -52,15 +51,6 @@ impl Shard {
         if self.is_changing_role() {
             return self.refuse_change(asker, "ERR another change of role is under way");
         }
-        let Some(election) = self.elector().map(|elector| &elector.election) else {
-            return;
-        };
-        let Some((host, port)) = address else {
-            return match election.best_follower(|id| self.is_reachable(id)) {
-                Some(id) => self.begin_handover(Some(asker), id, timeout),
-                None => self.refuse_change(asker, NO_REPLICAS),
-            };
-        };
         let bare = |host| str::trim_matches(host, ['[', ']']);
         let listed = self
             .other_members()
@@ -116,18 +106,15 @@ impl Shard {
                 .is_some_and(|elector| elector.doing.is_some() || elector.is_handing_over)
     }
 
-    fn begin_handover(
-        &mut self,
-        asker: Option<(ShardId, TransactionId)>,
-        id: NodeId,
-        timeout: Duration,
-    ) {
-        let member = self.other_members().find(|member| member.id == id);
-        if let Some(address) =
-            member.map(|member| format!("{}:{}", member.host, member.client_port))
-        {
-            self.begin_to_give(asker, id, address, timeout);
-        }
+    fn client_address(&self, id: NodeId) -> Option<(String, u16)> {
+        let member = self.other_members().find(|member| member.id == id)?;
+        Some((member.host.clone(), member.client_port))
+    }
+
+    /// The address in `peers` of the best target for a `FAILOVER`.
+    pub(crate) fn best_member(&self) -> Option<(String, u16)> {
+        let election = &self.elector()?.election;
+        self.client_address(election.best_follower(|id| self.is_reachable(id))?)
     }
 
     /// Whether another member leads, or could be elected with this one's vote.
@@ -162,9 +149,10 @@ impl Shard {
         if !self.is_changing_role()
             && !self.is_replica()
             && let Some(id) = ready.into_iter().find(|id| self.is_reachable(id))
+            && let Some((host, port)) = self.client_address(id)
         {
             tracing::info!("Handing the primary role to {id} before the shutdown");
-            self.begin_handover(None, id, SUCCESSOR_TIMEOUT);
+            self.begin_to_give(None, id, format!("{host}:{port}"), SUCCESSOR_TIMEOUT);
         }
     }
 

@@ -9,6 +9,7 @@ use crate::observation::Observation;
 use crate::query::{Answer, Finish, Query};
 use crate::session::{Session, State};
 use crate::shard::Shard;
+use crate::shard::control::{ControlMessage, ControlRequest};
 use crate::stats::StoreFigures;
 use bytes::BytesMut;
 use kevy_proto::ids::{ConnectionId, ShardId, TransactionId};
@@ -23,9 +24,15 @@ pub(super) type Questions = BTreeMap<u64, Pending>;
 pub(super) struct Asking {
     /// The part of the reply between the previous question and this one.
     before: BytesMut,
-    query: Query,
+    question: Question,
     finish: Finish,
     version: RespVersion,
+}
+
+#[derive(Debug)]
+enum Question {
+    Query(Query),
+    Control(ControlRequest),
 }
 
 /// A reply that waits for answers.
@@ -49,9 +56,29 @@ impl Shard {
 
     /// Asks every shard `query`; `finish` makes the reply of the answers.
     pub(super) fn begin_asking(&mut self, session: &mut Session, query: Query, finish: Finish) {
+        self.begin_question(session, Question::Query(query), finish);
+    }
+
+    /// Lets the session wait for shard 0. Its reply is the error, or else `success`.
+    pub(crate) fn request_control(
+        &mut self,
+        session: &mut Session,
+        request: ControlRequest,
+        success: &'static [u8],
+    ) {
+        let finish = Finish::new(move |_, _, answers, reply| {
+            match answers.into_iter().find_map(Answer::failure) {
+                Some(error) => reply.error(&error),
+                None => reply.raw(success),
+            }
+        });
+        self.begin_question(session, Question::Control(request), finish);
+    }
+
+    fn begin_question(&mut self, session: &mut Session, question: Question, finish: Finish) {
         let asking = Asking {
             before: BytesMut::new(),
-            query,
+            question,
             finish,
             version: session.client.version,
         };
@@ -89,8 +116,13 @@ impl Shard {
             return self.conclude(pending);
         };
         let id = self.new_transaction_id();
-        for index in 0..self.shards() {
-            self.send(ShardId(index), Message::Ask(id, asking.query.clone()));
+        match &asking.question {
+            Question::Query(query) => {
+                for index in 0..self.shards() {
+                    self.send(ShardId(index), Message::Ask(id, query.clone()));
+                }
+            }
+            Question::Control(request) => self.broadcast_control(ControlMessage::Ask(id, *request)),
         }
         self.exec.questions.insert(id.sequence, pending);
     }
@@ -192,7 +224,7 @@ impl Shard {
         self.exec.reply_limit.spend(reply.len());
         Some(Asking {
             before: reply.split(),
-            query,
+            question: Question::Query(query),
             finish,
             version,
         })

@@ -37,7 +37,6 @@ pub use node::{NodeMessage, ShardMessage};
 pub use report::{ReplicationReport, Standing};
 pub use upstream::Upstream;
 pub use waits::{Awaited, ReplicaQuestion, ReplicaWait, Token};
-pub(crate) use wishes::NO_REPLICAS;
 pub use wishes::RoleWish;
 
 use crate::shard::Shard;

@@ -55,8 +55,6 @@ pub enum NodeMessage {
     Reached(ShardPosition),
     /// Whether it has its parts of a release, and keeps them.
     Prepared(TransactionId, bool),
-    /// Its writes are paused for this shutdown; whether a connected replica lacks something.
-    ShutdownPrepared(TransactionId, bool),
 }
 
 /// What shard 0 tells the shards.
@@ -105,10 +103,6 @@ pub enum ShardMessage {
     },
     /// Take no more from the primary; answer when what was taken is applied.
     StopFollowing,
-    /// Pause writes for this shutdown; answer.
-    PrepareShutdown(TransactionId),
-    /// End that pause.
-    AbortShutdown,
     /// Go on following.
     Resume,
     /// Begin to write.
@@ -221,7 +215,6 @@ impl Node {
             | NodeMessage::HandedOver
             | NodeMessage::Stopped
             | NodeMessage::Begun
-            | NodeMessage::ShutdownPrepared(..)
             | NodeMessage::Started(..)
             | NodeMessage::Reached(_)
             | NodeMessage::Prepared(..) => {}
@@ -236,8 +229,6 @@ impl Shard {
             self.note_prepared(from, *id, *released);
         } else if let NodeMessage::Started(position, is_doubtful) = message {
             return self.note_started(from, *position, *is_doubtful);
-        } else if let NodeMessage::ShutdownPrepared(id, is_replica_behind) = message {
-            return self.note_shutdown_prepared(*id, *is_replica_behind);
         } else if let NodeMessage::Reached(position) = message {
             return self.note_reached(from, *position);
         } else if let Some(node) = self.node_mut() {
@@ -328,8 +319,6 @@ impl Shard {
             ShardMessage::Lease(end) => self.take_lease(end),
             ShardMessage::Deposed { for_good } => self.take_deposition(for_good),
             ShardMessage::StopFollowing => self.stop_following(),
-            ShardMessage::PrepareShutdown(id) => self.prepare_shutdown(id),
-            ShardMessage::AbortShutdown => self.pause_for_shutdown(false),
             ShardMessage::Resume => self.resume_following(),
             ShardMessage::Lead {
                 branch,

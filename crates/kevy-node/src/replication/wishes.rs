@@ -15,8 +15,6 @@ use std::time::Duration;
 /// How long another node may take to answer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(crate) const NO_REPLICAS: &str = "ERR FAILOVER requires connected replicas.";
-
 /// What a node is to become.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RoleWish {
@@ -38,11 +36,6 @@ pub enum RoleWish {
         /// How long all of it may take.
         timeout: Duration,
     },
-    /// As `FailOver`, to the replica that is furthest.
-    FailOverToAny {
-        /// How long all of it may take.
-        timeout: Duration,
-    },
     /// Give a `FailOver` under way up.
     Abort,
     /// What the election has decided, step by step. Nobody else can wish for it.
@@ -55,9 +48,6 @@ impl Shard {
         if self.id != ShardId(0) {
             // Shard 0 decides; the others only answer that they were asked.
             return self.send(from, Message::Told(id, Box::new(Answer::Done)));
-        }
-        if matches!(wish, RoleWish::FailOverToAny { .. }) && self.replication.is_none() {
-            return self.refuse_change((from, id), NO_REPLICAS);
         }
         if self.durability.is_none() {
             return self.refuse_change(
@@ -78,10 +68,6 @@ impl Shard {
         if *wish == RoleWish::Abort {
             return self.abort_failover((from, id));
         }
-        self.begin_wished_change(from, id, wish);
-    }
-
-    fn begin_wished_change(&mut self, from: ShardId, id: TransactionId, wish: &RoleWish) {
         let now = self.now.monotonic;
         let is_replica = self.is_replica();
         let Some(node) = self.node_mut() else {
@@ -91,9 +77,7 @@ impl Shard {
             return self.refuse_change((from, id), "ERR another change of role is under way");
         }
         let until = match wish {
-            RoleWish::FailOver { timeout, .. } | RoleWish::FailOverToAny { timeout } => {
-                Some(now + *timeout)
-            }
+            RoleWish::FailOver { timeout, .. } => Some(now + *timeout),
             RoleWish::Follow { .. } => Some(now + ASK_TIMEOUT),
             RoleWish::Lead | RoleWish::Abort | RoleWish::Decided => None,
         };
@@ -112,7 +96,7 @@ impl Shard {
                 }));
                 self.stop_following_if_still();
             }
-            RoleWish::FailOver { .. } | RoleWish::FailOverToAny { .. } if is_replica => {
+            RoleWish::FailOver { .. } if is_replica => {
                 self.refuse_change(
                     (from, id),
                     "ERR FAILOVER is not valid when server is a replica.",
@@ -123,20 +107,30 @@ impl Shard {
                 let address = address(host, *port);
                 self.ask_node(&address, &["INFO", "replication"]);
             }
-            &RoleWish::FailOverToAny { timeout } => match self.furthest_replica() {
-                Some((host, port)) => self.begin_wished_change(
-                    from,
-                    id,
-                    &RoleWish::FailOver {
-                        host,
-                        port,
-                        timeout,
-                    },
-                ),
-                None => self.refuse_change((from, id), NO_REPLICAS),
-            },
             RoleWish::Abort | RoleWish::Decided => {}
         }
+    }
+
+    /// `FAILOVER` without a target.
+    pub(crate) fn fail_over_to_any(&mut self, asker: (ShardId, TransactionId), timeout: Duration) {
+        if self.is_replica() {
+            return self
+                .refuse_change(asker, "ERR FAILOVER is not valid when server is a replica.");
+        }
+        let target = if self.elects() {
+            self.best_member()
+        } else {
+            self.furthest_replica()
+        };
+        let Some((host, port)) = target else {
+            return self.refuse_change(asker, "ERR FAILOVER requires connected replicas.");
+        };
+        let wish = RoleWish::FailOver {
+            host,
+            port,
+            timeout,
+        };
+        self.wish_for_role(asker.0, asker.1, &wish);
     }
 
     /// The replicas that are connected to this shard.

@@ -4,10 +4,10 @@
 //! until every shard has paused, any of them may write to any store.
 
 use super::Shard;
+use super::control::ControlMessage;
 use crate::election::Succession;
 use crate::message::Message;
 use crate::query::Answer;
-use crate::replication::{NodeMessage, ShardMessage};
 use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
@@ -35,10 +35,19 @@ pub(super) struct Departure {
     askers: Vec<(ShardId, TransactionId)>,
 }
 
+/// What a shard and its driver tell each other about a shutdown.
+#[derive(Debug, Default)]
+pub(crate) struct StopFlags {
+    /// A signal has ended a slow script. What that has half done must not reach a replica in a full sync.
+    pub(crate) must_not_wait: bool,
+    /// The host is still to be told of a `SHUTDOWN ABORT`.
+    pub(crate) is_aborted: bool,
+}
+
 impl Shard {
     /// The process got SIGTERM or SIGINT. Every shard is told.
     pub(crate) fn request_shutdown(&mut self) {
-        if self.replication.is_none() {
+        if self.replication.is_none() || self.stop_flags.must_not_wait {
             self.handle_shutdown();
         } else if self.id == ShardId(0) {
             self.depart(None);
@@ -98,8 +107,8 @@ impl Shard {
             departure.next_round = now + ROUND_INTERVAL;
             departure.rounds += 1;
             (departure.awaited, departure.is_replica_behind) = (shards, false);
-            let message = ShardMessage::PrepareShutdown(departure.id);
-            self.tell_shards(&message);
+            let message = ControlMessage::PrepareShutdown(departure.id);
+            self.broadcast_control(message);
         }
     }
 
@@ -112,7 +121,7 @@ impl Shard {
             && self
                 .connected_replicas()
                 .any(|replica| replica.state != "online" || replica.lag_entries > 0);
-        self.tell_node(NodeMessage::ShutdownPrepared(id, is_behind));
+        self.send_control(ShardId(0), ControlMessage::ShutdownPrepared(id, is_behind));
     }
 
     /// A shard has reported.
@@ -157,8 +166,8 @@ impl Shard {
             return Answer::Failed(ErrorReply::text("ERR No shutdown in progress."));
         };
         tracing::warn!("Shutdown manually aborted");
-        self.tell_shards(&ShardMessage::AbortShutdown);
-        self.has_aborted_shutdown = true;
+        self.broadcast_control(ControlMessage::ShutdownAborted);
+        self.stop_flags.is_aborted = true;
         for asker in departure.askers {
             self.refuse_change(asker, "ERR Errors trying to SHUTDOWN. Check logs.");
         }

@@ -66,6 +66,7 @@ impl Shard {
 
             Message::HowFar(whose, number) => self.tell_how_far(whose, number),
             Message::SoFar(number, offset) => self.take_so_far(from, number, offset),
+            Message::Control(control) => self.take_control(from, &control),
             Message::ShutDown => self.handle_shutdown(),
             Message::Goodbye => self.count_goodbye(),
             retired => debug_assert!(false, "no shard sends {retired:?}"),
