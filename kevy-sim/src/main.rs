@@ -90,7 +90,8 @@ struct Arguments {
     #[arg(long, requires = "seed")]
     trace: Option<PathBuf>,
     /// Break the node on purpose (reordered-pipeline, half-run-script, ignored-ledger, unordered, lost-releases, lost-replies,
-    /// forged-grants or lost-entries): then a violation is what should come.
+    /// forged-grants, lost-entries, reply-before-write, no-checkpoint, shown-abandoned, rehomed-member or late-sync):
+    /// then a violation is what should come.
     #[arg(long, value_parser = sabotage)]
     sabotage: Option<Sabotage>,
 }

@@ -128,11 +128,17 @@ pub enum Mark {
     CrashedInFullSync,
     /// An elected member crashed while it fetched from its voters.
     CrashedInCatchUp,
+    /// A node rolled back to the copy from before an interrupted resync.
+    RolledBack,
+    /// A node restarted with its group's shard count.
+    ShardsAdopted,
+    /// A member crashed again within the first disk operations after a start.
+    CrashedInRecovery,
 }
 
 impl Mark {
     /// All marks.
-    pub const ALL: [Self; 61] = [
+    pub const ALL: [Self; 64] = [
         Self::TransactionTried,
         Self::LockContended,
         Self::TransactionOrdered,
@@ -183,6 +189,9 @@ impl Mark {
         Self::CrashedInTransaction,
         Self::CrashedInFullSync,
         Self::CrashedInCatchUp,
+        Self::RolledBack,
+        Self::ShardsAdopted,
+        Self::CrashedInRecovery,
         Self::OperatorNeeded,
         Self::MoveCommitted,
         Self::MoveOffQuiescing,
@@ -203,10 +212,10 @@ impl Mark {
     /// Those that only a primary with replicas meets.
     pub const REPLICATED: &'static [Self] = Self::ALL.split_at(14).1.split_at(17).0;
     /// Those that members of a cluster meet, but [`Mark::OperatorNeeded`], which nobody wants.
-    pub const ELECTED: &'static [Self] = Self::ALL.split_at(31).1.split_at(19).0;
+    pub const ELECTED: &'static [Self] = Self::ALL.split_at(31).1.split_at(22).0;
 
     /// Those that members with scopes meet.
-    pub const SCOPED: &'static [Self] = Self::ALL.split_at(51).1;
+    pub const SCOPED: &'static [Self] = Self::ALL.split_at(54).1;
 
     /// The mark's name in reports.
     pub fn name(self) -> &'static str {
@@ -272,6 +281,9 @@ impl Mark {
             Self::CrashedInTransaction => "crashed-in-transaction",
             Self::CrashedInFullSync => "crashed-in-full-sync",
             Self::CrashedInCatchUp => "crashed-in-catch-up",
+            Self::RolledBack => "rolled-back",
+            Self::ShardsAdopted => "shards-adopted",
+            Self::CrashedInRecovery => "crashed-in-recovery",
         }
     }
 }

@@ -9,6 +9,7 @@ use kevy_sim::cluster::MUTATIONS;
 use kevy_sim::marks::Mark;
 use kevy_sim::simulation::Run;
 use kevy_sim::swarm::Options;
+use kevy_sim::turmoil_host::Sabotage;
 
 /// The default sweep, which has to catch every mutant.
 const SEEDS: u64 = 1000;
@@ -32,6 +33,18 @@ fn elections_that_do_wrong_are_found() {
     let mutants = MUTATIONS.map(|(mutation, name)| {
         let run = Run {
             mutation,
+            ..Run::default()
+        };
+        (name, run)
+    });
+    mutants::catch(cluster, SEEDS, &mutants);
+}
+
+#[test]
+fn members_that_mishandle_their_data_are_found() {
+    let mutants = ["no-checkpoint", "rehomed-member", "shown-abandoned"].map(|name| {
+        let run = Run {
+            sabotage: Sabotage::from_name(name),
             ..Run::default()
         };
         (name, run)

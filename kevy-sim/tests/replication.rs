@@ -2,10 +2,16 @@
 //!
 //! `KEVY_SIM_SEEDS` says how many seeds there are.
 
+mod mutants;
 mod seeds;
 
 use kevy_sim::marks::Mark;
+use kevy_sim::simulation::Run;
 use kevy_sim::swarm::Options;
+use kevy_sim::turmoil_host::Sabotage;
+
+/// The default sweep, which has to catch every mutant.
+const SEEDS: u64 = 300;
 
 fn replication(seed: u64) -> Options {
     Options::from_seed(seed, None).with_replication()
@@ -13,10 +19,19 @@ fn replication(seed: u64) -> Options {
 
 #[test]
 fn replicas_are_what_their_primary_was_and_come_to_be_what_it_is() {
-    seeds::hold(replication, 100, Mark::REPLICATED);
+    seeds::hold(replication, SEEDS, Mark::REPLICATED);
 }
 
 #[test]
 fn a_seed_gives_the_same_trace_every_time() {
     seeds::repeat(replication);
+}
+
+#[test]
+fn a_sync_that_comes_too_late_is_found() {
+    let run = Run {
+        sabotage: Some(Sabotage::LateSync),
+        ..Run::default()
+    };
+    mutants::catch(replication, SEEDS, &[("late-sync", run)]);
 }

@@ -2,6 +2,8 @@
 //!
 //! `KEVY_SIM_SEEDS` says how many seeds each workload gets (200 for atomicity, a part of that for the others).
 
+mod mutants;
+
 use kevy_node::settings::AppendFsync;
 use kevy_sim::marks::{Mark, Marks};
 use kevy_sim::simulation::{Report, Run, simulate};
@@ -208,13 +210,13 @@ fn the_checks_find_entries_that_are_lost() {
 }
 
 #[test]
-fn the_checks_find_what_is_kept_behind_an_unsettled_commit_group() {
-    let run = Run {
-        sabotage: Some(Sabotage::IgnoredLedger),
-        ..Run::default()
-    };
-    let fails = |seed, run: &Run| simulate(on_disk(seed), run).violation.is_some();
-    assert!(
-        (0..SEEDS * DISK_FACTOR).any(|seed| fails(seed, &run) && !fails(seed, &Run::default()))
-    );
+fn the_checks_find_replies_that_leave_too_early() {
+    let mutants = ["ignored-ledger", "reply-before-write"].map(|name| {
+        let run = Run {
+            sabotage: Sabotage::from_name(name),
+            ..Run::default()
+        };
+        (name, run)
+    });
+    mutants::catch(on_disk, SEEDS * DISK_FACTOR, &mutants);
 }

@@ -15,7 +15,7 @@ pub type NodeNumber = usize;
 /// Something that happened, or that somebody was told.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fact {
-    /// A node crashed. What only it has shown may be gone.
+    /// A node lost its power or its disk. What only it has shown may be gone.
     Crashed {
         /// Which.
         node: NodeNumber,

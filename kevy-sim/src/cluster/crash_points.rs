@@ -129,6 +129,16 @@ impl Troubles {
             self.record(sim, mark.name(), member, "");
             let (crash, down_for) = (self.draw_crash(member), self.downtime());
             self.crash_for(sim, member, crash, false, down_for);
+            if self.rng.below(3) == 0 {
+                let operations = 1 + self
+                    .rng
+                    .below(12 * u64::from(self.play.context.options.shards));
+                self.play
+                    .crash_points
+                    .arm(member, Mark::CrashedInRecovery, |tripwire| {
+                        tripwire.trip_after(operations)
+                    });
+            }
             let others = match self.rng.below(3) {
                 0 => Vec::new(),
                 1 => self.play.observer.primary().into_iter().collect(),

@@ -26,8 +26,8 @@ use crate::simulation::{Report, Run};
 use crate::swarm::Options;
 use crate::trace::Trace;
 use crate::turmoil_host::{
-    DiskFaults, Hooks, MakeShard, Node, NodeClock, Running, Seat, SimulatedDisk, Upstream,
-    replication_port,
+    DiskFaults, Hooks, MakeShard, Node, NodeClock, Running, Sabotage, Seat, SimulatedDisk,
+    Upstream, replication_port,
 };
 use crate::world::{TaskSet, World, WorldConfig, sleep};
 use crate::{events, node_log};
@@ -35,7 +35,7 @@ use actors::Visitor;
 use flaps::Flaps;
 use kevy_node::host::{Clock, Entropy};
 use kevy_node::replication::ReplicationConfig;
-use kevy_node::settings::{ReplicationRole, Settings};
+use kevy_node::settings::{AppendFsync, ReplicationRole, Settings};
 use kevy_node::shard::{Process, Shard, ShardConfig};
 use kevy_proto::ids::ShardId;
 use kevy_proto::rng::Rng;
@@ -62,6 +62,10 @@ const BALLAST_BYTES: usize = 60;
 /// The number of the node of this name; 0 for whatever is no node.
 fn number_of(name: &str) -> NodeNumber {
     NODES.iter().position(|node| *node == name).unwrap_or(0)
+}
+
+pub(crate) fn is_replica(name: &str) -> bool {
+    number_of(name) > 0
 }
 
 /// What all that take part in one simulation share.
@@ -264,13 +268,13 @@ fn node(play: &Rc<Play>, number: NodeNumber, run: &Run) -> Node {
         upstream: Upstream::default(),
         hooks: Hooks::default(),
         starts: Rc::default(),
-        make_shard: make_shard(number),
+        make_shard: make_shard(number, run.sabotage),
         options: Rc::new(options),
     }
 }
 
 /// Makes shards of a node, as they run in production but for their host.
-fn make_shard(number: NodeNumber) -> MakeShard {
+fn make_shard(number: NodeNumber, sabotage: Option<Sabotage>) -> MakeShard {
     Rc::new(move |seat: Seat| -> Running {
         let Seat {
             shard,
@@ -282,7 +286,11 @@ fn make_shard(number: NodeNumber) -> MakeShard {
             memory: _,
             scopes: _,
         } = seat;
-        let settings = settings(number, &options);
+        let mut settings = settings(number, &options);
+        let policy = &mut settings.persistence.appendfsync;
+        if sabotage == Some(Sabotage::LateSync) && *policy == AppendFsync::Everysec {
+            *policy = AppendFsync::No;
+        }
         let held_bytes = options.replication.and_then(|options| options.held_bytes);
         let shard = Shard::new(ShardConfig {
             id: shard,

@@ -153,9 +153,13 @@ impl Troubles {
         if node == 0 {
             self.meet(Mark::PrimaryCrashed);
         }
-        let may_forget = options.appendfsync != AppendFsync::Always;
-        self.play.note(Fact::Crashed { node, may_forget });
         let is_power = self.rng.below(1000) < options.power_permille;
+        let is_wiped = node > 0 && self.rng.below(5) == 0;
+        // After a process kill the checks allow for nothing.
+        if is_power || is_wiped {
+            let may_forget = options.appendfsync != AppendFsync::Always;
+            self.play.note(Fact::Crashed { node, may_forget });
+        }
         self.record(sim, if is_power { "power loss" } else { "crash" }, node);
         if is_power && node == 0 {
             self.play
@@ -168,7 +172,7 @@ impl Troubles {
             } else {
                 Crash::Process
             });
-            if node > 0 && self.rng.below(5) == 0 {
+            if is_wiped {
                 disk.wipe();
                 self.meet(Mark::DiskWiped);
             }

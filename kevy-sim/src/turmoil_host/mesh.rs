@@ -32,6 +32,16 @@ pub enum Sabotage {
     HalfRunScript,
     /// A write is acknowledged although an earlier commit group is not durable everywhere.
     IgnoredLedger,
+    /// Under `everysec` and `no` a reply does not wait until the kernel has its entry.
+    ReplyBeforeWrite,
+    /// A replica does not keep its old copy during a resync.
+    NoCheckpoint,
+    /// A primary shows writes that it gave up on, although no majority has them.
+    ShownAbandoned,
+    /// A member spreads its keys over a changed thread count.
+    RehomedMember,
+    /// A primary and its replicas treat `everysec` as `no`.
+    LateSync,
 }
 
 impl Sabotage {
@@ -46,6 +56,11 @@ impl Sabotage {
             "reordered-pipeline" => Some(Self::ReorderedPipeline),
             "half-run-script" => Some(Self::HalfRunScript),
             "ignored-ledger" => Some(Self::IgnoredLedger),
+            "reply-before-write" => Some(Self::ReplyBeforeWrite),
+            "no-checkpoint" => Some(Self::NoCheckpoint),
+            "shown-abandoned" => Some(Self::ShownAbandoned),
+            "rehomed-member" => Some(Self::RehomedMember),
+            "late-sync" => Some(Self::LateSync),
             _ => None,
         }
     }
@@ -58,7 +73,10 @@ impl Sabotage {
             Self::ForgedGrants => Some(Mutation::PartialWrite),
             Self::LostEntries => Some(Mutation::LostEntries),
             Self::IgnoredLedger => Some(Mutation::IgnoredLedger),
-            Self::LostReleases | Self::LostReplies => None,
+            Self::ReplyBeforeWrite => Some(Mutation::ReplyBeforeWrite),
+            Self::NoCheckpoint => Some(Mutation::NoCheckpoint),
+            Self::ShownAbandoned => Some(Mutation::ShownAbandoned),
+            Self::LostReleases | Self::LostReplies | Self::RehomedMember | Self::LateSync => None,
         }
     }
 }

@@ -18,17 +18,17 @@ pub use listen::{ELECTION_PORT, MAIN_PORT, replication_port, shard_port};
 pub use mesh::{Sabotage, kind};
 pub use shard_host::ShardHost;
 
-use crate::marks::Marks;
+use crate::marks::{Mark, Marks};
 use crate::swarm::Options;
 use crate::trace::Trace;
-use crate::world::{Bell, Task, TaskSet, simulated_time, sleep, spawn};
+use crate::world::{Bell, Task, TaskSet, current_host, simulated_time, sleep, spawn};
 use connection::{Connection, Inbox};
 use kevy_elect::Memory;
 use kevy_node::election::{is_of_election, read_ballot};
 use kevy_node::log::{JournalConfig, Opener, open_directory};
 use kevy_node::restart::{Restart, keep_shard_count};
 use kevy_node::scopes::read_scopes;
-use kevy_node::settings::Settings;
+use kevy_node::settings::{ReplicationRole, Settings};
 use kevy_proto::election::Envelope;
 use kevy_proto::ids::ShardId;
 use kevy_proto::rng::Rng;
@@ -39,6 +39,9 @@ use std::io;
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
+
+/// Unless it is empty, opening the directory rolls back to it.
+const CHECKPOINT_FILE: &str = "kevy.checkpoint";
 
 /// What a shard gets to run with.
 pub struct Seat {
@@ -184,8 +187,12 @@ impl Node {
         let mut settings = Settings::default();
         settings.server.threads = self.options.shards;
         settings.server.accept_shards = Some(self.options.accept_shards);
-        if let Some(disk) = self.disk.as_ref().filter(|_| self.elects()) {
+        if self.elects() && self.sabotage != Some(Sabotage::RehomedMember) {
             settings.cluster.peers = Some(String::new());
+        } else if current_host().is_some_and(crate::replication::is_replica) {
+            settings.replication.role = ReplicationRole::Replica;
+        }
+        if let Some(disk) = &self.disk {
             keep_shard_count(&mut disk.reliable(), &mut settings)
                 .await
                 .map_err(io::Error::other)?;
@@ -197,6 +204,9 @@ impl Node {
             match self.run_shards().await? {
                 Some(restart) => settings = restart.settings().clone(),
                 None => return Ok(()),
+            }
+            if settings.server.threads != self.options.shards {
+                self.marks.meet(Mark::ShardsAdopted);
             }
             // The aborted acceptors free their ports.
             sleep(Duration::from_millis(1)).await;
@@ -249,6 +259,11 @@ impl Node {
         let Some(disk) = &self.disk else {
             return Ok(Vec::new());
         };
+        if disk.look(CHECKPOINT_FILE, |bytes| {
+            bytes.is_some_and(|bytes| !bytes.is_empty())
+        }) {
+            self.marks.meet(Mark::RolledBack);
+        }
         let seed = self.seed_for(0xd15c + self.starts.get());
         let opener = Opener {
             shards: self.options.shards,

@@ -1,10 +1,10 @@
 //! A mutant counts as caught only if the default sweep would fail on it.
 
-use crate::seeds::Kind;
 use kevy_sim::simulation::{Run, simulate};
+use kevy_sim::swarm::Options;
 
 /// Asserts that each mutant fails one of the first `seeds` seeds that kevy itself passes.
-pub(crate) fn catch(kind: Kind, seeds: u64, mutants: &[(&str, Run)]) {
+pub(crate) fn catch(kind: fn(u64) -> Options, seeds: u64, mutants: &[(&str, Run)]) {
     let mut survivors = Vec::new();
     for (name, run) in mutants {
         let mut failures =

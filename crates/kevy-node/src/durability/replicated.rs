@@ -4,6 +4,7 @@
 //! `min_replicas_max_lag_ms` is neither acknowledged nor refused: whoever waits for it is disconnected, as nobody knows what
 //! will become of it. Where failovers promise to lose nothing, such an *abandoned* write is not shown before a majority has it.
 
+use crate::exec::Mutation;
 use crate::replication::Role;
 use crate::settings::AppendFsync;
 use crate::shard::Shard;
@@ -93,6 +94,7 @@ impl Shard {
         let elects = self.elects() || self.has_scopes();
         // As durable on replicas as it is here: a crash of one of them must not undo what was acknowledged.
         let durably = self.settings.persistence.appendfsync == AppendFsync::Always;
+        let is_mutant = self.is_mutant(Mutation::ShownAbandoned);
         let may_acknowledge = !elects || self.may_acknowledge();
         let (Some(replication), Some(durability)) = (&self.replication, &mut self.durability)
         else {
@@ -126,7 +128,7 @@ impl Shard {
         if replicated.has_abandoned() {
             let peers = self.settings.cluster.peers.as_deref();
             let half = peers.map_or(0, |peers| peers.split(',').count() / 2);
-            let needed = if self.part.is_some() && wanted >= half {
+            let needed = if self.part.is_some() && wanted >= half && !is_mutant {
                 half
             } else {
                 0

@@ -409,10 +409,14 @@ impl Shard {
 
     /// Moves the store's watermark as far as the log and the replicas allow.
     pub(crate) fn advance_watermark(&mut self) {
+        let is_mutant = self.is_mutant(Mutation::ReplyBeforeWrite);
         let Some(durability) = &mut self.durability else {
             return;
         };
         let mut settled = durability.settled();
+        if is_mutant && !durability.is_always() && durability.replicated.is_none() {
+            settled = u64::MAX;
+        }
         if durability.is_sync_overdue(self.now.monotonic) {
             settled = settled.min(durability.stable());
         }

@@ -20,6 +20,12 @@ pub enum Mutation {
     LostEntries,
     /// A write counts as durable although an earlier commit group is not.
     IgnoredLedger,
+    /// Under `everysec` and `no` a reply does not wait until the kernel has its entry.
+    ReplyBeforeWrite,
+    /// A replica does not keep its old copy during a resync.
+    NoCheckpoint,
+    /// A primary shows writes that it gave up on, although no majority has them.
+    ShownAbandoned,
 }
 
 type IsContended = dyn FnMut(&[ShardId]) -> bool;

@@ -7,6 +7,7 @@
 //! Keys are replaced, and parts of transactions applied alone, only in `Hidden`. A crash there rolls back to the checkpoint.
 
 use super::node::{Node, ShardMessage};
+use crate::exec::Mutation;
 use crate::log::Checkpoint;
 use crate::shard::Shard;
 use kevy_proto::ids::ShardId;
@@ -150,6 +151,7 @@ impl Shard {
                 None => return,
                 Some(Action::Tell(message)) => self.tell_shards(&message),
                 Some(Action::Release(release)) => self.begin_release(release),
+                Some(Action::WriteCheckpoint) if self.is_mutant(Mutation::NoCheckpoint) => {}
                 Some(Action::WriteCheckpoint) => {
                     let image = |index| {
                         self.shared
