@@ -54,6 +54,8 @@ const NODES: [&str; REPLICAS_MAX + 1] = ["primary", "replica1", "replica2", "rep
 const DURATION_MAX: Duration = Duration::from_mins(10);
 /// Simulated time within which a node that was asked to stop has stopped.
 const STOPPED_WITHIN: Duration = Duration::from_secs(10);
+/// The default of `shutdown-timeout`: so long the primary first waits for a replica that is silent.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Simulated time within which clients are done when they are asked to be.
 const CLIENTS_DONE_WITHIN: Duration = Duration::from_mins(1);
 /// Bytes of a key's value that is there at first.
@@ -237,14 +239,19 @@ impl Stage {
         for node in &self.nodes {
             node.stop.ring();
         }
-        let until = sim.elapsed() + STOPPED_WITHIN;
+        let asked = sim.elapsed();
         let names = &NODES[..self.nodes.len()];
-        while let Some(name) = names.iter().find(|name| sim.is_host_running(name)) {
+        while let Some(name) = names.iter().rfind(|name| sim.is_host_running(name)) {
             if let Err(error) = sim.step() {
                 return Some(Violation::new("shutdown", error.to_string()));
             }
-            if sim.elapsed() > until {
-                let what = format!("{name} still runs after {STOPPED_WITHIN:?}");
+            let within = if is_replica(name) {
+                STOPPED_WITHIN
+            } else {
+                SHUTDOWN_TIMEOUT + STOPPED_WITHIN
+            };
+            if sim.elapsed() > asked + within {
+                let what = format!("{name} still runs after {within:?}");
                 return Some(Violation::new("shutdown", what));
             }
         }
