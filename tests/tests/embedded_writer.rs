@@ -192,10 +192,11 @@ fn a_server_follows_a_primary_of_one_shard_with_any_number_of_them() {
 }
 
 #[test]
-fn streams_that_do_not_fit_are_told() {
+fn another_shard_count_is_adopted_unless_a_single_source_is_expected() {
     let (_store, port) = writer(Config::default());
     let mut without = Node::replica(2, port, "");
-    without.await_log("shard count mismatch", 1);
+    without.await_log("Ready to accept connections", 2);
+    without.await_info("master_link_status", "up");
     let primary = Node::primary(2, "");
     let mut with = Node::replica(2, primary.port_base(), SINGLE);
     with.await_log("shard count mismatch", 1);

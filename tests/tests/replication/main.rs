@@ -7,4 +7,5 @@ mod commands;
 mod failures;
 mod links;
 mod refusals;
+mod resync;
 mod waiting;

@@ -88,17 +88,6 @@ fn a_stale_replica_says_so_until_it_hears_of_its_primary() {
 }
 
 #[test]
-fn another_number_of_shards_is_told_and_tried_again() {
-    let primary = Node::primary(2, "");
-    run(&mut primary.connect(), "SET k v");
-    let mut replica = Node::replica(4, primary.port_base(), "");
-    replica.await_log("shard count mismatch: the primary has 2, the replica 4", 6);
-    assert_eq!(replica.info("master_link_status"), "down");
-    assert_eq!(replica.connect().run("DBSIZE"), Reply::Integer(0));
-    assert_eq!(primary.info("connected_slaves"), "0");
-}
-
-#[test]
 fn a_replica_of_a_replica_is_refused() {
     let primary = Node::primary(1, "");
     let replica = Node::replica_of(&primary, "");

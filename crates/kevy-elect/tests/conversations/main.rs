@@ -5,5 +5,6 @@ mod cluster;
 mod data;
 mod handover;
 mod leases;
+mod shard_count;
 mod table;
 mod votes;

@@ -12,11 +12,7 @@
 //! crc32c 1b2c3d4e
 //! ```
 
-use super::directory::{DirectoryFault, files, perform, remove_unnamed, replace};
-use super::manifest::{Layout, Manifest, ManifestFault, sealed, unsealed};
-use super::operation::DiskAction;
-use super::texts::read_text;
-use crate::host::Disk;
+use super::manifest::{Manifest, ManifestFault, sealed, unsealed};
 use std::fmt::{self, Write};
 use std::str::FromStr;
 
@@ -77,65 +73,6 @@ impl FromStr for Checkpoint {
             Err(ManifestFault::Line(manifest))
         }
     }
-}
-
-/// The images of the directory's checkpoint; none if it has none.
-pub(super) async fn read_checkpoint(
-    disk: &mut impl Disk,
-    layout: Layout,
-) -> Result<Vec<ShardImage>, DirectoryFault> {
-    let fault = |fault| DirectoryFault::Text(CHECKPOINT_FILE.into(), fault);
-    let text = read_text(disk, CHECKPOINT_FILE).await?.unwrap_or_default();
-    let Checkpoint(images) = text.parse().map_err(fault)?;
-    let found = images
-        .iter()
-        .map(|image| (image.manifest.shard.0, image.manifest.shards));
-    match images.last() {
-        Some(last) if !found.eq((0..layout.shards).map(|index| (index, layout.shards))) => {
-            let Manifest { shard, shards, .. } = last.manifest;
-            Err(fault(ManifestFault::Line(format!(
-                "shard {shard} of {shards}"
-            ))))
-        }
-        Some(_) | None => Ok(images),
-    }
-}
-
-/// Restores the checkpoint, if there is one. After a crash in between it can be done again.
-pub(super) async fn roll_back(disk: &mut impl Disk, layout: Layout) -> Result<(), DirectoryFault> {
-    let images = read_checkpoint(disk, layout).await?;
-    if images.is_empty() {
-        return Ok(());
-    }
-    tracing::warn!("A resync was interrupted: rolling back to the copy from before it");
-    for ShardImage {
-        manifest,
-        last_segment_bytes,
-    } in &images
-    {
-        let segment = files(layout).segment(manifest.shard, manifest.segments.1);
-        perform(
-            disk,
-            &segment,
-            DiskAction::Cut {
-                length: *last_segment_bytes,
-            },
-        )
-        .await?;
-    }
-    // Before anything is written: the new copy may have filled the disk.
-    for image in &images {
-        remove_unnamed(disk, layout, &image.manifest).await?;
-    }
-    for ShardImage { manifest, .. } in &images {
-        replace(
-            disk,
-            &files(layout).manifest(manifest.shard),
-            manifest.to_string(),
-        )
-        .await?;
-    }
-    replace(disk, CHECKPOINT_FILE, String::new()).await
 }
 
 #[cfg(test)]

@@ -7,14 +7,15 @@
 //! replacing the layout is the step that makes it count. A crash before it leaves files of a generation that is to come,
 //! which are removed; a crash after it leaves files of one that has been, which are set aside.
 
-use super::checkpoint::{CHECKPOINT_FILE, read_checkpoint, roll_back};
+use super::checkpoint::CHECKPOINT_FILE;
+pub use super::directory_fault::DirectoryFault;
 use super::journal::JournalConfig;
-use super::load_fault::LoadFault;
 use super::loader::Loader;
-use super::manifest::{Files, LAYOUT_FILE, Layout, Manifest, ManifestFault, SnapshotFile};
-use super::operation::{DiskAction, DiskFault, TEMPORARY_SUFFIX};
+use super::manifest::{Files, LAYOUT_FILE, Layout, Manifest, SnapshotFile};
+use super::operation::{DiskAction, TEMPORARY_SUFFIX};
 use super::piece::LoadProgress;
 use super::replay::{changes_libraries, replay};
+use super::rollback::{read_checkpoint, roll_back};
 use super::snapshot::SnapshotWriter;
 use super::survey::{Survey, judge};
 use super::texts::{read_layout, read_manifests};
@@ -28,7 +29,6 @@ use kevy_proto::log::{FileKind, Requests, SegmentHeader};
 use kevy_proto::resp::RequestBuffer;
 use kevy_proto::slot::SlotMap;
 use kevy_proto::time::Now;
-use std::fmt;
 use std::io;
 
 /// How many entries are written at a time.
@@ -45,21 +45,6 @@ pub struct Opener {
     pub seed: u64,
     /// The time.
     pub now: Now,
-}
-
-/// Why a directory cannot be opened.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum DirectoryFault {
-    /// The file system says no.
-    Disk(String, DiskFault),
-    /// A layout or manifest cannot be read.
-    Text(String, ManifestFault),
-    /// A file is missing.
-    Missing(String),
-    /// A file is damaged.
-    Load(LoadFault),
-    /// A file asks for what cannot be carried out.
-    Request(String, String),
 }
 
 /// Opens the directory for a process, and makes it ready: for each shard, in order, what it is to load and go on with.
@@ -473,23 +458,3 @@ async fn write_snapshot(
     }
     Ok(())
 }
-
-impl fmt::Display for DirectoryFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Disk(file, fault) => write!(f, "{file}: {fault}"),
-            Self::Text(file, fault) => write!(f, "{file}: {fault}"),
-            Self::Missing(file) => write!(
-                f,
-                "{file} is missing. Without it the other files say nothing: bring it back from a backup, \
-                 or begin with an empty directory"
-            ),
-            Self::Load(fault) => write!(f, "{fault}"),
-            Self::Request(file, request) => {
-                write!(f, "{file} holds {request}, which cannot be carried out")
-            }
-        }
-    }
-}
-
-impl std::error::Error for DirectoryFault {}

@@ -4,13 +4,13 @@
 //! this goes on: a person who has to decide wants to know what is whole before a fault and what can be read behind it.
 //! What to do about a fault is a matter of [`repair`](super::repair).
 
-use super::checkpoint::read_checkpoint;
 use super::decisions::Decision;
 use super::directory::{DirectoryFault, is_unfinished, list};
 use super::expected::Expected;
 use super::file_inspection::{FileInspection, FileReader, Met};
 use super::loader::epoch_of;
 use super::manifest::{Files, LAYOUT_FILE, Layout, Manifest};
+use super::rollback::read_checkpoint;
 use super::survey::{Judgement, Survey, judge};
 use super::texts::{read_layout, read_manifest};
 use crate::host::Disk;

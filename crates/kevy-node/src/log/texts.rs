@@ -1,10 +1,11 @@
 //! The texts that say which files count, read from a data directory.
 
-use super::directory::{DirectoryFault, list};
+use super::directory::{DirectoryFault, list, perform};
 use super::manifest::{Files, LAYOUT_FILE, Layout, Manifest, ManifestFault};
 use super::operation::DiskAction;
 use crate::host::Disk;
 use kevy_proto::ids::ShardId;
+use kevy_proto::log::SEGMENT_HEADER_BYTES;
 use std::io;
 
 /// Longest text that is read as a layout, manifest or checkpoint, in bytes.
@@ -16,11 +17,7 @@ const TEXT_BYTES: usize = 256 * 1024;
 /// If it is missing although there are other files, or cannot be read.
 pub(crate) async fn read_layout(disk: &mut impl Disk) -> Result<Option<Layout>, DirectoryFault> {
     let Some(text) = read_text(disk, LAYOUT_FILE).await? else {
-        let names = list(disk).await?;
-        let orphan = names
-            .iter()
-            .any(|name| Files::generation_of(name).is_some());
-        return if orphan {
+        return if has_shard_data(disk).await? {
             Err(DirectoryFault::Missing(LAYOUT_FILE.to_owned()))
         } else {
             Ok(None)
@@ -30,6 +27,39 @@ pub(crate) async fn read_layout(disk: &mut impl Disk) -> Result<Option<Layout>, 
     layout
         .map(Some)
         .map_err(|fault| DirectoryFault::Text(LAYOUT_FILE.to_owned(), fault))
+}
+
+/// Whether there is more than an interrupted first start leaves: empty first segments, and their manifests.
+async fn has_shard_data(disk: &mut impl Disk) -> Result<bool, DirectoryFault> {
+    let names = list(disk).await?;
+    for name in names
+        .iter()
+        .filter(|name| Files::generation_of(name).is_some())
+    {
+        let parts = name
+            .strip_prefix("1.")
+            .and_then(|rest| rest.split_once('.'));
+        let is_empty = match parts {
+            Some((shard, "manifest" | "manifest.tmp")) => {
+                names.contains(&format!("1.{shard}.1.log"))
+            }
+            Some((_, "1.log")) => perform(
+                disk,
+                name,
+                DiskAction::Read {
+                    offset: SEGMENT_HEADER_BYTES as u64,
+                    length: 1,
+                },
+            )
+            .await?
+            .is_empty(),
+            Some(_) | None => false,
+        };
+        if !is_empty {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// The manifests of all shards.

@@ -1,0 +1,29 @@
+//! Layouts, manifests and checkpoints: no text panics, and what is accepted is written back to the same value.
+#![no_main]
+
+// By path: the parser of checkpoints is private, and the rest of kevy-node takes minutes to instrument.
+#[allow(dead_code)]
+#[path = "../../crates/kevy-node/src/log/checkpoint.rs"]
+mod checkpoint;
+#[allow(dead_code)]
+#[path = "../../crates/kevy-node/src/log/manifest.rs"]
+mod manifest;
+
+use manifest::sealed;
+use std::fmt::{Debug, Display};
+use std::str::FromStr;
+
+fn round_trip<T: FromStr + Display + Debug + PartialEq>(text: &str) {
+    if let Ok(value) = text.parse::<T>() {
+        assert_eq!(value.to_string().parse().ok(), Some(value));
+    }
+}
+
+libfuzzer_sys::fuzz_target!(|text: &str| {
+    // The fuzzer would not guess a checksum.
+    for text in [text.to_owned(), sealed(text.to_owned())] {
+        round_trip::<manifest::Layout>(&text);
+        round_trip::<manifest::Manifest>(&text);
+        round_trip::<checkpoint::Checkpoint>(&text);
+    }
+});

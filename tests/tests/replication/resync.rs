@@ -1,0 +1,115 @@
+//! A replica's copy is replaced: by a primary of another shard count, and with a crash in between.
+
+use kevy_tests::binary::repository;
+use kevy_tests::contents::{fill, run, state};
+use kevy_tests::process::poll;
+use kevy_tests::replicas::{Node, await_same};
+use kevy_tests::reply::Reply;
+use kevy_tests::server::{Spec, run_kevy};
+use std::fs;
+use std::path::Path;
+use tempfile::TempDir;
+
+const READY: &str = "Ready to accept connections";
+/// What the crash below left, written with `KEVY_BLESS=1`.
+const SAMPLE: &str = "tests/data/checkpoint-1";
+
+#[test]
+fn a_replica_adopts_the_shard_count_of_its_primary_and_keeps_it() {
+    let primary = Node::primary(2, "");
+    fill(&mut primary.connect(), "", 40);
+    let mut replica = Node::replica(4, primary.port_base(), "");
+    replica.await_log(READY, 2);
+    await_same(&primary, &replica);
+    replica.stop();
+    let full_syncs = primary.count("sync_full");
+    run(&mut primary.connect(), "MSET a 1 b 2");
+    replica.start_again();
+    await_same(&primary, &replica);
+    assert_eq!(primary.count("sync_full"), full_syncs);
+    assert_eq!(replica.log().matches(READY).count(), 1);
+}
+
+#[test]
+fn replicaof_adopts_the_shard_count_and_keeps_the_settings() {
+    let (primary, mut other) = (Node::primary(2, ""), Node::primary(3, ""));
+    fill(&mut primary.connect(), "", 40);
+    run(&mut other.connect(), "SET own 1");
+    run(&mut other.connect(), "CONFIG SET hz 17");
+    run(
+        &mut other.connect(),
+        &format!("REPLICAOF 127.0.0.1 {}", primary.port()),
+    );
+    other.await_log(READY, 2);
+    await_same(&primary, &other);
+    assert_eq!(other.connect().run("CONFIG GET hz").items()[1].text(), "17");
+}
+
+fn copy_data(from: &Path, to: &Path) {
+    fs::create_dir_all(to).expect("a directory");
+    for entry in fs::read_dir(from).expect("a directory").flatten() {
+        let name = entry.file_name().into_string().expect("a plain name");
+        if name.contains(".shard-") || name == "kevy.layout" || name == "kevy.checkpoint" {
+            fs::copy(entry.path(), to.join(name)).expect("it can be copied");
+        }
+    }
+}
+
+#[test]
+fn a_crash_between_the_snapshots_of_two_shards_leaves_the_old_copy() {
+    let (mut old, new) = (Node::primary(2, ""), Node::primary(2, ""));
+    run(&mut old.connect(), "MSET a old b old");
+    run(&mut new.connect(), "MSET a new b new c new");
+    let mut replica = Node::replica_of(&old, "");
+    await_same(&old, &replica);
+    let before = state(&mut replica.connect());
+    old.kill();
+
+    // Directories in their place keep shard 1 from writing snapshots.
+    let directory = replica.server().directory().to_owned();
+    let obstacles =
+        || (3..200).map(|number| directory.join(format!("1.shard-1.{number}.snapshot")));
+    obstacles().for_each(|path| fs::create_dir(path).expect("an obstacle"));
+    run(
+        &mut replica.connect(),
+        &format!("REPLICAOF 127.0.0.1 {}", new.port()),
+    );
+    let manifest = directory.join("1.shard-0.manifest");
+    poll(|| fs::read_to_string(&manifest).ok()?.find("snapshot")).expect("shard 0 is replaced");
+    assert!(
+        replica
+            .connect()
+            .run("GET a")
+            .error()
+            .starts_with("LOADING")
+    );
+    replica.kill();
+    obstacles().for_each(|path| fs::remove_dir(path).expect("an obstacle"));
+    if std::env::var_os("KEVY_BLESS").is_some() {
+        copy_data(&directory, &repository().join(SAMPLE));
+    }
+
+    replica.start_again();
+    assert_eq!(state(&mut replica.connect()), before);
+    old.start_again();
+    await_same(&old, &replica);
+    assert_eq!(old.count("sync_full"), 0, "its position is valid");
+}
+
+#[test]
+fn a_checkpoint_of_format_1_is_what_server_and_export_read() {
+    let [data, scratch, imported] = [(); 3].map(|()| TempDir::new().expect("a directory"));
+    copy_data(&repository().join(SAMPLE), data.path());
+    let rdb = scratch.path().join("dump.rdb");
+    let [from, rdb, to] =
+        [data.path(), &rdb, imported.path()].map(|path| path.to_str().expect("text"));
+    run_kevy(&["export", "--rdb", rdb, "--dir", from], &[]);
+    run_kevy(&["import", rdb, "--dir", to], &[]);
+    for directory in [data, imported] {
+        let server = Spec::threads(2).durable().start_in(directory);
+        assert_eq!(
+            server.connect().run("MGET a b c").items(),
+            [Reply::bulk("old"), Reply::bulk("old"), Reply::Null]
+        );
+    }
+}
