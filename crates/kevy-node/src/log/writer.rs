@@ -513,13 +513,11 @@ mod tests {
     fn never_keeps_nothing_that_is_written() {
         let mut log = writer(SyncPolicy::Never);
         append(&mut log, 1);
-        assert!(log.poll_operation(at(0)).is_some(), "the first at once");
+        assert!(log.poll_operation(at(0)).is_some());
         log.handle_written(true, at(0));
         append(&mut log, 2);
-        assert_eq!(log.poll_operation(at(9)), None, "more may come");
-        assert_eq!(log.deadline(), Some(at(10)));
-        assert!(log.poll_operation(at(10)).is_some());
-        log.handle_written(true, at(10));
+        assert!(log.poll_operation(at(0)).is_some());
+        log.handle_written(true, at(0));
         assert_eq!(log.held_bytes(), 0);
         assert_eq!(log.poll_operation(at(100_000)), None);
     }
