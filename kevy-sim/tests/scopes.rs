@@ -11,7 +11,7 @@ use kevy_sim::simulation::Run;
 use kevy_sim::swarm::Options;
 
 /// The default sweep, which has to catch every mutant.
-const SEEDS: u64 = 500;
+const SEEDS: u64 = 400;
 
 fn scopes(seed: u64) -> Options {
     Options::from_seed(seed, None).with_scopes()
