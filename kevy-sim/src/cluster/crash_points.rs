@@ -136,7 +136,7 @@ impl Troubles {
                 self.play
                     .crash_points
                     .arm(member, Mark::CrashedInRecovery, |tripwire| {
-                        tripwire.trip_after(operations)
+                        tripwire.trip_after(operations);
                     });
             }
             let others = match self.rng.below(3) {

@@ -118,7 +118,7 @@ pub(crate) fn simulate(options: Options, run: &Run) -> Report {
     let context = &stage.play.context;
     let play = Rc::clone(&stage.play);
     let _events = events::subscribe(&context.marks, move |name, event| {
-        play.observer.see_event(name, event)
+        play.observer.see_event(name, event);
     });
     let _log = run.keep_text.then(|| node_log::capture(&context.trace));
     let mut sim = stage.sim();

@@ -147,7 +147,7 @@ pub(crate) fn simulate(options: Options, run: &Run) -> Report {
     let play = Rc::clone(&stage.play);
     let ear = Rc::clone(&play);
     let _events = events::subscribe(&play.context.marks, move |name, event| {
-        ear.observer.see_event(name, event)
+        ear.observer.see_event(name, event);
     });
     let _log = run
         .keep_text
