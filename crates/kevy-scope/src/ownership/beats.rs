@@ -4,7 +4,7 @@ use super::{Heard, MAX_QUEUED_EFFECTS, Ownership};
 use crate::moving::MoveSource;
 use crate::{Mutation, Report, ScopeIndex};
 use kevy_proto::election::NodeId;
-use kevy_proto::scope::{Beat, BeatEnvelope, Standing, Word};
+use kevy_proto::scope::{Beat, BeatEnvelope, Standing, Term, Word};
 use kevy_proto::time::Instant;
 
 impl Ownership {
@@ -172,6 +172,10 @@ impl Ownership {
         let state = self.state_mut(scope);
         let superseded = state.won && state.holds(&own);
         let record = &mut state.record;
+        if (record.term, record.holder, record.data) == (word.term, own, Some(word.term)) {
+            // Another member has won the term that this one claimed, and may have written in it.
+            record.data = word.term.0.checked_sub(1).map(Term);
+        }
         (record.term, record.holder) = (word.term, word.holder);
         if !record.leftover {
             (record.given, record.over) = (None, None);

@@ -3,7 +3,7 @@
 use super::{Heard, Ownership};
 use crate::{Mutation, Report, ScopeIndex};
 use kevy_proto::election::NodeId;
-use kevy_proto::scope::{Given, Standing, Term};
+use kevy_proto::scope::{Given, ScopeRecord, Standing, Term};
 use kevy_proto::time::Instant;
 
 impl Ownership {
@@ -51,7 +51,7 @@ impl Ownership {
         let state = self.state_mut(scope);
         let record = &mut state.record;
         let succeeds = matches!(standing, Standing::Succeeds { .. });
-        let has_data = succeeds || record.data == Some(newest);
+        let has_data = succeeds || has_keys_of(record, newest, &own);
         if has_data {
             record.over = None;
             record.data = Some(newest.next());
@@ -96,7 +96,7 @@ impl Ownership {
             return Some(Standing::Succeeds { given_up: newest });
         }
         let is_fallback = self.config.table.scope(scope).fallback == Some(own);
-        let entitled = is_fallback || record.data == Some(newest);
+        let entitled = is_fallback || has_keys_of(record, newest, &own);
         let silent = self.is_down(&successor) && self.is_free(scope, &own, now);
         (entitled && silent).then_some(Standing::Claims)
     }
@@ -176,4 +176,9 @@ impl Ownership {
             peer.due = true;
         }
     }
+}
+
+/// Whether this member has the keys of a term that another holds. Its own claim to that term labelled older keys with it.
+fn has_keys_of(record: &ScopeRecord, term: Term, own: &NodeId) -> bool {
+    record.data == Some(term) && (record.term, &record.holder) != (term, own)
 }

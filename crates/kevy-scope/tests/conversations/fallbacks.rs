@@ -257,3 +257,36 @@ fn i2_whom_a_member_upholds_survives_its_crash() {
         assert_eq!(world.observer.violation.is_some(), broken);
     }
 }
+
+#[test]
+fn a_target_that_lost_its_term_to_the_fallback_does_not_take_over_with_stale_keys() {
+    for hears_the_fallback in [false, true] {
+        let mut world = settled(Handback::Manual);
+        assert!(world.put(A));
+        world.disk[A] = 100;
+        world.move_scope(world.scope(), C);
+        assert!((0..5_000).any(|_| {
+            world.pass(1);
+            !world.sites[A].file.is_empty()
+        }));
+        // The move is committed. The target claims the next term unheard, and the fallback wins the same one.
+        world.cut.extend([(C, A), (C, B)]);
+        world.pass(1_000);
+        world.isolate(C);
+        world.pass(12_000);
+        assert!(world.put(B));
+        if hears_the_fallback {
+            world.cut.remove(&(B, C));
+            world.pass(1_000);
+        }
+        world.crash(B);
+        world.cut.clear();
+        world.pass(20_000);
+        assert_ne!(world.answer(C), Answer::Here);
+        world.start(B);
+        world.pass(8_000);
+        assert_eq!(world.answer(B), Answer::Here);
+        assert_eq!(world.answer(C), misdirected(B));
+        world.is_clean();
+    }
+}
