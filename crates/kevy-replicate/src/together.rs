@@ -149,6 +149,7 @@ impl Together {
         let settled = contained.settled_below.iter();
         lane.settled_below = settled.map(|(h, c, below)| ((*h, *c), *below)).collect();
         lane.snapshot = snapshot;
+        lane.may_have_diverged = false;
         let lanes = &self.lanes;
         for (key, transaction) in &mut self.transactions {
             transaction.inside.retain(|other| *other != shard);
@@ -168,7 +169,15 @@ impl Together {
             self.transaction(*key, participants, shard).enter(shard);
         }
         for (other, offset) in contained.others.iter().filter(|(other, _)| *other != shard) {
-            if let Some(lane) = self.lanes.get_mut(other.index()) {
+            // A slow snapshot of an earlier branch must not lower what a later one demands.
+            let demanded = self
+                .lanes
+                .get(other.index())
+                .and_then(|lane| lane.awaited.as_ref()?.branch);
+            let is_outdated = snapshot
+                .zip(demanded)
+                .is_some_and(|(own, later)| precedes(&self.lanes, own, later));
+            if let Some(lane) = self.lanes.get_mut(other.index()).filter(|_| !is_outdated) {
                 let same = lane.awaited.take_if(|awaited| awaited.branch == snapshot);
                 let (before, mut named) = same.map_or((0, Vec::new()), |a| (a.offset, a.named));
                 named.extend(contained.parts.iter().map(|(key, _)| *key));
@@ -199,6 +208,24 @@ impl Together {
         let reached = |a: &mut Awaited| has_reached(position, a.branch, a.offset);
         let awaited = lane.awaited.take_if(reached);
         lane.position = Some(position.clone());
+        lane.may_have_diverged &= position.history.tip().map(|tip| tip.id) == lane.snapshot;
+        if let Some(cut) = awaited
+            .as_ref()
+            .filter(|a| !is_in(position, a.branch, a.offset))
+        {
+            for (_, other) in self
+                .lanes
+                .iter_mut()
+                .enumerate()
+                .filter(|(index, _)| *index != shard.index())
+            {
+                other.may_have_diverged |= other.snapshot == cut.branch
+                    && other
+                        .position
+                        .as_ref()
+                        .is_none_or(|at| at.history.tip().map(|tip| tip.id) == cut.branch);
+            }
+        }
         if let Some(awaited) = awaited.filter(|a| is_in(position, a.branch, a.offset)) {
             for key in &awaited.named {
                 if let Some(transaction) = self.transactions.get_mut(key) {
@@ -295,7 +322,10 @@ impl Together {
     /// Whether what all shards have applied, all releases included, may be shown: no transaction is half in it, and if one was
     /// replaced, the others have what it has.
     pub fn is_consistent(&self) -> bool {
-        let awaited = self.lanes.iter().any(|lane| lane.awaited.is_some());
+        let awaited = self
+            .lanes
+            .iter()
+            .any(|lane| lane.awaited.is_some() || lane.may_have_diverged);
         !awaited && self.open.is_empty()
     }
 
@@ -592,6 +622,28 @@ mod tests {
         together.handle_position(ShardId(1), &at(1, HistoryId(2)));
         assert!(!together.is_consistent());
         together.handle_position(ShardId(1), &at(2, HistoryId(2)));
+        assert!(
+            !together.is_consistent(),
+            "the snapshot may hold a part of the lost entry"
+        );
+        together.handle_position(ShardId(0), &at(2, HistoryId(2)));
+        assert!(together.is_consistent());
+    }
+
+    #[test]
+    fn a_late_snapshot_of_an_earlier_branch_lowers_no_demand() {
+        const B: HistoryId = HistoryId(2);
+        let demanding = |offset| Contained {
+            others: vec![(ShardId(2), offset)],
+            ..Contained::default()
+        };
+        let mut together = Together::new(3);
+        together.handle_contained(ShardId(0), &demanding(9), Some(B));
+        together.handle_position(ShardId(0), &at(5, B));
+        together.handle_contained(ShardId(1), &demanding(1), Some(A));
+        together.handle_position(ShardId(2), &at(8, B));
+        assert!(!together.is_consistent());
+        together.handle_position(ShardId(2), &at(9, B));
         assert!(together.is_consistent());
     }
 

@@ -19,6 +19,9 @@ pub(super) struct Lane {
     pub(super) tip: Option<HistoryId>,
     /// The branch of the snapshot that last replaced its keys.
     pub(super) snapshot: Option<HistoryId>,
+    /// The primary has lost a tail of that branch, and the snapshot may hold parts from it. Set until the shard has joined a
+    /// later branch or was replaced.
+    pub(super) may_have_diverged: bool,
     /// What it was told to have applied last.
     pub(super) position: Option<Position>,
     /// Parts of transactions below are here, by branch and coordinator.
