@@ -457,12 +457,16 @@ impl Shard {
         );
         let replicated = loading.loader.replicated().cloned();
         self.begin_replication(replicated);
-        for (from, message) in loading.early {
-            self.take_replication_message(from, message);
-        }
+
         self.want_snapshot_if_due();
         self.note_replicated();
+        self.defer_first(loading.early);
         self.unpause();
+    }
+
+    /// Whether other shards may be serving clients already.
+    pub(crate) fn is_about_to_serve(&self) -> bool {
+        matches!(&self.loading, Some(loading) if loading.step == Step::AwaitReady)
     }
 
     /// Keeps what another shard says about replication until this one serves; gives it back if it does.

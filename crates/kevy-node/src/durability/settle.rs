@@ -298,7 +298,7 @@ impl Shard {
             if durability.fsync == AppendFsync::Everysec {
                 match unsettled.ages.back_mut() {
                     Some((since, last)) if self.now.monotonic < *since + AGE_RESOLUTION => {
-                        *last = end
+                        *last = end;
                     }
                     Some(_) | None => unsettled.ages.push_back((self.now.monotonic, end)),
                 }

@@ -38,7 +38,7 @@ impl Visibility {
         match self {
             Self::Hiding(left) | Self::Pinning(left) | Self::Settling { left, .. } => *left -= 1,
             Self::Shown | Self::Checkpointing | Self::Hidden | Self::Committing => {
-                debug_assert!(false, "no answer is awaited in {self:?}")
+                debug_assert!(false, "no answer is awaited in {self:?}");
             }
         }
     }

@@ -25,6 +25,13 @@ impl Shard {
         }
     }
 
+    /// Has `messages` handled before those that came later.
+    pub(crate) fn defer_first(&mut self, messages: Vec<(ShardId, Message)>) {
+        for message in messages.into_iter().rev() {
+            self.deferred.push_front(message);
+        }
+    }
+
     /// A word between the shards of a node about replication: it waits if this shard is still being loaded.
     pub(crate) fn take_replication_message(&mut self, from: ShardId, message: Message) {
         match self.keep_early(from, message) {
@@ -48,6 +55,11 @@ impl Shard {
             Message::Surveyed(survey) => self.take_survey(from, *survey),
             Message::Opened => self.count_opened(from),
             Message::Ready => self.count_ready(from),
+            Message::Ask(..) | Message::StopAsking(_) | Message::Control(_)
+                if self.is_about_to_serve() =>
+            {
+                _ = self.keep_early(from, message)
+            }
             Message::Ask(id, query) => self.answer(from, id, query),
             Message::Told(id, answer) => self.told(id, from, *answer),
             Message::Invalidate(all) => all.into_iter().for_each(|one| self.take_invalidation(one)),
