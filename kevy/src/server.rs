@@ -298,6 +298,7 @@ fn seats(
     let clock = HostClock::start();
     let count = ConnectionCount::default();
     let ports = mesh::<Message>(doorbells);
+    let segments: Arc<[_]> = ports.iter().map(|_| Arc::default()).collect();
     let mut seats = Vec::with_capacity(ports.len());
     let replication = ReplicationConfig {
         replica_id: format!("{:016x}", HostEntropy.next_u64()),
@@ -315,6 +316,8 @@ fn seats(
                 clock,
                 may_spin: plan.may_spin(),
                 directory: None,
+                segment: Arc::clone(&segments[usize::from(id)]),
+                segments: Arc::clone(&segments),
             },
             config: ShardConfig {
                 id: ShardId(id),

@@ -44,7 +44,12 @@ pub async fn drive<H: Host + 'static>(
             deadline: shard.deadline(),
             expects_messages: shard.expects_messages() || shard.awaits_log_writes(),
         };
+        let is_lent = !patience.none && shard.lend_log(patience.deadline);
         host.borrow_mut().wait(patience, &mut driver.events).await?;
+        if is_lent && let Some(operation) = shard.reclaim_log() {
+            driver.operations += 1;
+            host.borrow_mut().start(operation);
+        }
         driver.turn(&mut shard, &host);
         if let Some(failure) = shard.failure() {
             return Err(io::Error::other(failure.to_owned()));
@@ -215,15 +220,20 @@ impl Driver {
         send_messages(shard, host);
         self.start_operations(shard, host);
         host.borrow_mut().poll_ended(&mut self.events);
-        if self.events.is_empty() {
-            return;
-        }
+        let has_ended = !self.events.is_empty();
         self.pending.borrow_mut().extend(self.events.drain(..));
         while let Some(event) = self.next_event() {
             self.handle(shard, host, event);
         }
-        shard.replicate();
-        self.start_operations(shard, host);
+        if has_ended {
+            shard.advance_stable();
+        }
+        let has_borrowed =
+            shard.write_lent_logs(|owner, operation| host.borrow_mut().write_for(owner, operation));
+        if has_ended || has_borrowed {
+            shard.replicate();
+            self.start_operations(shard, host);
+        }
     }
 
     fn start_operations<H: Host>(&mut self, shard: &mut Shard, host: &RefCell<H>) {

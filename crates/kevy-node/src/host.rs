@@ -235,6 +235,11 @@ pub trait Storage {
     /// Appends the ends of operations that are over already, so that replies which wait for them leave in the same turn. A host
     /// may leave them for [`Transport::wait`].
     fn poll_ended(&mut self, _events: &mut Vec<Event>) {}
+
+    /// Does a write to the log of another, idle shard at once. If this returns false, that shard starts the operation itself.
+    fn write_for(&mut self, _owner: ShardId, _operation: &DiskOperation) -> bool {
+        false
+    }
 }
 
 /// Files of the data directory, one operation after the other: at the start, and for tools. Each name is a plain file name

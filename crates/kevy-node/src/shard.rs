@@ -104,6 +104,8 @@ pub struct Shard {
     pub(crate) next_transaction: u64,
     /// The log, once it is open.
     pub(crate) durability: Option<Box<Durability>>,
+    /// Other shards whose logs this turn has given work.
+    pub(crate) due_logs: Vec<ShardId>,
     /// Its part in replication, once it is open, if it has one.
     pub(crate) replication: Option<Box<Replication>>,
     /// Its part in elections, if this node takes part in any.
@@ -174,6 +176,7 @@ impl Shard {
             next_connection: 0,
             next_transaction: 0,
             durability: None,
+            due_logs: Vec::new(),
             replication: None,
             part: config.election.map(|config| Box::new(Part::new(config))),
             scoping: Self::scoping_of(&config),
@@ -310,6 +313,7 @@ impl Shard {
         if self.has_yielded()
             || (self.has_joined && !self.deferred.is_empty())
             || self.expiry_backlog.is_some()
+            || !self.due_logs.is_empty()
             || !self.outbox.receivers().is_empty()
         {
             return self.now.monotonic;

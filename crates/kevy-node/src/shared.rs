@@ -2,6 +2,7 @@
 //!
 //! Nobody waits for a latch or the permit while holding a lock in here that another shard may want.
 
+use crate::durability::LentLog;
 use crate::durability::Startup;
 use crate::exec::Mailboxes;
 use crate::log::ShardImage;
@@ -52,6 +53,7 @@ pub struct Shared {
 #[derive(Debug, Default)]
 pub(crate) struct Status {
     pub(crate) watermark: Watermark,
+    pub(crate) lent_log: LentLog,
     /// Its store's log buffer is not empty.
     pub(crate) has_unlogged: AtomicBool,
     /// On a replica: when it last had everything, in nanoseconds of the monotonic clock; 0 if it never had.

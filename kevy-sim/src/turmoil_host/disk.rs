@@ -223,6 +223,22 @@ impl SimulatedDisk {
         Ok(())
     }
 
+    /// A write that takes no time. False if there is no such file, or no room.
+    pub(crate) fn write_at_once(&self, name: &str, offset: u64, bytes: &Bytes) -> bool {
+        let has_room = self.check_room(name, offset as usize + bytes.len()).is_ok();
+        let mut inner = self.inner.borrow_mut();
+        let Some(file) = inner.files.get_mut(name).filter(|_| has_room) else {
+            return false;
+        };
+        write_at(&mut file.content, offset, bytes);
+        file.unsynced.push(Unsynced {
+            offset,
+            bytes: bytes.clone(),
+            has_landed: true,
+        });
+        true
+    }
+
     async fn write(&self, name: &str, offset: u64, bytes: Bytes) -> io::Result<()> {
         let end = offset as usize + bytes.len();
         let before = self

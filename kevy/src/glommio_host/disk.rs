@@ -5,16 +5,15 @@
 //! operation for, cutting and listing, is rare and short and done by std calls.
 
 use super::executor::Outstanding;
+use super::segment::OpenSegment;
 use bytes::{Bytes, BytesMut};
 use glommio::io::{BufferedFile, Directory, remove, rename};
 use kevy_node::host::Event;
-use kevy_node::log::DiskTask;
 use kevy_node::log::{DiskAction, DiskFault, DiskOperation, DiskResult, TEMPORARY_SUFFIX};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -36,8 +35,7 @@ struct Shared {
     directory: PathBuf,
     outstanding: Outstanding,
     open: RefCell<BTreeMap<Arc<str>, OpenFile>>,
-    /// The segment that was last written without the ring.
-    segment: RefCell<Option<(Arc<str>, std::fs::File)>>,
+    segment: Arc<OpenSegment>,
     done: RefCell<Done>,
 }
 
@@ -57,14 +55,18 @@ struct Done {
 
 impl GlommioDisk {
     /// The files of `directory`, which exists. Operations are counted in the shard's `outstanding`.
-    pub(crate) fn new(directory: &Path, outstanding: Outstanding) -> Self {
+    pub(crate) fn new(
+        directory: &Path,
+        segment: Arc<OpenSegment>,
+        outstanding: Outstanding,
+    ) -> Self {
         Self {
             shared: Rc::new(Shared {
                 // glommio opens relative to no directory at all: EBADF for a relative path.
                 directory: std::path::absolute(directory).unwrap_or_else(|_| directory.to_owned()),
                 outstanding,
                 open: RefCell::default(),
-                segment: RefCell::default(),
+                segment,
                 done: RefCell::default(),
             }),
         }
@@ -72,7 +74,7 @@ impl GlommioDisk {
 
     /// Begins an operation; its end is collected with [`GlommioDisk::collect`].
     pub(crate) fn start(&self, operation: DiskOperation) {
-        if let Some(written) = self.shared.write_inline(&operation) {
+        if let Some(written) = self.write_to(&self.shared.segment, &operation) {
             let (task, result) = (
                 operation.task,
                 written.map(|()| Bytes::new()).map_err(DiskFault::from),
@@ -97,6 +99,15 @@ impl GlommioDisk {
             drop(running);
         })
         .detach();
+    }
+
+    /// As [`OpenSegment::write`], in this directory.
+    pub(crate) fn write_to(
+        &self,
+        segment: &OpenSegment,
+        operation: &DiskOperation,
+    ) -> Option<io::Result<()>> {
+        segment.write(&self.shared.directory, operation)
     }
 
     /// Appends the ends of operations to `events`.
@@ -132,29 +143,6 @@ impl GlommioDisk {
 impl Shared {
     fn path(&self, name: &str) -> PathBuf {
         self.directory.join(name)
-    }
-
-    /// Writes to the log at once, because replies wait for it. The ring would hand the write to a worker thread, which costs
-    /// more than the copy to the page cache, and may queue it behind a sync.
-    fn write_inline(&self, operation: &DiskOperation) -> Option<io::Result<()>> {
-        let (DiskTask::LogWrite, DiskAction::Write { offset, bytes }) =
-            (operation.task, &operation.action)
-        else {
-            return None;
-        };
-        let mut segment = self.segment.borrow_mut();
-        if segment
-            .as_ref()
-            .is_none_or(|(name, _)| *name != operation.file)
-        {
-            let file = std::fs::File::options()
-                .write(true)
-                .open(self.path(&operation.file));
-            *segment = Some((Arc::clone(&operation.file), file.ok()?));
-        }
-        segment
-            .as_ref()
-            .map(|(_, file)| file.write_all_at(bytes, *offset))
     }
 
     async fn perform(&self, name: Arc<str>, action: DiskAction) -> DiskResult {
@@ -244,9 +232,7 @@ impl Shared {
     /// Closes a file that is about to lose its name. Whoever lets go of a file without a name frees its pages, for tens of milliseconds
     /// if it is large: this thread must not be the last, so that the ring's own workers do it.
     async fn close(&self, name: &str) -> io::Result<()> {
-        self.segment
-            .borrow_mut()
-            .take_if(|(open, _)| **open == *name);
+        self.segment.close(name);
         let open = self.open.borrow_mut().remove(name);
         if let Some(file) = open.and_then(|open| Rc::into_inner(open.file)) {
             file.close().await?;
@@ -320,6 +306,7 @@ async fn write_all(file: &BufferedFile, offset: u64, content: &[u8]) -> io::Resu
 mod tests {
     use super::*;
     use glommio::{LocalExecutorBuilder, Placement};
+    use kevy_node::log::DiskTask;
 
     /// Runs `work` on an executor of its own, with an empty directory.
     fn in_directory(work: impl AsyncFnOnce(&Path)) {
@@ -335,7 +322,7 @@ mod tests {
     #[test]
     fn files_are_written_replaced_read_cut_and_removed() {
         in_directory(async |path: &Path| {
-            let disk = GlommioDisk::new(path, Outstanding::default()).shared;
+            let disk = GlommioDisk::new(path, Arc::default(), Outstanding::default()).shared;
             let large: Bytes = (0..3_000_000_u32).map(|byte| byte as u8).collect();
             let name: Arc<str> = "a".into();
             let write = |offset, bytes: &Bytes| DiskAction::Write {
@@ -389,7 +376,7 @@ mod tests {
         let directory = tempfile::tempdir_in(&here).unwrap();
         let relative = directory.path().strip_prefix(&here).unwrap().to_owned();
         on_executor(async move {
-            let disk = GlommioDisk::new(&relative, Outstanding::default()).shared;
+            let disk = GlommioDisk::new(&relative, Arc::default(), Outstanding::default()).shared;
             let content = Bytes::from_static(b"x");
             disk.perform("a".into(), DiskAction::Replace(content.clone()))
                 .await
@@ -407,7 +394,7 @@ mod tests {
         in_directory(async |path: &Path| {
             std::fs::write(path.join("log"), b"").unwrap();
             let outstanding = Outstanding::default();
-            let disk = GlommioDisk::new(path, outstanding.clone());
+            let disk = GlommioDisk::new(path, Arc::default(), outstanding.clone());
             let bytes = Bytes::from(vec![7; 5_000_000]);
             for (task, action) in [
                 (DiskTask::LogSync, DiskAction::Sync),
@@ -436,7 +423,7 @@ mod tests {
     fn ends_of_operations_are_collected() {
         in_directory(async |path: &Path| {
             let outstanding = Outstanding::default();
-            let disk = GlommioDisk::new(path, outstanding.clone());
+            let disk = GlommioDisk::new(path, Arc::default(), outstanding.clone());
             disk.start(DiskOperation {
                 task: DiskTask::LogWrite,
                 file: "log".into(),

@@ -21,6 +21,7 @@ pub(crate) mod moderation;
 pub(crate) mod network;
 pub(crate) mod park;
 pub(crate) mod probe;
+pub(crate) mod segment;
 pub(crate) mod spin;
 
 use clock::HostClock;
@@ -41,9 +42,11 @@ use mesh::MeshPort;
 use mio::Poll;
 use moderation::Moderation;
 use network::{ConnectionCount, Network};
+use segment::OpenSegment;
 use spin::Spin;
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Longest sleep. Doorbells make it needless; it bounds what a fault in them could cost.
@@ -75,6 +78,10 @@ pub(crate) struct HostParts {
     pub(crate) may_spin: bool,
     /// The data directory, if there is one.
     pub(crate) directory: Option<PathBuf>,
+    /// The end of this shard's log.
+    pub(crate) segment: Arc<OpenSegment>,
+    /// Those of all shards.
+    pub(crate) segments: Arc<[Arc<OpenSegment>]>,
 }
 
 /// One shard's host.
@@ -84,6 +91,7 @@ pub(crate) struct GlommioHost {
     clock: HostClock,
     outstanding: Outstanding,
     disk: Option<GlommioDisk>,
+    segments: Arc<[Arc<OpenSegment>]>,
     /// What was learned of waiting for clients.
     client_spin: Spin,
     /// What was learned of waiting for other shards' answers.
@@ -106,7 +114,9 @@ impl GlommioHost {
         let directory = parts.directory.as_deref();
         let connecting = Connecting::new(parts.mesh.bell(), parts.tcp_keepalive);
         Ok(Self {
-            disk: directory.map(|directory| GlommioDisk::new(directory, outstanding.clone())),
+            disk: directory
+                .map(|directory| GlommioDisk::new(directory, parts.segment, outstanding.clone())),
+            segments: parts.segments,
             network: Network::new(
                 parts.poll,
                 parts.listeners,
@@ -343,6 +353,14 @@ impl Mesh for GlommioHost {
 }
 
 impl Storage for GlommioHost {
+    fn write_for(&mut self, owner: ShardId, operation: &DiskOperation) -> bool {
+        let written = self
+            .disk
+            .as_ref()
+            .and_then(|disk| disk.write_to(&self.segments[owner.index()], operation));
+        matches!(written, Some(Ok(())))
+    }
+
     fn poll_ended(&mut self, events: &mut Vec<Event>) {
         if let Some(disk) = &self.disk {
             disk.collect(events);

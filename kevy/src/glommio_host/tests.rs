@@ -32,6 +32,8 @@ fn parts(listeners: Vec<Vec<Listener>>) -> (Vec<HostParts>, Arc<[Doorbell]>, Con
         .zip(mesh(&doorbells))
         .map(|((poll, listeners), mesh)| HostParts {
             directory: None,
+            segment: Arc::default(),
+            segments: Arc::default(),
             poll,
             listeners,
             count: count.clone(),

@@ -9,6 +9,7 @@
 
 mod full_disk;
 mod gate;
+mod lending;
 mod loading;
 mod reloading;
 mod replicated;
@@ -17,6 +18,7 @@ mod snapshots;
 
 pub(crate) use full_disk::Startup;
 pub(crate) use gate::Gate;
+pub(crate) use lending::LentLog;
 pub(crate) use loading::Loading;
 use replicated::Replicated;
 pub use settle::Commit;

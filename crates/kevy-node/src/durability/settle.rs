@@ -1,7 +1,9 @@
 //! From a store's log buffer into the log, and on until it is *stable*: no crash can undo it (decision 0008).
 
-use super::{Durability, Replicated, UNSYNCED_PARTS};
-use crate::exec::{Mutation, key_of};
+mod progress;
+
+use super::{Durability, UNSYNCED_PARTS};
+use crate::exec::key_of;
 use crate::message::Message;
 use crate::settings::AppendFsync;
 use crate::shard::Shard;
@@ -192,27 +194,32 @@ impl Shard {
             .is_some_and(|due| due <= self.now.monotonic)
         {
             self.latch_alone(self.id);
-            let taken = self.take_buffered();
-            self.latches.release();
-            self.log_records(taken);
+            self.collect_latched(self.id);
         }
+    }
+
+    /// Empties the log buffer of a latched store, releases it, and logs what was in it.
+    pub(super) fn collect_latched(&mut self, owner: ShardId) {
+        let taken = self.take_buffered(owner);
+        self.latches.release();
+        self.log_records(taken);
     }
 
     /// As [`Shard::collect_log`], under the latch.
     pub(crate) fn log_buffered(&mut self) {
-        let taken = self.take_buffered();
+        let taken = self.take_buffered(self.id);
         self.log_records(taken);
     }
 
     /// The records of the log buffer, and the number of its last commit.
-    fn take_buffered(&mut self) -> Option<(Records, u64)> {
-        let log = &mut self.latches.get(self.id).log;
+    fn take_buffered(&mut self, owner: ShardId) -> Option<(Records, u64)> {
+        let log = &mut self.latches.get(owner).log;
         let durability = self.durability.as_mut().filter(|_| !log.is_empty())?;
         let mut records = std::mem::take(&mut durability.unsettled.spare);
         log.swap(&mut records);
 
         self.shared
-            .status(self.id)
+            .status(owner)
             .has_unlogged
             .store(false, Ordering::Release);
         self.shared.backpressure.note(records.len_bytes(), 0);
@@ -328,144 +335,6 @@ impl Shard {
             participants: participants.into(),
             acknowledge: false,
             is_isolated: false,
-        }
-    }
-
-    /// Tells the ledger which parts are written or durable, and learns which groups are settled.
-    pub(crate) fn advance_stable(&mut self) {
-        let is_mutant = self.is_mutant(Mutation::IgnoredLedger);
-        let Some(durability) = &mut self.durability else {
-            return;
-        };
-        let (synced, unsettled) = (durability.journal.synced(), &mut durability.unsettled);
-        let end = durability.journal.written();
-        let written = unsettled.parts.partition_point(|part| part.end <= end);
-        if written > unsettled.written_parts {
-            let parts = unsettled.parts.range(unsettled.written_parts..written);
-            for shard in self
-                .shared
-                .ledger
-                .note_written(parts.map(|part| part.group))
-            {
-                if durability.fsync != AppendFsync::Always {
-                    self.outbox.wake(shard);
-                }
-            }
-            unsettled.written_parts = written;
-        }
-        unsettled.written_below = if is_mutant {
-            u64::MAX
-        } else {
-            self.shared.ledger.written_below()
-        };
-        let durable = unsettled.parts.partition_point(|part| part.end <= synced);
-        if durable > unsettled.durable_parts {
-            let groups = unsettled
-                .parts
-                .range(unsettled.durable_parts..durable)
-                .map(|part| part.group);
-            for shard in self.shared.ledger.note_durable(groups) {
-                self.outbox.wake(shard);
-            }
-            unsettled.durable_parts = durable;
-        }
-        while unsettled.durable_parts > 0
-            && (is_mutant || unsettled.parts[0].group < self.shared.ledger.settled_below())
-        {
-            unsettled.parts.pop_front();
-            unsettled.durable_parts -= 1;
-            unsettled.written_parts -= 1;
-        }
-        let stable = durability.stable();
-        while durability
-            .unsettled
-            .ages
-            .pop_front_if(|(_, end)| *end <= stable)
-            .is_some()
-        {}
-        durability.settle_snapshot();
-        while let Some(durability) = &mut self.durability
-            && let Some((_, to, message)) = durability
-                .unsettled
-                .messages
-                .pop_front_if(|(at, ..)| *at <= stable)
-        {
-            self.send(to, message);
-        }
-    }
-
-    /// Sends `message` once everything that is logged so far is stable.
-    pub(crate) fn tell_once_stable(&mut self, to: ShardId, message: Message) {
-        let Some(durability) = &mut self.durability else {
-            return self.send(to, message);
-        };
-        durability.journal.request_sync();
-        durability
-            .unsettled
-            .messages
-            .push_back((durability.journal.end(), to, message));
-        self.advance_stable();
-    }
-
-    /// Moves the store's watermark as far as the log and the replicas allow.
-    pub(crate) fn advance_watermark(&mut self) {
-        let is_mutant = self.is_mutant(Mutation::ReplyBeforeWrite);
-        let Some(durability) = &mut self.durability else {
-            return;
-        };
-        let mut settled = durability.settled();
-        if is_mutant && !durability.is_always() && durability.replicated.is_none() {
-            settled = u64::MAX;
-        }
-        if durability.is_sync_overdue(self.now.monotonic) {
-            settled = settled.min(durability.stable());
-        }
-        let has_abandoned = durability
-            .replicated
-            .as_ref()
-            .is_some_and(Replicated::has_abandoned);
-        let unsettled = &mut durability.unsettled;
-        while let Some((_, changed)) = unsettled.keys.pop_front_if(|(end, _)| *end <= settled) {
-            unsettled.spare = changed.unread;
-            unsettled.spare.clear();
-        }
-        let commits =
-            std::iter::from_fn(|| unsettled.commits.pop_front_if(|(_, end)| *end <= settled));
-        if let Some((sequence, _)) = commits.last() {
-            let waiting = self.shared.status(self.id).watermark.settle(sequence);
-            self.wake_gates(waiting);
-        }
-        if has_abandoned || self.log_fault().is_some() || self.admission_elsewhere().has_log_fault {
-            self.tell_unstable_keys();
-        }
-    }
-
-    pub(super) fn wake_gates(&mut self, shards: Vec<ShardId>) {
-        self.gate.look_again();
-        shards.into_iter().for_each(|shard| self.wake(shard));
-    }
-
-    /// A log fails or replicas are missing, so the watermark may stand for long: lets reads of the keys that are not concerned go on.
-    fn tell_unstable_keys(&mut self) {
-        self.own_store();
-        let Some(durability) = self.durability.as_mut() else {
-            return;
-        };
-        let state = Some((durability.settled(), durability.journal.end()));
-        if std::mem::replace(&mut durability.unsettled.told_keys, state) != state {
-            durability
-                .unsettled
-                .keys
-                .iter_mut()
-                .for_each(|(_, changed)| changed.read_all());
-            let changed = || durability.unsettled.keys.iter().map(|(_, changed)| changed);
-            let keys = changed()
-                .flat_map(|changed| changed.keys.args().iter())
-                .map(<[u8]>::to_vec);
-            let keys = changed()
-                .all(|changed| !changed.is_all)
-                .then(|| keys.collect());
-            self.latches.get(self.id).log.set_unstable_keys(keys);
         }
     }
 }

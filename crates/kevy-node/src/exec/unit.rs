@@ -181,7 +181,7 @@ impl Shard {
                     .status(id)
                     .has_unlogged
                     .store(true, Ordering::Release);
-                self.wake(id);
+                self.ask_to_log(id);
             }
             self.depend_on(id);
         }

@@ -412,6 +412,7 @@ impl Shard {
         self.publish_admission();
         self.advance_watermark();
         self.latches.release();
+        self.wake_log_owners();
         self.open_gate();
     }
 

@@ -1,6 +1,6 @@
 //! A shard's keys with everything that must change together with them, behind one latch (decision 0004).
 //!
-//! Any shard may latch any [`Store`] and run commands on it. The store's *owner* alone writes its log, replicates it, takes
+//! Any shard may latch any [`Store`] and run commands on it. The store's *owner* alone syncs its log, replicates it, takes
 //! its snapshots and expires its keys.
 
 mod admission;
