@@ -14,19 +14,21 @@ use std::collections::{BTreeMap, BTreeSet};
 /// An element that came twice, out of order or from nowhere, or too many that are gone.
 pub fn check(operations: &[Operation]) -> Result<(), Violation> {
     let broken = |what: String| Err(Violation::new("queues", what));
-    let mut pushed = BTreeSet::new();
+    // With the connection that sent each.
+    let mut pushed = BTreeMap::new();
     let mut arrived = BTreeSet::new();
     let mut queued = BTreeMap::new();
     let mut seen = BTreeSet::new();
     let mut may_be_gone = 0;
-    // For each connection, list and producer the highest number popped.
-    let mut newest: BTreeMap<(u32, String, u32), u64> = BTreeMap::new();
+    // For each connection, list and producer the elements popped, with their numbers.
+    let mut earlier: BTreeMap<_, Vec<(u64, String)>> = BTreeMap::new();
+    let mut overtaken = Vec::new();
     for operation in operations {
         let queue: &mut Vec<String> = queued.entry(operation.session).or_default();
         match (operation.name(), operation.reply()) {
             ("RPUSH", reply) => {
                 let element = operation.text(2).to_owned();
-                pushed.insert(element.clone());
+                pushed.insert(element.clone(), operation.session);
                 if matches!(reply, Some(Reply::Integer(_))) {
                     arrived.insert(element);
                 } else {
@@ -50,21 +52,25 @@ pub fn check(operations: &[Operation]) -> Result<(), Violation> {
                 return broken(format!("{element} came twice: {}", operation.describe()));
             }
             let in_order = element.split_once('.').and_then(|(producer, number)| {
-                Some((producer.parse().ok()?, number.parse::<u64>().ok()?))
+                Some((producer.parse::<u32>().ok()?, number.parse::<u64>().ok()?))
             });
             let Some((producer, number)) = in_order.filter(|_| list.starts_with('q')) else {
                 continue;
             };
             let place = (operation.session, list.clone(), producer);
-            if newest
-                .insert(place, number)
-                .is_some_and(|last| last > number)
-            {
-                return broken(format!("{element} came late: {}", operation.describe()));
-            }
+            let earlier = earlier.entry(place).or_default();
+            let newer = earlier.iter().filter(|(other, _)| *other > number);
+            overtaken.extend(newer.map(|(_, by)| (element.clone(), by.clone(), operation)));
+            earlier.push((number, element));
         }
     }
-    if let Some(element) = seen.difference(&pushed).next() {
+    // An unanswered push is concurrent with what its producer sends on a new connection.
+    for (element, by, pop) in overtaken {
+        if arrived.contains(&element) || pushed.get(&element) == pushed.get(&by) {
+            return broken(format!("{element} came late: {}", pop.describe()));
+        }
+    }
+    if let Some(element) = seen.iter().find(|seen| !pushed.contains_key(*seen)) {
         return broken(format!("nobody pushed {element}"));
     }
     let gone: Vec<_> = arrived.difference(&seen).collect();
@@ -137,6 +143,14 @@ mod tests {
             let history: Vec<_> = pushes.iter().chain(&pops).cloned().collect();
             assert!(check(&history).is_err(), "{pops:?}");
         }
+    }
+
+    #[test]
+    fn only_another_connection_overtakes_and_only_an_unanswered_push() {
+        let after = |first| check(&[first, push(3, "0.2"), pop(10, "0.2"), pop(12, "0.1")]);
+        assert_eq!(after(unknown(7, 1, "RPUSH q0 0.1")), Ok(()));
+        assert!(after(unknown(0, 1, "RPUSH q0 0.1")).is_err());
+        assert!(after(operation(7, (1, 2), "RPUSH q0 0.1", Reply::Integer(1))).is_err());
     }
 
     #[test]
