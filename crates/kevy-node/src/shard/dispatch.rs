@@ -58,7 +58,7 @@ impl Shard {
             Message::Ask(..) | Message::StopAsking(_) | Message::Control(_)
                 if self.is_about_to_serve() =>
             {
-                _ = self.keep_early(from, message)
+                _ = self.keep_early(from, message);
             }
             Message::Ask(id, query) => self.answer(from, id, query),
             Message::Told(id, answer) => self.told(id, from, *answer),
