@@ -85,3 +85,24 @@ fn changes_stay_unsaved_after_a_failed_snapshot() {
     set_limit(&mut server, Resource::Fsize, None);
     assert_eq!(client.run("SAVE"), Reply::ok());
 }
+
+#[test]
+fn nobody_waits_for_a_disk_that_fills_up_under_everysec() {
+    let mut server = spec().start();
+    let (mut writer, mut client) = (server.connect(), server.connect());
+    assert_eq!(writer.run("MSET a 1 b 2 {a}c 3"), Reply::ok());
+    set_limit(&mut server, Resource::Fsize, Some(10));
+    writer.send(b"SET a 4\r\n").expect("it is sent");
+    assert_eq!(writer.read_to_end().expect("it is disconnected"), b"");
+    assert_eq!(client.run("MGET b {a}c b"), values(["2", "3", "2"]));
+    for refused in ["GET a", "DBSIZE", "SET b 9"] {
+        assert_eq!(client.run(refused).error(), MISCONF, "{refused}");
+    }
+    set_limit(&mut server, Resource::Fsize, None);
+    poll(|| (client.run("SET b 5") == Reply::ok()).then_some(())).expect("writes resume");
+    let server = spec().start_in(server.stop(Signal::KILL).1);
+    assert_eq!(
+        server.connect().run("MGET a b {a}c"),
+        values(["4", "5", "3"])
+    );
+}

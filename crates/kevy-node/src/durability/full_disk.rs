@@ -26,7 +26,7 @@ pub(crate) struct Startup {
 }
 
 impl DiskFault {
-    pub(super) fn is_lack_of_room(&self) -> bool {
+    pub(crate) fn is_lack_of_room(&self) -> bool {
         matches!(
             self.kind,
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge

@@ -1,5 +1,6 @@
 //! Tells other shards what this one allows on its store, and keeps what they allow on theirs.
 
+use crate::log::DiskFault;
 use crate::shard::Shard;
 use crate::store::Admission;
 use kevy_engine::Command;
@@ -40,6 +41,12 @@ impl Shard {
     /// What the other shards allow.
     pub(crate) fn admission_elsewhere(&self) -> &Admission {
         &self.exec.admission.others
+    }
+
+    /// The error for clients, if some log has no room.
+    pub(crate) fn full_disk(&self) -> Option<&ErrorReply> {
+        let View { own, others, .. } = &self.exec.admission;
+        own.full_disk.as_ref().or(others.full_disk.as_ref())
     }
 
     /// Publishes what this shard allows, if that has changed. Afterwards no unit that was admitted earlier can write to its
@@ -94,6 +101,10 @@ impl Shard {
                 .or_else(|| self.refusal_while_hidden()),
             is_closed: self.loading.is_some() || self.exec.claims.closes_store(),
             is_congested: self.is_log_congested(),
+            full_disk: self
+                .log_fault()
+                .filter(|fault| fault.is_lack_of_room())
+                .map(misconf),
             has_log_fault: self.log_fault().is_some(),
         }
     }
@@ -121,9 +132,7 @@ impl Shard {
             return Some(error);
         }
         match self.log_fault() {
-            Some(fault) => Some(ErrorReply::Other(
-                format!("MISCONF Errors writing to the AOF file: {fault}").into(),
-            )),
+            Some(fault) => Some(misconf(fault)),
             None => self.refusal_when_stopped(),
         }
     }
@@ -168,4 +177,8 @@ impl Shard {
             self.read_refusal()
         }
     }
+}
+
+fn misconf(fault: &DiskFault) -> ErrorReply {
+    ErrorReply::Other(format!("MISCONF Errors writing to the AOF file: {fault}").into())
 }

@@ -227,13 +227,14 @@ impl Shard {
         }
     }
 
-    /// Refuses the planned read if it would show a write that a failover may still undo.
+    /// Refuses the planned read if it would show an abandoned write that a failover or a restart may still undo.
     pub(super) fn refusal_of_abandoned(
         &mut self,
         command: &Command,
         args: Args<'_>,
     ) -> Option<ErrorReply> {
-        if !self.elects() || command.flags.contains(Flags::LOADING) {
+        if !(self.elects() || self.full_disk().is_some()) || command.flags.contains(Flags::LOADING)
+        {
             return None;
         }
         let reaches_all = self.latches.held().is_empty() && command.flags.contains(Flags::READONLY);
@@ -252,7 +253,7 @@ impl Shard {
                 self.shared.status(id).watermark.hides_abandoned()
                     && !self.reads_stable_keys(id, command, args)
             })
-            .then_some(UNREPLICATED)
+            .then(|| self.full_disk().cloned().unwrap_or(UNREPLICATED))
     }
 
     fn reads_stable_keys(&mut self, id: ShardId, command: &Command, args: Args<'_>) -> bool {

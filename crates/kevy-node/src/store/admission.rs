@@ -18,6 +18,8 @@ pub(crate) struct Admission {
     pub(crate) is_congested: bool,
     /// The log cannot be written.
     pub(crate) has_log_fault: bool,
+    /// What to tell clients if that is because the disk is full, which lasts until somebody acts.
+    pub(crate) full_disk: Option<ErrorReply>,
 }
 
 /// The admission of every store. It seldom changes, so shards keep a copy and compare versions.
@@ -60,6 +62,7 @@ impl Admissions {
             is_closed: others().any(|other| other.is_closed),
             is_congested: others().any(|other| other.is_congested),
             has_log_fault: others().any(|other| other.has_log_fault),
+            full_disk: others().find_map(|other| other.full_disk.clone()),
         }
     }
 }

@@ -106,6 +106,20 @@ impl Shard {
             || self.admission_elsewhere().has_log_fault
         {
             self.tell_unstable_keys();
+            self.abandon_unwritten();
+        }
+    }
+
+    /// A full disk may stay full for hours. Only under `always` do clients wait for it; otherwise they are disconnected.
+    fn abandon_unwritten(&mut self) {
+        let watermark = &self.shared.status(self.id).watermark;
+        if self.full_disk().is_some()
+            && let Some(durability) = self.durability.as_ref().filter(|log| !log.is_always())
+            && let Some(&(sequence, _)) = durability.unsettled.commits.back()
+            && !watermark.is_given_up(sequence)
+        {
+            let waiting = watermark.give_up(sequence);
+            self.wake_gates(waiting);
         }
     }
 
