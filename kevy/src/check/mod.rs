@@ -12,7 +12,8 @@ use crate::startup::{StartError, data_directory};
 use futures_lite::future::block_on;
 use kevy_node::host::{Clock, Entropy};
 use kevy_node::log::{
-    Cut, DirectoryFault, Files, Inspection, LAYOUT_FILE, Remedy, cut_log, inspect_directory, remedy,
+    Cut, DirectoryFault, Files, Inspection, LAYOUT_FILE, Remedy, check_rollback, cut_log,
+    inspect_directory, remedy,
 };
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
@@ -71,8 +72,13 @@ fn check(directory: &Path, wants_repair: bool) -> Result<(String, bool), CheckEr
     }
     let _lock = data_directory::lock(directory)?;
     let mut disk = StdDisk::new(directory);
+    let mut text = match (block_on(check_rollback(&mut disk, wants_repair))?, wants_repair) {
+ (false, _) => String::new(),
+ (true, true) => "a resync was interrupted: rolled back to the previous copy\n".into(),
+ (true, false) => "a resync was interrupted: below is the unfinished copy; the next start or --repair rolls it back\n".into(),
+};
     let inspection = inspect(&mut disk)?;
-    let mut text = report::describe(&inspection);
+    text.push_str(&report::describe(&inspection));
     if inspection.is_whole() || !wants_repair {
         text.push_str(report::verdict(&inspection, wants_repair));
         return Ok((text, inspection.is_whole()));

@@ -113,3 +113,17 @@ fn a_checkpoint_of_format_1_is_what_server_and_export_read() {
         );
     }
 }
+
+#[test]
+fn check_rolls_back_only_with_repair() {
+    let data = TempDir::new().expect("a directory");
+    copy_data(&repository().join(SAMPLE), data.path());
+    let (path, unfinished) = (
+        data.path().to_str().expect("text"),
+        data.path().join("1.shard-0.3.snapshot"),
+    );
+    run_kevy(&["check", path], &[]);
+    assert!(unfinished.exists());
+    run_kevy(&["check", path, "--repair"], &[]);
+    assert!(!unfinished.exists());
+}

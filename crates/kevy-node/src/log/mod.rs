@@ -47,6 +47,7 @@ pub use pieces::FRAME_BYTES;
 pub use repair::{Cut, KeptCopy, Remedy, cut_log, remedy};
 pub(crate) use replay::changes_libraries;
 pub use replay::replay;
+pub use rollback::check_rollback;
 pub use snapshot::SnapshotWriter;
 pub use streamed::{SnapshotFrames, SnapshotReader};
 pub use survey::{Judgement, Survey, judge};

@@ -4,7 +4,7 @@ use super::checkpoint::{CHECKPOINT_FILE, Checkpoint, ShardImage};
 use super::directory::{DirectoryFault, files, perform, remove_unnamed, replace};
 use super::manifest::{Layout, Manifest, ManifestFault};
 use super::operation::DiskAction;
-use super::texts::read_text;
+use super::texts::{read_layout, read_text};
 use crate::host::Disk;
 
 /// The images of the directory's checkpoint; none if it has none.
@@ -27,6 +27,21 @@ pub(super) async fn read_checkpoint(
         }
         Some(_) | None => Ok(images),
     }
+}
+
+/// Whether a resync was interrupted, so that the next start rolls back. With `restore` that is done now.
+///
+/// # Errors
+/// If the checkpoint cannot be read or restored.
+pub async fn check_rollback(disk: &mut impl Disk, restore: bool) -> Result<bool, DirectoryFault> {
+    let Some(layout) = read_layout(disk).await? else {
+        return Ok(false);
+    };
+    let is_due = !read_checkpoint(disk, layout).await?.is_empty();
+    if restore {
+        roll_back(disk, layout).await?;
+    }
+    Ok(is_due)
 }
 
 /// Restores the checkpoint, if there is one. After a crash in between it can be done again.
