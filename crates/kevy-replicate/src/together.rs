@@ -265,7 +265,7 @@ impl Together {
     fn enter_what_stands(&mut self) {
         let lanes = &self.lanes;
         for (key, transaction) in &mut self.transactions {
-            let is_behind = |shard: &ShardId| lanes[shard.index()].is_behind(key.history);
+            let is_behind = |shard: &ShardId| lanes[shard.index()].is_behind(key.history, lanes);
             let replaced = &transaction.replaced;
             let mut inside = transaction.inside.iter();
             if inside.any(|shard| !replaced.contains(shard) && is_behind(shard)) {
@@ -286,7 +286,7 @@ impl Together {
             let lacks = |shard: &&ShardId| {
                 let has =
                     transaction.inside.contains(shard) || transaction.waiting.contains_key(*shard);
-                !has && lanes[shard.index()].is_behind(key.history)
+                !has && lanes[shard.index()].is_behind(key.history, lanes)
             };
             let mut inside = transaction.inside.iter();
             let is_nowhere = transaction.waiting.is_empty()
@@ -751,6 +751,29 @@ mod tests {
         assert!(!together.is_consistent());
         // It was not, if the other came along with its part.
         together.handle_position(ShardId(0), &at(2, HistoryId(2)));
+        assert!(together.is_consistent());
+    }
+
+    #[test]
+    fn a_shard_that_missed_a_whole_branch_lacks_its_parts() {
+        let mut history = History::begin(HistoryId(7), Epoch(1), 0);
+        let mut together = Together::new(2);
+        together.handle_position(
+            ShardId(1),
+            &Position {
+                history: history.clone(),
+                offset: 1,
+            },
+        );
+        part(&mut together, 0, 2, 1, &[0, 1]);
+        together.handle_full(ShardId(0));
+        assert_eq!(next(&mut together), Some((vec![(0, 2)], false)));
+        history.fork(A, Epoch(1), 1);
+        history.fork(HistoryId(8), Epoch(1), 2);
+        let latest = Position { history, offset: 2 };
+        together.handle_position(ShardId(0), &latest);
+        assert!(!together.is_consistent());
+        together.handle_position(ShardId(1), &latest);
         assert!(together.is_consistent());
     }
 

@@ -68,7 +68,7 @@ impl Lane {
     }
 
     /// Whether all that there is of a branch has been applied: what did not come of it never will.
-    pub(super) fn is_behind(&self, branch: HistoryId) -> bool {
+    pub(super) fn is_behind(&self, branch: HistoryId, lanes: &[Self]) -> bool {
         let Some(position) = &self.position else {
             return false;
         };
@@ -77,8 +77,19 @@ impl Lane {
             Some(at) => branches
                 .get(at + 1)
                 .is_some_and(|next| position.offset >= next.start),
-            None => !branches.is_empty(),
+            // A branch that another shard knows may be one that this shard has not come to yet.
+            None => !branches.is_empty() && !lanes.iter().any(|lane| lane.knows(branch)),
         }
+    }
+
+    fn knows(&self, branch: HistoryId) -> bool {
+        self.position.as_ref().is_some_and(|position| {
+            position
+                .history
+                .branches()
+                .iter()
+                .any(|known| known.id == branch)
+        })
     }
 }
 
