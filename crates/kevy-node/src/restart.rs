@@ -72,6 +72,25 @@ fn set_shards(settings: &mut Settings, shards: u16) {
 }
 
 impl Shard {
+    /// The settings with which a new process has the role that `REPLICAOF` or `FAILOVER` has given this one.
+    pub(crate) fn settings_with_role(&self) -> Settings {
+        let mut settings = self.settings.clone();
+        let replication = &mut settings.replication;
+        match self.replication.as_ref().map(|r| &r.role) {
+            _ if self.elects() || self.has_scopes() => {}
+            Some(Role::Replica(following)) => {
+                replication.role = ReplicationRole::Replica;
+                replication.upstream = following.upstream.as_ref().map(ToString::to_string);
+            }
+            Some(Role::Primary) if replication.role == ReplicationRole::Replica => {
+                replication.role = ReplicationRole::Primary;
+                (replication.upstream, replication.single_source) = (None, false);
+            }
+            Some(Role::Primary) | None => {}
+        }
+        settings
+    }
+
     /// Stops all shards, to be started again with `settings`. False if they are stopping already.
     pub(crate) fn restart(&mut self, settings: Settings) -> bool {
         let is_first =
@@ -89,11 +108,8 @@ impl Shard {
         }
         let mut settings = self.settings.clone();
         set_shards(&mut settings, shards);
-        if !self.elects()
-            && let Some(Role::Replica(following)) = self.replication.as_ref().map(|r| &r.role)
-        {
-            settings.replication.upstream = following.upstream.as_ref().map(ToString::to_string);
-        }
+        // The role stays: another one would open other ports.
+        settings.replication.upstream = self.settings_with_role().replication.upstream;
         if self.restart(settings) {
             tracing::warn!(
                 "Adopting the replication group's shard count, {shards}: the shards restart, and clients must reconnect"

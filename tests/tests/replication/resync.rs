@@ -127,3 +127,19 @@ fn check_rolls_back_only_with_repair() {
     run_kevy(&["check", path, "--repair"], &[]);
     assert!(!unfinished.exists());
 }
+
+#[test]
+fn config_rewrite_saves_the_role() {
+    let primary = Node::primary(1, "");
+    let mut replica = Node::replica_of(&primary, "");
+    let file = replica.server().directory().join("kevy.toml");
+    let follow = format!("REPLICAOF 127.0.0.1 {}", primary.port());
+    await_same(&primary, &replica);
+    for (command, role) in [("REPLICAOF NO ONE", "primary"), (&follow, "replica")] {
+        run(&mut replica.connect(), command);
+        run(&mut replica.connect(), "CONFIG REWRITE");
+        let text = fs::read_to_string(&file).expect("the file");
+        assert!(text.contains(&format!("role = \"{role}\"")), "{text}");
+        assert_eq!(text.contains("upstream"), role == "replica", "{text}");
+    }
+}

@@ -135,7 +135,7 @@ fn rewrite(
             "ERR The server is running without a config file",
         ));
     };
-    let settings = &shard.settings;
+    let settings = &shard.settings_with_role();
     let outcome = rewrite(&process.config_file, &|text| rewritten(text, settings));
     if let Err(error) = outcome {
         tracing::error!("CONFIG REWRITE failed: {error}");
