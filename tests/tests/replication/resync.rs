@@ -2,7 +2,7 @@
 
 use kevy_tests::binary::repository;
 use kevy_tests::contents::{fill, run, state};
-use kevy_tests::process::poll;
+use kevy_tests::process::{Signal, poll};
 use kevy_tests::replicas::{Node, await_same};
 use kevy_tests::reply::Reply;
 use kevy_tests::server::{Spec, run_kevy};
@@ -142,4 +142,23 @@ fn config_rewrite_saves_the_role() {
         assert!(text.contains(&format!("role = \"{role}\"")), "{text}");
         assert_eq!(text.contains("upstream"), role == "replica", "{text}");
     }
+}
+
+#[test]
+fn a_copy_without_a_position_is_served_and_can_be_promoted() {
+    let mut primary = Node::primary(3, "");
+    run(&mut primary.connect(), "MSET a 1 b 2 c 3");
+    let mut replica = Node::replica_of(&primary, "");
+    await_same(&primary, &replica);
+    let directory = replica.server().directory().to_owned();
+    replica.stop();
+    primary.stop();
+    // The keys are placed anew, as when a count is adopted.
+    let copy = TempDir::new().expect("a directory");
+    copy_data(&directory, copy.path());
+    let (_, copy) = Spec::threads(2).durable().start_in(copy).stop(Signal::TERM);
+    copy_data(copy.path(), &directory);
+    replica.start_again();
+    assert_eq!(replica.connect().run("EXISTS a b c"), Reply::Integer(3));
+    assert_eq!(replica.connect().run("REPLICAOF NO ONE"), Reply::ok());
 }

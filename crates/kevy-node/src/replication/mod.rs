@@ -365,8 +365,8 @@ impl Shard {
             Some(position) => Some(position),
             None => (self.own_store().keyspace.is_empty() && !is_doubtful).then(Position::empty),
         };
-        // What a node has written while it stood alone is a state like any other before somebody is elected.
-        let was_alone = position.is_none() && !is_doubtful && upstream.is_none();
+        // Keys that a node wrote alone, or placed over other shards, have no position but are a consistent state.
+        let was_alone = position.is_none() && !is_doubtful;
         let is_known = position.is_some() || was_alone;
         let (history, offset) = match &position {
             Some(position) => (position.history.clone(), position.offset),
