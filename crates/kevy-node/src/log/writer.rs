@@ -332,7 +332,10 @@ impl LogWriter {
             return self.fail(now);
         }
         self.synced = end;
-        self.retry_at = None;
+        // A sync of what came before says nothing of a write that fails.
+        if self.written == self.roll_at.unwrap_or(self.sealed) {
+            self.retry_at = None;
+        }
         self.forget_frames_before(end);
         // A client alone never waits: nothing came after what it was answered.
         let took = now.saturating_since(self.last_sync);
@@ -507,6 +510,20 @@ mod tests {
             log.poll_operation(at(1003)),
             Some(Operation::Sync { segment: 7 })
         );
+    }
+
+    #[test]
+    fn a_sync_does_not_end_the_failure_of_a_write() {
+        let mut log = writer(SyncPolicy::Always);
+        for is_written in [true, false] {
+            append(&mut log, 1);
+            log.poll_operation(at(0));
+            log.handle_written(is_written, at(0));
+            log.poll_operation(at(0));
+        }
+        log.handle_synced(true, at(1));
+        assert_eq!(log.synced(), log.written());
+        assert!(log.is_failing());
     }
 
     #[test]
