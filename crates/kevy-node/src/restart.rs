@@ -56,7 +56,7 @@ pub async fn keep_shard_count(
         && layout.shards != settings.server.threads
     {
         tracing::warn!(
-            "Using the replication group's shard count, {}, in place of threads = {}; docs/REPLICATION.md says how to change it",
+            "Using the data directory's shard count, {}, in place of threads = {}; docs/REPLICATION.md says how to change it",
             layout.shards,
             settings.server.threads
         );

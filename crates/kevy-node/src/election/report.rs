@@ -117,7 +117,7 @@ fn log_report(report: &Report) {
         }
         Report::ShardsMismatch { member, shards } => tracing::warn!(
             "member {member} has another shard count ({shards}) and is ignored. A member without data adopts the group's count by itself; \
-             one with data stays out until it is started with an empty data directory"
+             only if the cluster has a primary, empty the data directory of a member whose count still differs from the primary's"
         ),
         Report::OtherTable { member } => {
             tracing::error!(
