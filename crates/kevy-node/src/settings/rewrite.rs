@@ -18,7 +18,9 @@ pub fn rewritten(text: &str, settings: &Settings) -> Result<String, String> {
     for row in directives() {
         let value = row.kind.toml_text(settings);
         if value != row.kind.toml_text(&before) {
-            put(&mut document, row, value)?;
+            // An empty text that is also the default means "not set".
+            let is_unset = value.as_deref() == Some("\"\"") && value == row.default_toml();
+            put(&mut document, row, value.filter(|_| !is_unset))?;
         }
     }
     let text = document.to_string();
@@ -165,6 +167,15 @@ mod tests {
         assert_eq!(
             rewritten(inline, &settings).unwrap().trim_end(),
             "server = { hz = 30 }"
+        );
+    }
+
+    #[test]
+    fn a_setting_that_was_cleared_leaves_the_file() {
+        let before = "[replication]\nrole = \"replica\"\nupstream = \"a:1\"\n";
+        assert_eq!(
+            rewritten(before, &base()).unwrap(),
+            "[replication]\nrole = \"standalone\"\n"
         );
     }
 
