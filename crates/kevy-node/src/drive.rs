@@ -36,6 +36,7 @@ pub async fn drive<H: Host + 'static>(
     attend(&mut shard, &host, &driver.pending);
     shard.set_clock(host.clone());
     shard.fit_clients = host.borrow().client_fitter();
+    shard.limit_files(host.borrow().largest_file_bytes());
     shard.inject(host.borrow_mut().injection());
     let mut on_open = Some(on_open);
     while !shard.has_finished() {

@@ -236,6 +236,11 @@ pub trait Storage {
     /// may leave them for [`Transport::wait`].
     fn poll_ended(&mut self, _events: &mut Vec<Event>) {}
 
+    /// How large a file may grow, in bytes. Asked once.
+    fn largest_file_bytes(&self) -> u64 {
+        u64::MAX
+    }
+
     /// Does a write to the log of another, idle shard at once. If this returns false, that shard starts the operation itself.
     fn write_for(&mut self, _owner: ShardId, _operation: &DiskOperation) -> bool {
         false

@@ -4,7 +4,7 @@
 //! * [`mesh`]: messages between shards; [`park`]: how none is missed by a shard that sleeps;
 //! * [`spin`]: how long to poll before sleeping; [`contention`]: when not to; [`moderation`]: when to pause instead;
 //!   [`executor`]: getting along with glommio;
-//! * [`disk`], [`clock`], [`entropy`]: the rest of the machine; [`probe`]: what it must be able to do.
+//! * [`disk`], [`syncer`], [`clock`], [`entropy`]: the rest of the machine; [`probe`]: what it must be able to do.
 //!
 //! [`GlommioHost`] joins them for one shard, and decides how to wait.
 
@@ -23,6 +23,7 @@ pub(crate) mod park;
 pub(crate) mod probe;
 pub(crate) mod segment;
 pub(crate) mod spin;
+mod syncer;
 
 use clock::HostClock;
 use connecting::Connecting;
@@ -42,12 +43,14 @@ use mesh::MeshPort;
 use mio::Poll;
 use moderation::Moderation;
 use network::{ConnectionCount, Network};
+use rustix::process::{Resource, getrlimit};
 use segment::OpenSegment;
 use spin::Spin;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use syncer::Syncer;
 
 /// Longest sleep. Doorbells make it needless; it bounds what a fault in them could cost.
 pub(crate) const LONGEST_PARK: Duration = Duration::from_millis(100);
@@ -91,6 +94,8 @@ pub(crate) struct GlommioHost {
     clock: HostClock,
     outstanding: Outstanding,
     disk: Option<GlommioDisk>,
+    syncer: Option<Syncer>,
+    segment: Arc<OpenSegment>,
     segments: Arc<[Arc<OpenSegment>]>,
     /// What was learned of waiting for clients.
     client_spin: Spin,
@@ -108,14 +113,19 @@ impl GlommioHost {
     /// Builds the host on its executor.
     ///
     /// # Errors
-    /// As `epoll_ctl(2)`.
+    /// As `epoll_ctl(2)` and `pthread_create(3)`.
     pub(crate) fn new(parts: HostParts) -> io::Result<Self> {
         let outstanding = Outstanding::default();
         let directory = parts.directory.as_deref();
         let connecting = Connecting::new(parts.mesh.bell(), parts.tcp_keepalive);
         Ok(Self {
-            disk: directory
-                .map(|directory| GlommioDisk::new(directory, parts.segment, outstanding.clone())),
+            disk: directory.map(|directory| {
+                GlommioDisk::new(directory, Arc::clone(&parts.segment), outstanding.clone())
+            }),
+            syncer: directory
+                .map(|_| Syncer::start(parts.mesh.bell()))
+                .transpose()?,
+            segment: parts.segment,
             segments: parts.segments,
             network: Network::new(
                 parts.poll,
@@ -140,9 +150,7 @@ impl GlommioHost {
     /// Collects what there is, waiting for the poller at most `timeout`; whether there is something to do.
     fn collect(&mut self, timeout: Duration, events: &mut Vec<Event>) -> io::Result<bool> {
         self.network.collect(timeout, events)?;
-        if let Some(disk) = &self.disk {
-            disk.collect(events);
-        }
+        self.poll_ended(events);
         if !self.has_reported_stop && self.mesh.doorbell().stop_requested() {
             self.has_reported_stop = true;
             events.push(Event::ShutdownRequested);
@@ -195,6 +203,10 @@ impl GlommioHost {
         Ok(())
     }
 
+    fn awaits_disk(&self) -> bool {
+        self.outstanding.any() || self.syncer.as_ref().is_some_and(Syncer::is_busy)
+    }
+
     fn spin_for(&mut self, patience: Patience) -> &mut Spin {
         if patience.expects_messages {
             &mut self.answer_spin
@@ -211,8 +223,8 @@ impl GlommioHost {
     ) -> io::Result<(bool, Duration)> {
         let begin = self.clock.monotonic();
         let budget = self.spin_for(patience).begin();
-        // The ends of operations on files are seen only by giving way to glommio.
-        if self.outstanding.any() {
+        // glommio's operations end only by giving way to it, and a sync may need this core.
+        if self.awaits_disk() {
             return Ok((false, Duration::ZERO));
         }
         if budget.is_zero() || self.contention.is_contended(begin.nanos) {
@@ -231,12 +243,12 @@ impl GlommioHost {
 
     /// Lets requests gather if that has been paying lately; whether there is something to do now.
     fn pause(&mut self, patience: Patience, events: &mut Vec<Event>) -> io::Result<bool> {
+        let is_awaited = patience.expects_messages || self.awaits_disk();
         let Some(moderation) = &mut self.moderation else {
             return Ok(false);
         };
         let now = self.clock.monotonic();
-        let is_awaited =
-            patience.expects_messages || self.outstanding.any() || patience.deadline <= now;
+        let is_awaited = is_awaited || patience.deadline <= now;
         if is_awaited || !self.contention.is_contended(now.nanos) || !moderation.begin() {
             return Ok(false);
         }
@@ -353,6 +365,10 @@ impl Mesh for GlommioHost {
 }
 
 impl Storage for GlommioHost {
+    fn largest_file_bytes(&self) -> u64 {
+        getrlimit(Resource::Fsize).current.unwrap_or(u64::MAX)
+    }
+
     fn write_for(&mut self, owner: ShardId, operation: &DiskOperation) -> bool {
         let written = self
             .disk
@@ -365,9 +381,15 @@ impl Storage for GlommioHost {
         if let Some(disk) = &self.disk {
             disk.collect(events);
         }
+        events.extend(self.syncer.as_mut().and_then(Syncer::poll));
     }
 
     fn start(&mut self, operation: DiskOperation) {
+        if let Some(syncer) = &mut self.syncer
+            && let Some(file) = self.segment.to_sync(&operation)
+        {
+            return syncer.sync(file);
+        }
         match &self.disk {
             Some(disk) => disk.start(operation),
             None => debug_assert!(false, "a shard without files asks for {operation:?}"),

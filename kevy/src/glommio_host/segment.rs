@@ -10,7 +10,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The segment of one shard's log that was written last. All shards share its descriptor.
 #[derive(Debug, Default)]
-pub(crate) struct OpenSegment(Mutex<Option<(Arc<str>, File)>>);
+pub(crate) struct OpenSegment(Mutex<Option<Named>>);
+
+type Named = (Arc<str>, Arc<File>);
 
 impl OpenSegment {
     /// Does `operation` if it is a write to the log, and its file can be opened.
@@ -32,10 +34,17 @@ impl OpenSegment {
             let file = File::options()
                 .write(true)
                 .open(directory.join(&*operation.file));
-            *open = Some((Arc::clone(&operation.file), file.ok()?));
+            *open = Some((Arc::clone(&operation.file), file.ok()?.into()));
         }
         open.as_ref()
             .map(|(_, file)| file.write_all_at(bytes, *offset))
+    }
+
+    /// The file of `operation`, if that is a sync of the log and the file is the open one.
+    pub(crate) fn to_sync(&self, operation: &DiskOperation) -> Option<Arc<File>> {
+        let open = (operation.task == DiskTask::LogSync).then(|| self.lock())?;
+        let (name, file) = open.as_ref()?;
+        (*name == operation.file).then(|| Arc::clone(file))
     }
 
     /// Closes it if it has this name.
@@ -43,7 +52,7 @@ impl OpenSegment {
         self.lock().take_if(|(open, _)| **open == *name);
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<(Arc<str>, File)>> {
+    fn lock(&self) -> MutexGuard<'_, Option<Named>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -106,3 +106,18 @@ fn nobody_waits_for_a_disk_that_fills_up_under_everysec() {
         values(["4", "5", "3"])
     );
 }
+
+#[test]
+fn the_log_goes_on_beyond_a_limit_on_the_size_of_files() {
+    // 2 or 4 MB, by the shell's size of a block.
+    let server = Spec::threads(1).durable().ulimit("-f 4096").start();
+    let mut client = server.connect();
+    assert_eq!(client.run("CONFIG SET appendfsync always"), Reply::ok());
+    let value = "v".repeat(50_000);
+    for key in 0..200 {
+        assert_eq!(client.run(&format!("SET {key} {value}")), Reply::ok());
+    }
+    let (_, directory) = server.stop(Signal::KILL);
+    let server = Spec::threads(1).durable().start_in(directory);
+    assert_eq!(server.connect().run("DBSIZE"), Reply::Integer(200));
+}

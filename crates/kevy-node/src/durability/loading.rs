@@ -53,6 +53,8 @@ pub(crate) struct Loading {
     next_report: Instant,
     /// When an operation that found no room is tried again.
     retry_at: Instant,
+    /// The host's limit on the size of a file.
+    largest_file_bytes: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,6 +95,7 @@ impl Loading {
             early: Vec::new(),
             began: now,
             retry_at: now,
+            largest_file_bytes: u64::MAX,
             next_report: now + REPORT_INTERVAL,
         }))
     }
@@ -151,6 +154,13 @@ impl Loading {
 }
 
 impl Shard {
+    /// Before the first turn: no file may grow beyond this size.
+    pub(crate) fn limit_files(&mut self, largest_bytes: u64) {
+        if let Some(loading) = &mut self.loading {
+            loading.largest_file_bytes = largest_bytes;
+        }
+    }
+
     /// Whether the shard's data is still being loaded.
     pub fn is_loading(&self) -> bool {
         self.loading.is_some() && self.startup_fault().is_none()
@@ -345,7 +355,7 @@ impl Shard {
         self.epoch_base = loading.epoch + 1;
         self.epoch = self.epoch_base;
         let loader = &loading.loader;
-        let journal = Journal::new(
+        let mut journal = Journal::new(
             loading.config.clone(),
             SyncPolicy::EverySecond,
             loader.end(),
@@ -353,6 +363,7 @@ impl Shard {
             loader.snapshot_bytes(),
             self.now.monotonic,
         );
+        journal.limit_files(loading.largest_file_bytes);
         let fsync = self.settings.persistence.appendfsync;
         let control = SnapshotControl::new(self.now);
         self.durability = Some(Box::new(Durability::new(journal, fsync, control)));

@@ -31,6 +31,9 @@ use std::sync::Arc;
 /// How long a segment grows before the next begins, in bytes.
 pub const SEGMENT_BYTES: u64 = 64 * 1024 * 1024;
 
+/// Under a limit on the size of files, segments are no shorter than this.
+const SHORTEST_SEGMENT_BYTES: u64 = 256 * 1024;
+
 /// What a shard is told of its files at its start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JournalConfig {
@@ -52,6 +55,8 @@ pub struct Journal {
     config: JournalConfig,
     writer: LogWriter,
     segment_file: Arc<str>,
+    /// How long a segment grows before the next begins.
+    segment_bytes: u64,
     /// What the log tells about transactions.
     survey: Survey,
     chore: Chore,
@@ -124,6 +129,7 @@ impl Journal {
         survey.begin_run(config.run);
         Self {
             segment_file: config.files.segment(config.manifest.shard, last).into(),
+            segment_bytes: SEGMENT_BYTES,
             config,
             writer,
             survey,
@@ -201,6 +207,11 @@ impl Journal {
     /// What is wrong with the disk: while something is, writes are better refused.
     pub fn fault(&self) -> Option<&DiskFault> {
         self.fault.as_ref()
+    }
+
+    /// Keeps segments well below a limit on the size of files: they go on growing while they are synced for a roll.
+    pub(crate) fn limit_files(&mut self, largest_bytes: u64) {
+        self.segment_bytes = (largest_bytes / 4).clamp(SHORTEST_SEGMENT_BYTES, SEGMENT_BYTES);
     }
 
     /// Changes when the log is synced.
@@ -345,7 +356,7 @@ impl Journal {
 
     /// No entry is written during a roll, and replies wait for that. So the bulk of the segment is synced before.
     fn roll_if_long(&mut self) {
-        let limit = self.writer.segment_start() + SEGMENT_BYTES;
+        let limit = self.writer.segment_start() + self.segment_bytes;
         if self.writer.end() < limit || self.chore != Chore::None || !self.is_open {
             return;
         }

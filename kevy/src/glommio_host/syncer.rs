@@ -1,0 +1,103 @@
+//! A thread that syncs one shard's log.
+//!
+//! The ring hands a sync to a worker thread as well, but its end is seen only by sleeping through glommio, which takes several
+//! system calls for each wake-up. This thread rings the doorbell instead, so the shard keeps waiting in its own poller.
+
+use super::mesh::Bell;
+use bytes::Bytes;
+use kevy_node::host::Event;
+use kevy_node::log::{DiskFault, DiskTask};
+use rustix::process::getpid;
+use rustix::thread::{sched_getaffinity, sched_setaffinity};
+use std::fs::File;
+use std::io;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+
+/// The shard's end of its thread, which ends when this is dropped.
+#[derive(Debug)]
+pub(crate) struct Syncer {
+    requests: SyncSender<Arc<File>>,
+    results: Receiver<io::Result<()>>,
+    is_busy: bool,
+}
+
+impl Syncer {
+    /// Starts the thread. It rings `bell` after each sync.
+    ///
+    /// # Errors
+    /// If the process may not have another thread.
+    pub(crate) fn start(bell: Bell) -> io::Result<Self> {
+        let (requests, requested) = sync_channel::<Arc<File>>(1);
+        let (done, results) = sync_channel(1);
+        let work = move || {
+            // The shard's core may be busy, so it uses all cores of the process. Failing that it stays on the shard's.
+            let _ = sched_getaffinity(Some(getpid())).map(|all| sched_setaffinity(None, &all));
+            for file in requested {
+                if done.send(file.sync_data()).is_ok() {
+                    bell.ring();
+                }
+            }
+        };
+        std::thread::Builder::new()
+            .name("log sync".into())
+            .spawn(work)?;
+        Ok(Self {
+            requests,
+            results,
+            is_busy: false,
+        })
+    }
+
+    /// Begins to sync `file`. A log has one sync at a time.
+    pub(crate) fn sync(&mut self, file: Arc<File>) {
+        assert!(!self.is_busy, "two syncs of one log");
+        self.is_busy = true;
+        self.requests.send(file).expect("the thread outlives this");
+    }
+
+    /// Whether a sync is under way.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.is_busy
+    }
+
+    /// The end of the sync, once it has come.
+    pub(crate) fn poll(&mut self) -> Option<Event> {
+        let result = self.is_busy.then(|| self.results.try_recv().ok())??;
+        self.is_busy = false;
+        Some(Event::Disk {
+            task: DiskTask::LogSync,
+            result: result.map(|()| Bytes::new()).map_err(DiskFault::from),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::mesh::{Doorbell, mesh};
+    use super::*;
+    use mio::{Events, Poll, Token, Waker};
+    use std::time::Duration;
+
+    #[test]
+    fn a_sync_rings_the_doorbell_and_tells_how_it_ended() {
+        let mut poll = Poll::new().unwrap();
+        let waker = Waker::new(poll.registry(), Token(0)).unwrap();
+        let doorbells: Arc<[Doorbell]> = Arc::new([Doorbell::new(waker)]);
+        let mut syncer = Syncer::start(mesh::<()>(&doorbells)[0].bell()).unwrap();
+        // A device cannot be synced.
+        let files = [File::open("/dev/null"), tempfile::tempfile()];
+        for (file, succeeds) in files.into_iter().zip([false, true]) {
+            syncer.sync(file.unwrap().into());
+            assert!(syncer.is_busy());
+            let mut rung = Events::with_capacity(1);
+            poll.poll(&mut rung, Some(Duration::from_mins(1))).unwrap();
+            assert!(!rung.is_empty());
+            let Some(Event::Disk { task, result }) = syncer.poll() else {
+                panic!("the sync has not ended");
+            };
+            assert_eq!((task, result.is_ok()), (DiskTask::LogSync, succeeds));
+            assert!(!syncer.is_busy() && syncer.poll().is_none());
+        }
+    }
+}
