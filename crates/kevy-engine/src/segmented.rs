@@ -122,6 +122,12 @@ impl<E: Keyed> SegmentedTable<E> {
         })
     }
 
+    /// The slot of the index at which the search for `hash` begins.
+    #[inline]
+    pub(crate) fn home_slot(&self, hash: u64) -> u16 {
+        self.segments[self.segment_of(hash) as usize].home_slot(hash)
+    }
+
     /// The entry at `place`.
     #[inline]
     pub(crate) fn get(&self, place: Place) -> Option<&E> {

@@ -102,6 +102,13 @@ impl Blob {
         &self.0[layout.key_start..layout.value_start]
     }
 
+    /// Reads a byte of each of the first three cache lines, without decoding anything.
+    #[inline]
+    pub(super) fn leading_lines(&self) -> u8 {
+        let last = self.0.len() - 1;
+        self.0[0] ^ self.0[last.min(64)] ^ self.0[last.min(128)]
+    }
+
     /// The string.
     #[inline]
     pub fn value(&self) -> &[u8] {

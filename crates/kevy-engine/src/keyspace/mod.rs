@@ -22,6 +22,7 @@ mod growable;
 mod key_access;
 mod object;
 mod part_expiry;
+mod prefetch;
 mod snapshot;
 mod walk;
 
@@ -35,6 +36,7 @@ pub use expiry::{Expiry, ExpiryMode};
 pub use growable::StringMut;
 pub use key_access::KeyAccess;
 pub use object::Object;
+pub use prefetch::Prefetch;
 pub use snapshot::SnapshotProgress;
 pub use walk::{Cursor, Partition, ScanStep};
 

@@ -107,6 +107,12 @@ impl<E: Keyed> Segment<E> {
         Some(SEGMENT_ENTRIES + rest.iter().position(is_it)?)
     }
 
+    /// The slot at which the search for `hash` begins.
+    #[inline]
+    pub(super) fn home_slot(&self, hash: u64) -> u16 {
+        self.index[home(hash) & (self.index.len() - 1)]
+    }
+
     /// The entry at `position`.
     #[inline]
     pub(super) fn get(&self, position: usize) -> Option<&E> {

@@ -230,6 +230,7 @@ impl Shard {
     /// `MGET` is frequent enough for a loop of its own, which writes straight to the reply.
     fn run_mget(&mut self, call: Call<'_>, out: &mut BytesMut) {
         let keys = std::mem::take(&mut self.exec.plan.keys);
+        self.prefetch_keys(call.args, &keys);
         let mut reply = Encoder::new(out, call.version).with_limit(self.command_reply_limit());
         reply.array(keys.len());
         self.effects.want(true);
@@ -262,6 +263,7 @@ impl Shard {
         let Plan {
             keys, spans, reply, ..
         } = &mut plan;
+        self.prefetch_keys(call.args, keys);
         let (first, step) = (keys[0].0, keys[1].0 - keys[0].0);
         let (mark, mut sum, mut ran) = (out.len(), 0, Ok(None));
         if how == Join::ByPosition {

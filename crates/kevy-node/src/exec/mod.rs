@@ -15,6 +15,7 @@ mod keys;
 mod mail;
 mod multi;
 mod mutation;
+mod prefetch;
 mod prepare;
 mod questions;
 pub(crate) mod queue;
@@ -49,6 +50,7 @@ pub(crate) struct Exec {
     claims: claims::Claims,
     dispatch: dispatch::Dispatch,
     post: mail::Post,
+    prefetcher: prefetch::Prefetcher,
     questions: questions::Questions,
     /// Sessions that waited and may have more requests.
     resumed: VecDeque<Slot>,

@@ -32,7 +32,7 @@ impl Shard {
             self.latches.release();
         }
         let mut decoder = std::mem::take(&mut session.decoder);
-        let mut position = 0;
+        let (mut position, mut prefetched) = (0, 0);
         self.start_stopwatch();
         let slice_end = self.stopwatch.last_reading() + TIME_SLICE;
         let output_end = session.replies.len_bytes() + SLICE_BYTES;
@@ -47,7 +47,13 @@ impl Shard {
             match decoder.decode(rest) {
                 Ok(Decoded::Request { consumed }) => {
                     match self.take_request(session, decoder.args(rest), consumed == rest.len()) {
-                        Next::Unit | Next::Unlatched | Next::Busy => position += consumed,
+                        Next::Unit => {
+                            position += consumed;
+                            if (prefetched..input.len()).contains(&position) {
+                                prefetched = position + self.prefetch_pipeline(&input[position..]);
+                            }
+                        }
+                        Next::Unlatched | Next::Busy => position += consumed,
                         Next::Dispatch(to) => {
                             position += self.dispatch(session, to, rest, consumed);
                         }

@@ -29,7 +29,9 @@ impl Shard {
             self.next_cron = self.now.monotonic;
         }
         self.expire();
-        let used_bytes = self.own_store().keyspace.used_bytes();
+        let keyspace = &self.own_store().keyspace;
+        let (keys, used_bytes) = (keyspace.len(), keyspace.used_bytes());
+        self.note_key_count(keys);
         self.stats.sample(self.now, used_bytes);
         self.want_snapshot_if_due();
         self.stats.mark_stale();
