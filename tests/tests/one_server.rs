@@ -322,3 +322,67 @@ fn info_in_a_script_counts_every_answered_request() {
         }
     }
 }
+
+#[test]
+fn pipelines_over_a_large_keyspace_get_their_own_replies() {
+    for server in servers() {
+        assert_eq!(server.connect().run("DEBUG POPULATE 40000"), Reply::ok());
+        // Shards begin to prefetch at their next cron, so some rounds run before and some after that.
+        concurrently(&server, |connection, client| {
+            for round in 0..20 {
+                let (mut bytes, mut expected) = (Vec::new(), Vec::new());
+                for number in (0..100).map(|at| client * 5000 + round * 100 + at) {
+                    let (key, value) = (format!("key:{number}"), format!("value:{number}"));
+                    bytes.extend(request(&["GET", &key]));
+                    bytes.extend(format!("APPEND \"{key}\" !\r\nPING\r\n").bytes());
+                    bytes.extend(request(&["MGET", &key, "missing", "key:39999"]));
+                    let values = [
+                        Reply::bulk(&format!("{value}!")),
+                        Reply::Null,
+                        Reply::bulk("value:39999"),
+                    ];
+                    expected.extend([
+                        Reply::bulk(&value),
+                        Reply::Integer(value.len() as i64 + 1),
+                        Reply::Simple("PONG".into()),
+                        Reply::Array(values.into()),
+                    ]);
+                }
+                let (head, tail) = bytes.split_at(bytes.len() - 7);
+                connection.send(head).expect("it is sent");
+                std::thread::sleep(Duration::from_millis(15));
+                connection.send(tail).expect("it is sent");
+                for expected in expected {
+                    assert_eq!(connection.read().expect("a reply"), expected);
+                }
+            }
+        });
+    }
+}
+
+#[test]
+fn a_standalone_node_never_has_enough_replicas() {
+    const REFUSAL: &str = "NOREPLICAS Not enough good replicas to write.";
+    for server in servers() {
+        let mut client = server.connect();
+        assert_eq!(client.run("MSET a 1 b 2"), Reply::ok());
+        assert_eq!(
+            client.run("CONFIG SET min-replicas-to-write 1"),
+            Reply::ok()
+        );
+        for write in ["SET a 3", "MSET a 3 b 4", "DEL b"] {
+            assert_eq!(client.run(write).error(), REFUSAL, "{write}");
+        }
+        let script = pipeline(
+            &mut client,
+            &[&["EVAL", "return redis.call('del','a')", "0"]],
+        );
+        assert!(script[0].error().starts_with(REFUSAL), "{script:?}");
+        assert_eq!(client.run("EXISTS a b"), Reply::Integer(2));
+        assert_eq!(
+            client.run("CONFIG SET min-replicas-to-write 0"),
+            Reply::ok()
+        );
+        assert_eq!(client.run("SET a 3"), Reply::ok());
+    }
+}

@@ -133,7 +133,9 @@ impl Shard {
         }
         match self.log_fault() {
             Some(fault) => Some(misconf(fault)),
-            None => self.refusal_when_stopped(),
+            None => self
+                .refusal_when_stopped()
+                .or_else(|| self.refusal_when_standalone()),
         }
     }
 
@@ -144,6 +146,7 @@ impl Shard {
         // Only replication refuses by the clock; all else is published when it changes, and refuses writes at least.
         self.replication.is_some()
             || self.loading.is_some()
+            || self.settings.replication.min_replicas_to_write > 0
             || own.writes.is_some()
             || others.writes.is_some()
     }

@@ -111,6 +111,15 @@ impl Shard {
         (!self.replication.as_ref()?.is_shown).then_some(LOADING)
     }
 
+    /// A node that does not replicate never has the replicas that `min_replicas_to_write` asks for.
+    #[inline]
+    pub(crate) fn refusal_when_standalone(&self) -> Option<ErrorReply> {
+        (self.settings.replication.min_replicas_to_write > 0
+            && self.replication.is_none()
+            && self.loading.is_none())
+        .then_some(NOREPLICAS)
+    }
+
     /// `min_replicas_to_write`.
     fn refusal_without_replicas(&self, replication: &Replication) -> Option<ErrorReply> {
         let wanted = self.settings.replication.min_replicas_to_write as usize;
