@@ -1,12 +1,12 @@
 //! Layouts, manifests and checkpoints: no text panics, and what is accepted is written back to the same value.
 #![no_main]
 
-// By path: the parser of checkpoints is private, and the rest of kevy-node takes minutes to instrument.
+// By path: `sealed` is private.
 #[allow(dead_code)]
-#[path = "../../crates/kevy-node/src/log/checkpoint.rs"]
+#[path = "../../crates/kevy-log/src/checkpoint.rs"]
 mod checkpoint;
 #[allow(dead_code)]
-#[path = "../../crates/kevy-node/src/log/manifest.rs"]
+#[path = "../../crates/kevy-log/src/manifest.rs"]
 mod manifest;
 
 use manifest::sealed;

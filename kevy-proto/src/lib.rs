@@ -28,3 +28,6 @@ pub mod rounds;
 pub mod scope;
 pub mod slot;
 pub mod time;
+
+/// The version of Redis whose commands kevy speaks; clients read it to know what they may use.
+pub const REDIS_VERSION: &str = "7.2.0";

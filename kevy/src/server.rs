@@ -8,10 +8,10 @@ use crate::glommio_host::{GlommioHost, HostParts, probe};
 use crate::startup::cores::Plan;
 use crate::startup::ports::{self, ListenersByShard};
 use crate::startup::service_manager::{State, notify};
-use crate::startup::std_disk::StdDisk;
 use crate::startup::{StartError, config_file, data_directory, logging, signals, usage};
 use futures_lite::future::block_on;
 use glommio::{ExecutorJoinHandle, LocalExecutorBuilder};
+use kevy_log::fs::FileDisk;
 use kevy_node::drive::drive;
 use kevy_node::election::{MemberConfig, read_ballot};
 use kevy_node::host::{Clock, Door, Entropy};
@@ -78,7 +78,7 @@ fn serve(mut settings: Settings, process: &Process) -> Result<(), StartError> {
     warn_if_open(&settings);
     let directory = PathBuf::from(&settings.server.dir);
     block_on(keep_shard_count(
-        &mut StdDisk::new(&directory),
+        &mut FileDisk::new(&directory),
         &mut settings,
     ))
     .map_err(|fault| StartError::Data {
@@ -118,7 +118,7 @@ fn open_data(settings: &Settings) -> Result<Vec<JournalConfig>, StartError> {
         seed: HostEntropy.next_u64(),
         now: HostClock::start().now(),
     };
-    let mut disk = StdDisk::new(directory);
+    let mut disk = FileDisk::new(directory);
     let journals = block_on(open_directory(&mut disk, &opener));
     journals.map_err(|fault| StartError::Data {
         directory: directory.to_owned(),
@@ -132,7 +132,7 @@ fn remember_elections(settings: &Settings) -> Result<Option<MemberConfig>, Start
         return Ok(None);
     }
     let directory = Path::new(&settings.server.dir);
-    let mut disk = StdDisk::new(directory);
+    let mut disk = FileDisk::new(directory);
     let memory = block_on(read_ballot(&mut disk)).map_err(|fault| StartError::Data {
         directory: directory.to_owned(),
         error: fault.to_string(),
@@ -146,7 +146,7 @@ fn remember_scopes(settings: &Settings) -> Result<Option<ScopesConfig>, StartErr
         return Ok(None);
     }
     let directory = Path::new(&settings.server.dir);
-    let mut disk = StdDisk::new(directory);
+    let mut disk = FileDisk::new(directory);
     let memory = block_on(read_scopes(&mut disk)).map_err(|fault| StartError::Data {
         directory: directory.to_owned(),
         error: fault.to_string(),

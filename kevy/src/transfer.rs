@@ -1,9 +1,9 @@
 //! What import and export share: reading files in pieces, a line of progress every second, and what can go wrong.
 
 use crate::startup::StartError;
-use crate::startup::std_disk::StdDisk;
 use kevy_engine::rdb::file::{self, NeedsNewer};
 use kevy_engine::redis_aof::{AofFault, ManifestFault};
+use kevy_log::fs::FileDisk;
 use kevy_node::host::Disk;
 use kevy_node::log::{DirectoryFault, DiskAction, DiskFault, DiskResult};
 use std::fs::File;
@@ -200,7 +200,7 @@ impl Pieces {
 /// A data directory, telling how much of it was read or written.
 #[derive(Debug)]
 pub(crate) struct ToldDisk<'p> {
-    disk: StdDisk,
+    disk: FileDisk,
     progress: &'p mut Progress,
     keys: usize,
 }
@@ -209,7 +209,7 @@ impl<'p> ToldDisk<'p> {
     /// The files of `directory`, which exists. `progress` tells of so many `keys`.
     pub(crate) fn new(directory: &Path, progress: &'p mut Progress, keys: usize) -> Self {
         Self {
-            disk: StdDisk::new(directory),
+            disk: FileDisk::new(directory),
             progress,
             keys,
         }

@@ -1,9 +1,8 @@
 //! What all handles of a store share: the shards behind their locks, and how a command gets to them.
 
+use crate::COMMANDS;
 use crate::clock::Clock;
-use crate::command_table;
 use crate::config::Config;
-use crate::disk::DirectoryLock;
 use crate::held::Held;
 use crate::log::{self, Gate, Log};
 use crate::pubsub::PubSub;
@@ -16,6 +15,7 @@ use crate::writer::Writer;
 use crate::{KevyError, KevyResult};
 use kevy_engine::keyspace::ExpiryMode;
 use kevy_engine::{Command, may_block};
+use kevy_log::fs::{DirectoryLock, LockFault};
 use kevy_proto::command::Flags;
 use kevy_proto::resp::{Args, Reply, ReplyDecoder};
 use kevy_proto::slot::SlotMap;
@@ -79,7 +79,7 @@ impl Core {
             .as_ref()
             .map(std::path::absolute)
             .transpose()?;
-        let lock = directory.as_deref().map(DirectoryLock::take).transpose()?;
+        let lock = directory.as_deref().map(lock_directory).transpose()?;
         let known = directory.as_deref().and_then(log::shards_of);
         let count = match known.filter(|_| config.shards.is_none()) {
             Some(count) => count,
@@ -138,7 +138,7 @@ impl Core {
     /// # Errors
     /// What the command refuses.
     pub(crate) fn execute(&self, args: Args<'_>) -> KevyResult<Reply> {
-        let command = command_table::find(args)?;
+        let command = COMMANDS.find(args)?;
         if may_block(command, args) {
             return self.execute_waiting(command, args);
         }
@@ -359,4 +359,14 @@ pub(crate) fn decoded(ran: &Ran) -> KevyResult<Reply> {
         Ok(None) => Err(KevyError::Unexpected("no reply".to_owned())),
         Err(error) => Err(KevyError::Unexpected(error.to_string())),
     }
+}
+
+fn lock_directory(directory: &std::path::Path) -> KevyResult<DirectoryLock> {
+    DirectoryLock::take(directory).map_err(|fault| match fault {
+        LockFault::Taken(pid) => KevyError::Locked {
+            path: directory.display().to_string(),
+            pid,
+        },
+        LockFault::Io(error) => error.into(),
+    })
 }

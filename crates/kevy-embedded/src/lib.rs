@@ -35,10 +35,8 @@
 mod background;
 mod call;
 mod clock;
-mod command_table;
 mod config;
 mod core;
-mod disk;
 mod error;
 #[cfg(test)]
 mod explored;
@@ -75,3 +73,7 @@ pub use store::Store;
 pub use transaction::Transaction;
 pub use verbs::Aggregate;
 pub use writer::{WriterInfo, WriterReplica};
+
+/// The commands that a store can run.
+static COMMANDS: std::sync::LazyLock<kevy_engine::commands::CommandIndex> =
+    std::sync::LazyLock::new(Default::default);

@@ -71,12 +71,12 @@ fn by_cursor(cursor: &[u8], map: SlotMap) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command_table;
+    use crate::COMMANDS;
     use kevy_proto::resp::RequestBuffer;
 
     fn reach(words: &[&str]) -> Reach {
         let request = RequestBuffer::from_slices(words.iter().map(|word| word.as_bytes()));
-        let command = command_table::find(request.args()).unwrap();
+        let command = COMMANDS.find(request.args()).unwrap();
         Reach::of(command, request.args(), SlotMap::new(4))
     }
 

@@ -1,8 +1,8 @@
 //! Several commands as one: nobody sees a part of them, and if they are given up nothing is left of them.
 
+use crate::COMMANDS;
 use crate::FromReply;
 use crate::call::Call;
-use crate::command_table;
 use crate::core::{Core, TransactionMark, decoded};
 use crate::held::Held;
 use crate::reach::Reach;
@@ -119,7 +119,7 @@ impl<'s> Transaction<'s> {
     }
 
     fn run(&mut self, args: Args<'_>) -> KevyResult<Reply> {
-        let command = command_table::find(args)?;
+        let command = COMMANDS.find(args)?;
         let reach = Reach::of(command, args, self.core.map);
         if command.is_write() {
             self.core.check_writable()?;

@@ -3,7 +3,8 @@
 //!
 //! One host value belongs to one shard. [`drive`](crate::drive::drive) owns both and is the only place that awaits.
 
-use crate::log::{DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask};
+pub use crate::log::Disk;
+use crate::log::{DiskOperation, DiskResult, DiskTask};
 use crate::message::Message;
 use crate::settings::Settings;
 use crate::shard::Injection;
@@ -245,20 +246,4 @@ pub trait Storage {
     fn write_for(&mut self, _owner: ShardId, _operation: &DiskOperation) -> bool {
         false
     }
-}
-
-/// Files of the data directory, one operation after the other: at the start, and for tools. Each name is a plain file name
-/// inside of it.
-pub trait Disk {
-    /// Does something with a file.
-    ///
-    /// # Errors
-    /// As the file system says; [`io::ErrorKind::NotFound`] if a file that is to be read is not there.
-    fn perform(&mut self, file: &str, action: DiskAction) -> impl Future<Output = DiskResult>;
-
-    /// Names of the files there are, in byte order.
-    ///
-    /// # Errors
-    /// As the file system says.
-    fn list(&mut self) -> impl Future<Output = Result<Vec<String>, DiskFault>>;
 }

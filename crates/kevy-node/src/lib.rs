@@ -38,7 +38,6 @@ pub mod route;
 pub mod scopes;
 pub mod scripting;
 pub mod session;
-pub mod settings;
 pub mod shard;
 mod shared;
 pub mod slow_log;
@@ -47,6 +46,8 @@ mod stopwatch;
 mod store;
 pub mod subscriptions;
 pub mod tracking;
+
+pub use kevy_config as settings;
 
 /// Limits of clients that wait for keys.
 pub mod blocking {

@@ -223,6 +223,19 @@ impl Position {
         }
     }
 
+    /// The position of a state that no primary had. Unlike [`Position::empty`] no history continues it, even if there are no keys.
+    pub const fn doubtful() -> Self {
+        Self {
+            history: History::unknown(),
+            offset: 1,
+        }
+    }
+
+    /// Whether it is [`Position::doubtful`], with or without entries behind it.
+    pub fn is_doubtful(&self) -> bool {
+        self.history.is_unknown() && self.offset > 0
+    }
+
     /// Reads what `Display` writes.
     pub fn parse(text: &str) -> Option<Self> {
         let (offset, history) = text.split_once(' ')?;

@@ -7,9 +7,9 @@ mod report;
 
 use crate::glommio_host::clock::HostClock;
 use crate::glommio_host::entropy::HostEntropy;
-use crate::startup::std_disk::StdDisk;
 use crate::startup::{StartError, data_directory};
 use futures_lite::future::block_on;
+use kevy_log::fs::FileDisk;
 use kevy_node::host::{Clock, Entropy};
 use kevy_node::log::{
     Cut, DirectoryFault, Files, Inspection, LAYOUT_FILE, Remedy, check_rollback, cut_log,
@@ -71,7 +71,7 @@ fn check(directory: &Path, wants_repair: bool) -> Result<(String, bool), CheckEr
         return Err(CheckError::NoData(directory.display().to_string()));
     }
     let _lock = data_directory::lock(directory)?;
-    let mut disk = StdDisk::new(directory);
+    let mut disk = FileDisk::new(directory);
     let mut text = match (block_on(check_rollback(&mut disk, wants_repair))?, wants_repair) {
  (false, _) => String::new(),
  (true, true) => "a resync was interrupted: rolled back to the previous copy\n".into(),
@@ -89,7 +89,7 @@ fn check(directory: &Path, wants_repair: bool) -> Result<(String, bool), CheckEr
     Ok((text, again.is_whole()))
 }
 
-fn inspect(disk: &mut StdDisk) -> Result<Inspection, CheckError> {
+fn inspect(disk: &mut FileDisk) -> Result<Inspection, CheckError> {
     let mut told = Instant::now();
     let mut progress = |bytes: u64| {
         if told.elapsed() >= REPORT_INTERVAL {
@@ -111,7 +111,7 @@ fn has_data(directory: &Path) -> bool {
 
 /// Cuts what can be cut, and says what is lost and what cannot be mended.
 fn repair(
-    disk: &mut StdDisk,
+    disk: &mut FileDisk,
     inspection: &Inspection,
     text: &mut String,
 ) -> Result<(), CheckError> {
@@ -132,7 +132,7 @@ fn repair(
     Ok(())
 }
 
-fn cut_shard(disk: &mut StdDisk, inspection: &Inspection, cut: &Cut) -> Result<(), CheckError> {
+fn cut_shard(disk: &mut FileDisk, inspection: &Inspection, cut: &Cut) -> Result<(), CheckError> {
     block_on(cut_log(disk, inspection, cut, HostEntropy.next_u64()))?;
     Ok(())
 }

@@ -123,7 +123,7 @@ fn refuse_used(directory: &Path) -> Result<(), TransferError> {
         return Ok(());
     }
     for entry in directory.read_dir().map_err(fault)? {
-        if entry.map_err(fault)?.file_name() != data_directory::LOCK_FILE {
+        if entry.map_err(fault)?.file_name() != kevy_log::fs::LOCK_FILE {
             return Err(TransferError::DirectoryUsed(directory.to_owned()));
         }
     }

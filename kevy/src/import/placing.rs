@@ -3,12 +3,12 @@
 //! What is remembered is a fingerprint of each key, 16 bytes: an RDB file that holds a key twice is damaged, and must not
 //! become a directory that no server accepts.
 
-use crate::startup::std_disk::StdDisk;
 use crate::transfer::TransferError;
 use foldhash::quality::FixedState;
 use futures_lite::future::block_on;
 use kevy_engine::Keyspace;
 use kevy_engine::keyspace::Cursor;
+use kevy_log::fs::FileDisk;
 use kevy_node::log::{DirectoryWriter, Opener};
 use std::hash::BuildHasher;
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ const KEYS_PER_STEP: usize = 1024;
 /// A data directory that is being made.
 pub(super) struct Placing {
     directory: PathBuf,
-    disk: StdDisk,
+    disk: FileDisk,
     writer: DirectoryWriter,
     hashes: [FixedState; 2],
     fingerprints: Vec<[u64; 2]>,
@@ -30,7 +30,7 @@ impl Placing {
     pub(super) fn new(directory: &Path, opener: &Opener) -> Self {
         Self {
             directory: directory.to_owned(),
-            disk: StdDisk::new(directory),
+            disk: FileDisk::new(directory),
             writer: DirectoryWriter::new(opener.shards, opener.run),
             hashes: [opener.seed, opener.run].map(FixedState::with_seed),
             fingerprints: Vec::new(),

@@ -4,10 +4,10 @@ use super::loader::Loader;
 use super::placing::Placing;
 use super::report::{Elsewhere, Report};
 use super::source::Source;
-use crate::startup::std_disk::StdDisk;
 use crate::transfer::{Progress, TransferError};
 use futures_lite::future::block_on;
 use kevy_engine::Keyspace;
+use kevy_log::fs::FileDisk;
 use kevy_node::log::{Opener, load_directory};
 use kevy_proto::time::{Instant, Now, UnixMillis};
 use std::fs;
@@ -117,7 +117,7 @@ fn streamed(bytes: &[u8]) -> Result<Vec<String>, TransferError> {
     let (mut placing, mut rest) = (outcome.placing.unwrap(), outcome.keyspace);
     placing.place(&mut rest)?;
     placing.finish()?;
-    let mut disk = StdDisk::new(target.path());
+    let mut disk = FileDisk::new(target.path());
     let keyspaces = block_on(load_directory(&mut disk, &opener)).unwrap();
     assert_eq!(
         outcome.report.keys,

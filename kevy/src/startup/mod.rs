@@ -9,7 +9,6 @@ pub(crate) mod logging;
 pub(crate) mod ports;
 pub(crate) mod service_manager;
 pub(crate) mod signals;
-pub(crate) mod std_disk;
 pub(crate) mod usage;
 
 use crate::glommio_host::probe::Unfit;

@@ -62,6 +62,30 @@ const LAYERS: &[Layer] = &[
         no_std: false,
     },
     Layer {
+        package: "kevy-log",
+        directory: "crates/kevy-log",
+        may_import: &["kevy-proto", "kevy-engine"],
+        runtime: &[],
+        pure: true,
+        no_std: false,
+    },
+    Layer {
+        package: "kevy-config",
+        directory: "crates/kevy-config",
+        may_import: &["kevy-proto", "kevy-engine", "kevy-elect", "kevy-scope"],
+        runtime: &[],
+        pure: true,
+        no_std: false,
+    },
+    Layer {
+        package: "kevy-lua",
+        directory: "crates/kevy-lua",
+        may_import: &["kevy-proto"],
+        runtime: &[],
+        pure: true,
+        no_std: false,
+    },
+    Layer {
         package: "kevy-node",
         directory: "crates/kevy-node",
         may_import: &[
@@ -70,6 +94,9 @@ const LAYERS: &[Layer] = &[
             "kevy-elect",
             "kevy-replicate",
             "kevy-scope",
+            "kevy-log",
+            "kevy-config",
+            "kevy-lua",
         ],
         runtime: &[],
         pure: true,
@@ -84,6 +111,7 @@ const LAYERS: &[Layer] = &[
             "kevy-elect",
             "kevy-replicate",
             "kevy-scope",
+            "kevy-log",
             "kevy-node",
         ],
         runtime: &["glommio"],
@@ -123,7 +151,7 @@ const LAYERS: &[Layer] = &[
             "kevy-elect",
             "kevy-replicate",
             "kevy-scope",
-            "kevy-node",
+            "kevy-log",
         ],
         runtime: &[],
         pure: false,
@@ -201,8 +229,11 @@ const IMPURE: &[&str] = &[
     "rand::thread_rng",
 ];
 
-/// The one file of a pure crate that may do I/O: a blocking client for other people's programs.
-const IMPURE_FILES: &[&str] = &["crates/kevy-replicate/src/client.rs"];
+/// The files of pure crates that may do I/O: blocking hosts for other programs.
+const IMPURE_FILES: &[&str] = &[
+    "crates/kevy-replicate/src/client.rs",
+    "crates/kevy-log/src/fs.rs",
+];
 
 /// What decides in a crate that otherwise does I/O: it must be given bytes and time, too.
 const PURE_FILES: &[&str] = &[

@@ -1,6 +1,6 @@
 //! What a store with files keeps on disk: the server's log and snapshots, one set for each shard.
 //!
-//! The machines are the server's (`kevy_node::log`); here is who asks them. What a command did is appended under its shard's
+//! The machines are the server's (`kevy_log`); here is who asks them. What a command did is appended under its shard's
 //! lock, and written there unless the call waits for a sync anyway. A thread for each shard ([`worker`]) does the rest; [`opening`] reads it all
 //! back. Locks are taken in this order: a shard's keys, `commit`, its log, the ledger. A worker never waits for keys: whoever holds
 //! them may wait for the worker.
@@ -16,10 +16,10 @@ pub(crate) use worker::start as start_worker;
 use crate::clock::Clock;
 use crate::config::AppendFsync;
 use crate::core::lock;
-use crate::disk::{DirectoryLock, FileDisk};
 use crate::held::Held;
 use crate::{KevyError, KevyResult};
-use kevy_node::log::{Journal, SyncPolicy};
+use kevy_log::fs::{DirectoryLock, FileDisk};
+use kevy_log::{Journal, SyncPolicy};
 use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::log::{TransactionPart, push_effects, push_part};
 use kevy_proto::resp::RequestBuffer;

@@ -8,12 +8,12 @@ use super::{Log, ShardLog, policy};
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::core::random;
-use crate::disk::{DirectoryLock, FileDisk, at_once};
 use crate::shard::Shard;
 use crate::{KevyError, KevyResult};
 use kevy_engine::keyspace::ExpiryMode;
-use kevy_node::command_table::CommandTable;
-use kevy_node::log::{
+use kevy_log::at_once;
+use kevy_log::fs::{DirectoryLock, FileDisk};
+use kevy_log::{
     DiskAction, DiskFault, Journal, JournalConfig, Judgement, LAYOUT_FILE, Layout, LoadFault,
     LoadProgress, Loader, Opener, judge, open_directory, replay,
 };
@@ -208,7 +208,6 @@ fn load_shard(
 ) -> KevyResult<Vec<RequestBuffer>> {
     let mode = shard.keyspace.expiry_mode();
     shard.keyspace.set_expiry_mode(ExpiryMode::Ignore);
-    let mut commands = CommandTable::new();
     let mut libraries = Vec::new();
     let keyspace = std::cell::RefCell::new(&mut shard.keyspace);
     let mut told = Instant::now();
@@ -221,7 +220,7 @@ fn load_shard(
                     libraries.push(RequestBuffer::from_args(args));
                 }
             });
-            replay(&mut keyspace.borrow_mut(), &mut commands, now, requests)
+            replay(&mut keyspace.borrow_mut(), now, requests)
         },
         |loader| {
             let keys = keyspace.borrow().len();
@@ -250,7 +249,7 @@ fn report(loaders: &[Loader], judgement: &Judgement, shards: &[Shard]) -> OpenRe
     };
     for (file, bytes) in &report.torn {
         tracing::warn!(
-            "{file} ends with {bytes} bytes that a crash has left: they are kept in {file}.torn-* and cut"
+            "{file} ends with {bytes} bytes of a torn write; they are moved to {file}.torn-*"
         );
     }
     report

@@ -2,11 +2,11 @@
 
 use super::{Log, ShardLog, State};
 use crate::core::Core;
-use crate::disk::FileDisk;
 use crate::shard::{Shard, Walk};
 use kevy_engine::Effects;
 use kevy_engine::keyspace::SnapshotProgress;
-use kevy_node::log::JournalNews;
+use kevy_log::JournalNews;
+use kevy_log::fs::FileDisk;
 use kevy_proto::log::push_earlier_runs_settled;
 use kevy_proto::resp::RequestBuffer;
 use std::sync::atomic::Ordering;

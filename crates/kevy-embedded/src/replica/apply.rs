@@ -1,6 +1,6 @@
 //! An entry of the primary's log, carried out on the store's own keys.
 
-use crate::command_table;
+use crate::COMMANDS;
 use crate::core::Core;
 use crate::held::Held;
 use crate::reach::Reach;
@@ -90,7 +90,9 @@ fn run(core: &Core, held: &mut Held<'_>, args: Args<'_>, which: Which) -> Result
         let name = String::from_utf8_lossy(args.at(0)).into_owned();
         format!("{name} cannot be carried out: {error}")
     };
-    let command = command_table::find(args).map_err(|error| describe(error.to_string()))?;
+    let command = COMMANDS
+        .find(args)
+        .map_err(|error| describe(error.to_string()))?;
     let key = key_of_effect(args).unwrap_or_default();
     let reach = Reach::One(core.map.owner_of_key(key).index());
     let ran = held.run(command, args, &reach);

@@ -5,15 +5,13 @@ use crate::core::{Core, random};
 use crate::reach::Reach;
 use kevy_engine::Keyspace;
 use kevy_engine::keyspace::ExpiryMode;
-use kevy_node::command_table::CommandTable;
-use kevy_node::log::{SnapshotReader, replay};
+use kevy_log::{SnapshotReader, replay};
 use kevy_proto::log::Entry;
 use kevy_proto::time::Now;
 
 /// What has come so far.
 pub(super) struct Incoming {
     keyspace: Keyspace,
-    commands: CommandTable,
     reader: SnapshotReader,
     /// How many keys it says it has.
     keys: Option<u64>,
@@ -26,7 +24,6 @@ impl Incoming {
         keyspace.set_expiry_mode(ExpiryMode::Ignore);
         Self {
             keyspace,
-            commands: CommandTable::new(),
             reader: SnapshotReader::default(),
             keys: None,
             fault: None,
@@ -47,7 +44,7 @@ impl Incoming {
     fn take_entry(&mut self, entry: &Entry<'_>, now: Now) -> Result<(), String> {
         match entry {
             Entry::Effects(requests) => {
-                let done = replay(&mut self.keyspace, &mut self.commands, now, requests);
+                let done = replay(&mut self.keyspace, now, requests);
                 done.map_err(|request| format!("it holds {request}, which cannot be carried out"))
             }
             Entry::SnapshotEnd { keys } => {
@@ -71,7 +68,7 @@ impl Incoming {
         if self.fault.is_some() || !is_whole {
             let fault = self
                 .fault
-                .unwrap_or_else(|| format!("{found} keys of {:?} came", self.keys));
+                .unwrap_or_else(|| format!("it is incomplete after {found} keys"));
             return Err(Refusal::Resync(format!(
                 "the snapshot cannot be used: {fault}"
             )));

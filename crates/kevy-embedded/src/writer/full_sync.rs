@@ -11,7 +11,7 @@ use crate::shard::Walk;
 use bytes::Bytes;
 use kevy_engine::Effects;
 use kevy_engine::keyspace::SnapshotProgress;
-use kevy_node::log::SnapshotFrames;
+use kevy_log::SnapshotFrames;
 use kevy_proto::log::{push_effects, push_snapshot_begin, push_snapshot_end};
 use kevy_proto::time::Instant;
 use kevy_replicate::{LinkId, Source};

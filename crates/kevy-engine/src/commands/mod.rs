@@ -14,6 +14,7 @@ mod generic;
 mod geo;
 mod hash;
 mod hyperloglog;
+mod index;
 mod inspect;
 mod keys;
 mod lcs;
@@ -25,6 +26,7 @@ mod sorted_set;
 mod stream;
 mod string;
 
+pub use index::CommandIndex;
 pub use keys::scan_count;
 pub use sort::{sort_follows_patterns, sort_reach};
 pub use stream::request_for_stream;

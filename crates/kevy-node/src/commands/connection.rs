@@ -5,11 +5,9 @@ use crate::session::{Client, ReplyMode, Session};
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::number::database;
+use kevy_proto::REDIS_VERSION;
 use kevy_proto::command::Flags;
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
-
-/// The version of Redis whose commands kevy speaks; clients read it to know what they may use.
-pub(crate) const REDIS_VERSION: &str = "7.2.0";
 
 const NO_AUTH: Flags = ALWAYS
     .with(Flags::NOSCRIPT)

@@ -5,7 +5,6 @@ mod persistence;
 mod replication;
 mod resources;
 
-use super::connection::REDIS_VERSION;
 use super::{Answered, Outcome};
 use crate::durability::SaveReport;
 use crate::query::{Answer, Finish, Query};
@@ -15,6 +14,7 @@ use crate::stats::Summary;
 use crate::subscriptions::Topic;
 use bytes::BytesMut;
 use figures::{command_stats, error_stats, latency_stats};
+use kevy_proto::REDIS_VERSION;
 use kevy_proto::resp::Args;
 use persistence::persistence;
 use replication::replication;

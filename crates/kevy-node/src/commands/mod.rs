@@ -29,8 +29,6 @@ mod slowlog;
 mod tracking;
 mod transaction;
 
-pub(crate) use connection::REDIS_VERSION;
-
 use crate::observation::Observed;
 use crate::query::{Answer, Finish, Query};
 use crate::session::Session;

@@ -1,13 +1,12 @@
 //! Commands about the server as a whole.
 
-use super::{
-    ADMIN, ALWAYS, Answered, NodeCommand, Outcome, REDIS_VERSION, ROW, help, info, integer, is,
-};
+use super::{ADMIN, ALWAYS, Answered, NodeCommand, Outcome, ROW, help, info, integer, is};
 use crate::scripting::busy_error;
 use crate::session::Session;
 use crate::shard::Shard;
 use crate::shard::control::ControlRequest;
 use bytes::BytesMut;
+use kevy_proto::REDIS_VERSION;
 use kevy_proto::command::Flags;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 

@@ -10,7 +10,6 @@ use crate::shard::Shard;
 use kevy_proto::command::Flags;
 use kevy_proto::replication::Position;
 use kevy_proto::resp::ErrorReply;
-use std::io::ErrorKind;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU16, Ordering};
 
@@ -23,15 +22,6 @@ pub(crate) struct Startup {
     readable: AtomicU16,
     /// The first write that failed for lack of room.
     fault: OnceLock<DiskFault>,
-}
-
-impl DiskFault {
-    pub(crate) fn is_lack_of_room(&self) -> bool {
-        matches!(
-            self.kind,
-            ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge
-        )
-    }
 }
 
 impl Shard {

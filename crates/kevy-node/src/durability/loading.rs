@@ -13,7 +13,7 @@ use super::{Durability, SnapshotControl};
 use crate::events::NodeEvent;
 use crate::log::{
     DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask, Journal, JournalConfig, Judgement,
-    LoadProgress, Loader, RETRY_AFTER, Survey, SyncPolicy, changes_libraries, judge, replay,
+    LoadProgress, Loader, RETRY_AFTER, Survey, SyncPolicy, changes_libraries, judge,
 };
 use crate::message::Message;
 use crate::pause::PauseMode;
@@ -260,7 +260,7 @@ impl Shard {
             .keyspace
             .set_expiry_mode(ExpiryMode::Ignore);
         let keyspace = &mut self.latches.get(self.id).keyspace;
-        let applied = replay(keyspace, &mut self.commands, self.now, requests);
+        let applied = kevy_log::replay(keyspace, self.now, requests);
         keyspace.set_expiry_mode(ExpiryMode::Hide);
         let mut libraries = Ok(());
         requests.for_each(|args| {
@@ -344,7 +344,7 @@ impl Shard {
         if let Some(torn) = loading.loader.torn_tail() {
             self.emit(NodeEvent::TornTail);
             tracing::warn!(
-                "{} ends with {} bytes that a crash has left behind byte {}: they are kept in {}.torn-* and cut",
+                "{} ends with {} bytes of a torn write after byte {}; they are moved to {}.torn-*",
                 torn.file,
                 torn.bytes.len(),
                 torn.offset,

@@ -13,7 +13,7 @@
 use super::SaveKind;
 use crate::exec::Waiting;
 use crate::log::{
-    DiskAction, DiskOperation, DiskResult, DiskTask, Judgement, LoadProgress, Loader, replay,
+    DiskAction, DiskOperation, DiskResult, DiskTask, Judgement, LoadProgress, Loader,
 };
 use crate::message::Message;
 use crate::query::Answer;
@@ -232,12 +232,12 @@ impl Shard {
     ) -> Result<LoadProgress, String> {
         let bytes = result.as_ref().map_err(ToString::to_string)?;
         let mut applied = Ok(());
-        let (keys, commands, now) = (&mut reading.keys, &mut self.commands, self.now);
+        let (keys, now) = (&mut reading.keys, self.now);
         // What was alive when an effect was made must be alive when it is applied.
         keys.set_expiry_mode(ExpiryMode::Ignore);
         let progress = reading.loader.handle_piece(bytes, |requests| {
             if applied.is_ok() {
-                applied = replay(keys, commands, now, &requests);
+                applied = kevy_log::replay(keys, now, &requests);
             }
         });
         let progress = progress.map_err(|fault| fault.to_string())?;

@@ -9,7 +9,6 @@ use crate::exec::Waiting;
 use crate::log::DiskFault;
 use crate::message::Message;
 use crate::query::Answer;
-use crate::replication::doubtful;
 use crate::shard::Shard;
 use crate::store::Store;
 use kevy_engine::Effects;
@@ -222,7 +221,7 @@ impl Shard {
             && let Some(kind) = durability.snapshots.wanted.take()
         {
             let replication = self.replication.as_ref();
-            let position = replication.map(|r| r.position().unwrap_or_else(doubtful));
+            let position = replication.map(|r| r.position().unwrap_or_else(Position::doubtful));
             self.begin_saving(kind, position.as_ref());
         }
     }

@@ -3,7 +3,7 @@
 //! While it comes, nobody reads: a replica that is to be replaced is nobody's state. The old keys stay until the new ones are
 //! complete. On disk they stay until all shards are consistent again (`visibility`).
 
-use super::{NodeMessage, Replication, doubtful};
+use super::{NodeMessage, Replication};
 use crate::durability::SaveKind;
 use crate::events::NodeEvent;
 use crate::exec::Waiting;
@@ -85,8 +85,8 @@ impl Shard {
             return;
         };
         let mut reader = std::mem::take(&mut install.reader);
-        let (commands, now) = (&mut self.commands, self.now);
-        let read = reader.take(chunk, |entry| install.take(entry, commands, now));
+        let now = self.now;
+        let read = reader.take(chunk, |entry| install.take(entry, now));
         install.reader = reader;
         if install.fault.is_none() {
             install.fault = read.err();
@@ -128,7 +128,7 @@ impl Shard {
         let is_share = install.share.is_some() && install.keys >= Some(keys);
         let is_whole = install.reader.is_whole() && (is_all || is_share);
         if !is_whole && install.fault.is_none() {
-            install.fault = Some(format!("{keys} keys of {:?} came", install.keys));
+            install.fault = Some(format!("it is incomplete after {keys} keys"));
         }
         if let Some(fault) = install.fault.clone() {
             tracing::error!(
@@ -215,7 +215,7 @@ impl Shard {
         if let Step::InPlace(position) = &install.step {
             install.step = Step::Writing(position.clone());
             // It is known only together with those of the other shards: when the state is shown.
-            self.begin_saving(SaveKind::Rewrite, Some(&doubtful()));
+            self.begin_saving(SaveKind::Rewrite, Some(&Position::doubtful()));
         }
     }
 
@@ -282,12 +282,7 @@ fn contained(install: &Install, position: &Position) -> Contained {
 }
 
 impl Install {
-    fn take(
-        &mut self,
-        entry: &Entry<'_>,
-        commands: &mut crate::command_table::CommandTable,
-        now: kevy_proto::time::Now,
-    ) -> Result<(), String> {
+    fn take(&mut self, entry: &Entry<'_>, now: kevy_proto::time::Now) -> Result<(), String> {
         match entry {
             Entry::Effects(requests) => {
                 let own = self.share.map(|share| share.own(requests));
@@ -297,7 +292,7 @@ impl Install {
                         self.libraries.push(RequestBuffer::from_args(args));
                     }
                 });
-                crate::log::replay(&mut self.keyspace, commands, now, &requests)
+                kevy_log::replay(&mut self.keyspace, now, &requests)
                     .map_err(|request| format!("it holds {request}, which cannot be carried out"))
             }
             Entry::SnapshotBegin(runs) => {

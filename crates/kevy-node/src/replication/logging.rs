@@ -69,20 +69,6 @@ impl Marks {
     }
 }
 
-/// The position of a state that is none of a primary's: unlike that of an empty key space it is not where every history begins,
-/// even if there happen to be no keys.
-pub(crate) fn doubtful() -> Position {
-    Position {
-        history: History::unknown(),
-        offset: 1,
-    }
-}
-
-/// Whether a position is [`doubtful`], with or without entries behind it.
-pub(super) fn is_doubtful(position: &Position) -> bool {
-    position.history.is_unknown() && position.offset > 0
-}
-
 /// Transactions over several shards that a primary has logged on one of them and that may not be on all of its others: what a
 /// snapshot for a replica must name.
 #[derive(Debug, Default)]
@@ -190,7 +176,7 @@ impl Shard {
         let known = replication.position();
         let offset = known.as_ref().map(|position| position.offset);
         replication.is_position_unknown = known.is_none();
-        let position = known.unwrap_or_else(doubtful);
+        let position = known.unwrap_or_else(Position::doubtful);
         let (now, epoch) = (self.now.monotonic, self.epoch);
         let Some(durability) = &mut self.durability else {
             return;

@@ -51,8 +51,6 @@ use kevy_proto::time::Instant;
 use kevy_replicate::{Incoming, Share, Sink, SinkConfig, Source, SourceConfig};
 use links::Links;
 use logging::Marks;
-pub(crate) use logging::doubtful;
-use logging::is_doubtful;
 use node::Node;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -294,7 +292,7 @@ impl Shard {
     /// The data is loaded, and `recovered` is what it is as replication counts it. Begins as the settings say.
     pub(crate) fn begin_replication(&mut self, recovered: Option<Position>) {
         use crate::settings::ReplicationRole as Wish;
-        let is_doubtful = recovered.as_ref().is_some_and(is_doubtful);
+        let is_doubtful = recovered.as_ref().is_some_and(Position::is_doubtful);
         let recovered = recovered.filter(|position| !position.history.is_unknown());
         if self.elects() {
             // Whatever it is to be: the election says it.

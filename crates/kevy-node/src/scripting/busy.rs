@@ -4,7 +4,6 @@
 //! the few commands that may run beside a script, and to send the replies; messages of other shards wait, but for pipelines.
 
 use super::call::Active;
-use super::sandbox::Vm;
 use super::signals::SlowScript;
 use super::subcommands::busy_error;
 use crate::command_table::Found;
@@ -14,6 +13,7 @@ use crate::shard::Shard;
 use kevy_proto::command::Flags;
 use kevy_proto::resp::ErrorReply;
 use std::fmt;
+use std::time::Duration;
 
 /// What lets a shard see to its clients in the middle of a script, if its host can.
 #[derive(Default)]
@@ -32,24 +32,22 @@ impl fmt::Debug for Attendant {
 }
 
 impl Active<'_, '_> {
-    /// The script is slow: says so, sees to other clients, and ends it if one of them wants that.
-    pub(super) fn be_busy(&mut self, vm: &Vm) {
+    /// The script is slow: says so and sees to other clients. Returns whether one of them wants it ended.
+    pub(super) fn be_busy(&mut self, elapsed: Duration) -> bool {
         let shard = &mut *self.shard;
         shard.scripting.is_busy = true;
         let signals = shard.config.process.scripts.clone();
         let script = SlowScript {
-            name: self.name.to_owned(),
-            is_function: self.run.is_function,
+            name: self.run.code.name().to_owned(),
+            is_function: self.run.code.is_function(),
             request: self.run.request.iter().map(<[u8]>::to_vec).collect(),
-            elapsed: vm.limit.elapsed(),
+            elapsed,
             has_written: self.run.has_written,
             is_killed: false,
         };
         signals.report(shard.id, script.clone());
         shard.attend();
-        if signals.report(shard.id, script) {
-            vm.limit.kill();
-        }
+        signals.report(shard.id, script)
     }
 }
 

@@ -1,9 +1,9 @@
 //! The scripts that clients have sent, by their digests. The process has one cache.
 
-use super::flags::ScriptFlags;
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
+use kevy_lua::ScriptFlags;
 use std::collections::VecDeque;
 
 /// How many scripts are kept; then the oldest are forgotten.

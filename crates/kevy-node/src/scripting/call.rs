@@ -1,7 +1,5 @@
 //! What a running script asks of its shard: `redis.call` and its kin.
 
-use super::conversion::{general, value_of_reply};
-use super::raised::{Raised, error_table, raised};
 use super::run::Run;
 use crate::command_table::{Found, Handler};
 use crate::commands::Outcome;
@@ -13,15 +11,11 @@ use crate::stats::Failure;
 use bytes::BytesMut;
 use kevy_proto::command::Flags;
 use kevy_proto::ids::ConnectionId;
-use kevy_proto::resp::{Args, Encoder, ErrorReply, Limits, RequestBuffer, RespVersion};
-use mlua::{Lua, MultiValue, Value};
+use kevy_proto::resp::{Args, Encoder, ErrorReply, Limits, RespVersion};
+use std::time::Duration;
 
 /// A slot that no session has.
 const NOBODY: Slot = Slot(u32::MAX);
-/// Room for most requests and replies of scripts.
-const USUAL_BYTES: usize = 256;
-/// From here on a number shows an exponent.
-const LARGEST_PLAIN: u64 = 100_000_000_000_000_000;
 pub(super) const NOT_ALLOWED: ErrorReply =
     ErrorReply::text("ERR This Redis command is not allowed from script");
 
@@ -29,99 +23,22 @@ pub(super) const NOT_ALLOWED: ErrorReply =
 pub(super) struct Active<'a, 'b> {
     pub(super) shard: &'a mut Shard,
     pub(super) run: Run<'b>,
-    /// Its name in messages.
-    pub(super) name: &'b str,
 }
 
-impl Active<'_, '_> {
-    /// `redis.call`.
-    pub(super) fn call(
-        &mut self,
-        lua: &Lua,
-
-        values: &MultiValue,
-        version: RespVersion,
-    ) -> mlua::Result<Value> {
-        let reply = self.reply_to(values, version)?;
-        match error_text(&reply) {
-            Some(text) => Err(mlua::Error::external(Raised::Reply {
-                text: text.to_vec(),
-                is_counted: true,
-            })),
-            None => value_of_reply(lua, &reply),
-        }
-    }
-
-    /// `redis.pcall`.
-    pub(super) fn pcall(
-        &mut self,
-        lua: &Lua,
-
-        values: &MultiValue,
-        version: RespVersion,
-    ) -> mlua::Result<Value> {
-        match self.reply_to(values, version) {
-            Ok(reply) => value_of_reply(lua, &reply),
-            Err(error) => match raised(&error) {
-                Some(Raised::Reply { text, is_counted }) => {
-                    error_table(lua, text, *is_counted).map(Value::Table)
-                }
-                Some(Raised::Text(_)) | None => Err(error),
-            },
-        }
-    }
-
-    /// `redis.acl_check_cmd`: everybody may do everything there is.
-    pub(super) fn check(&mut self, values: &MultiValue) -> mlua::Result<bool> {
-        let request = request_of(values)?;
-        match self.shard.commands.find(request.args()) {
-            Ok(_) | Err(ErrorReply::WrongArity(_)) => Ok(true),
-            Err(_) => Err(Raised::reply(
-                "ERR Invalid command passed to redis.acl_check_cmd()",
-            )),
-        }
-    }
-
-    fn reply_to(&mut self, values: &MultiValue, version: RespVersion) -> mlua::Result<BytesMut> {
-        let request = request_of(values)?;
-        let mut reply = BytesMut::with_capacity(USUAL_BYTES);
+impl kevy_lua::Host for Active<'_, '_> {
+    fn call(&mut self, args: Args<'_>, version: RespVersion, out: &mut BytesMut) {
         self.shard
-            .call_from_script(&mut self.run, request.args(), version, &mut reply);
-
-        Ok(reply)
+            .call_from_script(&mut self.run, args, version, out);
     }
-}
 
-/// The text of an encoded error.
-fn error_text(reply: &[u8]) -> Option<&[u8]> {
-    let text = reply.strip_prefix(b"-")?;
-    Some(text.strip_suffix(b"\r\n").unwrap_or(text))
-}
+    fn has_command(&mut self, args: Args<'_>) -> bool {
+        let found = self.shard.commands.find(args);
+        matches!(found, Ok(_) | Err(ErrorReply::WrongArity(_)))
+    }
 
-/// The request that a script's arguments make.
-pub(super) fn request_of(values: &MultiValue) -> mlua::Result<RequestBuffer> {
-    if values.is_empty() {
-        return Err(Raised::reply(
-            "ERR Please specify at least one argument for this redis lib call",
-        ));
+    fn attend(&mut self, elapsed: Duration) -> bool {
+        self.be_busy(elapsed)
     }
-    let mut request = RequestBuffer::with_capacity(values.len(), USUAL_BYTES);
-    for value in values {
-        match value {
-            Value::String(text) => request.push(&text.as_bytes()),
-            Value::Integer(number) if number.unsigned_abs() < LARGEST_PLAIN => {
-                request.push(itoa::Buffer::new().format(*number).as_bytes());
-            }
-            Value::Integer(number) => request.push(general(*number as f64, 17).as_bytes()),
-            Value::Number(number) => request.push(general(*number, 17).as_bytes()),
-            _ => {
-                return Err(Raised::reply(
-                    "ERR Lua redis lib command arguments must be strings or integers",
-                ));
-            }
-        }
-    }
-    Ok(request)
 }
 
 impl Shard {
@@ -186,11 +103,12 @@ impl Shard {
         is_read_only: bool,
         args: Args<'_>,
     ) -> Result<Found, ErrorReply> {
-        let found = self.commands.find(args).map_err(|error| match error {
-            ErrorReply::WrongArity(_) => {
-                ErrorReply::text("ERR Wrong number of args calling Redis command from script")
-            }
-            _ => ErrorReply::text("ERR Unknown Redis command called from script"),
+        let found = self.commands.find(args).map_err(|error| {
+            ErrorReply::text(if matches!(error, ErrorReply::WrongArity(_)) {
+                "ERR Wrong number of args calling Redis command from script"
+            } else {
+                "ERR Unknown Redis command called from script"
+            })
         })?;
         let flags = found.handler.flags();
         // Blocking commands do not wait here, as in `MULTI`.

@@ -1,11 +1,9 @@
 //! The one Lua in which all shards run functions, so that the variables of a library are the same for every client.
 
-use super::functions::Library;
 use super::rows::check_keys;
-use super::run::Code;
-use super::sandbox::Vm;
 use crate::shard::Shard;
 use bytes::BytesMut;
+use kevy_lua::{Library, Vm};
 use kevy_proto::resp::{Args, ErrorReply, RespVersion};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -54,15 +52,7 @@ impl Shard {
             loaded.insert(name.to_owned(), vm.load_library(&library.code)?.1);
         }
         let function = loaded[name].function(args.at(1)).ok_or(NOT_FOUND)?;
-        let code = Code {
-            name: function.name.clone(),
-            function: vm
-                .lua
-                .registry_value(&function.callback)
-                .map_err(|_| NOT_FOUND)?,
-            flags: Some(function.flags),
-            is_function: true,
-        };
+        let code = vm.function(function).ok_or(NOT_FOUND)?;
         self.run_code(vm, &code, args, version, out)
     }
 }

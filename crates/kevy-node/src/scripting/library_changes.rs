@@ -1,10 +1,10 @@
 //! Changes of the libraries of functions (`FUNCTION LOAD`, `DELETE`, `FLUSH`, `RESTORE`): logged in every
 //! store. The other shards load them when they next need them.
 
-use super::functions::Libraries;
 use super::payload;
 use crate::shard::Shard;
 use bytes::BytesMut;
+use kevy_lua::Libraries;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RequestBuffer, RespVersion};
 

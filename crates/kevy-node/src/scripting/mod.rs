@@ -1,44 +1,29 @@
 //! Scripts and functions in Lua (<https://redis.io/docs/latest/develop/programmability/>).
 //!
 //! A script runs in one go under the permit, and latches each store when it first needs it (decision record 0012).
-//! Each shard has a
-//! Lua of its own ([`sandbox`]); it is made when the first script comes.
+//! Each shard has a Lua of its own (`kevy-lua`); it is made when the first script comes.
 //!
-//! * [`rows`] are the commands, [`run`] runs what they name, [`call`] is what a script asks of its shard;
-//! * [`cache`] knows scripts by their digests, [`functions`] the libraries, which are logged;
-//! * [`conversion`] goes between replies and values of Lua, [`libraries`] are those that Lua itself does not have;
-//! * [`limit`] ends what runs for too long.
+//! * `rows` are the commands, `run` runs what they name, `call` is what a script asks of its shard;
+//! * `cache` knows scripts by their digests, `library_changes` logs the libraries;
+//! * `busy` answers other clients while a script is slow.
 
-#![allow(
-    clippy::wildcard_enum_match_arm,
-    clippy::match_wildcard_for_single_variants,
-    reason = "mlua's values and errors may become more: whatever is not named is handled as one kind"
-)]
 #![allow(
     clippy::needless_pass_by_value,
     clippy::unnecessary_wraps,
-    reason = "functions that Lua calls, and rows of commands, have one signature each"
+    reason = "rows of commands have one signature"
 )]
 
 mod busy;
 mod cache;
 mod call;
-mod conversion;
-mod flags;
 mod function_vm;
-mod functions;
-mod libraries;
 mod library_changes;
-mod limit;
 mod payload;
-mod raised;
 mod rows;
 mod run;
-mod sandbox;
 mod signals;
 
 mod subcommands;
-mod walk;
 
 pub(crate) use rows::COMMANDS as ENGINE_COMMANDS;
 pub use signals::{ScriptSignals, SlowScript};
@@ -48,9 +33,8 @@ use crate::shard::Shard;
 use busy::Attendant;
 use bytes::Bytes;
 use cache::ScriptCache;
-use functions::Libraries;
+use kevy_lua::{Libraries, Vm};
 use parking_lot::{Mutex, RwLock};
-use sandbox::Vm;
 use std::collections::BTreeMap;
 
 /// What a shard keeps for scripts.
@@ -115,7 +99,7 @@ impl Shard {
         let Scripting { vm, libraries, .. } = &self.scripting;
         let cache = self.shared.scripts.cache.read();
         ScriptingReport {
-            lua_bytes: vm.as_ref().map_or(0, |vm| vm.lua.used_memory()),
+            lua_bytes: vm.as_ref().map_or(0, |vm| vm.used_bytes()),
             scripts: cache.len(),
             script_bytes: cache.len_bytes(),
             functions: libraries.functions(),

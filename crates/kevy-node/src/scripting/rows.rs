@@ -4,15 +4,11 @@
 //! them out ([`Shard::run_script_command`](crate::shard::Shard)).
 
 use super::cache::{Digest, digest_of};
-use super::flags;
-use super::flags::ScriptFlags;
-use super::functions::compile_error;
-use super::libraries::sha1_hex;
-use super::run::Code;
 use crate::shard::Shard;
 use bytes::{Bytes, BytesMut};
 use kevy_engine::number::integer;
 use kevy_engine::{Command, Context};
+use kevy_lua::{Code, ScriptFlags, sha1_digits};
 use kevy_proto::command::{Flags, Join, Keys, Placement, Row};
 use kevy_proto::resp::{Args, ErrorReply, RespVersion};
 
@@ -156,7 +152,8 @@ impl Shard {
         match command.name {
             "eval" | "eval_ro" => {
                 check_keys(args, ErrorReply::NotInteger)?;
-                let code = self.learn_script(args.at(1))?;
+                let digest = self.learn_script(args.at(1))?;
+                let code = self.cached_code(&digest)?;
                 self.run_with_vm(&code, args, version, out)
             }
             "evalsha" | "evalsha_ro" => {
@@ -174,48 +171,22 @@ impl Shard {
         self.shared.scripts.cache.read().get(digest).is_some()
     }
 
-    /// Keeps a script that compiles.
-    fn add_script(&mut self, digest: Digest, source: &[u8]) -> Result<(), ErrorReply> {
-        let (flags, code) = flags::of_script(source)?;
-        let vm = self.take_vm()?;
-        let compiled = vm.compile(code, "@user_script", &vm.environment);
-        self.scripting.vm = Some(vm);
-        let compiled = compiled.map_err(|error| {
-            compile_error("ERR Error compiling script (new function): ", &error)
-        })?;
-        let source = Bytes::copy_from_slice(source);
-        self.shared.scripts.cache.write().add(digest, source, flags);
-        self.keep_compiled(&digest, &compiled)
-    }
-
-    fn keep_compiled(
-        &mut self,
-        digest: &Digest,
-        compiled: &mlua::Function,
-    ) -> Result<(), ErrorReply> {
-        let vm = self.take_vm()?;
-        let kept = vm.keep_script(digest, compiled);
-        self.scripting.vm = Some(vm);
-        kept.map_err(|error| compile_error("ERR ", &error))
-    }
-
     /// `SCRIPT LOAD`, on the shard of the connection: the digest.
     pub(super) fn load_script(&mut self, source: &[u8]) -> Result<String, ErrorReply> {
-        let name = sha1_hex(source);
-        let digest = digest(source);
-        if !self.knows_script(&digest) {
-            self.add_script(digest, source)?;
-        }
-        Ok(name)
+        let digest = self.learn_script(source)?;
+        Ok(String::from_utf8_lossy(&digest).into_owned())
     }
 
-    /// The code of a script that may be new.
-    fn learn_script(&mut self, source: &[u8]) -> Result<Code, ErrorReply> {
-        let digest = digest(source);
+    /// Keeps a script that may be new, if it compiles.
+    fn learn_script(&mut self, source: &[u8]) -> Result<Digest, ErrorReply> {
+        let digest = sha1_digits(source);
         if !self.knows_script(&digest) {
-            self.add_script(digest, source)?;
+            let flags = ScriptFlags::of_script(source)?;
+            self.compiled(&digest, source, flags)?;
+            let source = Bytes::copy_from_slice(source);
+            self.shared.scripts.cache.write().add(digest, source, flags);
         }
-        self.cached_code(&digest)
+        Ok(digest)
     }
 
     fn cached_code(&mut self, digest: &Digest) -> Result<Code, ErrorReply> {
@@ -223,38 +194,22 @@ impl Shard {
         let script = cache.get(digest).ok_or(NO_SCRIPT)?;
         let (source, flags, flushes) = (script.source.clone(), script.flags, cache.flushes());
         drop(cache);
-        let vm = self.take_vm()?;
-        if std::mem::replace(&mut self.scripting.flushes, flushes) != flushes {
+        if std::mem::replace(&mut self.scripting.flushes, flushes) != flushes
+            && let Some(vm) = &self.scripting.vm
+        {
             vm.forget_scripts();
         }
-        let kept = vm.kept_script(digest);
-        self.scripting.vm = Some(vm);
-        let function = match kept {
-            Some(function) => function,
-            None => self.compile_cached(digest, &source)?,
-        };
-        Ok(Code {
-            name: String::from_utf8_lossy(digest).into_owned(),
-            function,
-            flags,
-            is_function: false,
-        })
+        self.compiled(digest, &source, flags)
     }
 
-    fn compile_cached(
+    fn compiled(
         &mut self,
         digest: &Digest,
         source: &[u8],
-    ) -> Result<mlua::Function, ErrorReply> {
-        let (_, code) = flags::of_script(source)?;
+        flags: Option<ScriptFlags>,
+    ) -> Result<Code, ErrorReply> {
         let vm = self.take_vm()?;
-        let compiled = vm.compile(code, "@user_script", &vm.environment);
-        self.scripting.vm = Some(vm);
-        let function = compiled.map_err(|error| {
-            compile_error("ERR Error compiling script (new function): ", &error)
-        })?;
-        self.keep_compiled(digest, &function)?;
-        Ok(function)
+        self.scripting.vm.insert(vm).script(digest, source, flags)
     }
 
     fn run_with_vm(
@@ -281,9 +236,7 @@ impl Shard {
         }
         let cache = self.shared.scripts.cache.read();
         let flags = match &name[..] {
-            b"eval" => flags::of_script(args.at(1))
-                .ok()
-                .and_then(|(flags, _)| flags),
+            b"eval" => ScriptFlags::of_script(args.at(1)).ok().flatten(),
             b"evalsha" => digest_of(args.at(1))
                 .and_then(|digest| cache.get(&digest))
                 .and_then(|script| script.flags),
@@ -294,11 +247,6 @@ impl Shard {
         };
         !flags.is_some_and(|flags| flags.contains(ScriptFlags::NO_WRITES))
     }
-}
-
-/// The digest of a script's text.
-pub(super) fn digest(source: &[u8]) -> Digest {
-    super::libraries::sha1_digits(source)
 }
 
 /// Whether the number of keys is one, and so many arguments follow it.

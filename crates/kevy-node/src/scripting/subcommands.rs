@@ -1,7 +1,6 @@
 //! What is asked about scripts and functions: `SCRIPT`, and the part of `FUNCTION` that changes nothing.
 
 use super::cache::digest_of;
-use super::functions::Library;
 use super::payload;
 use super::signals::{Kill, SlowScript};
 use crate::commands::{Answered, HELP, NodeCommand, Outcome, ROW, help, ok};
@@ -9,6 +8,7 @@ use crate::session::Session;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::glob;
+use kevy_lua::Library;
 use kevy_proto::command::{Flags, Placement};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 

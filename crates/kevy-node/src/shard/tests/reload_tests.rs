@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::host::Disk;
-use crate::log::memory_disk::{MemoryDisk, at_once};
+use crate::log::at_once;
+use crate::log::memory_disk::MemoryDisk;
 use crate::log::{Opener, open_directory};
 use crate::settings::AppendFsync;
 use kevy_proto::time::Instant;

@@ -1,0 +1,456 @@
+//! A data directory as a whole: made, opened, and written anew for another number of shards.
+//!
+//! Opening leaves nothing behind that the layout and the manifests do not name, but for what a person may want to look at:
+//! torn tails that were cut, and the files of earlier generations (`*.premigration.<unix ms>`).
+//!
+//! Placing the keys over another number of shards (*re-homing*) writes the next generation beside the one that counts;
+//! replacing the layout is the step that makes it count. A crash before it leaves files of a generation that is to come,
+//! which are removed; a crash after it leaves files of one that has been, which are set aside.
+
+use super::checkpoint::CHECKPOINT_FILE;
+pub use super::directory_fault::DirectoryFault;
+use super::journal::JournalConfig;
+use super::loader::Loader;
+use super::manifest::{Files, LAYOUT_FILE, Layout, Manifest, SnapshotFile};
+use super::operation::{DiskAction, TEMPORARY_SUFFIX};
+use super::piece::LoadProgress;
+use super::replay::{changes_libraries, replay};
+use super::rollback::{read_checkpoint, roll_back};
+use super::snapshot::SnapshotWriter;
+use super::survey::{Survey, judge};
+use super::texts::{read_layout, read_manifests};
+use crate::Disk;
+use bytes::Bytes;
+use kevy_engine::keyspace::{ExpiryMode, SnapshotProgress};
+use kevy_engine::{Effects, Keyspace};
+use kevy_proto::ids::ShardId;
+use kevy_proto::log::{FileKind, Requests, SegmentHeader};
+use kevy_proto::resp::RequestBuffer;
+use kevy_proto::slot::SlotMap;
+use kevy_proto::time::Now;
+use std::io;
+
+/// How many entries are written at a time.
+const ENTRIES_PER_STEP: usize = 256;
+
+/// Who opens a directory, and when.
+#[derive(Clone, Copy, Debug)]
+pub struct Opener {
+    /// How many shards the process has.
+    pub shards: u16,
+    /// A number that no other run has.
+    pub run: u64,
+    /// Where hashing starts.
+    pub seed: u64,
+    /// The time.
+    pub now: Now,
+}
+
+/// Opens the directory for a process, and makes it ready: for each shard, in order, what it is to load and go on with.
+///
+/// # Errors
+/// Why that is not possible. Nothing that counts was changed then.
+pub async fn open_directory(
+    disk: &mut impl Disk,
+    opener: &Opener,
+) -> Result<Vec<JournalConfig>, DirectoryFault> {
+    let layout = match read_layout(disk).await? {
+        Some(layout) => layout,
+        None => make(disk, opener).await?,
+    };
+    clean(disk, layout).await?;
+    roll_back(disk, layout).await?;
+    set_aside(disk, layout, opener.now).await?;
+    let layout = if layout.shards == opener.shards {
+        layout
+    } else {
+        rehome(disk, layout, opener).await?
+    };
+    let mut configs = Vec::new();
+    for manifest in read_manifests(disk, layout).await? {
+        remove_unnamed(disk, layout, &manifest).await?;
+        configs.push(JournalConfig {
+            files: files(layout),
+            manifest,
+            run: opener.run,
+        });
+    }
+    Ok(configs)
+}
+
+/// Loads everything that the directory holds: a keyspace for each shard it was written by.
+///
+/// # Errors
+/// Why that is not possible. Nothing is changed.
+pub async fn load_directory(
+    disk: &mut impl Disk,
+    opener: &Opener,
+) -> Result<Vec<Keyspace>, DirectoryFault> {
+    let layout = read_layout(disk).await?;
+    let layout = layout.ok_or_else(|| DirectoryFault::Missing(LAYOUT_FILE.to_owned()))?;
+    Ok(load(disk, layout, opener).await?.keyspaces)
+}
+
+pub(super) fn files(layout: Layout) -> Files {
+    Files {
+        generation: layout.generation,
+    }
+}
+
+// ---- small steps -----------------------------------------------------------------------------------------------------
+
+/// Names of the files there are.
+///
+/// # Errors
+/// As the file system says.
+pub(super) async fn list(disk: &mut impl Disk) -> Result<Vec<String>, DirectoryFault> {
+    let names = disk.list().await;
+    names.map_err(|fault| DirectoryFault::Disk("the data directory".to_owned(), fault))
+}
+
+/// Does something with a file.
+///
+/// # Errors
+/// As the file system says, with the file's name.
+pub(super) async fn perform(
+    disk: &mut impl Disk,
+    name: &str,
+    action: DiskAction,
+) -> Result<Bytes, DirectoryFault> {
+    let done = disk.perform(name, action).await;
+    done.map_err(|fault| DirectoryFault::Disk(name.to_owned(), fault))
+}
+
+/// Lets a file have another content, or its old one after a crash.
+///
+/// # Errors
+/// As the file system says.
+pub(super) async fn replace(
+    disk: &mut impl Disk,
+    name: &str,
+    text: String,
+) -> Result<(), DirectoryFault> {
+    perform(disk, name, DiskAction::Replace(text.into())).await?;
+    Ok(())
+}
+
+/// Writes the files of an empty generation.
+async fn make(disk: &mut impl Disk, opener: &Opener) -> Result<Layout, DirectoryFault> {
+    let layout = Layout {
+        generation: 1,
+        shards: opener.shards,
+    };
+    for index in 0..layout.shards {
+        let manifest = Manifest {
+            shard: ShardId(index),
+            shards: layout.shards,
+            snapshot: None,
+            segments: (1, 1),
+        };
+        write_segment(disk, layout, &manifest, opener.run).await?;
+        let name = files(layout).manifest(manifest.shard);
+        replace(disk, &name, manifest.to_string()).await?;
+    }
+    replace(disk, LAYOUT_FILE, layout.to_string()).await?;
+    Ok(layout)
+}
+
+/// Writes the first segment of a shard, empty.
+///
+/// # Errors
+/// As the file system says.
+pub(super) async fn write_segment(
+    disk: &mut impl Disk,
+    layout: Layout,
+    manifest: &Manifest,
+    run: u64,
+) -> Result<(), DirectoryFault> {
+    let (segment, _) = manifest.segments;
+    let header = SegmentHeader {
+        kind: FileKind::Log,
+        shard: manifest.shard,
+        shards: layout.shards,
+        segment,
+        position: 0,
+        run,
+    };
+    let name = files(layout).segment(manifest.shard, segment);
+    let bytes = Bytes::copy_from_slice(&header.encode());
+    perform(disk, &name, DiskAction::Write { offset: 0, bytes }).await?;
+    perform(disk, &name, DiskAction::Sync).await?;
+    Ok(())
+}
+
+/// Removes files of a generation that never counted, and what was to take the place of a file when a crash came.
+async fn clean(disk: &mut impl Disk, layout: Layout) -> Result<(), DirectoryFault> {
+    for name in list(disk).await? {
+        let never_counted =
+            Files::generation_of(&name).is_some_and(|number| number > layout.generation);
+        if never_counted || is_unfinished(&name) {
+            tracing::info!("Removing {name}, which a crash has left unfinished");
+            perform(disk, &name, DiskAction::Remove).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Whether a file of ours was being written to take the place of another.
+pub(super) fn is_unfinished(name: &str) -> bool {
+    let replaced = name.strip_suffix(TEMPORARY_SUFFIX);
+    replaced.is_some_and(|name| {
+        [LAYOUT_FILE, CHECKPOINT_FILE].contains(&name) || Files::generation_of(name).is_some()
+    })
+}
+
+/// Removes segments and snapshots that the manifest does not name: what work on the files left when it was cut short.
+pub(super) async fn remove_unnamed(
+    disk: &mut impl Disk,
+    layout: Layout,
+    manifest: &Manifest,
+) -> Result<(), DirectoryFault> {
+    let files = files(layout);
+    let named = files.named_by(manifest);
+    let prefix = files.prefix(manifest.shard);
+    for name in list(disk).await? {
+        let kind = name
+            .strip_prefix(&prefix)
+            .and_then(|rest| rest.rsplit_once('.'));
+        let is_ours = matches!(kind, Some((_, "log" | "snapshot")));
+        if is_ours && !named.contains(&name) {
+            perform(disk, &name, DiskAction::Remove).await?;
+        }
+    }
+    Ok(())
+}
+
+// ---- loading ---------------------------------------------------------------------------------------------------------
+
+/// What a directory holds.
+#[derive(Default)]
+struct Loaded {
+    /// One for each shard it was written by.
+    keyspaces: Vec<Keyspace>,
+    /// What was done to libraries of functions, as requests. Every shard has them all.
+    libraries: Vec<RequestBuffer>,
+}
+
+/// What the files of a shard are carried out on.
+struct Target<'a> {
+    keyspace: &'a mut Keyspace,
+    libraries: Vec<RequestBuffer>,
+    now: Now,
+}
+
+async fn load(
+    disk: &mut impl Disk,
+    layout: Layout,
+    opener: &Opener,
+) -> Result<Loaded, DirectoryFault> {
+    let images = read_checkpoint(disk, layout).await?;
+    let end_of = |index: usize| {
+        images
+            .get(index)
+            .map_or(u64::MAX, |image| image.last_segment_bytes)
+    };
+    let manifests = if images.is_empty() {
+        read_manifests(disk, layout).await?
+    } else {
+        images.iter().map(|image| image.manifest).collect()
+    };
+    let mut loaders: Vec<Loader> = manifests
+        .iter()
+        .map(|manifest| Loader::new(files(layout), *manifest))
+        .collect();
+    for (index, loader) in loaders.iter_mut().enumerate() {
+        run_pass(disk, loader, end_of(index), None).await?;
+    }
+    let surveys: Vec<Survey> = loaders
+        .iter()
+        .map(|loader| loader.survey().clone())
+        .collect();
+    let judgement = judge(&surveys);
+    let mut loaded = Loaded::default();
+    for (index, loader) in loaders.iter_mut().enumerate() {
+        let mut keyspace = Keyspace::new(opener.seed);
+        keyspace.set_expiry_mode(ExpiryMode::Ignore);
+        loader.begin_load(&judgement);
+        let mut target = Target {
+            keyspace: &mut keyspace,
+            libraries: Vec::new(),
+            now: opener.now,
+        };
+        run_pass(disk, loader, end_of(index), Some(&mut target)).await?;
+        loaded.libraries = target.libraries;
+        loaded.keyspaces.push(keyspace);
+    }
+    Ok(loaded)
+}
+
+/// One pass over a shard's files, of which the last counts up to `end`; `target` is what to carry it out on.
+async fn run_pass(
+    disk: &mut impl Disk,
+    loader: &mut Loader,
+    end: u64,
+    mut target: Option<&mut Target<'_>>,
+) -> Result<(), DirectoryFault> {
+    while let Some(piece) = loader.next_piece() {
+        let (offset, mut length) = (piece.offset, piece.length);
+        if piece.file == loader.last_file() {
+            length = length.min(end.saturating_sub(offset) as usize);
+        }
+        let bytes = match disk
+            .perform(&piece.file, DiskAction::Read { offset, length })
+            .await
+        {
+            Ok(bytes) => bytes,
+            Err(fault) if fault.kind == io::ErrorKind::NotFound => {
+                return Err(DirectoryFault::Missing(piece.file.to_string()));
+            }
+            Err(fault) => return Err(DirectoryFault::Disk(piece.file.to_string(), fault)),
+        };
+        let mut applied = Ok(());
+        let progress = loader.handle_piece(&bytes, |requests| {
+            if applied.is_ok()
+                && let Some(target) = &mut target
+            {
+                applied = target.carry_out(&requests);
+            }
+        });
+        applied.map_err(|request| DirectoryFault::Request(piece.file.to_string(), request))?;
+        let progress = progress.map_err(DirectoryFault::Load)?;
+        if let Some(target) = &target {
+            let checked = loader.check_snapshot(target.keyspace.len());
+            checked.map_err(DirectoryFault::Load)?;
+        }
+        if progress == LoadProgress::Done {
+            break;
+        }
+    }
+    Ok(())
+}
+
+impl Target<'_> {
+    fn carry_out(&mut self, requests: &Requests<'_>) -> Result<(), String> {
+        requests.for_each(|args| {
+            if changes_libraries(args) {
+                self.libraries.push(RequestBuffer::from_args(args));
+            }
+        });
+        replay(self.keyspace, self.now, requests)
+    }
+}
+
+// ---- re-homing -------------------------------------------------------------------------------------------------------
+
+async fn rehome(
+    disk: &mut impl Disk,
+    old: Layout,
+    opener: &Opener,
+) -> Result<Layout, DirectoryFault> {
+    let layout = Layout {
+        generation: old.generation + 1,
+        shards: opener.shards,
+    };
+    tracing::warn!(
+        "Redistributing the keys from {} to {} shards; the old files are kept as *.premigration.*",
+        old.shards,
+        layout.shards
+    );
+    let map = SlotMap::new(layout.shards);
+    let mut placed: Vec<Keyspace> = (0..layout.shards)
+        .map(|_| {
+            let mut keyspace = Keyspace::new(opener.seed);
+            keyspace.set_expiry_mode(ExpiryMode::Ignore);
+            keyspace
+        })
+        .collect();
+    let loaded = load(disk, old, opener).await?;
+    for mut keyspace in loaded.keyspaces {
+        let keys: Vec<Vec<u8>> = keyspace.iter().map(|entry| entry.key().to_vec()).collect();
+        for key in keys {
+            if let Some(entry) = keyspace.take(&key) {
+                placed[map.owner_of_key(&key).index()].put(entry);
+            }
+        }
+    }
+    write_generation(disk, layout, &mut placed, &loaded.libraries, opener.run).await?;
+    replace(disk, LAYOUT_FILE, layout.to_string()).await?;
+    set_aside(disk, layout, opener.now).await?;
+    Ok(layout)
+}
+
+/// Renames the files of earlier generations.
+async fn set_aside(disk: &mut impl Disk, layout: Layout, now: Now) -> Result<(), DirectoryFault> {
+    for name in list(disk).await? {
+        let is_old = Files::generation_of(&name).is_some_and(|number| number < layout.generation);
+        if is_old && !name.contains(".premigration.") {
+            let to = format!("{name}.premigration.{}", now.unix.0);
+            perform(disk, &name, DiskAction::Rename { to }).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn write_generation(
+    disk: &mut impl Disk,
+    layout: Layout,
+    keyspaces: &mut [Keyspace],
+    libraries: &[RequestBuffer],
+    run: u64,
+) -> Result<(), DirectoryFault> {
+    for (index, keyspace) in (0..).zip(keyspaces) {
+        let manifest = Manifest {
+            shard: ShardId(index),
+            shards: layout.shards,
+            snapshot: Some(SnapshotFile {
+                number: 1,
+                position: 0,
+            }),
+            segments: (1, 1),
+        };
+        write_snapshot(disk, layout, manifest.shard, keyspace, libraries, run).await?;
+        write_segment(disk, layout, &manifest, run).await?;
+        let name = files(layout).manifest(manifest.shard);
+        replace(disk, &name, manifest.to_string()).await?;
+    }
+    Ok(())
+}
+
+async fn write_snapshot(
+    disk: &mut impl Disk,
+    layout: Layout,
+    shard: ShardId,
+    keyspace: &mut Keyspace,
+    libraries: &[RequestBuffer],
+    run: u64,
+) -> Result<(), DirectoryFault> {
+    let header = SegmentHeader {
+        kind: FileKind::Snapshot,
+        shard,
+        shards: layout.shards,
+        segment: 1,
+        position: 0,
+        run,
+    };
+    let file = files(layout).snapshot(shard, header.segment);
+    let mut writer = SnapshotWriter::new(file.as_str().into(), &header, &[], false, None);
+    writer.push(libraries.iter().map(RequestBuffer::args));
+    keyspace.begin_snapshot();
+    let mut is_open = true;
+    while !writer.is_synced() {
+        while is_open && writer.wants_entries() {
+            let mut effects = Effects::on();
+            let progress = keyspace.advance_snapshot(ENTRIES_PER_STEP, &mut effects);
+            writer.push(effects.iter());
+            if let SnapshotProgress::Complete(keys) = progress {
+                writer.complete(keys);
+                is_open = false;
+            }
+        }
+        if let Some(action) = writer.poll_action() {
+            perform(disk, &file, action).await?;
+            writer.handle_done();
+        }
+    }
+    Ok(())
+}

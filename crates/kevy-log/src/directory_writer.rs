@@ -1,0 +1,175 @@
+//! A new data directory, written as its keys come: a snapshot for each shard, and nothing in memory but what waits to be
+//! written.
+//!
+//! The layout is written last: without it the directory holds no data, whenever the work is cut short.
+
+use super::directory::{DirectoryFault, perform, replace, write_segment};
+use super::manifest::{Files, LAYOUT_FILE, Layout, Manifest, SnapshotFile};
+use super::snapshot::SnapshotWriter;
+use crate::Disk;
+use kevy_engine::Effects;
+use kevy_engine::keyspace::Detached;
+use kevy_proto::ids::ShardId;
+use kevy_proto::log::{FileKind, SegmentHeader};
+use kevy_proto::slot::SlotMap;
+
+/// The generation of a directory that is new.
+const GENERATION: u64 = 1;
+/// The number of the snapshots and of the first segments behind them.
+const NUMBER: u64 = 1;
+
+/// Writes a directory.
+#[derive(Debug)]
+pub struct DirectoryWriter {
+    layout: Layout,
+    map: SlotMap,
+    run: u64,
+    shards: Vec<ShardFile>,
+    effects: Effects,
+}
+
+#[derive(Debug)]
+struct ShardFile {
+    writer: SnapshotWriter,
+    keys: u64,
+}
+
+impl DirectoryWriter {
+    /// Begins a directory for so many `shards`; `run` is a number that no other run has.
+    pub fn new(shards: u16, run: u64) -> Self {
+        let layout = Layout {
+            generation: GENERATION,
+            shards,
+        };
+        let shard_file = |index| {
+            let header = SegmentHeader {
+                kind: FileKind::Snapshot,
+                shard: ShardId(index),
+                shards,
+                segment: NUMBER,
+                position: 0,
+                run,
+            };
+            let file = files(layout).snapshot(header.shard, NUMBER);
+            ShardFile {
+                writer: SnapshotWriter::new(file.into(), &header, &[], false, None),
+                keys: 0,
+            }
+        };
+        Self {
+            layout,
+            map: SlotMap::new(shards),
+            run,
+            shards: (0..shards).map(shard_file).collect(),
+            effects: Effects::on(),
+        }
+    }
+
+    /// Writes a key, which must not have been written before.
+    ///
+    /// # Errors
+    /// As the file system says.
+    pub async fn put(
+        &mut self,
+        disk: &mut impl Disk,
+        entry: &Detached,
+    ) -> Result<(), DirectoryFault> {
+        let owner = self.map.owner_of_key(entry.key());
+        let shard = &mut self.shards[owner.index()];
+        self.effects.clear();
+        entry.emit_effects(&mut self.effects);
+        shard.keys += 1;
+        shard.writer.push(self.effects.iter());
+        shard.write(disk).await
+    }
+
+    /// That was all: makes it a data directory.
+    ///
+    /// # Errors
+    /// As the file system says.
+    pub async fn finish(mut self, disk: &mut impl Disk) -> Result<(), DirectoryFault> {
+        for (index, shard) in (0..).zip(&mut self.shards) {
+            shard.writer.complete(shard.keys);
+            shard.write(disk).await?;
+            let manifest = Manifest {
+                shard: ShardId(index),
+                shards: self.layout.shards,
+                snapshot: Some(SnapshotFile {
+                    number: NUMBER,
+                    position: 0,
+                }),
+                segments: (NUMBER, NUMBER),
+            };
+            write_segment(disk, self.layout, &manifest, self.run).await?;
+            let name = files(self.layout).manifest(manifest.shard);
+            replace(disk, &name, manifest.to_string()).await?;
+        }
+        replace(disk, LAYOUT_FILE, self.layout.to_string()).await
+    }
+}
+
+impl ShardFile {
+    /// Writes what waits to be written.
+    async fn write(&mut self, disk: &mut impl Disk) -> Result<(), DirectoryFault> {
+        while let Some(action) = self.writer.poll_action() {
+            perform(disk, &self.writer.file, action).await?;
+            self.writer.handle_done();
+        }
+        Ok(())
+    }
+}
+
+fn files(layout: Layout) -> Files {
+    Files {
+        generation: layout.generation,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::directory::{Opener, load_directory};
+    use super::super::memory_disk::MemoryDisk;
+    use super::*;
+    use crate::at_once;
+    use kevy_engine::Keyspace;
+    use kevy_engine::keyspace::Expiry;
+    use kevy_proto::time::Now;
+
+    const OPENER: Opener = Opener {
+        shards: 3,
+        run: 1,
+        seed: 7,
+        now: Now {
+            monotonic: kevy_proto::time::Instant::from_nanos(0),
+            unix: kevy_proto::time::UnixMillis(0),
+        },
+    };
+
+    #[test]
+    fn keys_come_to_their_shards_and_nothing_counts_before_the_end() {
+        let mut disk = MemoryDisk::default();
+        let mut writer = DirectoryWriter::new(3, 1);
+        let mut keys = Keyspace::new(7);
+        let value = vec![b'x'; 10_000];
+        for number in 0..300_u32 {
+            let key = number.to_be_bytes();
+            let mut effects = Effects::off();
+            keys.set_string(&key, &value, Expiry::Never, Now::default(), &mut effects);
+            let entry = keys.take(&key).expect("it was set");
+            at_once(writer.put(&mut disk, &entry)).expect("it is written");
+        }
+        assert!(at_once(load_directory(&mut disk.clone(), &OPENER)).is_err());
+        at_once(writer.finish(&mut disk)).expect("it is written");
+        let loaded = at_once(load_directory(&mut disk, &OPENER)).expect("it is whole");
+        let map = SlotMap::new(3);
+        for (index, keyspace) in (0..).zip(&loaded) {
+            let owner = |key: &[u8]| map.owner_of_key(key);
+            assert!(
+                keyspace
+                    .iter()
+                    .all(|entry| owner(entry.key()) == ShardId(index))
+            );
+        }
+        assert_eq!(loaded.iter().map(Keyspace::len).sum::<usize>(), 300);
+    }
+}

@@ -1,0 +1,252 @@
+//! The data directory by plain system calls, and the lock that makes it belong to one process.
+
+use crate::{Disk, DiskAction, DiskFault, DiskResult, TEMPORARY_SUFFIX};
+use bytes::Bytes;
+use std::fs::{self, File, OpenOptions, TryLockError};
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+/// The file that is locked; it holds the owner's pid for people to read.
+pub const LOCK_FILE: &str = "kevy.lock";
+/// More than any pid has.
+const LONGEST_PID: u64 = 20;
+
+/// Files of one directory, one operation after the other.
+#[derive(Debug)]
+pub struct FileDisk {
+    directory: PathBuf,
+    /// The file that was written last: the log's segment, which is written over and over.
+    open: Option<OpenFile>,
+}
+
+#[derive(Debug)]
+struct OpenFile {
+    name: String,
+    file: File,
+    /// That there is such a file is durable.
+    is_named: bool,
+}
+
+impl FileDisk {
+    /// The files of `directory`, which exists.
+    pub fn new(directory: &Path) -> Self {
+        Self {
+            directory: directory.to_owned(),
+            open: None,
+        }
+    }
+
+    /// Does something with a file.
+    ///
+    /// # Errors
+    /// As the file system says.
+    pub fn act(&mut self, name: &str, action: DiskAction) -> DiskResult {
+        self.do_act(name, action).map_err(DiskFault::from)
+    }
+
+    fn do_act(&mut self, name: &str, action: DiskAction) -> io::Result<Bytes> {
+        match &action {
+            DiskAction::Replace(_) | DiskAction::Remove | DiskAction::Rename { .. } => {
+                // The name may stand for another file afterwards.
+                let target =
+                    |open: &str| matches!(&action, DiskAction::Rename { to } if **to == *open);
+                self.open
+                    .take_if(|open| open.name == name || target(&open.name));
+            }
+            DiskAction::Write { .. }
+            | DiskAction::Sync
+            | DiskAction::Cut { .. }
+            | DiskAction::Read { .. } => {}
+        }
+        let path = || self.directory.join(name);
+        match action {
+            DiskAction::Write { offset, bytes } => {
+                self.opened(name, true)?.file.write_all_at(&bytes, offset)?;
+            }
+            DiskAction::Sync => self.sync(name)?,
+            DiskAction::Replace(bytes) => {
+                let temporary = self.directory.join(format!("{name}{TEMPORARY_SUFFIX}"));
+                let mut file = File::create(&temporary)?;
+                file.write_all(&bytes)?;
+                file.sync_all()?;
+                fs::rename(temporary, path())?;
+                self.sync_directory()?;
+            }
+            DiskAction::Cut { length } => {
+                let file = OpenOptions::new().write(true).open(path())?;
+                file.set_len(length)?;
+                file.sync_all()?;
+            }
+            DiskAction::Remove => match fs::remove_file(path()) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                Ok(()) | Err(_) => {}
+            },
+            DiskAction::Rename { to } => {
+                fs::rename(path(), self.directory.join(to))?;
+                self.sync_directory()?;
+            }
+            DiskAction::Read { offset, length } => {
+                let mut file = File::open(path())?;
+                file.seek(SeekFrom::Start(offset))?;
+                let mut content = Vec::new();
+                file.take(length as u64).read_to_end(&mut content)?;
+                return Ok(content.into());
+            }
+        }
+        Ok(Bytes::new())
+    }
+
+    fn opened(&mut self, name: &str, creates: bool) -> io::Result<&mut OpenFile> {
+        let open = match self.open.take().filter(|open| open.name == name) {
+            Some(open) => open,
+            None => OpenFile {
+                name: name.to_owned(),
+                file: OpenOptions::new()
+                    .write(true)
+                    .create(creates)
+                    .truncate(false)
+                    .open(self.directory.join(name))?,
+                is_named: false,
+            },
+        };
+        Ok(self.open.insert(open))
+    }
+
+    fn sync(&mut self, name: &str) -> io::Result<()> {
+        let open = self.opened(name, false)?;
+        if open.is_named {
+            return open.file.sync_data();
+        }
+        open.file.sync_all()?;
+        self.sync_directory()?;
+        self.opened(name, false)?.is_named = true;
+        Ok(())
+    }
+
+    fn sync_directory(&self) -> io::Result<()> {
+        File::open(&self.directory)?.sync_all()
+    }
+
+    fn names(&self) -> io::Result<Vec<String>> {
+        let mut names = Vec::new();
+        for entry in fs::read_dir(&self.directory)? {
+            let entry = entry?;
+            if entry.file_type()?.is_file()
+                && let Ok(name) = entry.file_name().into_string()
+            {
+                names.push(name);
+            }
+        }
+        names.sort_unstable();
+        Ok(names)
+    }
+}
+
+impl Disk for FileDisk {
+    async fn perform(&mut self, file: &str, action: DiskAction) -> DiskResult {
+        self.act(file, action)
+    }
+
+    async fn list(&mut self) -> Result<Vec<String>, DiskFault> {
+        self.names().map_err(DiskFault::from)
+    }
+}
+
+/// Why a directory cannot be locked.
+#[derive(Debug)]
+pub enum LockFault {
+    /// A server or a store has it. Holds its pid, or "unknown".
+    Taken(String),
+    /// The system refuses.
+    Io(io::Error),
+}
+
+impl From<io::Error> for LockFault {
+    fn from(error: io::Error) -> Self {
+        Self::Io(error)
+    }
+}
+
+/// Keeps the directory locked while it lives. The kernel lets go of it when the process dies, however it dies.
+#[derive(Debug)]
+pub struct DirectoryLock {
+    _file: File,
+}
+
+impl DirectoryLock {
+    /// Makes `directory` if need be and locks it.
+    ///
+    /// # Errors
+    /// Another has it, or the system refuses.
+    pub fn take(directory: &Path) -> Result<Self, LockFault> {
+        create_durably(directory)?;
+        let mut file = File::options()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(directory.join(LOCK_FILE))?;
+        match file.try_lock() {
+            Ok(()) => {}
+            Err(TryLockError::WouldBlock) => return Err(LockFault::Taken(owner(&file))),
+            Err(TryLockError::Error(error)) => return Err(error.into()),
+        }
+        // The pid is only a hint for people: a full disk must not stop the start.
+        let _ = file
+            .set_len(0)
+            .and_then(|()| writeln!(file, "{}", std::process::id()));
+        Ok(Self { _file: file })
+    }
+}
+
+/// Creates `directory` and its missing ancestors. Each new name is synced in its parent, or a power loss could take the whole
+/// directory with it.
+fn create_durably(directory: &Path) -> io::Result<()> {
+    let directory = std::path::absolute(directory)?;
+    let missing = directory
+        .ancestors()
+        .take_while(|path| !path.exists())
+        .count();
+    fs::create_dir_all(&directory)?;
+    let mut parents = directory.ancestors().skip(1).take(missing);
+    parents.try_for_each(|parent| File::open(parent)?.sync_all())
+}
+
+fn owner(file: &File) -> String {
+    let mut pid = String::new();
+    match file.take(LONGEST_PID).read_to_string(&mut pid) {
+        Ok(count) if count > 0 => pid.trim().into(),
+        Ok(_) | Err(_) => "unknown".into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_goes_to_the_file_that_has_the_name_now() {
+        let write = |text| DiskAction::Write {
+            offset: 0,
+            bytes: Bytes::from_static(text),
+        };
+        let rename = |to: &str| DiskAction::Rename { to: to.into() };
+        for (file, action) in [
+            ("a", DiskAction::Remove),
+            ("a", DiskAction::Replace(Bytes::new())),
+            ("a", rename("c")),
+            ("b", rename("a")),
+        ] {
+            let directory = tempfile::tempdir().unwrap();
+            let mut disk = FileDisk::new(directory.path());
+            disk.act("b", write(b"b")).unwrap();
+            disk.act("a", write(b"old")).unwrap();
+            disk.act(file, action).unwrap();
+            disk.act("a", write(b"new")).unwrap();
+            assert_eq!(fs::read(directory.path().join("a")).unwrap(), b"new");
+            let missing = disk.act("missing", DiskAction::Sync).unwrap_err();
+            assert_eq!(missing.kind, io::ErrorKind::NotFound);
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! The journal's part in a checkpoint: the files that it names are not removed.
+
+use super::{Chore, Journal};
+use crate::checkpoint::{Checkpoint, ShardImage};
+use bytes::Bytes;
+use kevy_proto::log::SEGMENT_HEADER_BYTES;
+use std::sync::Arc;
+
+#[derive(Debug, Default)]
+pub(super) struct Pin {
+    image: Option<ShardImage>,
+    /// Files that only the image needs.
+    kept: Vec<Arc<str>>,
+    /// The next text of the checkpoint's file.
+    due: Option<Bytes>,
+}
+
+impl Journal {
+    /// Keeps what is durable now until [`Journal::unpin`], unless an earlier image is pinned. Returns the pinned one.
+    #[doc(hidden)]
+    pub fn pin(&mut self) -> ShardImage {
+        debug_assert!(self.is_open);
+        *self.pin.image.get_or_insert(ShardImage {
+            manifest: self.config.manifest,
+            last_segment_bytes: SEGMENT_HEADER_BYTES as u64 + self.writer.synced()
+                - self.writer.segment_start(),
+        })
+    }
+
+    #[doc(hidden)]
+    pub fn unpin(&mut self) {
+        self.pin.image = None;
+        self.unneeded.extend(self.pin.kept.drain(..));
+    }
+
+    pub(super) fn remove_unless_pinned(&mut self, file: String) {
+        let needs = |image: ShardImage| self.config.files.named_by(&image.manifest).contains(&file);
+        if self.pin.image.is_some_and(needs) {
+            self.pin.kept.push(file.into());
+        } else {
+            self.unneeded.push_back(file.into());
+        }
+    }
+
+    /// Replaces the checkpoint of the directory. A failed attempt is repeated.
+    #[doc(hidden)]
+    pub fn write_checkpoint(&mut self, checkpoint: &Checkpoint) {
+        debug_assert!(!self.is_writing_checkpoint());
+        self.pin.due = Some(checkpoint.to_string().into());
+    }
+
+    #[doc(hidden)]
+    pub fn is_writing_checkpoint(&self) -> bool {
+        self.pin.due.is_some() || matches!(self.chore, Chore::Checkpoint(_))
+    }
+
+    pub(super) fn begin_checkpoint_if_due(&mut self) {
+        if self.chore == Chore::None
+            && let Some(text) = self.pin.due.take()
+        {
+            self.chore = Chore::Checkpoint(text);
+        }
+    }
+}

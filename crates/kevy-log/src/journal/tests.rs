@@ -1,0 +1,133 @@
+//! What is done to which file, in which order.
+
+use super::*;
+use crate::writer::RETRY_AFTER;
+use kevy_proto::ids::ShardId;
+use std::io;
+use std::time::Duration;
+
+const BEGIN: Instant = Instant::from_nanos(1_000_000_000);
+
+fn journal() -> Journal {
+    let config = JournalConfig {
+        files: Files { generation: 1 },
+        manifest: Manifest {
+            shard: ShardId(0),
+            shards: 1,
+            snapshot: None,
+            segments: (1, 1),
+        },
+        run: 7,
+    };
+    let policy = SyncPolicy::Always;
+    Journal::new(config, policy, 0, Survey::default(), 0, BEGIN)
+}
+
+/// Carries everything out up to the first operation of which `stop` says so, which is returned.
+fn run(
+    journal: &mut Journal,
+    now: Instant,
+    mut stop: impl FnMut(&DiskOperation) -> bool,
+) -> Option<DiskOperation> {
+    while let Some(operation) = journal.poll_operation(now) {
+        if stop(&operation) {
+            return Some(operation);
+        }
+        journal.handle_done(operation.task, Ok(Bytes::new()), now);
+    }
+    None
+}
+
+/// Whether it lets the manifest name the snapshot.
+fn names_it(operation: &DiskOperation) -> bool {
+    matches!(&operation.action, DiskAction::Replace(text)
+        if String::from_utf8_lossy(text).contains("snapshot 3 "))
+}
+
+fn removes(operation: &DiskOperation, file: &str) -> bool {
+    matches!(operation.action, DiskAction::Remove) && &*operation.file == file
+}
+
+/// The keys were replaced while a snapshot of the old ones was being adopted: its file was removed, and the node did not start again.
+#[test]
+fn a_snapshot_that_the_manifest_is_about_to_name_stays() {
+    let file = Files { generation: 1 }.snapshot(ShardId(0), 3);
+    for fails in [false, true] {
+        let mut journal = journal();
+        assert_eq!(run(&mut journal, BEGIN, |_| false), None);
+        journal.begin_snapshot(None);
+        journal.complete_snapshot(0);
+        journal.settle_snapshot(3);
+        let mut now = BEGIN;
+        let naming = run(&mut journal, now, names_it);
+        let mut naming = naming.expect("it is adopted");
+        assert!(!journal.abandon_snapshot(), "it is too late");
+        if fails {
+            let fault = DiskFault::from(io::Error::other("simulated"));
+            journal.handle_done(naming.task, Err(fault), now);
+            assert!(!journal.abandon_snapshot(), "it may be named all the same");
+            now = now + RETRY_AFTER;
+            naming = run(&mut journal, now, names_it).expect("again");
+        }
+        let news = journal.handle_done(naming.task, Ok(Bytes::new()), now);
+        assert_eq!(news, JournalNews::SnapshotAdopted);
+        assert_eq!(
+            run(&mut journal, now, |operation| removes(operation, &file)),
+            None
+        );
+    }
+}
+
+#[test]
+fn a_snapshot_that_is_not_complete_can_be_given_up() {
+    let file = Files { generation: 1 }.snapshot(ShardId(0), 3);
+    let mut journal = journal();
+    assert_eq!(run(&mut journal, BEGIN, |_| false), None);
+    journal.begin_snapshot(None);
+    assert_eq!(run(&mut journal, BEGIN, |_| false), None);
+    assert!(journal.abandon_snapshot());
+    assert!(run(&mut journal, BEGIN, |operation| removes(operation, &file)).is_some());
+    assert!(journal.may_begin_snapshot());
+}
+
+fn full_disk() -> DiskFault {
+    io::Error::from(io::ErrorKind::StorageFull).into()
+}
+
+#[test]
+fn a_header_is_written_again_after_its_sync_failed() {
+    let mut journal = journal();
+    let header = journal.poll_operation(BEGIN).unwrap();
+    journal.handle_done(header.task, Ok(Bytes::new()), BEGIN);
+    let sync = journal.poll_operation(BEGIN).unwrap();
+    assert_eq!(sync.action, DiskAction::Sync);
+    journal.handle_done(sync.task, Err(full_disk()), BEGIN);
+    let now = BEGIN + RETRY_AFTER;
+    for expected in [header, sync] {
+        assert_eq!(journal.fault(), Some(&full_disk()));
+        assert_eq!(journal.poll_operation(now), Some(expected));
+        journal.handle_done(DiskTask::Files, Ok(Bytes::new()), now);
+    }
+    assert_eq!(run(&mut journal, now, |_| false), None);
+    assert_eq!(journal.fault(), None);
+}
+
+#[test]
+fn the_delay_after_failed_snapshots_doubles_until_one_succeeds() {
+    let mut journal = journal();
+    run(&mut journal, BEGIN, |_| false);
+    for seconds in [5, 10, 20, 40, 80, 160, 320, 600, 600] {
+        journal.begin_snapshot(None);
+        run(&mut journal, BEGIN, |next| next.task == DiskTask::Snapshot).unwrap();
+        journal.handle_done(DiskTask::Snapshot, Err(full_disk()), BEGIN);
+        run(&mut journal, BEGIN, |_| false);
+        assert!(!journal.allows_full_sync_snapshot(BEGIN));
+        assert!(!journal.allows_automatic_snapshot(BEGIN + Duration::from_secs(seconds - 1)));
+        assert!(journal.allows_automatic_snapshot(BEGIN + Duration::from_secs(seconds)));
+    }
+    journal.begin_snapshot(None);
+    journal.complete_snapshot(0);
+    journal.settle_snapshot(journal.snapshot_number().unwrap());
+    run(&mut journal, BEGIN, |_| false);
+    assert!(journal.allows_automatic_snapshot(BEGIN));
+}

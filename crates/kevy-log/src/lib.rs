@@ -1,0 +1,66 @@
+//! The log of one shard: what it did, on its way to the disk and back from it.
+//!
+//! Pure machines again: they say what is to be written, synced or read, and are told how that ended. The host does it
+//! beside the shard's turns. Decision record 0008 tells why the log looks as it does; `kevy_proto::log` draws its bytes.
+
+#![forbid(unsafe_code)]
+
+mod checkpoint;
+mod counting;
+#[cfg(test)]
+mod damage;
+mod decisions;
+mod directory;
+mod directory_fault;
+mod directory_writer;
+mod disk;
+mod expected;
+mod file_inspection;
+#[cfg(feature = "fs")]
+pub mod fs;
+mod inspection;
+mod journal;
+mod load_fault;
+mod loader;
+mod manifest;
+#[doc(hidden)]
+pub mod memory_disk;
+mod operation;
+mod piece;
+mod pieces;
+mod repair;
+mod replay;
+mod rollback;
+mod snapshot;
+mod streamed;
+mod survey;
+mod texts;
+mod writer;
+
+#[doc(hidden)]
+pub use checkpoint::{Checkpoint, ShardImage};
+pub use directory::{DirectoryFault, Opener, load_directory, open_directory};
+pub use directory_writer::DirectoryWriter;
+pub use disk::{Disk, at_once};
+pub use file_inspection::{Count, FileInspection, FileState};
+pub use inspection::{Inspection, Leftover, ShardInspection, inspect_directory};
+pub use journal::{Journal, JournalConfig, JournalNews, SEGMENT_BYTES};
+pub use load_fault::{LoadFault, LoadReason};
+pub use loader::{Loader, PIECE_BYTES};
+pub use manifest::{Files, LAYOUT_FILE, Layout, Manifest, ManifestFault, SnapshotFile};
+pub use operation::{DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask, TEMPORARY_SUFFIX};
+pub use piece::{LoadProgress, Piece, TornTail};
+pub use pieces::FRAME_BYTES;
+pub use repair::{Cut, KeptCopy, Remedy, cut_log, remedy};
+#[doc(hidden)]
+pub use replay::changes_libraries;
+pub use replay::replay;
+pub use rollback::check_rollback;
+pub use snapshot::SnapshotWriter;
+pub use streamed::{SnapshotFrames, SnapshotReader};
+pub use survey::{Judgement, Survey, judge};
+#[doc(hidden)]
+pub use texts::read_layout;
+pub use writer::{
+    LogWriter, Operation, RETRY_AFTER, SYNC_INTERVAL, SyncPolicy, WRITE_BYTES, WRITE_DELAY,
+};
