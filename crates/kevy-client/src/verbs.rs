@@ -4,12 +4,20 @@
 //! of its own that hand the command to its `call`: to one connection, to the shard that owns the key, or to a replica.
 //! So a verb cannot mean different things to different clients.
 
-mod arguments;
+use crate::Call;
+pub use kevy_proto::resp::options::Aggregate;
+use kevy_proto::resp::options::Words;
 
-pub use arguments::Aggregate;
-pub(crate) use arguments::{
-    scan_arguments, with_fields, with_keys, with_limit, with_pairs, with_scores, with_weights,
-};
+impl Words for Call {
+    fn word(self, word: &[u8]) -> Self {
+        self.arg(word)
+    }
+}
+
+pub(crate) fn with_keys(call: Call, pairs: &[(&[u8], &[u8])]) -> Call {
+    let pairs = pairs.iter();
+    pairs.fold(call, |call, (key, value)| call.key(key).arg(value))
+}
 
 /// Expands every verb of the tables into blocking methods that hand it to `self.call`.
 macro_rules! blocking_verbs {
@@ -465,9 +473,9 @@ pub(crate) use {blocking_verbs, for_each_verb, for_each_verb_of_many_keys};
 
 /// What the tables name.
 pub(crate) mod prelude {
-    pub(crate) use super::{
+    pub(crate) use crate::{Call, Page};
+    pub(crate) use kevy_proto::resp::options::{
         Aggregate, scan_arguments, with_fields, with_limit, with_pairs, with_scores, with_weights,
     };
-    pub(crate) use crate::{Call, Page};
     pub(crate) use std::time::Duration;
 }

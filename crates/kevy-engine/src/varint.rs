@@ -1,6 +1,7 @@
 //! Lengths in as few bytes as they need: seven bits to a byte, the lowest first, the top bit set where more follow (LEB128).
 
 use alloc::vec::Vec;
+use unsigned_varint::{decode, encode};
 
 /// Bytes that `number` takes.
 pub(crate) fn varint_len(number: usize) -> usize {
@@ -9,26 +10,14 @@ pub(crate) fn varint_len(number: usize) -> usize {
 }
 
 /// Appends `number`.
-pub(crate) fn push_varint(bytes: &mut Vec<u8>, mut number: usize) {
-    while number >= 0x80 {
-        bytes.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    bytes.push(number as u8);
+pub(crate) fn push_varint(bytes: &mut Vec<u8>, number: usize) {
+    bytes.extend_from_slice(encode::usize(number, &mut encode::usize_buffer()));
 }
 
-/// The number at the start of `bytes` and how many bytes it takes.
+/// The number at the start of `bytes` and how many bytes it takes; zeros if there is none.
+#[inline]
 pub(crate) fn read_varint(bytes: &[u8]) -> (usize, usize) {
-    let mut number = 0;
-    let mut taken = 0;
-    for &byte in bytes {
-        number |= usize::from(byte & 0x7f) << (7 * taken);
-        taken += 1;
-        if byte < 0x80 {
-            break;
-        }
-    }
-    (number, taken)
+    decode::usize(bytes).map_or((0, 0), |(number, rest)| (number, bytes.len() - rest.len()))
 }
 
 #[cfg(test)]

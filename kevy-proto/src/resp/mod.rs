@@ -12,6 +12,7 @@ mod error;
 mod from_reply;
 mod header;
 mod inline;
+pub mod options;
 mod protocol_error;
 mod reply;
 mod reply_decode;

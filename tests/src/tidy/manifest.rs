@@ -1,8 +1,9 @@
-//! Rules on `Cargo.toml` files, which this repository writes one dependency a line.
+//! Rules on `Cargo.toml` files.
 
 use super::SourceFile;
+use toml_edit::{Document, Item, TableLike};
 
-/// One line of a dependency table.
+/// One entry of a dependency table.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Dependency {
     /// The name of the package.
@@ -15,41 +16,42 @@ pub struct Dependency {
     pub line: usize,
 }
 
-/// The dependencies of a package, of every kind.
+fn parse(text: &str) -> Document<&str> {
+    Document::parse(text).expect("cargo has read it")
+}
+
+/// The line of a key, from 1.
+fn line_of(text: &str, table: &dyn TableLike, key: &str) -> usize {
+    let span = table.key(key).and_then(toml_edit::Key::span);
+    text[..span.map_or(0, |span| span.start)]
+        .split('\n')
+        .count()
+}
+
+fn is_from_workspace(item: &Item) -> bool {
+    item.get("workspace").and_then(Item::as_bool) == Some(true)
+}
+
+/// The dependencies of a package, of every kind and for every target.
 pub fn dependencies(text: &str) -> Vec<Dependency> {
-    let (mut found, mut section) = (Vec::new(), String::new());
-    for (number, line) in text.lines().enumerate() {
-        let line = line.split('#').next().unwrap_or_default().trim();
-        if let Some(header) = line.strip_prefix('[') {
-            header.trim_end_matches(']').clone_into(&mut section);
-            found.extend(table(&section, number + 1));
-        } else if section.ends_with("dependencies") && line.contains('=') {
-            found.push(dependency(&section, line, number + 1));
+    let manifest = parse(text);
+    let targets = manifest.get("target").and_then(Item::as_table_like);
+    let targets = targets.into_iter().flat_map(TableLike::iter);
+    let mut found = Vec::new();
+    for parent in targets.map(|(_, item)| item).chain([manifest.as_item()]) {
+        for kind in ["dependencies", "dev-dependencies", "build-dependencies"] {
+            let Some(table) = parent.get(kind).and_then(Item::as_table_like) else {
+                continue;
+            };
+            found.extend(table.iter().map(|(name, item)| Dependency {
+                name: name.to_owned(),
+                for_tests: kind == "dev-dependencies",
+                from_workspace: is_from_workspace(item),
+                line: line_of(text, table, name),
+            }));
         }
     }
     found
-}
-
-fn dependency(section: &str, line: &str, number: usize) -> Dependency {
-    let name = line.split(['.', '=', ' ']).next().unwrap_or_default();
-    let squeezed: String = line.chars().filter(|c| !c.is_whitespace()).collect();
-    Dependency {
-        name: name.to_owned(),
-        for_tests: section.starts_with("dev-"),
-        from_workspace: squeezed.contains("workspace=true"),
-        line: number,
-    }
-}
-
-/// A dependency written as a table of its own, `[dependencies.name]`: never from the workspace here.
-fn table(section: &str, number: usize) -> Option<Dependency> {
-    let (kind, name) = section.rsplit_once("dependencies.")?;
-    Some(Dependency {
-        name: name.to_owned(),
-        for_tests: kind.ends_with("dev-"),
-        from_workspace: false,
-        line: number,
-    })
 }
 
 /// Versions in a member's manifest: every version stands once, in the root manifest.
@@ -64,16 +66,17 @@ pub fn own_versions(file: &SourceFile) -> Vec<String> {
             )
         })
         .collect();
-    let version = file.text.lines().position(|line| {
-        let line: String = line.chars().filter(|c| !c.is_whitespace()).collect();
-        line.starts_with("version=")
-    });
-    places.extend(version.map(|at| {
-        format!(
-            "{}:{}: the version must come from the workspace",
-            file.path,
-            at + 1
-        )
-    }));
+    let manifest = parse(&file.text);
+    if let Some(package) = manifest.get("package").and_then(Item::as_table_like)
+        && package
+            .get("version")
+            .is_some_and(|item| !is_from_workspace(item))
+    {
+        let line = line_of(&file.text, package, "version");
+        places.push(format!(
+            "{}:{line}: the version must come from the workspace",
+            file.path
+        ));
+    }
     places
 }

@@ -14,86 +14,16 @@ mod streams;
 mod strings;
 
 use crate::{Call, Page, Store, StreamEntry, Transaction};
+pub use kevy_proto::resp::options::Aggregate;
+use kevy_proto::resp::options::{
+    Words, scan_arguments, with_count, with_fields, with_limit, with_pairs, with_scores,
+    with_weights,
+};
 use std::time::Duration;
 
-/// How the scores of one member in several sorted sets become one.
-///
-/// ```
-/// use kevy_embedded::{Aggregate, Config, Store};
-///
-/// let store = Store::open(Config::default())?;
-/// store.zadd(b"a", &[(1.0, b"m")])?;
-/// store.zadd(b"b", &[(5.0, b"m")])?;
-/// store.zunionstore_with(b"sum", &[b"a", b"b"], &[2.0, 1.0], Aggregate::Max)?;
-/// assert_eq!(store.zscore(b"sum", b"m")?, Some(5.0));
-/// # Ok::<(), kevy_embedded::KevyError>(())
-/// ```
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Aggregate {
-    /// Their sum.
-    Sum,
-    /// The least of them.
-    Min,
-    /// The greatest of them.
-    Max,
-}
-
-impl Aggregate {
-    fn word(self) -> &'static str {
-        match self {
-            Self::Sum => "SUM",
-            Self::Min => "MIN",
-            Self::Max => "MAX",
-        }
-    }
-}
-
-fn scan_arguments(call: Call, pattern: Option<&[u8]>, count: Option<usize>) -> Call {
-    let call = match pattern {
-        Some(pattern) => call.arg("MATCH").arg(pattern),
-        None => call,
-    };
-    match count {
-        Some(count) => call.arg("COUNT").count(count),
-        None => call,
-    }
-}
-
-fn with_pairs(call: Call, pairs: &[(&[u8], &[u8])]) -> Call {
-    let pairs = pairs.iter();
-    pairs.fold(call, |call, (field, value)| call.arg(field).arg(value))
-}
-
-fn with_scores(call: Call, members: &[(f64, &[u8])]) -> Call {
-    let members = members.iter();
-    members.fold(call, |call, (score, member)| call.float(*score).arg(member))
-}
-
-fn with_fields(call: Call, fields: &[&[u8]]) -> Call {
-    call.arg("FIELDS").count(fields.len()).args(fields)
-}
-
-fn with_weights(call: Call, weights: &[f64], aggregate: Aggregate) -> Call {
-    let call = if weights.is_empty() {
-        call
-    } else {
-        let weights = weights.iter();
-        weights.fold(call.arg("WEIGHTS"), |call, weight| call.float(*weight))
-    };
-    call.arg("AGGREGATE").arg(aggregate.word())
-}
-
-fn with_limit(call: Call, limit: Option<usize>) -> Call {
-    match limit {
-        Some(limit) => call.arg("LIMIT").count(limit),
-        None => call,
-    }
-}
-
-fn with_count(call: Call, count: Option<usize>) -> Call {
-    match count {
-        Some(count) => call.arg("COUNT").count(count),
-        None => call,
+impl Words for Call {
+    fn word(self, word: &[u8]) -> Self {
+        self.arg(word)
     }
 }
 
