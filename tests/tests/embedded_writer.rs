@@ -150,7 +150,7 @@ fn a_server_goes_on_where_it_was_and_keeps_what_it_has_when_the_store_ends() {
     fill(&store, "second:", 50);
     server.start_again();
     await_equal(&store, &mut server);
-    server.await_log("continues where this shard is", 2);
+    server.await_log("Partial resync", 2);
     assert!(
         !server.log().contains("sends a snapshot"),
         "{}",
@@ -165,7 +165,7 @@ fn a_server_goes_on_where_it_was_and_keeps_what_it_has_when_the_store_ends() {
     let before = digest(&store);
     drop(store);
     // The end of the stream is seen at once, not after a time without heartbeats.
-    server.await_log("the connection to the primary is gone", 2);
+    server.await_log("Lost the connection to the primary", 2);
     server.await_info("master_link_status", "down");
     assert_eq!(server.connect().run("DEBUG DIGEST").text(), before);
     let address = format!("127.0.0.1:{port}");

@@ -112,7 +112,7 @@ fn join(threads: &Mutex<Vec<JoinHandle<()>>>) {
 impl Drop for Shared {
     fn drop(&mut self) {
         if let Err(error) = self.end() {
-            tracing::error!("The end of the store: {error}");
+            tracing::error!("Closing the store failed: {error}");
         }
     }
 }

@@ -132,6 +132,19 @@ pub enum Refusal {
     Blank,
 }
 
+impl core::fmt::Display for Refusal {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.write_str(match self {
+            Self::Stale => "the epoch is outdated",
+            Self::Behind => "the candidate's log is behind the voter's",
+            Self::Voted => "the voter has already voted in this epoch",
+            Self::HasPrimary => "the voter still hears a primary",
+            Self::Starting => "the voter has just started",
+            Self::Blank => "the voter has lost its election state",
+        })
+    }
+}
+
 /// You shall be primary: the sender has given up its epoch, and acknowledges nothing in it ever again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Handover {

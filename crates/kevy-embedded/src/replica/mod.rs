@@ -222,7 +222,7 @@ impl Replica {
         tracing::warn!(
             upstream = self.host,
             port = self.port,
-            "The primary: {error}"
+            "Replication from the primary failed: {error}"
         );
         lock(&self.state).last_error = Some(error.to_owned());
     }

@@ -93,7 +93,11 @@ impl Host {
             match self.poll.poll(&mut events, wait) {
                 Ok(()) => {}
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return tracing::error!("Replicas are served no more: {error}"),
+                Err(error) => {
+                    return tracing::error!(
+                        "Stopped serving replicas: {error}. Open the store again to resume"
+                    );
+                }
             }
             let now = core.clock.monotonic();
             for event in &events {
@@ -176,7 +180,7 @@ impl Host {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 Err(error) => {
-                    tracing::warn!("A replica's connection cannot be taken: {error}");
+                    tracing::warn!("Accepting a replica's connection failed: {error}");
                     self.accepts_at = Some(now + ACCEPT_PAUSE);
                     return;
                 }
@@ -187,7 +191,7 @@ impl Host {
             let registry = self.poll.registry();
             let registered = registry.register(&mut socket, Token(number), interest);
             if let Err(error) = registered.and_then(|()| socket.set_nodelay(true)) {
-                tracing::warn!("A replica's connection cannot be taken: {error}");
+                tracing::warn!("Accepting a replica's connection failed: {error}");
                 continue;
             }
             let id = LinkId(number as u64);
@@ -255,29 +259,34 @@ impl Host {
         while let Some(event) = stream.source.poll_event() {
             match event {
                 SourceEvent::Close { link, reason } => {
-                    tracing::info!("A replica's connection is closed: {reason}");
+                    tracing::info!("Closing a replica's connection: {reason}");
                     if let Some(link) = self.links.get_mut(&link) {
                         link.close();
                     }
                 }
                 SourceEvent::Attached {
                     replica, continues, ..
-                } => tracing::info!(replica, continues, "A replica has come"),
+                } => tracing::info!(replica, continues, "Replica connected"),
                 SourceEvent::FellOut {
                     replica,
                     lag_entries,
                 } => tracing::warn!(
                     replica,
-                    "A replica was {lag_entries} entries behind, more than the backlog keeps: it gets a snapshot"
+                    "A replica is {lag_entries} entries behind, more than the backlog holds; starting a full sync"
                 ),
                 SourceEvent::SnapshotOutrun { replica, .. } => tracing::warn!(
                     replica,
-                    "A snapshot took longer than the backlog lasts and is begun anew: consider a larger one"
+                    "The backlog overflowed during a full sync, which starts again. Use a larger backlog"
                 ),
                 SourceEvent::Forked { replica, .. } => {
-                    tracing::warn!(replica, "A replica has what was not written here");
+                    tracing::warn!(
+                        replica,
+                        "A replica has diverged from this store and needs a full sync"
+                    );
                 }
-                SourceEvent::Detached { replica } => tracing::info!(replica, "A replica is gone"),
+                SourceEvent::Detached { replica } => {
+                    tracing::info!(replica, "Replica disconnected");
+                }
                 SourceEvent::Acknowledged => {}
             }
         }

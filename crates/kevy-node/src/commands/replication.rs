@@ -344,7 +344,7 @@ fn wait_for_token(
     let token = Token::parse(args.at(1)).and_then(|token| shard.token_of_all(token));
     let Some(token) = token else {
         return Err(ErrorReply::text(
-            "ERR that is no token of REPL.TOKEN of a node with as many shards",
+            "ERR invalid token: use one from REPL.TOKEN on this node's primary",
         ));
     };
     let timeout = match (args.get(2), args.get(3)) {

@@ -111,15 +111,13 @@ fn scope_help(_: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut Byt
 fn member(name: &[u8]) -> Result<NodeId, ErrorReply> {
     let text = std::str::from_utf8(name).ok();
     let id = text.and_then(|text| NodeId::new(text).ok());
-    id.ok_or_else(|| ErrorReply::quoting("ERR '", name, "' is no name of a member"))
+    id.ok_or_else(|| ErrorReply::quoting("ERR '", name, "' is not a valid node id"))
 }
 
 /// Who waits for a move waits alone.
 fn refuse_in_transaction(session: &Session) -> Result<(), ErrorReply> {
     if session.state == State::Blocked {
-        return Err(ErrorReply::text(
-            "ERR scopes do not move within a transaction",
-        ));
+        return Err(ErrorReply::text("ERR a scope cannot be moved inside MULTI"));
     }
     Ok(())
 }

@@ -178,7 +178,7 @@ impl Shard {
         replicated.abandoned = replicated.waiting.len();
         tracing::warn!(
             shard = self.id.0,
-            "writes could not be acknowledged in time, without enough replicas or without a lease: clients that wait for that are disconnected"
+            "Disconnecting clients whose writes were not acknowledged within min_replicas_max_lag_ms. Check the replicas and the quorum"
         );
         let waiting = self.shared.status(self.id).watermark.give_up(sequence);
         self.wake_gates(waiting);

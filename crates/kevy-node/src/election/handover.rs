@@ -213,7 +213,7 @@ impl Shard {
                 Ok(())
             } else {
                 Err(ErrorReply::text(
-                    "ERR the failover was given up: the target does not lead",
+                    "ERR the failover failed: the target did not become primary",
                 ))
             };
             self.end_change_of(asker, result);

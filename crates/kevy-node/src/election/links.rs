@@ -335,7 +335,7 @@ impl Shard {
                 Ok(true) => {}
                 Ok(false) => return,
                 Err(fault) => {
-                    tracing::warn!("a connection to the election's port is closed: {fault}");
+                    tracing::warn!("Closing a connection to the election port: {fault}");
                     return self.member_closed(slot);
                 }
             }

@@ -28,7 +28,9 @@ impl Shard {
             return;
         };
         if !elector.election.is_mixed() {
-            tracing::info!("the copy is a mixture for now: this member cannot be elected");
+            tracing::info!(
+                "This member is partially synced, and cannot be elected until the sync is complete"
+            );
         }
         let mut before = elector.positions.clone();
         elector
@@ -49,7 +51,7 @@ impl Shard {
         if let Some(elector) = self.elector_mut()
             && elector.election.is_mixed()
         {
-            tracing::info!("the copy is a mixture no more");
+            tracing::info!("The sync is complete; this member can be elected again");
             elector.hidden_at.clear();
             elector.election.handle_mixture(None, now);
         }

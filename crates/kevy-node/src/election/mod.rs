@@ -171,7 +171,7 @@ impl Shard {
             && config.membership.members().len() > 1
         {
             tracing::warn!(
-                "what this member had acknowledged is not known any more: it does not vote before its copy is whole"
+                "This member has lost its replication position, and does not vote until it has resynced from a primary"
             );
             ballot.hollow = true;
         }

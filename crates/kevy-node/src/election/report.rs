@@ -10,38 +10,38 @@ pub(super) fn log_effect(effect: &Effect) {
             tracing::debug!("epoch {}, vote {:?}", ballot.epoch, ballot.vote);
         }
         Effect::BecameCandidate { epoch } => {
-            tracing::info!("stands for primary of epoch {epoch}");
+            tracing::info!("Starting an election for epoch {epoch}");
         }
         Effect::Won { epoch, missing } => tracing::info!(
-            "elected primary of epoch {epoch}; {} shards have to catch up",
+            "Won the election for epoch {epoch}; {} shards have to catch up",
             missing.len()
         ),
         Effect::CatchUp { epoch, missing } => tracing::info!(
             "{} shards have to catch up before epoch {epoch} opens",
             missing.len()
         ),
-        Effect::OpenWrites { epoch } => tracing::info!("primary of epoch {epoch}"),
+        Effect::OpenWrites { epoch } => tracing::info!("Serving as primary of epoch {epoch}"),
         Effect::Fence { epoch } => tracing::warn!(
-            "primary of epoch {epoch} without a quorum: writes are fenced until a majority answers"
+            "The primary of epoch {epoch} has lost its quorum; writes are fenced until a majority answers. Check the other members and the network"
         ),
         Effect::Unfence { epoch } => {
-            tracing::info!("primary of epoch {epoch} has a quorum again: writes are accepted");
+            tracing::info!("The primary of epoch {epoch} has a quorum again: writes are accepted");
         }
         Effect::StepDown {
             epoch,
             by: Some(by),
-        } => tracing::warn!("no longer primary of epoch {epoch}: there is epoch {by}"),
+        } => tracing::warn!("Stepping down as primary of epoch {epoch}: epoch {by} has begun"),
         Effect::StepDown { epoch, by: None } => {
-            tracing::warn!("gives up to be primary of epoch {epoch}");
+            tracing::warn!("Stepping down as primary of epoch {epoch}");
         }
         Effect::Follow { primary, epoch } => {
-            tracing::info!("follows {primary}, primary of epoch {epoch}");
+            tracing::info!("Following {primary}, primary of epoch {epoch}");
         }
         Effect::LostPrimary { epoch } => {
-            tracing::warn!("the primary of epoch {epoch} is gone");
+            tracing::warn!("Lost the primary of epoch {epoch}");
         }
         Effect::HandoverEnded { target, done } => {
-            tracing::info!(done, "the handover to {target} is over");
+            tracing::info!(done, "The handover to {target} has ended");
         }
         Effect::Down(id) => tracing::warn!("member {id} is down"),
         Effect::Up(id) => tracing::info!("member {id} is up"),
@@ -87,30 +87,37 @@ impl Shard {
 fn log_report(report: &Report) {
     match report {
         Report::BallotLost => tracing::warn!(
-            "there is no elect.meta: this member neither votes nor stands before it has heard from the others"
+            "There is no elect.meta; this member takes part in elections once it has heard from the others"
         ),
         Report::BallotLearned { epoch } => {
-            tracing::info!("learned that epoch {epoch} is the newest");
+            tracing::info!("Learned the current epoch, {epoch}, from the other members");
         }
         Report::CopyWhole { epoch } => {
-            tracing::info!("the copy is whole again, as of epoch {epoch}: this member votes");
+            tracing::info!("Resynced in epoch {epoch}; this member votes again");
         }
         Report::VoteRefused {
             candidate,
             epoch,
             reason,
-        } => tracing::info!("refuses {candidate} its vote in epoch {epoch}: {reason:?}"),
+        } => tracing::info!("Not voting for {candidate} in epoch {epoch}: {reason}"),
         Report::Voted { candidate, epoch } => {
-            tracing::info!("votes for {candidate} in epoch {epoch}");
+            tracing::info!("Voting for {candidate} in epoch {epoch}");
         }
         Report::CandidacyFailed { epoch, votes } => {
-            tracing::info!("{votes} votes in epoch {epoch} are not enough");
+            tracing::info!("Lost the election for epoch {epoch} with {votes} votes");
         }
         Report::OpenedWithout { epoch, voters } => tracing::warn!(
-            "epoch {epoch} opens without what {voters:?} have more: it was not acknowledged under min_replicas_to_write"
+            "Epoch {epoch} opens without the latest entries of {}, which cannot be reached; those entries were not acknowledged under min_replicas_to_write",
+            voters
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>()
+                .join(", ")
         ),
         Report::GaveUp { epoch } => {
-            tracing::warn!("what a majority has could not be fetched: gives up epoch {epoch}");
+            tracing::warn!(
+                "Giving up epoch {epoch}: entries that a majority holds could not be fetched. Check that the members reach each other's replication ports"
+            );
         }
         Report::NotCaughtUp { epoch } => {
             tracing::debug!("more is missing than was known in epoch {epoch}");
@@ -121,14 +128,18 @@ fn log_report(report: &Report) {
         ),
         Report::OtherTable { member } => {
             tracing::error!(
-                "member {member} has another [cluster] peers: give all members the same"
+                "Member {member} has a different [cluster] peers setting. Give all members the same"
             );
         }
         Report::Stranger { from, to } => {
-            tracing::warn!("a message from {from} to {to} came here, and is ignored");
+            tracing::warn!(
+                "Ignoring an election message from {from} that is addressed to {to}. Check node_id and the addresses in [cluster] peers"
+            );
         }
         Report::TwoPrimaries { epoch, other } => {
-            tracing::error!("{other} says that it is primary of epoch {epoch}, as this member is");
+            tracing::error!(
+                "{other} also claims to be primary of epoch {epoch}. Check that no two processes have the same node_id"
+            );
         }
     }
 }

@@ -174,7 +174,7 @@ impl Shard {
                     elector.has_fetched = true;
                     self.begin_decided_change(Next::Follow(upstream, epoch));
                 } else {
-                    tracing::error!("{id} does not say where it streams its log");
+                    tracing::error!("Cannot follow {id}: it has not announced a replication port");
                     elector.doing = None;
                 }
             }
@@ -217,7 +217,10 @@ impl Shard {
                 elector.aim_at(lack);
                 told.push((lack.shard, upstream));
             } else {
-                tracing::warn!(shard = lack.shard.0, "nobody has what is missing");
+                tracing::warn!(
+                    shard = lack.shard.0,
+                    "Cannot catch up: no member that holds the missing entries has announced a replication port"
+                );
             }
         }
         elector.pursuit = Some(Pursuit { missing });

@@ -60,11 +60,11 @@ impl Shard {
             SinkEffect::Disconnect(link) => self.close_upstream(link),
             SinkEffect::Attached { history, full } => {
                 if full {
-                    tracing::info!(shard = self.id.0, "the primary sends a snapshot");
+                    tracing::info!(shard = self.id.0, "Full sync: the primary sends a snapshot");
                 } else {
                     tracing::info!(
                         shard = self.id.0,
-                        "the primary continues where this shard is"
+                        "Partial resync: continuing from this shard's offset"
                     );
                     self.adopt(&Position {
                         offset: self.applied_offset(),
@@ -204,7 +204,7 @@ impl Shard {
             self.emit(NodeEvent::EntryRejected(entry.offset));
             tracing::error!(
                 shard = self.id.0,
-                "entry {} of the primary's stream ({name}) cannot be carried out here: the data will be sent anew",
+                "Cannot apply entry {} of the primary's stream ({name}); requesting a full sync",
                 entry.offset
             );
             let now = self.now.monotonic;
@@ -265,39 +265,47 @@ impl Shard {
 
     fn report_sink(&self, report: &SinkReport) {
         let shard = self.id.0;
+        let resume = |why: &str| tracing::warn!(shard, "Resyncing with the primary: {why}");
         match report {
-            SinkReport::Lost => tracing::info!(shard, "the connection to the primary is gone"),
+            SinkReport::Lost => tracing::info!(shard, "Lost the connection to the primary"),
             SinkReport::CalledOff => tracing::info!(
                 shard,
-                "another shard has lost its parts of transactions: they are asked for anew on all"
+                "Another shard lost parts of cross-shard transactions; requesting them again on all shards"
             ),
             SinkReport::Discarded { common, entries } => tracing::warn!(
                 shard,
-                "{entries} entries behind {common} are not part of the primary's history: they are discarded"
+                "{entries} entries after offset {common} are not in the primary's history and are discarded"
             ),
             SinkReport::Outdated { epoch, floor } => tracing::warn!(
                 shard,
-                "the primary is of epoch {epoch}, which is over: {floor} or a newer one is followed"
+                "Not following a primary of the outdated epoch {epoch}; waiting for epoch {floor} or later"
             ),
             SinkReport::ShardsMismatch { primary, replica } => tracing::error!(
                 shard,
-                "the primary has {primary} streams, and {replica} are followed: set [server] threads = {primary}, or [replication] single_source"
+                "The primary has {primary} streams, but this replica expects {replica}. Set [server] threads = {primary}, or [replication] single_source"
             ),
             SinkReport::Refused(why) => {
                 tracing::warn!(shard, "the primary refuses this replica: {why}");
             }
-            SinkReport::Silent
-            | SinkReport::Stalled
-            | SinkReport::Protocol(_)
-            | SinkReport::OutOfPlace
-            | SinkReport::OffsetGap { .. }
-            | SinkReport::EpochMismatch
-            | SinkReport::HistoryMismatch
-            | SinkReport::SnapshotDamaged
-            | SinkReport::Entry(_)
-            | SinkReport::AppliedIsVoid(_)
-            | SinkReport::AppliedIsSkipped
-            | SinkReport::Doubted => tracing::warn!(shard, "replication: {report:?}"),
+            SinkReport::Silent => resume("it does not answer. Check the primary and the network"),
+            SinkReport::Stalled => resume("it has more entries, but sends none"),
+            SinkReport::Protocol(fault) => resume(&format!(
+                "{fault}. Check that upstream is its replication port"
+            )),
+            SinkReport::OutOfPlace => resume("it sent an unexpected message"),
+            SinkReport::OffsetGap { expected, got } => {
+                resume(&format!("it sent offset {got} in place of {expected}"));
+            }
+            SinkReport::EpochMismatch => resume("an entry's epoch does not match its history"),
+            SinkReport::HistoryMismatch => resume("its history differs from this replica's"),
+            SinkReport::SnapshotDamaged => resume("its snapshot failed the checksum"),
+            SinkReport::Entry(fault) => resume(&format!(
+                "an entry cannot be read ({fault}). Check that both run the same version"
+            )),
+            SinkReport::AppliedIsVoid(_) | SinkReport::AppliedIsSkipped => {
+                resume("it has rolled back writes that were applied here");
+            }
+            SinkReport::Doubted => resume("its entries could not be applied here"),
         }
     }
 }

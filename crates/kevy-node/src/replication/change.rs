@@ -139,7 +139,7 @@ impl Shard {
 
     /// The change cannot be completed: things go back to what they were.
     pub(super) fn fail_change(&mut self, why: &str) {
-        tracing::warn!("the change of role is given up: {why}");
+        tracing::warn!("The role change failed: {why}");
         let step = self.node_mut().and_then(|node| node.change.as_ref());
         let was_fenced = match step.map(|change| &change.step) {
             Some(Step::Fencing { .. } | Step::HandingOver { .. } | Step::Promoting(_)) => true,
@@ -178,7 +178,7 @@ impl Shard {
         };
         match (change.step.clone(), change.wish.clone(), answer) {
             (Step::Asking | Step::Promoting(_), _, Err(why)) => {
-                let why = format!("the other node cannot be asked: {why}");
+                let why = format!("the other node cannot be reached: {why}");
                 self.fail_change(&why);
             }
             (
@@ -203,7 +203,7 @@ impl Shard {
                     self.begin_following(upstream, Epoch(0));
                 } else {
                     let text = String::from_utf8_lossy(text);
-                    let why = format!("the target does not lead: {}", text.trim_end());
+                    let why = format!("the target did not become primary: {}", text.trim_end());
                     self.fail_change(&why);
                 }
             }
@@ -224,7 +224,7 @@ impl Shard {
         let Some(port_base) = field(text, "listen_port_base").and_then(|base| base.parse().ok())
         else {
             let why = format!(
-                "{host}:{port} takes no replicas: it is no kevy, or its [replication] role is \"standalone\""
+                "{host}:{port} accepts no replicas: it is not a kevy server, or its [replication] role is \"standalone\""
             );
             return self.fail_change(&why);
         };
@@ -234,7 +234,7 @@ impl Shard {
         };
         let is_target = matches!(wish, RoleWish::FailOver { .. });
         if is_target && field(text, "role") != Some("slave") {
-            return self.fail_change(&format!("{host}:{port} is no replica"));
+            return self.fail_change(&format!("{host}:{port} is not a replica"));
         }
         let shards = self.shards();
         if !is_target && self.is_replica() {
@@ -314,7 +314,7 @@ impl Shard {
             (Step::Beginning { left }, NodeMessage::Begun) => {
                 *left -= 1;
                 if *left == 0 {
-                    tracing::info!(is_failover, "the change of role is complete");
+                    tracing::info!(is_failover, "The role change is complete");
                     self.end_change(Ok(()));
                 }
             }

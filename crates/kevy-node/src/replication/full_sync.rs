@@ -289,7 +289,7 @@ impl Shard {
             SourceEvent::Close { link, reason } => {
                 match reason {
                     CloseReason::HistoryChanged | CloseReason::Replaced => {
-                        tracing::debug!(shard, "a replica's connection is closed: {reason:?}");
+                        tracing::debug!(shard, "Closing a replica's connection: {reason}");
                     }
                     CloseReason::Refused
                     | CloseReason::Protocol
@@ -298,7 +298,7 @@ impl Shard {
                     | CloseReason::SnapshotsOutrun
                     | CloseReason::SnapshotFailed
                     | CloseReason::TooMany => {
-                        tracing::warn!(shard, "a replica's connection is closed: {reason:?}");
+                        tracing::warn!(shard, "Closing a replica's connection: {reason}");
                     }
                 }
                 self.close_replica(link);
@@ -310,12 +310,12 @@ impl Shard {
                 ..
             } => {
                 let how = if continues {
-                    "continues"
+                    "partial resync"
                 } else {
-                    "gets a snapshot"
+                    "full sync"
                 };
                 self.count_sync(continues, offset);
-                tracing::info!(shard, replica, offset, "a replica has come and {how}");
+                tracing::info!(shard, replica, offset, "Replica connected: {how}");
             }
             SourceEvent::Forked {
                 replica,
@@ -324,7 +324,7 @@ impl Shard {
             } => tracing::warn!(
                 shard,
                 replica,
-                "a replica has {discarded} entries behind {common} that are not of this history: it discards them"
+                "A replica has diverged after offset {common}, and discards {discarded} entries"
             ),
             SourceEvent::FellOut {
                 replica,
@@ -334,18 +334,18 @@ impl Shard {
                 tracing::warn!(
                     shard,
                     replica,
-                    "a replica was {lag_entries} entries behind, more than replication_buffer_size keeps: it gets a snapshot"
+                    "A replica is {lag_entries} entries behind, more than replication_buffer_size holds; starting a full sync"
                 );
             }
             SourceEvent::SnapshotOutrun { replica, .. } => tracing::warn!(
                 shard,
                 replica,
-                "a snapshot took longer than replication_buffer_size lasts and is begun anew: consider a larger one"
+                "The backlog overflowed during a full sync, which starts again. Raise replication_buffer_size"
             ),
             // Who waits is looked after when all that came was handed in.
             SourceEvent::Acknowledged => {}
             SourceEvent::Detached { replica } => {
-                tracing::info!(shard, replica, "a replica is gone");
+                tracing::info!(shard, replica, "Replica disconnected");
             }
         }
     }

@@ -302,7 +302,7 @@ impl Shard {
                 self.emit(NodeEvent::Shown);
                 tracing::info!(
                     shard = self.id.0,
-                    "the state is one that the primary had: it is shown"
+                    "The replica is consistent and serves reads"
                 );
             }
             ShardMessage::WhereAreYou => self.tell_position(),

@@ -78,7 +78,7 @@ impl Shard {
         self.ensure_replication();
         self.abandon_full_sync();
         self.set_pursuing(false);
-        tracing::info!(shard = self.id.0, "follows {upstream}");
+        tracing::info!(shard = self.id.0, "Following {upstream}");
         let aim = Aim {
             floor,
             catch_up: None,
@@ -141,7 +141,7 @@ impl Shard {
     /// Takes what another member has beyond this one, which was elected in `epoch`.
     pub(super) fn catch_up(&mut self, upstream: Upstream, epoch: Epoch) {
         let now = self.now.monotonic;
-        tracing::info!(shard = self.id.0, "catches up with {upstream}");
+        tracing::info!(shard = self.id.0, "Catching up from {upstream}");
         self.set_pursuing(true);
         if let Some(replication) = &mut self.replication
             && let Role::Replica(following) = &mut replication.role
@@ -212,7 +212,7 @@ impl Shard {
         replication.source.lead(branch, epoch);
         tracing::info!(
             shard = self.id.0,
-            "leads from entry {} on",
+            "Acting as primary from offset {}",
             replication.source.next_offset()
         );
         self.log_position();

@@ -58,7 +58,7 @@ impl Shard {
         if self.has_scopes() {
             return self.refuse_change(
                 (from, id),
-                "ERR the writers of [cluster] scopes follow nobody: use MOVE-SCOPE",
+                "ERR a member with [cluster] scopes cannot be a replica: use MOVE-SCOPE",
             );
         }
         if self.elects() {

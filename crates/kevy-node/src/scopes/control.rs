@@ -126,7 +126,7 @@ impl Shard {
         if let Some(control) = self.control_mut() {
             for index in control.hearing.newly_down(now) {
                 let id = control.ownership.config().members[index];
-                tracing::warn!("{id} is not heard");
+                tracing::warn!("member {id} is down");
                 control.ownership.handle_down(&id, now);
             }
             if control.ownership.deadline() <= now {
@@ -156,10 +156,13 @@ impl Shard {
             }
             Effect::Publish(view) => self.tell_all_of_scopes(&ScopeMessage::View(view)),
             Effect::Opened { scope, term } => {
-                tracing::info!("writes '{}' since now, term {term}", self.prefix_of(scope));
+                tracing::info!(
+                    "Now the writer of scope '{}', in term {term}",
+                    self.prefix_of(scope)
+                );
             }
             Effect::Closed { scope } => {
-                tracing::info!("does not write '{}' any more", self.prefix_of(scope));
+                tracing::info!("No longer the writer of scope '{}'", self.prefix_of(scope));
             }
             Effect::Quiesce { id, scope } => {
                 self.log_move(scope);
@@ -211,7 +214,7 @@ impl Shard {
         if let Some(index) = index.filter(|_| envelope.table == config.members_checksum)
             && control.hearing.hear(index, now)
         {
-            tracing::info!("{} is heard again", envelope.from);
+            tracing::info!("member {} is up", envelope.from);
             control.ownership.handle_up(&envelope.from, now);
         }
         control.ownership.handle_beat(envelope, now);
@@ -286,7 +289,10 @@ impl Shard {
         let control = self.control();
         if let Some(status) = control.and_then(|c| c.ownership.move_status(self.clock())) {
             let prefix = self.prefix_of(scope);
-            tracing::info!("moves '{prefix}' to {}: its writes wait", status.to);
+            tracing::info!(
+                "Moving scope '{prefix}' to {}; its writes are quiesced",
+                status.to
+            );
             self.emit(NodeEvent::MoveBegan(scope, status.to));
         }
     }
@@ -295,27 +301,34 @@ impl Shard {
         let prefix = |scope: &ScopeIndex| self.prefix_of(*scope).to_owned();
         match report {
             Report::MemoryLost => tracing::warn!(
-                "what this member knew of scopes is not known: it upholds nobody before it has learned it from the others"
+                "This member has no record of scope ownership, and grants no lease until it has learned it from the others"
             ),
-            Report::MemoryLearned => tracing::info!("what there is to know of scopes is learned"),
+            Report::MemoryLearned => {
+                tracing::info!("Learned scope ownership from the other members");
+            }
             Report::MemoryCopied { from } => {
-                tracing::info!("this member's data is a copy of that of {from}");
+                tracing::info!("This member's data directory is a copy of {from}'s");
             }
             Report::TakingOver { scope, term } => {
-                tracing::info!("takes '{}' over, term {term}", prefix(scope));
+                tracing::info!("Taking over scope '{}' in term {term}", prefix(scope));
             }
             Report::GaveBack { scope, to } => {
-                tracing::info!("gives '{}' back to {to}", prefix(scope));
+                tracing::info!("Handing scope '{}' back to {to}", prefix(scope));
             }
             Report::Superseded { scope, by, term } => {
-                tracing::warn!("'{}' is {by}'s since term {term}", prefix(scope));
+                tracing::warn!(
+                    "Scope '{}' belongs to {by} since term {term}",
+                    prefix(scope)
+                );
             }
             Report::HandbackNeeded { scope } => tracing::warn!(
-                "the writer of '{}' is back, and this fallback has accepted writes: MOVE-SCOPE, or handback = \"auto\", brings them back",
+                "The writer of scope '{}' is back, and this fallback has accepted writes. Return the scope with MOVE-SCOPE, or set handback = \"auto\"",
                 prefix(scope)
             ),
             Report::Ignored { from } => {
-                tracing::warn!("{from} has another table of members: it is ignored");
+                tracing::warn!(
+                    "Ignoring {from}, which has a different [cluster] peers setting. Give all members the same"
+                );
             }
         }
     }

@@ -214,7 +214,7 @@ impl Shard {
         let result = match &report.outcome {
             Outcome::Committed => {
                 tracing::info!(
-                    "'{prefix}' is {}'s now: {} keys, {} bytes, writes waited {quiesced_ms} ms",
+                    "Moved scope '{prefix}' to {}: {} keys, {} bytes, writes waited {quiesced_ms} ms",
                     report.to,
                     report.items,
                     report.bytes
@@ -223,7 +223,9 @@ impl Shard {
             }
             Outcome::Aborted(fault) => {
                 let (to, phase) = (report.to, report.phase);
-                tracing::warn!("'{prefix}' was not moved to {to}, it was {phase}: {fault}");
+                tracing::warn!(
+                    "Moving scope '{prefix}' to {to} failed while it was {phase}: {fault}"
+                );
                 let text = format!("ERR '{prefix}' was not moved to {}: {fault}", report.to);
                 Err(ErrorReply::Other(text.into()))
             }

@@ -189,7 +189,7 @@ impl Shard {
             }
             (Some(File::Memory(version, bytes)), Some(fault)) => {
                 tracing::error!(
-                    "{SCOPE_MEMORY_FILE} cannot be written, so nothing changes in who writes what: {fault}"
+                    "{SCOPE_MEMORY_FILE} cannot be written, so no scope can change its writer: {fault}. Check the disk and its free space"
                 );
                 self.try_storage_again(File::Memory(version, bytes), now);
             }
@@ -205,7 +205,7 @@ impl Shard {
             }
             (Some(File::SetAside), None) => {
                 tracing::error!(
-                    "{STAGE_FILE} belongs to a move of which nothing is known any more: it is kept as {DAMAGED_STAGE_FILE}"
+                    "{STAGE_FILE} belongs to an unknown move, and is kept as {DAMAGED_STAGE_FILE}"
                 );
                 self.emit(NodeEvent::StageOrphaned);
             }

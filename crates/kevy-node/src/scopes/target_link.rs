@@ -200,7 +200,7 @@ impl Shard {
         let reply = match text.split_first() {
             Some((b'+', _)) => Ok(()),
             Some((b'-', error)) => Err(String::from_utf8_lossy(error).into_owned()),
-            Some(_) | None => Err("ERR the target's reply is none".into()),
+            Some(_) | None => Err("ERR the target's reply is not valid RESP".into()),
         };
         Some((link.id, is_awaited, reply))
     }

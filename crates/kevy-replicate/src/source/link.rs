@@ -66,6 +66,22 @@ pub enum CloseReason {
     TooMany,
 }
 
+impl fmt::Display for CloseReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Refused => "its handshake was refused; its own log says why",
+            Self::Protocol => "it does not speak kevy's replication protocol",
+            Self::FalseAcknowledgement => "it acknowledged entries that it was never sent",
+            Self::Silent => "it timed out",
+            Self::Replaced => "it has connected again",
+            Self::HistoryChanged => "this node's role has changed",
+            Self::SnapshotsOutrun => "the backlog overflowed during several full syncs in a row",
+            Self::SnapshotFailed => "the snapshot for its full sync failed",
+            Self::TooMany => "there are too many replica connections",
+        })
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Link {
     pub(super) peer: String,
@@ -145,21 +161,5 @@ impl Link {
 impl fmt::Display for LinkId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.0)
-    }
-}
-
-impl fmt::Display for CloseReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Refused => "its handshake was refused",
-            Self::Protocol => "it said something that no replica says",
-            Self::FalseAcknowledgement => "it acknowledged what it was never sent",
-            Self::Silent => "it was silent for too long",
-            Self::Replaced => "the same replica connected again",
-            Self::HistoryChanged => "this node's role or history changed",
-            Self::SnapshotsOutrun => "snapshots took longer than the backlog lasted",
-            Self::SnapshotFailed => "no snapshot could be made",
-            Self::TooMany => "there are too many connections",
-        })
     }
 }

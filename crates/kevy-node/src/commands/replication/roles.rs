@@ -81,7 +81,7 @@ pub(super) fn fail_over(
 fn refuse_in_transaction(session: &Session) -> Result<(), ErrorReply> {
     if session.state == State::Blocked {
         return Err(ErrorReply::text(
-            "ERR roles do not change within a transaction",
+            "ERR the role cannot be changed inside MULTI",
         ));
     }
     Ok(())
