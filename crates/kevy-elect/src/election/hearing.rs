@@ -157,15 +157,25 @@ impl Election {
     }
 
     /// A lost copy is whole again when it has all that a primary had at some time after this member started: what was acknowledged
-    /// before is in it, and what was acknowledged since did not count on this member unless it had it.
+    /// before is in it, and what was acknowledged since did not count on this member unless it had it. The goal stays fixed, because
+    /// under load the primary is ahead at every heartbeat.
     fn make_whole(&mut self, heartbeat: &Heartbeat) {
+        let Some(ballot) = self.ballot.filter(|ballot| ballot.hollow) else {
+            return;
+        };
+        self.resync_goal
+            .take_if(|(epoch, _)| *epoch != heartbeat.epoch);
         let echo = heartbeat
             .echo
             .and_then(|echo| self.rounds.sent_at(echo.round));
-        let whole = echo.is_some() && self.counted_positions().covers(&heartbeat.positions);
-        let Some(ballot) = self.ballot.filter(|ballot| ballot.hollow && whole) else {
+        if self.resync_goal.is_none() && echo.is_some() {
+            self.resync_goal = Some((heartbeat.epoch, heartbeat.positions.clone()));
+        }
+        let goal = self.resync_goal.as_ref();
+        if !goal.is_some_and(|(_, goal)| self.counted_positions().covers(goal)) {
             return;
-        };
+        }
+        self.resync_goal = None;
         let epoch = ballot.epoch;
         self.set_ballot(Ballot {
             hollow: false,

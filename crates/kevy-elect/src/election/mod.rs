@@ -79,6 +79,8 @@ pub struct Election {
     lease_end: Option<Instant>,
     /// Whom the owner was told to follow.
     followed: Option<(NodeId, Epoch)>,
+    /// While its copy is lost: how far it has to come, as the primary of this epoch first said.
+    resync_goal: Option<(Epoch, Positions)>,
     effects: VecDeque<Effect>,
 }
 
@@ -125,6 +127,7 @@ impl Election {
             rest_until: now,
             lease_end: None,
             followed: None,
+            resync_goal: None,
             effects: VecDeque::new(),
         };
         if ballot.is_none() {

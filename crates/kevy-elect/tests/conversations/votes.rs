@@ -148,6 +148,22 @@ fn i3_a_lost_copy_does_not_vote_before_it_is_whole() {
 }
 
 #[test]
+fn a_lost_copy_becomes_whole_although_the_primary_is_always_ahead() {
+    let mut table = Table::settled(3, 1);
+    table.cluster.crash(1);
+    table.cluster.wipe(1, &table.options);
+    table.cluster.start(1, &table.options);
+    for _ in 0..160 {
+        table.cluster.write(0, 0);
+        table.pass(50);
+    }
+    assert!(!table.ballot(1).hollow);
+    table.cluster.crash(0);
+    table.pass(12_000);
+    assert!(table.primary().is_some());
+}
+
+#[test]
 fn i4_no_vote_for_a_candidate_that_is_behind() {
     let mut table = free();
     let behind = offer(&table, 2, 1, 2, 0);

@@ -67,6 +67,7 @@ impl Shard {
         let primary = election.primary();
         let down: Vec<_> = election.down().map(|id| id.to_string()).collect();
         let has_lease = election.may_acknowledge(self.now.monotonic);
+        let needs_resync = election.ballot().is_none_or(|ballot| ballot.hollow);
         vec![
             ("election_node_id", membership.own().id.to_string()),
             ("election_role", standing.into()),
@@ -78,6 +79,7 @@ impl Shard {
             ("election_members", membership.members().len().to_string()),
             ("election_quorum", membership.quorum().to_string()),
             ("election_mixed", u8::from(election.is_mixed()).to_string()),
+            ("election_needs_resync", u8::from(needs_resync).to_string()),
             ("election_lease", u8::from(has_lease).to_string()),
             ("election_down", down.join(",")),
         ]
