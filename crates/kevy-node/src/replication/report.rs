@@ -65,9 +65,9 @@ impl Standing {
 }
 
 impl Shard {
-    /// A replica whose start waits for disk space must not pass for a primary.
+    /// A replica or member that is still starting must not pass for a primary.
     fn standing_without_replication(&self) -> Standing {
-        if self.startup_fault().is_none() || !self.starts_as_replica() {
+        if !self.starts_as_replica() {
             return Standing::Alone;
         }
         let now = self.now.monotonic;
@@ -76,7 +76,7 @@ impl Shard {
             upstream: upstream.and_then(Upstream::parse),
             link: Sink::new(self.sink_config(), None, Rng::from_seed(0), now).status(now),
             staleness: None,
-            is_shown: true,
+            is_shown: self.startup_fault().is_some(),
         }
     }
 

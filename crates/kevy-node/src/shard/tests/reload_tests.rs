@@ -28,6 +28,20 @@ impl Durable {
     }
 
     pub(super) fn start_with(
+        settings: Settings,
+        shards: u16,
+        fsync: AppendFsync,
+        disk: MemoryDisk,
+        run: u64,
+    ) -> Self {
+        let mut durable = Self::loading(settings, shards, fsync, disk, run);
+        durable.run();
+        assert!(!durable.process.shards.iter().any(Shard::is_loading));
+        durable
+    }
+
+    /// A process that has not read its files yet.
+    pub(super) fn loading(
         mut settings: Settings,
         shards: u16,
         fsync: AppendFsync,
@@ -57,20 +71,11 @@ impl Durable {
         };
         let mut process = Process::new(shards, run);
         process.shards = (0..).zip(journals).map(config).map(Shard::new).collect();
-        let mut durable = Self {
+        Self {
             process,
             disk,
             millis: 0,
-        };
-        durable.run();
-        assert!(
-            durable
-                .process
-                .shards
-                .iter()
-                .all(|shard| !shard.is_loading())
-        );
-        durable
+        }
     }
 
     /// A few seconds pass.

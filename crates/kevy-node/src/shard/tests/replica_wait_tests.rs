@@ -38,3 +38,20 @@ fn who_waits_for_replicas_waits_for_what_it_wrote_before() {
     let replies = primary.ask(client, &write);
     assert!(replies.ends_with(":1,0\r\n"), "{replies}");
 }
+
+#[test]
+fn a_replica_that_is_loading_does_not_pass_for_a_primary() {
+    let mut settings = Settings::default();
+    settings.replication.role = ReplicationRole::Replica;
+    settings.replication.upstream = Some("127.0.0.1:1".into());
+    let disk = MemoryDisk::default();
+    let mut process = Durable::loading(settings, 2, AppendFsync::Everysec, disk, 1).process;
+    process.settle();
+    let client = process.connect(0, 0, Door::Main);
+    let info = process.ask(client, "INFO");
+    for line in ["loading:1", "role:slave", "master_link_status:down"] {
+        assert!(info.contains(&format!("\n{line}\r")), "{info}");
+    }
+    let role = process.ask(client, "ROLE");
+    assert!(role.starts_with("*5\r\n$5\r\nslave\r\n"), "{role}");
+}
