@@ -38,6 +38,11 @@ impl<'a> Encoder<'a> {
         Self { limit, ..self }
     }
 
+    /// The limit, for a part of the reply that is put together in another buffer.
+    pub fn limit(&self) -> usize {
+        self.limit
+    }
+
     /// Whether the buffer is longer than the limit, so that something may be missing from it.
     #[inline]
     pub fn is_over_limit(&self) -> bool {

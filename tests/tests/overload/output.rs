@@ -15,6 +15,14 @@ fn limited() -> Server {
     for set in ["{a}set", "{b}set"] {
         assert_eq!(client.ask(&["SADD", set, &value]), Reply::Integer(1));
     }
+    assert_eq!(
+        client.ask(&["XADD", "stream", "1-1", "f", &value]).text(),
+        "1-1"
+    );
+    assert_eq!(
+        client.run(&format!("RPUSH list{}", " a b".repeat(1000))),
+        Reply::Integer(2000)
+    );
     let limit = [
         "CONFIG",
         "SET",
@@ -33,6 +41,8 @@ fn a_reply_is_dropped_at_the_limit_and_its_command_completes() {
         "SRANDMEMBER {a}set -2000".to_owned(),
         "SRANDMEMBER {b}set -2000".to_owned(),
         format!("MGET{}", " a b".repeat(1000)),
+        "SORT list BY nosort GET *".to_owned(),
+        format!("XREAD STREAMS{}{}", " stream".repeat(2000), " 0".repeat(2000)),
         transaction("GET a\r\n"),
         transaction("GET b\r\nLASTSAVE\r\n"),
         "EVAL \"local v, t = redis.call('GET', 'a'), {} for i = 1, 2000 do t[i] = v end redis.call('INCR', 'done') return t\" 0".to_owned(),
@@ -51,7 +61,7 @@ fn a_reply_is_dropped_at_the_limit_and_its_command_completes() {
     assert_eq!(client.run("GET done").text(), "3");
     let stats = client.run("INFO stats").text();
     assert!(
-        stats.contains("client_output_buffer_limit_disconnections:6\r"),
+        stats.contains("client_output_buffer_limit_disconnections:8\r"),
         "{stats}"
     );
 }

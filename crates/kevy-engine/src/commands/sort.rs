@@ -62,30 +62,36 @@ fn sort(cx: &mut Context<'_>, args: Args<'_>, may_store: bool) -> Result<(), Err
         Order::AsTheyAre => elements,
         Order::By { .. } => order::ordered(cx, elements, &options)?,
     };
-    let found = answers(cx, chosen, &options.gets);
     if let Some(destination) = options.destination {
+        let mut found = Vec::new();
+        answer(cx, chosen, &options.gets, |_, value| found.push(value));
         store(cx, destination, &found);
         return Ok(());
     }
-    cx.reply.array(found.len());
-    for value in &found {
+    // One value at a time, so that the limit on replies bounds the memory.
+    cx.reply.array(chosen.len() * options.gets.len().max(1));
+    answer(cx, chosen, &options.gets, |cx, value| {
         cx.reply.bulk_or_null(value.as_deref());
-    }
+    });
     Ok(())
 }
 
-/// For each element what each of `gets` leads to, or the elements themselves if there are none.
-fn answers(cx: &mut Context<'_>, elements: Vec<Vec<u8>>, gets: &[&[u8]]) -> Vec<Option<Vec<u8>>> {
-    if gets.is_empty() {
-        return elements.into_iter().map(Some).collect();
-    }
-    let mut found = Vec::new();
+/// Hands out for each element what each of `gets` leads to, or the element itself if there are none.
+fn answer(
+    cx: &mut Context<'_>,
+    elements: Vec<Vec<u8>>,
+    gets: &[&[u8]],
+    mut take: impl FnMut(&mut Context<'_>, Option<Vec<u8>>),
+) {
     for element in elements {
         for get in gets {
-            found.push(pattern::lookup(cx, get, &element));
+            let value = pattern::lookup(cx, get, &element);
+            take(cx, value);
+        }
+        if gets.is_empty() {
+            take(cx, Some(element));
         }
     }
-    found
 }
 
 /// Makes `destination` a list of the values found, empty strings for those missing; no list if there are none.

@@ -184,7 +184,7 @@ fn xread(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let after: Vec<StreamId> = (0..read.streams)
         .map(|index| read.after(cx, index))
         .collect::<Result<_, _>>()?;
-    let mut parts = Parts::new(cx.reply.version());
+    let mut parts = Parts::new(&cx.reply);
     for (index, after) in after.into_iter().enumerate() {
         let key = read.key(index);
         let stream = cx.keyspace.collection::<Stream>(key, cx.now, cx.effects)?;
@@ -212,7 +212,7 @@ fn xreadgroup(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let Some(option) = read.group else {
         return Ok(());
     };
-    let mut parts = Parts::new(cx.reply.version());
+    let mut parts = Parts::new(&cx.reply);
     for (index, after) in after.into_iter().enumerate() {
         let key = read.key(index);
         let mut turn = Turn {
@@ -323,14 +323,16 @@ impl Turn<'_> {
 struct Parts {
     bytes: BytesMut,
     version: RespVersion,
+    limit: usize,
     count: usize,
 }
 
 impl Parts {
-    fn new(version: RespVersion) -> Self {
+    fn new(reply: &Encoder<'_>) -> Self {
         Self {
             bytes: BytesMut::new(),
-            version,
+            version: reply.version(),
+            limit: reply.limit(),
             count: 0,
         }
     }
@@ -338,7 +340,7 @@ impl Parts {
     /// Begins the part of one stream.
     fn next(&mut self, key: &[u8]) -> Encoder<'_> {
         self.count += 1;
-        let mut reply = Encoder::new(&mut self.bytes, self.version);
+        let mut reply = Encoder::new(&mut self.bytes, self.version).with_limit(self.limit);
         if self.version == RespVersion::V2 {
             reply.array(2);
         }
