@@ -23,6 +23,10 @@ fn limited() -> Server {
         client.run(&format!("RPUSH list{}", " a b".repeat(1000))),
         Reply::Integer(2000)
     );
+    assert_eq!(
+        client.ask(&["HSET", "hash", "f", &value]),
+        Reply::Integer(1)
+    );
     let limit = [
         "CONFIG",
         "SET",
@@ -41,6 +45,7 @@ fn a_reply_is_dropped_at_the_limit_and_its_command_completes() {
         "SRANDMEMBER {a}set -2000".to_owned(),
         "SRANDMEMBER {b}set -2000".to_owned(),
         format!("MGET{}", " a b".repeat(1000)),
+        format!("HGETEX hash FIELDS 2000{}", " f".repeat(2000)),
         "SORT list BY nosort GET *".to_owned(),
         format!("XREAD STREAMS{}{}", " stream".repeat(2000), " 0".repeat(2000)),
         transaction("GET a\r\n"),
@@ -61,7 +66,7 @@ fn a_reply_is_dropped_at_the_limit_and_its_command_completes() {
     assert_eq!(client.run("GET done").text(), "3");
     let stats = client.run("INFO stats").text();
     assert!(
-        stats.contains("client_output_buffer_limit_disconnections:8\r"),
+        stats.contains("client_output_buffer_limit_disconnections:9\r"),
         "{stats}"
     );
 }

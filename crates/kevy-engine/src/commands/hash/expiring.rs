@@ -103,10 +103,13 @@ fn hgetex(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     )?;
     let passed = wish.has_passed(cx);
     let mut changed = Vec::new();
+    // A field may be named many times. Beyond the limit the reply is dropped, so nothing more is copied.
+    let mut room = Some(cx.reply.limit());
     let values = edit(cx, key, |hash, now_ms, _| {
         let get = |name| {
             let field = hash.get(name, now_ms)?;
-            let value = field.value.to_vec();
+            let value = room.map(|_| field.value.to_vec()).unwrap_or_default();
+            room = room.and_then(|room| room.checked_sub(value.len()));
             let (had, deadline) = (field.deadline.is_some(), wish_for(wish));
             if passed {
                 hash.remove(name, now_ms);
