@@ -35,3 +35,10 @@ fn a_sync_that_comes_too_late_is_found() {
     };
     mutants::catch(replication, SEEDS, &[("late-sync", run)]);
 }
+
+/// In these runs the primary is killed right after a full sync, with a slow write to its log under way.
+#[test]
+fn a_snapshot_holds_nothing_that_a_kill_takes_from_the_primary() {
+    let options = |index| replication([9_122_594, 9_135_602][index as usize % 2]);
+    seeds::hold(options, 2, &[]);
+}

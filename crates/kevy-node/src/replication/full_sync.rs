@@ -35,6 +35,8 @@ const STEPS_PER_TURN: usize = 32;
 pub(super) struct FullSync {
     /// Tells answers for it from those for an earlier one.
     number: u64,
+    /// The last entry that it holds.
+    offset: u64,
     links: Vec<LinkId>,
     frames: SnapshotFrames,
     /// How far the other shards have come.
@@ -72,6 +74,14 @@ impl Replication {
             .map(|link| self.source.snapshot_room(*link))
             .min()
             .unwrap_or(usize::MAX)
+    }
+
+    /// Whether the other shards have answered, and the log has everything in the snapshot. As with the stream, a replica must
+    /// get nothing that a restart could take from the primary.
+    fn may_end_full_sync(&self) -> bool {
+        self.full_sync.as_ref().is_some_and(|full_sync| {
+            full_sync.unheard == 0 && full_sync.offset <= self.source.sendable_offset()
+        })
     }
 
     /// Whether a snapshot for replicas is under way, or about to be.
@@ -128,6 +138,7 @@ impl Shard {
         }
         replication.full_sync = Some(Box::new(FullSync {
             number,
+            offset,
             links,
             frames,
             reached: BTreeMap::new(),
@@ -210,12 +221,10 @@ impl Shard {
         let Some(replication) = &mut self.replication else {
             return;
         };
-        let Some(full_sync) = &mut replication.full_sync else {
+        let may_end = replication.may_end_full_sync();
+        let Some(full_sync) = replication.full_sync.as_mut().filter(|_| may_end) else {
             return;
         };
-        if full_sync.unheard > 0 {
-            return;
-        }
         let reached: Vec<_> = full_sync.reached.iter().map(|(s, o)| (*s, *o)).collect();
         push_reached(full_sync.frames.entries(), &reached);
         push_snapshot_end(full_sync.frames.entries(), keys);
@@ -265,7 +274,7 @@ impl Shard {
     pub(super) fn full_sync_deadline(&self) -> Option<Instant> {
         let replication = self.replication.as_ref()?;
         let full_sync = replication.full_sync.as_ref()?;
-        let is_waiting = full_sync.keys.is_some() && full_sync.unheard > 0;
+        let is_waiting = full_sync.keys.is_some() && !replication.may_end_full_sync();
         let has_room = replication.full_sync_room() >= MIN_ROOM_BYTES;
         (has_room && !is_waiting).then_some(self.now.monotonic)
     }

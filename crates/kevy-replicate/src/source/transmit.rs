@@ -42,7 +42,8 @@ impl Source {
         })
     }
 
-    fn sendable_offset(&self) -> u64 {
+    /// The last entry that replicas may get.
+    pub fn sendable_offset(&self) -> u64 {
         self.last_offset().min(self.sendable)
     }
 
