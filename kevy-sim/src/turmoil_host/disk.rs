@@ -81,6 +81,14 @@ struct Unsynced {
     bytes: Bytes,
     /// The write has ended: the system has it.
     has_landed: bool,
+    /// The write has ended with an error. Readers do not see it, so neither does the disk after the next sync.
+    has_failed: bool,
+}
+
+impl Unsynced {
+    fn has_ended(&self) -> bool {
+        self.has_landed || self.has_failed
+    }
 }
 
 impl File {
@@ -235,6 +243,7 @@ impl SimulatedDisk {
             offset,
             bytes: bytes.clone(),
             has_landed: true,
+            has_failed: false,
         });
         true
     }
@@ -256,29 +265,32 @@ impl SimulatedDisk {
                 offset,
                 bytes: bytes.clone(),
                 has_landed: false,
+                has_failed: false,
             });
         }
-        self.operate().await?;
+        let result = self.operate().await;
         if let Some(file) = self.inner.borrow_mut().files.get_mut(name) {
-            write_at(&mut file.content, offset, &bytes);
+            if result.is_ok() {
+                write_at(&mut file.content, offset, &bytes);
+            }
             let mut writes = file.unsynced.iter_mut();
-            if let Some(write) = writes.find(|write| !write.has_landed && write.offset == offset) {
-                write.has_landed = true;
+            if let Some(write) = writes.find(|write| !write.has_ended() && write.offset == offset) {
+                (write.has_landed, write.has_failed) = (result.is_ok(), result.is_err());
             }
         }
-        Ok(())
+        result
     }
 
     async fn sync(&self, name: &str) -> io::Result<()> {
         let (from, tail, count) = {
             let inner = self.inner.borrow();
             let file = inner.files.get(name).ok_or(io::ErrorKind::NotFound)?;
-            let landed = file.unsynced.iter().filter(|write| write.has_landed);
+            let ended = file.unsynced.iter().filter(|write| write.has_ended());
             // Logs are synced after each write: only what may have changed is copied.
             let offsets = file.unsynced.iter().map(|write| write.offset as usize);
             let from = offsets.fold(file.durable.len(), usize::min);
             debug_assert!(file.content[..from] == file.durable[..from]);
-            (from, file.content[from..].to_vec(), landed.count())
+            (from, file.content[from..].to_vec(), ended.count())
         };
         self.operate().await?;
         let mut inner = self.inner.borrow_mut();
@@ -288,7 +300,7 @@ impl SimulatedDisk {
                 write_at(&mut file.durable, from as u64, &tail);
                 let mut left = count;
                 file.unsynced.retain(|write| {
-                    let is_durable = write.has_landed && left > 0;
+                    let is_durable = write.has_ended() && left > 0;
                     left -= usize::from(is_durable);
                     !is_durable
                 });
@@ -411,6 +423,25 @@ mod tests {
             "{outcomes:?}"
         );
         assert!(outcomes.iter().any(|(_, is_there)| !is_there));
+    }
+
+    #[test]
+    fn a_power_loss_leaves_a_synced_file_as_it_was_read() {
+        for seed in 0..20 {
+            let failing = DiskFaults {
+                error_permille: 1000,
+                ..DiskFaults::default()
+            };
+            let mut disk = SimulatedDisk::new(seed, failing);
+            run(async {
+                disk.perform("f", write(0, b"1234")).await.unwrap_err();
+                disk.set_faults(DiskFaults::default());
+                disk.perform("f", DiskAction::Sync).await.unwrap();
+                assert_eq!(disk.perform("f", READ).await.unwrap(), b""[..]);
+                disk.crash(Crash::Power);
+                assert_eq!(disk.perform("f", READ).await.unwrap(), b""[..]);
+            });
+        }
     }
 
     #[test]
