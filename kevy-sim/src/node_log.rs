@@ -50,7 +50,9 @@ impl Subscriber for Listener {
     }
 
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        let is_said_by_a_node = metadata.target().starts_with("kevy_node");
+        let is_said_by_a_node = ["kevy_node", "kevy_log"]
+            .iter()
+            .any(|name| metadata.target().starts_with(name));
         *metadata.level() <= Level::INFO && metadata.is_event() && is_said_by_a_node
     }
 

@@ -25,6 +25,13 @@ pub(crate) struct Startup {
 }
 
 impl Shard {
+    /// Before the first turn: no file may grow beyond this size.
+    pub(crate) fn limit_files(&mut self, largest_bytes: u64) {
+        if let Some(loading) = &mut self.loading {
+            loading.largest_file_bytes = largest_bytes;
+        }
+    }
+
     /// Why the start cannot complete, if clients may read meanwhile.
     pub(crate) fn startup_fault(&self) -> Option<&DiskFault> {
         self.loading.as_ref()?;

@@ -54,7 +54,7 @@ pub(crate) struct Loading {
     /// When an operation that found no room is tried again.
     retry_at: Instant,
     /// The host's limit on the size of a file.
-    largest_file_bytes: u64,
+    pub(super) largest_file_bytes: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -154,13 +154,6 @@ impl Loading {
 }
 
 impl Shard {
-    /// Before the first turn: no file may grow beyond this size.
-    pub(crate) fn limit_files(&mut self, largest_bytes: u64) {
-        if let Some(loading) = &mut self.loading {
-            loading.largest_file_bytes = largest_bytes;
-        }
-    }
-
     /// Whether the shard's data is still being loaded.
     pub fn is_loading(&self) -> bool {
         self.loading.is_some() && self.startup_fault().is_none()
