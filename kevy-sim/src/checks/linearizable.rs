@@ -75,7 +75,7 @@ pub enum Verdict {
 }
 
 /// How many steps a search may take before it is given up.
-pub const STEPS_MAX: u64 = 2_000_000;
+pub const STEPS_MAX: u64 = 30_000_000;
 
 /// Looks for an order of `operations`.
 pub fn check<M: Model>(model: &M, mut operations: Vec<Timed<M::Action>>) -> Verdict {
