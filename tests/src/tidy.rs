@@ -8,6 +8,7 @@
 
 pub mod layers;
 pub mod manifest;
+pub mod node;
 pub mod source;
 pub mod text;
 

@@ -5,12 +5,12 @@ use std::path::Path;
 
 use kevy_tests::binary::repository;
 use kevy_tests::tidy::text::{LONG_LINES, LONGEST_LINES, LongFile};
-use kevy_tests::tidy::{SourceFile, layers, manifest, text, tracked_files};
+use kevy_tests::tidy::{SourceFile, layers, manifest, node, text, tracked_files};
 
 /// Source files above 500 lines without tests. This list only shrinks.
 const LONG_FILES: &[LongFile] = &[
     ("crates/kevy-engine/src/value/sorted_set/ranking.rs", 540),
-    ("crates/kevy-node/src/commands/cluster.rs", 520),
+    ("crates/kevy-node/src/exec/commands/cluster.rs", 520),
 ];
 
 /// What every repository of ours has.
@@ -49,6 +49,11 @@ fn dependencies_follow_the_layers() {
 #[test]
 fn imports_follow_the_layers() {
     hold(layers::forbidden_imports, is_source);
+}
+
+#[test]
+fn the_folders_of_the_node_are_layers() {
+    hold(node::broken_layers, is_source);
 }
 
 #[test]
@@ -165,6 +170,35 @@ mod bites {
             check(rule, &format!("crates/{one}/Cargo.toml"), &[&text], &[]);
         }
         check(rule, "crates/kevy-new/Cargo.toml", &[""], &[]);
+    }
+
+    #[test]
+    fn layers_of_the_node() {
+        let rule = node::broken_layers;
+        check(
+            rule,
+            "crates/kevy-node/src/election/steps.rs",
+            &[
+                "use crate::shard::Shard;",
+                "use crate::{base::Env, scopes::Scoping};",
+                "fn f() { super::super::exec::run() }",
+                "use crate::message::Message;",
+            ],
+            &["use crate::replication::Next;", "use super::Elector;"],
+        );
+        check(
+            rule,
+            "crates/kevy-node/src/exec/mod.rs",
+            &["use crate::shard::host::Event;", "use super::shard::drive;"],
+            &["use crate::shard::Shard;"],
+        );
+        check(
+            rule,
+            "crates/kevy-node/src/shard/cron.rs",
+            &["impl Shard { pub(crate) fn f() {} }"],
+            &["impl Shard { pub(super) fn f() {} }"],
+        );
+        check(rule, "crates/kevy-node/src/other.rs", &["fn f() {}"], &[]);
     }
 
     #[test]

@@ -4,61 +4,52 @@
 //! pure machine: bytes, messages and the time come in through `handle_*`, replies and messages go out through `poll_*`.
 //! [`drive::drive`] joins it to a [`host`].
 //!
+//! The modules are layers, each with one state type; `docs/ARCHITECTURE.md` has the map. Public modules have the paths of
+//! release 0.1.0.
+//!
 //! The way of a request: [`session`] -> decoder -> [`command_table`] -> `exec`, on the latched `store`s of its keys ->
 //! [`reply_order`] -> the client.
 
 #![forbid(unsafe_code)]
 
-pub mod command_table;
-pub mod commands;
-pub mod drive;
+mod base;
+mod clients;
 pub mod durability;
 pub mod election;
-#[doc(hidden)]
-pub mod events;
 mod exec;
-pub mod histogram;
-pub mod host;
-pub mod latency;
-pub mod lock_table;
 pub mod log;
-mod memory;
-pub mod message;
-mod monitor;
-mod notifications;
-pub mod observation;
-pub mod pause;
-pub mod process;
-pub mod query;
+mod metrics;
+mod peers;
 pub mod replication;
-pub mod reply_order;
-pub mod restart;
-mod retired;
-pub mod route;
 pub mod scopes;
 pub mod scripting;
-pub mod session;
 pub mod shard;
-mod shared;
-pub mod slow_log;
-pub mod stats;
-mod stopwatch;
 mod store;
-pub mod subscriptions;
-pub mod tracking;
 
+#[doc(hidden)]
+pub use base::events;
+pub use base::process;
+pub use clients::{pause, reply_order, session, subscriptions, tracking};
+pub use exec::{command_table, commands, message, observation, query, restart, route};
 pub use kevy_config as settings;
+pub use metrics::{histogram, latency, slow_log};
+pub use shard::{drive, host};
+pub use store::lock_table;
+
+/// Counters of one shard. `INFO` adds those of all shards up.
+pub mod stats {
+    pub use crate::exec::Summary;
+    pub use crate::metrics::stats::*;
+}
 
 /// Limits of clients that wait for keys.
 pub mod blocking {
+    pub use crate::exec::AWAITED_KEYS_PER_CONNECTION;
     #[doc(hidden)]
-    pub use crate::retired::{OFFERS_PER_HOLD, Offer, Registration, Served, Waiter};
-
-    /// How many keys one connection may wait for at once.
-    pub const AWAITED_KEYS_PER_CONNECTION: usize = 65_536;
+    pub use crate::exec::retired::{OFFERS_PER_HOLD, Offer, Registration, Served, Waiter};
 }
 
 #[doc(hidden)]
 pub mod scan {
-    pub use crate::retired::ScanOn;
+    pub use crate::exec::retired::ScanOn;
 }

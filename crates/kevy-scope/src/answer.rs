@@ -98,6 +98,11 @@ impl View {
         until.is_some_and(|until| now < until)
     }
 
+    /// When this member's lease on a scope ends, if it has one.
+    pub fn lease_end(&self, scope: ScopeIndex) -> Option<Instant> {
+        self.stances[scope.index()].until
+    }
+
     /// Whether this member has, or had, a lease on a scope that it has not given up.
     pub fn is_leased(&self, scope: ScopeIndex) -> bool {
         self.stances[scope.index()].until.is_some()

@@ -1,9 +1,9 @@
 //! Output waits at the gate until what it tells of is in the log, and on enough replicas, as far as that is asked for.
 
-use crate::host::Slot;
-use crate::session::Session;
-use crate::shard::Shard;
-use crate::store::Dependencies;
+use super::Durability;
+use crate::base::{Env, Lease, Slot};
+use crate::clients::{Clients, Session};
+use crate::store::{Dependencies, Stores};
 use kevy_proto::time::Instant;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -24,6 +24,15 @@ struct Hold {
     since: Instant,
 }
 
+/// What decides whether a reply may still be sent once its commits are settled.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Authority {
+    pub(crate) lease: Lease,
+    /// What was done under an earlier view of scopes is not acknowledged.
+    pub(crate) oldest_view: u64,
+    pub(crate) is_replica: bool,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
     Send,
@@ -33,42 +42,47 @@ enum Verdict {
 }
 
 impl Gate {
-    pub(crate) fn look_again(&mut self) {
-        self.is_due = true;
-    }
-
-    pub(crate) fn forget(&mut self, slot: Slot) {
-        self.held.remove(&slot);
+    pub(crate) fn check(&self) {
+        for holds in self.held.values() {
+            assert!(!holds.is_empty() && holds.iter().is_sorted_by_key(|hold| hold.number));
+        }
     }
 }
 
-impl Shard {
+impl Durability {
+    /// A watermark or the lease may have moved.
+    pub(crate) fn look_again(&mut self) {
+        self.gate.is_due = true;
+    }
+
+    pub(crate) fn forget_output(&mut self, slot: Slot) {
+        self.gate.held.remove(&slot);
+    }
+
     /// Whether output waits for nothing slower than another shard's write to its log.
     pub(crate) fn awaits_log_writes(&self) -> bool {
         !self.gate.held.is_empty()
-            && self.replication.is_none()
             && self
-                .durability
-                .as_ref()
-                .is_some_and(|durability| !durability.is_always())
+                .log()
+                .is_some_and(|log| !log.is_streamed && !log.is_always())
     }
 
-    /// If replies wait for replicas or a lease: the number of the present view of scopes.
-    pub(crate) fn leased_view(&self) -> Option<u64> {
-        self.durability
-            .as_ref()?
-            .replicated
-            .as_ref()
-            .map(|_| *self.valid_views().end())
-    }
-
-    /// Lets the new output of a session go, or wait. To be called once its turn is over.
-    pub(crate) fn gate_output(&mut self, slot: Slot) {
-        let Some(Some(session)) = self.sessions.get_mut(slot.index()) else {
-            return;
+    /// Lets the new output of a session go, or wait. To be called once its turn is over. False if the session must be closed.
+    pub(crate) fn gate_output(
+        &mut self,
+        env: &mut Env,
+        stores: &Stores,
+        clients: &mut Clients,
+        slot: Slot,
+        authority: Authority,
+    ) -> bool {
+        let Some(session) = clients.session_mut(slot) else {
+            return true;
         };
-        if session.dependencies.is_empty() && !self.gate.held.contains_key(&slot) {
-            return session.replies.let_go();
+        let is_first = !self.gate.held.contains_key(&slot);
+        if session.dependencies.is_empty() && is_first {
+            session.replies.let_go();
+            return true;
         }
         let number = self.gate.next_number;
         self.gate.next_number += 1;
@@ -77,60 +91,91 @@ impl Shard {
         let hold = Hold {
             number,
             dependencies,
-            since: self.now.monotonic,
+            since: env.now().monotonic,
         };
-        let may_go = !self.gate.held.contains_key(&slot) && self.judge(&hold) == Verdict::Send;
-        let Some(session) = self.session_mut(slot) else {
-            return;
-        };
-        if may_go {
-            return session.replies.let_go();
+        if is_first && hold.judge(env, stores, authority) == Verdict::Send {
+            session.replies.let_go();
+            return true;
         }
         session.replies.hold_until(number);
         self.gate.held.entry(slot).or_default().push_back(hold);
-        self.release_output(slot);
+        self.release_output(env, stores, clients, slot, authority)
     }
 
-    /// Lets go of the output that need not wait any longer. Once a turn.
-    pub(crate) fn open_gate(&mut self) {
-        if std::mem::take(&mut self.gate.is_due) && !self.gate.held.is_empty() {
-            let slots: Vec<Slot> = self.gate.held.keys().copied().collect();
-            slots.into_iter().for_each(|slot| self.release_output(slot));
+    /// Lets go of the output that need not wait any longer. Once a turn. Returns the sessions that must be closed.
+    pub(crate) fn open_gate(
+        &mut self,
+        env: &mut Env,
+        stores: &Stores,
+        clients: &mut Clients,
+        authority: Authority,
+    ) -> Vec<Slot> {
+        if !std::mem::take(&mut self.gate.is_due) {
+            return Vec::new();
         }
+        let mut slots: Vec<Slot> = self.gate.held.keys().copied().collect();
+        slots.retain(|slot| !self.release_output(env, stores, clients, *slot, authority));
+        slots
     }
 
-    fn release_output(&mut self, slot: Slot) {
+    fn release_output(
+        &mut self,
+        env: &mut Env,
+        stores: &Stores,
+        clients: &mut Clients,
+        slot: Slot,
+        authority: Authority,
+    ) -> bool {
         while let Some(hold) = self.gate.held.get(&slot).and_then(VecDeque::front) {
             let number = hold.number;
-            match self.judge(hold) {
-                Verdict::Wait => return,
-                Verdict::Disconnect => return self.close(slot),
+            match hold.judge(env, stores, authority) {
+                Verdict::Wait => return true,
+                Verdict::Disconnect => return false,
                 Verdict::Send => {}
             }
             self.gate.held.entry(slot).or_default().pop_front();
-            if let Some(session) = self.session_mut(slot) {
+            if let Some(session) = clients.session_mut(slot) {
                 session.replies.release(number);
             }
-            self.announce_output(slot);
+            clients.announce_output(env, slot);
         }
-        self.gate.forget(slot);
+        self.forget_output(slot);
+        true
     }
 
-    fn judge(&self, hold: &Hold) -> Verdict {
+    /// The sessions whose output waits for replicas or the lease.
+    pub(crate) fn unacknowledged_clients(&self, clients: &Clients) -> Vec<Slot> {
+        let waits = |session: &&Session| {
+            let holds = self.gate.held.get(&session.slot).into_iter().flatten();
+            let mut all = holds
+                .map(|hold| &hold.dependencies)
+                .chain([&session.dependencies]);
+            all.any(|dependencies| dependencies.view().is_some())
+        };
+        clients
+            .sessions()
+            .filter(waits)
+            .map(|session| session.slot)
+            .collect()
+    }
+}
+
+impl Hold {
+    fn judge(&self, env: &Env, stores: &Stores, authority: Authority) -> Verdict {
         let mut is_settled = true;
-        for (id, first, last) in hold.dependencies.iter() {
-            let watermark = &self.shared.status(id).watermark;
-            is_settled &= watermark.poll(last, self.id);
+        for (id, first, last) in self.dependencies.iter() {
+            let watermark = stores.watermark(id);
+            is_settled &= watermark.poll(last, env.id());
             if watermark.is_given_up(first) {
                 return Verdict::Disconnect;
             }
         }
-        match hold.dependencies.view() {
-            Some(view) if view < *self.valid_views().start() => Verdict::Disconnect,
+        match self.dependencies.view() {
+            Some(view) if view < authority.oldest_view => Verdict::Disconnect,
             _ if !is_settled => Verdict::Wait,
             // The owners had their leases when they settled it, but this shard may have stood still since.
-            Some(_) if !self.may_acknowledge() => {
-                if hold.since + self.max_lag() <= self.now.monotonic || self.is_replica() {
+            Some(_) if !authority.lease.holds(env) => {
+                if self.since + env.max_lag() <= env.now().monotonic || authority.is_replica {
                     Verdict::Disconnect
                 } else {
                     Verdict::Wait
@@ -138,19 +183,5 @@ impl Shard {
             }
             Some(_) | None => Verdict::Send,
         }
-    }
-
-    /// This member is deposed: closes the sessions whose output waits for replicas or the lease.
-    pub(crate) fn disconnect_unacknowledged(&mut self) {
-        let waits = |session: &Session| {
-            let holds = self.gate.held.get(&session.slot).into_iter().flatten();
-            let mut all = holds
-                .map(|hold| &hold.dependencies)
-                .chain([&session.dependencies]);
-            all.any(|dependencies| dependencies.view().is_some())
-        };
-        let mut slots = self.slots();
-        slots.retain(|slot| self.session(*slot).is_some_and(waits));
-        slots.into_iter().for_each(|slot| self.close(slot));
     }
 }

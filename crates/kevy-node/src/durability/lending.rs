@@ -4,9 +4,11 @@
 //! as much as the writes. So a shard writes the log of an idle owner itself. Syncs, snapshots and failures stay the owner's.
 
 use super::Durability;
-use crate::log::{DiskOperation, DiskTask};
-use crate::shard::Shard;
+use super::log::Log;
+use crate::base::Env;
+use crate::store::Stores;
 use bytes::Bytes;
+use kevy_log::{DiskOperation, DiskTask};
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::Instant;
 use parking_lot::Mutex;
@@ -19,121 +21,108 @@ pub(crate) struct LentLog(Arc<Mutex<Loan>>);
 #[derive(Debug, Default)]
 struct Loan {
     /// `None` while the owner has it.
-    durability: Option<Box<Durability>>,
-    epoch: u64,
+    log: Option<Box<Log>>,
     /// When the owner takes its next turn at the latest.
     due: Instant,
     /// A write that a borrower could not do.
     unwritten: Option<DiskOperation>,
 }
 
-impl Shard {
-    /// The log of `owner` has something to write or to acknowledge.
-    pub(crate) fn ask_to_log(&mut self, owner: ShardId) {
-        if owner != self.id && !self.due_logs.contains(&owner) {
-            self.due_logs.push(owner);
-        }
-    }
-
+impl Durability {
     /// Wakes the owners of due logs that are not lent.
-    pub(crate) fn wake_log_owners(&mut self) {
-        let may_borrow = self.replication.is_none();
-        self.due_logs.retain(|owner| {
-            let log = &self.shared.status(*owner).lent_log.0;
-            let is_lent =
-                may_borrow && log.try_lock().is_some_and(|loan| loan.durability.is_some());
+    pub(crate) fn wake_log_owners(&self, env: &mut Env, stores: &mut Stores) {
+        let may_borrow = self.log().is_none_or(|log| !log.is_streamed);
+        stores.retain_due_logs(|owner| {
+            let loan = &self.shared.lent[owner.index()].0;
+            let is_lent = may_borrow && loan.try_lock().is_some_and(|loan| loan.log.is_some());
             if !is_lent {
-                self.outbox.wake(*owner);
+                env.wake(*owner);
             }
             is_lent
         });
     }
 
-    /// Before the shard waits until `due`. If this returns true, nothing but [`Shard::reclaim_log`] may be called next.
-    pub(crate) fn lend_log(&mut self, due: Instant) -> bool {
-        let needs_only_writes =
-            |log: &Durability| !log.is_always() && log.journal.fault().is_none();
-        let may_lend = self.shards() > 1
-            && self.replication.is_none()
-            && self.loading.is_none()
-            && self.durability.as_deref().is_some_and(needs_only_writes);
-        if may_lend {
-            *self.shared.status(self.id).lent_log.0.lock() = Loan {
-                durability: self.durability.take(),
-                epoch: self.epoch,
-                due,
-                unwritten: None,
-            };
-        }
-        may_lend
+    /// Before the shard waits until `due`. If this returns true, nothing but [`Durability::reclaim_log`] may be called next.
+    pub(crate) fn lend_log(&mut self, env: &Env, due: Instant) -> bool {
+        let needs_only_writes = |log: &mut Box<Log>| {
+            log.is_serving && !log.is_streamed && !log.is_always() && log.fault().is_none()
+        };
+        let Some(log) = self
+            .log
+            .take_if(|log| env.shards() > 1 && needs_only_writes(log))
+        else {
+            return false;
+        };
+        *self.shared.lent[env.id().index()].0.lock() = Loan {
+            log: Some(log),
+            due,
+            unwritten: None,
+        };
+        true
     }
 
     /// Takes the log back. Returns a write that has to be started.
-    pub(crate) fn reclaim_log(&mut self) -> Option<DiskOperation> {
-        let loan = std::mem::take(&mut *self.shared.status(self.id).lent_log.0.lock());
-        (self.durability, self.epoch) = (loan.durability, loan.epoch);
+    pub(crate) fn reclaim_log(&mut self, env: &Env) -> Option<DiskOperation> {
+        let loan = std::mem::take(&mut *self.shared.lent[env.id().index()].0.lock());
+        self.log = loan.log;
         loan.unwritten
     }
 
     /// Writes the due logs of idle shards with `write`, which returns false if it has not succeeded. Whether any were due.
     pub(crate) fn write_lent_logs(
-        &mut self,
+        &self,
+        env: &mut Env,
+        stores: &mut Stores,
         mut write: impl FnMut(ShardId, &DiskOperation) -> bool,
     ) -> bool {
-        let count = self.due_logs.len();
+        let (count, may_borrow) = (
+            stores.due_logs().len(),
+            self.log().is_none_or(|log| !log.is_streamed),
+        );
         // A log is due once more when a later one completes its commit group.
         for _ in 0..2 * count {
-            let Some(owner) = self.due_logs.pop() else {
+            let Some(&owner) = stores.due_logs().last() else {
                 break;
             };
-            let loan = self.shared.status(owner).lent_log.0.try_lock_arc();
-            let is_done = loan
-                .filter(|loan| loan.durability.is_some() && self.replication.is_none())
-                .is_some_and(|mut loan| {
-                    self.swap_log(&mut loan);
-                    let is_done = self.write_borrowed(owner, &mut loan, &mut write);
-                    self.swap_log(&mut loan);
-                    is_done
-                });
-            if !is_done {
-                self.wake(owner);
+            stores.retain_due_logs(|other| *other != owner);
+            let loan = self.shared.lent[owner.index()]
+                .0
+                .try_lock()
+                .filter(|_| may_borrow);
+            if !loan.is_some_and(|mut loan| loan.write(env, stores, owner, &mut write)) {
+                env.wake(owner);
             }
         }
         count > 0
     }
+}
 
-    fn swap_log(&mut self, loan: &mut Loan) {
-        std::mem::swap(&mut self.durability, &mut loan.durability);
-        std::mem::swap(&mut self.epoch, &mut loan.epoch);
-    }
-
-    /// With the owner's log in place of this shard's. False if the owner has to take a turn.
-    fn write_borrowed(
+impl Loan {
+    /// Does the writes of the lent log. False if its owner has to take a turn.
+    fn write(
         &mut self,
+        env: &mut Env,
+        stores: &mut Stores,
         owner: ShardId,
-        loan: &mut Loan,
         write: &mut impl FnMut(ShardId, &DiskOperation) -> bool,
     ) -> bool {
-        if !self.latches.try_latch(owner) {
-            return false;
-        }
-        self.collect_latched(owner);
-        let (now, Some(durability)) = (self.now.monotonic, &mut self.durability) else {
+        let Some(log) = self.log.as_mut().filter(|_| stores.try_latch(owner)) else {
             return false;
         };
-        let journal = &mut durability.journal;
+        log.collect_latched(env, stores, owner);
+        let (journal, now) = (&mut log.journal, env.now().monotonic);
         while let Some(operation) = journal.poll_write(now) {
             if !write(owner, &operation) {
-                loan.unwritten = Some(operation);
+                self.unwritten = Some(operation);
                 return false;
             }
             journal.handle_done(DiskTask::LogWrite, Ok(Bytes::new()), now);
         }
         let is_done = journal.written() == journal.end()
-            && journal.deadline().is_none_or(|at| at >= loan.due);
-        self.advance_written();
-        self.due_logs.retain(|other| *other != owner);
-        self.settle_commits(owner);
-        is_done && !self.is_log_congested() && !self.admission_elsewhere().has_log_fault
+            && journal.deadline().is_none_or(|at| at >= self.due);
+        log.advance_written(env, stores);
+        stores.retain_due_logs(|other| *other != owner);
+        log.settle_commits(env, stores, owner);
+        is_done && !log.is_congested() && !stores.admission_elsewhere().has_log_fault
     }
 }

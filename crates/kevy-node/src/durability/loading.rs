@@ -9,27 +9,26 @@
 //!
 //! Until then sessions get `-LOADING`, unless the disk is full (`full_disk`).
 
-use super::{Durability, SnapshotControl};
-use crate::events::NodeEvent;
-use crate::log::{
+use super::log::Log;
+use super::{Durability, Event};
+use crate::base::{Env, NodeEvent, ShardConfig};
+use crate::scripting::Scripts;
+use crate::store::Stores;
+use bytes::Bytes;
+use kevy_engine::keyspace::ExpiryMode;
+use kevy_log::{
     DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask, Journal, JournalConfig, Judgement,
     LoadProgress, Loader, RETRY_AFTER, Survey, SyncPolicy, changes_libraries, judge,
 };
-use crate::message::Message;
-use crate::pause::PauseMode;
-use crate::shard::{Shard, ShardConfig};
-use bytes::Bytes;
-use kevy_engine::keyspace::ExpiryMode;
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::{Entry, Requests, push_dropped, push_earlier_runs_settled, push_skipped};
+use kevy_proto::replication::Position;
 use kevy_proto::time::Instant;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long requests are held at most until all shards know that all can serve: messages take no time to speak of.
-const HOLD_MAX: Duration = Duration::from_mins(1);
 /// How often progress is told.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -47,8 +46,7 @@ pub(crate) struct Loading {
     ready: Vec<bool>,
     /// The latest epoch of any log.
     epoch: u64,
-    /// What other shards said about replication, which begins when this one serves.
-    early: Vec<(ShardId, Message)>,
+
     began: Instant,
     next_report: Instant,
     /// When an operation that found no room is tried again.
@@ -92,7 +90,7 @@ impl Loading {
             opened: vec![false; usize::from(shards)],
             ready: vec![false; usize::from(shards)],
             epoch: 0,
-            early: Vec::new(),
+
             began: now,
             retry_at: now,
             largest_file_bytes: u64::MAX,
@@ -105,7 +103,7 @@ impl Loading {
         matches!(self.step, Step::SetAside | Step::Cut)
     }
 
-    fn poll(&mut self, now: Instant, unix_ms: i64) -> Option<DiskOperation> {
+    pub(crate) fn poll(&mut self, now: Instant, unix_ms: i64) -> Option<DiskOperation> {
         if self.is_busy || now < self.retry_at {
             return None;
         }
@@ -153,65 +151,69 @@ impl Loading {
     }
 }
 
-impl Shard {
+impl Durability {
     /// Whether the shard's data is still being loaded.
-    pub fn is_loading(&self) -> bool {
-        self.loading.is_some() && self.startup_fault().is_none()
+    pub(crate) fn is_loading(&self, env: &Env) -> bool {
+        self.loading.is_some() && self.startup_fault(env).is_none()
     }
 
-    /// Why the shard cannot go on, if it cannot: the process has to stop.
-    pub fn failure(&self) -> Option<&str> {
-        self.failure.as_deref()
-    }
-
-    pub(super) fn poll_loading(&mut self) -> Option<DiskOperation> {
-        let unix_ms = self.config.now.unix.0;
-        if self.failure.is_some() || !self.has_joined() {
+    pub(super) fn poll_loading(&mut self, env: &Env, stores: &Stores) -> Option<DiskOperation> {
+        let unix_ms = env.config().now.unix.0;
+        if env.failure().is_some() || !stores.has_joined() {
             return None;
         }
-        self.loading.as_mut()?.poll(self.now.monotonic, unix_ms)
+        self.loading.as_mut()?.poll(env.now().monotonic, unix_ms)
     }
 
-    /// Takes what was read; false if it was not for the loader.
-    pub(super) fn handle_loading(&mut self, task: DiskTask, result: &DiskResult) -> bool {
-        if task != DiskTask::Load {
-            return false;
-        }
+    /// Takes what was read. This shard's store is latched.
+    pub(crate) fn handle_loading(
+        &mut self,
+        env: &mut Env,
+        stores: &mut Stores,
+        scripts: &mut Scripts,
+        result: &DiskResult,
+    ) {
         let Some(mut loading) = self.loading.take() else {
-            return true;
+            return;
         };
         loading.is_busy = false;
         match result {
-            Ok(bytes) => self.go_on_loading(&mut loading, bytes),
+            Ok(bytes) => self.go_on_loading(env, stores, scripts, &mut loading, bytes),
             Err(fault) if loading.has_torn_tail() && fault.is_lack_of_room() => {
-                loading.retry_at = self.now.monotonic + RETRY_AFTER;
+                loading.retry_at = env.now().monotonic + RETRY_AFTER;
             }
-            Err(fault) => self.fail_loading(&loading, fault),
+            Err(fault) => self.fail_loading(env, &loading, fault),
         }
         self.loading = Some(loading);
-        true
     }
 
-    fn fail_loading(&mut self, loading: &Loading, fault: &DiskFault) {
+    fn fail_loading(&mut self, env: &mut Env, loading: &Loading, fault: &DiskFault) {
         let file = loading.loader.next_piece().map(|piece| piece.file);
         let file = file.as_deref().unwrap_or("the torn tail");
-        self.failure = Some(if fault.kind == io::ErrorKind::NotFound {
+        env.fail(if fault.kind == io::ErrorKind::NotFound {
             format!("{file} is missing, although the manifest names it")
         } else {
             format!("{file}: {fault}")
         });
     }
 
-    fn go_on_loading(&mut self, loading: &mut Loading, bytes: &Bytes) {
+    fn go_on_loading(
+        &mut self,
+        env: &mut Env,
+        stores: &mut Stores,
+        scripts: &mut Scripts,
+        loading: &mut Loading,
+        bytes: &Bytes,
+    ) {
         match loading.step {
-            Step::Survey => self.read_on(loading, bytes),
+            Step::Survey => self.read_on(env, stores, scripts, loading, bytes),
             Step::Load => {
-                self.read_on(loading, bytes);
-                self.report_progress(loading);
+                self.read_on(env, stores, scripts, loading, bytes);
+                self.report_progress(env, stores, loading);
             }
             Step::SetAside => loading.step = Step::Cut,
             Step::Cut => loading.step = Step::Open,
-            Step::Settle => self.open_log(loading),
+            Step::Settle => self.open_log(env, loading),
             Step::Compare
             | Step::Open
             | Step::SettleDropped(_)
@@ -220,60 +222,67 @@ impl Shard {
         }
     }
 
-    fn read_on(&mut self, loading: &mut Loading, bytes: &Bytes) {
+    fn read_on(
+        &mut self,
+        env: &mut Env,
+        stores: &mut Stores,
+        scripts: &mut Scripts,
+        loading: &mut Loading,
+        bytes: &Bytes,
+    ) {
         let mut applied = Ok(());
         let progress = loading.loader.handle_piece(bytes, |requests| {
             if applied.is_ok() {
-                applied = self.apply(&requests);
+                applied = self.apply(env, stores, scripts, &requests);
             }
         });
         let progress = progress.and_then(|progress| {
-            let checked = loading
-                .loader
-                .check_snapshot(self.own_store().keyspace.len());
+            let checked = loading.loader.check_snapshot(stores.own().keyspace.len());
             checked.map(|()| progress)
         });
         match (progress, applied) {
-            (Err(fault), _) => self.failure = Some(fault.to_string()),
+            (Err(fault), _) => env.fail(fault.to_string()),
             (_, Err(request)) => {
                 let file = loading.loader.next_piece().map(|piece| piece.file);
                 let file = file.as_deref().unwrap_or_default().to_owned();
-                self.failure = Some(format!(
+                env.fail(format!(
                     "{file} holds {request}, which cannot be carried out"
                 ));
             }
             (Ok(LoadProgress::Reading), Ok(())) => {}
-            (Ok(LoadProgress::Done), Ok(())) => self.end_pass(loading),
+            (Ok(LoadProgress::Done), Ok(())) => self.end_pass(env, loading),
         }
     }
 
     /// Carries out what the log says.
-    fn apply(&mut self, requests: &Requests<'_>) -> Result<(), String> {
-        self.own_store()
-            .keyspace
-            .set_expiry_mode(ExpiryMode::Ignore);
-        let keyspace = &mut self.latches.get(self.id).keyspace;
-        let applied = kevy_log::replay(keyspace, self.now, requests);
+    fn apply(
+        &mut self,
+        env: &Env,
+        stores: &mut Stores,
+        scripts: &mut Scripts,
+        requests: &Requests<'_>,
+    ) -> Result<(), String> {
+        stores.own().keyspace.set_expiry_mode(ExpiryMode::Ignore);
+        let keyspace = &mut stores.own().keyspace;
+        let applied = kevy_log::replay(keyspace, env.now(), requests);
         keyspace.set_expiry_mode(ExpiryMode::Hide);
         let mut libraries = Ok(());
         requests.for_each(|args| {
-            if changes_libraries(args) && !self.replay_libraries(args) {
+            if changes_libraries(args) && !scripts.replay_libraries(args) {
                 libraries = Err("a library of functions".to_owned());
             }
         });
         applied.and(libraries)
     }
 
-    fn end_pass(&mut self, loading: &mut Loading) {
+    fn end_pass(&mut self, env: &Env, loading: &mut Loading) {
         match loading.step {
             Step::Survey => {
                 loading.step = Step::Compare;
                 let survey = loading.loader.survey();
-                for other in self.other_shards() {
-                    self.send(other, Message::Surveyed(Box::new(survey.clone())));
-                }
-                loading.surveys[self.id.index()] = Some(survey.clone());
-                self.compare(loading);
+                self.events.push(Event::Surveyed(survey.clone()));
+                loading.surveys[env.id().index()] = Some(survey.clone());
+                self.compare(env, loading);
             }
             Step::Load => loading.step = Step::Settle,
             Step::Compare
@@ -288,16 +297,16 @@ impl Shard {
     }
 
     /// Another shard tells what its log knows of transactions.
-    pub(crate) fn take_survey(&mut self, from: ShardId, survey: Survey) {
+    pub(crate) fn take_survey(&mut self, env: &Env, from: ShardId, survey: Survey) {
         let Some(mut loading) = self.loading.take() else {
             return;
         };
         loading.surveys[from.index()] = Some(survey);
-        self.compare(&mut loading);
+        self.compare(env, &mut loading);
         self.loading = Some(loading);
     }
 
-    fn compare(&mut self, loading: &mut Loading) {
+    fn compare(&mut self, env: &Env, loading: &mut Loading) {
         if loading.step != Step::Compare {
             return;
         }
@@ -306,36 +315,18 @@ impl Shard {
             return;
         };
         let judgement = judge(&surveys);
-        self.report_judgement(&judgement);
+        report_judgement(env, &judgement);
         loading.surveys = Vec::new();
         loading.epoch = judgement.epoch;
         loading.loader.begin_load(&judgement);
         loading.step = Step::Load;
     }
 
-    fn report_judgement(&self, judgement: &Judgement) {
-        let count: usize = judgement.dropped.values().map(BTreeSet::len).sum();
-        if count > 0 || judgement.above.is_some() {
-            self.emit(NodeEvent::TransactionDropped);
-        }
-        if count > 0 && self.id == ShardId(0) {
-            tracing::warn!(
-                "{count} transactions over several shards were torn by a crash and are dropped"
-            );
-        }
-        if judgement.above.is_some() && self.id == ShardId(0) {
-            tracing::warn!(
-                "A transaction over several shards was torn by a crash: it and what came after it, which was not durable yet, \
-                 is dropped on all shards"
-            );
-        }
-    }
-
     /// Everything is loaded: from now on the shard logs.
-    fn open_log(&mut self, loading: &mut Loading) {
+    fn open_log(&mut self, env: &Env, loading: &mut Loading) {
         loading.step = Step::Open;
         if let Some(torn) = loading.loader.torn_tail() {
-            self.emit(NodeEvent::TornTail);
+            env.emit(NodeEvent::TornTail);
             tracing::warn!(
                 "{} ends with {} bytes of a torn write after byte {}; they are moved to {}.torn-*",
                 torn.file,
@@ -345,8 +336,7 @@ impl Shard {
             );
             loading.step = Step::SetAside;
         }
-        self.epoch_base = loading.epoch + 1;
-        self.epoch = self.epoch_base;
+
         let loader = &loading.loader;
         let mut journal = Journal::new(
             loading.config.clone(),
@@ -354,22 +344,26 @@ impl Shard {
             loader.end(),
             loader.survey().clone(),
             loader.snapshot_bytes(),
-            self.now.monotonic,
+            env.now().monotonic,
         );
         journal.limit_files(loading.largest_file_bytes);
-        let fsync = self.settings.persistence.appendfsync;
-        let control = SnapshotControl::new(self.now);
-        self.durability = Some(Box::new(Durability::new(journal, fsync, control)));
-        self.note_loaded(loader.replicated());
+        let fsync = env.settings().persistence.appendfsync;
+        self.log = Some(Box::new(Log::new(
+            journal,
+            fsync,
+            loading.epoch + 1,
+            env.now(),
+        )));
+        self.note_loaded(env, loader.replicated());
     }
 
     /// The first segment of this run has begun.
-    pub(super) fn log_has_opened(&mut self) {
-        let (Some(loading), Some(durability)) = (&mut self.loading, &mut self.durability) else {
+    pub(crate) fn log_has_opened(&mut self, env: &Env) {
+        let (Some(loading), Some(log)) = (&mut self.loading, &mut self.log) else {
             return;
         };
-        let (now, epoch) = (self.now.monotonic, self.epoch);
-        let journal = &mut durability.journal;
+        let (now, epoch) = (env.now().monotonic, log.commit_epoch);
+        let journal = &mut log.journal;
         for (run, transactions) in loading.loader.newly_dropped() {
             let transactions: Vec<_> = transactions.iter().copied().collect();
             journal.append(now, epoch, |out| push_dropped(out, *run, &transactions));
@@ -388,32 +382,30 @@ impl Shard {
     }
 
     /// Tells the others once what was decided about earlier runs is durable.
-    pub(super) fn go_on_opening(&mut self) {
-        let (Some(loading), Some(durability)) = (&mut self.loading, &self.durability) else {
+    pub(crate) fn go_on_opening(&mut self, env: &Env) {
+        let (Some(loading), Some(log)) = (&mut self.loading, &self.log) else {
             return;
         };
         if let Step::SettleDropped(position) = loading.step
-            && durability.journal.synced() >= position
+            && log.journal.synced() >= position
         {
             loading.step = Step::AwaitOthers;
-            loading.opened[self.id.index()] = true;
-            for other in self.other_shards() {
-                self.send(other, Message::Opened);
-            }
-            self.hold_if_all_opened();
+            loading.opened[env.id().index()] = true;
+            self.events.push(Event::Opened);
+            self.hold_if_all_opened(env);
         }
     }
 
     /// Another shard can serve.
-    pub(crate) fn count_opened(&mut self, from: ShardId) {
+    pub(crate) fn count_opened(&mut self, env: &Env, from: ShardId) {
         if let Some(loading) = &mut self.loading {
             loading.opened[from.index()] = true;
-            self.hold_if_all_opened();
+            self.hold_if_all_opened(env);
         }
     }
 
     /// If all can serve, requests are held until all know it.
-    fn hold_if_all_opened(&mut self) {
+    fn hold_if_all_opened(&mut self, env: &Env) {
         let Some(loading) = &mut self.loading else {
             return;
         };
@@ -421,11 +413,8 @@ impl Shard {
             return;
         }
         loading.step = Step::AwaitReady;
-        loading.ready[self.id.index()] = true;
-        for other in self.other_shards() {
-            self.send(other, Message::Ready);
-        }
-        self.pause(PauseMode::All, self.now.monotonic + HOLD_MAX);
+        loading.ready[env.id().index()] = true;
+        self.events.push(Event::Ready);
         self.serve_if_all_ready();
     }
 
@@ -441,31 +430,27 @@ impl Shard {
         let is_ready = |loading: &Loading| {
             loading.step == Step::AwaitReady && loading.ready.iter().all(|ready| *ready)
         };
-        if !self.loading.as_deref().is_some_and(is_ready) {
-            return;
+        if self.loading.as_deref().is_some_and(is_ready) {
+            self.events.push(Event::Loaded);
         }
-        let (Some(loading), Some(durability)) = (self.loading.take(), &mut self.durability) else {
-            return;
-        };
-        let now = self.now.monotonic;
-        let epoch = self.epoch;
-        durability
-            .journal
-            .append(now, epoch, push_earlier_runs_settled);
-        durability.journal.note(&Entry::EarlierRunsSettled);
-        tracing::info!(
-            shard = self.id.0,
-            keys = self.latches.inspect(self.id, |store| store.keyspace.len()),
-            "Data loaded from disk: {:.3} seconds",
-            now.saturating_since(loading.began).as_secs_f64()
-        );
-        let replicated = loading.loader.replicated().cloned();
-        self.begin_replication(replicated);
+    }
 
-        self.want_snapshot_if_due();
-        self.note_replicated();
-        self.defer_first(loading.early);
-        self.unpause();
+    /// Ends the start. Returns the position of the data in the replication stream, if it has one.
+    pub(crate) fn finish_loading(&mut self, env: &Env, stores: &Stores) -> Option<Position> {
+        let (loading, log) = (self.loading.take()?, self.log.as_mut()?);
+        log.is_serving = true;
+        log.append(env, push_earlier_runs_settled);
+        log.journal.note(&Entry::EarlierRunsSettled);
+        tracing::info!(
+            shard = env.id().0,
+            keys = stores.inspect(env.id(), |store| store.keyspace.len()),
+            "Data loaded from disk: {:.3} seconds",
+            env.now()
+                .monotonic
+                .saturating_since(loading.began)
+                .as_secs_f64()
+        );
+        loading.loader.replicated().cloned()
     }
 
     /// Whether other shards may be serving clients already.
@@ -473,26 +458,33 @@ impl Shard {
         matches!(&self.loading, Some(loading) if loading.step == Step::AwaitReady)
     }
 
-    /// Keeps what another shard says about replication until this one serves; gives it back if it does.
-    pub(crate) fn keep_early(&mut self, from: ShardId, message: Message) -> Option<Message> {
-        match &mut self.loading {
-            Some(loading) => {
-                loading.early.push((from, message));
-                None
-            }
-            None => Some(message),
-        }
-    }
-
-    fn report_progress(&mut self, loading: &mut Loading) {
-        if self.now.monotonic >= loading.next_report {
-            loading.next_report = self.now.monotonic + REPORT_INTERVAL;
+    fn report_progress(&self, env: &Env, stores: &Stores, loading: &mut Loading) {
+        if env.now().monotonic >= loading.next_report {
+            loading.next_report = env.now().monotonic + REPORT_INTERVAL;
             tracing::info!(
-                shard = self.id.0,
-                keys = self.latches.inspect(self.id, |store| store.keyspace.len()),
+                shard = env.id().0,
+                keys = stores.inspect(env.id(), |store| store.keyspace.len()),
                 "Loading: {} MB read",
                 loading.loader.read_bytes() >> 20
             );
         }
+    }
+}
+
+fn report_judgement(env: &Env, judgement: &Judgement) {
+    let count: usize = judgement.dropped.values().map(BTreeSet::len).sum();
+    if count > 0 || judgement.above.is_some() {
+        env.emit(NodeEvent::TransactionDropped);
+    }
+    if count > 0 && env.id() == ShardId(0) {
+        tracing::warn!(
+            "{count} transactions over several shards were torn by a crash and are dropped"
+        );
+    }
+    if judgement.above.is_some() && env.id() == ShardId(0) {
+        tracing::warn!(
+            "A transaction over several shards was torn by a crash: it and what came after it, which was not durable yet, \
+                 is dropped on all shards"
+        );
     }
 }

@@ -11,171 +11,167 @@ mod full_disk;
 mod gate;
 mod lending;
 mod loading;
+mod log;
 mod reloading;
 mod replicated;
 mod settle;
 mod snapshots;
 
-pub(crate) use full_disk::Startup;
-pub(crate) use gate::Gate;
-pub(crate) use lending::LentLog;
-pub(crate) use loading::Loading;
-use replicated::Replicated;
+use crate::base::{Caller, Env, Reply, ShardConfig};
+use crate::store::{Stores, Waiting};
+use crossbeam_utils::CachePadded;
+use full_disk::Startup;
+pub(crate) use gate::Authority;
+use gate::Gate;
+use kevy_log::{DiskFault, DiskOperation, Survey};
+use kevy_proto::ids::TransactionId;
+use lending::LentLog;
+use loading::Loading;
+pub(crate) use log::{Appended, Log};
+use std::sync::Arc;
+
 pub use settle::Commit;
-pub(crate) use snapshots::SnapshotControl;
 pub use snapshots::{SaveKind, SaveReport};
 
-use crate::log::{
-    DiskFault, DiskOperation, DiskResult, DiskTask, Journal, JournalNews, SyncPolicy,
-};
-use crate::settings::AppendFsync;
-use crate::shard::Shard;
-use kevy_proto::time::Instant;
-use std::collections::VecDeque;
-use std::time::Duration;
+/// What the shard has to do for its log.
+#[derive(Debug)]
+pub(crate) enum Event {
+    /// Tell the other shards what this log knows of transactions.
+    Surveyed(Survey),
+    /// Tell them that this shard can serve.
+    Opened,
+    /// Tell them that all can, and hold requests until all know it.
+    Ready,
+    /// All know it: call [`Durability::finish_loading`].
+    Loaded,
+    Claim(Waiting),
+    ReleaseClaim(TransactionId),
+    Reply(Caller, Reply),
+}
 
-/// How many bytes the log may hold back before clients are no longer read.
-const HELD_BYTES: u64 = 256 * 1024 * 1024;
-/// How many parts may be unsynced before a sync is asked for, whatever the policy says.
-const UNSYNCED_PARTS: usize = 4096;
-/// How long a part is unsynced at most, whatever the policy says.
-const SETTLE_INTERVAL: Duration = Duration::from_secs(1);
+/// What all shards know of all logs.
+#[derive(Debug)]
+pub(crate) struct SharedLogs {
+    startup: Startup,
+    lent: Box<[CachePadded<LentLog>]>,
+}
 
-/// What an open shard keeps for its log.
+impl SharedLogs {
+    pub(crate) fn new(shards: u16) -> Self {
+        Self {
+            startup: Startup::default(),
+            lent: (0..shards).map(|_| CachePadded::default()).collect(),
+        }
+    }
+}
+
+/// The files of one shard, and the replies that wait for them.
 #[derive(Debug)]
 pub(crate) struct Durability {
-    pub(crate) journal: Journal,
-    pub(crate) snapshots: SnapshotControl,
-    reloads: reloading::Reloads,
-    fsync: AppendFsync,
-    /// What replies wait for of replicas, if they do.
-    replicated: Option<Replicated>,
-    unsettled: settle::Unsettled,
-    /// The log was ended for a clean stop.
-    is_closed: bool,
-    /// When a sync is asked for if somebody waits for one, whatever the policy says.
-    settle_at: Instant,
+    shared: Arc<SharedLogs>,
+    /// Set until the files of all shards are loaded.
+    loading: Option<Box<Loading>>,
+    /// Set once it is open, unless it is lent.
+    log: Option<Box<Log>>,
+    gate: Gate,
+    events: Vec<Event>,
 }
 
 impl Durability {
-    pub(crate) fn new(journal: Journal, fsync: AppendFsync, snapshots: SnapshotControl) -> Self {
-        let mut durability = Self {
-            journal,
-            snapshots,
-            reloads: VecDeque::new(),
-            fsync,
-            replicated: None,
-            unsettled: settle::Unsettled::default(),
-            is_closed: false,
-            settle_at: Instant::default(),
-        };
-        durability.set_policy(fsync);
-        durability
-    }
-
-    /// Changes when the log is synced.
-    pub(crate) fn set_policy(&mut self, fsync: AppendFsync) {
-        self.fsync = fsync;
-        self.journal.set_policy(match fsync {
-            AppendFsync::Always => SyncPolicy::Always,
-            AppendFsync::Everysec => SyncPolicy::EverySecond,
-            AppendFsync::No => SyncPolicy::Never,
-        });
-    }
-
-    /// Whether everything is to be durable before it is told (`appendfsync always`).
-    pub(crate) fn is_always(&self) -> bool {
-        self.fsync == AppendFsync::Always
-    }
-
-    /// Up to where replies may tell of the log.
-    fn settled(&self) -> u64 {
-        let replicated = self
-            .replicated
-            .as_ref()
-            .map_or(u64::MAX, Replicated::settled);
-        self.safe().min(replicated)
-    }
-}
-
-impl Shard {
-    /// Asks for a sync if a commit group has waited for one for a while, whatever the policy says.
-    pub(crate) fn settle_if_due(&mut self) {
-        let now = self.now.monotonic;
-        if let Some(durability) = &mut self.durability
-            && now >= durability.settle_at
-        {
-            durability.settle_at = now + SETTLE_INTERVAL;
-            if durability.unsettled.unsynced_parts() > 0 {
-                durability.journal.request_sync();
-            }
+    pub(crate) fn new(config: &ShardConfig, shards: u16) -> Self {
+        Self {
+            shared: Arc::new(SharedLogs::new(0)),
+            loading: Loading::begin(config, shards),
+            log: None,
+            gate: Gate::default(),
+            events: Vec::new(),
         }
     }
 
-    /// The next thing to be done with a file, if there is one now.
-    pub fn poll_disk(&mut self) -> Option<DiskOperation> {
-        if let Some(operation) = self.poll_loading().or_else(|| self.poll_reload()) {
-            return Some(operation);
-        }
-        if let Some(operation) = self.poll_ballot().or_else(|| self.poll_scope_storage()) {
-            return Some(operation);
-        }
+    pub(crate) fn join(&mut self, shared: Arc<SharedLogs>) {
+        self.shared = shared;
+    }
+
+    #[inline]
+    pub(crate) fn has_log(&self) -> bool {
+        self.log.is_some()
+    }
+
+    #[inline]
+    pub(crate) fn log(&self) -> Option<&Log> {
+        self.log.as_deref()
+    }
+
+    #[inline]
+    pub(crate) fn log_mut(&mut self) -> Option<&mut Log> {
+        self.log.as_deref_mut()
+    }
+
+    /// Whether the files of some shard are not loaded yet, or its log is not open.
+    #[inline]
+    pub(crate) fn is_starting(&self) -> bool {
+        self.loading.is_some()
+    }
+
+    /// The next read of the log or a snapshot.
+    pub(crate) fn poll_read(&mut self, env: &Env, stores: &Stores) -> Option<DiskOperation> {
+        self.poll_loading(env, stores)
+            .or_else(|| self.log.as_mut()?.poll_reload())
+    }
+
+    /// The next operation of the journal.
+    pub(crate) fn poll_journal(&mut self, env: &Env) -> Option<DiskOperation> {
         if self.loading.as_deref().is_some_and(Loading::has_torn_tail) {
             return None;
         }
-        let now = self.now.monotonic;
-        self.durability.as_mut()?.journal.poll_operation(now)
-    }
-
-    /// An operation on a file has ended.
-    pub fn handle_disk(&mut self, task: DiskTask, result: DiskResult) {
-        if let Err(fault) = &result {
-            self.note_startup_fault(fault);
-        }
-        if self.handle_reload(task, &result)
-            || self.handle_loading(task, &result)
-            || self.handle_ballot(task, &result)
-            || self.handle_scope_storage(task, &result)
-        {
-            return self.handle_local();
-        }
-        let now = self.now.monotonic;
-        let Some(durability) = &mut self.durability else {
-            return;
-        };
-        let was_faulty = durability.journal.fault().is_some();
-        let news = durability.journal.handle_done(task, result, now);
-        let is_faulty = durability.journal.fault().is_some();
-        if was_faulty != is_faulty {
-            self.publish_state();
-        }
-        match news {
-            JournalNews::Nothing => {}
-            JournalNews::Synced => self.advance_stable(),
-            JournalNews::Opened => self.log_has_opened(),
-            JournalNews::SnapshotAdopted => {
-                self.end_snapshot(None);
-                self.install_written(true);
-            }
-            JournalNews::SnapshotFailed(fault) => {
-                self.end_snapshot(Some(&fault));
-                self.install_written(false);
-            }
-        }
-        self.go_on_opening();
-        self.drive_reload();
-        self.handle_local();
+        self.log
+            .as_mut()?
+            .journal
+            .poll_operation(env.now().monotonic)
     }
 
     /// What is wrong with the disk, if something is.
-    pub(crate) fn log_fault(&self) -> Option<&DiskFault> {
-        let own = self.durability.as_ref()?.journal.fault();
-        own.or_else(|| self.startup_fault())
+    pub(crate) fn log_fault(&self, env: &Env) -> Option<&DiskFault> {
+        self.log
+            .as_ref()?
+            .fault()
+            .or_else(|| self.startup_fault(env))
     }
 
-    /// Whether the log holds so much back that clients must wait.
     pub(crate) fn is_log_congested(&self) -> bool {
-        let durability = self.durability.as_ref();
-        durability.is_some_and(|durability| durability.journal.held_bytes() > HELD_BYTES)
+        self.log().is_some_and(Log::is_congested)
+    }
+
+    /// What this shard knows of its snapshots and its log.
+    pub(crate) fn persistence_report(&self, env: &Env, stores: &Stores) -> Option<SaveReport> {
+        let log = self.log()?;
+        Some(SaveReport {
+            has_write_fault: self.log_fault(env).is_some(),
+            ..log.save_report(env, stores)?
+        })
+    }
+
+    pub(crate) fn take_events(&mut self) -> Vec<Event> {
+        if let Some(log) = &mut self.log {
+            self.events.append(&mut log.events);
+        }
+        std::mem::take(&mut self.events)
+    }
+
+    /// Panics if an invariant is broken.
+    pub(crate) fn check(&self, env: &Env) {
+        assert!(
+            self.events.is_empty(),
+            "events are taken in the turn that made them"
+        );
+        assert_eq!(
+            self.has_log() || self.is_starting(),
+            env.config().journal.is_some()
+        );
+        if let Some(log) = &self.log {
+            assert_eq!(log.is_serving, !self.is_starting());
+            log.check_log();
+        }
+        self.gate.check();
     }
 }

@@ -10,17 +10,15 @@
 //!
 //! Should the log have grown meanwhile (keys were evicted) the files are read again. What cannot be read changes nothing.
 
-use super::SaveKind;
-use crate::exec::Waiting;
-use crate::log::{
-    DiskAction, DiskOperation, DiskResult, DiskTask, Judgement, LoadProgress, Loader,
-};
-use crate::message::Message;
-use crate::query::Answer;
-use crate::shard::Shard;
+use super::Event;
+use super::log::Log;
+use super::snapshots::SaveKind;
+use crate::base::{Caller, Env, Reply};
+use crate::store::{Stores, Waiting};
 use kevy_engine::Keyspace;
 use kevy_engine::keyspace::ExpiryMode;
-use kevy_proto::ids::{ShardId, TransactionId};
+use kevy_log::{DiskAction, DiskOperation, DiskResult, DiskTask, Judgement, LoadProgress, Loader};
+use kevy_proto::ids::TransactionId;
 use std::collections::VecDeque;
 
 /// How often the files are read before the shard gives up, because the log goes on growing.
@@ -32,7 +30,7 @@ pub(crate) type Reloads = VecDeque<Reload>;
 /// A wish to read the files.
 #[derive(Debug)]
 pub(crate) struct Reload {
-    asker: (ShardId, TransactionId),
+    asker: Caller,
     /// The claim on all keys.
     ticket: Option<TransactionId>,
     /// How often the files were read.
@@ -83,49 +81,41 @@ impl Reading {
     }
 }
 
-impl Shard {
+impl Log {
     /// Wants the files to be read; `asker` is told how many shards could not: 0 or 1.
-    pub(crate) fn want_reload(&mut self, saves: bool, asker: (ShardId, TransactionId)) {
-        let Some(durability) = &mut self.durability else {
-            return self.tell_reloaded(asker, false);
-        };
-        durability.reloads.push_back(Reload {
+    pub(crate) fn want_reload(&mut self, saves: bool, asker: Caller) {
+        self.reloads.push_back(Reload {
             asker,
             ticket: None,
             tries: 0,
             step: if saves { Step::Wanted } else { Step::Saved },
         });
-        self.drive_reload();
     }
 
-    fn tell_reloaded(&mut self, (shard, id): (ShardId, TransactionId), well: bool) {
-        let answer = Box::new(Answer::Count(usize::from(!well)));
-        self.send(shard, Message::Told(id, answer));
+    /// Whether somebody wants the files to be read. Each step of that needs the latch of this shard's store.
+    pub(crate) fn is_reloading(&self) -> bool {
+        !self.reloads.is_empty()
     }
 
     fn reload_mut(&mut self) -> Option<&mut Reload> {
-        self.durability.as_mut()?.reloads.front_mut()
+        self.reloads.front_mut()
     }
 
     /// How many snapshots were completed.
     fn snapshots_completed(&self) -> u64 {
-        let durability = self.durability.as_ref();
-        durability.map_or(0, |durability| {
-            let report = &durability.snapshots.report;
-            report.saves + report.rewrites
-        })
+        self.snapshots.report.saves + self.snapshots.report.rewrites
     }
 
-    /// Goes on towards reading the files. Once a turn, and when an operation has ended.
-    pub(super) fn drive_reload(&mut self) {
-        let is_saving = self.is_saving() || self.has_other_use_of_snapshots();
+    /// Goes on towards reading the files. Once a turn, and when an operation has ended. `is_in_use`: replication walks over the keys, or replaces them.
+    pub(crate) fn drive_reload(&mut self, env: &mut Env, stores: &mut Stores, is_in_use: bool) {
+        let is_saving = self.is_saving() || is_in_use;
         let completed = self.snapshots_completed();
-        let is_starting = self.loading.is_some();
+        let is_starting = !self.is_serving;
         let Some(reload) = self.reload_mut() else {
             return;
         };
         match &reload.step {
-            _ if is_starting => self.end_reload(Err("the log is not open yet")),
+            _ if is_starting => self.end_reload(env, stores, Err("the log is not open yet")),
             Step::Wanted => {
                 reload.step = Step::Saving(completed);
                 self.want_snapshot(SaveKind::Save, None);
@@ -133,56 +123,53 @@ impl Shard {
             // A snapshot may wait for transactions that would wait for us.
             Step::Saving(_) | Step::Saved if is_saving => {}
             Step::Saving(before) if completed == *before => {
-                self.end_reload(Err("the snapshot could not be written"));
+                self.end_reload(env, stores, Err("the snapshot could not be written"));
             }
-            Step::Saving(_) | Step::Saved => self.claim_all_keys(),
-            Step::Settling => self.begin_reading_once_settled(),
+            Step::Saving(_) | Step::Saved => self.claim_all_keys(env),
+            Step::Settling => self.begin_reading_once_settled(env, stores),
             Step::Queued | Step::Reading(_) => {}
         }
     }
 
-    fn claim_all_keys(&mut self) {
-        let id = self.new_transaction_id();
+    fn claim_all_keys(&mut self, env: &mut Env) {
+        let id = env.new_transaction_id();
         if let Some(reload) = self.reload_mut() {
             reload.ticket = Some(id);
             reload.step = Step::Queued;
         }
-        self.claim(Waiting::Reload(id));
+        self.events.push(Event::Claim(Waiting::Reload(id)));
     }
 
     /// The keys are ours alone.
-    pub(crate) fn begin_reload(&mut self) {
-        let is_walked = self.own_store().keyspace.has_snapshot();
+    pub(crate) fn begin_reload(&mut self, env: &Env, stores: &mut Stores) {
+        let is_walked = stores.own().keyspace.has_snapshot();
         let Some(reload) = self.reload_mut() else {
             return;
         };
         if !is_walked {
             reload.step = Step::Settling;
-            return self.begin_reading_once_settled();
+            return self.begin_reading_once_settled(env, stores);
         }
         // Somebody came before: it is tried again when the walk over the keys is over.
         reload.step = Step::Saved;
         if let Some(ticket) = reload.ticket.take() {
-            self.release_claim(ticket);
+            self.events.push(Event::ReleaseClaim(ticket));
         }
     }
 
-    fn begin_reading_once_settled(&mut self) {
-        let keys = self.own_store().keyspace.empty_twin();
-        let Some(durability) = &mut self.durability else {
-            return;
-        };
-        let journal = &mut durability.journal;
+    fn begin_reading_once_settled(&mut self, env: &Env, stores: &mut Stores) {
+        let keys = stores.own().keyspace.empty_twin();
+        let journal = &mut self.journal;
         if let Some(fault) = journal.fault() {
             let fault = fault.to_string();
-            return self.end_reload(Err(&fault));
+            return self.end_reload(env, stores, Err(&fault));
         }
         if !journal.is_at_rest() {
             return journal.request_sync();
         }
         let config = journal.config();
         let loader = Loader::new(config.files, config.manifest);
-        if let Some(reload) = durability.reloads.front_mut() {
+        if let Some(reload) = self.reloads.front_mut() {
             reload.tries += 1;
             reload.step = Step::Reading(Box::new(Reading {
                 loader,
@@ -200,39 +187,36 @@ impl Shard {
         }
     }
 
-    /// Takes what was read; false if it was not for a shard that serves.
-    pub(super) fn handle_reload(&mut self, task: DiskTask, result: &DiskResult) -> bool {
-        if task != DiskTask::Load || self.loading.is_some() {
-            return false;
-        }
+    /// Takes what was read.
+    pub(crate) fn handle_reload(&mut self, env: &Env, stores: &mut Stores, result: &DiskResult) {
         let Some(reload) = self.reload_mut() else {
-            return false;
+            return;
         };
         let Step::Reading(mut reading) = std::mem::replace(&mut reload.step, Step::Settling) else {
-            return false;
+            return;
         };
         reading.is_busy = false;
-        match self.read_back(&mut reading, result) {
+        match self.read_back(env, &mut reading, result) {
             Ok(LoadProgress::Reading) => {
                 if let Some(reload) = self.reload_mut() {
                     reload.step = Step::Reading(reading);
                 }
             }
-            Ok(LoadProgress::Done) => self.adopt_what_was_read(*reading),
-            Err(reason) => self.end_reload(Err(&reason)),
+            Ok(LoadProgress::Done) => self.adopt_what_was_read(env, stores, *reading),
+            Err(reason) => self.end_reload(env, stores, Err(&reason)),
         }
-        true
     }
 
     /// Takes a piece; `Done` when all is read.
     fn read_back(
-        &mut self,
+        &self,
+        env: &Env,
         reading: &mut Reading,
         result: &DiskResult,
     ) -> Result<LoadProgress, String> {
         let bytes = result.as_ref().map_err(ToString::to_string)?;
         let mut applied = Ok(());
-        let (keys, now) = (&mut reading.keys, self.now);
+        let (keys, now) = (&mut reading.keys, env.now());
         // What was alive when an effect was made must be alive when it is applied.
         keys.set_expiry_mode(ExpiryMode::Ignore);
         let progress = reading.loader.handle_piece(bytes, |requests| {
@@ -253,36 +237,35 @@ impl Shard {
         Ok(progress)
     }
 
-    fn adopt_what_was_read(&mut self, reading: Reading) {
-        let Some(durability) = &mut self.durability else {
-            return;
-        };
+    fn adopt_what_was_read(&mut self, env: &Env, stores: &mut Stores, reading: Reading) {
         let is_whole = reading.loader.torn_tail().is_none();
-        if is_whole && reading.loader.end() == durability.journal.end() {
-            self.own_store().keyspace.exchange_keys(reading.keys);
-            return self.end_reload(Ok(()));
+        if is_whole && reading.loader.end() == self.journal.end() {
+            stores.own().keyspace.exchange_keys(reading.keys);
+            return self.end_reload(env, stores, Ok(()));
         }
         let tries = self.reload_mut().map_or(TRIES, |reload| reload.tries);
         if tries >= TRIES {
-            return self.end_reload(Err("the log does not come to rest"));
+            return self.end_reload(env, stores, Err("the log does not come to rest"));
         }
-        self.begin_reading_once_settled();
+        self.begin_reading_once_settled(env, stores);
     }
 
     /// The first reload is over: lets the keys go and tells who asked.
-    fn end_reload(&mut self, result: Result<(), &str>) {
-        let durability = self.durability.as_mut();
-        let Some(reload) = durability.and_then(|durability| durability.reloads.pop_front()) else {
+    fn end_reload(&mut self, env: &Env, stores: &mut Stores, result: Result<(), &str>) {
+        let Some(reload) = self.reloads.pop_front() else {
             return;
         };
-        let (shard, keys) = (self.id.0, self.own_store().keyspace.len());
+        let (shard, keys) = (env.id().0, stores.own().keyspace.len());
         match result {
             Ok(()) => tracing::info!(shard, keys, "Data reloaded from disk"),
             Err(reason) => tracing::error!(shard, "Data could not be reloaded: {reason}"),
         }
-        self.tell_reloaded(reload.asker, result.is_ok());
+        self.events.push(Event::Reply(
+            reload.asker,
+            Reply::Count(result.is_err().into()),
+        ));
         if let Some(ticket) = reload.ticket {
-            self.release_claim(ticket);
+            self.events.push(Event::ReleaseClaim(ticket));
         }
     }
 }

@@ -4,13 +4,11 @@
 //! `min_replicas_max_lag_ms` is neither acknowledged nor refused: whoever waits for it is disconnected, as nobody knows what
 //! will become of it. Where failovers promise to lose nothing, such an *abandoned* write is not shown before a majority has it.
 
-use crate::exec::Mutation;
-use crate::replication::Role;
-use crate::settings::AppendFsync;
-use crate::shard::Shard;
+use super::log::Log;
+use crate::base::{Env, Lease, Mutation};
+use crate::store::Stores;
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
-use std::time::Duration;
 
 /// What is logged and not on enough replicas.
 #[derive(Debug, Default)]
@@ -76,111 +74,99 @@ impl Replicated {
     }
 }
 
-impl Shard {
+impl Log {
     /// An entry of the stream was logged: the log ends at `end` now.
-    pub(crate) fn await_replicas_of(&mut self, end: u64, offset: u64, is_new_turn: bool) {
-        let since = self.now.monotonic;
-        if let Some(durability) = &mut self.durability
-            && let Some(replicated) = &mut durability.replicated
-        {
+    pub(crate) fn await_replicas_of(
+        &mut self,
+        env: &Env,
+        end: u64,
+        offset: u64,
+        is_new_turn: bool,
+    ) {
+        let since = env.now().monotonic;
+        if let Some(replicated) = &mut self.replicated {
             let waiting = Waiting { end, offset, since };
             replicated.note(waiting, is_new_turn);
         }
     }
 
-    /// Looks how far replicas are: what waited for them goes on. Once a turn.
-    pub(crate) fn note_replicated(&mut self) {
-        let wanted = self.settings.replication.min_replicas_to_write as usize;
-        let elects = self.elects() || self.has_scopes();
+    /// Whether replies wait for replicas or a lease.
+    #[inline]
+    pub(crate) fn awaits_replicas(&self) -> bool {
+        self.replicated.is_some()
+    }
+
+    pub(crate) fn set_awaits_replicas(&mut self, awaits: bool) {
+        self.replicated = awaits.then(Replicated::default);
+    }
+
+    /// Lets what waited for replicas go on. `acknowledged` gives the last entry that so many replicas have, durably or not.
+    /// Returns whether a write has waited for too long.
+    pub(crate) fn note_replicated(
+        &mut self,
+        env: &Env,
+        lease: Lease,
+        acknowledged: impl Fn(usize, bool) -> u64,
+    ) -> bool {
+        let wanted = env.settings().replication.min_replicas_to_write as usize;
         // As durable on replicas as it is here: a crash of one of them must not undo what was acknowledged.
-        let durably = self.settings.persistence.appendfsync == AppendFsync::Always;
-        let is_mutant = self.is_mutant(Mutation::ShownAbandoned);
-        let may_acknowledge = !elects || self.may_acknowledge();
-        let (Some(replication), Some(durability)) = (&self.replication, &mut self.durability)
-        else {
-            return;
-        };
-        let is_primary = matches!(replication.role, Role::Primary);
-        let is_wanted = (wanted > 0 || elects) && is_primary;
-        if is_wanted != durability.replicated.is_some() {
-            if !is_primary {
-                // What has not got there is the next primary's to decide.
-                self.give_up_on_replicas();
-            }
-            let Some(durability) = &mut self.durability else {
-                return;
-            };
-            durability.replicated = is_wanted.then(Replicated::default);
-            return;
-        }
+        let durably = self.is_always();
         // The lease is looked at when a reply leaves, which is after the disk.
-        let synced = if elects { durability.safe() } else { u64::MAX };
-        let Some(replicated) = &mut durability.replicated else {
-            return;
+        let synced = if env.elects() || env.has_scopes() {
+            self.safe()
+        } else {
+            u64::MAX
+        };
+        let Some(replicated) = &mut self.replicated else {
+            return false;
         };
         // Without a lease another primary may have been elected: it is not said that anything is done.
         let offset = match wanted {
-            _ if !may_acknowledge => 0,
+            _ if !lease.holds(env) => 0,
             0 => u64::MAX,
-            _ => replication.source.acknowledged_offset(wanted, durably),
+            _ => acknowledged(wanted, durably),
         };
         replicated.settle(offset, synced);
         if replicated.has_abandoned() {
-            let peers = self.settings.cluster.peers.as_deref();
+            let peers = env.settings().cluster.peers.as_deref();
             let half = peers.map_or(0, |peers| peers.split(',').count() / 2);
-            let needed = if self.part.is_some() && wanted >= half && !is_mutant {
-                half
-            } else {
-                0
-            };
-            replicated.show_abandoned(replication.source.acknowledged_offset(needed, durably));
+            let needs_majority =
+                env.elects() && wanted >= half && !env.is_mutant(Mutation::ShownAbandoned);
+            replicated.show_abandoned(acknowledged(if needs_majority { half } else { 0 }, durably));
         }
-        if replicated
-            .oldest()
-            .is_some_and(|since| since + self.max_lag() <= self.now.monotonic)
-        {
-            self.abandon_unreplicated();
-            self.note_replicated();
-        }
+        self.replicated_deadline(env)
+            .is_some_and(|due| due <= env.now().monotonic)
     }
 
-    pub(super) fn max_lag(&self) -> Duration {
-        Duration::from_millis(self.settings.replication.min_replicas_max_lag_ms)
+    /// When [`Log::note_replicated`] is due.
+    pub(crate) fn replicated_deadline(&self, env: &Env) -> Option<Instant> {
+        let replicated = self.replicated.as_ref()?;
+        Some(replicated.oldest()? + env.max_lag())
     }
 
-    /// When [`Shard::note_replicated`] is due.
-    pub(crate) fn replicated_deadline(&self) -> Option<Instant> {
-        let replicated = self.durability.as_ref()?.replicated.as_ref()?;
-        Some(replicated.oldest()? + self.max_lag())
-    }
-
-    /// This node has lost its right to write: nothing waits for replicas any more.
-    pub(crate) fn give_up_on_replicas(&mut self) {
-        self.abandon_unreplicated();
-        if let Some(durability) = &mut self.durability
-            && let Some(replicated) = &mut durability.replicated
-        {
+    /// This node has lost its right to write: nothing waits for replicas any more. This shard's store is latched.
+    pub(crate) fn give_up_on_replicas(&mut self, env: &mut Env, stores: &mut Stores) {
+        self.abandon_unreplicated(env, stores);
+        if let Some(replicated) = &mut self.replicated {
             replicated.show_abandoned(u64::MAX);
         }
-        self.advance_watermark();
     }
 
-    /// What waits will not be acknowledged: whoever waits for it is disconnected.
-    fn abandon_unreplicated(&mut self) {
-        let sequence = self.own_store().log.sequence();
-        let replicated = self
-            .durability
-            .as_mut()
-            .and_then(|durability| durability.replicated.as_mut());
+    /// What waits will not be acknowledged: whoever waits for it is disconnected. This shard's store is latched.
+    pub(crate) fn abandon_unreplicated(&mut self, env: &mut Env, stores: &mut Stores) {
+        let sequence = stores.own().log.sequence();
+        let replicated = self.replicated.as_mut();
         let Some(replicated) = replicated.filter(|replicated| replicated.oldest().is_some()) else {
             return;
         };
         replicated.abandoned = replicated.waiting.len();
         tracing::warn!(
-            shard = self.id.0,
+            shard = env.id().0,
             "Disconnecting clients whose writes were not acknowledged within min_replicas_max_lag_ms. Check the replicas and the quorum"
         );
-        let waiting = self.shared.status(self.id).watermark.give_up(sequence);
-        self.wake_gates(waiting);
+        let waiting = stores.watermark(env.id()).give_up(sequence);
+        for shard in waiting.into_iter().chain([env.id()]) {
+            env.wake(shard);
+        }
     }
 }

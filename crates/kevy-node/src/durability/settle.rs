@@ -2,19 +2,17 @@
 
 mod progress;
 
-use super::{Durability, UNSYNCED_PARTS};
-use crate::exec::key_of;
-use crate::message::Message;
-use crate::settings::AppendFsync;
-use crate::shard::Shard;
-use crate::store::Records;
+use super::log::{Appended, Log};
+use crate::base::{Caller, Env};
+use crate::store::{Records, Stores, key_of};
+use bytes::BytesMut;
+use kevy_config::AppendFsync;
 use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::log::{Requests, TransactionPart, push_encoded_effects, push_encoded_part};
 use kevy_proto::resp::RequestBuffer;
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Under `everysec` nothing is acknowledged while a commit of this age is not stable. That bounds what a power loss costs.
@@ -52,6 +50,9 @@ impl Commit {
     }
 }
 
+/// How many parts may be unsynced before a sync is asked for, whatever the policy says.
+const UNSYNCED_PARTS: usize = 4096;
+
 /// What of one log is not stable yet.
 #[derive(Debug, Default)]
 pub(super) struct Unsettled {
@@ -73,8 +74,8 @@ pub(super) struct Unsettled {
     new_keys: ChangedKeys,
     /// The stable position and the end of the log for which the store was last told its unstable keys.
     told_keys: Option<(u64, u64)>,
-    /// Messages to send once the log is stable up to a position, in order.
-    messages: VecDeque<(u64, ShardId, Message)>,
+    /// Who is answered once the log is stable up to a position, in order.
+    callers: VecDeque<(u64, Caller)>,
     /// Empty between uses.
     spare: Records,
 }
@@ -110,13 +111,25 @@ impl ChangedKeys {
 }
 
 impl Unsettled {
+    pub(super) fn check(&self, end: u64) {
+        assert!(self.durable_parts <= self.written_parts && self.written_parts <= self.parts.len());
+        assert!(
+            self.parts
+                .iter()
+                .is_sorted_by_key(|part| (part.group, part.end))
+        );
+        assert!(
+            self.commits.iter().is_sorted() && self.commits.back().is_none_or(|(_, at)| *at <= end)
+        );
+    }
+
     /// How many parts wait for a sync of this log.
     pub(super) fn unsynced_parts(&self) -> usize {
         self.parts.len() - self.durable_parts
     }
 }
 
-impl Durability {
+impl Log {
     /// Up to where the log survives a crash: it is durable, and behind no group that recovery could find incomplete.
     pub(crate) fn stable(&self) -> u64 {
         let first = self
@@ -150,7 +163,7 @@ impl Durability {
     }
 
     /// Whether syncs are so far behind that replies have to wait for them.
-    fn is_sync_overdue(&self, now: Instant) -> bool {
+    pub(super) fn is_sync_overdue(&self, now: Instant) -> bool {
         self.fsync == AppendFsync::Everysec
             && self
                 .unsettled
@@ -168,170 +181,155 @@ impl Durability {
     pub(crate) fn note_keys(&mut self, effects: &Requests<'_>) {
         self.unsettled.new_keys.add(effects);
     }
-}
 
-impl Shard {
-    /// When the log buffer is to be collected.
-    pub(crate) fn collection_deadline(&self) -> Option<Instant> {
-        let durability = self.durability.as_ref()?;
-        if !self
-            .shared
-            .status(self.id)
-            .has_unlogged
-            .load(Ordering::Acquire)
-        {
-            return None;
-        }
+    /// Whether the log buffer is to be collected now.
+    pub(crate) fn is_collection_due(&self, stores: &Stores) -> bool {
         // Under `always` nothing behind an unsettled group can be acknowledged. Its participants begin their next sync together.
-        (!durability.is_always() || durability.unsettled.parts.is_empty())
-            .then_some(self.now.monotonic)
-    }
-
-    /// Logs what units have committed to this shard's store. Once a turn.
-    pub(crate) fn collect_log(&mut self) {
-        if self
-            .collection_deadline()
-            .is_some_and(|due| due <= self.now.monotonic)
-        {
-            self.latch_alone(self.id);
-            self.collect_latched(self.id);
-        }
+        stores.has_unlogged() && (!self.is_always() || self.unsettled.parts.is_empty())
     }
 
     /// Empties the log buffer of a latched store, releases it, and logs what was in it.
-    pub(super) fn collect_latched(&mut self, owner: ShardId) {
-        let taken = self.take_buffered(owner);
-        self.latches.release();
-        self.log_records(taken);
+    pub(crate) fn collect_latched(&mut self, env: &Env, stores: &mut Stores, owner: ShardId) {
+        let taken = self.take_buffered(stores, owner);
+        stores.release();
+        self.log_records(env, stores, taken);
     }
 
-    /// As [`Shard::collect_log`], under the latch.
-    pub(crate) fn log_buffered(&mut self) {
-        let taken = self.take_buffered(self.id);
-        self.log_records(taken);
+    /// Logs what units have committed to this shard's store, and keeps its latch.
+    pub(crate) fn log_buffered(&mut self, env: &Env, stores: &mut Stores) {
+        let taken = self.take_buffered(stores, env.id());
+        self.log_records(env, stores, taken);
     }
 
     /// The records of the log buffer, and the number of its last commit.
-    fn take_buffered(&mut self, owner: ShardId) -> Option<(Records, u64)> {
-        let log = &mut self.latches.get(owner).log;
-        let durability = self.durability.as_mut().filter(|_| !log.is_empty())?;
-        let mut records = std::mem::take(&mut durability.unsettled.spare);
-        log.swap(&mut records);
-
-        self.shared
-            .status(owner)
-            .has_unlogged
-            .store(false, Ordering::Release);
-        self.shared.backpressure.note(records.len_bytes(), 0);
-        Some((records, log.sequence()))
+    fn take_buffered(&mut self, stores: &mut Stores, owner: ShardId) -> Option<(Records, u64)> {
+        if stores.get(owner).log.is_empty() {
+            return None;
+        }
+        let mut records = std::mem::take(&mut self.unsettled.spare);
+        let sequence = stores.take_commits(owner, &mut records);
+        Some((records, sequence))
     }
 
-    fn log_records(&mut self, taken: Option<(Records, u64)>) {
+    fn log_records(&mut self, env: &Env, stores: &Stores, taken: Option<(Records, u64)>) {
         let Some((records, sequence)) = taken else {
             return;
         };
         for (group, effects) in records.iter() {
             let commit =
-                group.map(|group| self.commit_of_group(group, self.shared.ledger.seal(group)));
-            self.log_effects(commit.as_ref(), &effects);
+                group.map(|group| self.commit_of_group(stores, group, stores.ledger().seal(group)));
+            self.log_effects(env, commit.as_ref(), &effects);
         }
-        if let Some(durability) = &mut self.durability {
-            durability.unsettled.new_keys.unread = records;
-        }
-        self.note_logged(sequence);
+        self.unsettled.new_keys.unread = records;
+        self.note_logged(env, sequence);
     }
 
     /// Logs one entry of a primary: a part of `commit`, or plain effects.
-    fn log_effects(&mut self, commit: Option<&Commit>, effects: &Requests<'_>) {
-        let Some(part) = commit.and_then(Commit::part) else {
-            return self.log_counted(|out| push_encoded_effects(out, effects));
-        };
-        self.log_part(&part, |shard| {
-            shard.log_counted(|out| push_encoded_part(out, &part, effects));
-        });
-        if let Some(replication) = &mut self.replication {
-            replication.note_open(&part);
+    fn log_effects(&mut self, env: &Env, commit: Option<&Commit>, effects: &Requests<'_>) {
+        match commit.and_then(Commit::part) {
+            Some(part) => self.log_part(&part, |log| {
+                log.log_counted(env, Some(&part), |out| {
+                    push_encoded_part(out, &part, effects)
+                })
+            }),
+            None => self.log_counted(env, None, |out| push_encoded_effects(out, effects)),
         }
     }
 
-    /// Logs what the owner itself has done to its store for `commit`.
-    pub(crate) fn log_commit(&mut self, commit: &Commit, effects: &Requests<'_>) {
-        self.own_store();
-        if let Some(durability) = &mut self.durability {
-            durability.note_keys(effects);
+    /// Logs an entry that replication counts. What `push` appends is streamed as it is.
+    fn log_counted(
+        &mut self,
+        env: &Env,
+        part: Option<&TransactionPart>,
+        push: impl FnOnce(&mut BytesMut),
+    ) {
+        if !self.is_streamed {
+            return self.append(env, push);
         }
-        self.log_effects(Some(commit), effects);
-        self.note_logged_directly();
+        let mut entry = BytesMut::new();
+        push(&mut entry);
+        self.append(env, |out| out.extend_from_slice(&entry));
+        self.appended.push_back(Appended {
+            entry: entry.freeze(),
+            end: self.end(),
+            part: part.cloned(),
+        });
+    }
+
+    /// Logs what the owner itself has done to its store for `commit`.
+    pub(crate) fn log_commit(
+        &mut self,
+        env: &Env,
+        stores: &mut Stores,
+        commit: &Commit,
+        effects: &Requests<'_>,
+    ) {
+        self.note_keys(effects);
+        self.log_effects(env, Some(commit), effects);
+        self.note_logged_directly(env, stores);
     }
 
     /// Lets `append` log this shard's part of a group. What is logged from now on stands and falls with the group.
     pub(crate) fn log_part(&mut self, part: &TransactionPart, append: impl FnOnce(&mut Self)) {
-        debug_assert!(part.epoch > self.epoch, "a log has its parts in order");
-        self.epoch = part.epoch;
-        let start = self
-            .durability
-            .as_ref()
-            .map_or(0, |durability| durability.journal.end());
+        debug_assert!(
+            part.epoch > self.commit_epoch,
+            "a log has its parts in order"
+        );
+        self.commit_epoch = part.epoch;
+        let start = self.journal.end();
         append(self);
-        let Some(durability) = &mut self.durability else {
-            return;
-        };
-        durability.journal.note_part(part);
-        let (group, end) = (part.id.sequence, durability.journal.end());
-        durability
-            .unsettled
+        self.journal.note_part(part);
+        let (group, end) = (part.id.sequence, self.journal.end());
+        self.unsettled
             .parts
             .push_back(LoggedPart { group, start, end });
-        if durability.unsettled.unsynced_parts() > UNSYNCED_PARTS {
-            durability.journal.request_sync();
+        if self.unsettled.unsynced_parts() > UNSYNCED_PARTS {
+            self.journal.request_sync();
         }
     }
 
     /// The owner has logged something without the log buffer, and still holds the latch: readers depend on it, too.
-    pub(crate) fn note_logged_directly(&mut self) {
-        let log = &mut self.latches.get(self.id).log;
-        log.advance();
-        let sequence = log.sequence();
-        self.note_logged(sequence);
+    pub(crate) fn note_logged_directly(&mut self, env: &Env, stores: &mut Stores) {
+        let buffer = &mut stores.own().log;
+        buffer.advance();
+        let sequence = buffer.sequence();
+        self.note_logged(env, sequence);
     }
 
-    fn note_logged(&mut self, sequence: u64) {
-        if let Some(durability) = &mut self.durability {
-            let (end, unsettled) = (durability.journal.end(), &mut durability.unsettled);
-            unsettled.commits.push_back((sequence, end));
-            unsettled
-                .keys
-                .push_back((end, std::mem::take(&mut unsettled.new_keys)));
-            if durability.fsync == AppendFsync::Everysec {
-                match unsettled.ages.back_mut() {
-                    Some((since, last)) if self.now.monotonic < *since + AGE_RESOLUTION => {
-                        *last = end;
-                    }
-                    Some(_) | None => unsettled.ages.push_back((self.now.monotonic, end)),
+    fn note_logged(&mut self, env: &Env, sequence: u64) {
+        let (end, unsettled) = (self.journal.end(), &mut self.unsettled);
+        unsettled.commits.push_back((sequence, end));
+        unsettled
+            .keys
+            .push_back((end, std::mem::take(&mut unsettled.new_keys)));
+        if self.fsync == AppendFsync::Everysec {
+            match unsettled.ages.back_mut() {
+                Some((since, last)) if env.now().monotonic < *since + AGE_RESOLUTION => {
+                    *last = end;
                 }
+                Some(_) | None => unsettled.ages.push_back((env.now().monotonic, end)),
             }
         }
     }
 
     /// Begins a commit for the owners `writers`, whose stores admit no unit. Each of them must log its part.
-    pub(crate) fn commit_of(&mut self, writers: Vec<ShardId>) -> Option<Commit> {
+    pub(crate) fn commit_of(&mut self, stores: &Stores, writers: Vec<ShardId>) -> Option<Commit> {
         let group = match writers.len() {
-            _ if self.durability.is_none() => return None,
             0 => return None,
             1 => 0,
-            _ => self.shared.ledger.add_sealed(writers.clone()),
+            _ => stores.ledger().add_sealed(writers.clone()),
         };
-        Some(self.commit_of_group(group, writers))
+        Some(self.commit_of_group(stores, group, writers))
     }
 
-    fn commit_of_group(&self, group: u64, participants: Vec<ShardId>) -> Commit {
+    fn commit_of_group(&self, stores: &Stores, group: u64, participants: Vec<ShardId>) -> Commit {
         Commit {
             id: TransactionId {
                 coordinator: ShardId(0),
                 sequence: group,
             },
-            epoch: self.epoch_base + 1 + group,
-            settled_below: self.shared.ledger.settled_below(),
+            epoch: self.first_epoch + 1 + group,
+            settled_below: stores.ledger().settled_below(),
             participants: participants.into(),
             acknowledge: false,
             is_isolated: false,

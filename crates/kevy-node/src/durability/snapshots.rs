@@ -3,17 +3,14 @@
 //! A snapshot begins under the store's latch, with all of its commits in the log. From then on
 //! each turn writes some entries, and whatever is about to be changed first.
 
-use super::Durability;
-use crate::events::NodeEvent;
-use crate::exec::Waiting;
-use crate::log::DiskFault;
-use crate::message::Message;
-use crate::query::Answer;
-use crate::shard::Shard;
-use crate::store::Store;
+use super::Event;
+use super::log::Log;
+use crate::base::{Caller, Env, NodeEvent, Reply};
+use crate::scripting::Scripts;
+use crate::store::{Store, Stores, Waiting};
 use kevy_engine::Effects;
 use kevy_engine::keyspace::SnapshotProgress;
-use kevy_proto::ids::{ShardId, TransactionId};
+use kevy_log::DiskFault;
 use kevy_proto::log::push_earlier_runs_settled;
 use kevy_proto::replication::Position;
 use kevy_proto::resp::RequestBuffer;
@@ -55,16 +52,24 @@ pub(crate) struct SnapshotControl {
     /// Where the log ended when the one under way began.
     position: u64,
     /// Who is to be told when the one that is wanted or under way has ended.
-    askers: Vec<(ShardId, TransactionId)>,
-    pub(crate) report: SaveReport,
+    askers: Vec<Caller>,
+    pub(super) report: SaveReport,
     /// Changes that had been counted when the last one began.
     changes_before: u64,
     /// The same for the last one that succeeded.
     changes_saved: u64,
     /// How long the shard's last turn took.
-    pub(crate) last_turn: Duration,
+    last_turn: Duration,
     /// When the walk over the keys goes on.
     next_walk: Instant,
+}
+
+/// One turn's share of the walk over the keys.
+#[derive(Debug)]
+pub(crate) struct Walk {
+    began: Instant,
+    time: Duration,
+    steps_left: usize,
 }
 
 /// What `INFO` and `LASTSAVE` tell.
@@ -132,7 +137,7 @@ impl SnapshotControl {
     }
 }
 
-impl Durability {
+impl Log {
     /// A snapshot cannot be undone, so it takes the place of the log only once all that it holds is stable.
     pub(super) fn settle_snapshot(&mut self) {
         if let Some(number) = self.journal.snapshot_number()
@@ -141,22 +146,10 @@ impl Durability {
             self.journal.settle_snapshot(number);
         }
     }
-}
 
-impl Shard {
     /// Wants a snapshot; `asker` is told when it has ended.
-    pub(crate) fn want_snapshot(
-        &mut self,
-        kind: SaveKind,
-        asker: Option<(ShardId, TransactionId)>,
-    ) {
-        let Some(durability) = &mut self.durability else {
-            if let Some((shard, id)) = asker {
-                self.send(shard, Message::Told(id, Box::new(Answer::Count(1))));
-            }
-            return;
-        };
-        let control = &mut durability.snapshots;
+    pub(crate) fn want_snapshot(&mut self, kind: SaveKind, asker: Option<Caller>) {
+        let control = &mut self.snapshots;
         if control.wanted.is_none() {
             control.wanted = Some(kind);
         }
@@ -164,185 +157,166 @@ impl Shard {
     }
 
     /// What this shard knows of its snapshots and its log.
-    pub(crate) fn save_report(&self) -> Option<SaveReport> {
-        let durability = self.durability.as_ref()?;
-        let control = &durability.snapshots;
-        let (log_bytes, base_bytes) = durability.journal.sizes();
-        let now = self.now.monotonic;
+    pub(crate) fn save_report(&self, env: &Env, stores: &Stores) -> Option<SaveReport> {
+        let control = &self.snapshots;
+        let (log_bytes, base_bytes) = self.journal.sizes();
+        let now = env.now().monotonic;
         let running = control.running;
         Some(SaveReport {
-            changes_since: self.latches.inspect(self.id, Store::changes)? - control.changes_saved,
+            changes_since: stores.inspect(env.id(), Store::changes)? - control.changes_saved,
             running: running.map(|(kind, since)| (kind, now.saturating_since(since))),
             is_scheduled: control.wanted.is_some(),
             log_bytes,
             base_bytes,
-            held_bytes: durability.journal.held_bytes(),
-            has_write_fault: self.log_fault().is_some(),
+            held_bytes: self.journal.held_bytes(),
+            has_write_fault: self.fault().is_some(),
             ..control.report.clone()
         })
     }
 
     /// Whether a snapshot is under way here, or about to be.
     pub(crate) fn is_saving(&self) -> bool {
-        let durability = self.durability.as_ref();
-        durability.is_some_and(|durability| durability.snapshots.is_active())
+        self.snapshots.is_active()
     }
 
-    /// Goes on with a snapshot. Once a turn.
-    pub(crate) fn drive_snapshot(&mut self) {
-        self.drive_reload();
-        let is_in_use = self.has_other_use_of_snapshots();
-        let Some(durability) = &mut self.durability else {
-            return;
-        };
-        if durability.journal.has_snapshot() {
-            self.write_entries();
-        } else if durability.snapshots.wanted.is_some()
-            && !durability.snapshots.is_queued
-            && durability.journal.may_begin_snapshot()
-            && self.loading.is_none()
-            && !is_in_use
-        {
-            durability.snapshots.is_queued = true;
-            self.claim(Waiting::Snapshot);
+    /// Goes on with a snapshot. Once a turn. Returns the walk that is due; `is_in_use` if replication walks over the keys, or replaces them.
+    pub(crate) fn drive_snapshot(&mut self, env: &Env, is_in_use: bool) -> Option<Walk> {
+        let control = &mut self.snapshots;
+        if self.journal.has_snapshot() {
+            let stretch = control.stretch();
+            return (control.next_walk <= env.now().monotonic).then(|| Walk {
+                began: env.clock(),
+                time: TIME_PER_TURN * stretch,
+                steps_left: STEPS_PER_TURN * stretch as usize,
+            });
         }
+        if control.wanted.is_some()
+            && !control.is_queued
+            && self.journal.may_begin_snapshot()
+            && self.is_serving
+            && !is_in_use
+        {
+            control.is_queued = true;
+            self.events.push(Event::Claim(Waiting::Snapshot));
+        }
+        None
     }
 
-    /// No transaction is under way here: the snapshot is of this moment.
-    pub(crate) fn begin_snapshot_now(&mut self) {
-        let is_in_use = self.has_other_use_of_snapshots();
-        let Some(durability) = &mut self.durability else {
-            return;
-        };
-        durability.snapshots.is_queued = false;
+    pub(crate) fn note_turn(&mut self, took: Duration) {
+        self.snapshots.last_turn = took;
+    }
+
+    /// No transaction is under way here: the snapshot is of this moment, which is `position` as replication counts it.
+    pub(crate) fn begin_snapshot_now(
+        &mut self,
+        env: &Env,
+        stores: &mut Stores,
+        scripts: &mut Scripts,
+        is_in_use: bool,
+        position: Option<&Position>,
+    ) {
+        self.snapshots.is_queued = false;
         // A segment may have become full meanwhile: then it is tried again when the next has begun.
-        if durability.journal.may_begin_snapshot()
+        if self.journal.may_begin_snapshot()
             && !is_in_use
-            && let Some(kind) = durability.snapshots.wanted.take()
+            && let Some(kind) = self.snapshots.wanted.take()
         {
-            let replication = self.replication.as_ref();
-            let position = replication.map(|r| r.position().unwrap_or_else(Position::doubtful));
-            self.begin_saving(kind, position.as_ref());
+            self.begin_saving(env, stores, scripts, kind, position);
         }
     }
 
     /// Begins to write the keys as they are now. `position` is what they are as replication counts it.
-    pub(crate) fn begin_saving(&mut self, kind: SaveKind, position: Option<&Position>) {
-        let changes = self.own_store().changes();
-        let libraries = self.library_effects();
-        let now = self.now.monotonic;
-        let Some(durability) = &mut self.durability else {
-            return;
-        };
-        let Durability {
+    pub(crate) fn begin_saving(
+        &mut self,
+        env: &Env,
+        stores: &mut Stores,
+        scripts: &mut Scripts,
+        kind: SaveKind,
+        position: Option<&Position>,
+    ) {
+        let changes = stores.own().changes();
+        let libraries = scripts.library_effects();
+        let now = env.now().monotonic;
+        let Self {
             journal, snapshots, ..
-        } = &mut **durability;
+        } = self;
         journal.begin_snapshot(position);
 
         journal.push_entries(libraries.iter().map(RequestBuffer::args));
-        self.latches.get(self.id).keyspace.begin_snapshot();
+        stores.own().keyspace.begin_snapshot();
         snapshots.running = Some((kind, now));
         snapshots.changes_before = changes;
         snapshots.position = journal.end();
     }
 
-    /// Whether the keys are being walked over for somebody else, or are being replaced.
-    pub(super) fn has_other_use_of_snapshots(&self) -> bool {
-        let replication = self.replication.as_ref();
-        replication
-            .is_some_and(|replication| replication.is_full_syncing() || replication.is_installing())
-    }
-
     /// Whether a file is being written, or about to be.
     pub(crate) fn is_file_snapshot_under_way(&self) -> bool {
-        let durability = self.durability.as_ref();
-        durability.is_some_and(|durability| {
-            durability.snapshots.running.is_some() || durability.snapshots.is_queued
-        })
+        self.snapshots.running.is_some() || self.snapshots.is_queued
     }
 
     /// The keys are replaced: a file of the old ones is of no use.
     pub(crate) fn abandon_saving(&mut self) {
-        if self
-            .durability
-            .as_ref()
-            .is_some_and(|durability| durability.journal.has_snapshot())
-        {
+        if self.journal.has_snapshot() {
             self.begin_snapshot_anew();
         }
     }
 
-    fn write_entries(&mut self) {
-        let now = self.now.monotonic;
-        if self
-            .durability
-            .as_ref()
-            .is_some_and(|durability| now < durability.snapshots.next_walk)
-        {
-            return;
+    /// Writes some entries of this shard's store, which is latched, and releases it. Returns whether the walk goes on in this turn.
+    pub(crate) fn write_entries(
+        &mut self,
+        env: &Env,
+        stores: &mut Stores,
+        walk: &mut Walk,
+    ) -> bool {
+        // If the disk is slow the walk pauses; what is written ahead meanwhile is as much as clients touch.
+        if !self.journal.wants_entries() {
+            return false;
         }
-        let began = self.clock();
-        let stretch = self
-            .durability
-            .as_ref()
-            .map_or(1, |durability| durability.snapshots.stretch());
-        for _ in 0..STEPS_PER_TURN * stretch as usize {
-            self.own_store();
-            let Some(durability) = &mut self.durability else {
-                return;
-            };
-            // If the disk is slow the walk pauses; what is written ahead meanwhile is as much as clients touch.
-            if !durability.journal.wants_entries() {
-                return;
-            }
-            let mut effects = Effects::on();
-            let progress = self
-                .latches
-                .get(self.id)
-                .keyspace
-                .advance_snapshot(ENTRIES_PER_STEP, &mut effects);
-            self.latches.release();
-            durability.journal.push_entries(effects.iter());
-            match progress {
-                SnapshotProgress::Running => {}
-                SnapshotProgress::Complete(keys) => {
-                    return durability.journal.complete_snapshot(keys);
+        let mut effects = Effects::on();
+        let progress = stores
+            .own()
+            .keyspace
+            .advance_snapshot(ENTRIES_PER_STEP, &mut effects);
+        stores.release();
+        self.journal.push_entries(effects.iter());
+        match progress {
+            SnapshotProgress::Running => {
+                let clock = env.clock();
+                let took = clock.saturating_since(walk.began);
+                if took >= walk.time {
+                    self.snapshots.next_walk = clock + took * REST_FACTOR;
                 }
-                SnapshotProgress::Gone => return self.begin_snapshot_anew(),
+                walk.steps_left -= 1;
+                return took < walk.time && walk.steps_left > 0;
             }
-            let clock = self.clock();
-            let took = clock.saturating_since(began);
-            if took >= TIME_PER_TURN * stretch {
-                if let Some(durability) = &mut self.durability {
-                    durability.snapshots.next_walk = clock + took * REST_FACTOR;
-                }
-                return;
-            }
+            SnapshotProgress::Complete(keys) => self.journal.complete_snapshot(keys),
+            SnapshotProgress::Gone => self.begin_snapshot_anew(),
         }
+        false
     }
 
     /// All keys were removed: the snapshot would be of a state that nobody needs. One that is complete and about to be adopted
     /// does no harm: what the log says behind it stands.
     fn begin_snapshot_anew(&mut self) {
-        if let Some(durability) = &mut self.durability {
-            if !durability.journal.abandon_snapshot() {
-                return;
-            }
-            let control = &mut durability.snapshots;
-            if let Some((kind, _)) = control.running.take() {
-                control.wanted.get_or_insert(kind);
-            }
+        if !self.journal.abandon_snapshot() {
+            return;
+        }
+        let control = &mut self.snapshots;
+        if let Some((kind, _)) = control.running.take() {
+            control.wanted.get_or_insert(kind);
         }
     }
 
-    /// A snapshot has ended.
-    pub(super) fn end_snapshot(&mut self, fault: Option<&DiskFault>) {
-        let now = self.now;
-        self.own_store().keyspace.abandon_snapshot();
-        let Some(durability) = &mut self.durability else {
-            return;
-        };
-        let control = &mut durability.snapshots;
+    /// A snapshot has ended. This shard's store is latched.
+    pub(crate) fn end_snapshot(
+        &mut self,
+        env: &Env,
+        stores: &mut Stores,
+        fault: Option<&DiskFault>,
+    ) {
+        let now = env.now();
+        stores.own().keyspace.abandon_snapshot();
+        let control = &mut self.snapshots;
         let Some((kind, since)) = control.running.take() else {
             return;
         };
@@ -365,85 +339,87 @@ impl Shard {
                 report.last_save_seconds = now.unix.0 / 1000;
                 control.changes_saved = control.changes_before;
             }
-            Some(fault) => tracing::error!(shard = self.id.0, "Writing a snapshot failed: {fault}"),
+            Some(fault) => {
+                tracing::error!(shard = env.id().0, "Writing a snapshot failed: {fault}")
+            }
         }
         // Who asked while this one was under way means the next.
         if control.wanted.is_none() {
             let askers = std::mem::take(&mut control.askers);
             let failed = usize::from(fault.is_some());
-            for (shard, id) in askers {
-                self.send(shard, Message::Told(id, Box::new(Answer::Count(failed))));
-            }
+            self.events.extend(
+                askers
+                    .into_iter()
+                    .map(|asker| Event::Reply(asker, Reply::Count(failed))),
+            );
         }
         if fault.is_none() {
-            self.emit(NodeEvent::SnapshotSaved);
+            env.emit(NodeEvent::SnapshotSaved);
         }
     }
 
     /// Looks whether a snapshot is due.
-    pub(crate) fn want_snapshot_if_due(&mut self) {
-        let Some(report) = self.save_report() else {
+    pub(crate) fn want_snapshot_if_due(&mut self, env: &Env, stores: &Stores) {
+        let Some(report) = self.save_report(env, stores) else {
             return;
         };
-        let Some(durability) = &self.durability else {
-            return;
-        };
-        if durability.snapshots.is_active()
-            || self.loading.is_some()
-            || !durability
-                .journal
-                .allows_automatic_snapshot(self.now.monotonic)
+        if self.snapshots.is_active()
+            || !self.is_serving
+            || !self.journal.allows_automatic_snapshot(env.now().monotonic)
         {
             return;
         }
-        let settings = &self.settings.persistence;
-        let shards = u64::from(self.shards());
+        let settings = &env.settings().persistence;
+        let shards = u64::from(env.shards());
         let percentage = u64::from(settings.auto_aof_rewrite_percentage);
         let has_grown = report.log_bytes >= settings.auto_aof_rewrite_min_size / shards
             && report.log_bytes.saturating_mul(100) >= report.base_bytes.saturating_mul(percentage);
-        let since = self.now.unix.0 / 1000 - report.last_save_seconds;
+        let since = env.now().unix.0 / 1000 - report.last_save_seconds;
         let is_due = settings.save.iter().any(|point| {
             since >= point.seconds as i64 && report.changes_since >= point.changes.div_ceil(shards)
         });
         if is_due && report.changes_since > 0 {
             self.want_snapshot(SaveKind::Save, None);
-        } else if percentage > 0 && (has_grown || durability.journal.segments() > SEGMENTS_MAX) {
+        } else if percentage > 0 && (has_grown || self.journal.segments() > SEGMENTS_MAX) {
             self.want_snapshot(SaveKind::Rewrite, None);
         }
     }
 
     /// When the disk, or a snapshot, needs a turn at the latest.
-    pub(crate) fn disk_deadline(&self) -> Option<Instant> {
-        let durability = self.durability.as_ref()?;
-        if durability.journal.wants_entries() {
-            return Some(durability.snapshots.next_walk.max(self.now.monotonic));
+    pub(crate) fn disk_deadline(&self, env: &Env) -> Option<Instant> {
+        if self.journal.wants_entries() {
+            return Some(self.snapshots.next_walk.max(env.now().monotonic));
         }
-        durability.journal.deadline()
+        self.journal.deadline()
     }
 
     /// Whether a shutdown may end: everything is durable, or the disk has failed for a while after `until`.
-    pub(crate) fn is_log_settled(&mut self, until: Instant) -> bool {
+    pub(crate) fn is_log_settled(&mut self, env: &mut Env, until: Instant) -> bool {
         // While loading nothing was acknowledged, and earlier runs must not be marked as settled.
-        let (Some(durability), None) = (&mut self.durability, &self.loading) else {
+        if !self.is_serving {
             return true;
-        };
+        }
         // A life may be too short for a snapshot that is due: a moment is left for it.
-        if durability.snapshots.is_active() && self.now.monotonic < until {
+        if self.snapshots.is_active() && env.now().monotonic < until {
             return false;
         }
-        let journal = &mut durability.journal;
-        if journal.synced() == journal.end() && durability.is_closed {
+        let journal = &mut self.journal;
+        if journal.synced() == journal.end() && self.is_closed {
             return true;
         }
         if journal.synced() == journal.end() {
             // A last frame that bears witness: everything before it was durable.
-            durability.is_closed = true;
-            journal.append(self.now.monotonic, self.epoch, push_earlier_runs_settled);
+            self.is_closed = true;
+            journal.append(
+                env.now().monotonic,
+                self.commit_epoch,
+                push_earlier_runs_settled,
+            );
         }
         journal.request_sync();
         match journal.fault() {
-            Some(fault) if self.now.monotonic >= until + LOG_GRACE => {
-                self.failure = Some(format!("the end of the log could not be written: {fault}"));
+            Some(fault) if env.now().monotonic >= until + LOG_GRACE => {
+                env.fail(format!("the end of the log could not be written: {fault}"));
                 true
             }
             Some(_) | None => false,

@@ -1,14 +1,12 @@
 //! The file of what this node must not forget: read at the start, replaced as a whole later.
 
 use super::{Elector, WRITE_AGAIN_AFTER, Writing};
-use crate::host::Disk;
-use crate::log::{DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask};
-use crate::shard::Shard;
+use crate::base::Env;
 use bytes::Bytes;
 use kevy_elect::Memory;
+use kevy_log::{Disk, DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask};
 use kevy_proto::election::{BALLOT_FILE, Ballot, BallotFault, MAX_BALLOT_BYTES};
-use std::fmt;
-use std::io;
+use std::{fmt, io};
 
 /// Where a file is kept that cannot be read.
 const DAMAGED_FILE: &str = "elect.meta.damaged";
@@ -68,20 +66,17 @@ impl Elector {
     pub(super) fn write_ballot(&mut self, ballot: Ballot, at: kevy_proto::time::Instant) {
         self.ballot = Writing::Due(ballot, at);
     }
-}
 
-impl Shard {
     /// A ballot that is to be written now.
-    pub(crate) fn poll_ballot(&mut self) -> Option<DiskOperation> {
-        let now = self.now.monotonic;
-        let elector = self.elector_mut()?;
-        let Writing::Due(ballot, at) = elector.ballot else {
+    pub(crate) fn poll_ballot(&mut self, env: &Env) -> Option<DiskOperation> {
+        let now = env.now().monotonic;
+        let Writing::Due(ballot, at) = self.ballot else {
             return None;
         };
         if at > now {
             return None;
         }
-        elector.ballot = Writing::UnderWay(ballot);
+        self.ballot = Writing::UnderWay(ballot);
         Some(DiskOperation {
             task: DiskTask::Ballot,
             file: BALLOT_FILE.into(),
@@ -89,30 +84,24 @@ impl Shard {
         })
     }
 
-    /// A ballot was written, or not; false if it was something else.
-    pub(crate) fn handle_ballot(&mut self, task: DiskTask, result: &DiskResult) -> bool {
-        if task != DiskTask::Ballot {
-            return false;
-        }
-        let now = self.clock();
-        if let Some(elector) = self.elector_mut()
-            && let Writing::UnderWay(ballot) = elector.ballot
-        {
+    /// A ballot was written, or not.
+    pub(crate) fn handle_ballot(&mut self, env: &Env, result: &DiskResult) {
+        let now = env.clock();
+        if let Writing::UnderWay(ballot) = self.ballot {
             match result {
                 Ok(_) => {
-                    elector.ballot = Writing::Nothing;
-                    elector.doing = None;
-                    let positions = elector.positions();
-                    elector.election.handle_persisted(&ballot, positions, now);
+                    self.ballot = Writing::Nothing;
+                    self.doing = None;
+                    let positions = self.positions();
+                    self.election.handle_persisted(&ballot, positions, now);
                 }
                 Err(fault) => {
                     tracing::error!(
                         "{BALLOT_FILE} cannot be written, so this member takes no part in elections: {fault}"
                     );
-                    elector.ballot = Writing::Due(ballot, now + WRITE_AGAIN_AFTER);
+                    self.ballot = Writing::Due(ballot, now + WRITE_AGAIN_AFTER);
                 }
             }
         }
-        true
     }
 }

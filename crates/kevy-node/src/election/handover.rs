@@ -1,10 +1,11 @@
 //! An elected primary hands its role to another member.
 
-use crate::replication::{RoleWish, ShardMessage};
-use crate::shard::Shard;
+use super::{Context, Elector};
+use crate::base::Caller;
+use crate::peers::Peers;
+use crate::replication::{Replication, RoleWish, ShardMessage};
 use kevy_elect::{HandoverRefused, Member};
 use kevy_proto::election::NodeId;
-use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
 use std::time::Duration;
@@ -23,50 +24,12 @@ pub(crate) enum Succession {
     Impossible,
 }
 
-impl Shard {
-    /// A client wants a role to change, and there is an election.
-    pub(crate) fn wish_of_the_election(
-        &mut self,
-        asker: (ShardId, TransactionId),
-        wish: &RoleWish,
-    ) {
-        let (host, port, timeout) = match wish {
-            RoleWish::FailOver {
-                host,
-                port,
-                timeout,
-            } => (host.as_str(), *port, *timeout),
-            RoleWish::Abort => return self.take_handover_back(asker),
-            RoleWish::Follow { .. } | RoleWish::Lead | RoleWish::Decided => {
-                return self.refuse_change(
-                    asker,
-                    "ERR the members of [cluster] peers elect their primary: use FAILOVER",
-                );
-            }
-        };
-        if self.is_replica() {
-            let text = "ERR FAILOVER is not valid when server is a replica.";
-            return self.refuse_change(asker, text);
-        }
-        if self.is_changing_role() {
-            return self.refuse_change(asker, "ERR another change of role is under way");
-        }
-        let bare = |host| str::trim_matches(host, ['[', ']']);
-        let listed = self
-            .other_members()
-            .find(|member| bare(&member.host) == bare(host) && member.client_port == port);
-        match listed.map(|member| member.id) {
-            Some(id) => self.begin_to_give(Some(asker), id, format!("{host}:{port}"), timeout),
-            // `ROLE` prints addresses that `peers` need not have.
-            None if self.has_replica_at(host, port) => self.ask_for_member_name(asker, wish),
-            None => self.refuse_change(asker, NO_MEMBER),
-        }
-    }
-
+impl Elector {
     /// The replica at `address`, the target of a `FAILOVER`, has told its name among the members.
-    pub(crate) fn fail_over_to_named(
-        &mut self,
-        asker: (ShardId, TransactionId),
+    pub(super) fn fail_over_to_named(
+        &self,
+        cx: &mut Context<'_>,
+        asker: Caller,
         name: Option<&str>,
         address: String,
         timeout: Duration,
@@ -76,34 +39,62 @@ impl Shard {
             .map(|member| member.id)
             .find(|id| Some(id.as_str()) == name);
         match id {
-            Some(id) => self.begin_to_give(Some(asker), id, address, timeout),
-            None => self.refuse_change(asker, NO_MEMBER),
+            Some(id) => cx
+                .replication
+                .begin_to_give(cx.env, Some(asker), id, address, timeout),
+            None => cx.replication.refuse_change(asker, NO_MEMBER),
         }
     }
 
     fn other_members(&self) -> impl Iterator<Item = &Member> {
-        self.elector().into_iter().flat_map(|elector| {
-            let membership = &elector.election.config().membership;
-            membership
-                .members()
-                .iter()
-                .filter(|member| member.id != membership.own().id)
-        })
+        let membership = &self.election.config().membership;
+        membership
+            .members()
+            .iter()
+            .filter(|member| member.id != membership.own().id)
     }
 
-    fn is_reachable(&self, id: &NodeId) -> bool {
-        let (Some(elector), Some(links)) = (self.elector(), &self.member_links) else {
-            return false;
-        };
-        let index = elector.election.config().membership.index_of(id);
-        !elector.election.is_down(id) && index.is_some_and(|index| links.is_open(index))
+    fn is_reachable(&self, peers: &Peers, id: &NodeId) -> bool {
+        let index = self.election.config().membership.index_of(id);
+        !self.election.is_down(id) && index.is_some_and(|index| peers.is_open(index))
     }
 
-    fn is_changing_role(&self) -> bool {
-        self.is_changing()
-            || self
-                .elector()
-                .is_some_and(|elector| elector.doing.is_some() || elector.is_handing_over)
+    /// `FAILOVER` on the primary, to the member whose clients connect to `host` and `port`.
+    pub(super) fn fail_over(
+        &self,
+        cx: &mut Context<'_>,
+        asker: Caller,
+        wish: &RoleWish,
+        (host, port): (&str, u16),
+        timeout: Duration,
+    ) {
+        if self.is_changing_role(cx.replication) {
+            return cx
+                .replication
+                .refuse_change(asker, "ERR another change of role is under way");
+        }
+        let bare = |host| str::trim_matches(host, ['[', ']']);
+        let listed = self
+            .other_members()
+            .find(|member| bare(&member.host) == bare(host) && member.client_port == port);
+        match listed.map(|member| member.id) {
+            Some(id) => cx.replication.begin_to_give(
+                cx.env,
+                Some(asker),
+                id,
+                format!("{host}:{port}"),
+                timeout,
+            ),
+            // `ROLE` prints addresses that `peers` need not have.
+            None if cx.replication.has_replica_at(cx.env, host, port) => {
+                cx.replication.ask_for_member_name(cx.env, asker, wish)
+            }
+            None => cx.replication.refuse_change(asker, NO_MEMBER),
+        }
+    }
+
+    fn is_changing_role(&self, replication: &Replication) -> bool {
+        replication.is_changing() || self.doing.is_some() || self.is_handing_over
     }
 
     fn client_address(&self, id: NodeId) -> Option<(String, u16)> {
@@ -112,19 +103,17 @@ impl Shard {
     }
 
     /// The address in `peers` of the best target for a `FAILOVER`.
-    pub(crate) fn best_member(&self) -> Option<(String, u16)> {
-        let election = &self.elector()?.election;
-        self.client_address(election.best_follower(|id| self.is_reachable(id))?)
+    pub(crate) fn best_member(&self, peers: &Peers) -> Option<(String, u16)> {
+        let election = &self.election;
+        self.client_address(election.best_follower(|id| self.is_reachable(peers, id))?)
     }
 
     /// Whether another member leads, or could be elected with this one's vote.
-    pub(crate) fn succession(&self) -> Succession {
-        let Some(election) = self.elector().map(|elector| &elector.election) else {
-            return Succession::Impossible;
-        };
+    pub(crate) fn succession(&self, peers: &Peers) -> Succession {
+        let election = &self.election;
         let reachable = self
             .other_members()
-            .filter(|member| self.is_reachable(&member.id))
+            .filter(|member| self.is_reachable(peers, &member.id))
             .count();
         if !election.role().leads() && election.primary().is_some() {
             Succession::Complete
@@ -136,39 +125,40 @@ impl Shard {
     }
 
     /// For a shutdown that began at `since`: hands over to a follower that is alive and has everything, if there is one.
-    pub(crate) fn seek_successor(&mut self, since: Instant) {
-        let now = self.clock();
-        let Some(elector) = self
-            .elector_mut()
-            .filter(|elector| elector.election.may_acknowledge(now))
-        else {
+    pub(crate) fn seek_successor(&mut self, cx: &mut Context<'_>, since: Instant) {
+        let now = cx.env.clock();
+        if !self.election.may_acknowledge(now) {
             return;
-        };
-        elector.election.probe_followers(since, now);
-        let ready: Vec<NodeId> = elector.election.caught_up_followers(since).collect();
-        if !self.is_changing_role()
-            && !self.is_replica()
-            && let Some(id) = ready.into_iter().find(|id| self.is_reachable(id))
+        }
+        self.election.probe_followers(since, now);
+        let ready: Vec<NodeId> = self.election.caught_up_followers(since).collect();
+        if !self.is_changing_role(cx.replication)
+            && !cx.replication.is_replica()
+            && let Some(id) = ready.into_iter().find(|id| self.is_reachable(cx.peers, id))
             && let Some((host, port)) = self.client_address(id)
         {
             tracing::info!("Handing the primary role to {id} before the shutdown");
-            self.begin_to_give(None, id, format!("{host}:{port}"), SUCCESSOR_TIMEOUT);
+            cx.replication.begin_to_give(
+                cx.env,
+                None,
+                id,
+                format!("{host}:{port}"),
+                SUCCESSOR_TIMEOUT,
+            );
         }
     }
 
     /// Writes have stopped, and how far all shards are is known.
-    pub(crate) fn hand_over_to(
+    pub(super) fn hand_over_to(
         &mut self,
-        asker: Option<(ShardId, TransactionId)>,
+        cx: &mut Context<'_>,
+        asker: Option<Caller>,
         member: NodeId,
         timeout: Duration,
     ) {
-        let now = self.clock();
-        let Some(elector) = self.elector_mut() else {
-            return;
-        };
-        match elector.election.hand_over(&member, timeout, now) {
-            Ok(()) => (elector.asker, elector.is_handing_over) = (asker, true),
+        let now = cx.env.clock();
+        match self.election.hand_over(&member, timeout, now) {
+            Ok(()) => (self.asker, self.is_handing_over) = (asker, true),
             Err(refused) => {
                 let why = match refused {
                     HandoverRefused::NotPrimary => "this node is not primary",
@@ -177,36 +167,23 @@ impl Shard {
                     HandoverRefused::Busy => "there is a failover in progress",
                     HandoverRefused::Nothing => "there is none",
                 };
-                self.tell_shards(&ShardMessage::Unfence);
+                cx.replication.tell_shards(ShardMessage::Unfence);
                 let text = format!("ERR failover refused: {why}");
                 if let Some(asker) = asker {
-                    self.end_change_of(asker, Err(ErrorReply::Other(text.into())));
+                    cx.replication
+                        .reply(asker, Err(ErrorReply::Other(text.into())));
                 }
             }
         }
     }
 
-    fn take_handover_back(&mut self, asker: (ShardId, TransactionId)) {
-        let aborted = self
-            .elector_mut()
-            .is_some_and(|elector| elector.election.abort_handover().is_ok());
-        if aborted {
-            self.end_change_of(asker, Ok(()));
-        } else {
-            self.abort_failover(asker);
-        }
-    }
-
     /// A handover is over. If this node is primary still, it writes again.
-    pub(super) fn end_handover(&mut self, done: bool) {
-        let Some(elector) = self.elector_mut() else {
-            return;
-        };
-        let is_primary = matches!(elector.election.role(), kevy_elect::Role::Primary(_));
-        elector.is_handing_over = false;
-        let asker = elector.asker.take();
+    pub(super) fn end_handover(&mut self, replication: &mut Replication, done: bool) {
+        let is_primary = matches!(self.election.role(), kevy_elect::Role::Primary(_));
+        self.is_handing_over = false;
+        let asker = self.asker.take();
         if is_primary {
-            self.tell_shards(&ShardMessage::Unfence);
+            replication.tell_shards(ShardMessage::Unfence);
         }
         if let Some(asker) = asker {
             let result = if done {
@@ -216,7 +193,7 @@ impl Shard {
                     "ERR the failover failed: the target did not become primary",
                 ))
             };
-            self.end_change_of(asker, result);
+            replication.reply(asker, result);
         }
     }
 }

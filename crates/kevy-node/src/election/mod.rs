@@ -13,25 +13,26 @@
 
 mod ballot;
 mod handover;
-mod links;
-mod mixture;
-mod part;
+mod partial_sync;
 mod report;
+mod state;
 mod steps;
 
+pub use crate::base::MemberConfig;
+pub use crate::peers::is_of_election;
 pub use ballot::{BallotError, read_ballot};
 pub(crate) use handover::Succession;
-pub use links::is_of_election;
-pub(crate) use part::Part;
+pub(crate) use state::ElectionState;
 
-use crate::settings::Settings;
-use crate::shard::Shard;
-use kevy_elect::{Config, Election, Memory, Missing, Mutation, Timing};
-use kevy_proto::election::{Ballot, Positions, ShardPosition};
-use kevy_proto::ids::{ShardId, TransactionId};
+use crate::base::{Caller, Env, Slot};
+use crate::peers::Peers;
+use crate::replication::{Replication, ShardMessage};
+use kevy_config::Settings;
+use kevy_elect::{Config, Election, Memory, Missing, Timing};
+use kevy_proto::election::{Ballot, Positions, ShardPosition, decode_frame, encode_frame};
+use kevy_proto::ids::ShardId;
 use kevy_proto::replication::Epoch;
 use kevy_proto::time::Instant;
-pub(crate) use links::Links;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use steps::{Pursuit, Step};
@@ -39,33 +40,27 @@ use steps::{Pursuit, Step};
 /// After a ballot could not be written it is tried again.
 const WRITE_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// What a member is told at its start.
-#[derive(Clone, Copy, Debug)]
-pub struct MemberConfig {
-    /// What it remembers ([`read_ballot`]).
-    pub memory: Memory,
-    /// The constants: [`Timing::default`] but in simulations.
-    pub timing: Timing,
-    /// What its election does wrong, so that a simulation can show that it would be found.
-    #[doc(hidden)]
-    pub mutation: Mutation,
+/// What the election borrows of the layers below it.
+#[derive(Debug)]
+pub(crate) struct Context<'a> {
+    pub(crate) env: &'a mut Env,
+    pub(crate) peers: &'a mut Peers,
+    pub(crate) replication: &'a mut Replication,
 }
 
-impl MemberConfig {
-    /// A member that remembers this, with the constants of the service.
-    pub fn new(memory: Memory) -> Self {
-        Self {
-            memory,
-            timing: Timing::default(),
-            mutation: Mutation::None,
-        }
-    }
+/// A restart of the shards that the election asks for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Event {
+    /// With the shard count of the group.
+    AdoptShards(u16),
+    /// To roll a partial sync back.
+    RollBack,
 }
 
 /// A member's election, on shard 0.
 #[derive(Debug)]
 pub(crate) struct Elector {
-    pub(crate) election: Election,
+    election: Election,
     /// How far each shard is.
     positions: Vec<ShardPosition>,
     /// What is to be done when the step under way is.
@@ -89,7 +84,7 @@ pub(crate) struct Elector {
     hidden_at: BTreeMap<ShardId, ShardPosition>,
     is_handing_over: bool,
     /// Who waits for a handover.
-    asker: Option<(ShardId, TransactionId)>,
+    asker: Option<Caller>,
     /// What the shards know of the lease.
     told_lease: Option<Instant>,
 }
@@ -105,66 +100,96 @@ enum Writing {
 }
 
 impl Elector {
-    fn positions(&self) -> Positions {
+    pub(crate) fn positions(&self) -> Positions {
         // There is a shard, and not more than a process can have.
         Positions::new(self.positions.clone()).unwrap_or_else(|_| Positions::empty(1))
     }
-}
 
-impl Shard {
-    /// Whether this node is a member of a cluster that elects its primary.
-    #[inline]
-    pub(crate) fn elects(&self) -> bool {
-        self.part.is_some()
+    /// Goes on with the election: once a turn.
+    fn drive(&mut self, cx: &mut Context<'_>, now: Instant, random: u64) -> Option<Event> {
+        if self.election.deadline() <= now {
+            self.election.handle_timeout(random, now);
+        }
+        let shards = self
+            .election
+            .shards_to_adopt(now)
+            .filter(|shards| !self.is_lost && cx.env.can_adopt_shards(*shards));
+        let is_stranded = self.is_stranded(now);
+        cx.peers
+            .tend_member_links(cx.env, now, |index| self.is_silent(index, now));
+        self.check_caught_up(cx.replication, now);
+        loop {
+            match self.election.poll_effect() {
+                Some(effect) => self.take_election_effect(cx, effect),
+                None if self.begin_next_step(cx) => {}
+                None => break,
+            }
+        }
+        self.tell_lease(cx.replication);
+        while let Some(envelope) = self.election.poll_message(cx.env.clock()) {
+            if let Some(index) = self.election.config().membership.index_of(&envelope.to) {
+                cx.peers.say(index, |out| encode_frame(&envelope, out));
+            }
+        }
+        cx.peers.announce_member_links(cx.env);
+        shards
+            .map(Event::AdoptShards)
+            .or(is_stranded.then_some(Event::RollBack))
     }
 
-    pub(crate) fn elector(&self) -> Option<&Elector> {
-        self.part.as_ref()?.elector.as_deref()
+    /// Takes what has come over a connection from another member.
+    pub(crate) fn take_frames(&mut self, cx: &mut Context<'_>, slot: Slot) {
+        while let Some(envelope) = cx.peers.poll_frame(cx.env, slot, decode_frame) {
+            self.election.handle_message(&envelope, cx.env.clock());
+        }
     }
 
-    fn elector_mut(&mut self) -> Option<&mut Elector> {
-        self.part.as_mut()?.elector.as_deref_mut()
+    /// Whether nothing comes from a member, or nothing reaches it.
+    fn is_silent(&self, index: usize, now: Instant) -> bool {
+        let members = self.election.config().membership.members();
+        members.get(index).is_some_and(|member| {
+            let id = &member.id;
+            self.election.is_down(id) || !self.election.is_heard_by(id, now)
+        })
     }
 
-    /// A shard of this node is loaded; with the last of them the election begins.
-    pub(crate) fn note_started(&mut self, from: ShardId, position: ShardPosition, is_lost: bool) {
-        let shards = self.shards();
-        let Some(part) = &mut self.part else {
-            return;
+    /// Whether this member is primary, or elected.
+    pub(crate) fn leads(&self) -> bool {
+        self.election.role().leads()
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        let ballot = match &self.ballot {
+            Writing::Due(_, at) => Some(*at),
+            Writing::Nothing | Writing::UnderWay(_) => None,
         };
-        part.started.insert(from, (position, is_lost));
-        if part.started.len() < usize::from(shards) || part.elector.is_some() {
-            return;
-        }
-        let started = std::mem::take(&mut part.started);
-        let is_lost = started.values().any(|(_, is_lost)| *is_lost);
-        let positions = started
-            .into_values()
-            .map(|(position, _)| position)
-            .collect();
-        if let Err(fault) = self.begin_election(positions, is_lost) {
-            self.failure = Some(fault);
-        }
+        Instant::earliest(&[Some(self.election.deadline()), ballot])
     }
 
-    fn begin_election(
-        &mut self,
+    fn check_elector(&self, env: &Env) {
+        assert_eq!(self.positions.len(), usize::from(env.shards()));
+        assert!(self.asker.is_none() || self.is_handing_over);
+        assert!(
+            matches!(self.ballot, Writing::Nothing) || matches!(self.doing, Some(Step::Persist(_))),
+            "a ballot is written as a step"
+        );
+    }
+
+    pub(crate) fn new(
+        env: &mut Env,
         positions: Vec<ShardPosition>,
         is_lost: bool,
-    ) -> Result<(), String> {
-        let now = self.clock();
-        let entropy = self.rng.next_u64();
-        let config = election_config(&self.settings)?;
-        self.member_links = Some(Box::new(Links::new(&config.membership, now)));
-        let Some(part) = &mut self.part else {
-            return Ok(());
-        };
+    ) -> Result<Self, String> {
+        let now = env.clock();
+        let entropy = env.rng().next_u64();
+        let config = election_config(env.settings())?;
+        let member = env.config().election.ok_or("this node is not a member")?;
         let config = Config {
-            timing: part.config.timing,
-            mutation: part.config.mutation,
+            timing: member.timing,
+            mutation: member.mutation,
             ..config
         };
-        let mut memory = part.config.memory;
+        let mut memory = member.memory;
         // Who is alone has acknowledged nothing but what its own recovery keeps, and nobody to copy from.
         if let Memory::Ballot(ballot) = &mut memory
             && is_lost
@@ -179,7 +204,7 @@ impl Shard {
             tracing::warn!("[cluster] {warning}");
         }
         let known = Positions::new(positions.clone()).map_err(|fault| fault.to_string())?;
-        part.elector = Some(Box::new(Elector {
+        Ok(Self {
             election: Election::new(config, memory, known, entropy, now),
             positions,
             steps: VecDeque::new(),
@@ -195,85 +220,25 @@ impl Shard {
             is_handing_over: false,
             asker: None,
             told_lease: None,
-        }));
-        Ok(())
+        })
     }
 
     /// A shard has come further.
-    pub(crate) fn note_reached(&mut self, from: ShardId, position: ShardPosition) {
-        let now = self.clock();
-        let Some(elector) = self.elector_mut() else {
-            return;
-        };
-        if let Some(known) = elector.positions.get_mut(from.index()) {
+    pub(crate) fn note_reached(&mut self, env: &Env, from: ShardId, position: ShardPosition) {
+        let now = env.clock();
+        if let Some(known) = self.positions.get_mut(from.index()) {
             *known = position;
         }
-        let positions = elector.positions();
-        elector.election.handle_positions(positions, now);
+        let positions = self.positions();
+        self.election.handle_positions(positions, now);
     }
 
-    /// Goes on with the election: once a turn, on every shard.
-    pub(crate) fn drive_election(&mut self) {
-        if self.part.is_none() {
-            return;
+    fn tell_lease(&mut self, replication: &mut Replication) {
+        let end = self.election.lease_end();
+        if end != self.told_lease {
+            self.told_lease = end;
+            replication.tell_shards(ShardMessage::Lease(end));
         }
-        self.tell_position_now_and_then();
-        let now = self.clock();
-        let random = self.rng.next_u64();
-        let Some(elector) = self.elector_mut() else {
-            return;
-        };
-        if elector.election.deadline() <= now {
-            elector.election.handle_timeout(random, now);
-        }
-        if !elector.is_lost
-            && let Some(shards) = elector.election.shards_to_adopt(now)
-        {
-            self.adopt_shards(shards);
-        }
-        self.roll_back_if_stranded(now);
-        self.tend_member_links(now);
-        self.check_caught_up(now);
-        loop {
-            let effect = self.elector_mut().and_then(|e| e.election.poll_effect());
-            match effect {
-                Some(effect) => self.take_election_effect(effect),
-                None if self.begin_next_step() => {}
-                None => break,
-            }
-        }
-        self.tell_lease();
-        self.send_election_messages();
-    }
-
-    fn tell_lease(&mut self) {
-        let Some(elector) = self.elector_mut() else {
-            return;
-        };
-        let end = elector.election.lease_end();
-        if end != elector.told_lease {
-            elector.told_lease = end;
-            self.tell_shards(&crate::replication::ShardMessage::Lease(end));
-        }
-    }
-
-    /// When [`Shard::drive_election`] is due.
-    pub(crate) fn election_deadline(&self) -> Option<Instant> {
-        let part = self.part.as_ref()?;
-        let position = part.tell_at;
-        let Some(elector) = &part.elector else {
-            return position;
-        };
-        let ballot = match &elector.ballot {
-            Writing::Due(_, at) => Some(*at),
-            Writing::Nothing | Writing::UnderWay(_) => None,
-        };
-        let links = self
-            .member_links
-            .as_ref()
-            .and_then(|links| links.deadline());
-        let election = Some(elector.election.deadline());
-        Instant::earliest(&[position, election, links, ballot])
     }
 }
 

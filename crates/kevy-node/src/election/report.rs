@@ -1,6 +1,7 @@
 //! What the log and `INFO` tell of elections.
 
-use crate::shard::Shard;
+use super::Elector;
+use crate::base::Env;
 use kevy_elect::{Effect, Report, Role};
 
 /// Puts what the election says into the log.
@@ -49,13 +50,10 @@ pub(super) fn log_effect(effect: &Effect) {
     }
 }
 
-impl Shard {
-    /// What `INFO replication` tells of the election; nothing without one.
-    pub(crate) fn election_fields(&self) -> Vec<(&'static str, String)> {
-        let Some(elector) = self.elector() else {
-            return Vec::new();
-        };
-        let election = &elector.election;
+impl Elector {
+    /// What `INFO replication` tells of the election.
+    pub(crate) fn election_fields(&self, env: &Env) -> Vec<(&'static str, String)> {
+        let election = &self.election;
         let membership = &election.config().membership;
         let standing = match election.role() {
             Role::Starting => "starting",
@@ -66,7 +64,7 @@ impl Shard {
         };
         let primary = election.primary();
         let down: Vec<_> = election.down().map(|id| id.to_string()).collect();
-        let has_lease = election.may_acknowledge(self.now.monotonic);
+        let has_lease = election.may_acknowledge(env.now().monotonic);
         let needs_resync = election.ballot().is_none_or(|ballot| ballot.hollow);
         vec![
             ("election_node_id", membership.own().id.to_string()),

@@ -8,11 +8,10 @@
 //! Follow    all shards stop, and follow the primary
 //! ```
 
-use super::Elector;
 use super::report::log_effect;
-use crate::events::NodeEvent;
-use crate::replication::{Next, ShardMessage, Upstream};
-use crate::shard::Shard;
+use super::{Context, Elector};
+use crate::base::NodeEvent;
+use crate::replication::{Next, Replication, ShardMessage, Upstream};
 use kevy_elect::{Effect, Missing};
 use kevy_proto::election::{Ballot, NodeId};
 use kevy_proto::replication::Epoch;
@@ -100,12 +99,10 @@ impl Elector {
             position.is_some_and(|position| *position >= missing.target)
         })
     }
-}
 
-impl Shard {
-    pub(super) fn take_election_effect(&mut self, effect: Effect) {
+    pub(super) fn take_election_effect(&mut self, cx: &mut Context<'_>, effect: Effect) {
         log_effect(&effect);
-        self.emit(NodeEvent::Election(&effect));
+        cx.env.emit(NodeEvent::Election(&effect));
         let step = match effect {
             Effect::Persist(ballot) => Step::Persist(ballot),
             Effect::Won { epoch, missing } | Effect::CatchUp { epoch, missing } => {
@@ -114,15 +111,17 @@ impl Shard {
             Effect::OpenWrites { epoch } => Step::Lead(epoch),
             Effect::Follow { primary, epoch } => Step::Follow(primary, epoch),
             Effect::StepDown { .. } => {
-                if let Some(elector) = self.elector_mut() {
-                    elector.drop_plans_to_lead();
-                }
-                return self.tell_shards(&ShardMessage::Deposed { for_good: true });
+                self.drop_plans_to_lead();
+                return cx
+                    .replication
+                    .tell_shards(ShardMessage::Deposed { for_good: true });
             }
             Effect::Fence { .. } => {
-                return self.tell_shards(&ShardMessage::Deposed { for_good: false });
+                return cx
+                    .replication
+                    .tell_shards(ShardMessage::Deposed { for_good: false });
             }
-            Effect::HandoverEnded { done, .. } => return self.end_handover(done),
+            Effect::HandoverEnded { done, .. } => return self.end_handover(cx.replication, done),
             Effect::BecameCandidate { .. }
             | Effect::Unfence { .. }
             | Effect::LostPrimary { .. }
@@ -130,52 +129,49 @@ impl Shard {
             | Effect::Up(_)
             | Effect::Report(_) => return,
         };
-        if let Some(elector) = self.elector_mut() {
-            elector.plan(step);
-        }
+        self.plan(step);
     }
 
     /// Begins the next step, if none is under way; whether something was begun.
-    pub(super) fn begin_next_step(&mut self) -> bool {
-        let (is_changing, now) = (self.is_changing(), self.now.monotonic);
-        let Some(elector) = self.elector_mut() else {
-            return false;
-        };
-        if is_changing || elector.doing.is_some() {
+    pub(super) fn begin_next_step(&mut self, cx: &mut Context<'_>) -> bool {
+        let (is_changing, now) = (cx.replication.is_changing(), cx.env.now().monotonic);
+        if is_changing || self.doing.is_some() {
             return false;
         }
-        let Some(step) = elector.steps.pop_front() else {
+        let Some(step) = self.steps.pop_front() else {
             return false;
         };
         match &step {
             Step::CatchUp(epoch, missing) => {
                 let (epoch, missing) = (*epoch, missing.clone());
-                self.pursue(epoch, missing);
+                self.pursue(cx, epoch, missing);
                 return true;
             }
             Step::Persist(_) | Step::Lead(_) | Step::Follow(..) => {}
         }
-        elector.doing = Some(step.clone());
+        self.doing = Some(step.clone());
         match step {
-            Step::Persist(ballot) if elector.sealed < ballot.epoch => {
-                elector.pursuit = None;
-                elector.targets.clear();
-                self.begin_decided_change(Next::Rest);
+            Step::Persist(ballot) if self.sealed < ballot.epoch => {
+                self.pursuit = None;
+                self.targets.clear();
+                cx.replication.begin_decided_change(cx.env, Next::Rest);
             }
             Step::Persist(ballot) => {
-                elector.write_ballot(ballot, now);
+                self.write_ballot(ballot, now);
             }
             Step::Lead(epoch) => {
-                elector.pursuit = None;
-                self.begin_decided_change(Next::Lead(epoch));
+                self.pursuit = None;
+                cx.replication
+                    .begin_decided_change(cx.env, Next::Lead(epoch));
             }
             Step::Follow(id, epoch) => {
-                if let Some(upstream) = elector.upstream_of(&id) {
-                    elector.has_fetched = true;
-                    self.begin_decided_change(Next::Follow(upstream, epoch));
+                if let Some(upstream) = self.upstream_of(&id) {
+                    self.has_fetched = true;
+                    cx.replication
+                        .begin_decided_change(cx.env, Next::Follow(upstream, epoch));
                 } else {
                     tracing::error!("Cannot follow {id}: it has not announced a replication port");
-                    elector.doing = None;
+                    self.doing = None;
                 }
             }
             Step::CatchUp(..) => {}
@@ -184,37 +180,31 @@ impl Shard {
     }
 
     /// A change of role that the election wanted is complete.
-    pub(crate) fn decided_change_ended(&mut self) {
-        let now = self.now.monotonic;
-        let Some(elector) = self.elector_mut() else {
-            return;
-        };
-        match elector.doing.clone() {
+    pub(super) fn decided_change_ended(&mut self, cx: &mut Context<'_>) {
+        let now = cx.env.now().monotonic;
+        match self.doing.clone() {
             Some(Step::Persist(ballot)) => {
                 // Every shard has told how far it is before it said that it has stopped.
-                elector.sealed = ballot.epoch;
-                elector.write_ballot(ballot, now);
-                self.tell_shards(&ShardMessage::Seal(ballot.epoch));
+                self.sealed = ballot.epoch;
+                self.write_ballot(ballot, now);
+                cx.replication.tell_shards(ShardMessage::Seal(ballot.epoch));
             }
             Some(Step::Lead(epoch) | Step::Follow(_, epoch)) => {
                 // All shards have stopped for it. Another ballot of this epoch must not stop them again: nobody would tell them to go on.
-                elector.sealed = elector.sealed.max(epoch);
-                elector.doing = None;
+                self.sealed = self.sealed.max(epoch);
+                self.doing = None;
             }
             Some(Step::CatchUp(..)) | None => {}
         }
     }
 
     /// Has shards fetch what they lack.
-    fn pursue(&mut self, epoch: Epoch, missing: Vec<Missing>) {
-        let Some(elector) = self.elector_mut() else {
-            return;
-        };
+    fn pursue(&mut self, cx: &mut Context<'_>, epoch: Epoch, missing: Vec<Missing>) {
         let mut told = Vec::new();
         for lack in &missing {
             let mut holders = lack.holders.iter();
-            if let Some(upstream) = holders.find_map(|id| elector.upstream_of(id)) {
-                elector.aim_at(lack);
+            if let Some(upstream) = holders.find_map(|id| self.upstream_of(id)) {
+                self.aim_at(lack);
                 told.push((lack.shard, upstream));
             } else {
                 tracing::warn!(
@@ -223,34 +213,25 @@ impl Shard {
                 );
             }
         }
-        elector.pursuit = Some(Pursuit { missing });
+        self.pursuit = Some(Pursuit { missing });
         for (shard, upstream) in told {
-            let message = Box::new(ShardMessage::CatchUp { upstream, epoch });
-            self.send(shard, crate::message::Message::FromNode(message));
+            cx.replication
+                .tell_shard(shard, ShardMessage::CatchUp { upstream, epoch });
         }
-        let now = self.clock();
-        self.check_caught_up(now);
+        let now = cx.env.clock();
+        self.check_caught_up(cx.replication, now);
     }
 
     /// Tells the election when everything was fetched, and makes a state that the primary had.
-    pub(super) fn check_caught_up(&mut self, now: Instant) {
-        if !self.is_catching_up() {
-            return;
-        }
-        let is_whole = self.has_fetched_all()
-            || self
-                .node_mut()
-                .is_some_and(|node| node.is_sound() && node.is_sound_once_stopped());
-        let Some(elector) = self.elector_mut() else {
+    pub(super) fn check_caught_up(&mut self, replication: &Replication, now: Instant) {
+        let is_whole = self.has_reached(&self.targets) || replication.is_consistent();
+        let Some(pursuit) = &self.pursuit else {
             return;
         };
-        let Some(pursuit) = &elector.pursuit else {
-            return;
-        };
-        if elector.has_reached(&pursuit.missing) && is_whole {
-            elector.pursuit = None;
-            let positions = elector.positions();
-            elector.election.handle_caught_up(positions, now);
+        if self.has_reached(&pursuit.missing) && is_whole {
+            self.pursuit = None;
+            let positions = self.positions();
+            self.election.handle_caught_up(positions, now);
         }
     }
 }

@@ -1,65 +1,152 @@
-//! Tells other shards what this one allows on its store, and keeps what they allow on theirs.
+//! What this shard allows on its store, and why it refuses a command.
 
-use crate::log::DiskFault;
+use super::command_table::{Found, Handler};
+use super::message::Message;
+use crate::base::Lease;
+use crate::clients::Session;
+use crate::election::ElectionState;
+use crate::replication::{LOADING, NOREPLICAS, Replication};
+use crate::scopes::{Refused, ScopeMessage};
 use crate::shard::Shard;
 use crate::store::Admission;
 use kevy_engine::Command;
+use kevy_log::DiskFault;
+use kevy_proto::command::Flags;
+use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, ErrorReply};
 
 const STOPPING: ErrorReply = ErrorReply::text("ERR The server is shutting down");
 
-/// What a shard knows of admission.
-#[derive(Debug, Default)]
-pub(super) struct View {
-    /// What it has published.
-    own: Admission,
-    /// What the others had published at `version`.
-    others: Admission,
-    version: u64,
-    is_stopped: bool,
-}
-
-impl View {
-    pub(super) fn new(own: Admission) -> Self {
-        Self {
-            own,
-            ..Self::default()
-        }
-    }
-}
-
 impl Shard {
+    /// Whether this shard's node follows a primary.
     #[inline]
-    pub(crate) fn refresh_admission(&mut self) {
-        let version = self.shared.admissions.version();
-        if version != self.exec.admission.version {
-            self.exec.admission.version = version;
-            self.exec.admission.others = self.shared.admissions.of_others(self.id);
+    pub(crate) fn is_replica(&self) -> bool {
+        self.replication
+            .as_deref()
+            .is_some_and(Replication::is_replica)
+    }
+
+    /// Whether this shard writes nothing by itself: it follows a primary, or is about to.
+    #[inline]
+    pub(super) fn writes_nothing(&self) -> bool {
+        self.replication
+            .as_deref()
+            .is_some_and(Replication::writes_nothing)
+    }
+
+    /// Why replication refuses reads, or writes, if it does.
+    #[inline]
+    fn refusal_of_replication(&self, writes: bool) -> Option<ErrorReply> {
+        let replication = self.replication.as_ref()?;
+        replication.refusal_of_replication(
+            &self.env,
+            writes,
+            self.election
+                .as_deref()
+                .map_or(Lease::Unlimited, ElectionState::lease),
+        )
+    }
+
+    fn refusal_while_hidden(&self) -> Option<ErrorReply> {
+        let replication = self.replication.as_ref()?;
+        replication.refusal_while_hidden()
+    }
+
+    /// Why a command is refused to a client of this node, if it is.
+    pub(super) fn refusal_by_role(&self, found: Found) -> Option<ErrorReply> {
+        match found.handler {
+            Handler::Engine(command) => self.refusal_of_replication(command.is_write()),
+            Handler::Node(command) if command.flags.contains(Flags::LOADING) => None,
+            Handler::Node(command) if command.flags.contains(Flags::WRITE) => {
+                self.refusal_of_replication(true)
+            }
+            Handler::Node(_) => self.refusal_while_hidden(),
         }
     }
 
-    /// What the other shards allow.
-    pub(crate) fn admission_elsewhere(&self) -> &Admission {
-        &self.exec.admission.others
+    /// A node that does not replicate never has the replicas that `min_replicas_to_write` asks for.
+    #[inline]
+    fn refusal_when_standalone(&self) -> Option<ErrorReply> {
+        (self.env.settings().replication.min_replicas_to_write > 0
+            && self.replication.is_none()
+            && !self.durability.is_starting())
+        .then_some(NOREPLICAS)
     }
 
-    /// The error for clients, if some log has no room.
-    pub(crate) fn full_disk(&self) -> Option<&ErrorReply> {
-        let View { own, others, .. } = &self.exec.admission;
-        own.full_disk.as_ref().or(others.full_disk.as_ref())
+    /// Why a command cannot run before the start is complete, if it cannot.
+    #[cold]
+    pub(super) fn refusal_while_loading(&self, found: Found) -> Option<ErrorReply> {
+        let flags = found.handler.flags();
+        if flags.contains(Flags::LOADING) {
+            return None;
+        }
+        if self.durability.startup_fault(&self.env).is_none() {
+            return Some(LOADING);
+        }
+        let needs_log = flags.contains(Flags::WRITE)
+            || flags.contains(Flags::ADMIN)
+            || matches!(found.handler, Handler::Node(row) if matches!(row.name, "wait" | "waitaof" | "repl.wait" | "repl.token"));
+        self.write_refusal().filter(|_| needs_log)
+    }
+
+    /// Why a command is refused to a client of this member, if it is.
+    fn refusal_by_scope(&mut self, found: Found, args: Args<'_>) -> Option<ErrorReply> {
+        match found.handler {
+            Handler::Engine(command) => self.refusal_of_write(command, args),
+            Handler::Node(_) => None,
+        }
+    }
+
+    /// Why a write to keys is refused, if it is.
+    fn refusal_of_write(&mut self, command: &Command, args: Args<'_>) -> Option<ErrorReply> {
+        let scoping = self.scopes.as_ref().filter(|_| command.is_write())?;
+        match scoping.refusal(command, args, self.env.now().monotonic)? {
+            Refused::Error(error) => Some(error),
+            Refused::First(scope, error) => {
+                self.send(
+                    ShardId(0),
+                    Message::Scope(Box::new(ScopeMessage::FirstWrite(scope))),
+                );
+                Some(error)
+            }
+        }
+    }
+
+    /// Why a session may not ask for this now, if it may not: when it asks, when it queues, and for all that is queued when it
+    /// asks for `EXEC`, which then does nothing.
+    pub(super) fn refusal_to_session(
+        &mut self,
+        session: &mut Session,
+        found: Found,
+        args: Args<'_>,
+    ) -> Option<ErrorReply> {
+        let is_exec = self.commands.all()[found.index].full_name == "exec";
+        let Some(queue) = session.queue.as_ref().filter(|_| is_exec) else {
+            return self.refusal_by_scope(found, args);
+        };
+        let refused = queue.iter().find_map(|queued| {
+            self.refusal_by_scope(self.commands.found(queued.index), queued.request.args())
+        });
+        if refused.is_some() {
+            self.discard(session);
+        }
+        refused
     }
 
     /// Publishes what this shard allows, if that has changed. Afterwards no unit that was admitted earlier can write to its
     /// store, and what such units wrote is in the log.
     pub(crate) fn publish_admission(&mut self) {
         let admission = self.own_admission();
-        if admission == self.exec.admission.own {
+        if admission == *self.stores.published_admission() {
             return;
         }
         // Units that take their latches late hold the permit; all others look once they have the latch.
         self.take_permit();
-        self.set_admission(admission);
-        self.latches.release();
+        if admission.writes != self.stores.published_admission().writes {
+            self.metrics.stats().mark_stale();
+        }
+        self.stores.set_admission(&mut self.env, admission);
+        self.stores.release();
         self.own_store();
     }
 
@@ -71,26 +158,13 @@ impl Shard {
 
     /// Refuses all commands on keys for good.
     pub(crate) fn stop_admitting(&mut self) {
-        self.exec.admission.is_stopped = true;
-        if self.latches.has_permit() {
-            self.set_admission(self.own_admission());
+        self.exec.is_stopped = true;
+        if self.stores.has_permit() {
+            let admission = self.own_admission();
+            self.stores.set_admission(&mut self.env, admission);
         } else {
             self.publish_admission();
         }
-    }
-
-    fn set_admission(&mut self, admission: Admission) {
-        let own = &self.exec.admission.own;
-        if (own.is_congested, own.has_log_fault)
-            != (admission.is_congested, admission.has_log_fault)
-        {
-            self.other_shards().for_each(|shard| self.wake(shard));
-        }
-        self.shared.admissions.set(self.id, admission.clone());
-        if admission.writes != self.exec.admission.own.writes {
-            self.stats.mark_stale();
-        }
-        self.exec.admission.own = admission;
     }
 
     fn own_admission(&self) -> Admission {
@@ -99,31 +173,32 @@ impl Shard {
             reads: self
                 .refusal_when_stopped()
                 .or_else(|| self.refusal_while_hidden()),
-            is_closed: self.loading.is_some() || self.exec.claims.closes_store(),
-            is_congested: self.is_log_congested(),
+            is_closed: self.durability.is_starting() || self.stores.is_store_claimed(),
+            is_congested: self.durability.is_log_congested(),
             full_disk: self
-                .log_fault()
+                .durability
+                .log_fault(&self.env)
                 .filter(|fault| fault.is_lack_of_room())
                 .map(misconf),
-            has_log_fault: self.log_fault().is_some(),
+            has_log_fault: self.durability.log_fault(&self.env).is_some(),
         }
     }
 
     /// Whether units have to wait. What may run while this shard is loading does not depend on the data.
     #[inline]
     pub(super) fn is_closed(&self) -> bool {
-        let view = &self.exec.admission;
-        (view.own.is_closed || view.others.is_closed) && self.loading.is_none()
+        (self.stores.published_admission().is_closed || self.stores.admission_elsewhere().is_closed)
+            && !self.durability.is_starting()
     }
 
     /// Whether some owner has published that it refuses writes.
     pub(super) fn refuses_writes(&self) -> bool {
-        self.exec.admission.others.writes.is_some() || self.writes_nothing()
+        self.stores.admission_elsewhere().writes.is_some() || self.writes_nothing()
     }
 
     #[inline]
     pub(super) fn refusal_when_stopped(&self) -> Option<ErrorReply> {
-        self.exec.admission.is_stopped.then_some(STOPPING)
+        self.exec.is_stopped.then_some(STOPPING)
     }
 
     #[inline]
@@ -131,7 +206,7 @@ impl Shard {
         if let Some(error) = self.refusal_of_replication(true) {
             return Some(error);
         }
-        match self.log_fault() {
+        match self.durability.log_fault(&self.env) {
             Some(fault) => Some(misconf(fault)),
             None => self
                 .refusal_when_stopped()
@@ -142,20 +217,23 @@ impl Shard {
     /// False if neither reads nor writes are refused. Quicker to ask than why.
     #[inline]
     pub(super) fn may_refuse(&self) -> bool {
-        let View { own, others, .. } = &self.exec.admission;
+        let (own, others) = (
+            self.stores.published_admission(),
+            self.stores.admission_elsewhere(),
+        );
         // Only replication refuses by the clock; all else is published when it changes, and refuses writes at least.
         self.replication.is_some()
-            || self.loading.is_some()
-            || self.settings.replication.min_replicas_to_write > 0
+            || self.durability.is_starting()
+            || self.env.settings().replication.min_replicas_to_write > 0
             || own.writes.is_some()
             || others.writes.is_some()
     }
 
     /// Why writes are refused now, if they are.
     #[inline]
-    pub(crate) fn write_refusal(&self) -> Option<ErrorReply> {
+    pub(super) fn write_refusal(&self) -> Option<ErrorReply> {
         self.own_write_refusal()
-            .or_else(|| self.exec.admission.others.writes.clone())
+            .or_else(|| self.stores.admission_elsewhere().writes.clone())
     }
 
     /// Why reads are refused now, if they are.
@@ -163,12 +241,12 @@ impl Shard {
     pub(super) fn read_refusal(&self) -> Option<ErrorReply> {
         self.refusal_of_replication(false)
             .or_else(|| self.refusal_when_stopped())
-            .or_else(|| self.exec.admission.others.reads.clone())
+            .or_else(|| self.stores.admission_elsewhere().reads.clone())
     }
 
     /// Why a command on keys is refused now, if it is.
     #[inline]
-    pub(crate) fn refusal_of_command(
+    pub(super) fn refusal_of_command(
         &mut self,
         command: &Command,
         args: Args<'_>,

@@ -4,10 +4,10 @@
 //! of the session carries the unparsed input there, runs it up to the first command that needs the real session, and comes back
 //! with the replies and the rest. The session waits meanwhile, which keeps its order.
 
-use super::Mutation;
-use crate::command_table::Handler;
-use crate::message::Message;
-use crate::session::{ReplyMode, Session, State};
+use super::command_table::Handler;
+use super::message::Message;
+use crate::base::Mutation;
+use crate::clients::{ReplyMode, Session, State};
 use crate::shard::Shard;
 use kevy_proto::command::Flags;
 use kevy_proto::ids::ShardId;
@@ -52,7 +52,7 @@ impl Shard {
         input: &[u8],
         first_bytes: usize,
     ) -> usize {
-        let input = if self.is_mutant(Mutation::ReorderedPipeline) {
+        let input = if self.env.is_mutant(Mutation::ReorderedPipeline) {
             &input[..first_bytes]
         } else {
             session.state = State::Blocked;
@@ -64,8 +64,8 @@ impl Shard {
             session.id,
             session.slot,
             session.peer.clone(),
-            self.request_limits(),
-            self.now,
+            self.clients.request_limits(&self.env),
+            self.env.now(),
         );
         proxy.is_proxy = true;
         proxy.client.clone_from(&session.client);
@@ -84,7 +84,7 @@ impl Shard {
 
     /// Runs the pipelines of another shard's sessions.
     pub(crate) fn run_pipelines(&mut self, from: ShardId, mut pipelines: Pipelines) {
-        if self.loading.is_none() {
+        if !self.durability.is_starting() {
             for pipeline in &mut pipelines.0 {
                 self.execute_buffered(&mut pipeline.proxy);
             }
@@ -95,13 +95,13 @@ impl Shard {
     /// Hands what proxies bring back to their sessions.
     pub(crate) fn take_pipelines(&mut self, pipelines: Pipelines) {
         self.exec.dispatch.away -= pipelines.0.len();
-        let is_mutant = self.is_mutant(Mutation::ReorderedPipeline);
+        let is_mutant = self.env.is_mutant(Mutation::ReorderedPipeline);
         for Pipeline {
             mut proxy,
             reply_number,
         } in pipelines.0
         {
-            let Some(session) = self.session_of(proxy.id) else {
+            let Some(session) = self.clients.session_of(proxy.id) else {
                 continue;
             };
             session.client = proxy.client;
@@ -127,6 +127,6 @@ impl Shard {
     pub fn expects_messages(&self) -> bool {
         self.exec.dispatch.away > 0
             || self.open_questions() > 0
-            || self.exec.claims.awaits_opening()
+            || self.exec.parking.awaits_opening()
     }
 }

@@ -1,8 +1,8 @@
 //! `maxmemory`: one limit for the process, with victims sampled over all stores.
 
+use crate::clients::Asker;
 use crate::shard::Shard;
 use crate::store::{Dependencies, eviction_policy};
-use crate::tracking::Asker;
 use kevy_engine::keyspace::EvictionPolicy;
 use kevy_proto::ids::ShardId;
 
@@ -13,8 +13,8 @@ impl Shard {
     /// Whether keys and values take more than `maxmemory`, by estimate.
     #[inline]
     pub(crate) fn exceeds_maxmemory(&self) -> bool {
-        let limit = self.settings.server.maxmemory;
-        limit > 0 && self.shared.stores.used_bytes() > limit
+        let limit = self.env.settings().server.maxmemory;
+        limit > 0 && self.stores.used_bytes() > limit
     }
 
     /// Between units: evicts keys while memory is short. False if it is short and nothing can be evicted.
@@ -26,19 +26,21 @@ impl Shard {
     /// Evicts a bounded number of keys and returns how many; `None` if memory is short and no key may go.
     #[cold]
     pub(crate) fn evict(&mut self) -> Option<usize> {
-        let policy = eviction_policy(&self.settings);
+        let policy = eviction_policy(self.env.settings());
         let mut evicted = 0;
-        for _ in 0..evictions_per_command(self.settings.memory.maxmemory_eviction_tenacity).max(1) {
+        for _ in
+            0..evictions_per_command(self.env.settings().memory.maxmemory_eviction_tenacity).max(1)
+        {
             // A replica has what its primary has, and what is being loaded must be met by what the log says next.
             if !self.exceeds_maxmemory()
-                || self.loading.is_some()
-                || self.pausing.is_on()
+                || self.durability.is_starting()
+                || self.clients.has_pause()
                 || self.writes_nothing()
             {
                 break;
             }
             let victim = self.choose_victim(policy);
-            self.latches.release();
+            self.stores.release();
             let (id, key) = victim?;
             if !self.evict_key(id, &key) {
                 break;
@@ -57,9 +59,12 @@ impl Shard {
             | EvictionPolicy::AllKeysLfu
             | EvictionPolicy::VolatileLru
             | EvictionPolicy::VolatileLfu
-            | EvictionPolicy::VolatileTtl => {
-                self.settings.memory.maxmemory_samples.clamp(1, MAX_SAMPLES)
-            }
+            | EvictionPolicy::VolatileTtl => self
+                .env
+                .settings()
+                .memory
+                .maxmemory_samples
+                .clamp(1, MAX_SAMPLES),
         };
         let mut best: Option<(i64, ShardId, Vec<u8>)> = None;
         // A draw fails only if another shard has just emptied the store.
@@ -67,7 +72,7 @@ impl Shard {
             let (Some(id), 1..) = (self.draw_store(policy), left) else {
                 break;
             };
-            let now = self.now;
+            let now = self.env.now();
             if let Some((score, key)) = self
                 .latch_alone(id)
                 .keyspace
@@ -83,11 +88,11 @@ impl Shard {
     }
 
     fn draw_store(&mut self, policy: EvictionPolicy) -> Option<ShardId> {
-        let counts = self.shared.stores.key_counts(policy.wants_expiry());
+        let counts = self.stores.key_counts(policy.wants_expiry());
         let (mut total, mut drawn) = (0, None);
         for (index, count) in (0..).zip(counts).filter(|(_, count)| *count > 0) {
             total += count;
-            if self.rng.below(total) < count {
+            if self.env.rng().below(total) < count {
                 drawn = Some(ShardId(index));
             }
         }
@@ -101,16 +106,14 @@ impl Shard {
             self.take_permit();
         }
         if self.is_closed() || self.write_refusal().is_some() {
-            self.latches.release();
+            self.stores.release();
             return false;
         }
-        self.asker = Asker::default();
-        self.effects.want(true);
-        let policy = eviction_policy(&self.settings);
-        self.latches
-            .get(id)
-            .keyspace
-            .evict_key(policy, key, &mut self.effects);
+        self.exec.asker = Asker::default();
+        self.stores.effects().want(true);
+        let policy = eviction_policy(self.env.settings());
+        let (store, effects) = self.stores.with_effects(id);
+        store.keyspace.evict_key(policy, key, effects);
         self.record_effects(id);
         self.end_unit(&mut Dependencies::default());
         true

@@ -1,12 +1,10 @@
 //! Runs a command of the engine on the stores of its keys, within a unit.
 
-use super::Mutation;
 use super::join::{Part, body, join, number};
-use crate::host::Door;
-use crate::route::is_whole;
-use crate::session::Session;
+use super::route::is_whole;
+use crate::base::{Door, Mutation};
+use crate::clients::Session;
 use crate::shard::Shard;
-use crate::stats::Failure;
 use bytes::BytesMut;
 use kevy_engine::commands::{sort_follows_patterns, sort_reach};
 use kevy_engine::keyspace::ExpiryMode;
@@ -15,6 +13,9 @@ use kevy_proto::command::{Flags, Join, Keys, Placement};
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RequestBuffer, RespVersion, Span};
 use kevy_proto::slot::slot_of;
+
+/// The largest reply buffer that is kept for reuse.
+const KEPT_REPLY_BYTES: usize = 64 * 1024;
 
 /// Which stores a command needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -70,7 +71,7 @@ impl Shard {
     #[inline]
     pub(super) fn plan(&mut self, command: &Command, args: Args<'_>) -> Reach {
         self.exec.plan.reach = if self.shards() == 1 {
-            Reach::One(self.id)
+            Reach::One(self.env.id())
         } else {
             self.locate(command, args)
         };
@@ -86,14 +87,14 @@ impl Shard {
             first: 1, last: 1, ..
         } = command.keys
         {
-            keys.push((1, self.map.owner_of_key(args.at(1))));
+            keys.push((1, self.env.map().owner_of_key(args.at(1))));
         } else if is_whole(command.keys, args) {
             positions.clear();
             command.keys.positions(args, positions);
             keys.extend(
                 positions
                     .iter()
-                    .map(|at| (*at, self.map.owner_of_key(args.at(*at)))),
+                    .map(|at| (*at, self.env.map().owner_of_key(args.at(*at)))),
             );
         }
         let is_keyless = matches!(
@@ -102,7 +103,7 @@ impl Shard {
         );
         match keys.split_first() {
             _ if is_keyless || follows_patterns(command, args) => Reach::Any,
-            None => Reach::One(self.id),
+            None => Reach::One(self.env.id()),
             Some(((_, first), rest)) if rest.iter().all(|(_, id)| id == first) => {
                 Reach::One(*first)
             }
@@ -126,7 +127,7 @@ impl Shard {
     }
 
     /// Runs a command of an `EXEC`, a script or a waiter, and appends its reply. Returns what it would wait for.
-    pub(crate) fn run_command(
+    pub(super) fn run_command(
         &mut self,
         command: &'static Command,
         args: Args<'_>,
@@ -134,10 +135,10 @@ impl Shard {
         out: &mut BytesMut,
     ) -> Option<Box<Wait>> {
         self.plan(command, args);
-        if self.is_mutant(Mutation::HalfRunScript)
-            && self.scripting.is_running()
-            && !self.latches.held().is_empty()
-            && self.exec.plan.stores().any(|id| !self.latches.holds(id))
+        if self.env.is_mutant(Mutation::HalfRunScript)
+            && self.scripts.is_running()
+            && !self.stores.held().is_empty()
+            && self.exec.plan.stores().any(|id| !self.stores.holds(id))
         {
             Encoder::new(out, version).error(&ErrorReply::text("ERR non local key"));
             return None;
@@ -181,12 +182,17 @@ impl Shard {
             }
             (Reach::Any, _) => self.run_sort(call, out),
         };
-        if self.asker.tracks {
-            self.remember_reads(command, args);
+        if self.exec.asker.tracks {
+            self.clients.remember_reads(
+                &self.env,
+                &mut self.stores,
+                command,
+                args,
+                self.exec.asker.connection,
+            );
         }
         ran.unwrap_or_else(|error| {
-            self.stats
-                .count_command_error(self.stopwatch.current, Failure::Failed, &error);
+            self.metrics.count_failed(&error);
             None
         })
     }
@@ -194,12 +200,14 @@ impl Shard {
     /// Runs a command whose keys are all in one store.
     #[inline]
     pub(super) fn run_on(&mut self, id: ShardId, call: Call<'_>, out: &mut BytesMut) -> Ran {
-        let is_observed = self.latches.get(id).is_observed();
-        self.effects.want(is_observed || self.durability.is_some());
-        let asker = self.asker;
+        let is_observed = self.stores.get(id).is_observed();
+        self.stores
+            .effects()
+            .want(is_observed || self.durability.has_log());
+        let asker = self.exec.asker;
         let ran = self.call_engine(id, call, out);
         self.record_effects(id);
-        self.asker = asker;
+        self.exec.asker = asker;
         self.depend_on_read(id, call.command, call.args);
         ran
     }
@@ -208,21 +216,22 @@ impl Shard {
     #[inline]
     fn call_engine(&mut self, id: ShardId, call: Call<'_>, out: &mut BytesMut) -> Ran {
         let limit = self.command_reply_limit();
-        let keyspace = &mut self.latches.get(id).keyspace;
+        let (store, effects) = self.stores.with_effects(id);
+        let keyspace = &mut store.keyspace;
         let expired_before = keyspace.stats().expired;
         keyspace.set_touching(!self.exec.unit.no_touch);
         let mut context = Context {
             keyspace,
             reply: Encoder::new(out, call.version).with_limit(limit),
-            effects: &mut self.effects,
-            now: self.now,
+            effects,
+            now: self.env.now(),
             wait: None,
         };
         let ran = context.run(call.command, call.args);
         self.exec.reply_limit.is_exceeded |= context.reply.is_over_limit();
         if context.keyspace.stats().expired != expired_before || !call.command.is_write() {
             // Expiry is not the connection's doing, so it hears of it even under `NOLOOP`.
-            self.asker.connection = None;
+            self.exec.asker.connection = None;
         }
         ran.map(|()| context.wait)
     }
@@ -233,27 +242,28 @@ impl Shard {
         self.prefetch_keys(call.args, &keys);
         let mut reply = Encoder::new(out, call.version).with_limit(self.command_reply_limit());
         reply.array(keys.len());
-        self.effects.want(true);
+        self.stores.effects().want(true);
         // Its only effects are those of expiry.
-        let asker = std::mem::take(&mut self.asker);
+        let asker = std::mem::take(&mut self.exec.asker);
         for &(position, id) in &keys {
-            let keyspace = &mut self.latches.get(id).keyspace;
+            let (store, effects) = self.stores.with_effects(id);
+            let keyspace = &mut store.keyspace;
             keyspace.set_touching(!self.exec.unit.no_touch);
-            let value = keyspace.string(call.args.at(position), self.now, &mut self.effects);
+            let value = keyspace.string(call.args.at(position), self.env.now(), effects);
             reply.bulk_or_null(value.unwrap_or_default());
-            if keyspace.has_events() || !self.effects.is_empty() {
+            if keyspace.has_events() || !effects.is_empty() {
                 self.record_effects(id);
             }
         }
         self.exec.reply_limit.is_exceeded |= reply.is_over_limit();
         self.depend_on_all_read(call);
-        self.asker = asker;
+        self.exec.asker = asker;
         self.exec.plan.keys = keys;
     }
 
     fn depend_on_all_read(&mut self, call: Call<'_>) {
-        for at in 0..self.latches.held().len() {
-            self.depend_on_read(self.latches.held()[at], call.command, call.args);
+        for at in 0..self.stores.held().len() {
+            self.depend_on_read(self.stores.held()[at], call.command, call.args);
         }
     }
 
@@ -270,7 +280,9 @@ impl Shard {
             Encoder::new(out, call.version).array(keys.len());
         }
         for &(position, id) in &*keys {
-            if self.is_mutant(Mutation::PartialWrite) && call.command.is_write() && id != keys[0].1
+            if self.env.is_mutant(Mutation::PartialWrite)
+                && call.command.is_write()
+                && id != keys[0].1
             {
                 continue;
             }
@@ -293,7 +305,7 @@ impl Shard {
         } else if how == Join::Sum {
             Encoder::new(out, call.version).integer(sum);
         }
-        if reply.capacity() > crate::drive::READ_BUFFER_BYTES {
+        if reply.capacity() > KEPT_REPLY_BYTES {
             *reply = BytesMut::new();
         }
         self.exec.plan = plan;
@@ -311,60 +323,68 @@ impl Shard {
     ) -> Ran {
         let host = keys[0].1;
         let foreign = || keys.iter().filter(|(_, id)| *id != host);
-        let mut is_observed = self.latches.get(host).is_observed();
+        let mut is_observed = self.stores.get(host).is_observed();
         for &(position, id) in foreign() {
-            is_observed |= self.latches.get(id).is_observed();
+            is_observed |= self.stores.get(id).is_observed();
             self.move_entry(names.at(position), id, host);
         }
-        self.effects.want(is_observed || self.durability.is_some());
-        let mode = self.latches.get(host).keyspace.expiry_mode();
+        self.stores
+            .effects()
+            .want(is_observed || self.durability.has_log());
+        let mode = self.stores.get(host).keyspace.expiry_mode();
         if self.refuses_writes() {
             // The owner of a borrowed entry may be unable to log its expiry.
-            self.latches
+            self.stores
                 .get(host)
                 .keyspace
                 .set_expiry_mode(ExpiryMode::Hide);
         }
-        let asker = self.asker;
+        let asker = self.exec.asker;
         let ran = self.call_engine(host, call, out);
-        self.latches.get(host).keyspace.set_expiry_mode(mode);
+        self.stores.get(host).keyspace.set_expiry_mode(mode);
         for &(position, id) in foreign() {
-            if self.is_mutant(Mutation::LostEntries) {
-                self.latches.get(host).keyspace.take(names.at(position));
+            if self.env.is_mutant(Mutation::LostEntries) {
+                self.stores.get(host).keyspace.take(names.at(position));
             }
             self.move_entry(names.at(position), host, id);
         }
         self.depend_on_all_read(call);
         self.record_effects_by_key(host);
-        self.asker = asker;
+        self.exec.asker = asker;
         ran
     }
 
     fn move_entry(&mut self, key: &[u8], from: ShardId, to: ShardId) {
-        if let Some(entry) = self.latches.get(from).keyspace.take(key) {
-            self.latches.get(to).keyspace.put(entry);
+        if let Some(entry) = self.stores.get(from).keyspace.take(key) {
+            self.stores.get(to).keyspace.put(entry);
         }
     }
 
     /// Runs a `SORT` with patterns on the keys that its collection leads to.
     fn run_sort(&mut self, call: Call<'_>, out: &mut BytesMut) -> Ran {
         let names = self.keys_of_sort(call.args);
-        let stores = names.args().iter().map(|key| self.map.owner_of_key(key));
+        let stores = names
+            .args()
+            .iter()
+            .map(|key| self.env.map().owner_of_key(key));
         let keys: Vec<_> = stores.enumerate().collect();
         self.run_together(call, names.args(), &keys, out)
     }
 
     /// Only looks: expiry and misses count when the command runs.
     fn keys_of_sort(&mut self, args: Args<'_>) -> RequestBuffer {
-        let keyspace = &mut self.latches.get(self.map.owner_of_key(args.at(1))).keyspace;
+        let (store, effects) = self
+            .stores
+            .with_effects(self.env.map().owner_of_key(args.at(1)));
+        let keyspace = &mut store.keyspace;
         let mode = keyspace.expiry_mode();
         keyspace.set_expiry_mode(ExpiryMode::Hide);
         let mut nothing = BytesMut::new();
         let mut context = Context {
             keyspace,
             reply: Encoder::new(&mut nothing, RespVersion::default()),
-            effects: &mut self.effects,
-            now: self.now,
+            effects,
+            now: self.env.now(),
             wait: None,
         };
         let keys = sort_reach(&mut context, args);
@@ -378,7 +398,7 @@ impl Shard {
         let mut parts = Vec::new();
         for id in (0..self.shards()).map(ShardId) {
             if call.command.is_write() {
-                self.latches.get(id).prepare_for_flush(self.now);
+                self.stores.get(id).prepare_for_flush(self.env.now());
             }
             let mut reply = BytesMut::new();
             // What is wrong with the arguments shows on the first store.
@@ -386,13 +406,13 @@ impl Shard {
                 .inspect_err(|_| out.extend_from_slice(&reply))?;
             parts.push(Part {
                 reply,
-                keys: self.latches.get(id).keyspace.len(),
+                keys: self.stores.get(id).keyspace.len(),
             });
         }
         if call.command.is_write() {
-            self.invalidate_all_caches();
+            self.clients.invalidate_all_caches(&self.env);
         }
-        join(how, &parts, &mut self.rng, call.version, out);
+        join(how, &parts, self.env.rng(), call.version, out);
         Ok(None)
     }
 }

@@ -6,87 +6,118 @@
 
 mod admission;
 mod blocking;
-mod changes;
-mod claims;
+pub mod command_table;
+pub mod commands;
+mod control;
 mod dispatch;
 mod eviction;
+mod expiry;
 mod join;
 mod keys;
-mod mail;
+pub mod message;
 mod multi;
-mod mutation;
+pub mod observation;
+mod outbox;
+mod parking;
+mod pause;
 mod prefetch;
 mod prepare;
+pub mod query;
 mod questions;
-pub(crate) mod queue;
+mod queue;
 mod reply_limit;
 mod request;
+pub mod restart;
+pub(crate) mod retired;
+pub mod route;
 mod scan;
+mod scripting;
+mod sessions;
+mod shared;
+mod summary;
 mod unit;
 
-pub(crate) use blocking::Blocked;
-pub(crate) use changes::key_of;
-pub(crate) use claims::Waiting;
-pub use dispatch::Pipelines;
-pub(crate) use mail::{Mail, Mailboxes};
-pub use mutation::{Injection, Mutation};
+pub use blocking::AWAITED_KEYS_PER_CONNECTION;
+pub(crate) use command_table::CommandTable;
+pub(crate) use control::{Control, ControlMessage, ControlRequest};
+pub use expiry::EXPIRED_PER_TURN;
+pub(crate) use message::{Lent, Lock, Message};
+pub use outbox::OUTBOX_MESSAGES;
+pub(crate) use outbox::Outbox;
+pub(crate) use query::{Answer, ClientFilter, Query};
+pub(crate) use restart::{Restart, set_shards};
+pub(crate) use shared::Shared;
+pub use summary::Summary;
 
-use crate::host::Slot;
-use crate::session::State;
+use crate::base::Slot;
+use crate::clients::{Asker, Leftover, State};
 use crate::shard::Shard;
-use crate::store::Admission;
-use kevy_proto::ids::{ConnectionId, ShardId};
-use std::collections::VecDeque;
+use kevy_proto::ids::ShardId;
 
 /// What a shard keeps to run requests.
 #[derive(Debug, Default)]
 pub(crate) struct Exec {
     unit: unit::Unit,
-    pub(crate) reply_limit: reply_limit::ReplyLimit,
+    reply_limit: reply_limit::ReplyLimit,
     plan: keys::Plan,
-    admission: admission::View,
-    blocking: blocking::Blocking,
-    broadcasts: changes::Broadcasts,
-    claims: claims::Claims,
+    /// On whose behalf the command at work runs.
+    asker: Asker,
+    parking: parking::Parking,
     dispatch: dispatch::Dispatch,
-    post: mail::Post,
+
     prefetcher: prefetch::Prefetcher,
     questions: questions::Questions,
-    /// Sessions that waited and may have more requests.
-    resumed: VecDeque<Slot>,
+
     /// Sessions that have used up their time slice, and go on in the next turn.
     yielded: Vec<Slot>,
-    /// What sessions left in stores. A session may end where no latch can be taken, so it is removed before the next unit.
-    leftovers: Vec<(ShardId, Leftover)>,
-    injection: Injection,
-}
-
-#[derive(Clone, Copy, Debug)]
-enum Leftover {
-    Watches(ConnectionId),
-    Waiter(ConnectionId),
-    Listener(ConnectionId),
+    /// Set while expired keys are left: how many keys had a deadline after the last step.
+    expiry_backlog: Option<usize>,
+    /// No command on keys is admitted any more.
+    is_stopped: bool,
+    /// The script at work is slow.
+    is_busy: bool,
+    /// The shard is in the middle of something else, and only answers clients because a script is slow.
+    is_attending: bool,
+    attendant: scripting::busy::Attendant,
 }
 
 impl Exec {
-    pub(crate) fn new(admission: Admission) -> Self {
-        Self {
-            admission: admission::View::new(admission),
-            ..Self::default()
-        }
+    /// Panics if an invariant is broken.
+    pub(crate) fn check(&self) {
+        assert!(
+            !self.is_busy && !self.is_attending,
+            "a script runs within one turn"
+        );
+        assert!(
+            self.unit.dependencies.is_empty() && !self.reply_limit.is_exceeded,
+            "no unit is at work"
+        );
     }
 }
 
 impl Shard {
+    /// Which shard this is.
+    #[inline]
+    pub fn id(&self) -> ShardId {
+        self.env.id()
+    }
+
+    /// How many shards the process has.
+    #[inline]
+    pub fn shards(&self) -> u16 {
+        self.env.shards()
+    }
+
     /// Does one piece of what units have left to do; false if nothing is left.
     pub(crate) fn advance_execution(&mut self) -> bool {
-        if !self.exec.leftovers.is_empty() {
+        if self.clients.has_leftovers() {
             self.remove_leftovers();
-        } else if self.has_mail() {
-            self.deliver_mail();
-        } else if let Some(slot) = self.exec.post.poll_overflowing() {
+        } else if self.clients.has_mail(&self.env) {
+            self.clients
+                .deliver_mail(&mut self.env, &self.metrics, &self.stores);
+        } else if let Some(slot) = self.clients.poll_overflowing() {
             self.close_if_overflowing(slot);
-        } else if let Some(slot) = self.exec.resumed.pop_front() {
+        } else if let Some(slot) = self.clients.poll_resumed() {
             self.resume(slot);
         } else {
             return self.serve_postponed();
@@ -94,16 +125,8 @@ impl Shard {
         true
     }
 
-    /// A connection listens for prefixes no more.
-    pub(crate) fn stop_listening(&mut self, connection: ConnectionId) {
-        let stores = (0..self.shards()).map(ShardId);
-        self.exec
-            .leftovers
-            .extend(stores.map(|id| (id, Leftover::Listener(connection))));
-    }
-
     fn remove_leftovers(&mut self) {
-        while let Some((id, leftover)) = self.exec.leftovers.pop() {
+        while let Some((id, leftover)) = self.clients.poll_leftover() {
             let store = self.latch_alone(id);
             match leftover {
                 Leftover::Watches(connection) => store.watches.remove(connection),
@@ -111,7 +134,7 @@ impl Shard {
                 Leftover::Waiter(connection) => store.waiters.remove(connection),
             }
         }
-        self.latches.release();
+        self.stores.release();
     }
 
     pub(crate) fn has_yielded(&self) -> bool {
@@ -127,6 +150,7 @@ impl Shard {
 
     fn unpark(&mut self, slot: Slot) {
         if let Some(session) = self
+            .clients
             .session_mut(slot)
             .filter(|session| session.state == State::Parked)
         {
@@ -136,12 +160,12 @@ impl Shard {
     }
 
     /// Goes on with the requests of a session that waited.
-    pub(crate) fn resume(&mut self, slot: Slot) {
-        let Some(mut session) = self.take_session(slot) else {
+    fn resume(&mut self, slot: Slot) {
+        let Some(mut session) = self.clients.take_session(slot) else {
             return;
         };
         if std::mem::take(&mut session.is_throttled) {
-            self.readable.push_back(slot);
+            self.env.sockets().read_again(slot);
         }
         self.execute_buffered(&mut session);
         self.return_session(session);

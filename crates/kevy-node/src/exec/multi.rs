@@ -1,67 +1,46 @@
 //! `WATCH` and `EXEC`. The queued commands run one after the other in one unit.
 
-use super::Leftover;
+use super::command_table::Handler;
+use super::commands::{Answered, NodeCommand, Outcome};
 use super::questions::Asking;
-use super::queue::{Queue, Queued, aborted_because};
-use crate::command_table::Handler;
-use crate::commands::{Answered, NodeCommand, Outcome};
-use crate::session::{ReplyMode, Session, State};
+use super::queue::aborted_because;
+use crate::clients::{Queue, Queued, ReplyMode, Session, State};
 use crate::shard::Shard;
-use crate::stats::Failure;
 use bytes::BytesMut;
 use kevy_proto::command::Flags;
-use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 const NO_MONITOR: ErrorReply =
     ErrorReply::text("ERR MONITOR isn't allowed for DENY BLOCKING client");
 
 impl Shard {
     /// Lets the session watch `keys`. Beside a slow script, which may be changing them, they count as changed.
-    pub(crate) fn watch(&mut self, session: &mut Session, keys: Args<'_>) {
-        let is_latched = !self.scripting.is_attending() && !self.latches.held().is_empty();
+    pub(super) fn watch(&mut self, session: &mut Session, keys: Args<'_>) {
+        let is_latched = !self.exec.is_attending && !self.stores.held().is_empty();
         for key in keys.iter() {
             if session.watched.insert(key.to_vec()) && is_latched {
-                let store = self.latches.get(self.map.owner_of_key(key));
-                let exists = store.exists(key, self.now);
+                let store = self.stores.get(self.env.map().owner_of_key(key));
+                let exists = store.exists(key, self.env.now());
                 store.watches.add(session.id, key, exists);
             }
         }
         session.has_failed_watch |= !is_latched;
     }
 
-    /// Ends all watches of the session.
-    pub(crate) fn unwatch_all(&mut self, session: &mut Session) {
-        for id in self.take_watched_stores(session) {
-            self.exec
-                .leftovers
-                .push((id, Leftover::Watches(session.id)));
-        }
-    }
-
-    fn take_watched_stores(&self, session: &mut Session) -> BTreeSet<ShardId> {
-        session.has_failed_watch = false;
-        let watched = std::mem::take(&mut session.watched);
-        watched
-            .iter()
-            .map(|key| self.map.owner_of_key(key))
-            .collect()
-    }
-
     /// Ends all watches of the session within its `EXEC`; whether a watched key has changed.
     fn end_watches(&mut self, session: &mut Session) -> bool {
         let mut is_hit = session.has_failed_watch;
-        for id in self.take_watched_stores(session) {
-            let store = self.latches.get(id);
-            is_hit |= store.is_watch_hit(session.id, self.now);
+        for id in self.clients.take_watched_stores(&self.env, session) {
+            let store = self.stores.get(id);
+            is_hit |= store.is_watch_hit(session.id, self.env.now());
             store.watches.remove(session.id);
         }
         is_hit
     }
 
     /// Runs the queued commands.
-    pub(crate) fn exec(
+    pub(super) fn exec(
         &mut self,
         session: &mut Session,
         queue: &Queue,
@@ -76,7 +55,7 @@ impl Shard {
             return Ok(Outcome::Replied);
         }
         Encoder::new(reply, session.client.version).array(queue.len());
-        let (index, reply_number) = (self.stopwatch.current, Self::begin_reply(session));
+        let (index, reply_number) = (self.metrics.current_command(), session.begin_reply());
         // Tells commands that they cannot wait.
         session.state = State::Blocked;
         let mut questions = VecDeque::new();
@@ -90,7 +69,7 @@ impl Shard {
                 break;
             }
         }
-        self.measure(index, 0);
+        self.metrics.measure(&self.env, index, 0);
         if questions.is_empty() {
             session
                 .replies
@@ -106,12 +85,18 @@ impl Shard {
     }
 
     fn refusal_of_queue(&self, queue: &Queue) -> Option<ErrorReply> {
-        let refusal = if queue.iter().any(Queued::writes) {
+        let refusal = if queue.iter().any(|queued| matches!(self.commands.found(queued.index).handler, Handler::Engine(command) if command.is_write())) {
             self.write_refusal()
         } else {
             self.read_refusal()
         };
-        let grows = |queued: &Queued| queued.found.handler.flags().contains(Flags::DENYOOM);
+        let grows = |queued: &Queued| {
+            self.commands
+                .found(queued.index)
+                .handler
+                .flags()
+                .contains(Flags::DENYOOM)
+        };
         refusal.or_else(|| {
             (self.is_out_of_memory() && queue.iter().any(grows)).then_some(ErrorReply::OutOfMemory)
         })
@@ -124,10 +109,14 @@ impl Shard {
         queued: &Queued,
         reply: &mut BytesMut,
     ) -> Option<Asking> {
-        let (found, args, mark) = (queued.found, queued.request.args(), reply.len());
-        self.stats.count_call(found.index);
+        let (found, args, mark) = (
+            self.commands.found(queued.index),
+            queued.request.args(),
+            reply.len(),
+        );
+        self.metrics.stats().count_call(found.index);
         self.show_before(&session.peer.address, found, args);
-        self.measure(found.index, args.len());
+        self.metrics.measure(&self.env, found.index, args.len());
         let mut asking = None;
         match found.handler {
             Handler::Engine(command) => {
@@ -135,7 +124,7 @@ impl Shard {
             }
             Handler::Node(command) => {
                 asking = self.run_queued_on_node(session, command, args, reply);
-                self.asker = session.asker();
+                self.exec.asker = session.asker();
             }
         }
         self.show(&session.peer.address, found, args);
@@ -148,8 +137,8 @@ impl Shard {
             limit.bytes = 0;
             reply.clear();
         }
-        self.stopwatch.note_run();
-        if self.stopwatch.is_due() {
+        self.metrics.note_run();
+        if self.metrics.is_measurement_due() {
             self.settle_request(session, args);
         }
         asking
@@ -163,7 +152,7 @@ impl Shard {
         reply: &mut BytesMut,
     ) -> Option<Asking> {
         if command.name.ends_with("subscribe") {
-            self.address_own_messages(session);
+            self.clients.address_own_messages(&self.env, session);
         }
         let mut own = BytesMut::new();
         let answered = match command.name {
@@ -178,8 +167,7 @@ impl Shard {
                 return self.ask_within_exec(session, query, finish, reply);
             }
             Err(error) => {
-                self.stats
-                    .count_command_error(self.stopwatch.current, Failure::Failed, &error);
+                self.metrics.count_failed(&error);
                 Encoder::new(reply, version).error(&error);
             }
         }

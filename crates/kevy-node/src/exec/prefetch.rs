@@ -1,8 +1,8 @@
 //! Prefetches the keys of a pipeline, or of one command, so that their cache misses overlap and latches are held for less long.
 
-use crate::command_table::Handler;
+use super::command_table::Handler;
 use crate::shard::Shard;
-use crate::store::Latches;
+use crate::store::Stores;
 use kevy_engine::keyspace::Prefetch;
 use kevy_proto::command::Keys;
 use kevy_proto::ids::ShardId;
@@ -38,7 +38,7 @@ impl Shard {
     pub(super) fn prefetch_keys(&mut self, args: Args<'_>, keys: &[(usize, ShardId)]) {
         if self.exec.prefetcher.is_worthwhile {
             prefetch(
-                &mut self.latches,
+                &mut self.stores,
                 args,
                 &keys[..keys.len().min(4 * BATCH_KEYS)],
             );
@@ -55,10 +55,10 @@ impl Shard {
             bytes, spans, keys, ..
         } = &mut self.exec.prefetcher;
         if keys.len() > 1 {
-            if keys.iter().all(|(_, id)| self.latches.try_latch(*id)) {
-                prefetch(&mut self.latches, Args::new(bytes, spans), keys);
+            if keys.iter().all(|(_, id)| self.stores.try_latch(*id)) {
+                prefetch(&mut self.stores, Args::new(bytes, spans), keys);
             }
-            self.latches.release_stores();
+            self.stores.release_stores();
         }
         seen
     }
@@ -105,7 +105,7 @@ impl Shard {
             };
             let is_repeated = spans.last().is_some_and(|last| bytes[last.start..] == *key);
             if key.len() <= LONGEST_KEY_BYTES && !is_repeated {
-                keys.push((spans.len(), self.map.owner_of_key(key)));
+                keys.push((spans.len(), self.env.map().owner_of_key(key)));
                 spans.push(Span {
                     start: bytes.len(),
                     length: key.len(),
@@ -117,17 +117,17 @@ impl Shard {
     }
 }
 
-fn prefetch(latches: &mut Latches, args: Args<'_>, keys: &[(usize, ShardId)]) {
+fn prefetch(stores: &mut Stores, args: Args<'_>, keys: &[(usize, ShardId)]) {
     for batch in keys.chunks(BATCH_KEYS) {
         let mut hints = [Prefetch::default(); BATCH_KEYS];
         for (hint, &(position, id)) in hints.iter_mut().zip(batch) {
-            *hint = latches.get(id).keyspace.prefetch_slot(args.at(position));
+            *hint = stores.get(id).keyspace.prefetch_slot(args.at(position));
         }
         for (hint, &(_, id)) in hints.iter().zip(batch) {
-            latches.get(id).keyspace.prefetch_entry(*hint);
+            stores.get(id).keyspace.prefetch_entry(*hint);
         }
         for (hint, &(_, id)) in hints.iter().zip(batch) {
-            latches.get(id).keyspace.prefetch_bytes(*hint);
+            stores.get(id).keyspace.prefetch_bytes(*hint);
         }
     }
 }

@@ -1,11 +1,11 @@
 //! Decides whether a request runs now, later or on another shard, and takes the latches that it needs.
 
+use super::command_table::{Found, Handler};
+use super::commands::NodeCommand;
 use super::dispatch::can_dispatch;
 use super::keys::Reach;
 use super::unit::Busy;
-use crate::command_table::{Found, Handler};
-use crate::commands::NodeCommand;
-use crate::session::Session;
+use crate::clients::Session;
 use crate::shard::Shard;
 use kevy_engine::Command;
 use kevy_proto::command::Flags;
@@ -30,16 +30,16 @@ pub(super) enum Next {
 impl Shard {
     #[inline]
     pub(super) fn prepare(&mut self, session: &mut Session, found: Found, args: Args<'_>) -> Next {
-        if session.is_proxy && (self.pausing.is_on() || !can_dispatch(found.handler)) {
+        if session.is_proxy && (self.clients.has_pause() || !can_dispatch(found.handler)) {
             return Next::Wait;
         }
-        if self.pausing.is_on() && self.wait_for_pause(session, found, args) {
+        if self.clients.has_pause() && self.wait_for_pause(session, found, args) {
             return Next::Wait;
         }
-        if self.scripting.is_attending() || self.config.process.scripts.is_busy() {
+        if self.exec.is_attending || self.env.config().process.scripts.is_busy() {
             return Next::Busy;
         }
-        if !self.exec.leftovers.is_empty() {
+        if self.clients.has_leftovers() {
             self.remove_leftovers();
         }
         self.exec.unit.is_out_of_memory = !self.make_room();
@@ -58,17 +58,18 @@ impl Shard {
                 }
             }
             if self.is_closed() {
-                self.latches.release();
+                self.stores.release();
                 self.park(session);
                 return Next::Wait;
             }
-            self.asker = session.asker();
+            self.exec.asker = session.asker();
             self.exec.unit.no_touch = session.client.no_touch;
         }
         // What earlier units have sent precedes this reply, and must not reach a subscription that begins now.
         let may_subscribe = next == Next::Unit && matches!(found.handler, Handler::Node(_));
-        if (session.is_listening() || may_subscribe) && self.has_mail() {
-            self.deliver_mail_beside(session);
+        if (session.is_listening() || may_subscribe) && self.clients.has_mail(&self.env) {
+            self.clients
+                .deliver_mail_beside(&mut self.env, &self.metrics, &self.stores, session);
         }
         next
     }
@@ -86,7 +87,7 @@ impl Shard {
         }
         if self.shards() == 1
             && !command.flags.contains(Flags::RUNS_SCRIPT)
-            && self.latches.try_latch(self.id)
+            && self.stores.try_latch(self.env.id())
         {
             return Ok(Next::Unit);
         }
@@ -94,9 +95,10 @@ impl Shard {
             return self.acquire_with_permit().map(|()| Next::Unit);
         }
         let owner = self.exec.unit.wanted[0];
-        let may_dispatch =
-            owner != self.id && session.can_dispatch() && can_dispatch(Handler::Engine(command));
-        if may_dispatch && owner.0 >= self.settings.accepting_shards() {
+        let may_dispatch = owner != self.env.id()
+            && session.can_dispatch()
+            && can_dispatch(Handler::Engine(command));
+        if may_dispatch && owner.0 >= self.env.settings().accepting_shards() {
             return Ok(Next::Dispatch(owner));
         }
         if !self.try_acquire() {
@@ -128,7 +130,7 @@ impl Shard {
     #[inline]
     fn may_serve_other_stores(&mut self, args: Args<'_>) -> bool {
         self.exec.plan.keys().iter().any(|&(position, id)| {
-            let waiters = &self.latches.get(id).waiters;
+            let waiters = &self.stores.get(id).waiters;
             waiters.spans_stores() && waiters.is_awaited(args.at(position))
         })
     }
@@ -143,13 +145,16 @@ impl Shard {
             ("exec", Some(_)) => self.latch_for_exec(session)?,
             (_, Some(_)) => return Ok(Next::Unlatched),
             ("watch", None) => {
-                let stores = args.skip(1).iter().map(|key| self.map.owner_of_key(key));
+                let stores = args
+                    .skip(1)
+                    .iter()
+                    .map(|key| self.env.map().owner_of_key(key));
                 self.exec.unit.wanted.extend(stores);
                 if !self.try_acquire() {
                     self.acquire()?;
                 }
             }
-            ("publish" | "spublish", None) if self.shared.directory.is_empty() => {
+            ("publish" | "spublish", None) if self.clients.directory().is_empty() => {
                 return Ok(Next::Unlatched);
             }
             // The permit orders them with scripts and transactions.
@@ -164,11 +169,14 @@ impl Shard {
     }
 
     fn latch_for_exec(&mut self, session: &Session) -> Result<(), Busy> {
-        let watched = session.watched.iter().map(|key| self.map.owner_of_key(key));
+        let watched = session
+            .watched
+            .iter()
+            .map(|key| self.env.map().owner_of_key(key));
         self.exec.unit.wanted.extend(watched);
         let mut is_known = true;
         for queued in session.queue.iter().flat_map(|queue| queue.iter()) {
-            is_known &= match queued.found.handler {
+            is_known &= match self.commands.found(queued.index).handler {
                 Handler::Engine(command) => {
                     let reach = self.plan(command, queued.request.args());
                     self.want_planned(reach, command)
@@ -178,7 +186,7 @@ impl Shard {
         }
         if is_known
             && self.try_acquire()
-            && !(0..self.latches.held().len()).any(|at| self.held_store(at).waiters.spans_stores())
+            && !(0..self.stores.held().len()).any(|at| self.held_store(at).waiters.spans_stores())
         {
             return Ok(());
         }

@@ -3,14 +3,14 @@
 //! A unit cannot wait. What concerns the stores is done at its place in an `EXEC` or a script; the other shards are asked when
 //! the `EXEC` is over, and a script is told what they last published.
 
-use crate::host::Slot;
-use crate::message::Message;
-use crate::observation::Observation;
-use crate::query::{Answer, Finish, Query};
-use crate::session::{Session, State};
+use super::control::{ControlMessage, ControlRequest};
+use super::message::Message;
+use super::observation::Observation;
+use super::query::{Answer, Finish, Query};
+use super::summary::StoreFigures;
+use crate::base::Slot;
+use crate::clients::{Session, State};
 use crate::shard::Shard;
-use crate::shard::control::{ControlMessage, ControlRequest};
-use crate::stats::StoreFigures;
 use bytes::BytesMut;
 use kevy_proto::ids::{ConnectionId, ShardId, TransactionId};
 use kevy_proto::resp::{Encoder, RespVersion};
@@ -60,7 +60,7 @@ impl Shard {
     }
 
     /// Lets the session wait for shard 0. Its reply is the error, or else `success`.
-    pub(crate) fn request_control(
+    pub(super) fn request_control(
         &mut self,
         session: &mut Session,
         request: ControlRequest,
@@ -82,7 +82,7 @@ impl Shard {
             finish,
             version: session.client.version,
         };
-        let reply_number = Self::begin_reply(session);
+        let reply_number = session.begin_reply();
         self.ask_in_turn(
             session,
             reply_number,
@@ -115,12 +115,10 @@ impl Shard {
         let Some(asking) = pending.questions.front() else {
             return self.conclude(pending);
         };
-        let id = self.new_transaction_id();
+        let id = self.env.new_transaction_id();
         match &asking.question {
             Question::Query(query) => {
-                for index in 0..self.shards() {
-                    self.send(ShardId(index), Message::Ask(id, query.clone()));
-                }
+                self.broadcast(|| Message::Ask(id, query.clone()));
             }
             Question::Control(request) => self.broadcast_control(ControlMessage::Ask(id, *request)),
         }
@@ -148,6 +146,7 @@ impl Shard {
     /// Drops a reply that has outgrown the output limit, or whose client is gone. Its other questions are still asked.
     fn limit_pending(&mut self, pending: &mut Pending) {
         let session = self
+            .clients
             .session(pending.slot)
             .filter(|session| session.id == pending.connection);
         match session {
@@ -159,10 +158,10 @@ impl Shard {
     }
 
     fn conclude(&mut self, mut pending: Pending) {
-        if !self.connections.contains_key(&pending.connection) {
+        if !self.clients.has_connection(pending.connection) {
             return;
         }
-        let Some(mut session) = self.take_session(pending.slot) else {
+        let Some(mut session) = self.clients.take_session(pending.slot) else {
             return;
         };
         pending.reply.unsplit(pending.rest);
@@ -174,22 +173,23 @@ impl Shard {
         if session.state == State::Blocked {
             session.state = State::Open;
         }
-        self.sessions[pending.slot.index()] = Some(session);
-        self.tell_held(pending.connection, held);
+        self.clients.put_session(session);
+        self.clients
+            .tell_held(&mut self.env, pending.connection, held);
         self.resume(pending.slot);
     }
 
     /// A session leaves: shards that wait for replicas on its behalf need not.
-    pub(crate) fn stop_asking(&mut self, session: &Session) {
+    pub(super) fn stop_asking(&mut self, session: &Session) {
         let mut questions = self.exec.questions.iter();
         if let Some((&sequence, _)) =
             questions.find(|(_, pending)| pending.connection == session.id)
         {
             let id = TransactionId {
-                coordinator: self.id,
+                coordinator: self.env.id(),
                 sequence,
             };
-            (0..self.shards()).for_each(|index| self.send(ShardId(index), Message::StopAsking(id)));
+            self.broadcast(|| Message::StopAsking(id));
         }
     }
 
@@ -213,7 +213,10 @@ impl Shard {
         }
         if let Query::Configure(settings) = &query {
             self.configure((**settings).clone());
-            (0..self.shards()).for_each(|index| self.configure_store(ShardId(index)));
+            (0..self.shards()).for_each(|index| {
+                self.clients
+                    .configure_store(&self.env, &mut self.stores, ShardId(index))
+            });
         } else if let Query::Summary { .. } = query {
             let figures = self.figures_of_all_stores();
             finish = Finish::new(move |shard, slot, mut answers, reply| {
@@ -231,7 +234,7 @@ impl Shard {
     }
 
     /// The answers to a script's question; `None` if it would have to wait.
-    pub(crate) fn answer_script(&mut self, query: &Query) -> Option<Vec<Answer>> {
+    pub(super) fn answer_script(&mut self, query: &Query) -> Option<Vec<Answer>> {
         let Query::Summary { .. } = query else {
             return self.answer_within_unit(query).map(|answer| vec![answer]);
         };
@@ -239,24 +242,23 @@ impl Shard {
         let summary_of = |id| {
             let published = self
                 .shared
-                .status(id)
-                .summary
+                .summary(id)
                 .lock()
                 .clone()
-                .filter(|_| id != self.id);
+                .filter(|_| id != self.env.id());
             Answer::Summary(Box::new(published.unwrap_or_else(|| self.counters())))
         };
         let mut answers: Vec<_> = (0..self.shards()).map(ShardId).map(summary_of).collect();
         overlay(&mut answers, &figures);
         if let Some(Answer::Summary(first)) = answers.first_mut() {
-            first.set_topics(|topic| self.shared.directory.names(topic));
+            first.set_topics(|topic| self.clients.directory().names(topic));
         }
         Some(answers)
     }
 
     fn figures_of_all_stores(&mut self) -> Vec<StoreFigures> {
         (0..self.shards())
-            .map(|index| StoreFigures::of(self.latches.get(ShardId(index)), self.now))
+            .map(|index| StoreFigures::of(self.stores.get(ShardId(index)), self.env.now()))
             .collect()
     }
 
@@ -268,12 +270,14 @@ impl Shard {
     fn answer_within_unit(&mut self, query: &Query) -> Option<Answer> {
         Some(match query {
             Query::CountKeys(slot) => Answer::Count(
-                self.latches
-                    .get(self.map.owner(*slot))
+                self.stores
+                    .get(self.env.map().owner(*slot))
                     .keyspace
                     .count_in_slot(*slot),
             ),
-            Query::Keys(slot, limit) => self.keys_in_slot(self.map.owner(*slot), *slot, *limit),
+            Query::Keys(slot, limit) => {
+                self.keys_in_slot(self.env.map().owner(*slot), *slot, *limit)
+            }
             Query::Observe(observation @ Observation::Sleep(_)) => {
                 Answer::Observed(Box::new(self.observe(observation.clone())))
             }

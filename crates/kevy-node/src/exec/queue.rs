@@ -1,98 +1,20 @@
-//! What a session queues between `MULTI` and `EXEC`.
+//! Queues or refuses the requests between `MULTI` and `EXEC`.
 
-use crate::command_table::{Found, Handler};
-use crate::session::Session;
+use super::command_table::Found;
+use crate::clients::Session;
+use crate::metrics::Failure;
 use crate::shard::Shard;
-use crate::stats::Failure;
 use bytes::BytesMut;
 use kevy_proto::command::Flags;
-use kevy_proto::resp::{Args, Encoder, ErrorReply, RequestBuffer};
+use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 /// The reply of an `EXEC` before which a command was refused.
 pub(crate) const EXEC_ABORTED: ErrorReply =
     ErrorReply::text("EXECABORT Transaction discarded because of previous errors.");
-/// What a queued command is counted with beside its arguments, in bytes.
-const OVERHEAD_BYTES: usize = 64;
-
-/// Commands of a session that wait for `EXEC`. `client_query_buffer_limit` bounds it.
-#[derive(Debug, Default)]
-pub(crate) struct Queue {
-    commands: Vec<Queued>,
-    bytes: usize,
-    tainted: bool,
-}
-
-/// One of them.
-#[derive(Debug)]
-pub(crate) struct Queued {
-    /// What to run.
-    pub found: Found,
-    /// Its arguments.
-    pub request: RequestBuffer,
-}
-
-impl Queued {
-    /// Whether it may change keys.
-    pub(crate) fn writes(&self) -> bool {
-        match self.found.handler {
-            Handler::Engine(command) => command.is_write(),
-            Handler::Node(_) => false,
-        }
-    }
-}
-
-impl Queue {
-    /// Whether a command was refused: `EXEC` will be, too.
-    pub(crate) fn is_tainted(&self) -> bool {
-        self.tainted
-    }
-
-    /// What it holds, in bytes, by estimate.
-    pub(crate) fn len_bytes(&self) -> usize {
-        self.bytes
-    }
-
-    /// How many commands wait.
-    pub(crate) fn len(&self) -> usize {
-        self.commands.len()
-    }
-
-    /// The commands, in order.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Queued> {
-        self.commands.iter()
-    }
-
-    /// Whether a command may change something, or is heard of elsewhere.
-    pub(crate) fn commands_write(&self, shard: &Shard) -> bool {
-        self.commands.iter().any(|queued| {
-            let flags = queued.found.handler.flags();
-            let is_script = flags.contains(Flags::RUNS_SCRIPT);
-            flags.contains(Flags::WRITE)
-                || flags.contains(Flags::MAY_REPLICATE)
-                || is_script && shard.may_script_write(queued.request.args())
-        })
-    }
-
-    fn push(&mut self, found: Found, args: Args<'_>) {
-        // Of a transaction that will not run nothing needs to be kept.
-        if !self.tainted {
-            let request = RequestBuffer::from_args(args);
-            self.bytes += request.len_bytes() + OVERHEAD_BYTES;
-            self.commands.push(Queued { found, request });
-        }
-    }
-
-    fn taint(&mut self) {
-        *self = Self {
-            tainted: true,
-            ..Self::default()
-        };
-    }
-}
 
 impl Shard {
     /// Within `MULTI`, queues the command, or refuses it, and returns true. False: it is to be run now.
-    pub(crate) fn queue(&mut self, session: &mut Session, found: Found, args: Args<'_>) -> bool {
+    pub(super) fn queue(&mut self, session: &mut Session, found: Found, args: Args<'_>) -> bool {
         if session.queue.is_none() || runs_at_once(self.commands.all()[found.index].full_name) {
             return false;
         }
@@ -104,25 +26,25 @@ impl Shard {
             self.refuse(session, Some(found.index), &ErrorReply::OutOfMemory);
         } else {
             if let Some(queue) = &mut session.queue {
-                queue.push(found, args);
+                queue.push(found.index, args);
             }
             let mut reply = BytesMut::new();
             Encoder::new(&mut reply, session.client.version).simple("QUEUED");
-            Self::finish_reply(session, reply);
+            session.finish_reply(reply);
         }
         true
     }
 
     /// A request was not understood, or not allowed: replies with the error; a transaction that was begun will not run.
     /// `index` is the command's number, if there is such a command.
-    pub(crate) fn refuse(
+    pub(super) fn refuse(
         &mut self,
         session: &mut Session,
         index: Option<usize>,
         error: &ErrorReply,
     ) {
         if let Some(index) = index {
-            self.stats.count_failure(index, Failure::Rejected);
+            self.metrics.stats().count_failure(index, Failure::Rejected);
         }
         let is_exec = index.is_some_and(|index| self.commands.all()[index].full_name == "exec");
         if is_exec && session.queue.is_some() && error.code() == "BUSY" {
@@ -142,9 +64,9 @@ impl Shard {
     }
 
     /// Ends `MULTI` without running anything.
-    pub(crate) fn discard(&mut self, session: &mut Session) {
+    pub(super) fn discard(&mut self, session: &mut Session) {
         session.queue = None;
-        self.unwatch_all(session);
+        self.clients.unwatch_all(&self.env, session);
     }
 }
 

@@ -2,8 +2,7 @@
 //!
 //! As in Redis, the command, script or transaction runs to its end, the rest of its reply is dropped, and the client is closed.
 
-use crate::reply_order::ReplyOrder;
-use crate::session::Session;
+use crate::clients::{ReplyOrder, Session};
 use crate::shard::Shard;
 
 /// No reply is cut below this size, so the headers by which the replies of several stores are joined stay whole.
@@ -48,7 +47,7 @@ impl Shard {
     /// How long a reply to `session` may be.
     #[inline]
     pub(super) fn longest_reply(&self, session: &Session) -> usize {
-        match self.hard_output_limit(session) {
+        match self.clients.hard_output_limit(&self.env, session) {
             0 => usize::MAX,
             bytes => bytes as usize,
         }
@@ -57,7 +56,7 @@ impl Shard {
     /// The limit for the command at work. Replies to a script are not output.
     #[inline]
     pub(super) fn command_reply_limit(&self) -> usize {
-        if self.scripting.is_running() {
+        if self.scripts.is_running() {
             usize::MAX
         } else {
             self.exec.reply_limit.bytes.max(UNCUT_BYTES)

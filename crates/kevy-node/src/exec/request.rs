@@ -1,14 +1,14 @@
 //! Executes the requests of a session, in order, as far as they have arrived.
 
+use super::command_table::{Found, Handler};
+use super::commands::Outcome;
+use super::commands::monitor::refused_to_monitors;
+use super::commands::pubsub::{is_allowed_to_subscribers, refused_to_subscribers};
 use super::keys::Call;
 use super::prepare::Next;
-use crate::command_table::{Found, Handler};
-use crate::commands::Outcome;
-use crate::commands::monitor::refused_to_monitors;
-use crate::commands::pubsub::{is_allowed_to_subscribers, refused_to_subscribers};
-use crate::session::{ReplyMode, Session, State};
+use crate::clients::{ReplyMode, Session, State, WaitingRequest};
+use crate::metrics::{Failure, UNKNOWN_COMMAND};
 use crate::shard::Shard;
-use crate::stats::Failure;
 use bytes::{Buf, BytesMut};
 use kevy_engine::{Command, may_block};
 use kevy_proto::command::Flags;
@@ -23,23 +23,76 @@ const TIME_SLICE: Duration = Duration::from_micros(500);
 const SLICE_BYTES: usize = 1024 * 1024;
 
 impl Shard {
+    /// As [`Shard::measure`], for a command of which only the name is known. Subcommands are not counted then.
+    pub(super) fn measure_by_name(&mut self, name: &str) {
+        let index = self.commands.position(name.as_bytes());
+        self.metrics
+            .set_current_command(index.unwrap_or(UNKNOWN_COMMAND));
+    }
+
+    /// As [`Shard::settle_stopwatch`], after a request of `session`; a slow one is logged.
+    pub(super) fn settle_request(&mut self, session: &Session, args: Args<'_>) {
+        if let Some(took) = self.metrics.settle_stopwatch(&self.env) {
+            self.metrics.log_slow(
+                &self.env,
+                &session.peer.address,
+                &session.client.name,
+                args,
+                took,
+            );
+        }
+    }
+
+    /// A command of `session` waits for other shards: from now until its reply it is measured.
+    fn measure_waiting(&mut self, found: Found, session: &mut Session, args: Args<'_>) {
+        // How long a client chose to wait says nothing about the server.
+        if found.handler.flags().contains(Flags::BLOCKING) {
+            return;
+        }
+        let logged = self.env.settings().monitoring.slowlog_log_slower_than >= 0;
+        session.waits = Some(Box::new(WaitingRequest {
+            index: found.index,
+            began: self.metrics.last_reading(),
+            request: logged.then(|| kevy_proto::resp::RequestBuffer::from_args(args)),
+        }));
+    }
+
+    /// What `session` waited for is there.
+    pub(super) fn settle_waiting(&mut self, session: &mut Session) {
+        let Some(waited) = session.waits.take() else {
+            return;
+        };
+        let took = self.env.clock().saturating_since(waited.began);
+        self.metrics
+            .count_duration(&self.env, waited.index, took, 1);
+        if let Some(request) = &waited.request {
+            self.metrics.log_slow(
+                &self.env,
+                &session.peer.address,
+                &session.client.name,
+                request.args(),
+                took,
+            );
+        }
+    }
+
     /// Executes the whole requests at the start of `input`; how many bytes they were. Stops where the session must wait.
     pub(crate) fn execute_input(&mut self, session: &mut Session, input: &[u8]) -> usize {
-        if !self.has_joined() && session.state == State::Open {
+        if !self.stores.has_joined() && session.state == State::Open {
             self.park(session);
         }
-        if !self.scripting.is_attending() {
-            self.latches.release();
+        if !self.exec.is_attending {
+            self.stores.release();
         }
         let mut decoder = std::mem::take(&mut session.decoder);
         let (mut position, mut prefetched) = (0, 0);
-        self.start_stopwatch();
-        let slice_end = self.stopwatch.last_reading() + TIME_SLICE;
+        self.metrics.start_stopwatch(&self.env);
+        let slice_end = self.metrics.last_reading() + TIME_SLICE;
         let output_end = session.replies.len_bytes() + SLICE_BYTES;
         while session.state == State::Open && position < input.len() {
-            let is_slice_over = self.stopwatch.last_reading() > slice_end
-                || session.replies.len_bytes() > output_end;
-            if is_slice_over && !self.scripting.is_attending() {
+            let is_slice_over =
+                self.metrics.last_reading() > slice_end || session.replies.len_bytes() > output_end;
+            if is_slice_over && !self.exec.is_attending {
                 self.end_slice(session);
                 break;
             }
@@ -66,10 +119,10 @@ impl Shard {
                 Ok(Decoded::Incomplete) | Err(_) => break,
             }
         }
-        if !self.scripting.is_attending() {
-            self.latches.release();
+        if !self.exec.is_attending {
+            self.stores.release();
         }
-        self.settle_stopwatch();
+        self.metrics.settle_stopwatch(&self.env);
         session.decoder = decoder;
         position
     }
@@ -107,8 +160,8 @@ impl Shard {
         }
         if session.is_blocked() {
             // It goes into the slow log when it is served.
-            self.settle_stopwatch();
-        } else if self.stopwatch.is_due() || is_last {
+            self.metrics.settle_stopwatch(&self.env);
+        } else if self.metrics.is_measurement_due() || is_last {
             self.settle_request(session, args);
         }
         next
@@ -131,9 +184,9 @@ impl Shard {
     }
 
     pub(crate) fn check_query_buffer(&mut self, session: &mut Session) {
-        if session.request_bytes() as u64 > self.settings.server.client_query_buffer_limit {
+        if session.request_bytes() as u64 > self.env.settings().server.client_query_buffer_limit {
             tracing::warn!(client = %session.id, "closing a client: its query buffer exceeds client_query_buffer_limit");
-            self.stats.query_buffer_limit_disconnections += 1;
+            self.metrics.stats().query_buffer_limit_disconnections += 1;
             self.discard_output(session);
             session.drain();
         }
@@ -141,7 +194,7 @@ impl Shard {
 
     fn protocol_error(&mut self, session: &mut Session, error: ProtocolError) {
         tracing::info!(client = %session.id, address = session.peer.address, "closing a client: {error}");
-        self.stats.protocol_errors += 1;
+        self.metrics.stats().protocol_errors += 1;
         let mut reply = BytesMut::new();
         error.encode(&mut reply);
         session.replies.push(reply);
@@ -149,16 +202,16 @@ impl Shard {
     }
 
     #[inline]
-    fn execute(
+    pub(super) fn execute(
         &mut self,
         session: &mut Session,
         found: Result<Found, ErrorReply>,
         args: Args<'_>,
         next: Next,
     ) {
-        session.client.last_request = self.now.monotonic;
+        session.client.last_request = self.env.now().monotonic;
         session.client.requests += 1;
-        self.stats.commands_processed += 1;
+        self.metrics.stats().commands_processed += 1;
         if found.is_err() && is_cross_protocol(args) {
             tracing::warn!(
                 address = session.peer.address,
@@ -178,7 +231,7 @@ impl Shard {
                 self.refuse(session, Some(found.index), &error);
             }
             Ok(found)
-                if self.has_scopes()
+                if self.env.has_scopes()
                     && let Some(error) = self.refusal_to_session(session, found, args) =>
             {
                 self.refuse(session, Some(found.index), &error);
@@ -196,8 +249,8 @@ impl Shard {
 
     /// Why the session may not ask for `found` now, if it may not.
     #[inline]
-    fn refusal(&self, session: &Session, found: Found) -> Option<ErrorReply> {
-        if self.loading.is_some()
+    pub(super) fn refusal(&self, session: &Session, found: Found) -> Option<ErrorReply> {
+        if self.durability.is_starting()
             && let Some(error) = self.refusal_while_loading(found)
         {
             return Some(error);
@@ -224,9 +277,9 @@ impl Shard {
         if self.queue(session, found, args) {
             return;
         }
-        self.stats.count_call(found.index);
+        self.metrics.stats().count_call(found.index);
         session.client.last_command = self.commands.all()[found.index].full_name;
-        self.measure(found.index, args.len());
+        self.metrics.measure(&self.env, found.index, args.len());
         self.show_before(&session.peer.address, found, args);
         match found.handler {
             Handler::Engine(command) => {
@@ -241,7 +294,7 @@ impl Shard {
                 }
             }
         }
-        if self.has_monitors() {
+        if self.clients.has_monitors() {
             self.show(&session.peer.address, found, args);
         }
         if session.waits_for_shards() {
@@ -265,7 +318,7 @@ impl Shard {
                 .refusal_on_keys(command)
                 .or_else(|| self.refusal_of_abandoned(command, args))
         {
-            return self.refuse(session, Some(self.stopwatch.current), &error);
+            return self.refuse(session, Some(self.metrics.current_command()), &error);
         }
         let call = Call {
             command,
@@ -280,9 +333,9 @@ impl Shard {
         } else {
             let mut reply = BytesMut::new();
             self.run_planned(call, &mut reply);
-            Self::finish_reply(session, reply);
+            session.finish_reply(reply);
         }
-        self.stopwatch.note_run();
+        self.metrics.note_run();
     }
 
     #[inline(never)]
@@ -296,28 +349,16 @@ impl Shard {
         refusal.or_else(|| is_out_of_memory.then_some(ErrorReply::OutOfMemory))
     }
 
-    /// Keeps a place in the session's replies, heeding `CLIENT REPLY`.
-    pub(super) fn begin_reply(session: &mut Session) -> u64 {
-        match session.client.reply_mode {
-            ReplyMode::On => session.replies.begin(),
-            ReplyMode::Off => session.replies.begin_muted(),
-            ReplyMode::SkipNext => {
-                session.client.reply_mode = ReplyMode::On;
-                session.replies.begin_muted()
-            }
-        }
-    }
-
     fn execute_on_node(
         &mut self,
         session: &mut Session,
-        run: crate::commands::Run,
+        run: crate::exec::commands::Run,
         args: Args<'_>,
     ) {
         let mut reply = BytesMut::new();
         let outcome = run(self, session, args, &mut reply);
         match outcome {
-            Ok(Outcome::Replied) => Self::finish_reply(session, reply),
+            Ok(Outcome::Replied) => session.finish_reply(reply),
             Ok(Outcome::Silent) => session.replies.push(BytesMut::new()),
             Ok(Outcome::Ask(query, finish)) => {
                 self.begin_asking(session, query, finish);
@@ -325,39 +366,33 @@ impl Shard {
             Ok(Outcome::Later) => {}
             Err(error) => {
                 reply.clear();
-                let index = self.stopwatch.current;
-                self.stats.count_failure(index, Failure::Failed);
+                let index = self.metrics.current_command();
+                self.metrics.stats().count_failure(index, Failure::Failed);
                 self.reply_error(session, &error);
             }
         }
         if !session.waits_for_shards() {
-            self.stopwatch.note_run();
+            self.metrics.note_run();
         }
     }
 
     /// Adds an error as the reply of the session's next request.
-    pub(crate) fn reply_error(&mut self, session: &mut Session, error: &ErrorReply) {
-        self.stats.count_error(error);
+    pub(super) fn reply_error(&mut self, session: &mut Session, error: &ErrorReply) {
+        self.metrics.stats().count_error(error);
         let mut reply = BytesMut::new();
         Encoder::new(&mut reply, session.client.version).error(error);
-        Self::finish_reply(session, reply);
-    }
-
-    /// Adds the reply of the session's next request, unless the client wants none.
-    pub(crate) fn finish_reply(session: &mut Session, reply: BytesMut) {
-        let reply = wanted(session, reply);
-        session.replies.push(reply);
+        session.finish_reply(reply);
     }
 
     /// The address at which clients reach the port of `shard` (spec C3): as announced, else where this client came in.
-    pub(crate) fn shard_address(&self, shard: ShardId, session: &Session) -> String {
+    pub(super) fn shard_address(&self, shard: ShardId, session: &Session) -> String {
         let (host, port) = self.shard_endpoint(shard, session);
         format!("{host}:{port}")
     }
 
     /// Host and port at which clients reach the port of `shard`.
-    pub(crate) fn shard_endpoint(&self, shard: ShardId, session: &Session) -> (String, u16) {
-        let cluster = &self.settings.cluster;
+    pub(super) fn shard_endpoint(&self, shard: ShardId, session: &Session) -> (String, u16) {
+        let cluster = &self.env.settings().cluster;
         let seen = || {
             session
                 .peer
@@ -365,18 +400,6 @@ impl Shard {
                 .map_or_else(|| "127.0.0.1".to_owned(), |ip| ip.to_string())
         };
         let host = cluster.announce_host.clone().unwrap_or_else(seen);
-        (host, self.settings.announce_port_base() + 1 + shard.0)
-    }
-}
-
-/// What of `reply` the client wants to see, after `CLIENT REPLY OFF` or `SKIP`.
-fn wanted(session: &mut Session, reply: BytesMut) -> BytesMut {
-    match session.client.reply_mode {
-        ReplyMode::On => reply,
-        ReplyMode::Off => BytesMut::new(),
-        ReplyMode::SkipNext => {
-            session.client.reply_mode = ReplyMode::On;
-            BytesMut::new()
-        }
+        (host, self.env.settings().announce_port_base() + 1 + shard.0)
     }
 }

@@ -3,7 +3,7 @@
 
 use super::join::{body, number};
 use super::keys::{Call, Ran};
-use crate::route::by_cursor;
+use super::route::by_cursor;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::commands::scan_count;
@@ -14,7 +14,7 @@ use kevy_proto::resp::{Encoder, RequestBuffer};
 impl Shard {
     pub(super) fn run_scan(&mut self, call: Call<'_>, out: &mut BytesMut) -> Ran {
         let count = scan_count(call.args).unwrap_or_default();
-        let mut id = by_cursor(call.args.at(1), self.map, self.id);
+        let mut id = by_cursor(call.args.at(1), self.env.map(), self.env.id());
         let mut request = RequestBuffer::from_args(call.args);
         let (mut found, mut names) = (0, BytesMut::new());
         loop {

@@ -1,12 +1,12 @@
 //! The beginning and the end of a unit: latches are taken, effects committed, latches released.
 
 use crate::shard::Shard;
-use crate::store::{Dependencies, Latches, Store};
+use crate::store::{Dependencies, Store, Stores, key_of};
 use kevy_engine::Command;
 use kevy_proto::command::Flags;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, ErrorReply};
-use std::sync::atomic::Ordering;
+use kevy_proto::time::Now;
 
 const UNREPLICATED: ErrorReply = ErrorReply::text(
     "NOREPLICAS The last write to these keys has not reached a majority; try again later.",
@@ -32,60 +32,133 @@ pub(super) struct Unit {
 pub(super) struct Busy;
 
 impl Shard {
+    /// Begins a turn at `now`.
+    pub(crate) fn set_time(&mut self, now: Now) {
+        let before = self.env.set_now(now);
+        self.stores.note_time(before, now.unix);
+    }
+
+    /// Between units: reads the clocks again, after a wait that may have been long.
+    fn refresh_time(&mut self) {
+        if let Some(now) = self.env.read_clocks() {
+            self.set_time(now);
+        }
+    }
+
+    /// Logs what units have committed to this shard's store, which is latched.
+    fn log_buffered(&mut self) {
+        if let Some(log) = self.durability.log_mut() {
+            log.log_buffered(&self.env, &mut self.stores);
+            self.stream_log();
+        }
+    }
+
+    /// Puts what was logged into the replication stream.
+    pub(crate) fn stream_log(&mut self) {
+        if let (Some(replication), Some(log)) = (&mut self.replication, self.durability.log_mut()) {
+            replication.stream_appended(&self.env, log);
+        }
+    }
+
+    /// Posts what was mailed outside of units.
+    pub(crate) fn flush_mail(&mut self) {
+        let dependencies = std::mem::take(&mut self.exec.unit.dependencies);
+        self.clients
+            .post_all_mail(&mut self.env, &self.stores, &dependencies);
+    }
+
+    /// Stages and announces the effects collected, which concern the store `id`.
+    #[inline]
+    pub(super) fn record_effects(&mut self, id: ShardId) {
+        let (store, effects) = self.stores.with_effects(id);
+        if !effects.is_empty() && self.durability.has_log() {
+            effects.iter().for_each(|effect| store.log.stage(effect));
+        }
+        self.clients
+            .announce_effects(&self.env, &mut self.stores, id, self.exec.asker.connection);
+    }
+
+    /// As [`Shard::record_effects`], after a command for which `host` borrowed entries.
+    pub(super) fn record_effects_by_key(&mut self, host: ShardId) {
+        if self.durability.has_log() {
+            let (effects, map) = (std::mem::take(self.stores.effects()), self.env.map());
+            for effect in effects.iter() {
+                self.stores
+                    .get(key_of(effect).map_or(host, |key| map.owner_of_key(key)))
+                    .log
+                    .stage(effect);
+            }
+            *self.stores.effects() = effects;
+        }
+        self.clients.announce_effects_by_key(
+            &self.env,
+            &mut self.stores,
+            host,
+            self.exec.asker.connection,
+        );
+    }
+
+    /// If replies wait for replicas or a lease: the number of the present view of scopes.
+    fn leased_view(&self) -> Option<u64> {
+        self.durability.log()?.awaits_replicas().then(|| {
+            self.scopes
+                .as_ref()
+                .map_or(0, |scoping| *scoping.valid_views().end())
+        })
+    }
+
     /// Latches the wanted stores unless another shard keeps one of them.
     #[inline]
     pub(super) fn try_acquire(&mut self) -> bool {
         let wanted = &self.exec.unit.wanted;
-        if !self.exec.injection.is_contended(wanted)
-            && wanted.iter().all(|id| self.latches.try_latch(*id))
-        {
+        if !self.env.is_contended(wanted) && wanted.iter().all(|id| self.stores.try_latch(*id)) {
             return true;
         }
-        self.stats.locks_refused += 1;
-        self.latches.release();
+        self.metrics.stats().locks_refused += 1;
+        self.stores.release();
         false
     }
 
     /// Waits for the wanted stores, after [`Shard::try_acquire`] has failed.
     pub(super) fn acquire(&mut self) -> Result<(), Busy> {
         if let [id] = self.exec.unit.wanted[..] {
-            return self.wait_unless_busy(|latches| latches.wait_for(id));
+            return self.wait_unless_busy(|stores| stores.wait_for(id));
         }
-        self.stats.transactions_in_order += 1;
+        self.metrics.stats().transactions_in_order += 1;
         self.acquire_with_permit()
     }
 
     /// Takes the permit and the wanted stores. Further stores are latched when they are met.
     pub(super) fn acquire_with_permit(&mut self) -> Result<(), Busy> {
-        self.latches.release_stores();
-        if !self.latches.try_permit() {
-            self.wait_unless_busy(Latches::wait_for_permit)?;
+        self.stores.release_stores();
+        if !self.stores.try_permit() {
+            self.wait_unless_busy(Stores::wait_for_permit)?;
         }
         for id in &self.exec.unit.wanted {
-            self.latches.get(*id);
+            self.stores.get(*id);
         }
         Ok(())
     }
 
     #[cold]
-    fn wait_unless_busy(&mut self, wait: impl Fn(&mut Latches) -> bool) -> Result<(), Busy> {
-        self.stats.lock_waits += 1;
+    fn wait_unless_busy(&mut self, wait: impl Fn(&mut Stores) -> bool) -> Result<(), Busy> {
+        self.metrics.stats().lock_waits += 1;
         // Waiting is not part of a command's duration.
-        self.settle_stopwatch();
-        let mut has_it = wait(&mut self.latches);
-        while !has_it && !self.config.process.scripts.is_busy() {
-            has_it = wait(&mut self.latches);
+        self.metrics.settle_stopwatch(&self.env);
+        let mut has_it = wait(&mut self.stores);
+        while !has_it && !self.env.config().process.scripts.is_busy() {
+            has_it = wait(&mut self.stores);
         }
-        self.start_stopwatch();
+        self.metrics.start_stopwatch(&self.env);
         self.refresh_time();
         if has_it { Ok(()) } else { Err(Busy) }
     }
 
     /// Waits for as long as it takes. Behind a slow script clients are answered meanwhile, so that one of them can end it.
     #[cold]
-    fn wait_attending(&mut self, wait: impl Fn(&mut Latches) -> bool) {
-        while !wait(&mut self.latches) {
-            if self.config.process.scripts.is_busy() {
+    fn wait_attending(&mut self, wait: impl Fn(&mut Stores) -> bool) {
+        while !wait(&mut self.stores) {
+            if self.env.config().process.scripts.is_busy() {
                 self.attend();
             }
         }
@@ -94,36 +167,35 @@ impl Shard {
 
     /// Outside of units: latches one store in place of whatever is held.
     pub(crate) fn latch_alone(&mut self, id: ShardId) -> &mut Store {
-        self.latches.release();
-        if !self.latches.try_latch(id) {
-            self.wait_attending(|latches| latches.wait_for(id));
+        self.stores.release();
+        if !self.stores.try_latch(id) {
+            self.wait_attending(|stores| stores.wait_for(id));
         }
-        self.latches.get(id)
+        self.stores.get(id)
     }
 
     /// Outside of units: takes the permit in place of whatever is held.
-    pub(crate) fn take_permit(&mut self) {
-        self.latches.release();
-        if !self.latches.try_permit() {
-            self.wait_attending(Latches::wait_for_permit);
+    pub(super) fn take_permit(&mut self) {
+        self.stores.release();
+        if !self.stores.try_permit() {
+            self.wait_attending(Stores::wait_for_permit);
         }
     }
 
     /// Outside of units: latches this shard's store until the handler ends, with all of its commits in the log.
     pub(crate) fn own_store(&mut self) -> &mut Store {
-        if !self.latches.holds(self.id) {
-            self.latch_alone(self.id);
+        if !self.stores.holds(self.env.id()) {
+            self.latch_alone(self.env.id());
             self.log_buffered();
         }
-        let store = self.latches.get(self.id);
-        self.effects
-            .want(self.durability.is_some() || store.is_observed());
+        let (store, effects) = self.stores.with_effects(self.env.id());
+        effects.want(self.durability.has_log() || store.is_observed());
         store
     }
 
     /// Logs and announces what the owner itself has done to its store.
     pub(crate) fn commit_own_effects(&mut self) {
-        self.record_effects(self.id);
+        self.record_effects(self.env.id());
         self.commit_staged();
         self.flush_mail();
         self.log_buffered();
@@ -132,11 +204,11 @@ impl Shard {
     /// The latches are held: fixes the unit's time and what is allowed. False if it has to wait for the permit first.
     #[inline]
     pub(super) fn begin_unit(&mut self) -> bool {
-        let Some(now) = self.latches.time(|| self.shared.clock.now()) else {
+        let Some(now) = self.stores.time() else {
             return false;
         };
-        self.now.unix = now;
-        self.refresh_admission();
+        self.env.set_unix(now);
+        self.stores.refresh_admission();
         true
     }
 
@@ -144,23 +216,23 @@ impl Shard {
     #[inline]
     pub(super) fn end_unit(&mut self, output: &mut Dependencies) {
         self.serve_waiters();
-        self.stats.transactions += u64::from(self.latches.held().len() > 1);
-        if self.durability.is_some() {
+        self.metrics.stats().transactions += u64::from(self.stores.held().len() > 1);
+        if self.durability.has_log() {
             self.commit_staged();
             output.merge(&self.exec.unit.dependencies);
         }
-        self.post_mail(output);
+        self.clients.post_mail(&mut self.env, &self.stores, output);
         if !self.exec.unit.dependencies.is_empty() {
             self.exec.unit.dependencies = Dependencies::default();
         }
         // A pipeline keeps the permit for its time slice: handing it to a sleeping shard costs more than a script.
-        self.latches.release_stores();
+        self.stores.release_stores();
     }
 
     /// Commits the staged effects. Stores that were only read get an empty part, so that no log or replica keeps a write
     /// without what it was computed from.
     fn commit_staged(&mut self) {
-        let count = self.latches.held().len();
+        let count = self.stores.held().len();
         if !(0..count).any(|at| self.held_store(at).log.has_staged()) {
             return;
         }
@@ -168,28 +240,17 @@ impl Shard {
         let is_group = count > 1 && !self.refuses_writes();
         let group = is_group.then(|| self.join_group());
         for at in 0..count {
-            let id = self.latches.held()[at];
-            let log = &mut self.latches.get(id).log;
-            if !is_group && !log.has_staged() {
-                continue;
+            let id = self.stores.held()[at];
+            if is_group || self.stores.get(id).log.has_staged() {
+                self.stores.commit(id, group);
+                self.depend_on(id);
             }
-            let (was_empty, before) = (log.is_empty(), log.len_bytes());
-            log.commit(group);
-            self.shared.backpressure.note(before, log.len_bytes());
-            if was_empty {
-                self.shared
-                    .status(id)
-                    .has_unlogged
-                    .store(true, Ordering::Release);
-                self.ask_to_log(id);
-            }
-            self.depend_on(id);
         }
     }
 
     /// The commit group for a write to all latched stores.
     fn join_group(&mut self) -> u64 {
-        let count = self.latches.held().len();
+        let count = self.stores.held().len();
         if let Some(open) = self.held_store(0).log.open_part()
             && (1..count).all(|at| self.held_store(at).log.open_part() == Some(open))
         {
@@ -198,31 +259,30 @@ impl Shard {
         let earliest = (0..count)
             .map(|at| self.held_store(at).log.earliest_group())
             .max();
-        self.shared
-            .ledger
-            .join(self.latches.held(), earliest.unwrap_or_default())
+        self.stores
+            .ledger()
+            .join(self.stores.held(), earliest.unwrap_or_default())
     }
 
     #[inline]
     pub(super) fn held_store(&mut self, at: usize) -> &mut Store {
-        let id = self.latches.held()[at];
-        self.latches.get(id)
+        let id = self.stores.held()[at];
+        self.stores.get(id)
     }
 
     /// The process is stopping in the middle of a script: what it wrote is not logged, and nobody may see it.
-    pub(crate) fn abandon_unit(&mut self) {
-        for at in 0..self.latches.held().len() {
+    pub(super) fn abandon_unit(&mut self) {
+        for at in 0..self.stores.held().len() {
             self.held_store(at).log.discard_staged();
         }
-        self.exec.blocking.forget_ready();
-        self.exec.post.discard();
+        self.clients.discard_mail();
         self.stop_admitting();
     }
 
     /// `command` has looked at a store: its reply waits until what it may have seen is in the log.
     #[inline]
     pub(super) fn depend_on_read(&mut self, id: ShardId, command: &Command, args: Args<'_>) {
-        if self.durability.is_some() && !self.reads_stable_keys(id, command, args) {
+        if self.durability.has_log() && !self.reads_stable_keys(id, command, args) {
             self.depend_on(id);
         }
     }
@@ -233,31 +293,32 @@ impl Shard {
         command: &Command,
         args: Args<'_>,
     ) -> Option<ErrorReply> {
-        if !(self.elects() || self.full_disk().is_some()) || command.flags.contains(Flags::LOADING)
+        if !(self.env.elects() || self.stores.full_disk().is_some())
+            || command.flags.contains(Flags::LOADING)
         {
             return None;
         }
-        let reaches_all = self.latches.held().is_empty() && command.flags.contains(Flags::READONLY);
+        let reaches_all = self.stores.held().is_empty() && command.flags.contains(Flags::READONLY);
         let count = if reaches_all {
             usize::from(self.shards())
         } else {
-            self.latches.held().len()
+            self.stores.held().len()
         };
         (0..count)
             .any(|at| {
                 let id = if reaches_all {
                     ShardId(at as u16)
                 } else {
-                    self.latches.held()[at]
+                    self.stores.held()[at]
                 };
-                self.shared.status(id).watermark.hides_abandoned()
+                self.stores.watermark(id).hides_abandoned()
                     && !self.reads_stable_keys(id, command, args)
             })
-            .then(|| self.full_disk().cloned().unwrap_or(UNREPLICATED))
+            .then(|| self.stores.full_disk().cloned().unwrap_or(UNREPLICATED))
     }
 
     fn reads_stable_keys(&mut self, id: ShardId, command: &Command, args: Args<'_>) -> bool {
-        let Some(unstable) = self.latches.get(id).log.unstable_keys() else {
+        let Some(unstable) = self.stores.get(id).log.unstable_keys() else {
             return false;
         };
         let mut positions = Vec::new();
@@ -268,25 +329,25 @@ impl Shard {
     }
 
     fn depend_on(&mut self, id: ShardId) {
-        let sequence = self.latches.get(id).log.sequence();
-        if !self.shared.status(id).watermark.is_settled(sequence) {
+        let sequence = self.stores.get(id).log.sequence();
+        if !self.stores.watermark(id).is_settled(sequence) {
             let view = self.leased_view();
             self.exec.unit.dependencies.add(id, sequence, view);
         }
     }
 
     /// Whether `maxmemory` was exceeded when the unit began, with nothing to evict.
-    pub(crate) fn is_out_of_memory(&self) -> bool {
+    pub(super) fn is_out_of_memory(&self) -> bool {
         self.exec.unit.is_out_of_memory
     }
 
     /// The time for `TIME`, in microseconds since 1970.
-    pub(crate) fn unix_micros(&mut self) -> i64 {
+    pub(super) fn unix_micros(&mut self) -> i64 {
         let micros = self
             .exec
             .unit
             .unix_micros
-            .unwrap_or_else(|| self.read_unix_micros());
+            .unwrap_or_else(|| self.env.read_unix_micros());
         *self.exec.unit.unix_micros.insert(micros)
     }
 }

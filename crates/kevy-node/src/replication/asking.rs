@@ -1,6 +1,7 @@
 //! A question to another node, put to the port of its clients: one request, one reply, on shard 0.
 
-use crate::shard::Shard;
+use super::Replication;
+use crate::base::Env;
 use bytes::{Bytes, BytesMut};
 use kevy_proto::resp::encode_request;
 
@@ -17,49 +18,41 @@ pub(super) struct Question {
     answer: BytesMut,
 }
 
-impl Shard {
+impl Replication {
     /// Asks the node whose clients connect to `address`; what it answers comes to `take_node_answer`.
-    pub(super) fn ask_node(&mut self, address: &str, request: &[&str]) {
+    pub(super) fn ask_node(&mut self, env: &mut Env, address: &str, request: &[&str]) {
         self.forget_asked_node();
-        let number = QUESTION | (self.rng.next_u64() >> 1);
+        let number = QUESTION | (env.rng().next_u64() >> 1);
         let mut encoded = BytesMut::new();
         encode_request(request.iter().map(|word| word.as_bytes()), &mut encoded);
-        if let Some(replication) = &mut self.replication {
-            replication.question = Some(Question {
-                number,
-                request: encoded.freeze(),
-                answer: BytesMut::new(),
-            });
-            replication.ask_to_connect(number, address.into());
-        }
+        self.question = Some(Question {
+            number,
+            request: encoded.freeze(),
+            answer: BytesMut::new(),
+        });
+        self.ask_to_connect(number, address.into());
     }
 
     /// Whether a connection is for the question under way; then its request.
     pub(super) fn question_of(&self, number: u64) -> Option<Bytes> {
-        let question = self.replication.as_ref()?.question.as_ref()?;
+        let question = self.question.as_ref()?;
         (question.number == number).then(|| question.request.clone())
     }
 
     /// The connection for a question could not be made, or has ended.
-    pub(super) fn question_failed(&mut self, number: u64, reason: &str) {
-        let Some(replication) = &mut self.replication else {
-            return;
-        };
-        if replication
+    pub(super) fn question_failed(&mut self, env: &Env, number: u64, reason: &str) {
+        if self
             .question
             .take_if(|question| question.number == number)
             .is_some()
         {
-            self.take_node_answer(Err(reason));
+            self.take_node_answer(env, Err(reason));
         }
     }
 
     /// Bytes of the answer came; whether it is complete, so that the connection can go.
-    pub(super) fn answer_bytes(&mut self, number: u64, bytes: &[u8]) -> bool {
-        let Some(replication) = &mut self.replication else {
-            return true;
-        };
-        let Some(question) = replication
+    pub(super) fn answer_bytes(&mut self, env: &Env, number: u64, bytes: &[u8]) -> bool {
+        let Some(question) = self
             .question
             .as_mut()
             .filter(|question| question.number == number)
@@ -68,23 +61,21 @@ impl Shard {
         };
         question.answer.extend_from_slice(bytes);
         if question.answer.len() > MAX_ANSWER_BYTES {
-            self.question_failed(number, "its answer is too long");
+            self.question_failed(env, number, "its answer is too long");
             return true;
         }
         if !is_complete(&question.answer) {
             return false;
         }
-        if let Some(question) = replication.question.take() {
-            self.take_node_answer(Ok(&question.answer));
+        if let Some(question) = self.question.take() {
+            self.take_node_answer(env, Ok(&question.answer));
         }
         true
     }
 
     /// Nobody waits for an answer any more.
     pub(super) fn forget_asked_node(&mut self) {
-        if let Some(replication) = &mut self.replication {
-            replication.question = None;
-        }
+        self.question = None;
     }
 }
 

@@ -9,13 +9,15 @@
 //!
 //! Fenced writes are refused, nothing of them is done. Whatever fails puts things back as they were.
 
-use super::RoleWish;
-use super::Upstream;
+use super::events::Notice;
 use super::node::{NodeMessage, ShardMessage};
+use super::upstream::Upstream;
+use super::wishes::RoleWish;
+use super::{Context, Replication};
+use crate::base::{Caller, Env};
 use crate::durability::Commit;
-use crate::shard::Shard;
 use kevy_proto::election::NodeId;
-use kevy_proto::ids::{ShardId, TransactionId};
+use kevy_proto::ids::ShardId;
 use kevy_proto::replication::Epoch;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
@@ -37,7 +39,7 @@ pub enum Fence {
 pub(super) struct Change {
     pub(super) wish: RoleWish,
     /// Who waits for its end; the election if nobody is named.
-    pub(super) asker: Option<(ShardId, TransactionId)>,
+    pub(super) asker: Option<Caller>,
     pub(super) step: Step,
     pub(super) until: Option<Instant>,
 }
@@ -71,28 +73,28 @@ pub(crate) enum Next {
     GiveTo(NodeId),
 }
 
-impl Shard {
+impl Replication {
     /// The change is over, for better or worse.
     fn end_change(&mut self, result: Result<(), ErrorReply>) {
         self.forget_asked_node();
-        let change = self.node_mut().and_then(|node| node.change.take());
+        let change = self.node.as_deref_mut().and_then(|node| node.change.take());
         match change.map(|change| change.asker) {
-            Some(Some(asker)) => self.end_change_of(asker, result),
-            Some(None) => self.decided_change_ended(),
+            Some(Some(asker)) => self.reply(asker, result),
+            Some(None) => self.tell_election(Notice::DecidedChangeEnded),
             None => {}
         }
     }
 
     /// The election lets the shards stop what they do, and go on with `next`.
-    pub(crate) fn begin_decided_change(&mut self, next: Next) {
-        let shards = self.shards();
+    pub(crate) fn begin_decided_change(&mut self, env: &Env, next: Next) {
+        let shards = env.shards();
         let is_replica = self.is_replica();
         let step = if is_replica {
             Step::Stopping { left: 0, next }
         } else {
             Step::Fencing { left: shards, next }
         };
-        let Some(node) = self.node_mut() else {
+        let Some(node) = self.node.as_deref_mut() else {
             return;
         };
         node.change = Some(Change {
@@ -102,22 +104,23 @@ impl Shard {
             until: None,
         });
         if is_replica {
-            self.stop_following_if_still();
+            self.stop_following_if_still(env);
         } else {
-            self.tell_shards(&ShardMessage::Fence(Fence::Deposed));
+            self.tell_shards(ShardMessage::Fence(Fence::Deposed));
         }
     }
 
     /// Writes stop, so that the election can make another member primary.
     pub(crate) fn begin_to_give(
         &mut self,
-        asker: Option<(ShardId, TransactionId)>,
+        env: &Env,
+        asker: Option<Caller>,
         member: NodeId,
         address: String,
         timeout: Duration,
     ) {
-        let (left, until) = (self.shards(), self.now.monotonic + timeout);
-        if let Some(node) = self.node_mut() {
+        let (left, until) = (env.shards(), env.now().monotonic + timeout);
+        if let Some(node) = self.node.as_deref_mut() {
             node.change = Some(Change {
                 wish: RoleWish::Decided,
                 asker,
@@ -127,52 +130,59 @@ impl Shard {
                 },
                 until: Some(until),
             });
-            self.tell_shards(&ShardMessage::Fence(Fence::Migration(address)));
+            self.tell_shards(ShardMessage::Fence(Fence::Migration(address)));
         }
     }
 
     /// Whether a change is under way.
     pub(crate) fn is_changing(&self) -> bool {
-        let node = self.replication.as_ref().and_then(|r| r.node.as_ref());
+        let node = self.node.as_ref();
         node.is_some_and(|node| node.change.is_some())
     }
 
     /// The change cannot be completed: things go back to what they were.
     pub(super) fn fail_change(&mut self, why: &str) {
         tracing::warn!("The role change failed: {why}");
-        let step = self.node_mut().and_then(|node| node.change.as_ref());
+        let step = self
+            .node
+            .as_deref_mut()
+            .and_then(|node| node.change.as_ref());
         let was_fenced = match step.map(|change| &change.step) {
             Some(Step::Fencing { .. } | Step::HandingOver { .. } | Step::Promoting(_)) => true,
             Some(Step::Asking | Step::Stopping { .. } | Step::Beginning { .. }) | None => false,
         };
         if was_fenced {
-            self.tell_shards(&ShardMessage::Unfence);
+            self.tell_shards(ShardMessage::Unfence);
         }
         self.end_change(Err(ErrorReply::Other(format!("ERR {why}").into())));
     }
 
     /// Ends a change that takes too long.
-    pub(super) fn end_overdue_change(&mut self) {
-        let now = self.now.monotonic;
-        let change = self.node_mut().and_then(|node| node.change.as_ref());
+    pub(super) fn end_overdue_change(&mut self, env: &Env) {
+        let now = env.now().monotonic;
+        let change = self
+            .node
+            .as_deref_mut()
+            .and_then(|node| node.change.as_ref());
         let is_overdue = |change: &Change| change.until.is_some_and(|until| until <= now);
         if change.is_some_and(is_overdue) {
             self.fail_change("it took too long");
         }
     }
 
-    /// When [`Shard::end_overdue_change`] is due.
+    /// When [`Replication::end_overdue_change`] is due.
     pub(super) fn change_deadline(&self) -> Option<Instant> {
-        let node = self.replication.as_ref()?.node.as_ref()?;
+        let node = self.node.as_ref()?;
         node.change.as_ref()?.until
     }
 
-    // ---- steps, on shard 0 -----------------------------------------------------------------------------------------
-
     /// What the other node has answered.
-    pub(super) fn take_node_answer(&mut self, answer: Result<&[u8], &str>) {
-        let elects = self.elects();
-        let change = self.node_mut().and_then(|node| node.change.as_ref());
+    pub(super) fn take_node_answer(&mut self, env: &Env, answer: Result<&[u8], &str>) {
+        let elects = env.elects();
+        let change = self
+            .node
+            .as_deref_mut()
+            .and_then(|node| node.change.as_ref());
         let Some(change) = change else {
             return;
         };
@@ -191,16 +201,17 @@ impl Shard {
                 Ok(text),
             ) if elects => {
                 self.forget_asked_node();
-                let change = self.node_mut().and_then(|node| node.change.take());
+                let change = self.node.as_deref_mut().and_then(|node| node.change.take());
                 if let Some(asker) = change.and_then(|change| change.asker) {
-                    let name = field(text, "election_node_id");
-                    self.fail_over_to_named(asker, name, address(&host, port), timeout);
+                    let name = field(text, "election_node_id").map(str::to_owned);
+                    let address = address(&host, port);
+                    self.tell_election(Notice::TargetNamed(asker, name, address, timeout));
                 }
             }
-            (Step::Asking, wish, Ok(text)) => self.take_port_base(&wish, text),
+            (Step::Asking, wish, Ok(text)) => self.take_port_base(env, &wish, text),
             (Step::Promoting(upstream), _, Ok(text)) => {
                 if text.starts_with(b"+OK") {
-                    self.begin_following(upstream, Epoch(0));
+                    self.begin_following(env, upstream, Epoch(0));
                 } else {
                     let text = String::from_utf8_lossy(text);
                     let why = format!("the target did not become primary: {}", text.trim_end());
@@ -217,7 +228,7 @@ impl Shard {
         }
     }
 
-    fn take_port_base(&mut self, wish: &RoleWish, text: &[u8]) {
+    fn take_port_base(&mut self, env: &Env, wish: &RoleWish, text: &[u8]) {
         let (RoleWish::Follow { host, port } | RoleWish::FailOver { host, port, .. }) = wish else {
             return;
         };
@@ -236,9 +247,9 @@ impl Shard {
         if is_target && field(text, "role") != Some("slave") {
             return self.fail_change(&format!("{host}:{port} is not a replica"));
         }
-        let shards = self.shards();
+        let shards = env.shards();
         if !is_target && self.is_replica() {
-            if let Some(node) = self.node_mut()
+            if let Some(node) = self.node.as_deref_mut()
                 && let Some(change) = &mut node.change
             {
                 change.until = None;
@@ -247,14 +258,14 @@ impl Shard {
                     next: Next::Follow(upstream, Epoch(0)),
                 };
             }
-            return self.stop_following_if_still();
+            return self.stop_following_if_still(env);
         }
         let fence = if is_target {
             Fence::Migration(address(host, *port))
         } else {
             Fence::Demotion
         };
-        if let Some(node) = self.node_mut()
+        if let Some(node) = self.node.as_deref_mut()
             && let Some(change) = &mut node.change
         {
             change.step = Step::Fencing {
@@ -263,13 +274,13 @@ impl Shard {
             };
             change.until = change.until.filter(|_| is_target);
         }
-        self.tell_shards(&ShardMessage::Fence(fence));
+        self.tell_shards(ShardMessage::Fence(fence));
     }
 
     /// A shard has taken a step.
-    pub(super) fn count_step(&mut self, message: &NodeMessage) {
-        let shards = self.shards();
-        let Some(node) = self.node_mut() else {
+    pub(super) fn count_step(&mut self, cx: &mut Context<'_>, message: &NodeMessage) {
+        let shards = cx.env.shards();
+        let Some(node) = self.node.as_deref_mut() else {
             return;
         };
         let Some(change) = &mut node.change else {
@@ -287,9 +298,9 @@ impl Shard {
                     (Next::Follow(upstream, _), RoleWish::FailOver { port, .. }) => {
                         let (left, port) = (shards, *port);
                         change.step = Step::HandingOver { left, upstream };
-                        self.tell_shards(&ShardMessage::HandOver(port));
+                        self.tell_shards(ShardMessage::HandOver(port));
                     }
-                    (next, _) => self.go_on_stopped(next, false),
+                    (next, _) => self.go_on_stopped(cx, next, false),
                 }
             }
             (Step::HandingOver { left, upstream }, NodeMessage::HandedOver) => {
@@ -300,7 +311,7 @@ impl Shard {
                     // From here on the target may lead at any moment: its answer decides.
                     if let RoleWish::FailOver { host, port, .. } = &change.wish {
                         let address = address(host, *port);
-                        self.ask_node(&address, &["REPLICAOF", "NO", "ONE"]);
+                        self.ask_node(cx.env, &address, &["REPLICAOF", "NO", "ONE"]);
                     }
                 }
             }
@@ -308,7 +319,7 @@ impl Shard {
                 *left -= 1;
                 if *left == 0 {
                     let next = next.clone();
-                    self.go_on_stopped(next, true);
+                    self.go_on_stopped(cx, next, true);
                 }
             }
             (Step::Beginning { left }, NodeMessage::Begun) => {
@@ -323,31 +334,37 @@ impl Shard {
     }
 
     /// The shards have stopped, to follow if the node `followed`, or else to write.
-    fn go_on_stopped(&mut self, next: Next, followed: bool) {
+    fn go_on_stopped(&mut self, cx: &mut Context<'_>, next: Next, followed: bool) {
         match next {
-            Next::Lead(epoch) => self.lead_if_sound(epoch),
-            Next::Follow(upstream, floor) if followed => self.follow_another(upstream, floor),
-            Next::Follow(upstream, floor) => self.begin_following(upstream, floor),
+            Next::Lead(epoch) => self.lead_if_sound(cx, epoch),
+            Next::Follow(upstream, floor) if followed => {
+                self.follow_another(cx.env, upstream, floor)
+            }
+            Next::Follow(upstream, floor) => self.begin_following(cx.env, upstream, floor),
             Next::Rest => self.end_change(Ok(())),
-            Next::GiveTo(member) => self.give_to(member),
+            Next::GiveTo(member) => self.give_to(cx.env, member),
         }
     }
 
     /// Writes have stopped: the election does the rest.
-    fn give_to(&mut self, member: NodeId) {
-        let change = self.node_mut().and_then(|node| node.change.take());
+    fn give_to(&mut self, env: &Env, member: NodeId) {
+        let change = self.node.as_deref_mut().and_then(|node| node.change.take());
         let Some(Change { asker, until, .. }) = change else {
             return;
         };
-        let left = until.map(|until| until.saturating_since(self.now.monotonic));
-        self.hand_over_to(asker, member, left.unwrap_or_default());
+        let left = until.map(|until| until.saturating_since(env.now().monotonic));
+        self.tell_election(Notice::ReadyToHandOver(
+            asker,
+            member,
+            left.unwrap_or_default(),
+        ));
     }
 
     /// The shards take no more from the primary: what they have is what the next one is asked to continue from, if it is a state
     /// that a primary had.
-    fn follow_another(&mut self, upstream: Upstream, floor: Epoch) {
-        let shards = self.shards();
-        let Some(node) = self.node_mut() else {
+    fn follow_another(&mut self, env: &Env, upstream: Upstream, floor: Epoch) {
+        let shards = env.shards();
+        let Some(node) = self.node.as_deref_mut() else {
             return;
         };
         let anew = !node.is_sound_once_stopped();
@@ -355,23 +372,23 @@ impl Shard {
         if let Some(change) = &mut node.change {
             change.step = Step::Beginning { left: shards };
         }
-        self.tell_shards(&ShardMessage::Follow {
+        self.tell_shards(ShardMessage::Follow {
             upstream,
             anew,
             floor,
         });
     }
 
-    fn begin_following(&mut self, upstream: Upstream, floor: Epoch) {
-        let left = self.shards();
-        if let Some(node) = self.node_mut()
+    fn begin_following(&mut self, env: &Env, upstream: Upstream, floor: Epoch) {
+        let left = env.shards();
+        if let Some(node) = self.node.as_deref_mut()
             && let Some(change) = &mut node.change
         {
             change.step = Step::Beginning { left };
             change.until = None;
         }
         let anew = false;
-        self.tell_shards(&ShardMessage::Follow {
+        self.tell_shards(ShardMessage::Follow {
             upstream,
             anew,
             floor,
@@ -379,9 +396,9 @@ impl Shard {
     }
 
     /// Tells the shards to take no more from the primary, once nothing is being let go.
-    pub(super) fn stop_following_if_still(&mut self) {
-        let shards = self.shards();
-        let Some(node) = self.node_mut() else {
+    pub(super) fn stop_following_if_still(&mut self, env: &Env) {
+        let shards = env.shards();
+        let Some(node) = self.node.as_deref_mut() else {
             return;
         };
         let is_still = node.releasing.is_none();
@@ -391,33 +408,33 @@ impl Shard {
             && is_still
         {
             *left = shards;
-            self.tell_shards(&ShardMessage::StopFollowing);
+            self.tell_shards(ShardMessage::StopFollowing);
         }
     }
 
     /// Whether nothing more is to be let go: the shards are about to stop.
     pub(super) fn is_stopping(&self) -> bool {
-        let node = self.replication.as_ref().and_then(|r| r.node.as_ref());
+        let node = self.node.as_ref();
         let change = node.and_then(|node| node.change.as_ref());
         change.is_some_and(|change| matches!(change.step, Step::Stopping { .. }))
     }
 
-    fn lead_if_sound(&mut self, epoch: Epoch) {
-        let shards = self.shards();
+    fn lead_if_sound(&mut self, cx: &mut Context<'_>, epoch: Epoch) {
+        let shards = cx.env.shards();
 
-        let has_fetched_all = self.has_fetched_all();
-        let Some(node) = self.node_mut() else {
+        let has_fetched_all = cx.catch_up.has_fetched_all;
+        let Some(node) = self.node.as_deref_mut() else {
             return;
         };
         if !node.is_sound_once_stopped() && epoch == Epoch(0) {
-            self.tell_shards(&ShardMessage::Resume);
+            self.tell_shards(ShardMessage::Resume);
             return self.fail_change(
                 "the data is not complete: wait until master_link_status is up, or restart this replica to roll back to its previous copy, and try again",
             );
         }
         if !node.is_sound_once_stopped() && !has_fetched_all {
             // A voter that had been given up on has sent something after all.
-            self.resign(epoch);
+            self.tell_election(Notice::CannotLead(epoch));
             return self.end_change(Ok(()));
         }
         node.restart(shards, false);
@@ -425,15 +442,16 @@ impl Shard {
         if let Some(change) = &mut node.change {
             change.step = Step::Beginning { left: shards };
         }
-        self.lead_if_shown();
+        self.lead_if_shown(cx);
     }
 
     /// The empty transaction over all shards with which an elected member begins.
-    pub(super) fn opening(&mut self) -> Option<Commit> {
-        if !self.elects() {
+    pub(crate) fn opening(&self, cx: &mut Context<'_>) -> Option<Commit> {
+        if !cx.env.elects() {
             return None;
         }
-        self.commit_of((0..self.shards()).map(ShardId).collect())
+        cx.log
+            .commit_of(cx.stores, (0..cx.env.shards()).map(ShardId).collect())
     }
 }
 

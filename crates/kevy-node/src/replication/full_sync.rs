@@ -3,15 +3,14 @@
 //! One walk serves all replicas that wait when it begins. The slowest of them sets the pace; one that falls out of the backlog
 //! meanwhile is dropped from it by its machine. The walk and one for a file never run at the same time.
 
-use super::Replication;
-use crate::events::NodeEvent;
-use crate::exec::Waiting;
-use crate::log::SnapshotFrames;
-use crate::message::Message;
-use crate::shard::Shard;
+use super::events::Event;
+use super::{Context, Replication};
+use crate::base::{Env, NodeEvent};
+use crate::store::{Stores, Waiting};
 use bytes::Bytes;
 use kevy_engine::Effects;
 use kevy_engine::keyspace::SnapshotProgress;
+use kevy_log::SnapshotFrames;
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::{push_effects, push_reached, push_snapshot_begin, push_snapshot_end};
 use kevy_proto::time::Instant;
@@ -45,6 +44,13 @@ pub(super) struct FullSync {
     unheard: u32,
     /// The walk is over: so many keys.
     keys: Option<u64>,
+}
+
+/// One turn's share of the walk over the keys.
+#[derive(Debug)]
+pub(crate) struct SyncWalk {
+    began: Instant,
+    steps_left: usize,
 }
 
 impl Replication {
@@ -84,44 +90,35 @@ impl Replication {
         })
     }
 
-    /// Whether a snapshot for replicas is under way, or about to be.
-    pub(crate) fn is_full_syncing(&self) -> bool {
-        self.full_sync.is_some() || self.is_full_sync_queued
-    }
-}
-
-impl Shard {
-    /// Goes on with snapshots for replicas.
-    pub(super) fn drive_full_sync(&mut self) {
-        let is_saving = self.is_file_snapshot_under_way();
-        let Some(replication) = &mut self.replication else {
-            return;
-        };
-        if replication.full_sync.is_some() {
-            return self.walk_for_replicas();
+    /// Goes on with snapshots for replicas. Returns the walk that is due.
+    pub(crate) fn drive_full_sync(&mut self, cx: &mut Context<'_>) -> Option<SyncWalk> {
+        let is_saving = cx.log.is_file_snapshot_under_way();
+        if self.full_sync.is_some() {
+            return Some(SyncWalk {
+                began: cx.env.clock(),
+                steps_left: STEPS_PER_TURN,
+            });
         }
-        let is_wanted = replication.source.wants_snapshot().next().is_some();
-        if is_wanted && !replication.is_full_sync_queued && !is_saving {
-            replication.is_full_sync_queued = true;
-            self.claim(Waiting::FullSync);
+        let is_wanted = self.source.wants_snapshot().next().is_some();
+        if is_wanted && !self.is_full_sync_queued && !is_saving {
+            self.is_full_sync_queued = true;
+            self.events.push(Event::Claim(Waiting::FullSync));
         }
+        None
     }
 
     /// No transaction is under way here: the snapshot is of this moment.
-    pub(crate) fn begin_full_sync(&mut self) {
-        let is_saving = self.is_file_snapshot_under_way();
-        let number = self.rng.next_u64();
-        let libraries = self.library_effects();
-        let shards = u32::from(self.shards());
-        let Some(replication) = &mut self.replication else {
-            return;
-        };
-        replication.is_full_sync_queued = false;
+    pub(crate) fn begin_full_sync(&mut self, cx: &mut Context<'_>) {
+        let is_saving = cx.log.is_file_snapshot_under_way();
+        let number = cx.env.rng().next_u64();
+        let libraries = cx.scripts.library_effects();
+        let shards = u32::from(cx.env.shards());
+        self.is_full_sync_queued = false;
         // One for a file may have begun meanwhile: then it is tried again after it.
-        if is_saving || !replication.source.serves() {
+        if is_saving || !self.source.serves() {
             return;
         }
-        let source = &mut replication.source;
+        let source = &mut self.source;
         let offset = source.last_offset();
         let waiting: Vec<LinkId> = source.wants_snapshot().collect();
         let links: Vec<_> = waiting
@@ -132,11 +129,11 @@ impl Shard {
             return;
         }
         let mut frames = SnapshotFrames::default();
-        push_snapshot_begin(frames.entries(), &[replication.open.surveyed()]);
+        push_snapshot_begin(frames.entries(), &[self.open.surveyed()]);
         for library in libraries {
             push_effects(frames.entries(), std::iter::once(library.args()));
         }
-        replication.full_sync = Some(Box::new(FullSync {
+        self.full_sync = Some(Box::new(FullSync {
             number,
             offset,
             links,
@@ -145,25 +142,14 @@ impl Shard {
             unheard: shards - 1,
             keys: None,
         }));
-        self.own_store().keyspace.begin_snapshot();
+        cx.stores.own().keyspace.begin_snapshot();
         // The counterparts of the parts in it are in the log buffers of the other stores by now.
-        for shard in self.other_shards() {
-            self.send(shard, Message::HowFar(self.id, number));
-        }
-    }
-
-    /// A shard wants to know how far the stream is here.
-    pub(crate) fn tell_how_far(&mut self, whose: ShardId, number: u64) {
-        self.own_store();
-        let replication = self.replication.as_ref();
-        let offset = replication.map_or(0, |replication| replication.source.last_offset());
-        self.send(whose, Message::SoFar(number, offset));
+        self.events.push(Event::AskForOffsets(number));
     }
 
     /// Another shard says how far its stream is.
     pub(crate) fn take_so_far(&mut self, from: ShardId, number: u64, offset: u64) {
-        if let Some(replication) = &mut self.replication
-            && let Some(full_sync) = &mut replication.full_sync
+        if let Some(full_sync) = &mut self.full_sync
             && full_sync.number == number
         {
             let reached = full_sync.reached.entry(from).or_default();
@@ -172,128 +158,106 @@ impl Shard {
         }
     }
 
-    fn walk_for_replicas(&mut self) {
-        let began = self.clock();
-        for _ in 0..STEPS_PER_TURN {
-            self.own_store();
-            let Some(replication) = &mut self.replication else {
-                return;
-            };
-            replication.drop_idle_links();
-            if replication.full_sync_room() < MIN_ROOM_BYTES {
-                return;
-            }
-            let Some(full_sync) = &mut replication.full_sync else {
-                return;
-            };
-            if full_sync.links.is_empty() {
-                return self.end_full_sync();
-            }
-            if let Some(keys) = full_sync.keys {
-                return self.finish_full_sync(keys);
-            }
-            let mut effects = Effects::on();
-            let progress = self
-                .latches
-                .get(self.id)
-                .keyspace
-                .advance_snapshot(ENTRIES_PER_STEP, &mut effects);
-            self.latches.release();
-            for effect in effects.iter() {
-                push_effects(full_sync.frames.entries(), std::iter::once(effect));
-            }
-            match progress {
-                SnapshotProgress::Running => {}
-                SnapshotProgress::Complete(keys) => full_sync.keys = Some(keys),
-                SnapshotProgress::Gone => return self.restart_full_sync(),
-            }
-            for frame in full_sync.frames.seal(FRAME_BYTES) {
-                replication.send_frame(&frame);
-            }
-            if self.clock().saturating_since(began) >= TIME_PER_TURN {
-                return;
+    /// Sends some entries of this shard's store, which is latched. Returns whether the walk goes on in this turn.
+    pub(crate) fn walk_for_replicas(&mut self, cx: &mut Context<'_>, walk: &mut SyncWalk) -> bool {
+        self.drop_idle_links();
+        let has_room = self.full_sync_room() >= MIN_ROOM_BYTES;
+        let Some(full_sync) = self.full_sync.as_mut().filter(|_| has_room) else {
+            return false;
+        };
+        if full_sync.links.is_empty() {
+            self.end_full_sync(cx.stores);
+            return false;
+        }
+        if let Some(keys) = full_sync.keys {
+            self.finish_full_sync(cx.stores, keys);
+            return false;
+        }
+        let mut effects = Effects::on();
+        match cx
+            .stores
+            .own()
+            .keyspace
+            .advance_snapshot(ENTRIES_PER_STEP, &mut effects)
+        {
+            SnapshotProgress::Running => {}
+            SnapshotProgress::Complete(keys) => full_sync.keys = Some(keys),
+            SnapshotProgress::Gone => {
+                self.restart_full_sync(cx.stores);
+                return false;
             }
         }
+        cx.stores.release();
+        for effect in effects.iter() {
+            push_effects(full_sync.frames.entries(), std::iter::once(effect));
+        }
+        for frame in full_sync.frames.seal(FRAME_BYTES) {
+            self.send_frame(&frame);
+        }
+        walk.steps_left -= 1;
+        walk.steps_left > 0 && cx.env.clock().saturating_since(walk.began) < TIME_PER_TURN
     }
 
     /// The walk is over: says how far the others are, once they have said it, and ends.
-    fn finish_full_sync(&mut self, keys: u64) {
-        let Some(replication) = &mut self.replication else {
-            return;
-        };
-        let may_end = replication.may_end_full_sync();
-        let Some(full_sync) = replication.full_sync.as_mut().filter(|_| may_end) else {
+    fn finish_full_sync(&mut self, stores: &mut Stores, keys: u64) {
+        let may_end = self.may_end_full_sync();
+        let Some(full_sync) = self.full_sync.as_mut().filter(|_| may_end) else {
             return;
         };
         let reached: Vec<_> = full_sync.reached.iter().map(|(s, o)| (*s, *o)).collect();
         push_reached(full_sync.frames.entries(), &reached);
         push_snapshot_end(full_sync.frames.entries(), keys);
         for frame in full_sync.frames.seal(0) {
-            replication.send_frame(&frame);
+            self.send_frame(&frame);
         }
-        if let Some(full_sync) = &replication.full_sync {
+        if let Some(full_sync) = &self.full_sync {
             for link in &full_sync.links {
                 // If there is none any more, nobody waits for its end.
-                let _ = replication.source.snapshot_end(*link);
+                let _ = self.source.snapshot_end(*link);
             }
         }
-        self.end_full_sync();
+        self.end_full_sync(stores);
     }
 
-    fn end_full_sync(&mut self) {
-        self.own_store().keyspace.abandon_snapshot();
-        if let Some(replication) = &mut self.replication {
-            replication.full_sync = None;
-        }
+    fn end_full_sync(&mut self, stores: &mut Stores) {
+        stores.own().keyspace.abandon_snapshot();
+        self.full_sync = None;
     }
 
     /// All keys were removed: the snapshot would be of a state that nobody needs.
-    fn restart_full_sync(&mut self) {
-        if let Some(replication) = &mut self.replication
-            && let Some(full_sync) = &replication.full_sync
-        {
+    fn restart_full_sync(&mut self, stores: &mut Stores) {
+        if let Some(full_sync) = &self.full_sync {
             for link in &full_sync.links {
-                replication.source.snapshot_restart(*link);
+                self.source.snapshot_restart(*link);
             }
         }
-        self.end_full_sync();
+        self.end_full_sync(stores);
     }
 
     /// Gives up what is being sent: the keys are to be replaced, or this node writes no more.
-    pub(super) fn abandon_full_sync(&mut self) {
-        if self
-            .replication
-            .as_ref()
-            .is_some_and(|replication| replication.full_sync.is_some())
-        {
-            self.restart_full_sync();
+    pub(super) fn abandon_full_sync(&mut self, stores: &mut Stores) {
+        if self.full_sync.is_some() {
+            self.restart_full_sync(stores);
         }
     }
 
     /// When the walk wants to go on.
-    pub(super) fn full_sync_deadline(&self) -> Option<Instant> {
-        let replication = self.replication.as_ref()?;
-        let full_sync = replication.full_sync.as_ref()?;
-        let is_waiting = full_sync.keys.is_some() && !replication.may_end_full_sync();
-        let has_room = replication.full_sync_room() >= MIN_ROOM_BYTES;
-        (has_room && !is_waiting).then_some(self.now.monotonic)
+    pub(super) fn full_sync_deadline(&self, env: &Env) -> Option<Instant> {
+        let full_sync = self.full_sync.as_ref()?;
+        let is_waiting = full_sync.keys.is_some() && !self.may_end_full_sync();
+        let has_room = self.full_sync_room() >= MIN_ROOM_BYTES;
+        (has_room && !is_waiting).then_some(env.now().monotonic)
     }
 
-    // ---- what the source says --------------------------------------------------------------------------------------
-
-    pub(super) fn take_source_events(&mut self) {
-        while let Some(event) = self
-            .replication
-            .as_mut()
-            .and_then(|replication| replication.source.poll_event())
-        {
-            self.take_source_event(event);
+    pub(crate) fn take_source_events(&mut self, cx: &mut Context<'_>) {
+        while let Some(event) = self.source.poll_event() {
+            self.take_source_event(cx, event);
         }
     }
 
-    fn take_source_event(&mut self, event: SourceEvent) {
-        self.emit(NodeEvent::Source(&event));
-        let shard = self.id.0;
+    fn take_source_event(&mut self, cx: &mut Context<'_>, event: SourceEvent) {
+        cx.env.emit(NodeEvent::Source(&event));
+        let shard = cx.env.id().0;
         match event {
             SourceEvent::Close { link, reason } => {
                 match reason {
@@ -323,7 +287,10 @@ impl Shard {
                 } else {
                     "full sync"
                 };
-                self.count_sync(continues, offset);
+                let stats = cx.metrics.stats();
+                stats.partial_syncs += u64::from(continues);
+                stats.full_syncs += u64::from(!continues);
+                stats.refused_partial_syncs += u64::from(!continues && offset > 0);
                 tracing::info!(shard, replica, offset, "Replica connected: {how}");
             }
             SourceEvent::Forked {
@@ -339,7 +306,7 @@ impl Shard {
                 replica,
                 lag_entries,
             } => {
-                self.stats.full_syncs += 1;
+                cx.metrics.stats().full_syncs += 1;
                 tracing::warn!(
                     shard,
                     replica,
@@ -356,15 +323,6 @@ impl Shard {
             SourceEvent::Detached { replica } => {
                 tracing::info!(shard, replica, "Replica disconnected");
             }
-        }
-    }
-
-    fn count_sync(&mut self, continues: bool, offset: u64) {
-        if continues {
-            self.stats.partial_syncs += 1;
-        } else {
-            self.stats.full_syncs += 1;
-            self.stats.refused_partial_syncs += u64::from(offset > 0);
         }
     }
 }

@@ -3,14 +3,15 @@
 //! While it comes, nobody reads: a replica that is to be replaced is nobody's state. The old keys stay until the new ones are
 //! complete. On disk they stay until all shards are consistent again (`visibility`).
 
-use super::{NodeMessage, Replication};
-use crate::durability::SaveKind;
-use crate::events::NodeEvent;
-use crate::exec::Waiting;
-use crate::log::{SnapshotReader, changes_libraries};
-use crate::shard::Shard;
+use super::config::share;
+use super::events::Event;
+use super::node::NodeMessage;
+use super::{Context, Replication};
+use crate::base::{Env, NodeEvent};
+use crate::store::Waiting;
 use kevy_engine::Keyspace;
 use kevy_engine::keyspace::{ExpiryMode, Partition};
+use kevy_log::{SnapshotReader, changes_libraries};
 use kevy_proto::log::{Entry, SurveyedRun};
 use kevy_proto::replication::Position;
 use kevy_proto::resp::RequestBuffer;
@@ -49,43 +50,38 @@ enum Step {
     Writing(Position),
 }
 
-impl Shard {
+impl Replication {
     /// A snapshot begins.
-    pub(super) fn begin_install(&mut self) {
+    pub(super) fn begin_install(&mut self, env: &mut Env) {
         let partition = Partition {
-            index: self.id.0,
-            count: self.shards(),
+            index: env.id().0,
+            count: env.shards(),
         };
-        let seed = self.rng.next_u64();
+        let seed = env.rng().next_u64();
         let mut keyspace = Keyspace::with_partition(seed, partition);
         keyspace.set_expiry_mode(ExpiryMode::Ignore);
-        let share = self.share();
-        if let Some(replication) = &mut self.replication {
-            replication.install = Some(Box::new(Install {
-                keyspace,
-                reader: SnapshotReader::default(),
-                share,
-                run: SurveyedRun::default(),
-                others: Vec::new(),
-                libraries: Vec::new(),
-                keys: None,
-                fault: None,
-                step: Step::Loading,
-            }));
-        }
+        let share = share(env);
+        self.install = Some(Box::new(Install {
+            keyspace,
+            reader: SnapshotReader::default(),
+            share,
+            run: SurveyedRun::default(),
+            others: Vec::new(),
+            libraries: Vec::new(),
+            keys: None,
+            fault: None,
+            step: Step::Loading,
+        }));
         self.tell_node(NodeMessage::Syncing);
     }
 
     /// More of it.
-    pub(super) fn take_chunk(&mut self, chunk: &[u8]) {
-        let Some(replication) = &mut self.replication else {
-            return;
-        };
-        let Some(install) = &mut replication.install else {
+    pub(super) fn take_chunk(&mut self, env: &Env, chunk: &[u8]) {
+        let Some(install) = &mut self.install else {
             return;
         };
         let mut reader = std::mem::take(&mut install.reader);
-        let now = self.now;
+        let now = env.now();
         let read = reader.take(chunk, |entry| install.take(entry, now));
         install.reader = reader;
         if install.fault.is_none() {
@@ -95,30 +91,22 @@ impl Shard {
 
     /// It will not be completed: what is here stays, and is shown again if it may be.
     pub(super) fn abort_install(&mut self) {
-        let Some(replication) = &mut self.replication else {
-            return;
-        };
-        replication.install = None;
-        if !replication.is_mixture {
+        self.install = None;
+        if !self.is_mixture {
             self.tell_node(NodeMessage::SyncEnded);
         }
     }
 
     /// Nobody sees what is here before it is replaced as a whole.
     pub(super) fn hide_mixture(&mut self) {
-        if let Some(replication) = &mut self.replication {
-            replication.is_mixture = true;
-        }
+        self.is_mixture = true;
         self.tell_node(NodeMessage::Syncing);
     }
 
     /// All of it has come.
-    pub(super) fn end_install(&mut self, position: Position) {
-        let now = self.now.monotonic;
-        let Some(replication) = &mut self.replication else {
-            return;
-        };
-        let Some(install) = &mut replication.install else {
+    pub(super) fn end_install(&mut self, env: &Env, position: Position) {
+        let now = env.now().monotonic;
+        let Some(install) = &mut self.install else {
             return;
         };
         install.step = Step::Complete(position);
@@ -132,117 +120,97 @@ impl Shard {
         }
         if let Some(fault) = install.fault.clone() {
             tracing::error!(
-                shard = self.id.0,
+                shard = env.id().0,
                 "the primary's snapshot cannot be used: {fault}"
             );
-            if let Some(sink) = replication.sink_mut() {
+            if let Some(sink) = self.sink_mut() {
                 sink.refuse_snapshot(now);
             }
-            self.emit(NodeEvent::SnapshotRejected(&fault));
+            env.emit(NodeEvent::SnapshotRejected(&fault));
             self.abort_install();
         }
     }
 
     /// Takes the next step to put a complete snapshot in place.
-    pub(super) fn go_on_installing(&mut self) {
-        let Some(replication) = &mut self.replication else {
-            return;
-        };
-        let is_hidden = replication.is_hidden_everywhere;
-        let Some(install) = &mut replication.install else {
+    pub(crate) fn go_on_installing(&mut self, cx: &mut Context<'_>) {
+        let is_hidden = self.is_hidden_everywhere;
+        let Some(install) = &mut self.install else {
             return;
         };
         match &install.step {
             Step::Complete(position) if is_hidden => {
                 install.step = Step::Queued(position.clone());
-                self.claim(Waiting::Install);
+                self.events.push(Event::Claim(Waiting::Install));
             }
-            Step::InPlace(_) => self.write_installed(),
+            Step::InPlace(_) => self.write_installed(cx),
             Step::Loading | Step::Complete(_) | Step::Queued(_) | Step::Writing(_) => {}
         }
     }
 
     /// Nobody has locks: the new keys take the place of the old ones.
-    pub(crate) fn install_granted(&mut self) {
-        let Some(replication) = &mut self.replication else {
-            return;
-        };
-        let Some(install) = &mut replication.install else {
+    pub(crate) fn install_granted(&mut self, cx: &mut Context<'_>) {
+        let Some(install) = &mut self.install else {
             return;
         };
         let Step::Queued(position) = &install.step else {
             return;
         };
         install.step = Step::InPlace(position.clone());
-        let store = self.latches.get(self.id);
-        store.prepare_for_flush(self.now);
+        let store = cx.stores.own();
+        store.prepare_for_flush(cx.env.now());
         std::mem::swap(&mut store.keyspace, &mut install.keyspace);
         // What waited because the log could not be written, or for locks, is of the old keys.
-        replication.pending.clear();
+        self.pending.clear();
         // The old keys may be many: their memory is given back here, once, while nobody is served.
         install.keyspace = Keyspace::with_partition(0, Partition { index: 0, count: 1 });
         tracing::info!(
-            shard = self.id.0,
+            shard = cx.env.id().0,
             keys = store.keyspace.len(),
             "the primary's snapshot is in place"
         );
         let libraries = std::mem::take(&mut install.libraries);
-        self.replace_libraries(&libraries);
-        self.emit(NodeEvent::SnapshotInstalled);
-        self.abandon_saving();
-        self.restore_expiry_mode();
-        self.configure_store(self.id);
-        self.note_emptied(self.id);
-        self.invalidate_all_caches();
-        self.write_installed();
+        cx.scripts.replace_libraries(&libraries);
+        cx.env.emit(NodeEvent::SnapshotInstalled);
+        cx.log.abandon_saving();
+        cx.stores.own().keyspace.set_expiry_mode(ExpiryMode::Hide);
+        cx.clients.configure_store(cx.env, cx.stores, cx.env.id());
+        cx.clients.note_emptied(cx.stores, cx.env.id());
+        cx.clients.invalidate_all_caches(cx.env);
+        self.write_installed(cx);
     }
 
     /// Begins to write the new state, once files can be written.
-    fn write_installed(&mut self) {
-        let Some(durability) = &self.durability else {
-            return;
-        };
-        let journal = &durability.journal;
-        if !journal.may_begin_snapshot() || !journal.allows_full_sync_snapshot(self.now.monotonic) {
-            return;
-        }
-        let Some(replication) = &mut self.replication else {
-            return;
-        };
-        let Some(install) = &mut replication.install else {
-            return;
-        };
-        if let Step::InPlace(position) = &install.step {
+    fn write_installed(&mut self, cx: &mut Context<'_>) {
+        if let Some(install) = &mut self.install
+            && let Step::InPlace(position) = &install.step
+            && cx.log.may_save_full_sync(cx.env)
+        {
             install.step = Step::Writing(position.clone());
-            // It is known only together with those of the other shards: when the state is shown.
-            self.begin_saving(SaveKind::Rewrite, Some(&Position::doubtful()));
+            self.events.push(Event::SaveInstalled);
         }
     }
 
     /// A snapshot file was adopted, or failed: if it was of the new state, the stream goes on, or it is written once more.
-    pub(crate) fn install_written(&mut self, is_adopted: bool) {
-        let now = self.now.monotonic;
-        let Some(replication) = &mut self.replication else {
-            return;
-        };
-        let Some(mut install) = replication.install.take() else {
+    pub(crate) fn install_written(&mut self, env: &Env, is_adopted: bool) {
+        let now = env.now().monotonic;
+        let Some(mut install) = self.install.take() else {
             return;
         };
         let Step::Writing(position) = install.step.clone() else {
-            replication.install = Some(install);
+            self.install = Some(install);
             return;
         };
         if !is_adopted {
             install.step = Step::InPlace(position);
-            replication.install = Some(install);
+            self.install = Some(install);
             return;
         }
         let Position { history, offset } = position.clone();
         let tip = history.tip().map(|tip| tip.id);
-        replication.source.adopt(history, offset, true);
-        replication.is_mixture = false;
-        replication.is_diverged = false;
-        if let Some(sink) = replication.sink_mut() {
+        self.source.adopt(history, offset, true);
+        self.is_mixture = false;
+        self.is_diverged = false;
+        if let Some(sink) = self.sink_mut() {
             // It is durable once its position is, which is written when the state is shown.
             sink.installed(now);
         }
@@ -314,12 +282,5 @@ impl Install {
             | Entry::Position(_)
             | Entry::EarlierRunsSettled => Err("it holds what no snapshot holds".into()),
         }
-    }
-}
-
-impl Replication {
-    /// Whether a snapshot of the primary comes, or takes its place.
-    pub(crate) fn is_installing(&self) -> bool {
-        self.install.is_some()
     }
 }

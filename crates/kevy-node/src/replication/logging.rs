@@ -1,11 +1,12 @@
 //! Where the log and the stream meet: each entry of the log is one of the stream, and the log says where it began to count.
 
-use super::{NodeMessage, Role};
-use crate::shard::Shard;
-use bytes::{Bytes, BytesMut};
+use super::node::NodeMessage;
+use super::{Context, Replication, Role};
+use crate::base::Env;
+use crate::durability::{Appended, Log};
 use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::log::{SurveyedRun, TransactionPart, push_position};
-use kevy_proto::replication::{History, Position};
+use kevy_proto::replication::Position;
 use std::collections::{BTreeMap, VecDeque};
 
 /// For positions of the log which entry of the stream was the last before them, as far as that is not durable.
@@ -106,61 +107,44 @@ impl OpenParts {
     }
 }
 
-impl Shard {
-    /// Logs an entry that replication counts: one of effects, or a part. What `push` appends is streamed as it is.
-    pub(crate) fn log_counted(&mut self, push: impl FnOnce(&mut BytesMut)) {
-        let (now, epoch) = (self.now.monotonic, self.epoch);
-        let Some(durability) = &mut self.durability else {
-            return;
-        };
-        let Some(replication) = &mut self.replication else {
-            return durability.journal.append(now, epoch, push);
-        };
-        let mut entry = BytesMut::new();
-        push(&mut entry);
-        let entry: Bytes = entry.freeze();
-        durability
-            .journal
-            .append(now, epoch, |out| out.extend_from_slice(&entry));
-        let end = durability.journal.end();
-        debug_assert!(!replication.is_replica(), "a replica writes nothing itself");
-        let offset = replication.source.append(entry);
-        let is_new_turn = !std::mem::replace(&mut self.has_marked, true);
-        replication.marks.note(end, offset, is_new_turn);
-        self.await_replicas_of(end, offset, is_new_turn);
-    }
-
-    /// What was logged as entry `offset` of the primary's stream is behind the log's end.
-    pub(super) fn mark_applied(&mut self, offset: u64) {
-        let Some(durability) = &self.durability else {
-            return;
-        };
-        let end = durability.journal.end();
-        if let Some(replication) = &mut self.replication {
+impl Replication {
+    /// Puts what the log has appended into the stream. To be called before any of it can be acknowledged.
+    pub(crate) fn stream_appended(&mut self, env: &Env, log: &mut Log) {
+        while let Some(Appended { entry, end, part }) = log.poll_appended() {
+            debug_assert!(!self.is_replica(), "a replica writes nothing itself");
+            let offset = self.source.append(entry);
             let is_new_turn = !std::mem::replace(&mut self.has_marked, true);
-            replication.marks.note(end, offset, is_new_turn);
+            self.marks.note(end, offset, is_new_turn);
+            log.await_replicas_of(env, end, offset, is_new_turn);
+            if let Some(part) = part {
+                self.open.note(&part);
+            }
         }
     }
 
+    /// What was logged as entry `offset` of the primary's stream is behind the log's end.
+    pub(super) fn mark_applied(&mut self, log: &Log, offset: u64) {
+        let end = log.end();
+        let is_new_turn = !std::mem::replace(&mut self.has_marked, true);
+        self.marks.note(end, offset, is_new_turn);
+    }
+
     /// Lets machines know what has become durable.
-    pub(super) fn note_durable_offsets(&mut self) {
+    pub(super) fn note_durable_offsets(&mut self, log: &Log) {
         self.has_marked = false;
-        let (Some(replication), Some(durability)) = (&mut self.replication, &self.durability)
-        else {
-            return;
-        };
-        let news = replication.marks.settle(durability.stable());
-        match &mut replication.role {
+
+        let news = self.marks.settle(log.stable());
+        match &mut self.role {
             Role::Primary => {
                 // Replicas get nothing that a restart could take from the primary.
-                let sendable = replication.marks.offset_at(durability.safe());
-                replication.source.set_sendable(sendable);
+                let sendable = self.marks.offset_at(log.safe());
+                self.source.set_sendable(sendable);
             }
             Role::Replica(following) => {
-                replication.source.set_sendable(u64::MAX);
+                self.source.set_sendable(u64::MAX);
                 following
                     .sink
-                    .limit_acks(replication.marks.offset_at(durability.written()));
+                    .limit_acks(self.marks.offset_at(log.written()));
                 if let Some(offset) = news {
                     following.sink.durable(offset);
                 }
@@ -169,86 +153,48 @@ impl Shard {
     }
 
     /// Writes down what the state is now.
-    pub(super) fn log_position(&mut self) {
-        let Some(replication) = &mut self.replication else {
-            return;
-        };
-        let known = replication.position();
+    pub(super) fn log_position(&mut self, env: &Env, log: &mut Log) {
+        let known = self.position();
         let offset = known.as_ref().map(|position| position.offset);
-        replication.is_position_unknown = known.is_none();
+        self.is_position_unknown = known.is_none();
         let position = known.unwrap_or_else(Position::doubtful);
-        let (now, epoch) = (self.now.monotonic, self.epoch);
-        let Some(durability) = &mut self.durability else {
-            return;
-        };
-        durability
-            .journal
-            .append(now, epoch, |out| push_position(out, &position));
-        // Whatever is durable is worth nothing without it.
-        durability.journal.request_sync();
-        let end = durability.journal.end();
-        replication.marks.note_position(end, offset);
-    }
 
-    /// What is logged from here on counts for no history.
-    pub(super) fn log_unrelated(&mut self) {
-        let unknown = Position {
-            history: History::unknown(),
-            offset: 0,
-        };
-        let (now, epoch) = (self.now.monotonic, self.epoch);
-        if let Some(durability) = &mut self.durability {
-            let journal = &mut durability.journal;
-            journal.append(now, epoch, |out| push_position(out, &unknown));
-        }
+        log.append(env, |out| push_position(out, &position));
+        // Whatever is durable is worth nothing without it.
+        log.request_sync();
+        let end = log.end();
+        self.marks.note_position(end, offset);
     }
 
     /// The log has no position until the state is consistent again.
-    pub(super) fn log_unknown_position(&mut self) {
-        if let Some(replication) = &self.replication
-            && !replication.is_position_unknown
-        {
-            self.log_position();
+    pub(super) fn log_unknown_position(&mut self, cx: &mut Context<'_>) {
+        if !self.is_position_unknown {
+            self.log_position(cx.env, cx.log);
         }
     }
 
     /// Makes the state durable with its position, and then says so. No snapshot is put in place from now on.
-    pub(super) fn settle_state(&mut self) {
-        if let Some(replication) = &mut self.replication {
-            replication.is_hidden_everywhere = false;
-        }
-        self.log_position();
-        let (Some(replication), Some(durability)) = (&mut self.replication, &mut self.durability)
-        else {
-            return;
-        };
-        replication.settling_at = Some(durability.journal.end());
-        durability.journal.request_sync();
-        self.tell_settled();
+    pub(super) fn settle_state(&mut self, cx: &mut Context<'_>) {
+        self.is_hidden_everywhere = false;
+        self.log_position(cx.env, cx.log);
+
+        self.settling_at = Some(cx.log.end());
+        cx.log.request_sync();
+        self.tell_settled(cx);
     }
 
     /// Tells the node that what it asked for is durable.
-    pub(super) fn tell_settled(&mut self) {
-        let (Some(replication), Some(durability)) = (&mut self.replication, &mut self.durability)
-        else {
-            return;
-        };
-        let synced = durability.stable();
-        if replication
-            .settling_at
-            .take_if(|at| *at <= synced)
-            .is_some()
-        {
-            *self.shared.status(self.id).image.lock() = Some(durability.journal.pin());
+    pub(super) fn tell_settled(&mut self, cx: &mut Context<'_>) {
+        let synced = cx.log.stable();
+        if self.settling_at.take_if(|at| *at <= synced).is_some() {
+            *self.shared.0[cx.env.id().index()].image.lock() = Some(cx.log.pin());
             self.tell_node(NodeMessage::Settled);
         }
     }
 
     /// What was logged before is of another state: `offset` is where it is now, and that is durable.
     pub(super) fn restart_marks(&mut self, offset: u64) {
-        if let Some(replication) = &mut self.replication {
-            replication.marks.restart(offset);
-        }
+        self.marks.restart(offset);
     }
 }
 

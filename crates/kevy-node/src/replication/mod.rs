@@ -15,6 +15,8 @@
 mod apply;
 mod asking;
 mod change;
+mod config;
+mod events;
 mod full_sync;
 mod install;
 mod links;
@@ -23,6 +25,7 @@ mod node;
 mod refusal;
 mod release;
 mod report;
+mod start;
 mod steps;
 mod target;
 mod upstream;
@@ -30,37 +33,52 @@ mod visibility;
 mod waits;
 mod wishes;
 
+pub use crate::base::ReplicationConfig;
 pub use change::Fence;
 pub(crate) use change::Next;
-pub(crate) use logging::OpenParts;
+pub(crate) use events::Notice;
 pub use node::{NodeMessage, ShardMessage};
+pub(crate) use refusal::{LOADING, NOREPLICAS};
 pub use report::{ReplicationReport, Standing};
+pub(crate) use target::address_of;
 pub use upstream::Upstream;
 pub use waits::{Awaited, ReplicaQuestion, ReplicaWait, Token};
 pub use wishes::RoleWish;
 
-use crate::shard::Shard;
+use crate::base::Env;
+use crate::clients::Clients;
+use crate::durability::Log;
+use crate::metrics::Metrics;
+use crate::scripting::Scripts;
+use crate::store::Stores;
 use asking::Question;
+use config::source_config;
+use crossbeam_utils::CachePadded;
+pub(crate) use events::Event;
 use full_sync::FullSync;
 use install::Install;
+use kevy_log::ShardImage;
+use kevy_proto::election::ShardPosition;
 use kevy_proto::ids::ShardId;
-use kevy_proto::log::TransactionPart;
-use kevy_proto::replication::{Epoch, History, HistoryId, Position};
-use kevy_proto::rng::Rng;
+use kevy_proto::replication::{Epoch, History, Position};
 use kevy_proto::time::Instant;
-use kevy_replicate::{Incoming, Share, Sink, SinkConfig, Source, SourceConfig};
+use kevy_replicate::{Incoming, Sink, Source};
 use links::Links;
-use logging::Marks;
+use logging::{Marks, OpenParts};
 use node::Node;
+use parking_lot::Mutex;
 use std::collections::VecDeque;
-use std::time::Duration;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use target::Target;
 
 /// One shard's part in replication.
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 #[derive(Debug)]
 pub(crate) struct Replication {
-    pub(crate) source: Source,
-    pub(crate) role: Role,
+    shared: Arc<SharedStreams>,
+    source: Source,
+    role: Role,
     links: Links,
     /// What of the log is not known to be durable, as the stream counts it.
     marks: Marks,
@@ -77,7 +95,7 @@ pub(crate) struct Replication {
     /// A place in the queue of locks was taken for them.
     is_apply_queued: bool,
     /// Whether readers may see the state. Not while it is no state that the primary had.
-    pub(crate) is_shown: bool,
+    is_shown: bool,
     /// What is here may be a mixture of two states: only a whole snapshot ends that.
     is_mixture: bool,
     /// The keys are of no position until they are replaced: the log said so, or an entry could not be applied.
@@ -87,7 +105,7 @@ pub(crate) struct Replication {
     /// Commands that wait for replicas.
     waits: Vec<ReplicaWait>,
     /// What shard 0 knows of all of them.
-    pub(crate) node: Option<Box<Node>>,
+    node: Option<Box<Node>>,
     /// What was logged last about the position is that it is unknown.
     is_position_unknown: bool,
     /// The node waits until the log is durable up to here.
@@ -95,16 +113,57 @@ pub(crate) struct Replication {
     /// Writes are refused for a while.
     fence: Option<Fence>,
     /// The replica that is to have everything.
-    hands_over_to: Option<target::Target>,
+    hands_over_to: Option<Target>,
     /// No more is taken from the primary; what was taken is being applied.
     is_stopping: bool,
     /// What another node is asked.
     question: Option<Question>,
+    /// Something was logged for the stream in this turn.
+    has_marked: bool,
+    events: Vec<Event>,
+}
+
+/// What the shards of a replica know of each other without asking, by shard.
+#[derive(Debug)]
+pub(crate) struct SharedStreams(Box<[CachePadded<StreamStatus>]>);
+
+#[derive(Debug, Default)]
+struct StreamStatus {
+    /// When it last had everything, in nanoseconds of the monotonic clock; 0 if it never had.
+    current_at: AtomicU64,
+    /// The files that it has pinned last for a checkpoint.
+    image: Mutex<Option<ShardImage>>,
+}
+
+impl SharedStreams {
+    pub(crate) fn new(shards: u16) -> Self {
+        Self((0..shards).map(|_| CachePadded::default()).collect())
+    }
+}
+
+/// What replication borrows of the layers below it, and what it is told of the election.
+#[derive(Debug)]
+pub(crate) struct Context<'a> {
+    pub(crate) env: &'a mut Env,
+    pub(crate) metrics: &'a mut Metrics,
+    pub(crate) stores: &'a mut Stores,
+    pub(crate) scripts: &'a mut Scripts,
+    pub(crate) clients: &'a mut Clients,
+    pub(crate) log: &'a mut Log,
+    pub(crate) catch_up: CatchUp,
+}
+
+/// How far an elected member has come with fetching from its voters.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct CatchUp {
+    pub(crate) is_under_way: bool,
+    /// Everything is here that it began to fetch since it was elected.
+    pub(crate) has_fetched_all: bool,
 }
 
 /// What a shard is.
 #[derive(Debug)]
-pub(crate) enum Role {
+enum Role {
     /// Its own clients write.
     Primary,
     /// It follows a primary.
@@ -113,28 +172,30 @@ pub(crate) enum Role {
 
 /// A replica's side.
 #[derive(Debug)]
-pub(crate) struct Following {
-    pub(crate) sink: Sink,
+struct Following {
+    sink: Sink,
     /// Whom it follows; nobody while none is elected.
-    pub(crate) upstream: Option<Upstream>,
-}
-
-/// What a shard is told at its start.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ReplicationConfig {
-    /// This node's name among replicas: 1 to 64 visible ASCII characters, no other node's.
-    pub replica_id: String,
-    /// Random, and the same for all shards: the name of what this run writes, should it begin as a primary.
-    pub branch: u128,
-    /// How many bytes of entries of a shard may wait for other shards; none: as many as is usual. Simulations set less.
-    pub held_bytes: Option<usize>,
+    upstream: Option<Upstream>,
 }
 
 impl Replication {
     /// A primary's, of a state of this history.
-    fn new(config: SourceConfig, history: History, offset: u64, is_first: bool) -> Self {
-        let shards = config.shards;
+    pub(crate) fn new(
+        cx: &mut Context<'_>,
+        shared: Arc<SharedStreams>,
+        history: History,
+        offset: u64,
+    ) -> Self {
+        let (config, shards, is_first) = (
+            source_config(cx.env),
+            cx.env.shards(),
+            cx.env.id() == ShardId(0),
+        );
+        cx.log.begin_streaming();
         Self {
+            shared,
+            has_marked: false,
+            events: Vec::new(),
             source: Source::new(config, history, offset),
             role: Role::Primary,
             links: Links::default(),
@@ -161,23 +222,18 @@ impl Replication {
     }
 
     /// The sink, on a replica.
-    pub(crate) fn sink(&self) -> Option<&Sink> {
+    fn sink(&self) -> Option<&Sink> {
         match &self.role {
             Role::Primary => None,
             Role::Replica(following) => Some(&following.sink),
         }
     }
 
-    pub(crate) fn sink_mut(&mut self) -> Option<&mut Sink> {
+    fn sink_mut(&mut self) -> Option<&mut Sink> {
         match &mut self.role {
             Role::Primary => None,
             Role::Replica(following) => Some(&mut following.sink),
         }
-    }
-
-    /// A part of a transaction of this run's was logged.
-    pub(crate) fn note_open(&mut self, part: &TransactionPart) {
-        self.open.note(part);
     }
 
     pub(crate) fn is_replica(&self) -> bool {
@@ -203,273 +259,106 @@ impl Replication {
             }),
         }
     }
-}
-
-impl Shard {
-    /// Whether this shard's node follows a primary.
-    #[inline]
-    pub(crate) fn is_replica(&self) -> bool {
-        self.replication
-            .as_ref()
-            .is_some_and(|replication| replication.is_replica())
-    }
 
     /// Whether this shard writes nothing by itself: it follows a primary, or is about to.
     #[inline]
     pub(crate) fn writes_nothing(&self) -> bool {
-        let replication = self.replication.as_ref();
-        replication.is_some_and(|r| r.is_replica() || r.fence.is_some())
+        self.is_replica() || self.fence.is_some()
     }
 
-    /// Only a mutant of the simulator does.
-    fn ignores_epochs(&self) -> bool {
-        let member = self.config.election;
-        member.is_some_and(|member| {
-            member
-                .mutation
-                .is(kevy_elect::Mutation::IgnoreEpochInHandshake)
-        })
-    }
-
-    /// How this shard's source is set up.
-    fn source_config(&self) -> SourceConfig {
-        let settings = &self.settings.replication;
-        let shards = self.shards();
-        SourceConfig {
-            port: Some(self.settings.server.port),
-            backlog_bytes: (settings.replication_buffer_size / u64::from(shards)) as usize,
-            reconnect_window: Duration::from_millis(settings.reconnect_window_ms),
-            ignores_epochs: self.ignores_epochs(),
-            ..SourceConfig::new(self.id, shards)
+    /// Whom this shard follows.
+    pub(crate) fn upstream(&self) -> Option<&Upstream> {
+        match &self.role {
+            Role::Primary => None,
+            Role::Replica(following) => following.upstream.as_ref(),
         }
+    }
+
+    /// The last entry of the stream.
+    pub(crate) fn last_offset(&self) -> u64 {
+        self.source.last_offset()
+    }
+
+    /// The last entry that so many replicas have applied, or made durable.
+    pub(crate) fn acknowledged_offset(&self, replicas: usize, durably: bool) -> u64 {
+        self.source.acknowledged_offset(replicas, durably)
+    }
+
+    /// How far this shard is: the epoch of its last entry, and how many there are. The first entry of an epoch is a transaction
+    /// over all shards, so in a consistent state they all have the same.
+    pub(crate) fn shard_position(&self) -> ShardPosition {
+        let offset = self.source.last_offset();
+        let branch = self.source.history().branch_of_entry(offset);
+        ShardPosition {
+            epoch: branch.map_or(Epoch(0), |branch| branch.epoch),
+            offset,
+        }
+    }
+
+    /// Whether the keys are being walked over for a replica, or are being replaced.
+    pub(crate) fn uses_snapshot(&self) -> bool {
+        self.full_sync.is_some() || self.is_full_sync_queued || self.install.is_some()
     }
 
     /// Takes over what can be set while the node runs.
-    pub(crate) fn apply_replication_settings(&mut self) {
-        let backlog_bytes = self.source_config().backlog_bytes;
-        if let Some(replication) = &mut self.replication {
-            replication.source.set_backlog_bytes(backlog_bytes);
-        }
+    pub(crate) fn apply_settings(&mut self, env: &Env) {
+        self.source
+            .set_backlog_bytes(source_config(env).backlog_bytes);
     }
 
-    /// What this shard takes of a stream that tells of all keys; nothing if its primary has a stream for each shard.
-    fn share(&self) -> Option<Share> {
-        let is_single = self.settings.replication.single_source && self.shards() > 1;
-        is_single.then(|| Share {
-            shard: self.id,
-            shards: self.shards(),
-        })
-    }
-
-    /// How this shard's sink is set up.
-    fn sink_config(&self) -> SinkConfig {
-        let config = &self.config.replication;
-        let share = self.share();
-        // Several readers of one stream must have names of their own.
-        let (id, stream) = match share {
-            Some(_) => {
-                let id = format!("{}-{}", config.replica_id, self.id);
-                (id, (ShardId(0), 1))
-            }
-            None => (config.replica_id.clone(), (self.id, self.shards())),
-        };
-        let usual = SinkConfig::new(&id, Some(stream));
-        SinkConfig {
-            share,
-            port: Some(self.settings.server.port),
-            held_bytes: config.held_bytes.unwrap_or(usual.held_bytes),
-            ignores_epochs: self.ignores_epochs(),
-            ..usual
+    /// Hands the time and the progress of the log to the machines. Once a turn.
+    pub(crate) fn handle_time(&mut self, cx: &mut Context<'_>) {
+        let now = cx.env.now().monotonic;
+        if self.source.deadline().is_some_and(|at| at <= now) {
+            self.source.handle_timeout(now);
         }
-    }
-
-    /// A new name for what is written, should this node begin to write.
-    fn draw_branch(&mut self) -> HistoryId {
-        let high = u128::from(self.rng.next_u64());
-        HistoryId(high << 64 | u128::from(self.rng.next_u64()))
-    }
-
-    /// The data is loaded, and `recovered` is what it is as replication counts it. Begins as the settings say.
-    pub(crate) fn begin_replication(&mut self, recovered: Option<Position>) {
-        use crate::settings::ReplicationRole as Wish;
-        let is_doubtful = recovered.as_ref().is_some_and(Position::is_doubtful);
-        let recovered = recovered.filter(|position| !position.history.is_unknown());
-        if self.elects() {
-            // Whatever it is to be: the election says it.
-            let is_lost = recovered.is_none() && is_doubtful;
-            self.begin_to_follow(recovered, is_doubtful, None);
-            return self.tell_started(is_lost);
-        }
-        if self.has_scopes() {
-            let branch = HistoryId(self.config.replication.branch);
-            self.lead(recovered, branch, Epoch(0));
-            return self.begin_scopes();
-        }
-        // Only a restart after `REPLICAOF` gives another role an upstream.
-        let settings = &mut self.settings.replication;
-        if settings.role != Wish::Replica
-            && let Some(upstream) = settings.upstream.take()
+        if let Some(sink) = self.sink_mut()
+            && sink.deadline().is_some_and(|at| at <= now)
         {
-            return self.begin_to_follow(recovered, is_doubtful, Upstream::parse(&upstream));
+            sink.handle_timeout(now);
         }
-        match settings.role {
-            // What it writes is not of any history.
-            Wish::Standalone if recovered.is_some() => self.log_unrelated(),
-            Wish::Standalone => {}
-            Wish::Primary => {
-                let branch = HistoryId(self.config.replication.branch);
-                self.lead(recovered, branch, Epoch(0));
-            }
-            Wish::Replica => {
-                let upstream = self.settings.replication.upstream.as_deref();
-                match upstream.and_then(Upstream::parse) {
-                    Some(upstream) => {
-                        self.begin_to_follow(recovered, is_doubtful, Some(upstream));
-                    }
-                    None => {
-                        self.failure = Some("[replication] upstream is no host:port".into());
-                    }
-                }
-            }
-        }
+        self.note_durable_offsets(cx.log);
+        self.tell_settled(cx);
+        self.advance_node(cx);
     }
 
-    /// Begins to write: `recovered` is what there is.
-    fn lead(&mut self, recovered: Option<Position>, branch: HistoryId, epoch: Epoch) {
-        let is_empty = self.own_store().keyspace.is_empty();
-        let (mut history, offset) = match recovered {
-            Some(position) => (position.history, position.offset),
-            // Only an empty key space is where every history begins.
-            None if is_empty => (History::unknown(), 0),
-            None => (History::unknown(), 1),
-        };
-        history.cut(offset);
-        let is_first = self.id == ShardId(0);
-        let mut replication = Replication::new(self.source_config(), history, offset, is_first);
-        replication.source.lead(branch, epoch);
-        self.replication = Some(Box::new(replication));
-        self.log_position();
-    }
-
-    /// Begins to follow a primary, once there is one: `recovered` is what there is; `is_doubtful` if that is not known although
-    /// it was written.
-    fn begin_to_follow(
-        &mut self,
-        recovered: Option<Position>,
-        is_doubtful: bool,
-        upstream: Option<Upstream>,
-    ) {
-        let position = match recovered {
-            Some(position) => Some(position),
-            None => (self.own_store().keyspace.is_empty() && !is_doubtful).then(Position::empty),
-        };
-        // Keys that a node wrote alone, or placed over other shards, have no position but are a consistent state.
-        let was_alone = position.is_none() && !is_doubtful;
-        let is_known = position.is_some() || was_alone;
-        let (history, offset) = match &position {
-            Some(position) => (position.history.clone(), position.offset),
-            None => (History::unknown(), was_alone.into()),
-        };
-        let is_first = self.id == ShardId(0);
-        let mut replication = Replication::new(self.source_config(), history, offset, is_first);
-        let address = upstream.as_ref().map(Upstream::to_string);
-        replication.source.follow(address);
-        let rng = Rng::from_seed(self.rng.next_u64());
-        let mut sink = Sink::new(self.sink_config(), position, rng, self.now.monotonic);
-        if upstream.is_none() {
-            sink.stop();
-        }
-        replication.role = Role::Replica(Box::new(Following { sink, upstream }));
-        replication.is_shown = is_known;
-        replication.is_diverged = is_doubtful;
-        self.replication = Some(Box::new(replication));
-        self.publish_state();
-        self.log_position();
-        if !is_known {
-            // Perhaps a mixture that a crash has left.
-            self.hide_mixture();
-        }
-    }
-
-    /// Goes on with the log, replication and the replies that wait for them: once a turn, when all that came was handed in.
-    pub fn replicate(&mut self) {
-        if !self.has_joined() || self.loading.is_some() {
-            return;
-        }
-        self.handle_local();
-        self.publish_counters();
-        if self.durability.is_none() {
-            return;
-        }
-        self.refresh_admission();
-        self.advance_stable();
-        self.collect_log();
-        if self.replication.is_some() {
-            self.drive_replication();
-        }
-        self.publish_admission();
-        self.advance_watermark();
-        self.latches.release();
-        self.wake_log_owners();
-        self.open_gate();
-    }
-
-    fn drive_replication(&mut self) {
-        let now = self.now.monotonic;
-        if let Some(replication) = &mut self.replication {
-            if replication.source.deadline().is_some_and(|at| at <= now) {
-                replication.source.handle_timeout(now);
-            }
-            if let Some(sink) = replication.sink_mut()
-                && sink.deadline().is_some_and(|at| at <= now)
-            {
-                sink.handle_timeout(now);
-            }
-        }
-        self.note_durable_offsets();
-        self.tell_settled();
-        self.advance_node();
-        self.take_effects();
-        self.go_on_installing();
-        self.drive_full_sync();
-        self.take_source_events();
-        self.note_replicated();
-        self.tell_handed_over();
+    /// Answers whoever has waited for what this turn has brought.
+    pub(crate) fn finish_waits(&mut self, cx: &mut Context<'_>) {
+        self.tell_handed_over(cx.env);
         self.tell_stopped();
-        self.end_waits();
-        self.end_overdue_change();
-        self.drive_election();
-        self.drive_scopes();
-        self.publish_staleness();
-        self.handle_local();
-        self.announce_links();
+        self.end_waits(cx);
+        self.end_overdue_change(cx.env);
     }
 
-    /// When [`Shard::replicate`] is due at the latest.
-    pub(crate) fn replication_deadline(&self) -> Option<Instant> {
-        let replication = self.replication.as_ref()?;
-        let full_sync = self.full_sync_deadline();
-        let wait = replication
-            .waits
-            .iter()
-            .filter_map(ReplicaWait::deadline)
-            .min();
-        let change = self.change_deadline();
-        let replicated = self.replicated_deadline();
-        let source = replication.source.deadline();
-        let sink = replication.sink().and_then(Sink::deadline);
-        let election = self.election_deadline();
-        let scopes = self.scopes_deadline();
+    /// When the next turn is due at the latest.
+    pub(crate) fn deadline(&self, env: &Env) -> Option<Instant> {
+        let wait = self.waits.iter().filter_map(ReplicaWait::deadline).min();
         Instant::earliest(&[
-            full_sync, wait, change, replicated, source, sink, election, scopes,
+            self.full_sync_deadline(env),
+            wait,
+            self.change_deadline(),
+            self.source.deadline(),
+            self.sink().and_then(Sink::deadline),
         ])
     }
 
-    /// Tells the node of this process something; it lives on shard 0.
-    pub(crate) fn tell_node(&mut self, message: NodeMessage) {
-        self.send(
-            ShardId(0),
-            crate::message::Message::ToNode(Box::new(message)),
+    /// Panics if an invariant is broken.
+    pub(crate) fn check(&self, env: &Env) {
+        assert!(
+            self.events.is_empty(),
+            "events are taken in the turn that made them"
+        );
+        assert_eq!(self.node.is_some(), env.id() == ShardId(0));
+        assert!(self.pending.iter().is_sorted_by_key(|entry| entry.offset));
+        if !self.is_replica() {
+            assert!(
+                self.pending.is_empty() && self.install.is_none(),
+                "a primary applies nothing"
+            );
+        }
+        assert!(
+            !(self.is_shown && self.is_hidden_everywhere),
+            "keys are replaced only while nobody reads"
         );
     }
 }

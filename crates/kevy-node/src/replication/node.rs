@@ -5,13 +5,13 @@
 //! shard does something that makes it so, every shard has said that it shows nothing.
 
 use super::change::{Change, Fence};
+use super::events::{Event, Notice};
 use super::release::Releasing;
 use super::upstream::Upstream;
 use super::visibility::Visibility;
+use super::{Context, Replication};
+use crate::base::{Env, NodeEvent};
 use crate::durability::Commit;
-use crate::events::NodeEvent;
-use crate::message::Message;
-use crate::shard::Shard;
 use kevy_proto::election::ShardPosition;
 use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::replication::{Epoch, HistoryId, Position};
@@ -136,6 +136,16 @@ pub enum ShardMessage {
     },
 }
 
+impl ShardMessage {
+    /// Whether taking it uses the shard's store.
+    pub(crate) fn needs_store(&self) -> bool {
+        matches!(
+            self,
+            Self::Follow { .. } | Self::Seal(_) | Self::LetGo { .. }
+        )
+    }
+}
+
 /// What shard 0 knows of all shards of a replica.
 #[derive(Debug)]
 pub(crate) struct Node {
@@ -222,116 +232,112 @@ impl Node {
     }
 }
 
-impl Shard {
+impl Replication {
     /// A shard tells the node something.
-    pub(crate) fn take_node_message(&mut self, from: ShardId, message: &NodeMessage) {
+    pub(crate) fn take_node_message(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: ShardId,
+        message: &NodeMessage,
+    ) {
         if let NodeMessage::Prepared(id, released) = message {
-            self.note_prepared(from, *id, *released);
-        } else if let NodeMessage::Started(position, is_doubtful) = message {
-            return self.note_started(from, *position, *is_doubtful);
-        } else if let NodeMessage::Reached(position) = message {
-            return self.note_reached(from, *position);
-        } else if let Some(node) = self.node_mut() {
+            self.note_prepared(cx, from, *id, *released);
+        } else if let Some(node) = self.node.as_deref_mut() {
             node.take(from, message.clone());
-            self.count_step(message);
+            self.count_step(cx, message);
         }
         if matches!(message, NodeMessage::Hidden) {
-            self.note_hidden(from);
+            self.tell_election(Notice::ShardHidden(from));
         }
         if matches!(message, NodeMessage::Contained(..)) {
-            self.ask_awaited();
+            self.ask_awaited(cx.env);
         }
-        self.advance_node();
-        self.stop_following_if_still();
+        self.advance_node(cx);
+        self.stop_following_if_still(cx.env);
+    }
+
+    /// On shard 0: whether the state is one that the primary had, and is shown.
+    pub(crate) fn is_consistent(&self) -> bool {
+        self.node
+            .as_ref()
+            .is_some_and(|node| node.is_sound() && node.is_sound_once_stopped())
+    }
+
+    /// Stops or resumes serving reads. Nothing is acknowledged to the primary in between.
+    fn set_shown(&mut self, is_shown: bool) {
+        self.is_shown = is_shown;
+        if let Some(sink) = self.sink_mut() {
+            sink.withhold_acks(!is_shown);
+        }
+        self.events.push(Event::AdmissionChanged);
+        self.tell_election(Notice::PositionDue);
     }
 
     /// Asks those shards how far they are that have to come as far as another's snapshot: they may be there.
-    fn ask_awaited(&mut self) {
-        for index in 0..self.shards() {
+    fn ask_awaited(&mut self, env: &Env) {
+        for index in 0..env.shards() {
             let shard = ShardId(index);
             if self
-                .node_mut()
+                .node
+                .as_deref_mut()
                 .is_some_and(|node| node.together.awaits(shard))
             {
-                let message = Box::new(ShardMessage::WhereAreYou);
-                self.send(shard, Message::FromNode(message));
+                self.tell_shard(shard, ShardMessage::WhereAreYou);
             }
         }
     }
 
-    pub(crate) fn node_mut(&mut self) -> Option<&mut Node> {
-        self.replication.as_mut()?.node.as_deref_mut()
-    }
-
-    pub(crate) fn tell_shards(&mut self, message: &ShardMessage) {
-        for index in 0..self.shards() {
-            let message = Box::new(message.clone());
-            self.send(ShardId(index), Message::FromNode(message));
-        }
-    }
-
-    /// The node tells this shard something.
-    pub(crate) fn take_shard_message(&mut self, message: ShardMessage) {
+    /// The node tells this shard something. The store is latched if the message [needs it](ShardMessage::needs_store).
+    pub(crate) fn take_shard_message(&mut self, cx: &mut Context<'_>, message: ShardMessage) {
         match message {
             ShardMessage::Hide => {
-                if let Some(replication) = &mut self.replication {
-                    replication.is_shown = false;
-                }
-                self.publish_admission();
-
-                self.tell_election_hidden(true);
+                self.set_shown(false);
                 self.tell_node(NodeMessage::Hidden);
                 self.tell_position();
             }
             ShardMessage::AllHidden => {
-                if let Some(replication) = &mut self.replication {
-                    replication.is_hidden_everywhere = true;
-                }
-                self.log_unknown_position();
+                self.is_hidden_everywhere = true;
+                self.log_unknown_position(cx);
             }
-            ShardMessage::Settle => self.settle_state(),
+            ShardMessage::Settle => self.settle_state(cx),
             ShardMessage::Show => {
-                if let Some(replication) = &mut self.replication {
-                    replication.is_shown = true;
-                }
-                if let Some(durability) = &mut self.durability {
-                    durability.journal.unpin();
-                }
-                self.publish_admission();
-                self.tell_election_hidden(false);
-                self.emit(NodeEvent::Shown);
+                cx.log.unpin();
+                self.set_shown(true);
+                cx.env.emit(NodeEvent::Shown);
                 tracing::info!(
-                    shard = self.id.0,
+                    shard = cx.env.id().0,
                     "The replica is consistent and serves reads"
                 );
             }
             ShardMessage::WhereAreYou => self.tell_position(),
             ShardMessage::Fence(fence) => self.fence(fence),
             ShardMessage::Unfence => self.unfence(),
-            ShardMessage::HandOver(port) => self.hand_over(port),
+            ShardMessage::HandOver(port) => self.hand_over(cx.env, port),
             ShardMessage::Follow {
                 upstream,
                 anew,
                 floor,
-            } => self.follow(upstream, anew, floor),
-            ShardMessage::Seal(epoch) => self.seal(epoch),
-            ShardMessage::CatchUp { upstream, epoch } => self.catch_up(upstream, epoch),
-            ShardMessage::Lease(end) => self.take_lease(end),
-            ShardMessage::Deposed { for_good } => self.take_deposition(for_good),
+            } => self.follow(cx, upstream, anew, floor),
+            ShardMessage::Seal(epoch) => self.seal(cx, epoch),
+            ShardMessage::CatchUp { upstream, epoch } => self.catch_up(cx.env, upstream, epoch),
+            // The election's.
+            ShardMessage::Lease(_) | ShardMessage::Deposed { .. } => {}
             ShardMessage::StopFollowing => self.stop_following(),
-            ShardMessage::Resume => self.resume_following(),
+            ShardMessage::Resume => self.resume_following(cx.env),
             ShardMessage::Lead {
                 branch,
                 epoch,
                 opening,
-            } => self.begin_to_lead(branch, epoch, opening.as_ref()),
+            } => self.begin_to_lead(cx, branch, epoch, opening),
             ShardMessage::Prepare {
                 id,
                 generation,
                 up_to,
             } => self.prepare_release(id, generation, up_to),
-            ShardMessage::StartOver => self.start_over(),
-            ShardMessage::LetGo { id, commit, up_to } => self.carry_out_release(id, &commit, up_to),
+            ShardMessage::StartOver => self.start_over(cx.env),
+            ShardMessage::LetGo { id, commit, up_to } => {
+                self.carry_out_release(cx, id, &commit, up_to)
+            }
         }
     }
 }

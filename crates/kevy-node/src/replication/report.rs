@@ -1,7 +1,9 @@
 //! What `INFO replication`, `ROLE` and the clients' errors tell of one shard.
 
-use super::{Role, Upstream};
-use crate::shard::Shard;
+use super::config::{share, sink_config};
+use super::upstream::Upstream;
+use super::{Replication, Role};
+use crate::base::Env;
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::HistoryId;
 use kevy_proto::rng::Rng;
@@ -64,39 +66,23 @@ impl Standing {
     }
 }
 
-impl Shard {
-    /// A replica or member that is still starting must not pass for a primary.
-    fn standing_without_replication(&self) -> Standing {
-        if !self.starts_as_replica() {
-            return Standing::Alone;
-        }
-        let now = self.now.monotonic;
-        let upstream = self.settings.replication.upstream.as_deref();
-        Standing::Replica {
-            upstream: upstream.and_then(Upstream::parse),
-            link: Sink::new(self.sink_config(), None, Rng::from_seed(0), now).status(now),
-            staleness: None,
-            is_shown: self.startup_fault().is_some(),
-        }
-    }
-
+impl Replication {
     /// What this shard knows of replication.
-    pub(crate) fn replication_report(&self) -> ReplicationReport {
-        let now = self.now.monotonic;
-        let Some(replication) = &self.replication else {
-            return ReplicationReport {
-                standing: self.standing_without_replication(),
-                ..ReplicationReport::default()
-            };
-        };
-        let source = &replication.source;
+    pub(crate) fn report(
+        &self,
+        env: &Env,
+        election: Vec<(&'static str, String)>,
+    ) -> ReplicationReport {
+        let now = env.now().monotonic;
+
+        let source = &self.source;
         let branches = source.history().branches();
-        let max_lag = Duration::from_millis(self.settings.replication.min_replicas_max_lag_ms);
-        let (standing, offset) = match &replication.role {
+        let max_lag = Duration::from_millis(env.settings().replication.min_replicas_max_lag_ms);
+        let (standing, offset) = match &self.role {
             Role::Primary => (Standing::Primary, source.last_offset()),
             Role::Replica(following) => {
                 let mut link = following.sink.status(now);
-                if self.share().is_some() && self.id != ShardId(0) {
+                if share(env).is_some() && env.id() != ShardId(0) {
                     // All shards count the same entries: the first one tells of them.
                     (link.offset, link.lag_frames) = (0, 0);
                 }
@@ -105,7 +91,7 @@ impl Shard {
                     upstream: following.upstream.clone(),
                     link,
                     staleness: following.sink.staleness(now),
-                    is_shown: replication.is_shown,
+                    is_shown: self.is_shown,
                 };
                 (standing, offset)
             }
@@ -126,7 +112,28 @@ impl Shard {
                 source.backlog().first_offset(),
                 source.backlog().held_bytes(),
             ),
-            election: [self.election_fields(), self.scope_fields()].concat(),
+            election,
+        }
+    }
+}
+
+impl ReplicationReport {
+    /// The report of a shard that does not replicate. A replica or member that is still starting must not pass for a primary.
+    pub(crate) fn without_replication(env: &Env, is_readable: bool) -> Self {
+        if !env.starts_as_replica() {
+            return Self::default();
+        }
+        let now = env.now().monotonic;
+        let upstream = env.settings().replication.upstream.as_deref();
+        let standing = Standing::Replica {
+            upstream: upstream.and_then(Upstream::parse),
+            link: Sink::new(sink_config(env), None, Rng::from_seed(0), now).status(now),
+            staleness: None,
+            is_shown: is_readable,
+        };
+        Self {
+            standing,
+            ..Self::default()
         }
     }
 }

@@ -1,107 +1,93 @@
 //! A shard's steps in a change of role ([`change`](super::change) decides which).
 
 use super::change::Fence;
+use super::config::sink_config;
+use super::events::{Event, Notice};
+use super::logging::OpenParts;
 use super::node::NodeMessage;
 use super::target::Target;
 use super::upstream::Upstream;
-use super::{Following, OpenParts, Replication, Role};
+use super::{Context, Following, Replication, Role};
+use crate::base::Env;
 use crate::durability::Commit;
-use crate::exec::Waiting;
-use crate::shard::Shard;
-use kevy_proto::log::Requests;
+use crate::store::Waiting;
 use kevy_proto::replication::{Epoch, HistoryId};
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::rng::Rng;
 use kevy_replicate::{Aim, Sink};
 
-impl Shard {
-    /// A node that stood alone takes part from now on.
-    pub(super) fn ensure_replication(&mut self) {
-        if self.replication.is_none() && self.durability.is_some() {
-            let branch = HistoryId(self.config.replication.branch);
-            self.lead(None, branch, Epoch(0));
-        }
-    }
-
+impl Replication {
     /// Refuses writes from now on, and says when none is under way.
     pub(super) fn fence(&mut self, fence: Fence) {
-        self.ensure_replication();
-        if let Some(replication) = &mut self.replication {
-            replication.fence = Some(fence);
-        }
-        self.publish_state();
-        self.claim(Waiting::Quiesce);
+        self.fence = Some(fence);
+        self.events.push(Event::AdmissionChanged);
+        self.events.push(Event::Claim(Waiting::Quiesce));
     }
 
     /// No transaction is under way, and no write will begin.
     pub(crate) fn quiesced(&mut self) {
-        self.tell_election_position();
+        self.tell_election(Notice::PositionDue);
         self.tell_node(NodeMessage::Quiesced);
     }
 
     /// Writes go on.
     pub(super) fn unfence(&mut self) {
-        if let Some(replication) = &mut self.replication {
-            replication.fence = None;
-            replication.hands_over_to = None;
-        }
-        self.publish_state();
+        self.fence = None;
+        self.hands_over_to = None;
+        self.events.push(Event::AdmissionChanged);
     }
 
     /// Says when the replica whose clients connect to `port` has everything.
-    pub(super) fn hand_over(&mut self, port: u16) {
-        if let Some(replication) = &mut self.replication
-            && let Some(Fence::Migration(address)) = &replication.fence
-        {
-            replication.hands_over_to = Some(Target::new(address.clone(), port));
+    pub(crate) fn hand_over(&mut self, env: &Env, port: u16) {
+        if let Some(Fence::Migration(address)) = &self.fence {
+            self.hands_over_to = Some(Target::new(address.clone(), port));
         }
-        self.tell_handed_over();
+        self.tell_handed_over(env);
     }
 
-    pub(super) fn tell_handed_over(&mut self) {
-        let now = self.now.monotonic;
-        let Some(replication) = &mut self.replication else {
+    pub(super) fn tell_handed_over(&mut self, env: &Env) {
+        let now = env.now().monotonic;
+        let Some(target) = &mut self.hands_over_to else {
             return;
         };
-        let Some(target) = &mut replication.hands_over_to else {
-            return;
-        };
-        let replicas: Vec<_> = replication.source.replicas(now).collect();
+        let replicas: Vec<_> = self.source.replicas(now).collect();
         if target.has_everything(&replicas) {
-            replication.hands_over_to = None;
+            self.hands_over_to = None;
             self.tell_node(NodeMessage::HandedOver);
         }
     }
 
     /// Follows `upstream` from now on; if `anew`, what is here is to be replaced.
-    pub(super) fn follow(&mut self, upstream: Upstream, anew: bool, floor: Epoch) {
-        self.ensure_replication();
-        self.abandon_full_sync();
-        self.set_pursuing(false);
-        tracing::info!(shard = self.id.0, "Following {upstream}");
+    pub(super) fn follow(
+        &mut self,
+        cx: &mut Context<'_>,
+        upstream: Upstream,
+        anew: bool,
+        floor: Epoch,
+    ) {
+        self.abandon_full_sync(cx.stores);
+        self.tell_election(Notice::CatchingUp(false));
+        tracing::info!(shard = cx.env.id().0, "Following {upstream}");
         let aim = Aim {
             floor,
             catch_up: None,
         };
-        self.become_replica_of(upstream, anew, aim);
+        self.become_replica_of(cx.env, upstream, anew, aim);
         if anew {
             self.hide_mixture();
         }
-        self.publish_state();
-        self.unblock_writers();
+        self.events.push(Event::AdmissionChanged);
+        self.events.push(Event::Demoted);
         self.tell_node(NodeMessage::Begun);
     }
 
-    fn become_replica_of(&mut self, upstream: Upstream, anew: bool, aim: Aim) {
-        let config = self.sink_config();
-        let rng = Rng::from_seed(self.rng.next_u64());
-        let now = self.now.monotonic;
-        let Some(replication) = &mut self.replication else {
-            return;
-        };
-        replication.fence = None;
-        replication.source.follow(Some(upstream.to_string()));
-        if let Role::Replica(following) = &mut replication.role {
+    fn become_replica_of(&mut self, env: &mut Env, upstream: Upstream, anew: bool, aim: Aim) {
+        let config = sink_config(env);
+        let rng = Rng::from_seed(env.rng().next_u64());
+        let now = env.now().monotonic;
+        self.fence = None;
+        self.source.follow(Some(upstream.to_string()));
+        if let Role::Replica(following) = &mut self.role {
             if anew {
                 following.sink.doubt(now);
             }
@@ -110,42 +96,37 @@ impl Shard {
             following.upstream = Some(upstream);
             return;
         }
-        let position = replication.position();
+        let position = self.position();
         let mut sink = Sink::new(config, position, rng, now);
         sink.set_aim(aim);
         let upstream = Some(upstream);
-        replication.role = Role::Replica(Box::new(Following { sink, upstream }));
+        self.role = Role::Replica(Box::new(Following { sink, upstream }));
     }
 
     /// Nothing changes here for the time being. What there is can be fetched by whoever was elected in `epoch`.
-    pub(super) fn seal(&mut self, epoch: Epoch) {
-        self.abandon_full_sync();
-        self.set_pursuing(false);
-        let config = self.sink_config();
-        let rng = Rng::from_seed(self.rng.next_u64());
-        let now = self.now.monotonic;
-        let Some(replication) = &mut self.replication else {
-            return;
-        };
-        if matches!(replication.role, Role::Primary) {
-            let mut sink = Sink::new(config, replication.position(), rng, now);
+    pub(super) fn seal(&mut self, cx: &mut Context<'_>, epoch: Epoch) {
+        self.abandon_full_sync(cx.stores);
+        self.tell_election(Notice::CatchingUp(false));
+        let config = sink_config(cx.env);
+        let rng = Rng::from_seed(cx.env.rng().next_u64());
+        let now = cx.env.now().monotonic;
+        if matches!(self.role, Role::Primary) {
+            let mut sink = Sink::new(config, self.position(), rng, now);
             sink.stop();
             let upstream = None;
-            replication.role = Role::Replica(Box::new(Following { sink, upstream }));
+            self.role = Role::Replica(Box::new(Following { sink, upstream }));
         }
-        replication.fence = None;
-        replication.source.seal(epoch);
-        self.publish_state();
+        self.fence = None;
+        self.source.seal(epoch);
+        self.events.push(Event::AdmissionChanged);
     }
 
     /// Takes what another member has beyond this one, which was elected in `epoch`.
-    pub(super) fn catch_up(&mut self, upstream: Upstream, epoch: Epoch) {
-        let now = self.now.monotonic;
-        tracing::info!(shard = self.id.0, "Catching up from {upstream}");
-        self.set_pursuing(true);
-        if let Some(replication) = &mut self.replication
-            && let Role::Replica(following) = &mut replication.role
-        {
+    pub(super) fn catch_up(&mut self, env: &Env, upstream: Upstream, epoch: Epoch) {
+        let now = env.now().monotonic;
+        tracing::info!(shard = env.id().0, "Catching up from {upstream}");
+        self.tell_election(Notice::CatchingUp(true));
+        if let Role::Replica(following) = &mut self.role {
             following.sink.set_aim(Aim {
                 floor: Epoch(0),
                 catch_up: Some(epoch),
@@ -157,35 +138,26 @@ impl Shard {
 
     /// Takes no more from the primary.
     pub(super) fn stop_following(&mut self) {
-        if let Some(replication) = &mut self.replication {
-            if let Some(sink) = replication.sink_mut() {
-                sink.stop();
-            }
-            replication.is_stopping = true;
+        if let Some(sink) = self.sink_mut() {
+            sink.stop();
         }
-        self.take_effects();
-        self.tell_stopped();
+        self.is_stopping = true;
     }
 
     /// Says that what was taken is applied.
-    pub(super) fn tell_stopped(&mut self) {
-        let Some(replication) = &mut self.replication else {
-            return;
-        };
-        let is_settled = replication.pending.is_empty() && replication.install.is_none();
-        if replication.is_stopping && is_settled {
-            replication.is_stopping = false;
-            self.tell_election_position();
+    pub(crate) fn tell_stopped(&mut self) {
+        let is_settled = self.pending.is_empty() && self.install.is_none();
+        if self.is_stopping && is_settled {
+            self.is_stopping = false;
+            self.tell_election(Notice::PositionDue);
             self.tell_node(NodeMessage::Stopped);
         }
     }
 
     /// Goes on following whom it followed.
-    pub(super) fn resume_following(&mut self) {
-        let now = self.now.monotonic;
-        if let Some(replication) = &mut self.replication
-            && let Some(sink) = replication.sink_mut()
-        {
+    pub(super) fn resume_following(&mut self, env: &Env) {
+        let now = env.now().monotonic;
+        if let Some(sink) = self.sink_mut() {
             sink.retarget(now);
         }
     }
@@ -193,51 +165,32 @@ impl Shard {
     /// Begins to write what follows on what is here: a new branch.
     pub(super) fn begin_to_lead(
         &mut self,
+        cx: &mut Context<'_>,
         branch: HistoryId,
         epoch: Epoch,
-        opening: Option<&Commit>,
+        opening: Option<Commit>,
     ) {
-        self.drop_upstream_links();
-        self.set_pursuing(false);
-        let Some(replication) = &mut self.replication else {
-            return;
-        };
-        replication.role = Role::Primary;
-        replication.fence = None;
-        replication.open = OpenParts::default();
-        replication.is_shown = true;
-        replication.is_mixture = false;
-        replication.is_diverged = false;
-        replication.is_hidden_everywhere = false;
-        replication.source.lead(branch, epoch);
+        self.drop_upstream_links(cx.env);
+        self.tell_election(Notice::CatchingUp(false));
+        self.role = Role::Primary;
+        self.fence = None;
+        self.open = OpenParts::default();
+        self.is_shown = true;
+        self.is_mixture = false;
+        self.is_diverged = false;
+        self.is_hidden_everywhere = false;
+        self.source.lead(branch, epoch);
         tracing::info!(
-            shard = self.id.0,
+            shard = cx.env.id().0,
             "Acting as primary from offset {}",
-            replication.source.next_offset()
+            self.source.next_offset()
         );
-        self.log_position();
-        // Not only at the end of this turn: a write may be the next message.
-        self.note_replicated();
-        if let Some(opening) = opening {
-            self.open_epoch(opening);
-        }
-        self.publish_state();
+        self.log_position(cx.env, cx.log);
+        self.events.push(Event::Promoted(opening));
+        self.events.push(Event::AdmissionChanged);
         self.tell_node(NodeMessage::Begun);
     }
 
-    /// Writes the first entry of an epoch, which changes nothing. By it all shards of a replica enter the epoch at once; and replies
-    /// wait for it as for any write, so nobody reads what was inherited before enough replicas have it (decision 0017).
-    fn open_epoch(&mut self, opening: &Commit) {
-        self.own_store();
-        if let Some(durability) = &mut self.durability {
-            durability.note_all_keys();
-        }
-        self.log_commit(opening, &Requests::none());
-        self.tell_election_position();
-    }
-}
-
-impl Replication {
     /// Why writes are refused for a while.
     pub(super) fn fence_refusal(&self) -> Option<ErrorReply> {
         Some(match self.fence.as_ref()? {

@@ -1,8 +1,16 @@
 //! Which replica a static primary waits for in a `FAILOVER`. Replicas on different machines usually share a port.
 
 use super::change::address;
-use crate::commands::replication::address_of;
 use kevy_replicate::ReplicaStatus;
+
+/// The host and port that `ROLE` prints for a replica.
+pub(crate) fn address_of(replica: &ReplicaStatus) -> (String, u16) {
+    let host = replica.peer.rsplit_once(':').map_or("", |(host, _)| host);
+    (
+        host.trim_matches(['[', ']']).into(),
+        replica.port.unwrap_or(0),
+    )
+}
 
 /// The replica that is to lead.
 #[derive(Debug)]

@@ -6,11 +6,13 @@
 //!
 //! Keys are replaced, and parts of transactions applied alone, only in `Hidden`. A crash there rolls back to the checkpoint.
 
+use super::events::Notice;
 use super::node::{Node, ShardMessage};
-use crate::exec::Mutation;
-use crate::log::Checkpoint;
-use crate::shard::Shard;
+use super::{Context, Replication};
+use crate::base::Mutation;
+use kevy_log::Checkpoint;
 use kevy_proto::ids::ShardId;
+use kevy_proto::replication::HistoryId;
 use kevy_replicate::Release;
 
 /// Numbers count the shards that have not answered yet.
@@ -135,57 +137,55 @@ impl Node {
     }
 }
 
-impl Shard {
+impl Replication {
     /// On shard 0: takes the steps that the shards have to take together.
-    pub(super) fn advance_node(&mut self) {
-        while let Some(durability) = &self.durability {
+    pub(super) fn advance_node(&mut self, cx: &mut Context<'_>) {
+        loop {
             let circumstances = Circumstances {
                 is_stopping: self.is_stopping(),
-                is_catching_up: self.is_catching_up(),
-                is_writing_checkpoint: durability.journal.is_writing_checkpoint(),
+                is_catching_up: cx.catch_up.is_under_way,
+                is_writing_checkpoint: cx.log.is_writing_checkpoint(),
             };
             match self
-                .node_mut()
+                .node
+                .as_deref_mut()
                 .and_then(|node| node.poll_action(circumstances))
             {
                 None => return,
-                Some(Action::Tell(message)) => self.tell_shards(&message),
-                Some(Action::Release(release)) => self.begin_release(release),
-                Some(Action::WriteCheckpoint) if self.is_mutant(Mutation::NoCheckpoint) => {}
+                Some(Action::Tell(message)) => self.tell_shards(message),
+                Some(Action::Release(release)) => self.begin_release(cx.env, release),
+                Some(Action::WriteCheckpoint) if cx.env.is_mutant(Mutation::NoCheckpoint) => {}
                 Some(Action::WriteCheckpoint) => {
                     let image = |index| {
-                        self.shared
-                            .status(ShardId(index))
+                        self.shared.0[usize::from(index)]
                             .image
                             .lock()
                             .expect("a shard pins before it answers")
                     };
-                    self.write_checkpoint(&Checkpoint((0..self.shards()).map(image).collect()));
+                    cx.log
+                        .write_checkpoint(&Checkpoint((0..cx.env.shards()).map(image).collect()));
                 }
-                Some(Action::DropCheckpoint) => self.write_checkpoint(&Checkpoint::default()),
+                Some(Action::DropCheckpoint) => cx.log.write_checkpoint(&Checkpoint::default()),
                 Some(Action::Show) => {
-                    self.note_whole();
-                    self.tell_shards(&ShardMessage::Show);
-                    self.lead_if_shown();
+                    self.tell_election(Notice::Consistent);
+                    self.tell_shards(ShardMessage::Show);
+                    self.lead_if_shown(cx);
                 }
             }
         }
     }
 
-    fn write_checkpoint(&mut self, checkpoint: &Checkpoint) {
-        if let Some(durability) = &mut self.durability {
-            durability.journal.write_checkpoint(checkpoint);
-        }
-    }
-
     /// An elected member opens its epoch only when no crash can roll back what it has fetched.
-    pub(super) fn lead_if_shown(&mut self) {
+    pub(super) fn lead_if_shown(&mut self, cx: &mut Context<'_>) {
         let node = self
-            .node_mut()
+            .node
+            .as_deref_mut()
             .filter(|node| node.visibility == Visibility::Shown);
         if let Some(epoch) = node.and_then(|node| node.leads_when_shown.take()) {
-            let (branch, opening) = (self.draw_branch(), self.opening());
-            self.tell_shards(&ShardMessage::Lead {
+            let high = u128::from(cx.env.rng().next_u64());
+            let branch = HistoryId(high << 64 | u128::from(cx.env.rng().next_u64()));
+            let opening = self.opening(cx);
+            self.tell_shards(ShardMessage::Lead {
                 branch,
                 epoch,
                 opening,

@@ -2,11 +2,11 @@
 //!
 //! Each shard waits for its own stream, from where it is when it is asked; the reply is the least of what they answer.
 
-use super::{Replication, Role};
-use crate::message::Message;
-use crate::query::Answer;
-use crate::shard::Shard;
-use kevy_proto::ids::{ShardId, TransactionId};
+use super::config::share;
+use super::events::Event;
+use super::{Context, Replication, Role};
+use crate::base::{Caller, Env, Reply};
+use crate::durability::Log;
 use kevy_proto::replication::HistoryId;
 use kevy_proto::time::Instant;
 use std::fmt;
@@ -37,6 +37,19 @@ pub struct Token {
 }
 
 impl Token {
+    /// What it tells each shard here; nothing if it is of a node with another number of streams.
+    pub(crate) fn for_shards(self, env: &Env) -> Option<Token> {
+        let shards = usize::from(env.shards());
+        match (self.offsets.as_slice(), share(env)) {
+            // All of them count the entries of the one stream.
+            ([offset], Some(_)) => Some(Token {
+                offsets: vec![*offset; shards],
+                ..self
+            }),
+            (offsets, _) => (offsets.len() == shards).then_some(self),
+        }
+    }
+
     /// Reads what `Display` writes.
     pub fn parse(text: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(text).ok()?;
@@ -91,10 +104,70 @@ pub enum Awaited {
     },
 }
 
+impl ReplicaQuestion {
+    /// What it comes to on this shard, as far as that is now.
+    pub(crate) fn awaited(
+        &self,
+        env: &Env,
+        replication: Option<&Replication>,
+        log: Option<&mut Log>,
+    ) -> Awaited {
+        let offset = replication.map_or(0, Replication::last_offset);
+        match *self {
+            Self::Applied(replicas) => Awaited::Applied { replicas, offset },
+            Self::Durable { here, replicas } => {
+                let position = log.as_ref().map_or(0, |log| log.end());
+                if here && let Some(log) = log {
+                    log.request_sync();
+                }
+                Awaited::Durable {
+                    here,
+                    replicas,
+                    offset,
+                    position,
+                }
+            }
+            Self::Reached(ref token) => Awaited::Reached {
+                branch: token.branch,
+                offset: token.offsets.get(env.id().index()).copied().unwrap_or(0),
+            },
+        }
+    }
+}
+
+impl Awaited {
+    /// What has come of it so far.
+    pub(crate) fn reply(&self, replication: Option<&Replication>, log: Option<&Log>) -> Reply {
+        let source = replication.map(|replication| &replication.source);
+        match *self {
+            Self::Applied { offset, .. } => {
+                let names = source
+                    .into_iter()
+                    .flat_map(|source| source.acknowledging(offset));
+                Reply::Words(names.map(|name| name.as_bytes().to_vec()).collect())
+            }
+            Self::Durable {
+                offset, position, ..
+            } => {
+                let is_durable = log.is_some_and(|log| log.stable() >= position);
+                Reply::Counts(vec![
+                    is_durable.into(),
+                    source.map_or(0, |source| source.durable_on(offset)),
+                ])
+            }
+            Self::Reached { branch, offset } => {
+                let reached =
+                    replication.and_then(|replication| replication.has_reached(branch, offset));
+                Reply::Counts(vec![usize::from(reached == Some(true))])
+            }
+        }
+    }
+}
+
 /// Somebody who waits.
 #[derive(Debug)]
 pub struct ReplicaWait {
-    asker: (ShardId, TransactionId),
+    asker: Caller,
     awaited: Awaited,
     until: Option<Instant>,
 }
@@ -106,116 +179,49 @@ impl ReplicaWait {
     }
 }
 
-impl Shard {
-    /// What a token tells each shard here; nothing if it is of a node with another number of streams.
-    pub(crate) fn token_of_all(&self, token: Token) -> Option<Token> {
-        let shards = usize::from(self.shards());
-        match (token.offsets.as_slice(), self.share()) {
-            // All of them count the entries of the one stream.
-            ([offset], Some(_)) => Some(Token {
-                offsets: vec![*offset; shards],
-                ..token
-            }),
-            (offsets, _) => (offsets.len() == shards).then_some(token),
-        }
-    }
-
+impl Replication {
     /// Somebody waits for replicas; `until` at the latest.
     pub(crate) fn await_replicas(
         &mut self,
-        asker: (ShardId, TransactionId),
+        cx: &mut Context<'_>,
+        asker: Caller,
         awaited: Awaited,
         until: Option<Instant>,
     ) {
-        let wait = ReplicaWait {
+        self.waits.push(ReplicaWait {
             asker,
             awaited,
             until,
-        };
-        match &mut self.replication {
-            Some(replication) => {
-                replication.waits.push(wait);
-                self.end_waits();
-            }
-            None => self.tell_waiter(&wait),
-        }
+        });
+        self.end_waits(cx);
     }
 
     /// Who asked has gone: what it waits for may never come, and nobody would be told.
-    pub(crate) fn stop_waiting_for_replicas(&mut self, asker: (ShardId, TransactionId)) {
-        let Some(replication) = &mut self.replication else {
-            return;
-        };
-        let waits = replication.waits.iter();
-        if let Some(at) = waits.into_iter().position(|wait| wait.asker == asker) {
-            let wait = replication.waits.swap_remove(at);
-            self.tell_waiter(&wait);
-        }
-    }
-
-    /// What a question comes to on this shard, as far as it is now.
-    pub(crate) fn awaited(&mut self, question: &ReplicaQuestion) -> Awaited {
-        match question {
-            ReplicaQuestion::Applied(replicas) => Awaited::Applied {
-                replicas: *replicas,
-                offset: self.stream_offset(),
-            },
-            ReplicaQuestion::Durable { here, replicas } => self.awaited_durable(*here, *replicas),
-            ReplicaQuestion::Reached(token) => Awaited::Reached {
-                branch: token.branch,
-                offset: token.offsets.get(self.id.index()).copied().unwrap_or(0),
-            },
-        }
-    }
-
-    fn stream_offset(&self) -> u64 {
-        let replication = self.replication.as_ref();
-        replication.map_or(0, |replication| replication.source.last_offset())
-    }
-
-    fn awaited_durable(&mut self, here: bool, replicas: usize) -> Awaited {
-        let offset = self.stream_offset();
-        let mut position = 0;
-        if let Some(durability) = &mut self.durability {
-            position = durability.journal.end();
-            if here {
-                durability.journal.request_sync();
-            }
-        }
-        Awaited::Durable {
-            here,
-            replicas,
-            offset,
-            position,
+    pub(crate) fn stop_waiting_for_replicas(&mut self, log: &Log, asker: Caller) {
+        if let Some(at) = self.waits.iter().position(|wait| wait.asker == asker) {
+            let wait = self.waits.swap_remove(at);
+            self.tell_waiter(log, &wait);
         }
     }
 
     /// Ends waits that are over.
-    pub(super) fn end_waits(&mut self) {
-        let now = self.now.monotonic;
-        let Some(replication) = &mut self.replication else {
-            return;
-        };
-        if replication.waits.is_empty() {
+    pub(super) fn end_waits(&mut self, cx: &mut Context<'_>) {
+        let now = cx.env.now().monotonic;
+        if self.waits.is_empty() {
             return;
         }
-        let waits = std::mem::take(&mut replication.waits);
+        let waits = std::mem::take(&mut self.waits);
         let (over, left): (Vec<_>, Vec<_>) = waits.into_iter().partition(|wait| {
-            wait.until.is_some_and(|until| until <= now) || self.is_reached(&wait.awaited)
+            wait.until.is_some_and(|until| until <= now) || self.is_reached(cx.log, &wait.awaited)
         });
-        if let Some(replication) = &mut self.replication {
-            replication.waits = left;
-        }
-        over.iter().for_each(|wait| self.tell_waiter(wait));
+        self.waits = left;
+        over.iter().for_each(|wait| self.tell_waiter(cx.log, wait));
     }
 
-    fn is_reached(&self, awaited: &Awaited) -> bool {
-        let Some(replication) = &self.replication else {
-            return true;
-        };
+    fn is_reached(&self, log: &Log, awaited: &Awaited) -> bool {
         match awaited {
             Awaited::Applied { replicas, offset } => {
-                replication.source.acknowledged_by(*offset) >= *replicas
+                self.source.acknowledged_by(*offset) >= *replicas
             }
             Awaited::Durable {
                 here,
@@ -223,56 +229,23 @@ impl Shard {
                 offset,
                 position,
             } => {
-                let is_here = !here || self.synced_position() >= *position;
-                is_here && replication.source.durable_on(*offset) >= *replicas
+                let is_here = !here || log.stable() >= *position;
+                is_here && self.source.durable_on(*offset) >= *replicas
             }
             // Of another branch it is no use to wait.
             Awaited::Reached { branch, offset } => {
-                replication.has_reached(*branch, *offset) != Some(false)
+                self.has_reached(*branch, *offset) != Some(false)
             }
         }
     }
 
-    fn synced_position(&self) -> u64 {
-        let durability = self.durability.as_ref();
-        durability.map_or(0, |durability| durability.stable())
+    fn tell_waiter(&mut self, log: &Log, wait: &ReplicaWait) {
+        let reply = wait.awaited.reply(Some(self), Some(log));
+        self.events.push(Event::Reply(wait.asker, reply));
     }
 
-    fn tell_waiter(&mut self, wait: &ReplicaWait) {
-        let (shard, id) = wait.asker;
-        let counts = match &wait.awaited {
-            Awaited::Applied { offset, .. } => {
-                let source = self.replication.as_ref().map(|r| &r.source);
-                let names = source.into_iter().flat_map(|s| s.acknowledging(*offset));
-                let names = names.map(|name| name.as_bytes().to_vec()).collect();
-                let answer = Message::Told(id, Box::new(Answer::Keys(names)));
-                return self.send(shard, answer);
-            }
-            Awaited::Durable {
-                offset, position, ..
-            } => {
-                let is_durable = self.durability.is_some() && self.synced_position() >= *position;
-                let replicas = self.count_replicas(|source| source.durable_on(*offset));
-                vec![usize::from(is_durable), replicas]
-            }
-            Awaited::Reached { branch, offset } => {
-                let replication = self.replication.as_ref();
-                let reached = replication.and_then(|r| r.has_reached(*branch, *offset));
-                vec![usize::from(reached == Some(true))]
-            }
-        };
-        self.send(shard, Message::Told(id, Box::new(Answer::Counts(counts))));
-    }
-
-    fn count_replicas(&self, count: impl FnOnce(&kevy_replicate::Source) -> usize) -> usize {
-        let replication = self.replication.as_ref();
-        replication.map_or(0, |replication| count(&replication.source))
-    }
-}
-
-impl Replication {
     /// Whether an entry of a branch is applied here; nothing if that branch is not known here.
-    pub(super) fn has_reached(&self, branch: HistoryId, offset: u64) -> Option<bool> {
+    pub(crate) fn has_reached(&self, branch: HistoryId, offset: u64) -> Option<bool> {
         let position = match &self.role {
             Role::Primary => self.position(),
             Role::Replica(following) => following.sink.position().cloned(),

@@ -1,13 +1,10 @@
 //! What clients wish a node to become: `REPLICAOF host port`, `REPLICAOF NO ONE`, `FAILOVER`.
 
+use super::Replication;
 use super::change::{Change, Next, Step, address};
-use crate::commands::replication::address_of;
-use crate::message::Message;
-use crate::query::Answer;
-use crate::shard::Shard;
-use kevy_proto::ids::{ShardId, TransactionId};
+use super::target::address_of;
+use crate::base::{Caller, Env};
 use kevy_proto::replication::Epoch;
-use kevy_proto::resp::ErrorReply;
 use kevy_replicate::ReplicaStatus;
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -42,39 +39,19 @@ pub enum RoleWish {
     Decided,
 }
 
-impl Shard {
-    /// A session wants the node to become something.
-    pub(crate) fn wish_for_role(&mut self, from: ShardId, id: TransactionId, wish: &RoleWish) {
-        if self.id != ShardId(0) {
-            // Shard 0 decides; the others only answer that they were asked.
-            return self.send(from, Message::Told(id, Box::new(Answer::Done)));
-        }
-        if self.durability.is_none() {
-            return self.refuse_change(
-                (from, id),
-                "ERR replication needs the log ([persistence] aof = true)",
-            );
-        }
-        if self.has_scopes() {
-            return self.refuse_change(
-                (from, id),
-                "ERR a member with [cluster] scopes cannot be a replica: use MOVE-SCOPE",
-            );
-        }
-        if self.elects() {
-            return self.wish_of_the_election((from, id), wish);
-        }
-        self.ensure_replication();
+impl Replication {
+    /// A client wants a node without an election to change its role.
+    pub(crate) fn wish_for_role(&mut self, env: &mut Env, asker: Caller, wish: &RoleWish) {
         if *wish == RoleWish::Abort {
-            return self.abort_failover((from, id));
+            return self.abort_failover(asker);
         }
-        let now = self.now.monotonic;
+        let now = env.now().monotonic;
         let is_replica = self.is_replica();
-        let Some(node) = self.node_mut() else {
+        let Some(node) = self.node.as_deref_mut() else {
             return;
         };
         if node.change.is_some() {
-            return self.refuse_change((from, id), "ERR another change of role is under way");
+            return self.refuse_change(asker, "ERR another change of role is under way");
         }
         let until = match wish {
             RoleWish::FailOver { timeout, .. } => Some(now + *timeout),
@@ -83,69 +60,41 @@ impl Shard {
         };
         let change = |step| Change {
             wish: wish.clone(),
-            asker: Some((from, id)),
+            asker: Some(asker),
             step,
             until,
         };
         match wish {
-            RoleWish::Lead if !is_replica => self.end_change_of((from, id), Ok(())),
+            RoleWish::Lead if !is_replica => self.reply(asker, Ok(())),
             RoleWish::Lead => {
                 node.change = Some(change(Step::Stopping {
                     left: 0,
                     next: Next::Lead(Epoch(0)),
                 }));
-                self.stop_following_if_still();
+                self.stop_following_if_still(env);
             }
             RoleWish::FailOver { .. } if is_replica => {
-                self.refuse_change(
-                    (from, id),
-                    "ERR FAILOVER is not valid when server is a replica.",
-                );
+                self.refuse_change(asker, "ERR FAILOVER is not valid when server is a replica.");
             }
             RoleWish::Follow { host, port } | RoleWish::FailOver { host, port, .. } => {
                 node.change = Some(change(Step::Asking));
                 let address = address(host, *port);
-                self.ask_node(&address, &["INFO", "replication"]);
+                self.ask_node(env, &address, &["INFO", "replication"]);
             }
             RoleWish::Abort | RoleWish::Decided => {}
         }
     }
 
-    /// `FAILOVER` without a target.
-    pub(crate) fn fail_over_to_any(&mut self, asker: (ShardId, TransactionId), timeout: Duration) {
-        if self.is_replica() {
-            return self
-                .refuse_change(asker, "ERR FAILOVER is not valid when server is a replica.");
-        }
-        let target = if self.elects() {
-            self.best_member()
-        } else {
-            self.furthest_replica()
-        };
-        let Some((host, port)) = target else {
-            return self.refuse_change(asker, "ERR FAILOVER requires connected replicas.");
-        };
-        let wish = RoleWish::FailOver {
-            host,
-            port,
-            timeout,
-        };
-        self.wish_for_role(asker.0, asker.1, &wish);
-    }
-
     /// The replicas that are connected to this shard.
-    pub(crate) fn connected_replicas(&self) -> impl Iterator<Item = ReplicaStatus> {
-        let all = self
-            .replication
-            .iter()
-            .flat_map(|r| r.source.replicas(self.now.monotonic));
+    pub(crate) fn connected_replicas(&self, env: &Env) -> impl Iterator<Item = ReplicaStatus> {
+        let all = self.source.replicas(env.now().monotonic);
         all.filter(|replica| !replica.peer.is_empty())
     }
 
     /// Embedded replicas have no port, and cannot lead.
-    fn furthest_replica(&self) -> Option<(String, u16)> {
+    pub(crate) fn furthest_replica(&self, env: &Env) -> Option<(String, u16)> {
         let servers = self
-            .connected_replicas()
+            .connected_replicas(env)
             .filter(|replica| replica.port.is_some());
         let best = servers.max_by_key(|replica| {
             (
@@ -158,15 +107,15 @@ impl Shard {
     }
 
     /// Whether `ROLE` lists this address.
-    pub(crate) fn has_replica_at(&self, host: &str, port: u16) -> bool {
+    pub(crate) fn has_replica_at(&self, env: &Env, host: &str, port: u16) -> bool {
         let wanted = (host.to_owned(), port);
-        self.connected_replicas()
+        self.connected_replicas(env)
             .any(|replica| address_of(&replica) == wanted)
     }
 
     /// Asks the target of a `FAILOVER` which member it is.
-    pub(crate) fn ask_for_member_name(&mut self, asker: (ShardId, TransactionId), wish: &RoleWish) {
-        let now = self.now.monotonic;
+    pub(crate) fn ask_for_member_name(&mut self, env: &mut Env, asker: Caller, wish: &RoleWish) {
+        let now = env.now().monotonic;
         if let (
             RoleWish::FailOver {
                 host,
@@ -174,7 +123,7 @@ impl Shard {
                 timeout,
             },
             Some(node),
-        ) = (wish, self.node_mut())
+        ) = (wish, self.node.as_deref_mut())
         {
             node.change = Some(Change {
                 wish: wish.clone(),
@@ -182,28 +131,15 @@ impl Shard {
                 step: Step::Asking,
                 until: Some(now + ASK_TIMEOUT.min(*timeout)),
             });
-            self.ask_node(&address(host, *port), &["INFO", "replication"]);
+            self.ask_node(env, &address(host, *port), &["INFO", "replication"]);
         }
     }
 
-    pub(crate) fn refuse_change(&mut self, asker: (ShardId, TransactionId), text: &'static str) {
-        self.end_change_of(asker, Err(ErrorReply::text(text)));
-    }
-
-    pub(crate) fn end_change_of(
-        &mut self,
-        asker: (ShardId, TransactionId),
-        result: Result<(), ErrorReply>,
-    ) {
-        let answer = match result {
-            Ok(()) => Answer::Done,
-            Err(error) => Answer::Failed(error),
-        };
-        self.send(asker.0, Message::Told(asker.1, Box::new(answer)));
-    }
-
-    pub(crate) fn abort_failover(&mut self, asker: (ShardId, TransactionId)) {
-        let change = self.node_mut().and_then(|node| node.change.as_ref());
+    pub(crate) fn abort_failover(&mut self, asker: Caller) {
+        let change = self
+            .node
+            .as_deref_mut()
+            .and_then(|node| node.change.as_ref());
         match change {
             // Once the target was asked to lead there is no way back but its refusal.
             Some(Change {
@@ -212,7 +148,7 @@ impl Shard {
                 ..
             }) => {
                 self.fail_change("the failover was aborted");
-                self.end_change_of(asker, Ok(()));
+                self.reply(asker, Ok(()));
             }
             Some(_) | None => self.refuse_change(asker, "ERR No failover in progress."),
         }

@@ -1,13 +1,12 @@
 //! What was moved here is put in its place: read back to the shards, then, with the locks of all of them, swapped in and logged as
 //! one transaction.
 
-use super::ScopeMessage;
+use super::control::Control;
 use super::receiving::{LENGTH_BYTES, Receiving, STAGE_HEAD};
-use super::steps::SyncFor;
+use super::steps::{ScopeMessage, SyncFor};
 use super::storage::{File, STAGE_FILE};
-use crate::message::Access;
-use crate::message::Message;
-use crate::shard::Shard;
+use super::{Context, Event};
+use crate::base::Env;
 use bytes::Bytes;
 use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::scope::{IngestFrame, MoveId, decode_ingest};
@@ -58,28 +57,24 @@ impl Receiving {
     }
 }
 
-impl Shard {
+impl Control {
     /// Reads what is staged back to the shards.
     pub(super) fn begin_applying(&mut self, id: MoveId, scope: ScopeIndex) {
-        self.tell_all_of_scopes(&ScopeMessage::DropStaged);
-        if let Some(control) = self.control_mut() {
-            control.receiving.applying = Some(Applying {
-                id,
-                scope,
-                step: Step::Length(STAGE_HEAD.len() as u64),
-            });
-            let from = STAGE_HEAD.len() as u64;
-            control.storage.push(File::Read(from, LENGTH_BYTES));
-        }
+        self.events
+            .push(Event::ToAllShards(ScopeMessage::DropStaged));
+        self.receiving.applying = Some(Applying {
+            id,
+            scope,
+            step: Step::Length(STAGE_HEAD.len() as u64),
+        });
+        let from = STAGE_HEAD.len() as u64;
+        self.storage.push(File::Read(from, LENGTH_BYTES));
     }
 
     /// A piece of the file was read.
-    pub(super) fn note_read(&mut self, read: Result<Bytes, String>) {
-        let now = self.clock();
-        let Some(control) = self.control_mut() else {
-            return;
-        };
-        let Some(applying) = &mut control.receiving.applying else {
+    pub(super) fn note_read(&mut self, env: &mut Env, read: Result<Bytes, String>) {
+        let now = env.clock();
+        let Some(applying) = &mut self.receiving.applying else {
             return;
         };
         let bytes = match read {
@@ -91,17 +86,17 @@ impl Shard {
             }
         };
         match applying.step {
-            Step::Length(_) if bytes.is_empty() => self.begin_locking(),
+            Step::Length(_) if bytes.is_empty() => self.begin_locking(env),
             Step::Length(at) => {
                 let Some(length) = bytes.first_chunk() else {
-                    return self.stage_is_damaged();
+                    return self.stage_is_damaged(env);
                 };
                 let length = u32::from_le_bytes(*length);
                 let from = at + LENGTH_BYTES as u64;
                 applying.step = Step::Frame(from + u64::from(length));
-                control.storage.push(File::Read(from, length as usize));
+                self.storage.push(File::Read(from, length as usize));
             }
-            Step::Frame(end) => self.keep_frame(&bytes, end),
+            Step::Frame(end) => self.keep_frame(env, &bytes, end),
             Step::Keeping(..)
             | Step::Locking(..)
             | Step::Placing(..)
@@ -110,42 +105,32 @@ impl Shard {
         }
     }
 
-    fn keep_frame(&mut self, frame: &Bytes, end: u64) {
-        let of = self
-            .control()
-            .and_then(|control| control.receiving.applying.as_ref())
-            .map(|applying| applying.id);
+    fn keep_frame(&mut self, env: &mut Env, frame: &Bytes, end: u64) {
+        let of = self.receiving.applying.as_ref().map(|applying| applying.id);
         match decode_ingest(frame) {
             Ok((id, IngestFrame::Items { .. })) if Some(id) == of => {}
-            Ok(_) | Err(_) => return self.stage_is_damaged(),
+            Ok(_) | Err(_) => return self.stage_is_damaged(env),
         }
-        let parts = self.parts_of(frame);
-        if let Some(applying) = self.applying_mut() {
+        let parts = self.parts_of(env, frame);
+        if let Some(applying) = self.receiving.applying.as_mut() {
             applying.step = Step::Keeping(parts.len(), end);
         }
         for (shard, items) in parts {
-            let stage = Box::new(ScopeMessage::Stage(items));
-            self.send(shard, Message::Scope(stage));
+            self.events
+                .push(Event::ToShard(shard, ScopeMessage::Stage(items)));
         }
     }
 
-    fn applying_mut(&mut self) -> Option<&mut Applying> {
-        self.control_mut()?.receiving.applying.as_mut()
-    }
-
     /// What was made durable is not what is there.
-    fn stage_is_damaged(&mut self) {
-        self.failure = Some(format!(
+    fn stage_is_damaged(&mut self, env: &mut Env) {
+        env.fail(format!(
             "{STAGE_FILE} is damaged: it holds the only keys of a scope that was moved here. Restore it from a copy, or remove it and scopes.meta to go on without them"
         ));
     }
 
     /// A shard has kept its part of a frame.
     pub(super) fn note_staged_on_shard(&mut self) {
-        let Some(control) = self.control_mut() else {
-            return;
-        };
-        let Some(applying) = &mut control.receiving.applying else {
+        let Some(applying) = &mut self.receiving.applying else {
             return;
         };
         if let Step::Keeping(left, next) = &mut applying.step {
@@ -153,24 +138,24 @@ impl Shard {
             if *left == 0 {
                 let next = *next;
                 applying.step = Step::Length(next);
-                control.storage.push(File::Read(next, LENGTH_BYTES));
+                self.storage.push(File::Read(next, LENGTH_BYTES));
             }
         }
     }
 
     /// Locks all shards, in the order of their numbers.
-    fn begin_locking(&mut self) {
-        let id = self.new_transaction_id();
-        if let Some(applying) = self.applying_mut() {
+    fn begin_locking(&mut self, env: &mut Env) {
+        let id = env.new_transaction_id();
+        if let Some(applying) = self.receiving.applying.as_mut() {
             applying.step = Step::Locking(id, 0);
         }
-        self.ask_for_claim(ShardId(0), id, Access::Exclusive);
+        self.events.push(Event::AskForClaim(ShardId(0), id));
     }
 
     /// A shard holds still; whether it is for a move.
-    pub(crate) fn scope_lock_granted(&mut self, id: TransactionId) -> bool {
-        let shards = self.shards();
-        let Some(applying) = self.applying_mut() else {
+    pub(crate) fn scope_lock_granted(&mut self, env: &Env, id: TransactionId) -> bool {
+        let shards = env.shards();
+        let Some(applying) = self.receiving.applying.as_mut() else {
             return false;
         };
         let Step::Locking(of, at) = applying.step else {
@@ -181,18 +166,24 @@ impl Shard {
         }
         if at + 1 < shards {
             applying.step = Step::Locking(id, at + 1);
-            self.ask_for_claim(ShardId(at + 1), id, Access::Exclusive);
+            self.events.push(Event::AskForClaim(ShardId(at + 1), id));
             return true;
         }
         let scope = applying.scope;
         applying.step = Step::Placing(id, usize::from(shards), Vec::new());
-        self.tell_all_of_scopes(&ScopeMessage::Apply { id, scope });
+        self.events
+            .push(Event::ToAllShards(ScopeMessage::Apply { id, scope }));
         true
     }
 
     /// A shard has put its keys in place.
-    pub(super) fn note_applied_on_shard(&mut self, from: ShardId, has_effects: bool) {
-        let Some(applying) = self.applying_mut() else {
+    pub(super) fn note_applied_on_shard(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: ShardId,
+        has_effects: bool,
+    ) {
+        let Some(applying) = self.receiving.applying.as_mut() else {
             return;
         };
         let Step::Placing(id, left, writers) = &mut applying.step else {
@@ -207,36 +198,41 @@ impl Shard {
         }
         let (holder, mut writers) = (*id, std::mem::take(writers));
         writers.sort_unstable();
-        self.commit_everywhere(holder, &writers);
+        self.commit_everywhere(cx, holder, &writers);
     }
 
-    fn commit_everywhere(&mut self, holder: TransactionId, writers: &[ShardId]) {
-        let shards = self.shards();
-        let commit = self.commit_of(writers.to_vec());
+    fn commit_everywhere(
+        &mut self,
+        cx: &mut Context<'_>,
+        holder: TransactionId,
+        writers: &[ShardId],
+    ) {
+        let shards = cx.env.shards();
+        let commit = cx.log.commit_of(cx.stores, writers.to_vec());
         for index in 0..shards {
             let shard = ShardId(index);
-            let message = match &commit {
-                Some(commit) if writers.contains(&shard) => {
-                    let commit = commit.clone();
-                    Message::Scope(Box::new(ScopeMessage::Commit { commit, holder }))
-                }
-                Some(_) | None => Message::Release(holder),
-            };
-            self.send(shard, message);
+            self.events.push(match &commit {
+                Some(commit) if writers.contains(&shard) => Event::ToShard(
+                    shard,
+                    ScopeMessage::Commit {
+                        commit: commit.clone(),
+                        holder,
+                    },
+                ),
+                Some(_) | None => Event::AskToRelease(shard, holder),
+            });
         }
-        if let Some(applying) = self.applying_mut() {
+        if let Some(applying) = self.receiving.applying.as_mut() {
             applying.step = Step::Syncing(usize::from(shards));
         }
-        self.tell_all_of_scopes(&ScopeMessage::Sync(SyncFor::Applied));
+        self.events
+            .push(Event::ToAllShards(ScopeMessage::Sync(SyncFor::Applied)));
     }
 
     /// A shard has made it durable.
-    pub(super) fn note_apply_synced(&mut self) {
-        let now = self.clock();
-        let Some(control) = self.control_mut() else {
-            return;
-        };
-        let Some(applying) = &mut control.receiving.applying else {
+    pub(super) fn note_apply_synced(&mut self, env: &Env) {
+        let now = env.clock();
+        let Some(applying) = &mut self.receiving.applying else {
             return;
         };
         let Step::Syncing(left) = &mut applying.step else {
@@ -245,16 +241,18 @@ impl Shard {
         *left -= 1;
         if *left == 0 {
             let id = applying.id;
-            control.receiving.applying = None;
-            control.ownership.handle_applied(id, now);
+            self.receiving.applying = None;
+            self.ownership.handle_applied(id, now);
         }
     }
 
     /// Begins anew what could not be read.
-    pub(super) fn try_stage_again(&mut self) {
-        let now = self.now.monotonic;
+    pub(super) fn try_stage_again(&mut self, env: &Env) {
+        let now = env.now().monotonic;
         let due = self
-            .applying_mut()
+            .receiving
+            .applying
+            .as_mut()
             .and_then(|applying| match applying.step {
                 Step::Waiting(until) if until <= now => Some((applying.id, applying.scope)),
                 Step::Waiting(_)

@@ -26,44 +26,63 @@ mod steps;
 mod storage;
 mod target_link;
 
+pub use crate::base::ScopesConfig;
+pub(crate) use refusal::Refused;
 pub use report::ScopeRequest;
 pub use steps::{ScopeMessage, ScopeStep, StepResult};
 pub use storage::{ScopesError, read_scopes};
 pub(crate) use target_link::is_of_move;
 
-use crate::shard::Shard;
-use control::Control;
+use crate::base::{Caller, Env, Lease, Reply};
+use crate::durability::{Commit, Log};
+use crate::peers::Peers;
+use crate::store::{Stores, Waiting};
+use bytes::BytesMut;
+pub(crate) use control::Control;
 use kevy_elect::Membership;
 use kevy_proto::election::NodeId;
-use kevy_proto::ids::ShardId;
-use kevy_proto::time::Instant;
-use kevy_scope::{Memory, Mutation, Posture, ScopeIndex, ScopeTable, Timing, View};
+use kevy_proto::ids::{ShardId, TransactionId};
+use kevy_scope::{Posture, ScopeIndex, ScopeTable, View};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use steps::{Staged, SyncFor};
 
-/// What a member with scopes is told at its start.
-#[derive(Clone, Debug)]
-pub struct ScopesConfig {
-    /// What it remembers ([`read_scopes`]).
-    pub memory: Memory,
-    /// The constants: [`Timing::default`] but in simulations.
-    pub timing: Timing,
-    /// What it does wrong, so that a simulation can show that it would be found.
-    #[doc(hidden)]
-    pub mutation: Mutation,
+/// What scopes borrow of the layers below them.
+#[derive(Debug)]
+pub(crate) struct Context<'a> {
+    pub(crate) env: &'a mut Env,
+    pub(crate) stores: &'a mut Stores,
+    pub(crate) log: &'a mut Log,
+    pub(crate) peers: &'a mut Peers,
 }
 
-impl ScopesConfig {
-    /// A member that remembers this, with the constants of the service.
-    pub fn new(memory: Memory) -> Self {
-        Self {
-            memory,
-            timing: Timing::default(),
-            mutation: Mutation::None,
-        }
-    }
+/// What scopes ask of their shard, which carries it out in this order.
+#[derive(Debug)]
+pub(crate) enum Event {
+    ToShard(ShardId, ScopeMessage),
+    ToAllShards(ScopeMessage),
+    Reply(Caller, Reply),
+    /// Queue a claim on this shard's store.
+    Claim(Waiting),
+    /// End one.
+    ReleaseClaim(TransactionId),
+    /// Ask a shard for an exclusive claim on its store.
+    AskForClaim(ShardId, TransactionId),
+    /// Let it end that claim.
+    AskToRelease(ShardId, TransactionId),
+    /// Log and announce the effects that were collected.
+    CommitEffects,
+    /// Only announce them.
+    AnnounceEffects,
+    /// Log so many encoded effects as this shard's part of a transaction.
+    LogCommit(Commit, u64, BytesMut),
+    /// The lease may be another.
+    ViewChanged,
+    /// This member has stopped writing a scope.
+    Closed,
+    /// Another member writes a scope that was this one's, and may not have what waits for replicas here.
+    Superseded,
 }
 
 /// A shard's part in scopes.
@@ -94,12 +113,20 @@ pub(crate) struct Scoping {
     control: Option<Box<Control>>,
     /// On shard 0, until then: how many shards have.
     started: u16,
-    config: Option<ScopesConfig>,
+    events: Vec<Event>,
 }
 
 impl Scoping {
-    fn new(table: ScopeTable, membership: Membership, config: ScopesConfig) -> Self {
-        Self {
+    /// This shard's part, if the settings name scopes.
+    pub(crate) fn new(env: &Env) -> Option<Box<Self>> {
+        let table = env
+            .settings()
+            .scopes()
+            .ok()
+            .flatten()
+            .filter(|_| env.has_scopes())?;
+        let membership = env.settings().membership().ok().flatten()?;
+        Some(Box::new(Self {
             held: vec![false; table.len()],
             closed_in: vec![0; table.len()],
             table: Arc::new(table),
@@ -113,59 +140,122 @@ impl Scoping {
             syncing: Vec::new(),
             control: None,
             started: 0,
-            config: Some(config),
-        }
+            events: Vec::new(),
+        }))
     }
 
-    /// `host:port` at which clients reach a member.
-    fn address(&self, id: &NodeId) -> String {
-        let index = self.membership.index_of(id);
-        index.map_or_else(String::new, |index| {
-            let member = &self.membership.members()[index];
-            format!("{}:{}", member.host, member.client_port)
-        })
-    }
-
-    fn own(&self) -> NodeId {
+    pub(crate) fn own(&self) -> NodeId {
         self.membership.own().id
     }
 
-    /// Whether what was written may be acknowledged at `now`.
-    pub(crate) fn may_acknowledge(&self, now: Instant) -> bool {
-        let scopes = self.table.iter().map(|(scope, _)| scope);
-        let mut held = scopes.filter(|scope| self.held[scope.index()]);
-        held.all(|scope| {
-            let view = self.view.as_ref();
-            view.is_some_and(|view| view.may_acknowledge(scope, now))
-        })
-    }
-}
-
-impl Shard {
-    /// Whether several members write, by prefixes.
-    #[inline]
-    pub(crate) fn has_scopes(&self) -> bool {
-        self.scoping.is_some()
+    /// Until when what was written may be acknowledged: the end of the earliest lease on a scope that is held.
+    pub(crate) fn lease(&self) -> Lease {
+        let held = self
+            .table
+            .iter()
+            .filter(|(scope, _)| self.held[scope.index()]);
+        let ends = held.map(|(scope, _)| self.view.as_ref()?.lease_end(scope));
+        ends.min().map_or(Lease::Unlimited, Lease::until)
     }
 
-    /// This shard's part, if the settings name scopes.
-    pub(crate) fn scoping_of(config: &crate::shard::ShardConfig) -> Option<Box<Scoping>> {
-        let scopes = config.scopes.clone()?;
-        let settings = &config.settings;
-        let table = settings.scopes().ok().flatten()?;
-        let membership = settings.membership().ok().flatten()?;
-        Some(Box::new(Scoping::new(table, membership, scopes)))
+    pub(crate) fn control(&self) -> Option<&Control> {
+        self.control.as_deref()
     }
 
-    /// Whether nothing came from a member for a while.
-    pub(crate) fn is_silent_about_scopes(&self, index: usize, now: Instant) -> bool {
-        self.control()
-            .is_some_and(|control| control.is_silent(index, now))
+    pub(crate) fn control_mut(&mut self) -> Option<&mut Control> {
+        self.control.as_deref_mut()
     }
 
-    /// The place of a member.
-    pub(crate) fn index_among_writers(&self, id: &NodeId) -> Option<usize> {
-        self.scoping.as_ref()?.membership.index_of(id)
+    pub(crate) fn take_events(&mut self) -> Vec<Event> {
+        if let Some(control) = &mut self.control {
+            self.events.append(&mut control.events);
+        }
+        std::mem::take(&mut self.events)
+    }
+
+    /// Panics if an invariant is broken.
+    pub(crate) fn check(&self, env: &Env) {
+        assert!(
+            self.events.is_empty(),
+            "events are taken in the turn that made them"
+        );
+        assert!(
+            self.oldest_valid_view <= self.view_number
+                && self.closed_in.iter().all(|view| *view <= self.view_number)
+        );
+        assert!(self.marks.values().all(|count| *count < env.shards()));
+        assert_eq!(self.control.is_some(), self.started == env.shards());
+        if let Some(control) = &self.control {
+            assert!(control.events.is_empty());
+            control.sending.check(env.shards(), &control.dropping);
+        }
+    }
+
+    /// A shard of this node is loaded; with the last of them the machine starts.
+    fn note_scopes_started(&mut self, cx: &mut Context<'_>) {
+        let entropy = cx.env.rng().next_u64();
+        self.started += 1;
+        if self.started == cx.env.shards()
+            && let Some(config) = &cx.env.config().scopes
+        {
+            let mut control = Control::new(
+                cx.env,
+                config,
+                &self.table,
+                Arc::clone(&self.membership),
+                entropy,
+            );
+            control.sweep_stage();
+            self.control = Some(Box::new(control));
+            cx.peers.start(cx.env, &self.membership);
+        }
+    }
+
+    /// Goes on with scopes: once a turn.
+    pub(crate) fn drive_scopes(&mut self, cx: &mut Context<'_>) {
+        self.tell_synced(cx.log);
+        if let Some(control) = &mut self.control {
+            control.drive(cx);
+        }
+    }
+
+    /// A shard tells shard 0 something, or the other way round. The store is latched if the message
+    /// [needs it](ScopeMessage::needs_store); `has_room` says whether `maxmemory` allows more keys.
+    pub(crate) fn take_scope_message(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: ShardId,
+        message: ScopeMessage,
+        has_room: bool,
+    ) {
+        match message {
+            ScopeMessage::Started => self.note_scopes_started(cx),
+            ScopeMessage::FirstWrite(scope) => {
+                if let Some(control) = &mut self.control {
+                    control.ownership.handle_first_write(scope, cx.env.clock());
+                }
+            }
+            ScopeMessage::Stepped(result) => {
+                if let Some(control) = &mut self.control {
+                    control.take_step_result(cx, from, result);
+                }
+            }
+            ScopeMessage::View(view) => return self.take_view(view),
+            ScopeMessage::Mark(number) => return self.spread_mark(number),
+            ScopeMessage::MarkOf(number) => return self.count_mark(cx.env, number),
+            ScopeMessage::Step(step) => return self.take_step(step),
+            ScopeMessage::Check(number, scope, items) => {
+                return self.check_items(cx, number, scope, &items, has_room);
+            }
+            ScopeMessage::Stage(items) => return self.stage_items(cx, &items),
+            ScopeMessage::Apply { scope, .. } => return self.apply_staged(cx.stores, scope),
+            ScopeMessage::Commit { commit, holder } => return self.commit_applied(commit, holder),
+            ScopeMessage::Sync(purpose) => return self.sync_for_scopes(cx.log, purpose),
+            ScopeMessage::DropStaged => return self.drop_staged(),
+        }
+        if let Some(control) = &mut self.control {
+            control.carry_out_scope_effects(cx.env);
+        }
     }
 
     /// This shard is loaded.
@@ -175,35 +265,24 @@ impl Shard {
 
     /// Tells shard 0 something.
     fn tell_scopes(&mut self, message: ScopeMessage) {
-        let message = Box::new(message);
-        self.send(ShardId(0), crate::message::Message::Scope(message));
-    }
-
-    fn tell_all_of_scopes(&mut self, message: &ScopeMessage) {
-        for index in 0..self.shards() {
-            let message = Box::new(message.clone());
-            self.send(ShardId(index), crate::message::Message::Scope(message));
-        }
+        self.events.push(Event::ToShard(ShardId(0), message));
     }
 
     /// Takes over who answers what from now on.
     fn take_view(&mut self, view: View) {
-        let Some(scoping) = &mut self.scoping else {
-            return;
-        };
-        let own = scoping.own();
-        scoping.view_number += 1;
+        let own = self.own();
+        self.view_number += 1;
         let mut has_closed = false;
         let mut was_superseded = false;
-        for (scope, _) in scoping.table.iter() {
-            let before = scoping.view.as_ref().map(|view| view.posture(scope));
+        for (scope, _) in self.table.iter() {
+            let before = self.view.as_ref().map(|view| view.posture(scope));
             let after = view.posture(scope);
-            let closed_in = &mut scoping.closed_in[scope.index()];
+            let closed_in = &mut self.closed_in[scope.index()];
             if before.is_some_and(writes) && !writes(after) {
                 has_closed = true;
-                *closed_in = scoping.view_number;
+                *closed_in = self.view_number;
             }
-            let held = &mut scoping.held[scope.index()];
+            let held = &mut self.held[scope.index()];
             match after {
                 Posture::Open => *held = true,
                 Posture::FirstWrite | Posture::Fenced => {}
@@ -214,35 +293,41 @@ impl Shard {
                     let is_moved = matches!(after, Posture::Moving(to) if to != own);
                     was_superseded |= *held && !(is_moved && before == Some(after));
                     *held = false;
-                    scoping.oldest_valid_view = scoping.oldest_valid_view.max(*closed_in);
+                    self.oldest_valid_view = self.oldest_valid_view.max(*closed_in);
                 }
             }
         }
-        scoping.view = Some(view);
-        self.gate.look_again();
+        self.view = Some(view);
+        self.events.push(Event::ViewChanged);
 
         if has_closed {
-            self.unblock_writers();
+            self.events.push(Event::Closed);
         }
         if was_superseded {
-            // Whether the new writer has what waits here is not known.
-            self.give_up_on_replicas();
+            self.events.push(Event::Superseded);
         }
     }
 
     /// The views under which what was done may still be acknowledged, up to the present one.
     pub(crate) fn valid_views(&self) -> RangeInclusive<u64> {
-        self.scoping.as_ref().map_or(0..=0, |scoping| {
-            scoping.oldest_valid_view..=scoping.view_number
-        })
+        self.oldest_valid_view..=self.view_number
     }
 
     fn scope_posture(&self, scope: ScopeIndex) -> Option<Posture> {
-        let view = self.scoping.as_ref()?.view.as_ref()?;
+        let view = self.view.as_ref()?;
         Some(view.posture(scope))
     }
 }
 
 fn writes(posture: Posture) -> bool {
     matches!(posture, Posture::Open | Posture::FirstWrite)
+}
+
+/// `host:port` at which clients reach a member.
+fn address(membership: &Membership, id: &NodeId) -> String {
+    let index = membership.index_of(id);
+    index.map_or_else(String::new, |index| {
+        let member = &membership.members()[index];
+        format!("{}:{}", member.host, member.client_port)
+    })
 }

@@ -10,18 +10,20 @@
 //!
 //! After a crash the last line begins anew: it leads to the same.
 
-use super::ScopeMessage;
+use super::Event;
 use super::applying::Applying;
+use super::control::Control;
+use super::steps::ScopeMessage;
 use super::storage::{File, STAGE_FILE, Storage};
-use crate::command_table::Handler;
-use crate::message::Message;
-use crate::shard::Shard;
+use crate::base::{Caller, Env};
+use crate::store::{Store, find_command};
 use bytes::{Bytes, BytesMut};
-use kevy_engine::Context;
+use kevy_engine::Effects;
 use kevy_engine::keyspace::{Detached, Entry, ExpiryMode, Value};
-use kevy_proto::ids::{ShardId, TransactionId};
-use kevy_proto::resp::{Args, Encoder, ErrorReply, RequestBuffer, RespVersion};
+use kevy_proto::ids::ShardId;
+use kevy_proto::resp::{Encoder, ErrorReply, RequestBuffer, RespVersion};
 use kevy_proto::scope::{IngestFrame, Item, MoveId, decode_ingest, put_item};
+use kevy_proto::time::Now;
 use kevy_scope::{Ingest, ScopeIndex, Ticket};
 use std::collections::BTreeMap;
 
@@ -35,7 +37,7 @@ pub(super) const LENGTH_BYTES: usize = 4;
 pub(super) struct Receiving {
     next_ticket: Ticket,
     /// Who waits for the reply to which frame.
-    askers: BTreeMap<Ticket, (ShardId, TransactionId)>,
+    askers: BTreeMap<Ticket, Caller>,
     /// What is in the file, and how long it is.
     stage: Option<(MoveId, u64)>,
     /// Items on their way to the file.
@@ -88,57 +90,50 @@ pub(super) fn type_of(entry: &Entry) -> &'static str {
     }
 }
 
-impl Shard {
+impl Control {
     /// `MOVE-SCOPE-INGEST prefix frame`.
     pub(super) fn take_frame(
         &mut self,
-        asker: (ShardId, TransactionId),
+        env: &mut Env,
+        asker: Caller,
         prefix: &[u8],
         frame: &Bytes,
     ) {
-        let now = self.clock();
-        let Some(control) = self.control_mut() else {
-            let text = ErrorReply::text("LOADING this member is starting");
-            return self.end_change_of(asker, Err(text));
-        };
-        let receiving = &mut control.receiving;
+        let now = env.clock();
+
+        let receiving = &mut self.receiving;
         receiving.next_ticket += 1;
         let ticket = receiving.next_ticket;
         receiving.askers.insert(ticket, asker);
-        match control.ownership.handle_ingest(prefix, frame, ticket, now) {
+        match self.ownership.handle_ingest(prefix, frame, ticket, now) {
             Ingest::Replied => {}
-            Ingest::Stage { id, scope, .. } => self.begin_checking(id, scope, frame.clone()),
+            Ingest::Stage { id, scope, .. } => self.begin_checking(env, id, scope, frame.clone()),
             Ingest::Seal { id, .. } => {
-                if receiving.begin_stage(id, &mut control.storage) {
+                if receiving.begin_stage(id, &mut self.storage) {
                     // There were no keys.
                     let head = Bytes::from_static(STAGE_HEAD);
-                    control.storage.push(File::Append(id, 0, head));
+                    self.storage.push(File::Append(id, 0, head));
                 }
-                control.storage.push(File::Seal);
+                self.storage.push(File::Seal);
             }
         }
-        self.carry_out_scope_effects();
+        self.carry_out_scope_effects(env);
     }
 
     pub(super) fn reply_to_ingest(&mut self, ticket: Ticket, result: Result<(), String>) {
-        let asker = self
-            .control_mut()
-            .and_then(|control| control.receiving.askers.remove(&ticket));
+        let asker = self.receiving.askers.remove(&ticket);
         if let Some(asker) = asker {
             let result = result.map_err(|text| ErrorReply::Other(text.into()));
-            self.end_change_of(asker, result);
+            self.reply(asker, result);
         }
     }
 
     /// Has shards look at the items of a frame.
-    fn begin_checking(&mut self, id: MoveId, scope: ScopeIndex, frame: Bytes) {
-        let parts = self.parts_of(&frame);
-        let Some(control) = self.control_mut() else {
-            return;
-        };
-        let number = control.receiving.next_ticket;
+    fn begin_checking(&mut self, env: &Env, id: MoveId, scope: ScopeIndex, frame: Bytes) {
+        let parts = self.parts_of(env, &frame);
+        let number = self.receiving.next_ticket;
         {
-            control.receiving.checking = Some(Checking {
+            self.receiving.checking = Some(Checking {
                 number,
                 id,
                 frame,
@@ -147,17 +142,19 @@ impl Shard {
             });
         }
         for (shard, items) in parts {
-            let check = Box::new(ScopeMessage::Check(number, scope, items));
-            self.send(shard, Message::Scope(check));
+            self.events.push(Event::ToShard(
+                shard,
+                ScopeMessage::Check(number, scope, items),
+            ));
         }
     }
 
     /// The items of a frame by the shards that own their keys.
-    pub(super) fn parts_of(&self, frame: &[u8]) -> BTreeMap<ShardId, Bytes> {
+    pub(super) fn parts_of(&self, env: &Env, frame: &[u8]) -> BTreeMap<ShardId, Bytes> {
         let mut parts: BTreeMap<ShardId, Vec<u8>> = BTreeMap::new();
         if let Ok((_, IngestFrame::Items { items, .. })) = decode_ingest(frame) {
             for item in items.iter() {
-                let shard = self.map.owner_of_key(item.key);
+                let shard = env.map().owner_of_key(item.key);
                 put_item(parts.entry(shard).or_default(), &item);
             }
         }
@@ -166,12 +163,14 @@ impl Shard {
     }
 
     /// A shard has looked at its part of a frame.
-    pub(super) fn note_checked(&mut self, number: u64, refused: Option<(Vec<u8>, String)>) {
-        let now = self.clock();
-        let Some(control) = self.control_mut() else {
-            return;
-        };
-        let checking = control.receiving.checking.as_mut();
+    pub(super) fn note_checked(
+        &mut self,
+        env: &Env,
+        number: u64,
+        refused: Option<(Vec<u8>, String)>,
+    ) {
+        let now = env.clock();
+        let checking = self.receiving.checking.as_mut();
         let Some(checking) = checking.filter(|checking| checking.number == number) else {
             return;
         };
@@ -184,15 +183,15 @@ impl Shard {
         }
         let Some(Checking {
             id, frame, refused, ..
-        }) = control.receiving.checking.take()
+        }) = self.receiving.checking.take()
         else {
             return;
         };
         if let Some(refused) = refused {
-            return control.ownership.handle_staged(id, Err(refused), now);
+            return self.ownership.handle_staged(id, Err(refused), now);
         }
-        let begins = control.receiving.begin_stage(id, &mut control.storage);
-        if let Some((_, length)) = &mut control.receiving.stage {
+        let begins = self.receiving.begin_stage(id, &mut self.storage);
+        if let Some((_, length)) = &mut self.receiving.stage {
             let room = STAGE_HEAD.len() + LENGTH_BYTES + frame.len();
             let mut bytes = BytesMut::with_capacity(room);
             if begins {
@@ -202,99 +201,83 @@ impl Shard {
             bytes.extend_from_slice(&frame);
             let offset = *length;
             *length += bytes.len() as u64;
-            control
-                .storage
-                .push(File::Append(id, offset, bytes.freeze()));
+            self.storage.push(File::Append(id, offset, bytes.freeze()));
         }
     }
 
     /// Items are in the file, or not.
-    pub(super) fn note_appended(&mut self, id: MoveId, fault: Option<String>) {
-        let now = self.clock();
-        if let Some(control) = self.control_mut() {
-            let result = fault.map_or(Ok(()), |fault| {
-                Err((Vec::new(), format!("MISCONF {STAGE_FILE}: {fault}")))
-            });
-            control.ownership.handle_staged(id, result, now);
-        }
+    pub(super) fn note_appended(&mut self, env: &Env, id: MoveId, fault: Option<String>) {
+        let now = env.clock();
+        let result = fault.map_or(Ok(()), |fault| {
+            Err((Vec::new(), format!("MISCONF {STAGE_FILE}: {fault}")))
+        });
+        self.ownership.handle_staged(id, result, now);
     }
 
     /// The file is durable, or cannot be.
-    pub(super) fn note_sealed(&mut self, fault: Option<String>) {
-        let now = self.clock();
-        if let Some(control) = self.control_mut()
-            && let Some((id, _)) = control.receiving.stage
-        {
+    pub(super) fn note_sealed(&mut self, env: &Env, fault: Option<String>) {
+        let now = env.clock();
+        if let Some((id, _)) = self.receiving.stage {
             let result = fault.map_or(Ok(()), |fault| Err(format!("{STAGE_FILE}: {fault}")));
-            control.ownership.handle_sealed(id, result, now);
+            self.ownership.handle_sealed(id, result, now);
         }
     }
 
     /// What is staged is of no use any more.
     pub(super) fn drop_stage(&mut self, id: MoveId) {
-        if let Some(control) = self.control_mut() {
-            // Or what shards still look at would make the file anew.
-            let checking = &mut control.receiving.checking;
-            checking.take_if(|checking| checking.id == id);
-            let of = control.receiving.stage.map(|(of, _)| of);
-            if of.is_none_or(|of| of == id) {
-                control.receiving.stage = None;
-                control.storage.push(File::Remove);
-            }
+        // Or what shards still look at would make the file anew.
+        let checking = &mut self.receiving.checking;
+        checking.take_if(|checking| checking.id == id);
+        let of = self.receiving.stage.map(|(of, _)| of);
+        if of.is_none_or(|of| of == id) {
+            self.receiving.stage = None;
+            self.storage.push(File::Remove);
         }
     }
 
     /// Removes what a crash has left of a move that came to nothing.
     pub(super) fn sweep_stage(&mut self) {
-        if let Some(control) = self.control_mut() {
-            let ownership = &control.ownership;
-            let mut scopes = ownership.config().table.iter();
-            let staged = scopes.find_map(|(scope, _)| ownership.record(scope).staged);
-            match staged {
-                Some(staged) => control.receiving.stage = Some((staged.id, 0)),
-                // Its record may be what was lost: perhaps these are the only keys of a scope.
-                None if ownership.is_blank() => control.storage.push(File::SetAside),
-                None => control.storage.push(File::Remove),
-            }
+        let ownership = &self.ownership;
+        let mut scopes = ownership.config().table.iter();
+        let staged = scopes.find_map(|(scope, _)| ownership.record(scope).staged);
+        match staged {
+            Some(staged) => self.receiving.stage = Some((staged.id, 0)),
+            // Its record may be what was lost: perhaps these are the only keys of a scope.
+            None if ownership.is_blank() => self.storage.push(File::SetAside),
+            None => self.storage.push(File::Remove),
         }
     }
+}
 
-    /// An item as an entry of a key space.
-    pub(super) fn decode_item(&mut self, item: &Item<'_>) -> Result<Detached, ErrorReply> {
-        let mut digits = itoa::Buffer::new();
-        let deadline = digits.format(item.deadline.map_or(0, |at| at.0));
-        let words = [
-            &b"RESTORE"[..],
-            item.key,
-            deadline.as_bytes(),
-            item.payload,
-            b"REPLACE",
-            b"ABSTTL",
-        ];
-        let request = RequestBuffer::from_slices(words);
-        self.restore_apart(request.args(), item.key)
-    }
-
-    fn restore_apart(&mut self, args: Args<'_>, key: &[u8]) -> Result<Detached, ErrorReply> {
-        let Ok(Handler::Engine(restore)) = self.commands.find(args).map(|found| found.handler)
-        else {
-            return Err(ErrorReply::text("ERR RESTORE is not known"));
-        };
-        let mut scratch = self.own_store().keyspace.empty_twin();
-        scratch.set_expiry_mode(ExpiryMode::Ignore);
-        let mut reply = BytesMut::new();
-        let mut effects = kevy_engine::Effects::off();
-        let mut context = Context {
-            keyspace: &mut scratch,
-            reply: Encoder::new(&mut reply, RespVersion::default()),
-            effects: &mut effects,
-            now: self.now,
-            wait: None,
-        };
-        let ran = context.run(restore, args);
-
-        ran?;
-        let entry = scratch.take(key);
-        entry.ok_or(ErrorReply::text("ERR Bad data format"))
-    }
+/// An item as an entry of a key space.
+pub(super) fn decode_item(
+    store: &Store,
+    now: Now,
+    item: &Item<'_>,
+) -> Result<Detached, ErrorReply> {
+    let mut digits = itoa::Buffer::new();
+    let deadline = digits.format(item.deadline.map_or(0, |at| at.0));
+    let words = [
+        &b"RESTORE"[..],
+        item.key,
+        deadline.as_bytes(),
+        item.payload,
+        b"REPLACE",
+        b"ABSTTL",
+    ];
+    let request = RequestBuffer::from_slices(words);
+    let mut scratch = store.keyspace.empty_twin();
+    scratch.set_expiry_mode(ExpiryMode::Ignore);
+    let (mut reply, mut effects) = (BytesMut::new(), Effects::off());
+    let mut context = kevy_engine::Context {
+        keyspace: &mut scratch,
+        reply: Encoder::new(&mut reply, RespVersion::default()),
+        effects: &mut effects,
+        now,
+        wait: None,
+    };
+    context.run(find_command(request.args())?, request.args())?;
+    scratch
+        .take(item.key)
+        .ok_or(ErrorReply::text("ERR Bad data format"))
 }

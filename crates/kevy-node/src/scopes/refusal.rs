@@ -1,9 +1,6 @@
 //! What a write is told because of the scopes of its keys. Nothing of what is refused was done.
 
-use super::{ScopeMessage, Scoping};
-use crate::command_table::{Found, Handler};
-use crate::session::Session;
-use crate::shard::Shard;
+use super::{Scoping, address};
 use kevy_engine::Command;
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Instant;
@@ -12,62 +9,21 @@ use kevy_scope::{Answer, Posture, ScopeIndex, Touched};
 const FENCED: ErrorReply = ErrorReply::text("NOREPLICAS primary lost quorum; writes fenced");
 
 /// Why a write is refused.
-enum Refused {
+pub(crate) enum Refused {
     /// With this error.
     Error(ErrorReply),
     /// It is the first one after this member took the scope over: that must be remembered before it is accepted.
     First(ScopeIndex, ErrorReply),
 }
 
-impl Shard {
-    /// Why a command is refused to a client of this member, if it is.
-    pub(crate) fn refusal_by_scope(&mut self, found: Found, args: Args<'_>) -> Option<ErrorReply> {
-        match found.handler {
-            Handler::Engine(command) => self.refusal_of_write(command, args),
-            Handler::Node(_) => None,
-        }
-    }
-
+impl Scoping {
     /// Why a write to keys is refused, if it is.
-    pub(crate) fn refusal_of_write(
-        &mut self,
+    pub(crate) fn refusal(
+        &self,
         command: &Command,
         args: Args<'_>,
-    ) -> Option<ErrorReply> {
-        let scoping = self.scoping.as_ref().filter(|_| command.is_write())?;
-        match scoping.refusal(command, args, self.now.monotonic)? {
-            Refused::Error(error) => Some(error),
-            Refused::First(scope, error) => {
-                self.tell_scopes(ScopeMessage::FirstWrite(scope));
-                Some(error)
-            }
-        }
-    }
-
-    /// Why a session may not ask for this now, if it may not: when it asks, when it queues, and for all that is queued when it
-    /// asks for `EXEC`, which then does nothing.
-    pub(crate) fn refusal_to_session(
-        &mut self,
-        session: &mut Session,
-        found: Found,
-        args: Args<'_>,
-    ) -> Option<ErrorReply> {
-        let is_exec = self.commands.all()[found.index].full_name == "exec";
-        let Some(queue) = session.queue.as_ref().filter(|_| is_exec) else {
-            return self.refusal_by_scope(found, args);
-        };
-        let refused = queue
-            .iter()
-            .find_map(|queued| self.refusal_by_scope(queued.found, queued.request.args()));
-        if refused.is_some() {
-            self.discard(session);
-        }
-        refused
-    }
-}
-
-impl Scoping {
-    fn refusal(&self, command: &Command, args: Args<'_>, now: Instant) -> Option<Refused> {
+        now: Instant,
+    ) -> Option<Refused> {
         let mut positions = Vec::new();
         command.keys.positions(args, &mut positions);
         if positions.is_empty() {
@@ -115,11 +71,11 @@ impl Scoping {
             Answer::Here => return None,
             Answer::Fenced => FENCED,
             Answer::Misdirected(node) => {
-                let text = format!("MISDIRECTED writer is {}", self.address(&node));
+                let text = format!("MISDIRECTED writer is {}", address(&self.membership, &node));
                 ErrorReply::Other(text.into())
             }
             Answer::Quiesced(node) => {
-                let text = format!("QUIESCED migrating to {}", self.address(&node));
+                let text = format!("QUIESCED migrating to {}", address(&self.membership, &node));
                 ErrorReply::Other(text.into())
             }
         })

@@ -1,15 +1,14 @@
 //! What clients are told about scopes: `MOVE-SCOPE`, `SCOPE LIST`, `INFO`.
 
-use crate::message::Message;
-use crate::query::Answer;
-use crate::shard::Shard;
+use super::control::Control;
+use super::{Event, Scoping, address};
+use crate::base::{Caller, Env, Reply};
 use bytes::Bytes;
 use kevy_proto::election::NodeId;
-use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::scope::MoveId;
 use kevy_scope::moving::Outcome;
-use kevy_scope::{Posture, ScopeIndex};
+use kevy_scope::{Posture, View};
 
 /// What a client wants of scopes.
 #[derive(Clone, Debug)]
@@ -26,89 +25,116 @@ pub enum ScopeRequest {
     List,
 }
 
-const NO_SCOPES: ErrorReply = ErrorReply::text("ERR this server has no [cluster] scopes");
-
-impl Shard {
-    /// Does what a client wants of scopes.
+impl Scoping {
+    /// Does what a client wants of scopes, on shard 0.
     pub(crate) fn request_of_scopes(
         &mut self,
-        from: ShardId,
-        id: TransactionId,
+        env: &mut Env,
+        asker: Caller,
         request: ScopeRequest,
     ) {
-        if self.id != ShardId(0) {
-            return self.send(from, Message::Told(id, Box::new(Answer::Done)));
-        }
-        if self.scoping.is_none() {
-            return self.end_change_of((from, id), Err(NO_SCOPES));
-        }
-        if self.control().is_none() {
-            let text = ErrorReply::text("LOADING this member is starting");
-            return self.end_change_of((from, id), Err(text));
-        }
+        let Some(control) = self.control.as_deref_mut() else {
+            return self.events.push(Event::Reply(
+                asker,
+                Reply::Failed(ErrorReply::text("LOADING this member is starting")),
+            ));
+        };
         match request {
             ScopeRequest::Move(prefix, source, target) => {
-                self.want_move((from, id), &prefix, source, target);
+                control.want_move(env, asker, &prefix, source, target)
             }
             ScopeRequest::Status(prefix) => {
-                let lines = self.status_of_move(&prefix);
-                self.answer_lines((from, id), lines);
+                let lines = control.status_of_move(env, &prefix);
+                control.answer_lines(asker, lines);
             }
-            ScopeRequest::Abort(prefix) => self.abort_move((from, id), &prefix),
-            ScopeRequest::Ingest(prefix, frame) => self.take_frame((from, id), &prefix, &frame),
+            ScopeRequest::Abort(prefix) => control.abort_move(env, asker, &prefix),
+            ScopeRequest::Ingest(prefix, frame) => control.take_frame(env, asker, &prefix, &frame),
             ScopeRequest::List => {
-                let lines = self.list_of_scopes();
-                self.answer_lines((from, id), Ok(lines));
+                let lines = control.list_of_scopes(env, self.view.as_ref());
+                control.answer_lines(asker, Ok(lines));
             }
         }
     }
 
-    fn answer_lines(
-        &mut self,
-        asker: (ShardId, TransactionId),
-        lines: Result<Vec<(String, String)>, ErrorReply>,
-    ) {
-        let answer = match lines {
-            Ok(lines) => {
-                let words = lines.into_iter().flat_map(|(name, value)| [name, value]);
-                Answer::Keys(words.map(String::into_bytes).collect())
-            }
-            Err(error) => Answer::Failed(error),
+    /// `INFO replication` of a member with scopes.
+    pub(crate) fn scope_fields(&self, env: &Env) -> Vec<(&'static str, String)> {
+        let Some(control) = self.control() else {
+            return Vec::new();
         };
-        self.send(asker.0, Message::Told(asker.1, Box::new(answer)));
+        let table = &control.ownership.config().table;
+        let is_open = |scope| matches!(self.scope_posture(scope), Some(Posture::Open));
+        let open = table.iter().filter(|(scope, _)| is_open(*scope)).count();
+        let mut fields = vec![
+            ("scopes", table.len().to_string()),
+            ("scopes_open", open.to_string()),
+        ];
+        if let Some(status) = control.ownership.move_status(env.now().monotonic) {
+            fields.push(("scope_move_prefix", control.prefix_of(status.scope).into()));
+            fields.push(("scope_move_state", status.phase.to_string()));
+            fields.push(("scope_move_to", status.to.to_string()));
+            fields.push(("scope_move_keys", status.items.to_string()));
+            fields.push(("scope_move_bytes", status.bytes.to_string()));
+            fields.push((
+                "scope_move_quiesced_ms",
+                status.quiesced.as_millis().to_string(),
+            ));
+        }
+        if let Some(report) = &control.last_move {
+            let was_moved = report.outcome == Outcome::Committed;
+            let last = if was_moved { "moved" } else { "aborted" };
+            fields.push((
+                "scope_last_move_prefix",
+                control.prefix_of(report.scope).into(),
+            ));
+            fields.push(("scope_last_move", last.into()));
+            fields.push(("scope_last_move_keys", report.items.to_string()));
+            fields.push((
+                "scope_last_move_quiesced_ms",
+                report.quiesced.as_millis().to_string(),
+            ));
+        }
+        fields
+    }
+}
+
+impl Control {
+    fn answer_lines(&mut self, asker: Caller, lines: Result<Vec<(String, String)>, ErrorReply>) {
+        let words = |lines: Vec<(String, String)>| {
+            lines
+                .into_iter()
+                .flat_map(|(name, value)| [name, value])
+                .map(String::into_bytes)
+                .collect()
+        };
+        self.events.push(Event::Reply(
+            asker,
+            lines.map(words).map_or_else(Reply::Failed, Reply::Words),
+        ));
     }
 
     fn want_move(
         &mut self,
-        asker: (ShardId, TransactionId),
+        env: &mut Env,
+        asker: Caller,
         prefix: &[u8],
         source: NodeId,
         target: NodeId,
     ) {
-        let (now, id) = (self.clock(), MoveId(self.rng.next_u64()));
-        let Some(control) = self.control_mut() else {
-            return;
-        };
-        match control
-            .ownership
-            .begin_move(prefix, &source, &target, id, now)
-        {
-            Ok(()) => control.mover = Some(asker),
+        let (now, id) = (env.clock(), MoveId(env.rng().next_u64()));
+        match self.ownership.begin_move(prefix, &source, &target, id, now) {
+            Ok(()) => self.mover = Some(asker),
             Err(refusal) => {
                 let text = refusal.to_string();
-                self.end_change_of(asker, Err(ErrorReply::Other(text.into())));
+                self.reply(asker, Err(ErrorReply::Other(text.into())));
             }
         }
-        self.carry_out_scope_effects();
+        self.carry_out_scope_effects(env);
     }
 
-    fn abort_move(&mut self, asker: (ShardId, TransactionId), prefix: &[u8]) {
-        let now = self.clock();
-        let Some(control) = self.control_mut() else {
-            return;
-        };
-        let scope = control.ownership.config().table.find(prefix);
-        let was_aborted = scope.is_some_and(|scope| control.ownership.abort_move(scope, now));
+    fn abort_move(&mut self, env: &mut Env, asker: Caller, prefix: &[u8]) {
+        let now = env.clock();
+        let scope = self.ownership.config().table.find(prefix);
+        let was_aborted = scope.is_some_and(|scope| self.ownership.abort_move(scope, now));
         let result = if was_aborted {
             Ok(())
         } else {
@@ -118,22 +144,23 @@ impl Shard {
                 "' from this server can be called off",
             ))
         };
-        self.end_change_of(asker, result);
-        self.carry_out_scope_effects();
+        self.reply(asker, result);
+        self.carry_out_scope_effects(env);
     }
 
-    fn status_of_move(&self, prefix: &[u8]) -> Result<Vec<(String, String)>, ErrorReply> {
-        let Some(control) = self.control() else {
-            return Err(NO_SCOPES);
-        };
-        let table = &control.ownership.config().table;
+    fn status_of_move(
+        &self,
+        env: &Env,
+        prefix: &[u8],
+    ) -> Result<Vec<(String, String)>, ErrorReply> {
+        let table = &self.ownership.config().table;
         let Some(scope) = table.find(prefix) else {
             return Err(ErrorReply::quoting("ERR there is no scope '", prefix, "'"));
         };
         let mut lines = Vec::new();
         let mut line = |name: &str, value: String| lines.push((name.to_owned(), value));
-        let status = control.ownership.move_status(self.now.monotonic);
-        let receiving = control.ownership.receiving();
+        let status = self.ownership.move_status(env.now().monotonic);
+        let receiving = self.ownership.receiving();
         if let Some(status) = status.filter(|status| status.scope == scope) {
             line("state", status.phase.to_string());
             line("to", status.to.to_string());
@@ -144,7 +171,7 @@ impl Shard {
             line("state", "receiving".into());
             line("keys", items.to_string());
             line("bytes", bytes.to_string());
-        } else if let Some(report) = control.last_move.as_ref().filter(|r| r.scope == scope) {
+        } else if let Some(report) = self.last_move.as_ref().filter(|r| r.scope == scope) {
             let state = match &report.outcome {
                 Outcome::Committed => "moved".into(),
                 Outcome::Aborted(fault) => format!("aborted: {fault}"),
@@ -161,18 +188,16 @@ impl Shard {
     }
 
     /// For each scope its prefix, and what there is to know of it.
-    fn list_of_scopes(&self) -> Vec<(String, String)> {
-        let (Some(control), now) = (self.control(), self.now.monotonic) else {
-            return Vec::new();
-        };
-        let ownership = &control.ownership;
+    fn list_of_scopes(&self, env: &Env, view: Option<&View>) -> Vec<(String, String)> {
+        let now = env.now().monotonic;
+        let ownership = &self.ownership;
         let scopes = ownership.config().table.iter();
         let lines = scopes.map(|(scope, row)| {
             let record = ownership.record(scope);
             let mut text = format!(
                 "owner={} state={} term={} writer={}",
                 ownership.owner(scope, now),
-                self.state_of_scope(scope),
+                self.state_of_scope(view.map(|view| view.posture(scope))),
                 record.term,
                 row.writer
             );
@@ -189,57 +214,16 @@ impl Shard {
     }
 
     /// How a scope stands here; and if another member writes it, where: clients go there.
-    fn state_of_scope(&self, scope: ScopeIndex) -> String {
-        let state = match self.scope_posture(scope) {
+    fn state_of_scope(&self, posture: Option<Posture>) -> String {
+        let state = match posture {
             Some(Posture::Open) => "open",
             Some(Posture::FirstWrite) => "taken over",
             Some(Posture::Elsewhere(node)) => {
-                let address = self.scoping.as_ref().map(|scoping| scoping.address(&node));
-                return format!("elsewhere at={}", address.unwrap_or_default());
+                return format!("elsewhere at={}", address(&self.membership, &node));
             }
             Some(Posture::Moving(_)) => "moving",
             Some(Posture::Fenced) | None => "fenced",
         };
         state.to_owned()
-    }
-
-    /// `INFO replication` of a member with scopes.
-    pub(crate) fn scope_fields(&self) -> Vec<(&'static str, String)> {
-        let Some(control) = self.control() else {
-            return Vec::new();
-        };
-        let table = &control.ownership.config().table;
-        let is_open = |scope| matches!(self.scope_posture(scope), Some(Posture::Open));
-        let open = table.iter().filter(|(scope, _)| is_open(*scope)).count();
-        let mut fields = vec![
-            ("scopes", table.len().to_string()),
-            ("scopes_open", open.to_string()),
-        ];
-        if let Some(status) = control.ownership.move_status(self.now.monotonic) {
-            fields.push(("scope_move_prefix", self.prefix_of(status.scope).into()));
-            fields.push(("scope_move_state", status.phase.to_string()));
-            fields.push(("scope_move_to", status.to.to_string()));
-            fields.push(("scope_move_keys", status.items.to_string()));
-            fields.push(("scope_move_bytes", status.bytes.to_string()));
-            fields.push((
-                "scope_move_quiesced_ms",
-                status.quiesced.as_millis().to_string(),
-            ));
-        }
-        if let Some(report) = &control.last_move {
-            let was_moved = report.outcome == Outcome::Committed;
-            let last = if was_moved { "moved" } else { "aborted" };
-            fields.push((
-                "scope_last_move_prefix",
-                self.prefix_of(report.scope).into(),
-            ));
-            fields.push(("scope_last_move", last.into()));
-            fields.push(("scope_last_move_keys", report.items.to_string()));
-            fields.push((
-                "scope_last_move_quiesced_ms",
-                report.quiesced.as_millis().to_string(),
-            ));
-        }
-        fields
     }
 }

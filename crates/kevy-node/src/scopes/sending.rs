@@ -1,9 +1,10 @@
 //! A move from this member: keys are read, shard after shard, and sent to the port of the target's clients.
 
-use super::ScopeMessage;
-use super::steps::{ScopeStep, SyncFor};
+use super::Event;
+use super::control::Control;
+use super::steps::{ScopeMessage, ScopeStep, SyncFor};
 use super::target_link::Link;
-use crate::shard::Shard;
+use crate::base::Env;
 use kevy_engine::keyspace::Cursor;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::ErrorReply;
@@ -42,6 +43,14 @@ struct Reading {
 }
 
 impl Sending {
+    pub(super) fn check(&self, shards: u16, dropping: &[ScopeIndex]) {
+        assert!(self.barrier.is_none() || self.arrived < usize::from(shards));
+        assert!(
+            self.drop_syncing
+                .is_none_or(|(scope, left)| left > 0 && dropping.first() == Some(&scope))
+        );
+    }
+
     pub(super) fn await_barrier(&mut self, id: MoveId, number: u64) {
         self.barrier = Some((id, number));
         self.reading = None;
@@ -49,38 +58,23 @@ impl Sending {
     }
 }
 
-impl Shard {
-    pub(super) fn sending_mut(&mut self) -> Option<&mut Sending> {
-        Some(&mut self.control_mut()?.sending)
-    }
-
-    pub(super) fn sending(&self) -> Option<&Sending> {
-        Some(&self.control()?.sending)
-    }
-
+impl Control {
     /// A shard has come to a barrier.
-    pub(super) fn note_barrier(&mut self, number: u64) {
-        let (shards, now) = (usize::from(self.shards()), self.clock());
-        let Some(control) = self.control_mut() else {
+    pub(super) fn note_barrier(&mut self, env: &Env, number: u64) {
+        let (shards, now) = (usize::from(env.shards()), env.clock());
+        let Some((id, _)) = self.sending.barrier.filter(|(_, of)| *of == number) else {
             return;
         };
-        let Some((id, _)) = control.sending.barrier.filter(|(_, of)| *of == number) else {
-            return;
-        };
-        control.sending.arrived += 1;
-        if control.sending.arrived == shards {
-            control.sending.barrier = None;
-            control.ownership.handle_quiesced(id, now);
+        self.sending.arrived += 1;
+        if self.sending.arrived == shards {
+            self.sending.barrier = None;
+            self.ownership.handle_quiesced(id, now);
         }
     }
 
-    // ---- reading ---------------------------------------------------------------------------------------------------
-
     /// The machine wants the next chunk.
-    pub(super) fn read_slice(&mut self, id: MoveId, scope: ScopeIndex) {
-        let Some(sending) = self.sending_mut() else {
-            return;
-        };
+    pub(super) fn read_slice(&mut self, env: &mut Env, id: MoveId, scope: ScopeIndex) {
+        let sending = &mut self.sending;
         match &mut sending.reading {
             Some(reading) if reading.id == id => reading.is_wanted = true,
             Some(_) | None => {
@@ -95,26 +89,29 @@ impl Shard {
                 return self.ask_for_step(ShardId(0), first_step((id, scope), ShardId(0)));
             }
         }
-        self.hand_over_chunk();
+        self.hand_over_chunk(env);
     }
 
     /// A shard has read some keys.
-    pub(super) fn take_slice(&mut self, id: MoveId, items: Vec<Vec<u8>>, next: Option<Cursor>) {
-        let reading = self.sending_mut().and_then(|s| s.reading.as_mut());
+    pub(super) fn take_slice(
+        &mut self,
+        env: &mut Env,
+        id: MoveId,
+        items: Vec<Vec<u8>>,
+        next: Option<Cursor>,
+    ) {
+        let reading = self.sending.reading.as_mut();
         if let Some(reading) = reading.filter(|reading| reading.id == id) {
             reading.ready.extend(items);
             reading.next = next;
-            self.hand_over_chunk();
+            self.hand_over_chunk(env);
         }
     }
 
     /// Hands a chunk over if there is one, else has more read.
-    fn hand_over_chunk(&mut self) {
-        let (shards, now) = (self.shards(), self.clock());
-        let Some(control) = self.control_mut() else {
-            return;
-        };
-        let Some(reading) = &mut control.sending.reading else {
+    fn hand_over_chunk(&mut self, env: &mut Env) {
+        let (shards, now) = (env.shards(), env.clock());
+        let Some(reading) = &mut self.sending.reading else {
             return;
         };
         if !reading.is_wanted {
@@ -142,33 +139,24 @@ impl Shard {
         // Without what stands before each key.
         let bytes =
             encoded.len() as u64 - u64::from(items) * kevy_proto::scope::ITEM_HEAD_BYTES as u64;
-        control
-            .ownership
+        self.ownership
             .handle_slice(id, (items, bytes), &encoded, last, now);
-        self.carry_out_scope_effects();
+        self.carry_out_scope_effects(env);
     }
-
-    // ---- deleting --------------------------------------------------------------------------------------------------
 
     /// Deletes the keys of a scope that was moved away.
     pub(super) fn begin_dropping(&mut self, scope: ScopeIndex) {
-        let Some(control) = self.control_mut() else {
-            return;
-        };
-        control.dropping.push(scope);
-        if control.dropping.len() == 1 {
+        self.dropping.push(scope);
+        if self.dropping.len() == 1 {
             let first = ShardId(0);
             self.ask_for_step(first, first_drop(scope, first));
         }
     }
 
     /// A shard has deleted some.
-    pub(super) fn go_on_dropping(&mut self, from: ShardId, next: Option<Cursor>) {
-        let shards = self.shards();
-        let Some(control) = self.control_mut() else {
-            return;
-        };
-        let Some(scope) = control.dropping.first().copied() else {
+    pub(super) fn go_on_dropping(&mut self, env: &Env, from: ShardId, next: Option<Cursor>) {
+        let shards = env.shards();
+        let Some(scope) = self.dropping.first().copied() else {
             return;
         };
         match next {
@@ -178,19 +166,17 @@ impl Shard {
                 self.ask_for_step(shard, first_drop(scope, shard));
             }
             None => {
-                control.sending.drop_syncing = Some((scope, usize::from(shards)));
-                self.tell_all_of_scopes(&ScopeMessage::Sync(SyncFor::Dropped));
+                self.sending.drop_syncing = Some((scope, usize::from(shards)));
+                self.events
+                    .push(Event::ToAllShards(ScopeMessage::Sync(SyncFor::Dropped)));
             }
         }
     }
 
     /// A shard has made it durable.
-    pub(super) fn note_drop_synced(&mut self) {
-        let now = self.clock();
-        let Some(control) = self.control_mut() else {
-            return;
-        };
-        let Some((scope, left)) = &mut control.sending.drop_syncing else {
+    pub(super) fn note_drop_synced(&mut self, env: &Env) {
+        let now = env.clock();
+        let Some((scope, left)) = &mut self.sending.drop_syncing else {
             return;
         };
         let scope = *scope;
@@ -198,17 +184,17 @@ impl Shard {
         if *left > 0 {
             return;
         }
-        control.sending.drop_syncing = None;
-        control.dropping.remove(0);
-        control.ownership.handle_dropped(scope, now);
-        if let Some(scope) = self.control().and_then(|c| c.dropping.first().copied()) {
+        self.sending.drop_syncing = None;
+        self.dropping.remove(0);
+        self.ownership.handle_dropped(scope, now);
+        if let Some(scope) = self.dropping.first().copied() {
             let first = ShardId(0);
             self.ask_for_step(first, first_drop(scope, first));
         }
     }
 
     /// A move from here is over.
-    pub(super) fn end_move(&mut self, report: MoveReport) {
+    pub(super) fn end_move(&mut self, env: &mut Env, report: MoveReport) {
         let prefix = self.prefix_of(report.scope).to_owned();
         let quiesced_ms = report.quiesced.as_millis();
         let result = match &report.outcome {
@@ -230,23 +216,20 @@ impl Shard {
                 Err(ErrorReply::Other(text.into()))
             }
         };
-        let Some(control) = self.control_mut() else {
-            return;
-        };
-        control.sending.barrier = None;
-        control.sending.reading = None;
-        let asker = control.mover.take();
-        control.last_move = Some(report);
+        self.sending.barrier = None;
+        self.sending.reading = None;
+        let asker = self.mover.take();
+        self.last_move = Some(report);
         let mut lost = None;
-        if let Some(link) = &mut control.sending.link {
+        if let Some(link) = &mut self.sending.link {
             link.is_closing = true;
             lost = (link.output.is_empty() || link.slot.is_none()).then_some(link.number);
         }
         if let Some(number) = lost {
-            self.move_link_lost(number, "it is over");
+            self.move_link_lost(env, number, "it is over");
         }
         if let Some(asker) = asker {
-            self.end_change_of(asker, result);
+            self.reply(asker, result);
         }
     }
 }

@@ -5,17 +5,16 @@
 //! **The barrier.** A shard that still has an older view may write to any store. So every shard, once it has the last view, sends
 //! a mark to every other one. Who has the marks of all has every write that was accepted under an older view.
 
-use super::receiving::type_of;
-use crate::durability::Commit;
-use crate::exec::Waiting;
-use crate::message::Message;
-use crate::shard::Shard;
-use bytes::Bytes;
-use bytes::BytesMut;
+use super::receiving::{decode_item, type_of};
+use super::{Context, Event, Scoping};
+use crate::base::Env;
+use crate::durability::{Commit, Log};
+use crate::store::{Stores, Waiting};
+use bytes::{Bytes, BytesMut};
 use kevy_engine::keyspace::{Cursor, Detached, Entry};
 use kevy_engine::rdb::Encoded;
 use kevy_proto::ids::{ShardId, TransactionId};
-use kevy_proto::log::{Requests, push_request};
+use kevy_proto::log::push_request;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::scope::{Item, MoveId, put_item};
 use kevy_scope::moving::CHUNK_BYTES;
@@ -64,6 +63,13 @@ pub enum ScopeMessage {
     Sync(SyncFor),
     /// Forget what is kept.
     DropStaged,
+}
+
+impl ScopeMessage {
+    /// Whether taking it uses the shard's store.
+    pub(crate) fn needs_store(&self) -> bool {
+        matches!(self, Self::Check(..) | Self::Stage(_) | Self::Apply { .. })
+    }
 }
 
 /// A step that needs a shard's keys to itself.
@@ -126,55 +132,48 @@ pub(super) struct Staged {
     effects: (u64, BytesMut),
 }
 
-impl Shard {
+impl Scoping {
     fn stepped(&mut self, result: StepResult) {
         self.tell_scopes(ScopeMessage::Stepped(result));
     }
 
     /// Sends this shard's mark to all.
     pub(super) fn spread_mark(&mut self, number: u64) {
-        self.tell_all_of_scopes(&ScopeMessage::MarkOf(number));
+        self.events
+            .push(Event::ToAllShards(ScopeMessage::MarkOf(number)));
     }
 
     /// A shard has sent everything that it sent under older views.
-    pub(super) fn count_mark(&mut self, number: u64) {
-        let shards = self.shards();
-        let Some(scoping) = &mut self.scoping else {
-            return;
-        };
-        let count = scoping.marks.entry(number).or_default();
+    pub(super) fn count_mark(&mut self, env: &Env, number: u64) {
+        let shards = env.shards();
+        let count = self.marks.entry(number).or_default();
         *count += 1;
         if *count == shards {
-            scoping.marks.remove(&number);
+            self.marks.remove(&number);
             self.take_step(ScopeStep::Barrier(number));
         }
     }
 
     /// Takes a step once no transaction is under way here.
     pub(super) fn take_step(&mut self, step: ScopeStep) {
-        let Some(scoping) = &mut self.scoping else {
-            return;
-        };
-        scoping.steps.push_back(step);
-        self.claim(Waiting::Scope);
+        self.steps.push_back(step);
+        self.events.push(Event::Claim(Waiting::Scope));
     }
 
     /// This shard's keys are free for the next step.
-    pub(crate) fn scope_step_granted(&mut self) {
-        let step = self.scoping.as_mut().and_then(|s| s.steps.pop_front());
+    pub(crate) fn scope_step_granted(&mut self, cx: &mut Context<'_>) {
+        let step = self.steps.pop_front();
         match step {
             Some(ScopeStep::Barrier(number)) => self.stepped(StepResult::Barrier(number)),
-            Some(ScopeStep::Read(id, scope, from)) => self.read_keys(id, scope, from),
-            Some(ScopeStep::Drop(scope, from)) => self.drop_keys(scope, from),
+            Some(ScopeStep::Read(id, scope, from)) => self.read_keys(cx, id, scope, from),
+            Some(ScopeStep::Drop(scope, from)) => self.drop_keys(cx, scope, from),
             None => debug_assert!(false, "a step was granted that nobody asked for"),
         }
     }
 
-    fn read_keys(&mut self, id: MoveId, scope: ScopeIndex, from: Cursor) {
-        let fields_now_ms = self.latches.get(self.id).keyspace.fields_now_ms(self.now);
-        let (now, Some(scoping)) = (self.now.unix, &self.scoping) else {
-            return;
-        };
+    fn read_keys(&mut self, cx: &mut Context<'_>, id: MoveId, scope: ScopeIndex, from: Cursor) {
+        let fields_now_ms = cx.stores.own().keyspace.fields_now_ms(cx.env.now());
+        let now = cx.env.now().unix;
         let (mut items, mut bytes) = (Vec::new(), 0);
         let mut next = Some(from);
         let mut looked_at = 0;
@@ -182,11 +181,11 @@ impl Shard {
             && bytes < CHUNK_BYTES
             && looked_at < KEYS_PER_STEP
         {
-            let step = self.latches.get(self.id).keyspace.scan(cursor, 1);
+            let step = cx.stores.own().keyspace.scan(cursor, 1);
             looked_at += step.entries.len() + 1;
             for entry in &step.entries {
                 let is_over = entry.deadline().is_some_and(|at| at < now);
-                if is_over || scoping.table.lookup(entry.key()) != Some(scope) {
+                if is_over || self.table.lookup(entry.key()) != Some(scope) {
                     continue;
                 }
                 if let Some(encoded) = Encoded::of(entry, fields_now_ms) {
@@ -195,51 +194,45 @@ impl Shard {
                     items.push(item);
                 }
             }
-            next = goes_on(self.id, step.next);
+            next = goes_on(cx.env.id(), step.next);
         }
         self.stepped(StepResult::Read { id, items, next });
     }
 
-    fn drop_keys(&mut self, scope: ScopeIndex, from: Cursor) {
-        let Some(scoping) = &self.scoping else {
-            return;
-        };
+    fn drop_keys(&mut self, cx: &mut Context<'_>, scope: ScopeIndex, from: Cursor) {
         let mut next = Some(from);
         let mut keys: Vec<Vec<u8>> = Vec::new();
         let mut looked_at = 0;
         while let Some(cursor) = next
             && looked_at < KEYS_PER_STEP
         {
-            let step = self.latches.get(self.id).keyspace.scan(cursor, 64);
+            let step = cx.stores.own().keyspace.scan(cursor, 64);
             looked_at += step.entries.len() + 1;
-            let of_scope = |entry: &&&Entry| scoping.table.lookup(entry.key()) == Some(scope);
+            let of_scope = |entry: &&&Entry| self.table.lookup(entry.key()) == Some(scope);
             let found = step.entries.iter().filter(of_scope);
             keys.extend(found.map(|entry| entry.key().to_vec()));
-            next = goes_on(self.id, step.next);
+            next = goes_on(cx.env.id(), step.next);
         }
         for key in keys {
-            self.drop_key(&key);
+            drop_key(cx.stores, &key);
         }
-        self.commit_own_effects();
+        self.events.push(Event::CommitEffects);
         self.stepped(StepResult::Dropped { next });
     }
 
-    fn drop_key(&mut self, key: &[u8]) {
-        if self.latches.get(self.id).keyspace.take(key).is_some() {
-            self.effects.emit(&[b"DEL", key]);
-        }
-    }
-
-    // ---- at the target ---------------------------------------------------------------------------------------------
-
     /// Checks whether items can be taken: whether there is room, and nothing of another type in their place.
-    pub(super) fn check_items(&mut self, number: u64, scope: ScopeIndex, items: &Bytes) {
-        let has_room = self.make_room();
-        self.own_store();
+    pub(super) fn check_items(
+        &mut self,
+        cx: &mut Context<'_>,
+        number: u64,
+        scope: ScopeIndex,
+        items: &Bytes,
+        has_room: bool,
+    ) {
         let mut refused = None;
         for item in super::receiving::items_of(items) {
             let reason = if has_room {
-                self.reason_against(scope, &item)
+                self.reason_against(cx, scope, &item)
             } else {
                 Some(ErrorReply::OutOfMemory.to_string())
             };
@@ -248,64 +241,57 @@ impl Shard {
                 break;
             }
         }
+        self.events.push(Event::CommitEffects);
         self.stepped(StepResult::Checked(number, refused));
     }
 
-    fn reason_against(&mut self, scope: ScopeIndex, item: &Item<'_>) -> Option<String> {
-        let scoping = self.scoping.as_ref()?;
-        if scoping.table.lookup(item.key) != Some(scope) {
+    fn reason_against(
+        &self,
+        cx: &mut Context<'_>,
+        scope: ScopeIndex,
+        item: &Item<'_>,
+    ) -> Option<String> {
+        if self.table.lookup(item.key) != Some(scope) {
             return Some("ERR the key is not the scope's".into());
         }
-        let came = match self.decode_item(item) {
+        let came = match decode_item(cx.stores.own(), cx.env.now(), item) {
             Ok(entry) => type_of(entry.entry()),
             Err(error) => return Some(error.to_string()),
         };
-        let here = self
-            .latches
-            .get(self.id)
-            .keyspace
-            .peek(item.key, self.now, &mut self.effects);
+        let (store, effects) = cx.stores.with_effects(cx.env.id());
+        let here = store.keyspace.peek(item.key, cx.env.now(), effects);
         let here = here.map(type_of);
-        self.commit_own_effects();
+
         here.is_some_and(|here| here != came)
             .then(|| "WRONGTYPE Operation against a key holding the wrong kind of value".to_owned())
     }
 
-    /// Keeps items, which were checked before, for [`Shard::apply_staged`].
-    pub(super) fn stage_items(&mut self, items: &Bytes) {
+    /// Keeps items, which were checked before, for [`Scoping::apply_staged`].
+    pub(super) fn stage_items(&mut self, cx: &mut Context<'_>, items: &Bytes) {
         for item in super::receiving::items_of(items) {
-            match self.decode_item(&item) {
+            match decode_item(cx.stores.own(), cx.env.now(), &item) {
                 Ok(entry) => {
-                    if let Some(scoping) = &mut self.scoping {
-                        scoping.staged.entries.insert(item.key.to_vec(), entry);
-                    }
+                    self.staged.entries.insert(item.key.to_vec(), entry);
                 }
-                Err(error) => self.failure = Some(format!("a staged key cannot be read: {error}")),
+                Err(error) => cx.env.fail(format!("a staged key cannot be read: {error}")),
             }
         }
         self.stepped(StepResult::Staged);
     }
 
     pub(super) fn drop_staged(&mut self) {
-        if let Some(scoping) = &mut self.scoping {
-            scoping.staged.entries.clear();
-        }
+        self.staged.entries.clear();
     }
 
     /// Puts what is kept in the place of the scope's keys.
-    pub(super) fn apply_staged(&mut self, scope: ScopeIndex) {
-        let Some(scoping) = &mut self.scoping else {
-            return;
-        };
-        let staged = std::mem::take(&mut scoping.staged.entries);
-        let table = std::sync::Arc::clone(&scoping.table);
-        self.own_store();
+    pub(super) fn apply_staged(&mut self, stores: &mut Stores, scope: ScopeIndex) {
+        let staged = std::mem::take(&mut self.staged.entries);
+        let table = std::sync::Arc::clone(&self.table);
         let is_old = |entry: &&Entry| {
             table.lookup(entry.key()) == Some(scope) && !staged.contains_key(entry.key())
         };
-        let old: Vec<Vec<u8>> = self
-            .latches
-            .get(self.id)
+        let old: Vec<Vec<u8>> = stores
+            .own()
             .keyspace
             .iter()
             .filter(is_old)
@@ -313,58 +299,44 @@ impl Shard {
             .collect();
 
         for key in old {
-            self.drop_key(&key);
+            drop_key(stores, &key);
         }
         for entry in staged.into_values() {
-            entry.emit_effects(&mut self.effects);
-            self.latches.get(self.id).keyspace.put(entry);
+            entry.emit_effects(stores.effects());
+            stores.own().keyspace.put(entry);
         }
-        let has_effects = !self.effects.is_empty();
-        if let Some(scoping) = &mut self.scoping {
-            let (count, bytes) = &mut scoping.staged.effects;
-            *count = self.effects.len() as u64;
-            self.effects
-                .iter()
-                .for_each(|effect| push_request(bytes, effect));
-        }
-        self.announce_effects(self.id);
+        let has_effects = !stores.effects().is_empty();
+        let (count, bytes) = &mut self.staged.effects;
+        *count = stores.effects().len() as u64;
+        stores
+            .effects()
+            .iter()
+            .for_each(|effect| push_request(bytes, effect));
+        self.events.push(Event::AnnounceEffects);
         self.stepped(StepResult::Applied { has_effects });
     }
 
-    /// Logs what [`Shard::apply_staged`] did, as `commit` says, and lets the locks go.
-    pub(super) fn commit_applied(&mut self, commit: &Commit, holder: TransactionId) {
-        if let Some(scoping) = &mut self.scoping {
-            let (count, bytes) = std::mem::take(&mut scoping.staged.effects);
-            self.log_commit(commit, &Requests::encoded(count, &bytes));
-        }
-        self.release_claim(holder);
+    /// Logs what [`Scoping::apply_staged`] did, as `commit` says, and lets the locks go.
+    pub(super) fn commit_applied(&mut self, commit: Commit, holder: TransactionId) {
+        let (count, bytes) = std::mem::take(&mut self.staged.effects);
+        self.events.push(Event::LogCommit(commit, count, bytes));
+        self.events.push(Event::ReleaseClaim(holder));
     }
 
     /// Says when everything that is logged is durable.
-    pub(super) fn sync_for_scopes(&mut self, purpose: SyncFor) {
-        if let (Some(scoping), Some(durability)) = (&mut self.scoping, &mut self.durability) {
-            scoping.syncing.push((durability.journal.end(), purpose));
-            durability.journal.request_sync();
-        }
-        self.tell_synced();
+    pub(super) fn sync_for_scopes(&mut self, log: &mut Log, purpose: SyncFor) {
+        self.syncing.push((log.end(), purpose));
+        log.request_sync();
+        self.tell_synced(log);
     }
 
-    pub(super) fn tell_synced(&mut self) {
-        let (Some(scoping), Some(durability)) = (&mut self.scoping, &self.durability) else {
-            return;
-        };
-        let synced = durability.stable();
-        let done = scoping.syncing.extract_if(.., |(at, _)| *at <= synced);
+    pub(super) fn tell_synced(&mut self, log: &Log) {
+        let synced = log.stable();
+        let done = self.syncing.extract_if(.., |(at, _)| *at <= synced);
         let done: Vec<_> = done.collect();
         for (_, purpose) in done {
             self.stepped(StepResult::Synced(purpose));
         }
-    }
-
-    /// Asks a shard for a step.
-    pub(super) fn ask_for_step(&mut self, shard: ShardId, step: ScopeStep) {
-        let message = Box::new(ScopeMessage::Step(step));
-        self.send(shard, Message::Scope(message));
     }
 }
 
@@ -382,4 +354,10 @@ fn encode(entry: &Entry, payload: &[u8]) -> Vec<u8> {
 /// A cursor as long as it does not leave `shard`.
 fn goes_on(shard: ShardId, next: Cursor) -> Option<Cursor> {
     (next.partition == shard.0 && next.external() != 0).then_some(next)
+}
+
+fn drop_key(stores: &mut Stores, key: &[u8]) {
+    if stores.own().keyspace.take(key).is_some() {
+        stores.effects().emit(&[b"DEL", key]);
+    }
 }

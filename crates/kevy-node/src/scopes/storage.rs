@@ -1,20 +1,18 @@
 //! Files of scopes: `scopes.meta`, replaced as a whole, and `scope.stage`, which grows with a move to this member. One operation at a
 //! time, in the order in which they were asked for.
 
-use crate::events::NodeEvent;
-use crate::host::Disk;
-use crate::log::{DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask};
-use crate::shard::Shard;
+use super::control::Control;
+use crate::base::{Env, NodeEvent};
 use bytes::Bytes;
+use kevy_log::{Disk, DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask};
 use kevy_proto::scope::{
     MAX_SCOPE_MEMORY_BYTES, MoveId, SCOPE_MEMORY_FILE, ScopeMemory, ScopeMemoryFault,
 };
 use kevy_proto::time::Instant;
 use kevy_scope::Memory;
 use std::collections::VecDeque;
-use std::fmt;
-use std::io;
 use std::time::Duration;
+use std::{fmt, io};
 
 /// The keys of a scope on their way to this member.
 pub(super) const STAGE_FILE: &str = "scope.stage";
@@ -166,63 +164,51 @@ impl Storage {
     }
 }
 
-impl Shard {
+impl Control {
     /// The next operation on a file of scopes.
-    pub(crate) fn poll_scope_storage(&mut self) -> Option<DiskOperation> {
-        let now = self.now.monotonic;
-        self.control_mut()?.storage.poll(now)
+    pub(crate) fn poll_scope_storage(&mut self, env: &Env) -> Option<DiskOperation> {
+        let now = env.now().monotonic;
+        self.storage.poll(now)
     }
 
-    /// An operation has ended; false if it was none of scopes.
-    pub(crate) fn handle_scope_storage(&mut self, task: DiskTask, result: &DiskResult) -> bool {
-        if task != DiskTask::Scopes {
-            return false;
-        }
-        let now = self.clock();
-        let done = self.control_mut().and_then(|c| c.storage.under_way.take());
+    /// An operation has ended.
+    pub(crate) fn handle_scope_storage(&mut self, env: &mut Env, result: &DiskResult) {
+        let now = env.clock();
+        let done = self.storage.under_way.take();
         let fault = result.as_ref().err().map(ToString::to_string);
         match (done, fault) {
             (Some(File::Memory(version, _)), None) => {
-                if let Some(control) = self.control_mut() {
-                    control.ownership.handle_persisted(version, now);
-                }
+                self.ownership.handle_persisted(version, now);
             }
             (Some(File::Memory(version, bytes)), Some(fault)) => {
                 tracing::error!(
                     "{SCOPE_MEMORY_FILE} cannot be written, so no scope can change its writer: {fault}. Check the disk and its free space"
                 );
-                self.try_storage_again(File::Memory(version, bytes), now);
+                self.storage.try_again(File::Memory(version, bytes), now);
             }
-            (Some(File::Append(id, ..)), fault) => self.note_appended(id, fault),
-            (Some(File::Seal), fault) => self.note_sealed(fault),
+            (Some(File::Append(id, ..)), fault) => self.note_appended(env, id, fault),
+            (Some(File::Seal), fault) => self.note_sealed(env, fault),
             (Some(File::Remove), Some(fault)) => {
                 tracing::warn!("{STAGE_FILE} cannot be removed: {fault}");
                 // The next move's keys would be written over these, and their rest be taken for keys of that move.
-                self.try_storage_again(File::Remove, now);
+                self.storage.try_again(File::Remove, now);
             }
             (Some(File::Read(..)), _) => {
-                self.note_read(result.clone().map_err(|fault| fault.to_string()));
+                self.note_read(env, result.clone().map_err(|fault| fault.to_string()));
             }
             (Some(File::SetAside), None) => {
                 tracing::error!(
                     "{STAGE_FILE} belongs to an unknown move, and is kept as {DAMAGED_STAGE_FILE}"
                 );
-                self.emit(NodeEvent::StageOrphaned);
+                env.emit(NodeEvent::StageOrphaned);
             }
             (Some(File::SetAside), Some(fault)) if !is_missing(result) => {
                 tracing::error!("{STAGE_FILE} cannot be kept as {DAMAGED_STAGE_FILE}: {fault}");
-                self.try_storage_again(File::SetAside, now);
+                self.storage.try_again(File::SetAside, now);
             }
             (Some(File::SetAside), Some(_)) | (Some(File::Remove), None) | (None, _) => {}
         }
-        self.carry_out_scope_effects();
-        true
-    }
-
-    fn try_storage_again(&mut self, file: File, now: Instant) {
-        if let Some(control) = self.control_mut() {
-            control.storage.try_again(file, now);
-        }
+        self.carry_out_scope_effects(env);
     }
 }
 

@@ -1,47 +1,36 @@
 //! The one Lua in which all shards run functions, so that the variables of a library are the same for every client.
 
-use super::rows::check_keys;
-use crate::shard::Shard;
-use bytes::BytesMut;
+use super::Scripts;
+use super::lookup::check_keys;
 use kevy_lua::{Library, Vm};
-use kevy_proto::resp::{Args, ErrorReply, RespVersion};
+use kevy_proto::resp::{Args, ErrorReply};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 const NOT_FOUND: ErrorReply = ErrorReply::text("ERR Function not found");
 
 /// Used only by the holder of the permit.
 #[derive(Debug, Default)]
-pub(super) struct FunctionVm {
+pub(crate) struct FunctionVm {
     vm: Option<Box<Vm>>,
     /// The libraries that have been called, by name.
     loaded: BTreeMap<String, Library>,
 }
 
 impl FunctionVm {
-    /// Forgets the variables of the libraries for which `is_kept` says no.
-    pub(super) fn retain(&mut self, is_kept: impl Fn(&str) -> bool) {
-        self.loaded.retain(|name, _| is_kept(name));
-    }
-}
-
-impl Shard {
-    /// `FCALL` and `FCALL_RO`.
-    pub(super) fn call_function(
+    /// The function that `FCALL` or `FCALL_RO` names, and the Lua to run it in.
+    pub(crate) fn find(
         &mut self,
+        scripts: &mut Scripts,
         args: Args<'_>,
-        version: RespVersion,
-        out: &mut BytesMut,
-    ) -> Result<(), ErrorReply> {
-        self.sync_libraries();
-        let libraries = &self.scripting.libraries;
+    ) -> Result<(&Vm, kevy_lua::Code), ErrorReply> {
+        scripts.sync_libraries();
+        let libraries = &scripts.libraries;
         let (name, library) = libraries.library_of(args.at(1)).ok_or(NOT_FOUND)?;
         check_keys(args, ErrorReply::text("ERR Bad number of keys provided"))?;
-        let shared = Arc::clone(&self.shared);
-        let FunctionVm { vm, loaded } = &mut *shared.scripts.functions.lock();
+        let Self { vm, loaded } = self;
         let vm = match vm {
             Some(vm) => vm,
-            None => vm.insert(self.new_vm()?),
+            None => vm.insert(scripts.new_vm()?),
         };
         if loaded
             .get(name)
@@ -53,6 +42,11 @@ impl Shard {
         }
         let function = loaded[name].function(args.at(1)).ok_or(NOT_FOUND)?;
         let code = vm.function(function).ok_or(NOT_FOUND)?;
-        self.run_code(vm, &code, args, version, out)
+        Ok((vm, code))
+    }
+
+    /// Forgets the variables of the libraries for which `is_kept` says no.
+    pub(super) fn retain(&mut self, is_kept: impl Fn(&str) -> bool) {
+        self.loaded.retain(|name, _| is_kept(name));
     }
 }

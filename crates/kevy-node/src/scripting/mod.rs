@@ -1,45 +1,37 @@
-//! Scripts and functions in Lua (<https://redis.io/docs/latest/develop/programmability/>).
+//! The scripts and functions that clients have loaded (<https://redis.io/docs/latest/develop/programmability/>).
 //!
-//! A script runs in one go under the permit, and latches each store when it first needs it (decision record 0012).
-//! Each shard has a Lua of its own (`kevy-lua`); it is made when the first script comes.
-//!
-//! * `rows` are the commands, `run` runs what they name, `call` is what a script asks of its shard;
-//! * `cache` knows scripts by their digests, `library_changes` logs the libraries;
-//! * `busy` answers other clients while a script is slow.
+//! Each shard has a Lua of its own (`kevy-lua`); it is made when the first script comes. The script cache and the texts of the
+//! libraries are shared by all shards.
 
-#![allow(
-    clippy::needless_pass_by_value,
-    clippy::unnecessary_wraps,
-    reason = "rows of commands have one signature"
-)]
-
-mod busy;
 mod cache;
-mod call;
 mod function_vm;
-mod library_changes;
+mod libraries;
+mod lookup;
 mod payload;
-mod rows;
-mod run;
-mod signals;
 
-mod subcommands;
+pub use crate::base::{ScriptSignals, SlowScript};
+pub(crate) use cache::digest_of;
+pub(crate) use lookup::{NO_SCRIPT, check_keys};
 
-pub(crate) use rows::COMMANDS as ENGINE_COMMANDS;
-pub use signals::{ScriptSignals, SlowScript};
-pub(crate) use subcommands::{COMMANDS as NODE_COMMANDS, busy_error};
-
-use crate::shard::Shard;
-use busy::Attendant;
+use crate::base::ShardConfig;
 use bytes::Bytes;
 use cache::ScriptCache;
+use function_vm::FunctionVm;
 use kevy_lua::{Libraries, Vm};
-use parking_lot::{Mutex, RwLock};
+use kevy_proto::ids::ShardId;
+use kevy_proto::resp::ErrorReply;
+use kevy_proto::time::Instant;
+use parking_lot::{ArcMutexGuard, Mutex, RawMutex, RwLock};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// What a shard keeps for scripts.
-#[derive(Debug, Default)]
-pub(crate) struct Scripting {
+#[derive(Debug)]
+pub(crate) struct Scripts {
+    shard: ShardId,
+    clock: Option<fn() -> Instant>,
+    seed: u64,
+    shared: Arc<SharedScripts>,
     /// Lua; none before the first script, and while one runs.
     vm: Option<Box<Vm>>,
     libraries: Libraries,
@@ -48,11 +40,6 @@ pub(crate) struct Scripting {
     /// How often the cache had been flushed when `vm` last ran a script.
     flushes: u64,
     is_running: bool,
-    /// Clients are being seen to beside a slow script.
-    is_attending: bool,
-    /// The script at work is slow.
-    is_busy: bool,
-    attendant: Attendant,
 }
 
 /// What `INFO` tells of a shard's scripts.
@@ -76,28 +63,75 @@ pub struct ScriptingReport {
 #[derive(Debug, Default)]
 pub(crate) struct SharedScripts {
     cache: RwLock<ScriptCache>,
-    functions: Mutex<function_vm::FunctionVm>,
+    functions: Arc<Mutex<FunctionVm>>,
     /// How often a client has changed the libraries, and their texts by name after the last change.
     libraries: Mutex<(u64, BTreeMap<String, Bytes>)>,
 }
 
-impl Scripting {
+impl Scripts {
+    pub(crate) fn new(config: &ShardConfig) -> Self {
+        Self {
+            shard: config.id,
+            clock: config.process.fine_clock,
+            seed: config.seed,
+            shared: Arc::default(),
+            vm: None,
+            libraries: Libraries::default(),
+            libraries_version: 0,
+            flushes: 0,
+            is_running: false,
+        }
+    }
+
+    pub(crate) fn join(&mut self, shared: Arc<SharedScripts>) {
+        self.shared = shared;
+    }
+
+    #[inline]
     pub(crate) fn is_running(&self) -> bool {
         self.is_running
     }
 
-    /// Whether the shard is in the middle of something else, and only answers clients because a script is slow.
-    #[inline]
-    pub(crate) fn is_attending(&self) -> bool {
-        self.is_attending
+    pub(crate) fn set_running(&mut self, is_running: bool) {
+        self.is_running = is_running;
     }
-}
 
-impl Shard {
+    pub(crate) fn libraries(&self) -> &Libraries {
+        &self.libraries
+    }
+
+    /// The payload of `FUNCTION DUMP`.
+    pub(crate) fn dump_libraries(&self) -> Vec<u8> {
+        payload::encode(self.libraries.iter().map(|(_, library)| &library.code[..]))
+    }
+
+    /// Only for the holder of the permit.
+    pub(crate) fn lock_functions(&self) -> ArcMutexGuard<RawMutex, FunctionVm> {
+        self.shared.functions.lock_arc()
+    }
+
+    /// The shard's Lua, taken out while it is at work; made when it is needed first.
+    pub(crate) fn take_vm(&mut self) -> Result<Box<Vm>, ErrorReply> {
+        self.vm.take().map_or_else(|| self.new_vm(), Ok)
+    }
+
+    fn new_vm(&self) -> Result<Box<Vm>, ErrorReply> {
+        let vm = Vm::new(self.clock, self.seed);
+        let vm = vm.map_err(|error| {
+            tracing::error!("Starting Lua failed: {error}");
+            ErrorReply::text("ERR scripts cannot be run: Lua did not start")
+        })?;
+        Ok(Box::new(vm))
+    }
+
+    pub(crate) fn put_vm(&mut self, vm: Box<Vm>) {
+        self.vm = Some(vm);
+    }
+
     /// How much there is.
     pub(crate) fn scripting_report(&self) -> ScriptingReport {
-        let Scripting { vm, libraries, .. } = &self.scripting;
-        let cache = self.shared.scripts.cache.read();
+        let Self { vm, libraries, .. } = self;
+        let cache = self.shared.cache.read();
         ScriptingReport {
             lua_bytes: vm.as_ref().map_or(0, |vm| vm.used_bytes()),
             scripts: cache.len(),
@@ -106,5 +140,12 @@ impl Shard {
             libraries: libraries.len(),
             function_bytes: libraries.len_bytes(),
         }
+    }
+
+    /// Panics if an invariant is broken.
+    pub(crate) fn check(&self) {
+        assert!(!self.is_running, "a script runs within one turn");
+        assert!(self.libraries_version <= self.shared.libraries.lock().0);
+        assert!(self.flushes <= self.shared.cache.read().flushes());
     }
 }

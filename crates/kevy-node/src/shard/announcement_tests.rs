@@ -140,7 +140,12 @@ fn monitors_see_the_commands_of_all_shards() {
     assert!(reset.starts_with("+RESET\r\n"), "{reset}");
     process.ask(client, "PING");
     assert_eq!(taken(&mut process, monitor), "");
-    assert!(process.shards.iter().all(|shard| !shard.has_monitors()));
+    assert!(
+        process
+            .shards
+            .iter()
+            .all(|shard| !shard.clients.has_monitors())
+    );
 }
 
 #[test]
@@ -163,7 +168,12 @@ fn a_monitor_that_does_not_keep_up_is_cut() {
     }
     assert_eq!(process.shards[0].poll_close(), Some(monitor.1));
     process.settle();
-    assert!(process.shards.iter().all(|shard| !shard.has_monitors()));
+    assert!(
+        process
+            .shards
+            .iter()
+            .all(|shard| !shard.clients.has_monitors())
+    );
 }
 
 // ---- pauses ------------------------------------------------------------------------------------------------------

@@ -4,10 +4,10 @@
 //! until every shard has paused, any of them may write to any store.
 
 use super::Shard;
-use super::control::ControlMessage;
-use crate::election::Succession;
-use crate::message::Message;
-use crate::query::Answer;
+use crate::base::Caller;
+use crate::election::{Elector, Succession};
+use crate::exec::{Answer, ControlMessage};
+use crate::replication::Replication;
 use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
@@ -32,35 +32,35 @@ pub(super) struct Departure {
     /// Whether a connected replica lacks something, by this round's reports.
     is_replica_behind: bool,
     /// Clients that wait in `SHUTDOWN`; `maxclients` bounds them.
-    askers: Vec<(ShardId, TransactionId)>,
+    askers: Vec<Caller>,
 }
 
 /// What a shard and its driver tell each other about a shutdown.
 #[derive(Debug, Default)]
-pub(crate) struct StopFlags {
+pub(super) struct StopFlags {
     /// A signal has ended a slow script. What that has half done must not reach a replica in a full sync.
-    pub(crate) must_not_wait: bool,
+    pub(super) must_not_wait: bool,
     /// The host is still to be told of a `SHUTDOWN ABORT`.
-    pub(crate) is_aborted: bool,
+    pub(super) is_aborted: bool,
 }
 
 impl Shard {
     /// The process got SIGTERM or SIGINT. Every shard is told.
-    pub(crate) fn request_shutdown(&mut self) {
-        if self.replication.is_none() || self.stop_flags.must_not_wait {
+    pub(super) fn request_shutdown(&mut self) {
+        if self.replication.is_none() || self.lifecycle.stop_flags.must_not_wait {
             self.handle_shutdown();
-        } else if self.id == ShardId(0) {
+        } else if self.env.id() == ShardId(0) {
             self.depart(None);
             self.handle_local();
         }
     }
 
     /// Shuts the process down once its replicas allow it. `asker` is answered then, or when the shutdown is aborted.
-    pub(crate) fn depart(&mut self, asker: Option<(ShardId, TransactionId)>) {
-        let (id, now) = (self.new_transaction_id(), self.now.monotonic);
+    pub(super) fn depart(&mut self, asker: Option<Caller>) {
+        let (id, now) = (self.env.new_transaction_id(), self.env.now().monotonic);
         let timeout = Duration::from_secs(self.shared.shutdown_timeout.load(Ordering::Relaxed));
-        let is_new = self.departure.is_none();
-        let departure = self.departure.get_or_insert(Departure {
+        let is_new = self.lifecycle.departure.is_none();
+        let departure = self.lifecycle.departure.get_or_insert(Departure {
             id,
             began: now,
             until: now + timeout,
@@ -74,10 +74,7 @@ impl Shard {
         if !is_new {
             return;
         }
-        let leads = !self.is_replica()
-            || self
-                .elector()
-                .is_some_and(|elector| elector.election.role().leads());
+        let leads = !self.is_replica() || self.elector().is_some_and(Elector::leads);
         if leads && self.replication.is_some() && !timeout.is_zero() && !self.is_shutting_down() {
             tracing::info!("Waiting for replicas before shutting down, for at most {timeout:?}");
             self.drive_departure();
@@ -88,9 +85,12 @@ impl Shard {
 
     /// Begins the next round, or gives up. Part of the cron.
     pub(super) fn drive_departure(&mut self) {
-        let (shards, now, is_overtaken) =
-            (self.shards(), self.now.monotonic, self.is_shutting_down());
-        let Some(departure) = &mut self.departure else {
+        let (shards, now, is_overtaken) = (
+            self.shards(),
+            self.env.now().monotonic,
+            self.is_shutting_down(),
+        );
+        let Some(departure) = &mut self.lifecycle.departure else {
             return;
         };
         if is_overtaken {
@@ -102,7 +102,7 @@ impl Shard {
             );
             return self.end_departure();
         }
-        self.next_cron = self.next_cron.min(now + ROUND_INTERVAL);
+        self.lifecycle.next_cron = self.lifecycle.next_cron.min(now + ROUND_INTERVAL);
         if departure.awaited == 0 && now >= departure.next_round {
             departure.next_round = now + ROUND_INTERVAL;
             departure.rounds += 1;
@@ -113,20 +113,23 @@ impl Shard {
     }
 
     /// A shard's part in a round. Once another node leads, paused writers get `-READONLY` and can go there.
-    pub(crate) fn prepare_shutdown(&mut self, id: TransactionId) {
+    pub(super) fn prepare_shutdown(&mut self, id: TransactionId) {
         self.pause_for_shutdown(!self.is_replica());
         self.own_store();
         self.tell_election_position();
         let is_behind = !self.is_replica()
             && self
-                .connected_replicas()
+                .replication
+                .iter()
+                .flat_map(|replication| replication.connected_replicas(&self.env))
                 .any(|replica| replica.state != "online" || replica.lag_entries > 0);
         self.send_control(ShardId(0), ControlMessage::ShutdownPrepared(id, is_behind));
     }
 
     /// A shard has reported.
-    pub(crate) fn note_shutdown_prepared(&mut self, id: TransactionId, is_replica_behind: bool) {
+    pub(super) fn note_shutdown_prepared(&mut self, id: TransactionId, is_replica_behind: bool) {
         let Some(departure) = self
+            .lifecycle
             .departure
             .as_mut()
             .filter(|departure| departure.id == id)
@@ -139,37 +142,49 @@ impl Shard {
             return;
         }
         let (began, is_behind) = (departure.began, departure.is_replica_behind);
-        match self.succession() {
-            Succession::Possible if is_behind && self.now.monotonic < began + STRAGGLER_WAIT => {}
-            Succession::Possible => self.seek_successor(began),
-            Succession::Impossible if is_behind || self.is_changing() => {}
+        let succession = self.elector().map_or(Succession::Impossible, |elector| {
+            elector.succession(&self.peers)
+        });
+        match succession {
+            Succession::Possible
+                if is_behind && self.env.now().monotonic < began + STRAGGLER_WAIT => {}
+            Succession::Possible => {
+                _ = self.with_elector(|elector, cx| elector.seek_successor(cx, began))
+            }
+            Succession::Impossible
+                if is_behind
+                    || self
+                        .replication
+                        .as_deref()
+                        .is_some_and(Replication::is_changing) => {}
             Succession::Impossible | Succession::Complete => self.end_departure(),
         }
     }
 
     fn end_departure(&mut self) {
         self.shut_all_down();
-        for (shard, id) in self
+        for asker in self
+            .lifecycle
             .departure
             .take()
             .into_iter()
             .flat_map(|departure| departure.askers)
         {
-            self.send(shard, Message::Told(id, Box::new(Answer::Done)));
+            self.reply(asker, Answer::Done);
         }
     }
 
     /// `SHUTDOWN ABORT`. A handover that has begun goes on.
-    pub(crate) fn abort_departure(&mut self) -> Answer {
+    pub(super) fn abort_departure(&mut self) -> Answer {
         let is_too_late = self.is_shutting_down();
-        let Some(departure) = self.departure.take_if(|_| !is_too_late) else {
+        let Some(departure) = self.lifecycle.departure.take_if(|_| !is_too_late) else {
             return Answer::Failed(ErrorReply::text("ERR No shutdown in progress."));
         };
         tracing::warn!("Shutdown manually aborted");
         self.broadcast_control(ControlMessage::ShutdownAborted);
-        self.stop_flags.is_aborted = true;
+        self.lifecycle.stop_flags.is_aborted = true;
         for asker in departure.askers {
-            self.refuse_change(asker, "ERR Errors trying to SHUTDOWN. Check logs.");
+            self.refuse_caller(asker, "ERR Errors trying to SHUTDOWN. Check logs.");
         }
         Answer::Done
     }

@@ -1,44 +1,49 @@
 //! What other shards say, and who hears it.
 
 use super::Shard;
-use crate::message::Message;
+use crate::exec::{Answer, Control, ControlMessage, ControlRequest, Message};
+use crate::replication::Replication;
 use kevy_proto::ids::ShardId;
 
 impl Shard {
+    fn take_control(&mut self, from: ShardId, control: &Control) {
+        match control.0 {
+            ControlMessage::Ask(id, request) => {
+                let answer = match request {
+                    _ if self.env.id() != ShardId(0) => Answer::Done,
+                    ControlRequest::Shutdown => return self.depart(Some((from, id))),
+                    ControlRequest::AbortShutdown => self.abort_departure(),
+                    ControlRequest::FailOver(timeout) => {
+                        return self.fail_over_to_any((from, id), timeout);
+                    }
+                };
+                self.reply((from, id), answer);
+            }
+            ControlMessage::PrepareShutdown(id) => self.prepare_shutdown(id),
+            ControlMessage::ShutdownPrepared(id, is_behind) => {
+                self.note_shutdown_prepared(id, is_behind);
+            }
+            ControlMessage::ShutdownAborted => self.pause_for_shutdown(false),
+        }
+    }
+
     /// Another shard said something beside a slow script. Pipelines are answered, with `-BUSY`; all else waits.
-    pub(crate) fn handle_message_while_busy(&mut self, from: ShardId, message: Message) {
-        self.gate.look_again();
+    pub(super) fn handle_message_while_busy(&mut self, from: ShardId, message: Message) {
+        self.durability.look_again();
         if matches!(
             message,
             Message::Dispatch(_) | Message::Dispatched(_) | Message::Wake
         ) {
             self.dispatch_message(from, message);
         } else {
-            self.deferred.push_back((from, message));
+            self.lifecycle.deferred.push_back((from, message));
         }
     }
 
     /// As [`Shard::handle_message_while_busy`], for messages that came just before.
-    pub(crate) fn review_deferred(&mut self) {
-        for (from, message) in std::mem::take(&mut self.deferred) {
+    pub(super) fn review_deferred(&mut self) {
+        for (from, message) in std::mem::take(&mut self.lifecycle.deferred) {
             self.handle_message_while_busy(from, message);
-        }
-    }
-
-    /// Has `messages` handled before those that came later.
-    pub(crate) fn defer_first(&mut self, messages: Vec<(ShardId, Message)>) {
-        for message in messages.into_iter().rev() {
-            self.deferred.push_front(message);
-        }
-    }
-
-    /// A word between the shards of a node about replication: it waits if this shard is still being loaded.
-    pub(crate) fn take_replication_message(&mut self, from: ShardId, message: Message) {
-        match self.keep_early(from, message) {
-            Some(Message::ToNode(message)) => self.take_node_message(from, &message),
-            Some(Message::FromNode(message)) => self.take_shard_message(*message),
-            Some(Message::Scope(message)) => self.take_scope_message(from, *message),
-            Some(_) | None => {}
         }
     }
 
@@ -50,19 +55,35 @@ impl Shard {
             Message::Dispatched(pipelines) => self.take_pipelines(pipelines),
             Message::Wake => {}
             Message::Lock(lock) => self.take_lock(&lock),
-            Message::Granted(id, _) => self.take_grant(from, id),
+            Message::Granted(id, _) => self.note_granted(from, id),
             Message::Release(id) => self.release_claim(id),
-            Message::Surveyed(survey) => self.take_survey(from, *survey),
-            Message::Opened => self.count_opened(from),
-            Message::Ready => self.count_ready(from),
-            Message::Ask(..) | Message::StopAsking(_) | Message::Control(_)
-                if self.is_about_to_serve() =>
-            {
-                _ = self.keep_early(from, message);
+            Message::Surveyed(survey) => {
+                self.durability.take_survey(&self.env, from, *survey);
+                self.dispatch_events();
             }
-            Message::Ask(id, query) => self.answer(from, id, query),
+            Message::Opened => {
+                self.durability.count_opened(&self.env, from);
+                self.dispatch_events();
+            }
+            Message::Ready => {
+                self.durability.count_ready(from);
+                self.dispatch_events();
+            }
+            Message::Ask(..) | Message::StopAsking(_) | Message::Control(_)
+                if self.durability.is_about_to_serve() =>
+            {
+                self.lifecycle.early.push((from, message))
+            }
+            Message::ToNode(_) | Message::FromNode(_) | Message::Scope(_)
+                if self.durability.is_starting() =>
+            {
+                self.lifecycle.early.push((from, message))
+            }
+            Message::Ask(id, query) => self.answer((from, id), query),
             Message::Told(id, answer) => self.told(id, from, *answer),
-            Message::Invalidate(all) => all.into_iter().for_each(|one| self.take_invalidation(one)),
+            Message::Invalidate(all) => all
+                .into_iter()
+                .for_each(|one| self.clients.take_invalidation(&mut self.env, one)),
             Message::Listen(connection, prefixes) => self
                 .own_store()
                 .tracking
@@ -70,14 +91,28 @@ impl Shard {
             Message::StopListening(connection) => {
                 self.own_store().tracking.remove_listener(connection);
             }
-            Message::MonitorLeft => self.discount_monitor(from),
-            message @ (Message::ToNode(_) | Message::FromNode(_) | Message::Scope(_)) => {
-                self.take_replication_message(from, message);
+            Message::MonitorLeft => self.clients.discount_monitor(from),
+            Message::ToNode(message) => self.take_node_message(from, &message),
+            Message::FromNode(message) => self.take_shard_message(*message),
+            Message::Scope(message) => self.take_scope_message(from, *message),
+            Message::StopAsking(id) => {
+                _ = self.with_replication(|replication, cx| {
+                    replication.stop_waiting_for_replicas(cx.log, (from, id))
+                })
             }
-            Message::StopAsking(id) => self.stop_waiting_for_replicas((from, id)),
-
-            Message::HowFar(whose, number) => self.tell_how_far(whose, number),
-            Message::SoFar(number, offset) => self.take_so_far(from, number, offset),
+            Message::HowFar(whose, number) => {
+                self.own_store();
+                let offset = self
+                    .replication
+                    .as_deref()
+                    .map_or(0, Replication::last_offset);
+                self.send(whose, Message::SoFar(number, offset));
+            }
+            Message::SoFar(number, offset) => {
+                _ = self.with_replication(|replication, _| {
+                    replication.take_so_far(from, number, offset)
+                })
+            }
             Message::Control(control) => self.take_control(from, &control),
             Message::ShutDown => self.handle_shutdown(),
             Message::Goodbye => self.count_goodbye(),

@@ -85,7 +85,7 @@ fn confirmations_count_as_in_redis() {
         let none = format!("*3\r\n${}\r\n{word}\r\n$-1\r\n:0\r\n", word.len());
         assert_eq!(process.ask(client, word), none);
     }
-    assert!(process.shards[1].subscriptions.is_empty());
+    assert!(process.shards[1].clients.subscriptions().is_empty());
 }
 
 #[test]
@@ -111,13 +111,13 @@ fn a_resp2_subscriber_may_do_little_else() {
         let unknown = "-ERR unknown command 'FOO', with args beginning with: \r\n";
         assert_eq!(process.ask(client, "FOO"), unknown);
         assert_eq!(process.ask(client, "RESET"), "+RESET\r\n");
-        assert!(process.shards[0].subscriptions.is_empty());
+        assert!(process.shards[0].clients.subscriptions().is_empty());
         assert_eq!(process.ask(client, "GET x"), "$-1\r\n");
         process.ask(client, subscribe);
         assert_eq!(process.ask(client, "QUIT"), "+OK\r\n");
         process.shards[0].poll_output();
         assert_eq!(process.shards[0].poll_close(), Some(client.1));
-        assert!(process.shards[0].subscriptions.is_empty());
+        assert!(process.shards[0].clients.subscriptions().is_empty());
     }
 }
 
@@ -260,7 +260,7 @@ fn a_confirmation_comes_before_the_messages_it_announces() {
             subscriber,
             format!("GET {key}\r\nSUBSCRIBE a\r\n").as_bytes(),
         );
-        while process.shards[0].subscriptions.is_empty() {
+        while process.shards[0].clients.subscriptions().is_empty() {
             assert!(process.step());
         }
         process.send(publisher, b"PUBLISH a x\r\n");
@@ -322,7 +322,7 @@ fn pubsub_tells_of_the_whole_process() {
         process
             .shards
             .iter()
-            .all(|shard| shard.subscriptions.is_empty())
+            .all(|shard| shard.clients.subscriptions().is_empty())
     );
     assert_eq!(process.ask(client, "PUBLISH all x"), ":0\r\n");
     process.assert_nothing_is_left();
@@ -334,7 +334,7 @@ fn who_goes_away_leaves_nothing() {
     let subscriber = connect(&mut process, 0, 0);
     process.ask(subscriber, "SUBSCRIBE a b\r\nPSUBSCRIBE *\r\nSSUBSCRIBE s");
     process.shards[0].handle_disconnected(subscriber.1);
-    assert!(process.shards[0].subscriptions.is_empty());
+    assert!(process.shards[0].clients.subscriptions().is_empty());
     let next = connect(&mut process, 0, 0);
     let publisher = connect(&mut process, 1, 0);
     assert_eq!(process.ask(publisher, "PUBLISH a x"), ":0\r\n");
@@ -363,6 +363,7 @@ fn a_subscriber_that_does_not_read_is_closed_at_its_own_limit() {
         let slow = connect(&mut process, 0, 0);
         process.ask(slow, "SUBSCRIBE a");
         process.shards[0]
+            .clients
             .session_mut(slow.1)
             .expect("it is there")
             .awaits_writable = true;
@@ -374,20 +375,23 @@ fn a_subscriber_that_does_not_read_is_closed_at_its_own_limit() {
         }
         for elapsed in [1, seconds] {
             let shard = &mut process.shards[0];
-            let later = shard.now.monotonic + Duration::from_secs(elapsed);
+            let later = shard.env.now().monotonic + Duration::from_secs(elapsed);
             shard.handle_time(Now {
                 monotonic: later,
-                ..shard.now
+                ..shard.env.now()
             });
         }
         let was_closed = process.shards[0].poll_close() == Some(slow.1);
         assert_eq!(was_closed, closed, "{sends} messages, {seconds} s");
-        assert_eq!(process.shards[0].subscriptions.is_empty(), closed);
+        assert_eq!(process.shards[0].clients.subscriptions().is_empty(), closed);
         process.shards[0].close(slow.1);
         process.shards[0].poll_close();
     }
     assert_eq!(
-        process.shards[0].stats.output_buffer_limit_disconnections,
+        process.shards[0]
+            .metrics
+            .read_stats()
+            .output_buffer_limit_disconnections,
         2
     );
 }

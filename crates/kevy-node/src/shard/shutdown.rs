@@ -1,16 +1,17 @@
 //! The end of a shard: sessions get their replies, others are served until they need nobody, the log is made durable.
 
 use super::Shard;
-use crate::message::Message;
-use kevy_proto::ids::ShardId;
+use crate::exec::{Message, Restart, set_shards};
+use kevy_config::Settings;
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
 /// How long a shutdown waits for replies that are outstanding.
 pub const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Shutdown {
+    #[default]
     No,
     /// Replies that are outstanding are still sent, until the grace is over.
     Draining {
@@ -23,43 +24,59 @@ pub(super) enum Shutdown {
 }
 
 impl Shard {
+    /// Stops all shards, to be started again with `settings`. False if they are stopping already.
+    pub(super) fn restart(&mut self, settings: Settings) -> bool {
+        let is_first =
+            !self.is_shutting_down() && self.shared.restart.set(Restart { settings }).is_ok();
+        if is_first {
+            self.shut_all_down();
+        }
+        is_first
+    }
+
+    /// Restarts with the shard count of the primary or the group.
+    pub(super) fn adopt_shards(&mut self, shards: u16) {
+        let mut settings = self.env.settings().clone();
+        set_shards(&mut settings, shards);
+        // The role stays: another one would open other ports.
+        settings.replication.upstream = self.settings_with_role().replication.upstream;
+        if self.restart(settings) {
+            tracing::warn!(
+                "Adopting the replication group's shard count, {shards}: the shards restart, and clients must reconnect"
+            );
+        }
+    }
+
     /// The process was asked to stop: no more requests are read, outstanding replies are sent.
     pub fn handle_shutdown(&mut self) {
-        if self.shutdown != Shutdown::No {
+        if self.lifecycle.shutdown != Shutdown::No {
             return;
         }
-        let until = self.now.monotonic + SHUTDOWN_GRACE;
-        self.shutdown = Shutdown::Draining {
+        let until = self.env.now().monotonic + SHUTDOWN_GRACE;
+        self.lifecycle.shutdown = Shutdown::Draining {
             until,
             others_left: self.shards() - 1,
             said_goodbye: false,
         };
-        for slot in self.slots() {
-            let Some(mut session) = self.take_session(slot) else {
+        for slot in self.clients.slots() {
+            let Some(mut session) = self.clients.take_session(slot) else {
                 continue;
             };
-            self.abandon_waiting(&mut session);
+            self.clients.abandon_waiting(&mut session);
             session.drain();
             self.return_session(session);
         }
-        self.next_cron = self.now.monotonic;
+        self.lifecycle.next_cron = self.env.now().monotonic;
     }
 
     /// Whether the shard has done everything and can be dropped.
     pub fn has_finished(&self) -> bool {
-        self.shutdown == Shutdown::Finished
+        self.lifecycle.shutdown == Shutdown::Finished
     }
 
     /// Whether a shutdown is under way: no connection is to be accepted any more.
     pub fn is_shutting_down(&self) -> bool {
-        self.shutdown != Shutdown::No
-    }
-
-    /// Tells every shard, this one included, to shut down.
-    pub(crate) fn shut_all_down(&mut self) {
-        for index in 0..self.shards() {
-            self.send(ShardId(index), Message::ShutDown);
-        }
+        self.lifecycle.shutdown != Shutdown::No
     }
 
     pub(super) fn advance_shutdown(&mut self) {
@@ -67,37 +84,38 @@ impl Shard {
             until,
             others_left,
             said_goodbye,
-        } = self.shutdown
+        } = self.lifecycle.shutdown
         else {
             return;
         };
-        let over = self.now.monotonic >= until;
-        let drained = self.sessions.iter().flatten().next().is_none() && !self.expects_messages();
+        let over = self.env.now().monotonic >= until;
+        let drained = self.clients.sessions().next().is_none() && !self.expects_messages();
+        self.collect_messages();
         if (drained || over) && !said_goodbye {
-            self.shutdown = Shutdown::Draining {
+            self.lifecycle.shutdown = Shutdown::Draining {
                 until,
                 others_left,
                 said_goodbye: true,
             };
-            for other in self.other_shards() {
+            for other in self.env.other_shards() {
                 self.send(other, Message::Goodbye);
             }
         } else if over || (said_goodbye && others_left == 0 && self.outbox.receivers().is_empty()) {
-            if self.has_joined() {
+            if self.stores.has_joined() {
                 self.stop_admitting();
             }
-            if !self.is_log_settled(until) {
-                self.next_cron = self.now.monotonic + Duration::from_millis(1);
+            if self.with_log(|log, env, _, _| log.is_log_settled(env, until)) == Some(false) {
+                self.lifecycle.next_cron = self.env.now().monotonic + Duration::from_millis(1);
                 return;
             }
-            self.shutdown = Shutdown::Finished;
+            self.lifecycle.shutdown = Shutdown::Finished;
         }
-        self.next_cron = self.now.monotonic + Duration::from_millis(1);
+        self.lifecycle.next_cron = self.env.now().monotonic + Duration::from_millis(1);
     }
 
     pub(super) fn count_goodbye(&mut self) {
         self.handle_shutdown();
-        if let Shutdown::Draining { others_left, .. } = &mut self.shutdown {
+        if let Shutdown::Draining { others_left, .. } = &mut self.lifecycle.shutdown {
             *others_left = others_left.saturating_sub(1);
         }
     }

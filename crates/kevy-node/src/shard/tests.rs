@@ -4,7 +4,11 @@
 use super::*;
 use crate::host::Door;
 use crate::host::Peer;
+use crate::host::Slot;
 use crate::replication::ReplicationConfig;
+use kevy_config::Settings;
+use kevy_proto::rng::Rng;
+use kevy_proto::slot::SlotMap;
 use kevy_proto::slot::slot_of;
 use kevy_proto::time::UnixMillis;
 use std::collections::BTreeMap as Map;
@@ -136,8 +140,8 @@ impl Process {
 
     pub(super) fn assert_nothing_is_left(&self) {
         for shard in &self.shards {
-            assert!(shard.latches.held().is_empty() && !shard.latches.has_permit());
-            assert_eq!(shard.claims(), 0);
+            assert!(shard.stores.held().is_empty() && !shard.stores.has_permit());
+            assert_eq!(shard.stores.claims(), 0);
             assert!(!shard.expects_messages());
         }
     }
@@ -145,7 +149,7 @@ impl Process {
 
 impl Shard {
     pub(super) fn look<R>(&self, look: impl FnOnce(&crate::store::Store) -> R) -> R {
-        self.latches.inspect(self.id, look).expect("it has joined")
+        self.stores.inspect(self.id(), look).expect("it has joined")
     }
 }
 

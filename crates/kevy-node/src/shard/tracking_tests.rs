@@ -2,7 +2,7 @@
 
 use super::announcement_tests::{configure, connect, connect_resp3, pass, taken};
 use super::tests::{Client, Process, key_on};
-use super::*;
+use kevy_proto::rng::Rng;
 use kevy_proto::time::UnixMillis;
 use std::collections::{BTreeMap as Map, VecDeque};
 use std::fmt::Write;
@@ -179,7 +179,9 @@ fn what_expires_or_is_evicted_is_forgotten_even_by_its_own_writer() {
     process.ask(reader, &format!("SET {key} 1 PX 100\r\nGET {key}"));
     for shard in &mut process.shards {
         // Time passes, but the cron does not see to expiry before the key is asked for.
-        shard.shared.clock.note(shard.now.unix, UnixMillis(5000));
+        shard
+            .stores
+            .note_time(shard.env.now().unix, UnixMillis(5000));
     }
     process.send(reader, format!("GET {key}\r\n").as_bytes());
     process.settle();

@@ -1,5 +1,7 @@
 //! What the owners of the stores allow. If one of them refuses, the whole process does, so no command stops half way.
 
+use super::Stores;
+use crate::base::{Env, ShardConfig};
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::ErrorReply;
 use parking_lot::Mutex;
@@ -20,6 +22,75 @@ pub(crate) struct Admission {
     pub(crate) has_log_fault: bool,
     /// What to tell clients if that is because the disk is full, which lasts until somebody acts.
     pub(crate) full_disk: Option<ErrorReply>,
+}
+
+impl Admission {
+    /// A store with files is closed until they are loaded.
+    pub(super) fn initial(config: &ShardConfig) -> Self {
+        Self {
+            is_closed: config.journal.is_some(),
+            ..Self::default()
+        }
+    }
+}
+
+/// What a shard knows of admission.
+#[derive(Debug, Default)]
+pub(super) struct AdmissionView {
+    /// What it has published.
+    own: Admission,
+    /// What the others had published at `version`.
+    others: Admission,
+    version: u64,
+}
+
+impl AdmissionView {
+    pub(super) fn new(config: &ShardConfig) -> Self {
+        Self {
+            own: Admission::initial(config),
+            ..Self::default()
+        }
+    }
+}
+
+impl Stores {
+    #[inline]
+    pub(crate) fn refresh_admission(&mut self) {
+        let version = self.shared.admissions.version();
+        if version != self.admission.version {
+            self.admission.version = version;
+            self.admission.others = self.shared.admissions.of_others(self.own);
+        }
+    }
+
+    /// What the other shards allow.
+    pub(crate) fn admission_elsewhere(&self) -> &Admission {
+        &self.admission.others
+    }
+
+    /// The error for clients, if some log has no room.
+    pub(crate) fn full_disk(&self) -> Option<&ErrorReply> {
+        let AdmissionView { own, others, .. } = &self.admission;
+        own.full_disk.as_ref().or(others.full_disk.as_ref())
+    }
+
+    /// What this shard has published.
+    #[inline]
+    pub(crate) fn published_admission(&self) -> &Admission {
+        &self.admission.own
+    }
+
+    /// Publishes what this shard allows. It holds the permit.
+    pub(crate) fn set_admission(&mut self, env: &mut Env, admission: Admission) {
+        let own = &self.admission.own;
+        if (own.is_congested, own.has_log_fault)
+            != (admission.is_congested, admission.has_log_fault)
+        {
+            env.other_shards().for_each(|shard| env.wake(shard));
+        }
+        self.shared.admissions.set(self.own, admission.clone());
+        self.admission.own = admission;
+    }
 }
 
 /// The admission of every store. It seldom changes, so shards keep a copy and compare versions.

@@ -3,12 +3,13 @@
 //! One rule excludes deadlock: only the holder of the process-wide *permit* may wait while it holds a latch. Every other
 //! holder is running, so the holder of the permit never waits for long. No latch is held across a turn.
 
-use super::Store;
+use super::Stores;
+use super::data::Store;
 use crossbeam_utils::CachePadded;
+use kevy_engine::Effects;
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::UnixMillis;
 use parking_lot::{ArcMutexGuard, Mutex, RawMutex};
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicI64, AtomicUsize};
@@ -21,7 +22,7 @@ const WAIT: Duration = Duration::from_millis(5);
 
 /// All stores of a process.
 #[derive(Debug)]
-pub(crate) struct Stores {
+pub(super) struct Table {
     by_shard: Box<[Arc<Mutex<Store>>]>,
     permit: Arc<Mutex<()>>,
     /// The time at which the holder of the permit runs, in Unix milliseconds; `i64::MAX` while there is none.
@@ -37,7 +38,7 @@ struct Size {
     expiring: AtomicUsize,
 }
 
-impl Stores {
+impl Table {
     pub(crate) fn new(stores: impl Iterator<Item = Store>) -> Self {
         let stores: Box<[_]> = stores.map(|store| Arc::new(Mutex::new(store))).collect();
         Self {
@@ -48,23 +49,6 @@ impl Stores {
             // Even an empty server is above a limit of a few bytes, as Redis is.
             used_bytes: AtomicUsize::new(size_of::<Store>()).into(),
         }
-    }
-
-    /// What `maxmemory` is compared with.
-    pub(crate) fn used_bytes(&self) -> u64 {
-        self.used_bytes.load(Relaxed) as u64
-    }
-
-    /// For each store the number of its keys, or of those that expire.
-    pub(crate) fn key_counts(&self, only_expiring: bool) -> impl Iterator<Item = u64> {
-        self.sizes.iter().map(move |size| {
-            let count = if only_expiring {
-                &size.expiring
-            } else {
-                &size.keys
-            };
-            count.load(Relaxed) as u64
-        })
     }
 
     fn report(&self, id: ShardId, store: &mut Store) {
@@ -80,23 +64,22 @@ impl Stores {
     }
 }
 
-/// What one shard holds.
-pub(crate) struct Latches {
-    stores: Arc<Stores>,
-    /// By shard. The only shard of a process keeps its guard for good, and so pays for no atomic operation.
-    guards: Vec<Option<ArcMutexGuard<RawMutex, Store>>>,
-    held: Vec<ShardId>,
-    permit: Option<ArcMutexGuard<RawMutex, ()>>,
-}
+impl Stores {
+    /// What `maxmemory` is compared with.
+    pub(crate) fn used_bytes(&self) -> u64 {
+        self.shared.table.used_bytes.load(Relaxed) as u64
+    }
 
-impl Latches {
-    pub(crate) fn new(stores: Arc<Stores>) -> Self {
-        Self {
-            guards: stores.by_shard.iter().map(|_| None).collect(),
-            stores,
-            held: Vec::new(),
-            permit: None,
-        }
+    /// For each store the number of its keys, or of those that expire.
+    pub(crate) fn key_counts(&self, only_expiring: bool) -> impl Iterator<Item = u64> {
+        self.shared.table.sizes.iter().map(move |size| {
+            let count = if only_expiring {
+                &size.expiring
+            } else {
+                &size.keys
+            };
+            count.load(Relaxed) as u64
+        })
     }
 
     /// The latched stores, in the order in which they were taken.
@@ -114,7 +97,7 @@ impl Latches {
         self.permit.is_some()
     }
 
-    /// Whether [`Latches::get`] may be called for this store.
+    /// Whether [`Stores::get`] may be called for this store.
     pub(crate) fn reaches(&self, id: ShardId) -> bool {
         self.has_permit() || self.holds(id)
     }
@@ -122,10 +105,25 @@ impl Latches {
     /// A store that is latched. The holder of the permit may ask for any store, and waits for it.
     #[inline]
     pub(crate) fn get(&mut self, id: ShardId) -> &mut Store {
+        self.with_effects(id).0
+    }
+
+    /// This shard's store, which is latched.
+    #[inline]
+    pub(crate) fn own(&mut self) -> &mut Store {
+        self.get(self.own)
+    }
+
+    /// As [`Stores::get`], with the effects of the command at work.
+    #[inline]
+    pub(crate) fn with_effects(&mut self, id: ShardId) -> (&mut Store, &mut Effects) {
         if !self.holds(id) {
             self.widen(id);
         }
-        self.guards[id.index()].as_mut().expect("it is latched")
+        (
+            self.guards[id.index()].as_mut().expect("it is latched"),
+            &mut self.effects,
+        )
     }
 
     #[inline(never)]
@@ -140,16 +138,16 @@ impl Latches {
             return Some(look(store));
         }
         self.assert_may_wait();
-        Some(look(&self.stores.by_shard[id.index()].lock()))
+        Some(look(&self.shared.table.by_shard[id.index()].lock()))
     }
 
-    /// Latches a store unless another shard keeps it.
+    /// Stores a store unless another shard keeps it.
     #[inline]
     pub(crate) fn try_latch(&mut self, id: ShardId) -> bool {
         self.latch_with(id, spin)
     }
 
-    /// Latches a store, or gives up after a few milliseconds.
+    /// Stores a store, or gives up after a few milliseconds.
     pub(crate) fn wait_for(&mut self, id: ShardId) -> bool {
         self.assert_may_wait();
         self.latch_with(id, |store| store.try_lock_arc_for(WAIT))
@@ -166,7 +164,7 @@ impl Latches {
         }
         let guard = &mut self.guards[id.index()];
         if guard.is_none() {
-            *guard = lock(&self.stores.by_shard[id.index()]);
+            *guard = lock(&self.shared.table.by_shard[id.index()]);
         }
         if guard.is_some() {
             self.held.push(id);
@@ -177,7 +175,7 @@ impl Latches {
     /// Takes the permit unless another shard keeps it.
     pub(crate) fn try_permit(&mut self) -> bool {
         if self.permit.is_none() {
-            self.permit = spin(&self.stores.permit);
+            self.permit = spin(&self.shared.table.permit);
         }
         self.has_permit()
     }
@@ -186,7 +184,7 @@ impl Latches {
     pub(crate) fn wait_for_permit(&mut self) -> bool {
         self.assert_may_wait();
         if self.permit.is_none() {
-            self.permit = self.stores.permit.try_lock_arc_for(WAIT);
+            self.permit = self.shared.table.permit.try_lock_arc_for(WAIT);
         }
         self.has_permit()
     }
@@ -201,8 +199,9 @@ impl Latches {
     /// The time at which the latched stores may be used. `None` while the holder of the permit runs at an earlier one: it may
     /// still come to these stores, and must find the keys that were alive when it began.
     #[inline]
-    pub(crate) fn time(&self, clock: impl Fn() -> UnixMillis) -> Option<UnixMillis> {
-        let (pinned, mut now) = (&self.stores.pinned_time, clock());
+    pub(crate) fn time(&self) -> Option<UnixMillis> {
+        let clock = || self.shared.clock.now();
+        let (pinned, mut now) = (&self.shared.table.pinned_time, clock());
         if !self.has_permit() {
             return (now.0 <= pinned.load(SeqCst)).then_some(now);
         }
@@ -219,7 +218,7 @@ impl Latches {
     pub(crate) fn release(&mut self) {
         self.release_stores();
         if let Some(_permit) = self.permit.take() {
-            self.stores.pinned_time.store(i64::MAX, SeqCst);
+            self.shared.table.pinned_time.store(i64::MAX, SeqCst);
         }
     }
 
@@ -235,7 +234,7 @@ impl Latches {
                     "effects are committed under their latch"
                 );
                 if store.is_limited {
-                    self.stores.report(id, store);
+                    self.shared.table.report(id, store);
                 }
             }
             if !is_alone {
@@ -254,13 +253,4 @@ fn spin<T>(mutex: &Arc<Mutex<T>>) -> Option<ArcMutexGuard<RawMutex, T>> {
         std::hint::spin_loop();
     }
     None
-}
-
-impl fmt::Debug for Latches {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Latches")
-            .field("held", &self.held)
-            .field("has_permit", &self.has_permit())
-            .finish_non_exhaustive()
-    }
 }

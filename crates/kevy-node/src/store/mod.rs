@@ -4,108 +4,186 @@
 //! its snapshots and expires its keys.
 
 mod admission;
+mod claims;
+mod data;
 mod latches;
 mod ledger;
+pub mod lock_table;
 mod log_buffer;
 mod readers;
+mod shared;
 mod waiters;
 mod watches;
 mod watermark;
 
-pub(crate) use admission::{Admission, Admissions};
-pub(crate) use latches::{Latches, Stores};
-pub(crate) use ledger::Ledger;
-pub(crate) use log_buffer::{LogBuffer, Records};
-pub(crate) use readers::TrackingTable;
-pub(crate) use waiters::{BlockedRequest, Waiters};
-pub(crate) use watches::{WATCHED_KEYS_PER_CONNECTION, Watches};
-pub(crate) use watermark::{Dependencies, Watermark};
-
-use crate::settings::{MaxmemoryPolicy, Settings};
+use crate::base::ShardConfig;
+pub(crate) use admission::Admission;
+use admission::AdmissionView;
+use claims::Claims;
+pub(crate) use claims::Waiting;
+pub(crate) use data::{Store, eviction_policy, key_of};
 use kevy_engine::Effects;
-use kevy_engine::keyspace::{EvictionPolicy, ExpiryMode, Keyspace};
-use kevy_proto::time::Now;
+use kevy_proto::ids::ShardId;
+use kevy_proto::resp::{Args, ErrorReply};
+use kevy_proto::time::UnixMillis;
+use ledger::Ledger;
+pub(crate) use lock_table::{Access, Claim, Ticket};
+pub(crate) use log_buffer::Records;
+use parking_lot::{ArcMutexGuard, RawMutex};
+use shared::Backpressure;
+pub(crate) use shared::SharedStores;
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+pub(crate) use waiters::BlockedRequest;
+pub(crate) use watches::WATCHED_KEYS_PER_CONNECTION;
+pub(crate) use watermark::Dependencies;
+use watermark::Watermark;
 
-/// What one latch guards. Each part keeps its own invariants; commands borrow several at once.
-#[derive(Debug)]
-pub(crate) struct Store {
-    pub(crate) keyspace: Keyspace,
-    pub(crate) log: LogBuffer,
-    pub(crate) watches: Watches,
-    pub(crate) tracking: TrackingTable,
-    pub(crate) waiters: Waiters,
-    /// Changes since the start of the process.
-    changes: u64,
-    /// Whether `maxmemory` is set. Without it the shared counters are not kept up.
-    is_limited: bool,
-    /// This store's part of the process-wide count of memory.
-    reported_bytes: usize,
+/// One shard's access to the stores of the process.
+pub(crate) struct Stores {
+    own: ShardId,
+    shared: Arc<SharedStores>,
+    /// By shard. The only shard of a process keeps its guard for good, and so pays for no atomic operation.
+    guards: Vec<Option<ArcMutexGuard<RawMutex, Store>>>,
+    held: Vec<ShardId>,
+    permit: Option<ArcMutexGuard<RawMutex, ()>>,
+    /// Effects of the command at work.
+    effects: Effects,
+    admission: AdmissionView,
+    claims: Claims,
+    /// Other shards whose logs this turn has given work.
+    due_logs: Vec<ShardId>,
 }
 
-impl Store {
-    pub(crate) fn new(keyspace: Keyspace, settings: &Settings) -> Self {
-        let mut store = Self {
-            keyspace,
-            log: LogBuffer::default(),
-            watches: Watches::default(),
-            tracking: TrackingTable::default(),
-            waiters: Waiters::default(),
-            changes: 0,
-            is_limited: false,
-            reported_bytes: 0,
-        };
-        store.configure(settings);
-        store
+impl Stores {
+    /// No store can be latched before [`Stores::join`].
+    pub(crate) fn new(config: &ShardConfig) -> Self {
+        Self {
+            own: config.id,
+            shared: Arc::new(SharedStores::new(config, 0)),
+            guards: Vec::new(),
+            held: Vec::new(),
+            permit: None,
+            effects: Effects::off(),
+            admission: AdmissionView::new(config),
+            claims: Claims::default(),
+            due_logs: Vec::new(),
+        }
     }
 
-    /// Takes the settings that concern keys.
-    pub(crate) fn configure(&mut self, settings: &Settings) {
-        self.is_limited = settings.server.maxmemory > 0;
-        let keyspace = &mut self.keyspace;
-        keyspace.set_access_tracking(eviction_policy(settings).tracking());
-        keyspace.set_encoding_limits(settings.encoding.limits);
-        keyspace.set_longest_string(settings.server.proto_max_bulk_len as usize);
-        keyspace.want_events(settings.monitoring.notify_keyspace_events);
+    pub(crate) fn join(&mut self, shared: Arc<SharedStores>) {
+        self.guards = shared.progress.iter().map(|_| None).collect();
+        self.shared = shared;
     }
 
-    /// Whether a client watches, caches or waits for a key of this store.
+    /// Whether the shard has got what all shards share.
     #[inline]
-    pub(crate) fn is_observed(&self) -> bool {
-        !self.watches.is_empty() || !self.tracking.is_idle() || !self.waiters.is_empty()
+    pub(crate) fn has_joined(&self) -> bool {
+        !self.guards.is_empty()
     }
 
-    /// Whether `key` exists at `now`. An expired key stays in place, so nothing has to be logged.
-    pub(crate) fn exists(&mut self, key: &[u8], now: Now) -> bool {
-        exists(&mut self.keyspace, key, now)
+    #[inline]
+    pub(crate) fn effects(&mut self) -> &mut Effects {
+        &mut self.effects
     }
 
-    pub(crate) fn changes(&self) -> u64 {
-        self.changes
+    #[inline]
+    pub(crate) fn ledger(&self) -> &Ledger {
+        &self.shared.ledger
     }
 
-    pub(crate) fn count_changes(&mut self, count: u64) {
-        self.changes += count;
+    #[inline]
+    pub(crate) fn backpressure(&self) -> &Backpressure {
+        &self.shared.backpressure
+    }
+
+    #[inline]
+    pub(crate) fn watermark(&self, id: ShardId) -> &Watermark {
+        &self.shared.progress[id.index()].watermark
+    }
+
+    /// Takes this shard's new reading of the wall clock, and the one before.
+    pub(crate) fn note_time(&self, before: UnixMillis, now: UnixMillis) {
+        self.shared.clock.note(before, now);
+    }
+
+    /// Commits what is staged in a latched store, as part of `group` if there is one.
+    #[inline]
+    pub(crate) fn commit(&mut self, id: ShardId, group: Option<u64>) {
+        let buffer = &mut self.get(id).log;
+        let (was_empty, before) = (buffer.is_empty(), buffer.len_bytes());
+        buffer.commit(group);
+        let after = buffer.len_bytes();
+        self.shared.backpressure.note(before, after);
+        if was_empty {
+            self.shared.progress[id.index()]
+                .has_unlogged
+                .store(true, Ordering::Release);
+            self.ask_to_log(id);
+        }
+    }
+
+    /// Whether this shard's log buffer has commits.
+    pub(crate) fn has_unlogged(&self) -> bool {
+        self.shared.progress[self.own.index()]
+            .has_unlogged
+            .load(Ordering::Acquire)
+    }
+
+    /// Exchanges the commits of a latched store for an empty buffer. Returns the number of the last one.
+    pub(crate) fn take_commits(&mut self, id: ShardId, records: &mut Records) -> u64 {
+        self.get(id).log.swap(records);
+        self.shared.progress[id.index()]
+            .has_unlogged
+            .store(false, Ordering::Release);
+        self.shared.backpressure.note(records.len_bytes(), 0);
+        self.get(id).log.sequence()
+    }
+
+    /// The log of `owner` has something to write or to acknowledge.
+    pub(crate) fn ask_to_log(&mut self, owner: ShardId) {
+        if owner != self.own && !self.due_logs.contains(&owner) {
+            self.due_logs.push(owner);
+        }
+    }
+
+    pub(crate) fn due_logs(&self) -> &[ShardId] {
+        &self.due_logs
+    }
+
+    pub(crate) fn retain_due_logs(&mut self, is_kept: impl FnMut(&ShardId) -> bool) {
+        self.due_logs.retain(is_kept);
+    }
+
+    /// Panics if an invariant is broken.
+    pub(crate) fn check(&self) {
+        assert!(
+            self.held.is_empty() && self.permit.is_none(),
+            "no latch is held across a turn"
+        );
+        assert!(
+            self.effects.is_empty(),
+            "effects are recorded under their latch"
+        );
+        assert!(!self.due_logs.contains(&self.own));
+        self.claims.check();
     }
 }
 
-fn exists(keyspace: &mut Keyspace, key: &[u8], now: Now) -> bool {
-    let mode = keyspace.expiry_mode();
-    keyspace.set_expiry_mode(ExpiryMode::Hide);
-    let exists = keyspace.is_alive(key, now, &mut Effects::off());
-    keyspace.set_expiry_mode(mode);
-    exists
+impl fmt::Debug for Stores {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Stores")
+            .field("held", &self.held)
+            .field("has_permit", &self.has_permit())
+            .field("claims", &self.claims)
+            .finish_non_exhaustive()
+    }
 }
 
-/// The engine's name for `maxmemory-policy`.
-pub(crate) fn eviction_policy(settings: &Settings) -> EvictionPolicy {
-    match settings.server.maxmemory_policy {
-        MaxmemoryPolicy::NoEviction => EvictionPolicy::NoEviction,
-        MaxmemoryPolicy::AllkeysLru => EvictionPolicy::AllKeysLru,
-        MaxmemoryPolicy::AllkeysLfu => EvictionPolicy::AllKeysLfu,
-        MaxmemoryPolicy::AllkeysRandom => EvictionPolicy::AllKeysRandom,
-        MaxmemoryPolicy::VolatileLru => EvictionPolicy::VolatileLru,
-        MaxmemoryPolicy::VolatileLfu => EvictionPolicy::VolatileLfu,
-        MaxmemoryPolicy::VolatileRandom => EvictionPolicy::VolatileRandom,
-        MaxmemoryPolicy::VolatileTtl => EvictionPolicy::VolatileTtl,
-    }
+/// The row of an engine command, for effects that do not come from a client.
+pub(crate) fn find_command(args: Args<'_>) -> Result<&'static kevy_engine::Command, ErrorReply> {
+    static COMMANDS: std::sync::LazyLock<kevy_engine::commands::CommandIndex> =
+        std::sync::LazyLock::new(Default::default);
+    COMMANDS.find(args)
 }

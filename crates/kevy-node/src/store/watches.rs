@@ -2,7 +2,7 @@
 //!
 //! A watcher is marked as *hit* once an effect names one of its keys. `EXEC` looks at the mark under the store's latch.
 
-use super::{Store, exists};
+use super::data::{Store, exists};
 use foldhash::quality::FixedState;
 use hashbrown::HashMap;
 use kevy_proto::ids::ConnectionId;

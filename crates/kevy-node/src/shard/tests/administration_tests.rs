@@ -16,7 +16,7 @@ impl Process {
 
 /// A key that the shard owns.
 fn key_of(process: &Process, shard: u16) -> String {
-    let map = process.shards[0].map;
+    let map = process.shards[0].env.map();
     let mut keys = (0..).map(|number| format!("key{number}"));
     keys.find(|key| map.owner(slot_of(key.as_bytes())) == ShardId(shard))
         .expect("every shard owns slots")

@@ -10,7 +10,7 @@ impl Process {
 
     /// Lets time pass on all shards.
     pub(super) fn advance(&mut self, milliseconds: u64) {
-        let nanos = self.shards[0].now.monotonic.nanos + milliseconds * 1_000_000;
+        let nanos = self.shards[0].env.now().monotonic.nanos + milliseconds * 1_000_000;
         let unix = UnixMillis((nanos / 1_000_000) as i64);
         let monotonic = Instant::from_nanos(nanos);
         for shard in &mut self.shards {
@@ -23,7 +23,8 @@ impl Process {
         self.assert_nothing_is_left();
         for shard in &self.shards {
             assert!(
-                shard.look(|store| store.waiters.is_empty()) && shard.blocking_deadline().is_none()
+                shard.look(|store| store.waiters.is_empty())
+                    && shard.clients.blocking_deadline().is_none()
             );
             assert!(!shard.look(crate::store::Store::is_observed));
         }
@@ -416,6 +417,7 @@ fn a_client_that_is_gone_takes_nothing_with_it() {
             process.ask(killed, request);
             process.ask(gone, request);
             let id = process.shards[usize::from(killed.0)]
+                .clients
                 .session(killed.1)
                 .unwrap()
                 .id;
@@ -445,6 +447,7 @@ fn unblock_ends_a_wait_as_asked() {
     everywhere(52, |process, client, other, owner, shards| {
         let k = key_on("k", owner, shards);
         let id = process.shards[usize::from(client.0)]
+            .clients
             .session(client.1)
             .unwrap()
             .id;

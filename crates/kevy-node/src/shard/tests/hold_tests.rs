@@ -1,6 +1,7 @@
 //! Whoever has the reply of a push finds those served whom it woke, wherever they wait.
 
 use super::*;
+use crate::session::Session;
 
 /// Sends `request` and carries messages until its reply, or those of several requests, is complete: `replies` bytes of it.
 fn ask_only(process: &mut Process, client: Client, request: &str, reply: &str) {
@@ -19,7 +20,9 @@ fn ask_only(process: &mut Process, client: Client, request: &str, reply: &str) {
 }
 
 fn is_blocked(process: &Process, client: Client) -> bool {
-    let session = process.shards[usize::from(client.0)].session(client.1);
+    let session = process.shards[usize::from(client.0)]
+        .clients
+        .session(client.1);
     session.is_some_and(Session::is_blocked)
 }
 

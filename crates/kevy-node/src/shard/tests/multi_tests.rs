@@ -357,7 +357,11 @@ fn too_many_watched_keys_are_refused() {
 #[test]
 fn what_is_queued_counts_towards_the_query_buffer_limit() {
     let mut process = Process::new(1, 28);
-    process.shards[0].settings.server.client_query_buffer_limit = 10_000;
+    process.shards[0]
+        .env
+        .settings_mut()
+        .server
+        .client_query_buffer_limit = 10_000;
     let client = process.connect(0, 0, Door::Main);
     process.ask(client, "MULTI");
     let tainted = process.connect(0, 1, Door::Main);

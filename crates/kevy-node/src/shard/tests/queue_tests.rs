@@ -20,7 +20,9 @@ fn contended(shards: u16, seed: u64) -> Process {
     let mut process = Process::new(shards, seed);
     for shard in &mut process.shards {
         let mut rng = Rng::from_seed(seed);
-        shard.inject(Injection::new(None, move |_| rng.below(4) == 0));
+        shard
+            .env
+            .inject(Injection::new(None, move |_| rng.below(4) == 0));
     }
     process
 }
@@ -93,8 +95,8 @@ fn nothing_is_lost_and_nothing_is_delivered_twice() {
         let all: Vec<u64> = (0..pushed).collect();
         assert_eq!(seen, all, "seed {seed}; left: {left:?}");
         for shard in &process.shards {
-            offers += shard.stats.offers;
-            in_order += shard.stats.transactions_in_order;
+            offers += shard.metrics.read_stats().offers;
+            in_order += shard.metrics.read_stats().transactions_in_order;
         }
     }
     assert!(offers > 1000 && in_order > 100, "{offers}, {in_order}");

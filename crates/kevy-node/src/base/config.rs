@@ -1,0 +1,88 @@
+//! What a shard is told at its start.
+
+use super::process::Process;
+use kevy_config::Settings;
+use kevy_log::JournalConfig;
+use kevy_proto::ids::ShardId;
+use kevy_proto::time::Now;
+use std::sync::Arc;
+
+/// What a shard is told at its start.
+#[derive(Clone, Debug)]
+pub struct ShardConfig {
+    /// Which one it is.
+    pub id: ShardId,
+    /// The settings of the process.
+    pub settings: Arc<Settings>,
+    /// Where its hashing and its random choices start.
+    pub seed: u64,
+    /// What `INFO` tells about the process.
+    pub process: Process,
+    /// When it starts.
+    pub now: Now,
+    /// Its files; without any it keeps everything in memory only.
+    pub journal: Option<JournalConfig>,
+    /// Who it is among replicas.
+    pub replication: ReplicationConfig,
+    /// Who it is among the members of a cluster that elects its primary.
+    pub election: Option<MemberConfig>,
+    /// What it remembers of scopes, if there are any.
+    pub scopes: Option<ScopesConfig>,
+}
+
+/// What a shard is told at its start.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ReplicationConfig {
+    /// This node's name among replicas: 1 to 64 visible ASCII characters, no other node's.
+    pub replica_id: String,
+    /// Random, and the same for all shards: the name of what this run writes, should it begin as a primary.
+    pub branch: u128,
+    /// How many bytes of entries of a shard may wait for other shards; none: as many as is usual. Simulations set less.
+    pub held_bytes: Option<usize>,
+}
+
+/// What a member is told at its start.
+#[derive(Clone, Copy, Debug)]
+pub struct MemberConfig {
+    /// What it remembers ([`read_ballot`](crate::election::read_ballot)).
+    pub memory: kevy_elect::Memory,
+    /// The constants: the default, but in simulations.
+    pub timing: kevy_elect::Timing,
+    /// What its election does wrong, so that a simulation can show that it would be found.
+    #[doc(hidden)]
+    pub mutation: kevy_elect::Mutation,
+}
+
+impl MemberConfig {
+    /// A member that remembers this, with the constants of the service.
+    pub fn new(memory: kevy_elect::Memory) -> Self {
+        Self {
+            memory,
+            timing: kevy_elect::Timing::default(),
+            mutation: kevy_elect::Mutation::None,
+        }
+    }
+}
+
+/// What a member with scopes is told at its start.
+#[derive(Clone, Debug)]
+pub struct ScopesConfig {
+    /// What it remembers ([`read_scopes`](crate::scopes::read_scopes)).
+    pub memory: kevy_scope::Memory,
+    /// The constants: the default, but in simulations.
+    pub timing: kevy_scope::Timing,
+    /// What it does wrong, so that a simulation can show that it would be found.
+    #[doc(hidden)]
+    pub mutation: kevy_scope::Mutation,
+}
+
+impl ScopesConfig {
+    /// A member that remembers this, with the constants of the service.
+    pub fn new(memory: kevy_scope::Memory) -> Self {
+        Self {
+            memory,
+            timing: kevy_scope::Timing::default(),
+            mutation: kevy_scope::Mutation::None,
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! How the host names and describes connections, and the queues through which a shard asks it to serve them.
+
+use super::Env;
+use core::net::IpAddr;
+use kevy_config::Settings;
+use kevy_proto::ids::ShardId;
+use std::collections::VecDeque;
+
+/// The place of a connection in its shard's tables. A slot is used again after its connection was closed, but not within
+/// the same turn; [`ConnectionId`](kevy_proto::ids::ConnectionId) tells connections of one slot apart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Slot(pub u32);
+
+impl Slot {
+    /// The slot as an index.
+    pub fn index(self) -> usize {
+        self.0 as usize
+    }
+}
+
+/// Which door a connection came through.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Door {
+    /// The main port: every command from every client, never `-MOVED` .
+    Main,
+    /// The port of one shard in cluster mode: keys of other shards get `-MOVED` .
+    Shard(ShardId),
+    /// The Unix socket: as the main port.
+    Unix,
+    /// The shard's replication port: a replica asks for the shard's log.
+    Replication,
+    /// The port where other members of the cluster say what concerns the election of a primary; on shard 0.
+    Election,
+    /// None: the shard asked for the connection by [`Transport::connect`](crate::host::Transport::connect), with this number.
+    Upstream(u64),
+}
+
+impl Door {
+    /// Whether connections of this door are clients', which `maxclients` bounds.
+    pub fn is_for_clients(self) -> bool {
+        match self {
+            Self::Main | Self::Shard(_) | Self::Unix => true,
+            Self::Replication | Self::Election | Self::Upstream(_) => false,
+        }
+    }
+}
+
+/// What is known of a connection when it is accepted or made.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Peer {
+    /// The door it came through.
+    pub door: Door,
+    /// The other side's address as `CLIENT LIST` shows it (`127.0.0.1:50312`, or the socket's path).
+    pub address: String,
+    /// Our address as the other side sees it (`127.0.0.1:6004`).
+    pub local_address: String,
+    /// The IP the client connected to: what `-MOVED` and `CLUSTER SLOTS` advertise by default. None on a Unix socket.
+    pub local_ip: Option<IpAddr>,
+    /// Connections of clients of the whole process, this one included: for `maxclients`. 0 for a connection that is no
+    /// client's ([`Door::is_for_clients`]), `usize::MAX` for one that the host has no room for.
+    pub connected_total: usize,
+}
+
+/// Raises the limit on open files for the `maxclients` of these settings, and returns how many clients fit.
+pub type FitClients = fn(&Settings) -> u32;
+
+/// Connections that the host has to serve. Each is in a queue at most once a turn, so their number bounds the queues.
+#[derive(Debug, Default)]
+pub(crate) struct Sockets {
+    with_output: VecDeque<Slot>,
+    to_close: VecDeque<Slot>,
+    readable: VecDeque<Slot>,
+}
+
+impl Sockets {
+    /// The connection has output to send.
+    #[inline]
+    pub(crate) fn announce(&mut self, slot: Slot) {
+        self.with_output.push_back(slot);
+    }
+
+    pub(crate) fn close(&mut self, slot: Slot) {
+        self.to_close.push_back(slot);
+    }
+
+    /// The connection was not read for a while, and is to be read again.
+    pub(crate) fn read_again(&mut self, slot: Slot) {
+        if !self.readable.contains(&slot) {
+            self.readable.push_back(slot);
+        }
+    }
+
+    pub(crate) fn poll_output(&mut self) -> Option<Slot> {
+        self.with_output.pop_front()
+    }
+
+    pub(crate) fn poll_close(&mut self) -> Option<Slot> {
+        self.to_close.pop_front()
+    }
+
+    pub(crate) fn poll_readable(&mut self) -> Option<Slot> {
+        self.readable.pop_front()
+    }
+}
+
+impl Env {
+    pub(crate) fn has_output(&self) -> bool {
+        !self.sockets.with_output.is_empty()
+    }
+
+    pub(crate) fn has_readable(&self) -> bool {
+        !self.sockets.readable.is_empty()
+    }
+}

@@ -1,0 +1,100 @@
+//! What a simulation injects: contended latches, a listener for events, and deliberate mistakes that show that its checks would find them.
+
+use super::Env;
+use super::events::NodeEvent;
+use kevy_proto::ids::ShardId;
+use std::fmt;
+
+/// A mistake in execution. Without the feature `mutations` none has any effect.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Mutation {
+    /// A session goes on while one of its commands is on its way to another shard.
+    ReorderedPipeline,
+    /// A script fails at the first key in a store that it has not latched, and keeps its writes.
+    HalfRunScript,
+    /// A write in parts skips the keys of all stores but the first.
+    PartialWrite,
+    /// Entries that a command borrowed from other stores do not go back.
+    LostEntries,
+    /// A write counts as durable although an earlier commit group is not.
+    IgnoredLedger,
+    /// Under `everysec` and `no` a reply does not wait until the kernel has its entry.
+    ReplyBeforeWrite,
+    /// A replica does not keep its old copy during a resync.
+    NoCheckpoint,
+    /// A primary shows writes that it gave up on, although no majority has them.
+    ShownAbandoned,
+}
+
+type IsContended = dyn FnMut(&[ShardId]) -> bool;
+
+/// What a host injects into a shard. Without the feature `mutations` it has no effect.
+#[doc(hidden)]
+#[derive(Default)]
+pub struct Injection {
+    mutation: Option<Mutation>,
+    is_contended: Option<Box<IsContended>>,
+    listener: Option<fn(NodeEvent<'_>)>,
+}
+
+impl Injection {
+    /// `is_contended` says whether a try to latch these stores fails.
+    pub fn new(
+        mutation: Option<Mutation>,
+        is_contended: impl FnMut(&[ShardId]) -> bool + 'static,
+    ) -> Self {
+        Self {
+            mutation,
+            is_contended: Some(Box::new(is_contended)),
+            listener: None,
+        }
+    }
+
+    /// Reports the shard's events to `listener`.
+    #[must_use]
+    pub fn with_listener(mut self, listener: fn(NodeEvent<'_>)) -> Self {
+        self.listener = Some(listener);
+        self
+    }
+}
+
+impl fmt::Debug for Injection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Injection")
+            .field("mutation", &self.mutation)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Env {
+    pub(crate) fn inject(&mut self, injection: Injection) {
+        self.injection = injection;
+    }
+
+    /// Whether a simulation makes the attempt to latch these stores fail.
+    #[inline]
+    pub(crate) fn is_contended(&mut self, stores: &[ShardId]) -> bool {
+        cfg!(any(test, feature = "mutations"))
+            && self
+                .injection
+                .is_contended
+                .as_mut()
+                .is_some_and(|ask| ask(stores))
+    }
+
+    #[inline]
+    pub(crate) fn emit(&self, event: NodeEvent<'_>) {
+        if cfg!(feature = "mutations")
+            && let Some(listener) = self.injection.listener
+        {
+            listener(event);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_mutant(&self, mutation: Mutation) -> bool {
+        cfg!(feature = "mutations") && self.injection.mutation == Some(mutation)
+    }
+}

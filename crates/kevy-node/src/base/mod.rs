@@ -1,0 +1,227 @@
+//! What every part of a shard may use: its identity, settings, clocks and random numbers, and the queues towards the host.
+
+mod config;
+mod connection;
+#[doc(hidden)]
+pub mod events;
+mod injection;
+pub mod process;
+mod signals;
+mod time;
+
+pub use config::{MemberConfig, ReplicationConfig, ScopesConfig, ShardConfig};
+pub use connection::{Door, FitClients, Peer, Slot};
+pub(crate) use events::NodeEvent;
+pub use injection::{Injection, Mutation};
+pub(crate) use signals::Kill;
+pub use signals::{ScriptSignals, SlowScript};
+pub use time::Clock;
+pub(crate) use time::Lease;
+
+use connection::Sockets;
+use kevy_config::{ReplicationRole, Settings};
+use kevy_proto::ids::{ShardId, TransactionId};
+use kevy_proto::resp::ErrorReply;
+use kevy_proto::rng::Rng;
+use kevy_proto::slot::SlotMap;
+use kevy_proto::time::Now;
+use std::time::Duration;
+use time::Time;
+
+/// The shard and the question of a client that waits for an answer.
+pub(crate) type Caller = (ShardId, TransactionId);
+
+/// What a part of the shard answers a [`Caller`].
+#[derive(Debug)]
+pub(crate) enum Reply {
+    Done,
+    Failed(ErrorReply),
+    Count(usize),
+    Counts(Vec<usize>),
+    Words(Vec<Vec<u8>>),
+}
+
+impl From<Result<(), ErrorReply>> for Reply {
+    fn from(result: Result<(), ErrorReply>) -> Self {
+        result.map_or_else(Self::Failed, |()| Self::Done)
+    }
+}
+
+/// The environment of one shard.
+#[derive(Debug)]
+pub(crate) struct Env {
+    config: ShardConfig,
+    /// The settings in force here: those of the start, changed by `CONFIG SET`.
+    settings: Settings,
+    map: SlotMap,
+    has_scopes: bool,
+    /// The moment of this turn.
+    now: Now,
+    time: Time,
+    rng: Rng,
+    last_transaction: u64,
+    sockets: Sockets,
+    /// Shards that have to take a turn, each at most once.
+    wakes: Vec<ShardId>,
+    fit_clients: Option<FitClients>,
+    injection: Injection,
+    /// Why the shard cannot go on.
+    failure: Option<String>,
+}
+
+impl Env {
+    pub(crate) fn new(config: ShardConfig) -> Self {
+        let settings = (*config.settings).clone();
+        Self {
+            map: SlotMap::new(settings.server.threads),
+            has_scopes: config.scopes.is_some()
+                && matches!(
+                    (settings.scopes(), settings.membership()),
+                    (Ok(Some(_)), Ok(Some(_)))
+                ),
+            now: config.now,
+            time: Time::default(),
+            rng: Rng::from_seed(config.seed ^ 0x6b65_7679),
+            last_transaction: 0,
+            sockets: Sockets::default(),
+            wakes: Vec::new(),
+            fit_clients: None,
+            injection: Injection::default(),
+            failure: None,
+            settings,
+            config,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn id(&self) -> ShardId {
+        self.config.id
+    }
+
+    #[inline]
+    pub(crate) fn map(&self) -> SlotMap {
+        self.map
+    }
+
+    #[inline]
+    pub(crate) fn shards(&self) -> u16 {
+        self.map.shards()
+    }
+
+    pub(crate) fn other_shards(&self) -> impl Iterator<Item = ShardId> + use<> {
+        let own = self.id();
+        self.all_shards().filter(move |id| *id != own)
+    }
+
+    pub(crate) fn all_shards(&self) -> impl Iterator<Item = ShardId> + use<> {
+        (0..self.shards()).map(ShardId)
+    }
+
+    /// Whether this is another shard count, and one that a node can have.
+    pub(crate) fn can_adopt_shards(&self, shards: u16) -> bool {
+        shards != self.shards()
+            && (1..=kevy_proto::election::MAX_SHARDS).contains(&usize::from(shards))
+    }
+
+    #[inline]
+    pub(crate) fn now(&self) -> Now {
+        self.now
+    }
+
+    #[inline]
+    pub(crate) fn config(&self) -> &ShardConfig {
+        &self.config
+    }
+
+    #[inline]
+    pub(crate) fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    pub(crate) fn settings_mut(&mut self) -> &mut Settings {
+        &mut self.settings
+    }
+
+    /// Whether this node is a member of a cluster that elects its primary.
+    #[inline]
+    pub(crate) fn elects(&self) -> bool {
+        self.config.election.is_some()
+    }
+
+    /// Whether several members write, by prefixes.
+    #[inline]
+    pub(crate) fn has_scopes(&self) -> bool {
+        self.has_scopes
+    }
+
+    /// Whether this node follows a primary once it has started.
+    pub(crate) fn starts_as_replica(&self) -> bool {
+        self.elects() || self.settings.replication.role == ReplicationRole::Replica
+    }
+
+    pub(crate) fn max_lag(&self) -> Duration {
+        Duration::from_millis(self.settings.replication.min_replicas_max_lag_ms)
+    }
+
+    pub(crate) fn rng(&mut self) -> &mut Rng {
+        &mut self.rng
+    }
+
+    /// A name that no other question or claim of the process has or will have.
+    pub(crate) fn new_transaction_id(&mut self) -> TransactionId {
+        self.last_transaction += 1;
+        TransactionId {
+            coordinator: self.id(),
+            sequence: self.last_transaction,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn sockets(&mut self) -> &mut Sockets {
+        &mut self.sockets
+    }
+
+    /// Makes a shard take a turn and look at the replies that it holds back. It may be this one.
+    pub(crate) fn wake(&mut self, shard: ShardId) {
+        if !self.wakes.contains(&shard) {
+            self.wakes.push(shard);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn has_wakes(&self) -> bool {
+        !self.wakes.is_empty()
+    }
+
+    pub(crate) fn take_wakes(&mut self) -> impl Iterator<Item = ShardId> {
+        self.wakes.drain(..)
+    }
+
+    pub(crate) fn client_fitter(&self) -> Option<FitClients> {
+        self.fit_clients
+    }
+
+    pub(crate) fn set_client_fitter(&mut self, fit: Option<FitClients>) {
+        self.fit_clients = fit;
+    }
+
+    /// The shard cannot go on: the process stops with this error.
+    pub(crate) fn fail(&mut self, reason: String) {
+        self.failure = Some(reason);
+    }
+
+    pub(crate) fn failure(&self) -> Option<&str> {
+        self.failure.as_deref()
+    }
+
+    /// Panics if an invariant is broken.
+    pub(crate) fn check(&self) {
+        assert!(self.id().0 < self.shards());
+        assert_eq!(
+            self.settings.server.threads,
+            self.shards(),
+            "the shard count is fixed"
+        );
+        assert!(self.wakes.len() <= usize::from(self.shards()));
+    }
+}

@@ -1,0 +1,150 @@
+//! Which scripts are slow, for all shards of the process: while one is, other clients are told so, and one of them may end it.
+//!
+//! A shard at work on a script hears nothing, not even messages of other shards; so this little is shared memory.
+
+use kevy_proto::ids::ShardId;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// A script that is slow.
+#[derive(Clone, Debug)]
+pub struct SlowScript {
+    /// The function's name, or the digest.
+    pub name: String,
+    /// Whether it is a function.
+    pub is_function: bool,
+    /// The request that runs it.
+    pub request: Vec<Vec<u8>>,
+    /// For how long it has run.
+    pub elapsed: Duration,
+    /// Whether it has carried out a command that writes: it cannot be ended then.
+    pub has_written: bool,
+    /// Whether it is to end.
+    pub is_killed: bool,
+}
+
+/// The slow scripts of a process.
+#[derive(Debug, Default)]
+pub struct ScriptSignals {
+    /// How many there are.
+    slow: AtomicUsize,
+    /// The process is to stop.
+    is_stopping: AtomicBool,
+    by_shard: Mutex<BTreeMap<ShardId, SlowScript>>,
+}
+
+/// What came of a wish to end scripts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kill {
+    /// They will end.
+    Done,
+    /// None is slow.
+    NotBusy,
+    /// One has written.
+    Unkillable,
+    /// The one that is slow is not of the kind that was meant.
+    OtherKind,
+}
+
+impl ScriptSignals {
+    fn scripts(&self) -> MutexGuard<'_, BTreeMap<ShardId, SlowScript>> {
+        // Nothing is ever left half done in there.
+        self.by_shard.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether a script is slow.
+    #[inline]
+    pub(crate) fn is_busy(&self) -> bool {
+        self.slow.load(Ordering::Relaxed) > 0
+    }
+
+    /// Says that `shard`'s script is slow, and how it fares; whether it is to end.
+    pub(crate) fn report(&self, shard: ShardId, mut script: SlowScript) -> bool {
+        let mut scripts = self.scripts();
+        let is_killed = scripts.get(&shard).is_some_and(|known| known.is_killed);
+        // `SCRIPT KILL` on another shard judged by the last report: a script that has written since goes on.
+        let is_killed =
+            is_killed && (!script.has_written || self.is_stopping.load(Ordering::Relaxed));
+        script.is_killed = is_killed;
+        scripts.insert(shard, script);
+        self.slow.store(scripts.len(), Ordering::Relaxed);
+        is_killed
+    }
+
+    /// Says that `shard`'s script is over.
+    pub(crate) fn forget(&self, shard: ShardId) {
+        let mut scripts = self.scripts();
+        scripts.remove(&shard);
+        self.slow.store(scripts.len(), Ordering::Relaxed);
+    }
+
+    /// A script that is slow.
+    pub(crate) fn first(&self) -> Option<SlowScript> {
+        self.scripts().values().next().cloned()
+    }
+
+    /// Ends scripts, or functions, that are slow and have not written.
+    pub(crate) fn kill(&self, functions: bool) -> Kill {
+        let mut scripts = self.scripts();
+        let mut outcome = Kill::NotBusy;
+        for script in scripts.values_mut() {
+            if script.is_function != functions {
+                if outcome == Kill::NotBusy {
+                    outcome = Kill::OtherKind;
+                }
+            } else if script.has_written {
+                outcome = Kill::Unkillable;
+            } else {
+                script.is_killed = true;
+                return Kill::Done;
+            }
+        }
+        outcome
+    }
+
+    /// Ends all, whatever they have done: the process is to stop.
+    pub(crate) fn kill_all(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
+        for script in self.scripts().values_mut() {
+            script.is_killed = true;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_script_that_has_written_is_left_alone() {
+        let signals = ScriptSignals::default();
+        let script = SlowScript {
+            name: "f".to_owned(),
+            is_function: false,
+            request: Vec::new(),
+            elapsed: Duration::ZERO,
+            has_written: false,
+            is_killed: false,
+        };
+        assert_eq!(signals.kill(false), Kill::NotBusy);
+        assert!(!signals.report(ShardId(0), script.clone()));
+        assert!(signals.is_busy());
+        assert_eq!(signals.kill(true), Kill::OtherKind);
+        assert_eq!(signals.kill(false), Kill::Done);
+        assert!(signals.report(ShardId(0), script.clone()));
+        signals.forget(ShardId(0));
+        let has_written = true;
+        signals.report(
+            ShardId(1),
+            SlowScript {
+                has_written,
+                ..script
+            },
+        );
+        assert_eq!(signals.kill(false), Kill::Unkillable);
+        signals.forget(ShardId(1));
+        assert!(!signals.is_busy());
+    }
+}

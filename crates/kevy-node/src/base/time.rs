@@ -1,0 +1,98 @@
+//! The clocks of a shard, and leases on them.
+
+use super::Env;
+use kevy_proto::time::{Instant, Now, UnixMillis};
+use std::cell::RefCell;
+use std::fmt;
+use std::rc::Rc;
+
+/// Reads the clocks.
+pub trait Clock {
+    /// Both clocks, now. Called a few times a turn.
+    fn now(&self) -> Now;
+
+    /// The wall clock in microseconds since 1970, for `TIME`.
+    fn unix_micros(&self) -> i64 {
+        self.now().unix.0 * 1000
+    }
+}
+
+/// Until when this node may acknowledge writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Lease {
+    /// It needs no lease.
+    Unlimited,
+    Until(Instant),
+    Missing,
+}
+
+impl Lease {
+    /// A lease that ends at `end`, or none.
+    pub(crate) fn until(end: Option<Instant>) -> Self {
+        end.map_or(Self::Missing, Self::Until)
+    }
+
+    pub(crate) fn covers(self, now: Instant) -> bool {
+        match self {
+            Self::Unlimited => true,
+            Self::Until(end) => now < end,
+            Self::Missing => false,
+        }
+    }
+
+    /// As [`Lease::covers`], by a fresh reading of the clock: the shard may have stood still since its turn began.
+    pub(crate) fn holds(self, env: &Env) -> bool {
+        self == Self::Unlimited || self.covers(env.clock())
+    }
+}
+
+/// The host's clock, if the driver has lent it, and the last reading of the wall clock.
+#[derive(Default)]
+pub(super) struct Time {
+    clock: Option<Rc<RefCell<dyn Clock>>>,
+    last_unix: UnixMillis,
+}
+
+impl fmt::Debug for Time {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Time")
+            .field("last_unix", &self.last_unix)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Env {
+    /// Lets the shard read the time within a turn.
+    pub(crate) fn set_clock(&mut self, clock: Rc<RefCell<dyn Clock>>) {
+        self.time.clock = Some(clock);
+    }
+
+    /// The time at this very moment, where the host has a clock for that.
+    pub(crate) fn clock(&self) -> Instant {
+        let read = self.config.process.fine_clock;
+        read.map_or(self.now.monotonic, |read| read())
+    }
+
+    /// The wall clock at this very moment, in microseconds since 1970.
+    pub(crate) fn read_unix_micros(&self) -> i64 {
+        let clock = self.time.clock.as_ref();
+        clock.map_or(self.now.unix.0 * 1000, |clock| clock.borrow().unix_micros())
+    }
+
+    /// Takes a reading of the clocks. Returns the wall clock of the reading before.
+    pub(crate) fn set_now(&mut self, now: Now) -> UnixMillis {
+        self.now = now;
+        std::mem::replace(&mut self.time.last_unix, now.unix)
+    }
+
+    /// Sets the wall clock at which the next unit runs.
+    #[inline]
+    pub(crate) fn set_unix(&mut self, unix: UnixMillis) {
+        self.now.unix = unix;
+    }
+
+    /// A fresh reading of both clocks, if the driver has lent them.
+    pub(crate) fn read_clocks(&self) -> Option<Now> {
+        self.time.clock.as_ref().map(|clock| clock.borrow().now())
+    }
+}

@@ -1,0 +1,271 @@
+//! Sessions that wait for keys: their deadlines, and how their waits end (decision 0006).
+
+use super::session::{Session, State};
+use super::{Clients, Leftover};
+use crate::base::{Env, Slot};
+use crate::metrics::Metrics;
+use crate::store::{BlockedRequest, Stores};
+use bytes::BytesMut;
+use kevy_proto::ids::{ConnectionId, ShardId};
+use kevy_proto::resp::{Encoder, ErrorReply};
+use kevy_proto::time::Instant;
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+const CHANGED: ErrorReply = ErrorReply::text(
+    "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)",
+);
+
+const UNBLOCKED: ErrorReply = ErrorReply::text("UNBLOCKED client unblocked via CLIENT UNBLOCK");
+
+/// What a shard keeps about clients that wait.
+#[derive(Debug, Default)]
+pub(super) struct Blocking {
+    deadlines: BTreeSet<(Instant, Slot)>,
+    /// Each blocked session holds a clone, so they are counted however their waits end.
+    counter: Arc<()>,
+    /// Changed keys that have waiters, in the order of the changes.
+    ready: VecDeque<(ShardId, Vec<u8>)>,
+}
+
+impl Blocking {
+    fn remove_deadline(&mut self, blocked: &Blocked, slot: Slot) {
+        if let Some(deadline) = blocked.deadline {
+            self.deadlines.remove(&(deadline, slot));
+        }
+    }
+
+    pub(super) fn note_ready(&mut self, id: ShardId, key: &[u8]) {
+        if self.ready.back().is_none_or(|(_, last)| last != key) {
+            self.ready.push_back((id, key.to_vec()));
+        }
+    }
+
+    pub(super) fn forget_ready(&mut self) {
+        self.ready.clear();
+    }
+}
+
+/// What a blocked session waits for.
+#[derive(Debug)]
+pub(crate) struct Blocked {
+    /// None if it waits for its deadline alone.
+    waiter: Option<Arc<BlockedRequest>>,
+    deadline: Option<Instant>,
+    reply_number: u64,
+    timeout_reply: BytesMut,
+    _counted: Arc<()>,
+}
+
+impl Clients {
+    /// Lets a session wait; after `timeout` it is told `timeout_reply`.
+    pub(crate) fn block_for(
+        &mut self,
+        env: &Env,
+        session: &mut Session,
+        timeout: Option<Duration>,
+        timeout_reply: BytesMut,
+    ) {
+        let deadline = timeout.map(|timeout| env.now().monotonic + timeout);
+        self.blocking
+            .deadlines
+            .extend(deadline.map(|at| (at, session.slot)));
+        let reply_number = session.begin_reply();
+        session.state = State::Blocked;
+        session.blocked = Some(Box::new(Blocked {
+            waiter: None,
+            deadline,
+            reply_number,
+            timeout_reply,
+            _counted: Arc::clone(&self.blocking.counter),
+        }));
+    }
+
+    #[inline]
+    pub(crate) fn has_ready_keys(&self) -> bool {
+        !self.blocking.ready.is_empty()
+    }
+
+    /// The next changed key that has waiters.
+    pub(crate) fn poll_ready_key(&mut self) -> Option<(ShardId, Vec<u8>)> {
+        self.blocking.ready.pop_front()
+    }
+
+    /// The waiters of these keys cannot be served now.
+    pub(crate) fn postpone_ready_keys(&mut self, keys: Vec<(ShardId, Vec<u8>)>) {
+        self.blocking.ready.extend(keys);
+    }
+
+    /// The reply of a blocked session has come.
+    pub(super) fn take_served(
+        &mut self,
+        env: &mut Env,
+        metrics: &Metrics,
+        connection: ConnectionId,
+        reply: BytesMut,
+        took: Duration,
+    ) {
+        let Some(&slot) = self.connections.get(&connection) else {
+            return;
+        };
+        if let Some(session) = self.session(slot)
+            && let Some(waiter) = session
+                .blocked
+                .as_ref()
+                .and_then(|blocked| blocked.waiter.as_ref())
+        {
+            metrics.log_slow(
+                env,
+                &session.peer.address,
+                &session.client.name,
+                waiter.request.args(),
+                took,
+            );
+        }
+        self.unblock(env, slot, reply);
+    }
+
+    pub(crate) fn unblock(&mut self, env: &mut Env, slot: Slot, reply: BytesMut) {
+        let Some(mut session) = self.take_session(slot) else {
+            return;
+        };
+        self.end_wait(&mut session, reply);
+        if session.state == State::Blocked {
+            session.state = State::Open;
+            self.resumed.push_back(slot);
+        }
+        self.sessions[slot.index()] = Some(session);
+        self.note_delivery(env, slot);
+    }
+
+    fn end_wait(&mut self, session: &mut Session, reply: BytesMut) {
+        if let Some(blocked) = session.blocked.take() {
+            self.blocking.remove_deadline(&blocked, session.slot);
+            session.replies.complete(blocked.reply_number, reply);
+        }
+    }
+
+    /// Ends the wait of a session that is about to go, without a reply. False if it does not wait, or its reply is in the mail.
+    pub(crate) fn abandon_waiting(&mut self, session: &mut Session) -> bool {
+        let Some(blocked) = &session.blocked else {
+            return false;
+        };
+        // Also if its reply is in the mail: the slot may have a new session by the deadline.
+        self.blocking.remove_deadline(blocked, session.slot);
+        let is_cancelled = blocked.cancel(&mut self.leftovers);
+        if is_cancelled {
+            self.end_wait(session, BytesMut::new());
+        }
+        is_cancelled
+    }
+
+    /// Unblocks a session with `error`, or as if its time were over. False if it does not wait, or its reply is in the mail.
+    pub(crate) fn interrupt(
+        &mut self,
+        env: &mut Env,
+        metrics: &mut Metrics,
+        slot: Slot,
+        error: Option<&ErrorReply>,
+    ) -> bool {
+        let Some(Some(session)) = self.sessions.get_mut(slot.index()) else {
+            return false;
+        };
+        let Some(blocked) = session
+            .blocked
+            .as_mut()
+            .filter(|blocked| blocked.cancel(&mut self.leftovers))
+        else {
+            return false;
+        };
+        let mut reply = std::mem::take(&mut blocked.timeout_reply);
+        if let Some(error) = error {
+            reply.clear();
+            Encoder::new(&mut reply, session.client.version).error(error);
+            metrics.stats().count_error(error);
+        }
+        self.unblock(env, slot, reply);
+        true
+    }
+
+    pub(crate) fn blocked_sessions(&self) -> usize {
+        Arc::strong_count(&self.blocking.counter) - 1
+    }
+
+    /// When the next wait times out.
+    pub(crate) fn blocking_deadline(&self) -> Option<Instant> {
+        self.blocking
+            .deadlines
+            .first()
+            .map(|(deadline, _)| *deadline)
+    }
+
+    /// Unblocks sessions whose time is over.
+    pub(crate) fn end_overdue_waits(
+        &mut self,
+        env: &mut Env,
+        metrics: &mut Metrics,
+        stores: &Stores,
+    ) {
+        // A message published before the timeout precedes the timeout's reply.
+        if self.blocking_deadline().is_some() && self.has_mail(env) {
+            self.deliver_mail(env, metrics, stores);
+        }
+        while self
+            .blocking_deadline()
+            .is_some_and(|deadline| deadline <= env.now().monotonic)
+            && let Some((_, slot)) = self.blocking.deadlines.pop_first()
+        {
+            self.interrupt(env, metrics, slot, None);
+        }
+    }
+
+    /// `CLIENT UNBLOCK`: how many sessions were unblocked, 0 or 1.
+    pub(crate) fn unblock_client(
+        &mut self,
+        env: &mut Env,
+        metrics: &mut Metrics,
+        connection: ConnectionId,
+        with_error: bool,
+    ) -> usize {
+        let slot = self.connections.get(&connection).copied();
+        usize::from(slot.is_some_and(|slot| {
+            self.interrupt(env, metrics, slot, with_error.then_some(&UNBLOCKED))
+        }))
+    }
+
+    /// Nobody waits for keys any more: this node no longer writes.
+    pub(crate) fn unblock_writers(&mut self, env: &mut Env, metrics: &mut Metrics) {
+        for slot in self.slots() {
+            let blocked = self
+                .session(slot)
+                .and_then(|session| session.blocked.as_ref());
+            if blocked.is_some_and(|blocked| blocked.waiter.is_some()) {
+                self.interrupt(env, metrics, slot, Some(&CHANGED));
+            }
+        }
+    }
+}
+
+impl Blocked {
+    pub(crate) fn set_waiter(&mut self, waiter: Arc<BlockedRequest>) {
+        self.waiter = Some(waiter);
+    }
+
+    /// False if it has been served already.
+    fn cancel(&self, leftovers: &mut Vec<(ShardId, Leftover)>) -> bool {
+        let Some(waiter) = &self.waiter else {
+            return true;
+        };
+        let was_waiting = std::mem::take(&mut *waiter.is_waiting.lock());
+        if was_waiting {
+            leftovers.extend(
+                waiter
+                    .stores
+                    .iter()
+                    .map(|id| (*id, Leftover::Waiter(waiter.connection))),
+            );
+        }
+        was_waiting
+    }
+}

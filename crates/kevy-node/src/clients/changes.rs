@@ -1,0 +1,224 @@
+//! Whoever watches, caches or waits for keys hears of their changes.
+
+use super::Clients;
+use super::mail::Mail;
+use super::tracking::Invalidation;
+use crate::base::Env;
+use crate::store::{Stores, key_of};
+use bytes::Bytes;
+use kevy_engine::Command;
+use kevy_proto::command::Flags;
+use kevy_proto::ids::{ConnectionId, ShardId};
+use kevy_proto::resp::Args;
+use std::collections::BTreeMap;
+
+/// Changed keys with their causes, by listener and prefix. As in Redis, each prefix gets one message for a whole pipeline.
+pub(super) type Broadcasts = BTreeMap<(ConnectionId, Bytes), BTreeMap<Bytes, Option<ConnectionId>>>;
+
+impl Clients {
+    /// Puts the settings into force in a store that is latched.
+    pub(crate) fn configure_store(&mut self, env: &Env, stores: &mut Stores, id: ShardId) {
+        stores.get(id).configure(env.settings());
+        self.shrink_tracking_table(env, stores, id);
+    }
+
+    /// Tells whoever watches, caches or waits for keys of the effects collected, which concern the store `id`, and clears them.
+    /// `cause` is the connection that made them.
+    #[inline]
+    pub(crate) fn announce_effects(
+        &mut self,
+        env: &Env,
+        stores: &mut Stores,
+        id: ShardId,
+        cause: Option<ConnectionId>,
+    ) {
+        let (store, effects) = stores.with_effects(id);
+        if !effects.is_empty() && store.is_observed() {
+            self.note_effects(env, stores, |_| id, cause);
+        }
+        self.clear_effects(env, stores, id);
+    }
+
+    /// As [`Clients::announce_effects`], after a command for which `host` borrowed entries.
+    pub(crate) fn announce_effects_by_key(
+        &mut self,
+        env: &Env,
+        stores: &mut Stores,
+        host: ShardId,
+        cause: Option<ConnectionId>,
+    ) {
+        let map = env.map();
+        self.note_effects(
+            env,
+            stores,
+            |effect| key_of(effect).map_or(host, |key| map.owner_of_key(key)),
+            cause,
+        );
+        self.clear_effects(env, stores, host);
+    }
+
+    fn note_effects(
+        &mut self,
+        env: &Env,
+        stores: &mut Stores,
+        store_of: impl Fn(Args<'_>) -> ShardId,
+        cause: Option<ConnectionId>,
+    ) {
+        let effects = std::mem::take(stores.effects());
+        effects
+            .noticed()
+            .for_each(|effect| self.note_effect(env, stores, store_of(effect), effect, cause));
+        *stores.effects() = effects;
+    }
+
+    #[inline]
+    fn clear_effects(&mut self, env: &Env, stores: &mut Stores, id: ShardId) {
+        let (store, effects) = stores.with_effects(id);
+        store.count_changes(effects.take_changes());
+        effects.clear();
+        if store.keyspace.has_events() {
+            let events = store.keyspace.take_events();
+            self.notify(env, events);
+        }
+    }
+
+    fn note_effect(
+        &mut self,
+        env: &Env,
+        stores: &mut Stores,
+        id: ShardId,
+        effect: Args<'_>,
+        cause: Option<ConnectionId>,
+    ) {
+        let Some(key) = key_of(effect) else {
+            return self.note_emptied(stores, id);
+        };
+        let store = stores.get(id);
+        if store.waiters.is_awaited(key) {
+            self.blocking.note_ready(id, key);
+        }
+        if is_beside_entries(effect) {
+            return store.watches.hit_beside_entries(key);
+        }
+        store.watches.hit(key);
+        if store.tracking.is_idle() {
+            return;
+        }
+
+        for (listener, prefix) in store.tracking.listeners(key) {
+            let changed = self
+                .broadcasts
+                .entry((listener, prefix.clone()))
+                .or_default();
+            changed.insert(Bytes::copy_from_slice(key), cause);
+        }
+        self.invalidate_readers(env, stores, id, key, cause);
+    }
+
+    /// All keys of a store are gone, or were replaced.
+    pub(crate) fn note_emptied(&mut self, stores: &mut Stores, id: ShardId) {
+        let store = stores.get(id);
+        store.watches.hit_all_that_existed();
+        store.tracking.forget_readers();
+        store
+            .waiters
+            .keys()
+            .for_each(|key| self.blocking.note_ready(id, key));
+    }
+
+    /// Tells every client that tracks keys to forget all of them.
+    pub(crate) fn invalidate_all_caches(&mut self, env: &Env) {
+        for id in (0..env.shards()).map(ShardId) {
+            self.mail(id, Mail::Invalidation(Invalidation::Everything));
+        }
+    }
+
+    /// Remembers the keys that `command` has read for `reader`.
+    pub(crate) fn remember_reads(
+        &mut self,
+        env: &Env,
+        stores: &mut Stores,
+        command: &Command,
+        args: Args<'_>,
+        reader: Option<ConnectionId>,
+    ) {
+        let Some(reader) = reader.filter(|_| command.flags.contains(Flags::READONLY)) else {
+            return;
+        };
+        let mut positions = Vec::new();
+        command.keys.positions(args, &mut positions);
+        for key in positions.into_iter().map(|position| args.at(position)) {
+            let id = env.map().owner_of_key(key);
+            stores.get(id).tracking.add_reader(key, reader);
+            self.shrink_tracking_table(env, stores, id);
+        }
+    }
+
+    /// Invalidates keys until a store remembers no more than its share of `tracking-table-max-keys`.
+    fn shrink_tracking_table(&mut self, env: &Env, stores: &mut Stores, id: ShardId) {
+        let (limit, shards) = (
+            env.settings().server.tracking_table_max_keys,
+            u64::from(env.shards()),
+        );
+        let share = limit / shards + u64::from(u64::from(id.0) < limit % shards);
+        while limit > 0
+            && let Some(key) = stores.get(id).tracking.victim_above(share as usize)
+        {
+            self.invalidate_readers(env, stores, id, &key, None);
+        }
+    }
+
+    fn invalidate_readers(
+        &mut self,
+        env: &Env,
+        stores: &mut Stores,
+        id: ShardId,
+        key: &[u8],
+        cause: Option<ConnectionId>,
+    ) {
+        let Some((key, readers)) = stores.get(id).tracking.take_readers(key) else {
+            return;
+        };
+        let mut by_shard: BTreeMap<ShardId, Vec<ConnectionId>> = BTreeMap::new();
+        for reader in readers {
+            if self.redirect_invalidation(env, reader, &[(key.clone(), cause)], false) {
+                continue;
+            }
+            by_shard
+                .entry(reader.shard(env.shards()))
+                .or_default()
+                .push(reader);
+        }
+        for (shard, readers) in by_shard {
+            let key = key.clone();
+            self.mail(
+                shard,
+                Mail::Invalidation(Invalidation::Key {
+                    key,
+                    readers,
+                    cause,
+                }),
+            );
+        }
+    }
+
+    /// Tells those who listen for prefixes what has changed.
+    pub(super) fn mail_broadcasts(&mut self, env: &Env) {
+        while let Some(((listener, _), keys)) = self.broadcasts.pop_first() {
+            let keys: Vec<_> = keys.into_iter().collect();
+            if self.redirect_invalidation(env, listener, &keys, true) {
+                continue;
+            }
+            self.mail(
+                listener.shard(env.shards()),
+                Mail::Invalidation(Invalidation::Broadcast { listener, keys }),
+            );
+        }
+    }
+}
+
+/// Whether an effect concerns what a stream knows beside its entries: its consumer groups and its last id. As in Redis that is
+/// no change to those who watch the key.
+fn is_beside_entries(effect: Args<'_>) -> bool {
+    matches!(effect.at(0), b"XGROUP" | b"XCLAIM" | b"XACK" | b"XSETID")
+}

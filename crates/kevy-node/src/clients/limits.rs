@@ -1,0 +1,107 @@
+//! What clients may let pile up: limits of requests and of output.
+
+use super::Clients;
+use super::monitor::MONITOR_OUTPUT_BYTES;
+use super::session::{Session, State};
+use crate::base::{Env, Slot};
+use kevy_config::{OutputLimit, OutputLimits};
+use kevy_proto::resp::Limits;
+use kevy_proto::time::Instant;
+
+impl Clients {
+    /// Lets the decoders of sessions refuse arguments longer than `proto_max_bulk_len`.
+    pub(crate) fn bound_requests(&mut self, env: &Env) {
+        let bulk_bytes = env.settings().server.proto_max_bulk_len as usize;
+        for session in self.sessions.iter_mut().flatten() {
+            session.decoder.set_bulk_limit(bulk_bytes);
+        }
+    }
+
+    /// The clients whose replies have piled up above `client_output_buffer_limit`: above the hard limit, or for a while above the soft one.
+    pub(crate) fn slow_clients(&mut self, env: &Env) -> Vec<Slot> {
+        let (limits, now) = (
+            env.settings().server.client_output_buffer_limit,
+            env.now().monotonic,
+        );
+        let none = |limit: OutputLimit| limit.hard_bytes == 0 && limit.soft_bytes == 0;
+        if none(limits.normal) && (none(limits.pubsub) || self.subscriptions.is_empty()) {
+            return Vec::new();
+        }
+        let mut slots = self.slots();
+        slots.retain(|slot| {
+            self.session_mut(*slot)
+                .is_some_and(|session| session.is_slow(&limits, now))
+                || self.is_overflowing(env, *slot)
+        });
+        slots
+    }
+
+    /// The clients that have been idle for `timeout`.
+    pub(crate) fn idle_clients(&self, env: &Env) -> Vec<Slot> {
+        let (timeout, now) = (
+            u64::from(env.settings().server.timeout),
+            env.now().monotonic,
+        );
+        let is_idle = |session: &&Session| {
+            session.state == State::Open
+                && !session.subscribed.any()
+                && now.saturating_since(session.client.last_request).as_secs() >= timeout
+        };
+        let sessions = self.sessions().take_while(|_| timeout > 0);
+        sessions
+            .filter(is_idle)
+            .map(|session| session.slot)
+            .collect()
+    }
+
+    /// Whether the output of a session exceeds the hard limit of its class (0: there is none).
+    pub(crate) fn is_overflowing(&self, env: &Env, slot: Slot) -> bool {
+        let limits = &env.settings().server.client_output_buffer_limit;
+        self.session(slot).is_some_and(|session| {
+            let (held, hard_bytes) = (
+                session.replies.len_bytes() as u64,
+                limit_of(session, limits).hard_bytes,
+            );
+            (hard_bytes > 0 && held > hard_bytes)
+                || session.has_overflowed
+                || (session.is_monitor && held > MONITOR_OUTPUT_BYTES)
+        })
+    }
+
+    /// The hard limit of a session's class, in bytes; 0 if there is none.
+    #[inline]
+    pub(crate) fn hard_output_limit(&self, env: &Env, session: &Session) -> u64 {
+        limit_of(session, &env.settings().server.client_output_buffer_limit).hard_bytes
+    }
+
+    /// What the decoder of a session accepts.
+    pub(crate) fn request_limits(&self, env: &Env) -> Limits {
+        Limits {
+            bulk_bytes: env.settings().server.proto_max_bulk_len as usize,
+            ..Limits::default()
+        }
+    }
+}
+
+/// The limit of a session's class.
+fn limit_of(session: &Session, limits: &OutputLimits) -> OutputLimit {
+    if session.subscribed.any() {
+        limits.pubsub
+    } else {
+        limits.normal
+    }
+}
+
+impl Session {
+    /// Whether its output has been above the soft limit for as long as that allows.
+    fn is_slow(&mut self, limits: &OutputLimits, now: Instant) -> bool {
+        let limit = limit_of(self, limits);
+        if limit.soft_bytes == 0 || self.replies.len_bytes() as u64 <= limit.soft_bytes {
+            self.above_soft_limit_since = None;
+            return false;
+        }
+        now.saturating_since(*self.above_soft_limit_since.get_or_insert(now))
+            .as_secs()
+            >= limit.soft_seconds
+    }
+}

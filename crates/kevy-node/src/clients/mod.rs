@@ -1,0 +1,341 @@
+//! The sessions of a shard, and everything that adds to their output besides their own requests: published messages, invalidations,
+//! lines for monitors, replies of blocking commands.
+
+mod blocking;
+mod changes;
+mod limits;
+mod mail;
+mod monitor;
+mod notifications;
+pub mod pause;
+mod queue;
+pub mod reply_order;
+pub mod session;
+pub mod subscriptions;
+pub mod tracking;
+
+use crate::base::{Door, Env, Peer, Slot};
+use crate::metrics::Metrics;
+
+use blocking::Blocking;
+use changes::Broadcasts;
+use crossbeam_utils::CachePadded;
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
+use kevy_proto::ids::{ConnectionId, ShardId};
+use kevy_proto::resp::{Limits, RespVersion};
+pub(crate) use mail::Mail;
+use mail::{Mailboxes, Post};
+use monitor::Monitors;
+pub(crate) use pause::PauseMode;
+use pause::Pausing;
+pub(crate) use queue::{Queue, Queued};
+pub(crate) use reply_order::ReplyOrder;
+pub(crate) use session::{AskingRequest, Client, ReplyMode, Session, State, WaitingRequest};
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+use subscriptions::Subscriptions;
+use subscriptions::directory::Directory;
+pub(crate) use subscriptions::{Publication, Topic};
+pub(crate) use tracking::client::{Mode, PREFIXES_PER_CONNECTION, Tracking};
+use tracking::redirects::Redirects;
+pub(crate) use tracking::{Asker, Invalidation};
+
+/// A slot that no session has.
+pub(crate) const NO_SLOT: Slot = Slot(u32::MAX);
+
+/// What other shards have to be told.
+#[derive(Debug)]
+pub(crate) enum ClientEvent {
+    Invalidate(ShardId, Invalidation),
+    /// This shard has one monitor less.
+    MonitorLeft,
+}
+
+/// What a session has left in a store.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Leftover {
+    Watches(ConnectionId),
+    Waiter(ConnectionId),
+    Listener(ConnectionId),
+}
+
+/// What all shards know of all clients.
+#[derive(Debug)]
+pub(crate) struct SharedClients {
+    mailboxes: Mailboxes,
+    directory: CachePadded<Directory>,
+    redirects: CachePadded<Redirects>,
+}
+
+impl SharedClients {
+    pub(crate) fn new(shards: u16) -> Self {
+        Self {
+            mailboxes: Mailboxes::new(shards),
+            directory: CachePadded::default(),
+            redirects: CachePadded::default(),
+        }
+    }
+}
+
+/// The clients of one shard.
+#[derive(Debug)]
+pub(crate) struct Clients {
+    shared: Arc<SharedClients>,
+    /// By slot. A session is out of the table while it is worked on.
+    sessions: Vec<Option<Box<Session>>>,
+    connections: HashMap<ConnectionId, Slot, FixedState>,
+    next_connection: u64,
+    subscriptions: Subscriptions,
+    monitors: Monitors,
+    pausing: Pausing,
+    blocking: Blocking,
+    broadcasts: Broadcasts,
+    post: Post,
+    /// Sessions that waited and may have more requests.
+    resumed: VecDeque<Slot>,
+    /// A session may end where no latch can be taken, so these are removed before the next unit.
+    leftovers: Vec<(ShardId, Leftover)>,
+    events: Vec<ClientEvent>,
+}
+
+impl Clients {
+    pub(crate) fn new() -> Self {
+        Self {
+            shared: Arc::new(SharedClients::new(0)),
+            sessions: Vec::new(),
+            connections: HashMap::default(),
+            next_connection: 0,
+            subscriptions: Subscriptions::default(),
+            monitors: Monitors::default(),
+            pausing: Pausing::default(),
+            blocking: Blocking::default(),
+            broadcasts: Broadcasts::default(),
+            post: Post::default(),
+            resumed: VecDeque::new(),
+            leftovers: Vec::new(),
+            events: Vec::new(),
+        }
+    }
+
+    pub(crate) fn join(&mut self, shared: Arc<SharedClients>) {
+        self.shared = shared;
+    }
+
+    pub(crate) fn directory(&self) -> &Directory {
+        &self.shared.directory
+    }
+
+    pub(crate) fn redirects(&self) -> &Redirects {
+        &self.shared.redirects
+    }
+
+    pub(crate) fn subscriptions(&self) -> &Subscriptions {
+        &self.subscriptions
+    }
+
+    /// A client has connected.
+    pub(crate) fn add_session(
+        &mut self,
+        env: &mut Env,
+        metrics: &mut Metrics,
+        slot: Slot,
+        peer: Peer,
+    ) {
+        let id = ConnectionId::new(self.next_connection, env.id(), env.shards());
+        self.next_connection += 1;
+        metrics.stats().connections_received += 1;
+        let limits = self.request_limits(env);
+        let rejected = peer.connected_total > env.settings().server.maxclients as usize;
+        let mut session = Box::new(Session::new(id, slot, peer, limits, env.now()));
+        if rejected {
+            metrics.stats().rejected_connections += 1;
+            session
+                .replies
+                .push_out_of_band(b"-ERR max number of clients reached\r\n");
+            session.drain();
+        }
+        if self.sessions.len() <= slot.index() {
+            self.sessions.resize_with(slot.index() + 1, || None);
+        }
+        self.connections.insert(id, slot);
+        self.sessions[slot.index()] = Some(session);
+        if rejected {
+            self.announce_output(env, slot);
+        }
+    }
+
+    /// A session is over.
+    pub(crate) fn remove_session(
+        &mut self,
+        env: &Env,
+        metrics: &mut Metrics,
+        session: &mut Session,
+    ) {
+        self.unsubscribe_all(env, session);
+        self.unwatch_all(env, session);
+        self.stop_tracking(env, metrics, session);
+        self.remove_monitor(session);
+        self.connections.remove(&session.id);
+        self.abandon_waiting(session);
+    }
+
+    /// A session of no connection, which cannot wait.
+    pub(crate) fn anonymous_session(&self, env: &Env, version: RespVersion) -> Session {
+        let peer = Peer {
+            door: Door::Main,
+            address: String::new(),
+            local_address: String::new(),
+            local_ip: None,
+            connected_total: 0,
+        };
+        let limits = Limits::default();
+        let mut session = Session::new(ConnectionId(0), NO_SLOT, peer, limits, env.now());
+        session.client.version = version;
+        session.state = State::Blocked;
+        session
+    }
+
+    pub(crate) fn session(&self, slot: Slot) -> Option<&Session> {
+        self.sessions.get(slot.index())?.as_deref()
+    }
+
+    pub(crate) fn session_mut(&mut self, slot: Slot) -> Option<&mut Session> {
+        self.sessions.get_mut(slot.index())?.as_deref_mut()
+    }
+
+    /// Takes a session out of the table while it is worked on, so that the rest of the shard stays free to use.
+    pub(crate) fn take_session(&mut self, slot: Slot) -> Option<Box<Session>> {
+        self.sessions.get_mut(slot.index())?.take()
+    }
+
+    #[inline]
+    pub(crate) fn put_session(&mut self, session: Box<Session>) {
+        let index = session.slot.index();
+        self.sessions[index] = Some(session);
+    }
+
+    /// All sessions that are not being worked on, lowest slot first.
+    pub(crate) fn sessions(&self) -> impl Iterator<Item = &Session> {
+        self.sessions.iter().flatten().map(|session| &**session)
+    }
+
+    /// Slots of all sessions, lowest first.
+    pub(crate) fn slots(&self) -> Vec<Slot> {
+        self.sessions
+            .iter()
+            .flatten()
+            .map(|session| session.slot)
+            .collect()
+    }
+
+    pub(crate) fn connected(&self) -> usize {
+        self.connections.len()
+    }
+
+    pub(crate) fn has_connection(&self, connection: ConnectionId) -> bool {
+        self.connections.contains_key(&connection)
+    }
+
+    pub(crate) fn announce_output(&mut self, env: &mut Env, slot: Slot) {
+        if let Some(session) = self.session_mut(slot)
+            && !session.in_output_list
+        {
+            session.in_output_list = true;
+            env.sockets().announce(slot);
+        }
+    }
+
+    /// Ends all watches of the session.
+    pub(crate) fn unwatch_all(&mut self, env: &Env, session: &mut Session) {
+        for id in self.take_watched_stores(env, session) {
+            self.leftovers.push((id, Leftover::Watches(session.id)));
+        }
+    }
+
+    pub(crate) fn take_watched_stores(
+        &self,
+        env: &Env,
+        session: &mut Session,
+    ) -> BTreeSet<ShardId> {
+        session.has_failed_watch = false;
+        let watched = std::mem::take(&mut session.watched);
+        watched
+            .iter()
+            .map(|key| env.map().owner_of_key(key))
+            .collect()
+    }
+
+    /// The session tracks no more. What it has read is forgotten when it is changed.
+    pub(crate) fn stop_tracking(
+        &mut self,
+        env: &Env,
+        metrics: &mut Metrics,
+        session: &mut Session,
+    ) {
+        let Some(tracking) = session.tracking.take() else {
+            return;
+        };
+        self.shared.redirects.set(session.id, None);
+        metrics.stats().mark_stale();
+        if tracking.mode == Mode::Broadcast {
+            self.stop_listening(env, session.id);
+        }
+    }
+
+    /// A connection listens for prefixes no more.
+    fn stop_listening(&mut self, env: &Env, connection: ConnectionId) {
+        let stores = (0..env.shards()).map(ShardId);
+        self.leftovers
+            .extend(stores.map(|id| (id, Leftover::Listener(connection))));
+    }
+
+    #[inline]
+    pub(crate) fn has_leftovers(&self) -> bool {
+        !self.leftovers.is_empty()
+    }
+
+    pub(crate) fn poll_leftover(&mut self) -> Option<(ShardId, Leftover)> {
+        self.leftovers.pop()
+    }
+
+    /// The next session whose wait is over.
+    pub(crate) fn poll_resumed(&mut self) -> Option<Slot> {
+        self.resumed.pop_front()
+    }
+
+    #[inline]
+    pub(crate) fn has_events(&self) -> bool {
+        !self.events.is_empty()
+    }
+
+    pub(crate) fn take_events(&mut self) -> Vec<ClientEvent> {
+        std::mem::take(&mut self.events)
+    }
+
+    /// Panics if an invariant is broken.
+    pub(crate) fn check(&self) {
+        assert_eq!(
+            self.sessions().count(),
+            self.connections.len(),
+            "every session is back in the table"
+        );
+        for (connection, slot) in &self.connections {
+            assert!(
+                self.session(*slot)
+                    .is_some_and(|session| (session.id, session.slot) == (*connection, *slot))
+            );
+        }
+        assert_eq!(
+            self.sessions()
+                .filter(|session| session.is_blocked())
+                .count(),
+            self.blocked_sessions()
+        );
+        assert_eq!(
+            self.subscriptions.is_empty(),
+            !self.sessions().any(|session| session.subscribed.any())
+        );
+        self.post.check();
+    }
+}

@@ -1,0 +1,82 @@
+//! `CLIENT PAUSE`: requests wait, all of them or those that write, until a moment that all shards know
+//! (<https://redis.io/docs/latest/commands/client-pause/>).
+//!
+//! A request that must wait stays in its session's input, which is not executed further. Meanwhile no key expires and none
+//! is evicted: readers do not see what is due, and nothing is removed.
+
+use super::Clients;
+use super::session::{Session, State};
+use crate::base::Slot;
+use kevy_proto::time::Instant;
+
+/// What waits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum PauseMode {
+    /// Requests that write, and those that others hear of (`PUBLISH`).
+    Write,
+    /// All.
+    All,
+}
+
+/// A pause that is on.
+#[derive(Clone, Copy, Debug)]
+struct Pause {
+    mode: PauseMode,
+    until: Instant,
+}
+
+/// The pause, and the sessions that wait for its end: no more than there are sessions.
+#[derive(Debug, Default)]
+pub(crate) struct Pausing {
+    pause: Option<Pause>,
+    /// Writes wait for a shutdown, whatever `CLIENT UNPAUSE` says.
+    is_for_shutdown: bool,
+    waiting: Vec<Slot>,
+}
+
+impl Clients {
+    #[inline]
+    pub(crate) fn has_pause(&self) -> bool {
+        self.pausing.pause.is_some() || self.pausing.is_for_shutdown
+    }
+
+    /// What waits, if a pause is on.
+    pub(crate) fn pause_mode(&self) -> Option<PauseMode> {
+        self.pausing
+            .pause
+            .map(|pause| pause.mode)
+            .or(self.pausing.is_for_shutdown.then_some(PauseMode::Write))
+    }
+
+    pub(crate) fn pause_deadline(&self) -> Option<Instant> {
+        self.pausing.pause.map(|pause| pause.until)
+    }
+
+    /// Begins a pause, or makes one that is on longer and stricter; never shorter or milder.
+    pub(crate) fn begin_pause(&mut self, mode: PauseMode, until: Instant) {
+        let before = self.pausing.pause.unwrap_or(Pause { mode, until });
+        self.pausing.pause = Some(Pause {
+            mode: mode.max(before.mode),
+            until: until.max(before.until),
+        });
+    }
+
+    pub(crate) fn end_pause(&mut self) {
+        self.pausing.pause = None;
+    }
+
+    /// Begins or ends the pause of writes before a shutdown. Returns whether that is a change.
+    pub(crate) fn set_shutdown_pause(&mut self, is_on: bool) -> bool {
+        std::mem::replace(&mut self.pausing.is_for_shutdown, is_on) != is_on
+    }
+
+    pub(crate) fn hold_for_pause(&mut self, session: &mut Session) {
+        session.state = State::Paused;
+        self.pausing.waiting.push(session.slot);
+    }
+
+    /// The sessions that have waited for the pause.
+    pub(crate) fn take_paused(&mut self) -> Vec<Slot> {
+        std::mem::take(&mut self.pausing.waiting)
+    }
+}

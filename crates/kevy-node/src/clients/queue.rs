@@ -1,0 +1,61 @@
+//! What a session queues between `MULTI` and `EXEC`.
+
+use kevy_proto::resp::{Args, RequestBuffer};
+
+/// What a queued command is counted with beside its arguments, in bytes.
+const OVERHEAD_BYTES: usize = 64;
+
+/// Commands of a session that wait for `EXEC`. `client_query_buffer_limit` bounds it.
+#[derive(Debug, Default)]
+pub(crate) struct Queue {
+    commands: Vec<Queued>,
+    bytes: usize,
+    tainted: bool,
+}
+
+/// One of them.
+#[derive(Debug)]
+pub(crate) struct Queued {
+    /// What to run, by its number in the command table.
+    pub index: usize,
+    /// Its arguments.
+    pub request: RequestBuffer,
+}
+
+impl Queue {
+    /// Whether a command was refused: `EXEC` will be, too.
+    pub(crate) fn is_tainted(&self) -> bool {
+        self.tainted
+    }
+
+    /// What it holds, in bytes, by estimate.
+    pub(crate) fn len_bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// How many commands wait.
+    pub(crate) fn len(&self) -> usize {
+        self.commands.len()
+    }
+
+    /// The commands, in order.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Queued> {
+        self.commands.iter()
+    }
+
+    pub(crate) fn push(&mut self, index: usize, args: Args<'_>) {
+        // Of a transaction that will not run nothing needs to be kept.
+        if !self.tainted {
+            let request = RequestBuffer::from_args(args);
+            self.bytes += request.len_bytes() + OVERHEAD_BYTES;
+            self.commands.push(Queued { index, request });
+        }
+    }
+
+    pub(crate) fn taint(&mut self) {
+        *self = Self {
+            tainted: true,
+            ..Self::default()
+        };
+    }
+}

@@ -1,0 +1,309 @@
+//! Who listens to what, and how messages reach them.
+//!
+//! Every shard keeps the subscriptions of its own sessions. A process-wide directory counts them by shard, so a publisher knows
+//! its reply at once and mails the message only to shards with subscribers. There it is encoded once per protocol version.
+
+use super::Clients;
+use super::mail::Mail;
+use super::session::{Session, State};
+use crate::base::{Env, Slot};
+use bytes::{Bytes, BytesMut};
+use kevy_engine::glob;
+use kevy_proto::resp::{Encoder, RespVersion};
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(super) mod directory;
+
+/// What is subscribed to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Topic {
+    /// A channel (`SUBSCRIBE`).
+    Channel,
+    /// All channels that match a pattern (`PSUBSCRIBE`).
+    Pattern,
+    /// A channel of its own kind (`SSUBSCRIBE`), whose messages come by `SPUBLISH`.
+    ShardChannel,
+}
+
+/// All topics, in the order in which `RESET` and closing let go of them.
+const TOPICS: [Topic; 3] = [Topic::Channel, Topic::Pattern, Topic::ShardChannel];
+
+/// A message on its way. Copying it copies references to the bytes.
+#[derive(Clone, Debug)]
+pub struct Publication {
+    /// Where it is published.
+    pub channel: Bytes,
+    /// What is published.
+    pub message: Bytes,
+    /// Whether `SPUBLISH` did it: it reaches subscribers of shard channels instead of the others.
+    pub sharded: bool,
+}
+
+/// Names of one session's subscriptions, per topic.
+#[derive(Clone, Debug, Default)]
+pub struct Subscribed {
+    channels: BTreeSet<Bytes>,
+    patterns: BTreeSet<Bytes>,
+    shard_channels: BTreeSet<Bytes>,
+}
+
+impl Subscribed {
+    /// Whether there is any: the session is a pub/sub client.
+    pub fn any(&self) -> bool {
+        !(self.channels.is_empty() && self.patterns.is_empty() && self.shard_channels.is_empty())
+    }
+
+    /// How many subscriptions of one topic it has.
+    pub fn len(&self, topic: Topic) -> usize {
+        self.names(topic).len()
+    }
+
+    /// The number that confirmations carry: channels and patterns count together, shard channels for themselves.
+    pub fn confirmed(&self, topic: Topic) -> usize {
+        match topic {
+            Topic::Channel | Topic::Pattern => self.channels.len() + self.patterns.len(),
+            Topic::ShardChannel => self.shard_channels.len(),
+        }
+    }
+
+    /// The subscriptions of one topic, sorted.
+    pub fn names(&self, topic: Topic) -> &BTreeSet<Bytes> {
+        match topic {
+            Topic::Channel => &self.channels,
+            Topic::Pattern => &self.patterns,
+            Topic::ShardChannel => &self.shard_channels,
+        }
+    }
+
+    fn names_mut(&mut self, topic: Topic) -> &mut BTreeSet<Bytes> {
+        match topic {
+            Topic::Channel => &mut self.channels,
+            Topic::Pattern => &mut self.patterns,
+            Topic::ShardChannel => &mut self.shard_channels,
+        }
+    }
+}
+
+type Subscribers = BTreeMap<Bytes, BTreeSet<Slot>>;
+
+/// The subscribers of one shard, by what they subscribed to. Sorted, so that deliveries have one order.
+#[derive(Debug, Default)]
+pub struct Subscriptions {
+    channels: Subscribers,
+    patterns: Subscribers,
+    shard_channels: Subscribers,
+    /// Whom the message at work went to. Empty between uses; kept for its memory.
+    reached: Vec<Slot>,
+}
+
+impl Subscriptions {
+    /// Whether nobody listens to anything.
+    pub fn is_empty(&self) -> bool {
+        self.channels.is_empty() && self.patterns.is_empty() && self.shard_channels.is_empty()
+    }
+
+    /// What somebody listens to, sorted.
+    pub fn names(&self, topic: Topic) -> impl Iterator<Item = &Bytes> {
+        self.of(topic).keys()
+    }
+
+    /// How many sessions listen to `name`.
+    pub fn subscribers(&self, topic: Topic, name: &[u8]) -> usize {
+        self.of(topic).get(name).map_or(0, BTreeSet::len)
+    }
+
+    fn of(&self, topic: Topic) -> &Subscribers {
+        match topic {
+            Topic::Channel => &self.channels,
+            Topic::Pattern => &self.patterns,
+            Topic::ShardChannel => &self.shard_channels,
+        }
+    }
+
+    fn of_mut(&mut self, topic: Topic) -> &mut Subscribers {
+        match topic {
+            Topic::Channel => &mut self.channels,
+            Topic::Pattern => &mut self.patterns,
+            Topic::ShardChannel => &mut self.shard_channels,
+        }
+    }
+
+    /// Hands out a message with the subscribers of its channel, then with those of each pattern that matches.
+    fn for_each_match(
+        &self,
+        publication: &Publication,
+        mut take: impl FnMut(&mut Frame<'_>, &BTreeSet<Slot>),
+    ) {
+        let Publication {
+            channel,
+            message,
+            sharded,
+        } = publication;
+        let (topic, kind): (_, &[u8]) = if *sharded {
+            (Topic::ShardChannel, b"smessage")
+        } else {
+            (Topic::Channel, b"message")
+        };
+        if let Some(subscribers) = self.of(topic).get(channel) {
+            take(&mut Frame::new(&[kind, channel, message]), subscribers);
+        }
+        for (pattern, subscribers) in self.patterns.iter().take_while(|_| !sharded) {
+            if glob::matches(pattern, channel) {
+                take(
+                    &mut Frame::new(&[b"pmessage", pattern, channel, message]),
+                    subscribers,
+                );
+            }
+        }
+    }
+
+    /// Appends what one session gets of a message.
+    pub(crate) fn encode_for(
+        &self,
+        session: &Session,
+        publication: &Publication,
+        out: &mut BytesMut,
+    ) {
+        self.for_each_match(publication, |frame, subscribers| {
+            if subscribers.contains(&session.slot) {
+                out.extend_from_slice(frame.encoded(session.client.version));
+            }
+        });
+    }
+
+    fn remove_subscriber(&mut self, slot: Slot, topic: Topic, name: &[u8]) {
+        let topics = self.of_mut(topic);
+        if let Some(subscribers) = topics.get_mut(name) {
+            subscribers.remove(&slot);
+            if subscribers.is_empty() {
+                topics.remove(name);
+            }
+        }
+    }
+}
+
+impl Clients {
+    /// Subscribes `session` to `name`, which it may be already.
+    pub(crate) fn subscribe(
+        &mut self,
+        env: &Env,
+        session: &mut Session,
+        topic: Topic,
+        name: &[u8],
+    ) {
+        if session.subscribed.names(topic).contains(name) {
+            return;
+        }
+        let name = self.shared.directory.add(topic, name, env.id());
+        self.subscriptions
+            .of_mut(topic)
+            .entry(name.clone())
+            .or_default()
+            .insert(session.slot);
+        session.subscribed.names_mut(topic).insert(name);
+    }
+
+    /// Ends the subscription of `session` to `name`, if there is one.
+    pub(crate) fn unsubscribe(
+        &mut self,
+        env: &Env,
+        session: &mut Session,
+        topic: Topic,
+        name: &[u8],
+    ) {
+        if session.subscribed.names_mut(topic).remove(name) {
+            self.subscriptions
+                .remove_subscriber(session.slot, topic, name);
+            self.shared.directory.remove(topic, name, env.id());
+        }
+    }
+
+    /// Ends all subscriptions of `session`.
+    pub(crate) fn unsubscribe_all(&mut self, env: &Env, session: &mut Session) {
+        for topic in TOPICS {
+            while let Some(name) = session.subscribed.names(topic).first().cloned() {
+                self.unsubscribe(env, session, topic, &name);
+            }
+        }
+    }
+
+    /// Mails a message to the shards of its subscribers. Returns how many deliveries that makes.
+    pub(crate) fn publish(&mut self, channel: &[u8], message: &[u8], sharded: bool) -> usize {
+        let (count, shards) = self.shared.directory.receivers(channel, sharded);
+        if count > 0 {
+            let (channel, message) = (
+                Bytes::copy_from_slice(channel),
+                Bytes::copy_from_slice(message),
+            );
+            let publication = Publication {
+                channel,
+                message,
+                sharded,
+            };
+            for shard in shards {
+                self.mail(shard, Mail::Publication(publication.clone(), None));
+            }
+        }
+        count
+    }
+
+    /// Delivers a message to the subscribers among our own sessions. Those that are about to leave get nothing more.
+    pub(super) fn deliver(
+        &mut self,
+        env: &mut Env,
+        publication: &Publication,
+        except: Option<Slot>,
+    ) {
+        let mut reached = std::mem::take(&mut self.subscriptions.reached);
+        self.subscriptions
+            .for_each_match(publication, |frame, subscribers| {
+                for &slot in subscribers {
+                    if let Some(Some(session)) = self.sessions.get_mut(slot.index())
+                        && session.state != State::Draining
+                        && Some(slot) != except
+                    {
+                        session
+                            .replies
+                            .push_out_of_band(frame.encoded(session.client.version));
+                        reached.push(slot);
+                    }
+                }
+            });
+        reached
+            .drain(..)
+            .for_each(|slot| self.note_delivery(env, slot));
+        self.subscriptions.reached = reached;
+    }
+}
+
+/// A message, and its encoded forms: each is made when the first subscriber needs it.
+struct Frame<'a> {
+    elements: &'a [&'a [u8]],
+    resp2: BytesMut,
+    resp3: BytesMut,
+}
+
+impl<'a> Frame<'a> {
+    fn new(elements: &'a [&'a [u8]]) -> Self {
+        Self {
+            elements,
+            resp2: BytesMut::new(),
+            resp3: BytesMut::new(),
+        }
+    }
+
+    fn encoded(&mut self, version: RespVersion) -> &[u8] {
+        let bytes = match version {
+            RespVersion::V2 => &mut self.resp2,
+            RespVersion::V3 => &mut self.resp3,
+        };
+        if bytes.is_empty() {
+            let mut encoder = Encoder::new(bytes, version);
+            encoder.push(self.elements.len());
+            self.elements
+                .iter()
+                .for_each(|element| encoder.bulk(element));
+        }
+        bytes
+    }
+}

@@ -1,0 +1,194 @@
+//! The open log of one shard.
+
+use super::Event;
+use super::reloading::Reloads;
+use super::replicated::Replicated;
+use super::settle::Unsettled;
+use super::snapshots::SnapshotControl;
+use crate::base::Env;
+use bytes::{Bytes, BytesMut};
+use kevy_config::AppendFsync;
+use kevy_log::{
+    Checkpoint, DiskFault, DiskResult, DiskTask, Journal, JournalNews, ShardImage, SyncPolicy,
+};
+use kevy_proto::log::TransactionPart;
+use kevy_proto::time::{Instant, Now};
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// How many bytes the log may hold back before clients are no longer read.
+const HELD_BYTES: u64 = 256 * 1024 * 1024;
+
+/// How long a part is unsynced at most, whatever the policy says.
+const SETTLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What an open shard keeps for its log.
+#[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
+pub(crate) struct Log {
+    pub(super) journal: Journal,
+    pub(super) snapshots: SnapshotControl,
+    pub(super) reloads: Reloads,
+    pub(super) fsync: AppendFsync,
+    /// What replies wait for of replicas, if they do.
+    pub(super) replicated: Option<Replicated>,
+    pub(super) unsettled: Unsettled,
+    /// The epoch of the last commit group in the log.
+    pub(super) commit_epoch: u64,
+    /// The epoch at the start of the process.
+    pub(super) first_epoch: u64,
+    /// All shards are loaded.
+    pub(super) is_serving: bool,
+    /// Its entries are replicated.
+    pub(super) is_streamed: bool,
+    /// Entries that replication has not taken yet.
+    pub(super) appended: VecDeque<Appended>,
+    /// The log was ended for a clean stop.
+    pub(super) is_closed: bool,
+    /// When a sync is asked for if somebody waits for one, whatever the policy says.
+    settle_at: Instant,
+    pub(super) events: Vec<Event>,
+}
+
+/// An entry for the replication stream.
+#[derive(Debug)]
+pub(crate) struct Appended {
+    pub(crate) entry: Bytes,
+    /// Where the log ends behind it.
+    pub(crate) end: u64,
+    pub(crate) part: Option<TransactionPart>,
+}
+
+impl Log {
+    pub(crate) fn new(journal: Journal, fsync: AppendFsync, first_epoch: u64, now: Now) -> Self {
+        let mut opened = Self {
+            journal,
+            snapshots: SnapshotControl::new(now),
+            reloads: VecDeque::new(),
+            fsync,
+            replicated: None,
+            unsettled: Unsettled::default(),
+            commit_epoch: first_epoch,
+            first_epoch,
+            is_serving: false,
+            is_streamed: false,
+            appended: VecDeque::new(),
+            is_closed: false,
+            settle_at: Instant::default(),
+            events: Vec::new(),
+        };
+        opened.set_policy(fsync);
+        opened
+    }
+
+    /// Changes when the log is synced.
+    pub(crate) fn set_policy(&mut self, fsync: AppendFsync) {
+        self.fsync = fsync;
+        self.journal.set_policy(match fsync {
+            AppendFsync::Always => SyncPolicy::Always,
+            AppendFsync::Everysec => SyncPolicy::EverySecond,
+            AppendFsync::No => SyncPolicy::Never,
+        });
+    }
+
+    /// Whether everything is to be durable before it is told (`appendfsync always`).
+    pub(super) fn is_always(&self) -> bool {
+        self.fsync == AppendFsync::Always
+    }
+
+    /// Up to where replies may tell of the log.
+    pub(super) fn settled(&self) -> u64 {
+        let replicated = self
+            .replicated
+            .as_ref()
+            .map_or(u64::MAX, Replicated::settled);
+        self.safe().min(replicated)
+    }
+
+    /// Appends an entry that replication does not count, or counts by itself.
+    pub(crate) fn append(&mut self, env: &Env, push: impl FnOnce(&mut BytesMut)) {
+        self.journal
+            .append(env.now().monotonic, self.commit_epoch, push);
+    }
+
+    pub(crate) fn end(&self) -> u64 {
+        self.journal.end()
+    }
+
+    pub(crate) fn request_sync(&mut self) {
+        self.journal.request_sync();
+    }
+
+    /// Asks for a sync if a commit group has waited for one for a while, whatever the policy says.
+    pub(crate) fn settle_if_due(&mut self, env: &Env) {
+        let now = env.now().monotonic;
+        if now >= self.settle_at {
+            self.settle_at = now + SETTLE_INTERVAL;
+            if self.unsettled.unsynced_parts() > 0 {
+                self.journal.request_sync();
+            }
+        }
+    }
+
+    /// An operation of the journal has ended.
+    pub(crate) fn handle_done(
+        &mut self,
+        env: &Env,
+        task: DiskTask,
+        result: DiskResult,
+    ) -> JournalNews {
+        self.journal.handle_done(task, result, env.now().monotonic)
+    }
+
+    /// Why the log cannot be written, if it cannot.
+    pub(crate) fn fault(&self) -> Option<&DiskFault> {
+        self.journal.fault()
+    }
+
+    /// Whether the log holds so much back that clients must wait.
+    pub(crate) fn is_congested(&self) -> bool {
+        self.journal.held_bytes() > HELD_BYTES
+    }
+
+    /// From now on [`Log::poll_appended`] hands out every entry.
+    pub(crate) fn begin_streaming(&mut self) {
+        self.is_streamed = true;
+    }
+
+    pub(crate) fn poll_appended(&mut self) -> Option<Appended> {
+        self.appended.pop_front()
+    }
+
+    /// Keeps the files of the present state, for a checkpoint.
+    pub(crate) fn pin(&mut self) -> ShardImage {
+        self.journal.pin()
+    }
+
+    pub(crate) fn unpin(&mut self) {
+        self.journal.unpin();
+    }
+
+    pub(crate) fn write_checkpoint(&mut self, checkpoint: &Checkpoint) {
+        self.journal.write_checkpoint(checkpoint);
+    }
+
+    pub(crate) fn is_writing_checkpoint(&self) -> bool {
+        self.journal.is_writing_checkpoint()
+    }
+
+    /// Whether the result of a full sync can be written now.
+    pub(crate) fn may_save_full_sync(&self, env: &Env) -> bool {
+        self.journal.may_begin_snapshot()
+            && self.journal.allows_full_sync_snapshot(env.now().monotonic)
+    }
+
+    pub(super) fn check_log(&self) {
+        assert!(self.stable() <= self.written() && self.written() <= self.end());
+        assert!(self.commit_epoch >= self.first_epoch);
+        assert!(
+            self.appended.is_empty() && self.events.is_empty(),
+            "both are taken in the turn that made them"
+        );
+        self.unsettled.check(self.end());
+    }
+}

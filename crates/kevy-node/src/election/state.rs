@@ -1,0 +1,192 @@
+//! What every shard has to do with elections: it tells how far it is, and writes only while the lease lasts.
+
+use super::{Context, Elector, Event};
+use crate::base::{Caller, Env, Lease};
+use crate::replication::{NodeMessage, Notice, Replication, RoleWish};
+use kevy_proto::election::ShardPosition;
+use kevy_proto::ids::ShardId;
+use kevy_proto::time::Instant;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How often a shard tells how far it is, at most, while nobody waits for it.
+const TELL_EVERY: Duration = Duration::from_millis(100);
+
+/// A shard's part in elections.
+#[derive(Debug, Default)]
+pub(crate) struct ElectionState {
+    /// Until when writes may be acknowledged; none if this node is not primary, or has no lease.
+    lease_end: Option<Instant>,
+    /// What was told last of how far it is.
+    told: ShardPosition,
+    /// When it may be told again, if it is to be.
+    tell_at: Option<Instant>,
+    told_at: Option<Instant>,
+    /// It catches up: every step is told.
+    is_pursuing: bool,
+    /// On shard 0, until all have started: how far they are, and whether that is less than they were.
+    started: BTreeMap<ShardId, (ShardPosition, bool)>,
+    /// On shard 0, once all have started.
+    elector: Option<Box<Elector>>,
+}
+
+impl ElectionState {
+    pub(crate) fn elector(&self) -> Option<&Elector> {
+        self.elector.as_deref()
+    }
+
+    pub(crate) fn elector_mut(&mut self) -> Option<&mut Elector> {
+        self.elector.as_deref_mut()
+    }
+
+    /// A shard of this node is loaded; with the last of them the election begins.
+    pub(crate) fn note_started(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: ShardId,
+        position: ShardPosition,
+        is_lost: bool,
+    ) {
+        self.started.insert(from, (position, is_lost));
+        if self.started.len() < usize::from(cx.env.shards()) {
+            return;
+        }
+        let started = std::mem::take(&mut self.started);
+        let is_lost = started.values().any(|(_, is_lost)| *is_lost);
+        let positions = started
+            .into_values()
+            .map(|(position, _)| position)
+            .collect();
+        match Elector::new(cx.env, positions, is_lost) {
+            Ok(elector) => {
+                cx.peers
+                    .start(cx.env, &elector.election.config().membership);
+                self.elector = Some(Box::new(elector));
+            }
+            Err(fault) => cx.env.fail(fault),
+        }
+    }
+
+    /// Goes on with the election: once a turn, on every shard.
+    pub(crate) fn drive_election(&mut self, cx: &mut Context<'_>) -> Option<Event> {
+        self.tell_position_now_and_then(cx);
+        let (now, random) = (cx.env.clock(), cx.env.rng().next_u64());
+        let elector = self.elector.as_mut()?;
+        elector.drive(cx, now, random)
+    }
+
+    /// When [`ElectionState::drive_election`] is due.
+    pub(crate) fn election_deadline(&self) -> Option<Instant> {
+        Instant::earliest(&[self.tell_at, self.elector().and_then(Elector::deadline)])
+    }
+
+    /// A client wants the role of this member to change.
+    pub(crate) fn wish_of_the_election(
+        &mut self,
+        cx: &mut Context<'_>,
+        asker: Caller,
+        wish: &RoleWish,
+    ) {
+        match (wish, self.elector.as_deref_mut()) {
+            (
+                RoleWish::FailOver {
+                    host,
+                    port,
+                    timeout,
+                },
+                Some(elector),
+            ) if !cx.replication.is_replica() => {
+                elector.fail_over(cx, asker, wish, (host, *port), *timeout)
+            }
+            (RoleWish::FailOver { .. }, _) => cx
+                .replication
+                .refuse_change(asker, "ERR FAILOVER is not valid when server is a replica."),
+            (RoleWish::Abort, elector) => {
+                if elector.is_some_and(|elector| elector.election.abort_handover().is_ok()) {
+                    cx.replication.reply(asker, Ok(()));
+                } else {
+                    cx.replication.abort_failover(asker);
+                }
+            }
+            (RoleWish::Follow { .. } | RoleWish::Lead | RoleWish::Decided, _) => {
+                cx.replication.refuse_change(
+                    asker,
+                    "ERR the members of [cluster] peers elect their primary: use FAILOVER",
+                )
+            }
+        }
+    }
+
+    /// Takes what replication reports.
+    pub(crate) fn take_notice(&mut self, cx: &mut Context<'_>, notice: Notice) {
+        match (notice, self.elector.as_deref_mut()) {
+            (Notice::PositionDue, _) => self.tell_election_position(cx),
+            (Notice::CatchingUp(is_on), _) => self.is_pursuing = is_on,
+            (_, None) => {}
+            (Notice::ShardHidden(shard), Some(elector)) => elector.note_hidden(cx.env, shard),
+            (Notice::Consistent, Some(elector)) => elector.note_whole(cx.env),
+            (Notice::CannotLead(epoch), Some(elector)) => {
+                elector.election.resign(epoch, cx.env.clock())
+            }
+            (Notice::DecidedChangeEnded, Some(elector)) => elector.decided_change_ended(cx),
+            (Notice::ReadyToHandOver(asker, member, timeout), Some(elector)) => {
+                elector.hand_over_to(cx, asker, member, timeout)
+            }
+            (Notice::TargetNamed(asker, name, address, timeout), Some(elector)) => {
+                elector.fail_over_to_named(cx, asker, name.as_deref(), address, timeout)
+            }
+        }
+    }
+
+    /// Until when this node may acknowledge writes.
+    #[inline]
+    pub(crate) fn lease(&self) -> Lease {
+        Lease::until(self.lease_end)
+    }
+
+    /// Panics if an invariant is broken.
+    pub(crate) fn check(&self, env: &Env) {
+        assert!(
+            self.started.len() < usize::from(env.shards()),
+            "the election begins with the last shard"
+        );
+        if let Some(elector) = &self.elector {
+            assert_eq!(env.id(), ShardId(0));
+            elector.check_elector(env);
+        }
+    }
+
+    /// The lease is longer, or over.
+    pub(crate) fn take_lease(&mut self, end: Option<Instant>) {
+        self.lease_end = end;
+    }
+
+    /// This shard is loaded. `is_lost`: what it had is not known any more.
+    pub(crate) fn tell_started(&mut self, replication: &mut Replication, is_lost: bool) {
+        let position = replication.shard_position();
+        self.told = position;
+        replication.tell_node(NodeMessage::Started(position, is_lost));
+    }
+
+    /// Tells how far this shard is, if it takes part in elections.
+    pub(crate) fn tell_election_position(&mut self, cx: &mut Context<'_>) {
+        let (position, now) = (cx.replication.shard_position(), cx.env.now().monotonic);
+        self.told = position;
+        (self.told_at, self.tell_at) = (Some(now), None);
+        cx.replication.tell_node(NodeMessage::Reached(position));
+    }
+
+    /// Tells it when it has changed, and was not told a moment ago.
+    fn tell_position_now_and_then(&mut self, cx: &mut Context<'_>) {
+        let (position, now) = (cx.replication.shard_position(), cx.env.now().monotonic);
+        if position == self.told {
+            return;
+        }
+        let due = self.told_at.map_or(now, |at| at + TELL_EVERY);
+        if due <= now || self.is_pursuing {
+            self.tell_election_position(cx);
+        } else {
+            self.tell_at = Some(due);
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! `CONFIG ...`: the settings in force, over the same table that reads `kevy.toml`.
+
+use super::{ADMIN, Answered, HELP, NodeCommand, Outcome, ROW, help, ok};
+use crate::clients::Session;
+use crate::exec::query::{Finish, Query};
+use crate::shard::Shard;
+use bytes::BytesMut;
+use kevy_config::live::failed;
+use kevy_config::rewrite::rewritten;
+use kevy_config::{Settings, shutdown_timeout};
+use kevy_proto::ids::ShardId;
+use kevy_proto::resp::{Args, Encoder, ErrorReply};
+use std::sync::atomic::Ordering;
+
+/// The commands of this family.
+pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
+    name: "config",
+    group: "server",
+    since: "2.0.0",
+    summary: "A container for server configuration commands.",
+    subcommands: &[
+        NodeCommand {
+            name: "get",
+            arity: -3,
+            flags: ADMIN,
+            group: "server",
+            since: "2.0.0",
+            summary: "Returns settings.",
+            run: get,
+            ..ROW
+        },
+        NodeCommand {
+            name: "set",
+            arity: -4,
+            flags: ADMIN,
+            group: "server",
+            since: "2.0.0",
+            summary: "Changes settings while the server runs.",
+            run: set,
+            ..ROW
+        },
+        NodeCommand {
+            name: "rewrite",
+            arity: 2,
+            flags: ADMIN,
+            group: "server",
+            since: "2.8.0",
+            summary: "Persists the effective configuration to file.",
+            run: rewrite,
+            ..ROW
+        },
+        NodeCommand {
+            name: "resetstat",
+            arity: 2,
+            flags: ADMIN,
+            group: "server",
+            since: "2.0.0",
+            summary: "Sets counters back to zero.",
+            run: reset_stat,
+            ..ROW
+        },
+        NodeCommand {
+            group: "server",
+            run: help_config,
+            ..HELP
+        },
+    ],
+    ..ROW
+}];
+
+fn get(shard: &mut Shard, session: &mut Session, args: Args<'_>, reply: &mut BytesMut) -> Answered {
+    let patterns: Vec<&[u8]> = args.skip(2).iter().collect();
+    let mut found = shard
+        .env
+        .settings()
+        .config_get(&patterns, kevy_engine::glob::matches);
+    let name = shutdown_timeout::NAME;
+    if patterns
+        .iter()
+        .any(|pattern| kevy_engine::glob::matches(&pattern.to_ascii_lowercase(), name.as_bytes()))
+    {
+        let seconds = shard.shared.shutdown_timeout.load(Ordering::Relaxed);
+        found.push((name.into(), seconds.to_string()));
+    }
+    let mut reply = Encoder::new(reply, session.client.version);
+    reply.map(found.len());
+    for (name, value) in found {
+        reply.bulk(name.as_bytes());
+        reply.bulk(value.as_bytes());
+    }
+    Ok(Outcome::Replied)
+}
+
+fn set(shard: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
+    let mut arguments: Vec<&[u8]> = args.skip(2).iter().collect();
+    let timeout = shutdown_timeout::extract(&mut arguments)?;
+    let change = shard.env.settings().config_set(&arguments)?;
+    make_room_for_clients(shard, &change.settings)?;
+    if let Some(seconds) = timeout {
+        shard
+            .shared
+            .shutdown_timeout
+            .store(seconds, Ordering::Relaxed);
+    }
+    Ok(Outcome::Ask(
+        Query::Configure(Box::new(change.settings)),
+        Finish::ok(),
+    ))
+}
+
+fn make_room_for_clients(shard: &Shard, settings: &Settings) -> Result<(), ErrorReply> {
+    let wanted = settings.server.maxclients;
+    let fit = shard
+        .env
+        .client_fitter()
+        .filter(|_| wanted > shard.env.settings().server.maxclients);
+    match fit.map(|fit| fit(settings)) {
+        Some(fitting) if fitting < wanted => Err(failed(
+            "maxclients",
+            &format!(
+                "The operating system is not able to handle the specified number of clients, try with {fitting}"
+            ),
+        )),
+        Some(_) | None => Ok(()),
+    }
+}
+
+fn rewrite(
+    shard: &mut Shard,
+    session: &mut Session,
+    _: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
+    let process = &shard.env.config().process;
+    let (Some(rewrite), false) = (process.rewrite_config, process.config_file.is_empty()) else {
+        return Err(ErrorReply::text(
+            "ERR The server is running without a config file",
+        ));
+    };
+    let settings = &shard.settings_with_role();
+    let outcome = rewrite(&process.config_file, &|text| rewritten(text, settings));
+    if let Err(error) = outcome {
+        tracing::error!("CONFIG REWRITE failed: {error}");
+        let text = format!("ERR Rewriting config file: {error}");
+        return Err(ErrorReply::Other(text.into()));
+    }
+    ok(session, reply)
+}
+
+fn reset_stat(shard: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {
+    shard.metrics.reset_stats(&shard.env);
+    for id in (0..shard.shards()).map(ShardId) {
+        shard.stores.get(id).keyspace.reset_stats();
+    }
+    Ok(Outcome::Ask(Query::ResetStats, Finish::ok()))
+}
+
+impl Shard {
+    /// Takes settings that `CONFIG SET` changed on some shard, but for those of stores.
+    pub(crate) fn configure(&mut self, settings: Settings) {
+        let log_level = settings.server.loglevel;
+        if log_level != self.env.settings().server.loglevel
+            && let Some(set) = self.env.config().process.set_log_level
+        {
+            set(log_level);
+        }
+        *self.env.settings_mut() = settings;
+        self.clients.bound_requests(&self.env);
+        if let Some(log) = self.durability.log_mut() {
+            log.set_policy(self.env.settings().persistence.appendfsync);
+        }
+        if let Some(replication) = &mut self.replication {
+            replication.apply_settings(&self.env);
+        }
+    }
+}
+
+fn help_config(
+    _: &mut Shard,
+    session: &mut Session,
+    _: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
+    help(
+        session,
+        reply,
+        &[
+            "CONFIG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+            "GET <pattern>",
+            "    Return parameters matching the glob-like <pattern> and their values.",
+            "SET <directive> <value>",
+            "    Set the configuration <directive> to <value>.",
+            "RESETSTAT",
+            "    Reset statistics reported by the INFO command.",
+            "REWRITE",
+            "    Rewrite the configuration file.",
+            "HELP",
+            "    Print this help.",
+        ],
+    )
+}

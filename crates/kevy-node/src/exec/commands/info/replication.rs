@@ -1,0 +1,151 @@
+//! `INFO replication`: Redis's fields; offsets count entries and are added up over the shards.
+
+use super::{Total, section};
+use crate::exec::commands::replication::replicas_together;
+use crate::replication::{ReplicationReport, Standing};
+use crate::shard::Shard;
+use kevy_proto::replication::HistoryId;
+use std::fmt::Write;
+
+/// The section.
+pub(super) fn replication(shard: &Shard, total: &Total) -> String {
+    let reports: Vec<ReplicationReport> = total
+        .summaries
+        .iter()
+        .map(|summary| summary.replication.clone())
+        .collect();
+    let mut text = match reports.first().map(|report| &report.standing) {
+        Some(Standing::Replica { .. }) => of_replica(&reports),
+        Some(Standing::Alone | Standing::Primary) | None => of_primary(shard, &reports),
+    };
+    for (name, value) in common(shard, &reports) {
+        // Writing to a string cannot fail.
+        let _ = write!(text, "{name}:{value}\r\n");
+    }
+    text
+}
+
+fn of_primary(shard: &Shard, reports: &[ReplicationReport]) -> String {
+    let replicas = replicas_together(reports);
+    let mut text = section(
+        "Replication",
+        &[
+            ("role", "master".to_owned()),
+            ("connected_slaves", replicas.len().to_string()),
+        ],
+    );
+    if shard.env.settings().replication.min_replicas_to_write > 0 {
+        let good = reports.iter().map(|report| report.good_replicas).min();
+        let _ = write!(text, "min_slaves_good_slaves:{}\r\n", good.unwrap_or(0));
+    }
+    for (at, replica) in replicas.values().enumerate() {
+        let (host, port) = &replica.address;
+        let _ = write!(
+            text,
+            "slave{at}:ip={host},port={port},state={},offset={},lag={}\r\n",
+            replica.state,
+            replica.offset,
+            replica.lag.as_secs()
+        );
+    }
+    text
+}
+
+fn of_replica(reports: &[ReplicationReport]) -> String {
+    let mut links = Vec::new();
+    for report in reports {
+        if let Standing::Replica { link, .. } = &report.standing {
+            links.push(link);
+        }
+    }
+    let up = links.iter().all(|link| link.up);
+    let syncing = links.iter().any(|link| link.syncing);
+    let last_io = links.iter().map(|link| link.last_io.as_secs()).max();
+    let offset: u64 = links.iter().map(|link| link.offset).sum();
+    let lag: u64 = links.iter().map(|link| link.lag_frames).sum();
+    let primary = reports.first().and_then(|first| first.standing.primary());
+    let (host, port) = primary.unwrap_or_default();
+    let last_io = if up {
+        last_io.unwrap_or(0).to_string()
+    } else {
+        "-1".into()
+    };
+    let mut text = section(
+        "Replication",
+        &[
+            ("role", "slave".to_owned()),
+            ("master_host", host),
+            ("master_port", port.to_string()),
+            (
+                "master_link_status",
+                if up { "up" } else { "down" }.to_owned(),
+            ),
+            ("master_last_io_seconds_ago", last_io),
+            ("master_sync_in_progress", u8::from(syncing).to_string()),
+            ("slave_read_repl_offset", offset.to_string()),
+            ("slave_repl_offset", offset.to_string()),
+            ("slave_lag_frames", lag.to_string()),
+        ],
+    );
+    if !up {
+        let silence = links.iter().map(|link| link.last_io.as_secs()).max();
+        let _ = write!(
+            text,
+            "master_link_down_since_seconds:{}\r\n",
+            silence.unwrap_or(0)
+        );
+    }
+    text.push_str(
+        "slave_priority:100\r\nslave_read_only:1\r\nreplica_announced:1\r\nconnected_slaves:0\r\n",
+    );
+    text
+}
+
+fn common(shard: &Shard, reports: &[ReplicationReport]) -> Vec<(&'static str, String)> {
+    let settings = &shard.env.settings().replication;
+    let first = reports.first();
+    let id = |branch: Option<HistoryId>| match branch {
+        // Redis's have 40 digits.
+        Some(branch) => format!("{branch}00000000"),
+        None => shard.env.config().process.run_id.clone(),
+    };
+    let earlier = first.and_then(|report| report.earlier_branch);
+    let left: u64 = reports
+        .iter()
+        .filter_map(|report| report.earlier_branch)
+        .map(|(_, offset)| offset)
+        .sum();
+    let offset: u64 = reports.iter().map(|report| report.offset).sum();
+    let held: usize = reports.iter().map(|report| report.backlog.1).sum();
+    let first_kept: u64 = reports.iter().map(|report| report.backlog.0).sum();
+    let is_active = first.is_some_and(|report| !matches!(report.standing, Standing::Alone));
+    let mut fields = vec![
+        ("master_failover_state", "no-failover".to_owned()),
+        ("master_replid", id(first.and_then(|report| report.branch))),
+        (
+            "master_replid2",
+            earlier.map_or("0".repeat(40), |(branch, _)| id(Some(branch))),
+        ),
+        ("master_repl_offset", offset.to_string()),
+        (
+            "second_repl_offset",
+            earlier.map_or("-1".into(), |_| left.to_string()),
+        ),
+        ("repl_backlog_active", u8::from(is_active).to_string()),
+        (
+            "repl_backlog_size",
+            settings.replication_buffer_size.to_string(),
+        ),
+        (
+            "repl_backlog_first_byte_offset",
+            if is_active { first_kept } else { 0 }.to_string(),
+        ),
+        ("repl_backlog_histlen", held.to_string()),
+    ];
+    if shard.env.settings().replicates() {
+        let base = shard.env.settings().replication_port_base();
+        fields.push(("listen_port_base", base.to_string()));
+    }
+    fields.extend(reports.iter().flat_map(|report| report.election.clone()));
+    fields
+}

@@ -1,0 +1,394 @@
+//! Commands about other nodes: roles, and waiting for replicas.
+
+mod roles;
+
+use super::{ALWAYS, Answered, NodeCommand, Outcome, ROW, integer, is};
+use crate::clients::{Session, State};
+use crate::exec::query::{Answer, Finish, Query};
+use crate::replication::{ReplicaQuestion, ReplicationReport, Standing, Token, address_of};
+use crate::shard::Shard;
+use bytes::BytesMut;
+use kevy_proto::command::Flags;
+use kevy_proto::resp::{Args, Encoder, ErrorReply};
+use kevy_proto::time::Instant;
+use roles::{fail_over, replica_of};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How long `REPL.WAIT` waits if it is not told.
+const DEFAULT_WAIT: Duration = Duration::from_secs(1);
+
+const REPLICATION: NodeCommand = NodeCommand {
+    group: "server",
+    complexity: "O(1)",
+    ..ROW
+};
+
+/// The commands of this family.
+pub(super) const COMMANDS: &[NodeCommand] = &[
+    NodeCommand {
+        name: "role",
+        arity: 1,
+        flags: ALWAYS.with(Flags::NOSCRIPT).with(Flags::FAST),
+        since: "2.8.12",
+        summary: "Returns the replication role.",
+        run: role,
+        ..REPLICATION
+    },
+    NodeCommand {
+        name: "replicaof",
+        arity: 3,
+        flags: CHANGES,
+        since: "5.0.0",
+        summary: "Makes this node a replica of another, or a primary.",
+        run: replica_of,
+        ..REPLICATION
+    },
+    NodeCommand {
+        name: "slaveof",
+        arity: 3,
+        flags: CHANGES,
+        summary: "Makes this node a replica of another, or a primary.",
+        run: replica_of,
+        ..REPLICATION
+    },
+    NodeCommand {
+        name: "failover",
+        arity: -1,
+        flags: CHANGES,
+        since: "6.2.0",
+        summary: "Hands the right to write over to a replica that has everything, and follows it.",
+        run: fail_over,
+        ..REPLICATION
+    },
+    NodeCommand {
+        name: "wait",
+        arity: 3,
+        flags: Flags::NONE,
+        group: "generic",
+        since: "3.0.0",
+        summary: "Blocks until everything so far was applied by so many replicas, or for that many milliseconds.",
+        run: wait,
+        ..REPLICATION
+    },
+    NodeCommand {
+        name: "waitaof",
+        arity: 4,
+        flags: Flags::NONE,
+        group: "generic",
+        since: "7.2.0",
+        summary: "Blocks until everything so far is durable here and on so many replicas, or for that many milliseconds.",
+        run: wait_for_log,
+        ..REPLICATION
+    },
+    NodeCommand {
+        name: "repl.token",
+        arity: 1,
+        flags: Flags::NOSCRIPT.with(Flags::FAST),
+        summary: "Returns where this node is: a token for REPL.WAIT.",
+        run: token,
+        ..REPLICATION
+    },
+    NodeCommand {
+        name: "repl.wait",
+        arity: -2,
+        flags: Flags::NOSCRIPT,
+        summary: "Blocks until this node has applied what a token tells.",
+        run: wait_for_token,
+        ..REPLICATION
+    },
+];
+
+const CHANGES: Flags = Flags::ADMIN
+    .with(Flags::NOSCRIPT)
+    .with(Flags::STALE)
+    .with(Flags::NO_ASYNC_LOADING);
+
+/// Reports of all shards, in the order of their numbers.
+pub(super) fn reports(answers: Vec<Answer>) -> Vec<ReplicationReport> {
+    answers
+        .into_iter()
+        .filter_map(Answer::replication_report)
+        .collect()
+}
+
+/// A replica as the streams of all shards have it.
+pub(super) struct Together {
+    /// Where it is, and the port of its clients.
+    pub(super) address: (String, u16),
+    /// The least that any shard says.
+    pub(super) state: &'static str,
+    /// Entries that it has applied, of all shards.
+    pub(super) offset: u64,
+    /// For how long it has said nothing.
+    pub(super) lag: Duration,
+}
+
+/// The connected replicas, by name.
+pub(super) fn replicas_together(reports: &[ReplicationReport]) -> BTreeMap<String, Together> {
+    let mut together: BTreeMap<String, Together> = BTreeMap::new();
+    let replicas = reports.iter().flat_map(|report| &report.replicas);
+    for replica in replicas.filter(|replica| !replica.peer.is_empty()) {
+        let known = together
+            .entry(replica.id.clone())
+            .or_insert_with(|| Together {
+                address: address_of(replica),
+                state: replica.state,
+                offset: 0,
+                lag: Duration::ZERO,
+            });
+        known.offset += replica.offset;
+        known.lag = known.lag.max(replica.lag.unwrap_or_default());
+        if replica.state != "online" {
+            known.state = replica.state;
+        }
+    }
+    together
+}
+
+/// `ROLE`.
+fn role(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {
+    let finish = Finish::new(|_, _, answers, reply| {
+        let reports = reports(answers);
+        let offset: u64 = reports.iter().map(|report| report.offset).sum();
+        match reports.first().map(|report| &report.standing) {
+            Some(standing @ Standing::Replica { .. }) => {
+                let (host, port) = standing.primary().unwrap_or_default();
+                reply.array(5);
+                reply.bulk(b"slave");
+                reply.bulk(host.as_bytes());
+                reply.integer(i64::from(port));
+                reply.bulk(worst_state(&reports).as_bytes());
+                reply.integer(offset.cast_signed());
+            }
+            Some(Standing::Alone | Standing::Primary) | None => {
+                let replicas = replicas_together(&reports);
+                reply.array(3);
+                reply.bulk(b"master");
+                reply.integer(offset.cast_signed());
+                reply.array(replicas.len());
+                for replica in replicas.values() {
+                    let (host, port) = &replica.address;
+                    reply.array(3);
+                    reply.bulk(host.as_bytes());
+                    reply.bulk(port.to_string().as_bytes());
+                    reply.bulk(replica.offset.to_string().as_bytes());
+                }
+            }
+        }
+    });
+    Ok(Outcome::Ask(Query::Summary { histograms: false }, finish))
+}
+
+/// The state of a replica is that of its shard which is least far.
+fn worst_state(reports: &[ReplicationReport]) -> &'static str {
+    let order = ["connect", "connecting", "sync", "connected"];
+    let states = reports.iter().filter_map(|report| match &report.standing {
+        Standing::Replica { link, .. } => order.iter().position(|state| *state == link.state),
+        Standing::Alone | Standing::Primary => None,
+    });
+    order[states.min().unwrap_or(0)]
+}
+
+// ---- waiting ---------------------------------------------------------------------------------------------------------
+
+/// A timeout in milliseconds; 0 is none.
+fn timeout_of(arg: &[u8]) -> Result<Option<Duration>, ErrorReply> {
+    let timeout_ms = integer(arg)
+        .map_err(|_| ErrorReply::text("ERR timeout is not an integer or out of range"))?;
+    let timeout_ms =
+        u64::try_from(timeout_ms).map_err(|_| ErrorReply::text("ERR timeout is negative"))?;
+    Ok((timeout_ms > 0).then(|| Duration::from_millis(timeout_ms)))
+}
+
+/// When a wait that begins now is over.
+fn until(shard: &Shard, timeout: Option<Duration>) -> Option<Instant> {
+    timeout.map(|timeout| shard.env.now().monotonic + timeout)
+}
+
+/// `WAIT numreplicas timeout`.
+fn wait(
+    shard: &mut Shard,
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
+    let replicas = integer(args.at(1))?;
+    let timeout = timeout_of(args.at(2))?;
+    if shard.is_replica() {
+        return Err(ErrorReply::text(
+            "ERR WAIT cannot be used with replica instances. Please also note that since Redis 4.0 if a replica is \
+             configured to be writable (which is not the default) writes to replicas are just local and are not propagated.",
+        ));
+    }
+    // Within `EXEC` the session waits already: what is known here is all there is to say.
+    if session.state == State::Blocked {
+        let count = shard.replication_report().good_replicas;
+        Encoder::new(reply, session.client.version).length(count);
+        return Ok(Outcome::Replied);
+    }
+    let Ok(replicas @ 1..) = usize::try_from(replicas) else {
+        return Ok(count_at_least(ReplicaQuestion::Applied(0), None));
+    };
+    if shard.replication.is_none() {
+        // Nobody will come.
+        Encoder::new(reply, session.client.version).integer(0);
+        shard
+            .clients
+            .block_for(&shard.env, session, timeout, std::mem::take(reply));
+        return Ok(Outcome::Later);
+    }
+    let until = until(shard, timeout);
+    Ok(count_at_least(ReplicaQuestion::Applied(replicas), until))
+}
+
+fn count_at_least(question: ReplicaQuestion, until: Option<Instant>) -> Outcome {
+    let finish = Finish::new(|_, _, answers, reply| {
+        // Only who has everything on all shards has everything.
+        let having = answers.into_iter().map(Answer::keys);
+        let common = having.reduce(|mut common, having| {
+            common.retain(|name| having.contains(name));
+            common
+        });
+        reply.length(common.map_or(0, |common| common.len()));
+    });
+    Outcome::Ask(Query::AwaitReplicas(Box::new(question), until), finish)
+}
+
+/// `WAITAOF numlocal numreplicas timeout`.
+fn wait_for_log(
+    shard: &mut Shard,
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
+    let here = match integer(args.at(1))? {
+        0 => false,
+        1 => true,
+        _ => {
+            return Err(ErrorReply::text(
+                "ERR value is out of range, value must between 0 and 1",
+            ));
+        }
+    };
+    let replicas = usize::try_from(integer(args.at(2))?)
+        .map_err(|_| ErrorReply::text("ERR value is out of range, must be positive"))?;
+    let timeout = timeout_of(args.at(3))?;
+    if shard.is_replica() {
+        return Err(ErrorReply::text(
+            "ERR WAITAOF cannot be used with replica instances. Please also note that writes to replicas are just local \
+             and are not propagated.",
+        ));
+    }
+    if here && !shard.durability.has_log() {
+        return Err(ErrorReply::text(
+            "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.",
+        ));
+    }
+    if session.state == State::Blocked {
+        let mut reply = Encoder::new(reply, session.client.version);
+        reply.array(2);
+        reply.integer(0);
+        reply.integer(0);
+        return Ok(Outcome::Replied);
+    }
+    let finish = Finish::new(|_, _, answers, reply| {
+        let counts: Vec<Vec<usize>> = answers.into_iter().map(Answer::counts).collect();
+        let least = |at: usize| {
+            let counts = counts.iter().filter_map(|counts| counts.get(at));
+            counts.min().copied().unwrap_or(0)
+        };
+        reply.array(2);
+        reply.length(least(0));
+        reply.length(least(1));
+    });
+    let question = ReplicaQuestion::Durable { here, replicas };
+    Ok(Outcome::Ask(
+        Query::AwaitReplicas(Box::new(question), until(shard, timeout)),
+        finish,
+    ))
+}
+
+/// `REPL.TOKEN`.
+fn token(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {
+    let finish = Finish::new(|_, _, answers, reply| {
+        let reports = reports(answers);
+        match reports.first().and_then(|report| report.branch) {
+            Some(branch) => {
+                let offsets = reports.iter().map(|report| report.offset).collect();
+                reply.bulk(Token { branch, offsets }.to_string().as_bytes());
+            }
+            None => reply.error(&ErrorReply::text(
+                "ERR this node does not replicate ([replication] role = \"standalone\")",
+            )),
+        }
+    });
+    Ok(Outcome::Ask(Query::Summary { histograms: false }, finish))
+}
+
+/// `REPL.WAIT token [TIMEOUT milliseconds]`.
+fn wait_for_token(
+    shard: &mut Shard,
+    session: &mut Session,
+    args: Args<'_>,
+    _: &mut BytesMut,
+) -> Answered {
+    let token = Token::parse(args.at(1)).and_then(|token| token.for_shards(&shard.env));
+    let Some(token) = token else {
+        return Err(ErrorReply::text(
+            "ERR invalid token: use one from REPL.TOKEN on this node's primary",
+        ));
+    };
+    let timeout = match (args.get(2), args.get(3)) {
+        (None, _) => Some(DEFAULT_WAIT),
+        (Some(word), Some(timeout)) if is(word, "timeout") && args.len() == 4 => {
+            timeout_of(timeout)?
+        }
+        _ => return Err(ErrorReply::Syntax),
+    };
+    if session.state == State::Blocked {
+        return Err(ErrorReply::text(
+            "ERR REPL.WAIT is not allowed in transactions",
+        ));
+    }
+    let finish = Finish::new(|shard, _, answers, reply| {
+        let all = answers.into_iter().map(Answer::counts);
+        if all.into_iter().all(|counts| counts == [1]) {
+            reply.ok();
+        } else {
+            reply.error(&shard.misdirected());
+        }
+    });
+    let until = until(shard, timeout);
+    Ok(Outcome::Ask(
+        Query::AwaitReplicas(Box::new(ReplicaQuestion::Reached(token)), until),
+        finish,
+    ))
+}
+
+impl Shard {
+    /// Where writes go.
+    fn misdirected(&self) -> ErrorReply {
+        let standing = self.replication_report().standing;
+        let text = match &standing {
+            Standing::Replica { .. } => match standing.primary() {
+                Some((host, port)) => format!("MISDIRECTED writer is {host}:{port}"),
+                None => "MISDIRECTED no writer is elected".into(),
+            },
+            Standing::Alone | Standing::Primary => {
+                format!(
+                    "MISDIRECTED writer is {}:{}",
+                    self.announced_host(),
+                    self.env.settings().server.port
+                )
+            }
+        };
+        ErrorReply::Other(text.into())
+    }
+
+    /// What others are told to connect to.
+    fn announced_host(&self) -> String {
+        let announced = &self.env.settings().cluster.announce_host;
+        announced.clone().unwrap_or_else(|| "127.0.0.1".into())
+    }
+}

@@ -1,0 +1,159 @@
+//! Commands about scopes: who writes which prefix, and moves.
+
+use super::{ADMIN, ALWAYS, Answered, HELP, NodeCommand, Outcome, ROW, help, is};
+use crate::clients::{Session, State};
+use crate::exec::query::{Answer, Finish, Query};
+use crate::scopes::ScopeRequest;
+use crate::shard::Shard;
+use bytes::{Bytes, BytesMut};
+use kevy_proto::command::Flags;
+use kevy_proto::election::NodeId;
+use kevy_proto::resp::{Args, Encoder, ErrorReply};
+
+const SCOPES: NodeCommand = NodeCommand {
+    group: "server",
+    ..ROW
+};
+
+/// The commands of this family.
+pub(super) const COMMANDS: &[NodeCommand] = &[
+    NodeCommand {
+        name: "move-scope",
+        arity: -3,
+        flags: CHANGES,
+        complexity: "O(N) with N the keys of the scope",
+        summary: "Moves a scope's keys, and the right to write them, to another member.",
+        run: move_scope,
+        ..SCOPES
+    },
+    NodeCommand {
+        name: "move-scope-ingest",
+        arity: 3,
+        flags: CHANGES,
+        complexity: "O(N) with N the bytes of the frame",
+        summary: "An internal command with which a member sends a scope's keys.",
+        run: ingest,
+        ..SCOPES
+    },
+    NodeCommand {
+        name: "scope",
+        subcommands: &[
+            NodeCommand {
+                name: "list",
+                arity: 2,
+                flags: ALWAYS,
+                complexity: "O(N) with N the scopes",
+                summary: "Lists the scopes, and who writes them.",
+                run: list,
+                ..SCOPES
+            },
+            NodeCommand {
+                group: "server",
+                run: scope_help,
+                ..HELP
+            },
+        ],
+        summary: "A container for commands about scopes.",
+        ..SCOPES
+    },
+];
+
+const CHANGES: Flags = ADMIN.with(Flags::NO_ASYNC_LOADING);
+
+/// `MOVE-SCOPE prefix [from] id [to] id`, `MOVE-SCOPE prefix STATUS`, `MOVE-SCOPE prefix ABORT`.
+fn move_scope(_: &mut Shard, session: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
+    refuse_in_transaction(session)?;
+    let prefix = Bytes::copy_from_slice(args.at(1));
+    let request = match (args.len(), args.at(2)) {
+        (3, word) if is(word, "status") => {
+            return Ok(Outcome::Ask(
+                Query::Scopes(ScopeRequest::Status(prefix)),
+                pairs(),
+            ));
+        }
+        (3, word) if is(word, "abort") => ScopeRequest::Abort(prefix),
+        (4, from) => ScopeRequest::Move(prefix, member(from)?, member(args.at(3))?),
+        (6, word) if is(word, "from") && is(args.at(4), "to") => {
+            ScopeRequest::Move(prefix, member(args.at(3))?, member(args.at(5))?)
+        }
+        _ => return Err(ErrorReply::Syntax),
+    };
+    Ok(done(request))
+}
+
+/// `MOVE-SCOPE-INGEST prefix frame`.
+fn ingest(_: &mut Shard, session: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
+    refuse_in_transaction(session)?;
+    let prefix = Bytes::copy_from_slice(args.at(1));
+    let frame = Bytes::copy_from_slice(args.at(2));
+    Ok(done(ScopeRequest::Ingest(prefix, frame)))
+}
+
+/// `SCOPE LIST`.
+fn list(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {
+    Ok(Outcome::Ask(Query::Scopes(ScopeRequest::List), pairs()))
+}
+
+fn scope_help(_: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMut) -> Answered {
+    help(
+        session,
+        reply,
+        &[
+            "SCOPE <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+            "LIST",
+            "    Return for each scope its prefix, its owner, and how it stands.",
+            "HELP",
+            "    Print this help.",
+        ],
+    )
+}
+
+fn member(name: &[u8]) -> Result<NodeId, ErrorReply> {
+    let text = std::str::from_utf8(name).ok();
+    let id = text.and_then(|text| NodeId::new(text).ok());
+    id.ok_or_else(|| ErrorReply::quoting("ERR '", name, "' is not a valid node id"))
+}
+
+/// Who waits for a move waits alone.
+fn refuse_in_transaction(session: &Session) -> Result<(), ErrorReply> {
+    if session.state == State::Blocked {
+        return Err(ErrorReply::text("ERR a scope cannot be moved inside MULTI"));
+    }
+    Ok(())
+}
+
+fn done(request: ScopeRequest) -> Outcome {
+    let finish =
+        Finish::new(
+            |_, _, answers, reply| match answers.into_iter().find_map(Answer::failure) {
+                Some(error) => reply.error(&error),
+                None => reply.ok(),
+            },
+        );
+    Outcome::Ask(Query::Scopes(request), finish)
+}
+
+/// Replies with a map of names and values.
+fn pairs() -> Finish {
+    Finish::new(|_, _, answers, reply| {
+        let mut words = Vec::new();
+        for answer in answers {
+            match answer {
+                Answer::Failed(error) => return reply.error(&error),
+                answer @ (Answer::Keys(_)
+                | Answer::Done
+                | Answer::Summary(_)
+                | Answer::Clients(_)
+                | Answer::Count(_)
+                | Answer::Counts(_)
+                | Answer::Observed(_)) => words.extend(answer.keys()),
+            }
+        }
+        put_map(reply, &words);
+    })
+}
+
+fn put_map(reply: &mut Encoder<'_>, words: &[Vec<u8>]) {
+    reply.map(words.len() / 2);
+    words.iter().for_each(|word| reply.bulk(word));
+}

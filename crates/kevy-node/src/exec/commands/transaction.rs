@@ -1,0 +1,127 @@
+//! `MULTI`, `EXEC`, `DISCARD`, `WATCH`, `UNWATCH`.
+
+use super::{ALWAYS, Answered, NodeCommand, ROW, ok};
+use crate::clients::{Queue, Session};
+use crate::exec::queue::EXEC_ABORTED;
+use crate::shard::Shard;
+use crate::store::WATCHED_KEYS_PER_CONNECTION;
+use bytes::BytesMut;
+use kevy_proto::command::{ALL_KEYS, Flags};
+use kevy_proto::resp::{Args, ErrorReply};
+
+const TRANSACTION: NodeCommand = NodeCommand {
+    arity: 1,
+    flags: ALWAYS
+        .with(Flags::NOSCRIPT)
+        .with(Flags::FAST)
+        .with(Flags::ALLOW_BUSY),
+    group: "transactions",
+    ..ROW
+};
+
+/// The commands of this family.
+pub(super) const COMMANDS: &[NodeCommand] = &[
+    NodeCommand {
+        name: "multi",
+        since: "1.2.0",
+        summary: "Starts a transaction.",
+        run: multi,
+        ..TRANSACTION
+    },
+    NodeCommand {
+        name: "exec",
+        flags: ALWAYS.with(Flags::NOSCRIPT).with(Flags::SKIP_SLOWLOG),
+        since: "1.2.0",
+        complexity: "Depends on commands in the transaction",
+        summary: "Executes all commands in a transaction.",
+        run: exec,
+        ..TRANSACTION
+    },
+    NodeCommand {
+        name: "discard",
+        since: "2.0.0",
+        complexity: "O(N), when N is the number of queued commands",
+        summary: "Discards a transaction.",
+        run: discard,
+        ..TRANSACTION
+    },
+    NodeCommand {
+        name: "watch",
+        arity: -2,
+        keys: ALL_KEYS,
+        since: "2.2.0",
+        complexity: "O(1) for every key.",
+        summary: "Monitors changes to keys to determine the execution of a transaction.",
+        run: watch,
+        ..TRANSACTION
+    },
+    NodeCommand {
+        name: "unwatch",
+        since: "2.2.0",
+        summary: "Forgets about watched keys of a transaction.",
+        run: unwatch,
+        ..TRANSACTION
+    },
+];
+
+fn multi(_: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMut) -> Answered {
+    if session.queue.is_some() {
+        return Err(ErrorReply::text("ERR MULTI calls can not be nested"));
+    }
+    session.queue = Some(Box::new(Queue::default()));
+    ok(session, reply)
+}
+
+fn exec(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMut) -> Answered {
+    let Some(queue) = session.queue.take() else {
+        return Err(ErrorReply::text("ERR EXEC without MULTI"));
+    };
+    if queue.is_tainted() {
+        shard.clients.unwatch_all(&shard.env, session);
+        return Err(EXEC_ABORTED);
+    }
+    shard.exec(session, &queue, reply)
+}
+
+fn discard(
+    shard: &mut Shard,
+    session: &mut Session,
+    _: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
+    if session.queue.is_none() {
+        return Err(ErrorReply::text("ERR DISCARD without MULTI"));
+    }
+    shard.discard(session);
+    ok(session, reply)
+}
+
+fn watch(
+    shard: &mut Shard,
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
+    if session.queue.is_some() {
+        return Err(ErrorReply::text("ERR WATCH inside MULTI is not allowed"));
+    }
+    let new = args
+        .skip(1)
+        .iter()
+        .filter(|key| !session.watched.contains(*key));
+    if new.count() + session.watched.len() > WATCHED_KEYS_PER_CONNECTION {
+        return Err(ErrorReply::text("ERR too many watched keys"));
+    }
+    shard.watch(session, args.skip(1));
+    ok(session, reply)
+}
+
+fn unwatch(
+    shard: &mut Shard,
+    session: &mut Session,
+    _: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
+    shard.clients.unwatch_all(&shard.env, session);
+    ok(session, reply)
+}

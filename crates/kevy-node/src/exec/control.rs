@@ -1,0 +1,47 @@
+//! Messages between shards about shutdowns and failovers. They are opaque, so new ones do not change a public enum.
+
+use super::message::Message;
+use crate::shard::Shard;
+use kevy_proto::ids::{ShardId, TransactionId};
+use std::time::Duration;
+
+/// A message that hosts only carry.
+#[derive(Debug)]
+pub struct Control(pub(crate) ControlMessage);
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ControlMessage {
+    /// Answered with `Told`.
+    Ask(TransactionId, ControlRequest),
+    /// Pause writes for this shutdown, and report.
+    PrepareShutdown(TransactionId),
+    /// Writes are paused; whether a connected replica lacks something.
+    ShutdownPrepared(TransactionId, bool),
+    /// End that pause.
+    ShutdownAborted,
+}
+
+/// What a client asks of shard 0.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ControlRequest {
+    Shutdown,
+    AbortShutdown,
+    /// `FAILOVER` without a target, with its timeout.
+    FailOver(Duration),
+}
+
+impl Shard {
+    /// Tells every shard, this one included, to shut down.
+    pub(crate) fn shut_all_down(&mut self) {
+        self.broadcast(|| Message::ShutDown);
+    }
+
+    pub(crate) fn send_control(&mut self, to: ShardId, message: ControlMessage) {
+        self.send(to, Message::Control(Box::new(Control(message))));
+    }
+
+    /// Sends `message` to every shard, this one included.
+    pub(crate) fn broadcast_control(&mut self, message: ControlMessage) {
+        (0..self.shards()).for_each(|index| self.send_control(ShardId(index), message));
+    }
+}

@@ -1,0 +1,51 @@
+//! Active expiry: the owner of a store removes the keys whose time has come.
+
+use crate::clients::Asker;
+use crate::metrics::latency::Event;
+use crate::shard::Shard;
+use kevy_engine::keyspace::ExpiryMode;
+
+/// How many expired keys are removed in one turn, for each step of `active-expire-effort`.
+pub const EXPIRED_PER_TURN: usize = 200;
+
+impl Shard {
+    /// Removes keys whose time has come. If more are due it goes on in the next turn, with a budget that grows with the writes
+    /// in between, so that no load outruns it.
+    pub(crate) fn expire(&mut self) {
+        if self.stores.is_store_claimed() || self.expiry_mode() == ExpiryMode::Hide {
+            self.exec.expiry_backlog = None;
+            return;
+        }
+        self.exec.asker = Asker::default();
+        let expiring = self.own_store().keyspace.expires_len();
+        while self.stores.time().is_none() {
+            self.take_permit();
+            self.stores.own();
+        }
+        let added = self
+            .exec
+            .expiry_backlog
+            .map_or(0, |before| expiring.saturating_sub(before));
+        let most =
+            EXPIRED_PER_TURN * self.env.settings().memory.active_expire_effort as usize + added;
+        let began = self.env.clock();
+        let (store, effects) = self.stores.with_effects(self.env.id());
+        let has_more = store.keyspace.expire_due(self.env.now(), most, effects);
+        self.exec.expiry_backlog = has_more.then(|| store.keyspace.expires_len());
+        let took = self.env.clock().saturating_since(began);
+        self.metrics
+            .note_latency(&self.env, Event::ExpireCycle, took);
+        self.commit_own_effects();
+    }
+
+    /// Goes on with expired keys that the last turn has left.
+    pub(crate) fn continue_expiry(&mut self) {
+        if self.exec.expiry_backlog.is_some() {
+            self.expire();
+        }
+    }
+
+    pub(crate) fn has_expiry_backlog(&self) -> bool {
+        self.exec.expiry_backlog.is_some()
+    }
+}

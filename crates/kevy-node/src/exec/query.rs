@@ -1,0 +1,304 @@
+//! What the control plane asks of every shard, and what they answer.
+
+use super::observation::{Observation, Observed};
+use super::summary::Summary;
+use crate::base::{Reply, Slot};
+use crate::clients::{PauseMode, Publication, Session, Topic};
+use crate::durability::{SaveKind, SaveReport};
+use crate::replication::{ReplicaQuestion, ReplicationReport, RoleWish};
+use crate::scopes::ScopeRequest;
+use crate::shard::Shard;
+use bytes::Bytes;
+use kevy_config::Settings;
+use kevy_proto::ids::{ConnectionId, ShardId};
+use kevy_proto::resp::{Encoder, ErrorReply, RequestBuffer};
+use kevy_proto::time::Instant;
+
+/// A question to a shard, or something it is to do.
+#[derive(Clone, Debug)]
+pub enum Query {
+    /// Its counters (`INFO`), with the histograms of its commands or without.
+    Summary {
+        /// Whether with histograms.
+        histograms: bool,
+    },
+    /// Its sessions (`CLIENT LIST`).
+    Clients(ClientFilter),
+    /// Close its sessions that suit (`CLIENT KILL`).
+    Kill(ClientFilter),
+    /// Unblock this session, with an error or as if its time were over (`CLIENT UNBLOCK`).
+    Unblock(ConnectionId, bool),
+    /// Take these settings (`CONFIG SET`).
+    Configure(Box<Settings>),
+    /// How it fares, or something that `DEBUG` has it do.
+    Observe(Observation),
+    /// Set counters back (`CONFIG RESETSTAT`).
+    ResetStats,
+    /// Remove expired keys that nobody asks for, or leave them (`DEBUG SET-ACTIVE-EXPIRE`).
+    SetActiveExpire(bool),
+    /// How many keys a slot has.
+    CountKeys(u16),
+    /// At most so many keys of a slot.
+    Keys(u16, usize),
+    /// Note that a connection watches these keys (`WATCH`).
+    Watch(ConnectionId, RequestBuffer),
+    /// Deliver this message (`PUBLISH`, `SPUBLISH`).
+    Publish(Publication),
+    /// What its sessions listen to, of what matches a pattern if there is one (`PUBSUB CHANNELS`).
+    Topics(Topic, Option<Vec<u8>>),
+    /// How many of its sessions listen to each of these (`PUBSUB NUMSUB`).
+    Subscribers(Topic, Vec<Bytes>),
+    /// Note that a connection listens for changes of keys with these prefixes; count whether a session of this shard can
+    /// be told in its place (`CLIENT TRACKING`).
+    Track {
+        /// Who listens.
+        connection: ConnectionId,
+        /// For what.
+        prefixes: Vec<Bytes>,
+        /// Who is to be told.
+        redirect: Option<ConnectionId>,
+    },
+    /// A shard has one more monitor (`MONITOR`).
+    MonitorJoined(ShardId),
+    /// Let requests wait (`CLIENT PAUSE`).
+    Pause(PauseMode, Instant),
+    /// Let them go on (`CLIENT UNPAUSE`).
+    Unpause,
+    /// Keep this script, which compiles (`SCRIPT LOAD`).
+    LoadScript(Bytes),
+    /// Forget all scripts (`SCRIPT FLUSH`).
+    FlushScripts,
+    /// Take a snapshot; answer when it has ended (with 1 if it failed), or at once.
+    Save(SaveKind, bool),
+    /// Read all keys back from disk, after a snapshot or as it is; answer (with 1 if that failed) when it has been done.
+    Reload {
+        /// Whether after a snapshot.
+        saves: bool,
+    },
+    /// Become something to other nodes; shard 0 answers when it is done.
+    ChangeRole(RoleWish),
+    /// Do something about scopes; shard 0 answers when it is done.
+    Scopes(ScopeRequest),
+    /// Wait for replicas, until then at the latest; what has come of it.
+    AwaitReplicas(Box<ReplicaQuestion>, Option<Instant>),
+}
+
+/// A shard's answer.
+#[derive(Debug)]
+pub enum Answer {
+    /// Its counters.
+    Summary(Box<Summary>),
+    /// Its sessions: id and line.
+    Clients(Vec<(u64, String)>),
+    /// How many it did something to.
+    Count(usize),
+    /// How many, for each of what was asked about.
+    Counts(Vec<usize>),
+    /// Keys, or names of channels.
+    Keys(Vec<Vec<u8>>),
+    /// How it fares.
+    Observed(Box<Observed>),
+    /// It could not be done.
+    Failed(ErrorReply),
+    /// It was done.
+    Done,
+}
+
+impl From<Reply> for Answer {
+    fn from(reply: Reply) -> Self {
+        match reply {
+            Reply::Done => Self::Done,
+            Reply::Failed(error) => Self::Failed(error),
+            Reply::Count(count) => Self::Count(count),
+            Reply::Counts(counts) => Self::Counts(counts),
+            Reply::Words(words) => Self::Keys(words),
+        }
+    }
+}
+
+impl Answer {
+    /// The keys it names.
+    pub fn keys(self) -> Vec<Vec<u8>> {
+        match self {
+            Self::Keys(keys) => keys,
+            Self::Summary(_)
+            | Self::Clients(_)
+            | Self::Count(_)
+            | Self::Counts(_)
+            | Self::Observed(_)
+            | Self::Failed(_)
+            | Self::Done => Vec::new(),
+        }
+    }
+
+    /// The counts for each of what was asked about.
+    pub fn counts(self) -> Vec<usize> {
+        match self {
+            Self::Counts(counts) => counts,
+            Self::Summary(_)
+            | Self::Clients(_)
+            | Self::Count(_)
+            | Self::Keys(_)
+            | Self::Observed(_)
+            | Self::Failed(_)
+            | Self::Done => Vec::new(),
+        }
+    }
+
+    /// What it tells about snapshots and the log.
+    pub(crate) fn save_report(self) -> Option<SaveReport> {
+        match self {
+            Self::Summary(summary) => summary.persistence,
+            Self::Clients(_)
+            | Self::Count(_)
+            | Self::Counts(_)
+            | Self::Keys(_)
+            | Self::Observed(_)
+            | Self::Failed(_)
+            | Self::Done => None,
+        }
+    }
+
+    /// What it tells about replication.
+    pub(crate) fn replication_report(self) -> Option<ReplicationReport> {
+        match self {
+            Self::Summary(summary) => Some(summary.replication),
+            Self::Clients(_)
+            | Self::Count(_)
+            | Self::Counts(_)
+            | Self::Keys(_)
+            | Self::Observed(_)
+            | Self::Failed(_)
+            | Self::Done => None,
+        }
+    }
+
+    /// Why it could not be done.
+    pub(crate) fn failure(self) -> Option<ErrorReply> {
+        match self {
+            Self::Failed(error) => Some(error),
+            Self::Summary(_)
+            | Self::Clients(_)
+            | Self::Count(_)
+            | Self::Counts(_)
+            | Self::Keys(_)
+            | Self::Observed(_)
+            | Self::Done => None,
+        }
+    }
+
+    /// The counts of all answers, added up.
+    pub fn total(answers: &[Self]) -> usize {
+        let count = |answer: &Self| match answer {
+            Self::Count(count) => *count,
+            Self::Summary(_)
+            | Self::Clients(_)
+            | Self::Counts(_)
+            | Self::Keys(_)
+            | Self::Observed(_)
+            | Self::Failed(_)
+            | Self::Done => 0,
+        };
+        answers.iter().map(count).sum()
+    }
+}
+
+/// Which sessions are meant.
+#[derive(Clone, Debug, Default)]
+pub struct ClientFilter {
+    /// These ids; all if empty.
+    pub ids: Vec<u64>,
+    /// This address.
+    pub address: Option<String>,
+    /// This address of ours.
+    pub local_address: Option<String>,
+    /// Not this one.
+    pub except: Option<ConnectionId>,
+    /// Only those that subscribed to something, or only those that did not.
+    pub subscribed: Option<bool>,
+    /// A type of client that kevy has none of.
+    pub none: bool,
+}
+
+impl ClientFilter {
+    /// Narrows the filter to a client type as Redis names them.
+    ///
+    /// # Errors
+    /// If Redis has no such type.
+    pub fn set_type(&mut self, name: &[u8]) -> Result<(), ErrorReply> {
+        match name.to_ascii_lowercase().as_slice() {
+            b"normal" => self.subscribed = Some(false),
+            b"pubsub" => self.subscribed = Some(true),
+            b"master" | b"replica" | b"slave" => self.none = true,
+            _ => {
+                return Err(ErrorReply::quoting("ERR Unknown client type '", name, "'"));
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn suits(&self, session: &Session) -> bool {
+        !self.none
+            && self
+                .subscribed
+                .is_none_or(|subscribed| subscribed == session.subscribed.any())
+            && (self.ids.is_empty() || self.ids.contains(&session.id.0))
+            && self
+                .address
+                .as_ref()
+                .is_none_or(|address| *address == session.peer.address)
+            && self
+                .local_address
+                .as_ref()
+                .is_none_or(|address| *address == session.peer.local_address)
+            && self.except != Some(session.id)
+    }
+}
+
+type FinishFn = dyn FnOnce(&mut Shard, Slot, Vec<Answer>, &mut Encoder<'_>);
+
+/// Makes the reply of the answers of all shards, in the order of their numbers. Gets the slot of the session that asked.
+pub struct Finish(Box<FinishFn>);
+
+impl Finish {
+    /// Wraps the function.
+    pub fn new(
+        finish: impl FnOnce(&mut Shard, Slot, Vec<Answer>, &mut Encoder<'_>) + 'static,
+    ) -> Self {
+        Self(Box::new(finish))
+    }
+
+    /// Replies `OK` once every shard has done it.
+    pub fn ok() -> Self {
+        Self::new(|_, _, _, reply| reply.ok())
+    }
+
+    /// Calls the function.
+    pub fn call(
+        self,
+        shard: &mut Shard,
+        slot: Slot,
+        answers: Vec<Answer>,
+        reply: &mut Encoder<'_>,
+    ) {
+        (self.0)(shard, slot, answers, reply);
+    }
+}
+
+impl std::fmt::Debug for Finish {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Finish")
+    }
+}
+
+impl Shard {
+    pub(crate) fn keys_in_slot(&mut self, store: ShardId, slot: u16, limit: usize) -> Answer {
+        let entries = self
+            .stores
+            .get(store)
+            .keyspace
+            .keys_in_slot(slot, limit)
+            .into_iter();
+        Answer::Keys(entries.map(|entry| entry.key().to_vec()).collect())
+    }
+}

@@ -1,0 +1,90 @@
+//! The shard count of a replication group, and the restart within the process by which a node adopts it or rolls back.
+
+use crate::shard::Shard;
+use kevy_config::{ReplicationRole, Settings};
+use kevy_log::{DirectoryFault, Disk, read_layout};
+use std::{fmt, io};
+
+/// The shards have stopped cleanly, and ask their host to open the data directory and start them again. It is the error that
+/// [`drive`](crate::drive::drive) returns on each of them.
+#[derive(Clone, Debug)]
+pub struct Restart {
+    pub(crate) settings: Settings,
+}
+
+impl Restart {
+    /// The request that `error` carries, if it is one.
+    pub fn of(error: &io::Error) -> Option<&Self> {
+        error.get_ref()?.downcast_ref()
+    }
+
+    /// What to start with: the settings that were in force, with the shard count to use.
+    pub fn settings(&self) -> &Settings {
+        &self.settings
+    }
+}
+
+impl fmt::Display for Restart {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "the node must be started again with threads = {}",
+            self.settings.server.threads
+        )
+    }
+}
+
+impl std::error::Error for Restart {}
+
+/// At the start of the process: gives a member or a replica the shard count of its data directory. Positions in the stream are
+/// counted by shard, so placing its keys anew would lose them.
+///
+/// # Errors
+/// If the directory's layout cannot be read.
+pub async fn keep_shard_count(
+    disk: &mut impl Disk,
+    settings: &mut Settings,
+) -> Result<(), DirectoryFault> {
+    let follows = settings.replication.role == ReplicationRole::Replica
+        && !settings.replication.single_source
+        && !settings.has_scopes();
+    if (settings.elects() || follows)
+        && let Some(layout) = read_layout(disk).await?
+        && layout.shards != settings.server.threads
+    {
+        tracing::warn!(
+            "Using the data directory's shard count, {}, in place of threads = {}; docs/REPLICATION.md says how to change it",
+            layout.shards,
+            settings.server.threads
+        );
+        set_shards(settings, layout.shards);
+    }
+    Ok(())
+}
+
+pub(crate) fn set_shards(settings: &mut Settings, shards: u16) {
+    let server = &mut settings.server;
+    server.threads = shards;
+    server.accept_shards = server.accept_shards.map(|accepting| accepting.min(shards));
+}
+
+impl Shard {
+    /// The settings with which a new process has the role that `REPLICAOF` or `FAILOVER` has given this one.
+    pub(crate) fn settings_with_role(&self) -> Settings {
+        let mut settings = self.env.settings().clone();
+        let replication = &mut settings.replication;
+        match self.replication.as_deref() {
+            _ if self.env.elects() || self.env.has_scopes() => {}
+            Some(running) if running.is_replica() => {
+                replication.role = ReplicationRole::Replica;
+                replication.upstream = running.upstream().map(ToString::to_string);
+            }
+            Some(_) if replication.role == ReplicationRole::Replica => {
+                replication.role = ReplicationRole::Primary;
+                (replication.upstream, replication.single_source) = (None, false);
+            }
+            Some(_) | None => {}
+        }
+        settings
+    }
+}

@@ -1,0 +1,304 @@
+//! Public types of release 0.1.0 that the node no longer uses. They are kept, under their old paths, so that programs which
+//! name them still compile.
+
+use super::message::Lent;
+use crate::base::Slot;
+use crate::clients::Asker;
+use crate::durability::Commit;
+use bytes::BytesMut;
+use kevy_engine::keyspace::Detached;
+use kevy_engine::{Awaited, Command, Event};
+use kevy_proto::ids::{ConnectionId, TransactionId};
+use kevy_proto::resp::{Args, ErrorReply, RequestBuffer, RespVersion, Span};
+use kevy_proto::time::Now;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Requests of one connection for one shard, in order, and later their replies.
+#[derive(Debug, Default)]
+pub struct Batch {
+    /// The connection's place on its shard.
+    pub slot: Option<Slot>,
+    /// The connection.
+    pub connection: Option<ConnectionId>,
+    /// The version replies are encoded in.
+    pub version: RespVersion,
+    /// Whether its reads leave the access clocks of keys alone (`CLIENT NO-TOUCH`).
+    pub no_touch: bool,
+    /// The requests, in order.
+    pub requests: Vec<Hopped>,
+    /// Bytes of all arguments.
+    pub bytes: BytesMut,
+    /// Arguments of all requests.
+    pub spans: Vec<Span>,
+    /// Encoded replies, one after the other.
+    pub replies: BytesMut,
+    /// For each reply: which request it answers, and its length in bytes.
+    pub lengths: Vec<(u64, usize)>,
+    /// Requests that belong into the slow log, by their places in `requests`, and how long they took.
+    pub slow: Vec<(usize, Duration)>,
+}
+
+/// One request of a batch.
+#[derive(Clone, Copy, Debug)]
+pub struct Hopped {
+    /// Its number on its connection: replies go out in this order.
+    pub sequence: u64,
+    /// What to run.
+    pub command: &'static Command,
+    /// The command's number in the command table.
+    pub index: usize,
+    /// Its first span, and how many it has.
+    pub spans: (usize, usize),
+    /// Whether the keys it reads are to be remembered.
+    pub tracks: bool,
+}
+
+impl Batch {
+    /// Adds a request.
+    pub fn push(
+        &mut self,
+        sequence: u64,
+        command: &'static Command,
+        index: usize,
+        args: Args<'_>,
+        tracks: bool,
+    ) {
+        let first = self.spans.len();
+        for arg in args.iter() {
+            self.spans.push(Span {
+                start: self.bytes.len(),
+                length: arg.len(),
+            });
+            self.bytes.extend_from_slice(arg);
+        }
+        self.requests.push(Hopped {
+            sequence,
+            command,
+            index,
+            spans: (first, args.len()),
+            tracks,
+        });
+    }
+
+    /// The arguments of one of its requests.
+    pub fn args(&self, request: &Hopped) -> Args<'_> {
+        let (first, count) = request.spans;
+        Args::new(&self.bytes, &self.spans[first..first + count])
+    }
+
+    /// A single reply that comes by itself, after the batch of its request, if it came in one.
+    pub fn late_reply(
+        slot: Slot,
+        connection: ConnectionId,
+        version: RespVersion,
+        sequence: u64,
+        reply: BytesMut,
+    ) -> Box<Self> {
+        Box::new(Self {
+            slot: Some(slot),
+            connection: Some(connection),
+            version,
+            lengths: vec![(sequence, reply.len())],
+            replies: reply,
+            ..Self::default()
+        })
+    }
+
+    /// Empties it so that its buffers can serve another connection. Buffers of unusual size are let go.
+    pub fn reset(&mut self) {
+        if self.bytes.capacity() > Self::KEPT_BYTES || self.replies.capacity() > Self::KEPT_BYTES {
+            *self = Self::default();
+            return;
+        }
+        self.slot = None;
+        self.no_touch = false;
+        self.connection = None;
+        self.requests.clear();
+        self.bytes.clear();
+        self.spans.clear();
+        self.replies.clear();
+        self.lengths.clear();
+        self.slow.clear();
+    }
+
+    /// Largest buffer that an idle batch keeps.
+    pub const KEPT_BYTES: usize = 64 * 1024;
+}
+
+/// Why a shard cannot carry out a command.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    /// It needs memory, and there is none to be had.
+    NoMemory,
+    /// Writes are refused with this error.
+    Refusal(ErrorReply),
+}
+
+impl Obstacle {
+    /// What the client is told.
+    pub fn error(self) -> ErrorReply {
+        match self {
+            Self::NoMemory => ErrorReply::OutOfMemory,
+            Self::Refusal(error) => error,
+        }
+    }
+}
+
+/// A transaction's part for one shard.
+#[derive(Debug)]
+pub struct Part {
+    /// The transaction.
+    pub transaction: TransactionId,
+    /// What to run.
+    pub command: &'static Command,
+    /// Its arguments on this shard.
+    pub request: RequestBuffer,
+    /// The version its reply is encoded in.
+    pub version: RespVersion,
+    /// One moment for all parts, so that expiry looks the same on every shard.
+    pub now: Now,
+    /// Who asked.
+    pub asker: Asker,
+    /// How to log it, if it may change something.
+    pub commit: Option<Commit>,
+}
+
+/// Commands of an `EXEC` that follow each other on one shard.
+#[derive(Debug)]
+pub struct Held {
+    /// The transaction, which holds locks for all of them.
+    pub transaction: TransactionId,
+    /// What to run, in order, and with which arguments.
+    pub commands: Vec<(&'static Command, RequestBuffer)>,
+    /// The version their replies are encoded in, one after the other.
+    pub version: RespVersion,
+    /// One moment for the whole `EXEC`.
+    pub now: Now,
+    /// Who asked.
+    pub asker: Asker,
+}
+
+/// Entries on their way back.
+#[derive(Debug)]
+pub struct Restored {
+    /// The transaction.
+    pub transaction: TransactionId,
+    /// The entries, as the coordinator left them.
+    pub entries: Vec<Detached>,
+    /// Keys that it changed, if somebody there waits for changes.
+    pub changed: RequestBuffer,
+    /// What it did, if that is logged there.
+    pub effects: Vec<RequestBuffer>,
+    /// How to log that, unless the transaction goes on.
+    pub commit: Option<Commit>,
+    /// What happened to keys.
+    pub events: Vec<Event>,
+    /// Who asked for the changes.
+    pub asker: Asker,
+    /// Whether the transaction goes on and keeps its locks.
+    pub keep_locks: bool,
+    /// Who waits for keys from now on.
+    pub registration: Option<Box<Registration>>,
+    /// The offer that the changes follow from, of whatever shard.
+    pub offer: Option<TransactionId>,
+    /// Whether the coordinator wants to hear when those are served who waited for the keys.
+    pub tell_served: bool,
+}
+
+impl Restored {
+    /// Entries that come back as they were lent.
+    pub fn unchanged(transaction: TransactionId, entries: Vec<Detached>) -> Self {
+        Self {
+            transaction,
+            entries,
+            changed: RequestBuffer::new(),
+            effects: Vec::new(),
+            commit: None,
+            events: Vec::new(),
+            asker: Asker::default(),
+            keep_locks: false,
+            registration: None,
+            offer: None,
+            tell_served: false,
+        }
+    }
+}
+
+/// What came of a part.
+#[derive(Debug)]
+pub struct Partial {
+    /// Its encoded reply.
+    pub reply: BytesMut,
+    /// How many keys the shard holds: the weight of its part in a random choice.
+    pub keys: usize,
+    /// Of commands of an `EXEC` those that belong into the slow log, and how long they took.
+    pub slow: Vec<(RequestBuffer, Duration)>,
+    /// Whether the transaction has changed something there that is to be logged.
+    pub has_effects: bool,
+}
+
+/// A blocked session, as the owners of its keys know it.
+#[derive(Debug)]
+pub struct Waiter {
+    /// Names this one wait of it; the coordinator is the shard of the session.
+    pub id: TransactionId,
+    /// Where the session is.
+    pub slot: Slot,
+    /// Whose it is.
+    pub connection: ConnectionId,
+    /// What to run when one of its keys may be of use.
+    pub command: &'static Command,
+    /// Its arguments.
+    pub request: RequestBuffer,
+    /// The version its reply is encoded in.
+    pub version: RespVersion,
+    /// Whether the access clocks of keys are left alone.
+    pub no_touch: bool,
+    /// What must be at a key.
+    pub awaited: Awaited,
+    /// How many keys of the request are waited for, from the first.
+    pub sources: usize,
+}
+
+/// An entry that came of use, on its way to the shard of a blocked session. Its key stays locked.
+#[derive(Debug)]
+pub struct Offer {
+    /// Names the offer: the entry comes back under it.
+    pub id: TransactionId,
+    /// For whom.
+    pub waiter: Arc<Waiter>,
+    /// Its key.
+    pub key: Vec<u8>,
+    /// The entry.
+    pub lent: Lent,
+}
+
+/// The reply of a blocked session's request, which consumed nothing.
+#[derive(Debug)]
+pub struct Served {
+    /// For whom.
+    pub waiter: Arc<Waiter>,
+    /// The encoded reply.
+    pub reply: BytesMut,
+}
+
+/// A blocked session makes itself known to an owner of its keys.
+#[derive(Debug)]
+pub struct Registration {
+    /// The session.
+    pub waiter: Arc<Waiter>,
+    /// The owner's keys that it waits for.
+    pub keys: RequestBuffer,
+}
+
+/// How many offers a reply waits for at most; then it is sent though there may be more.
+pub const OFFERS_PER_HOLD: usize = 1024;
+
+/// How many emptied batches are kept for reuse.
+pub const SPARE_BATCHES: usize = 64;
+
+/// A step of `SCAN` on its way to the next shard.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct ScanOn;

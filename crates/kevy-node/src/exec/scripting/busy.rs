@@ -1,0 +1,108 @@
+//! While a script is slow: other clients are answered all the same, most of them with `-BUSY`, and some of them may end it.
+//!
+//! The shard is in the middle of the script. So nothing is done but to read what clients sent, to refuse it or to carry out
+//! the few commands that may run beside a script, and to send the replies; messages of other shards wait, but for pipelines.
+
+use super::call::Active;
+use super::subcommands::busy_error;
+use crate::base::{Slot, SlowScript};
+use crate::clients::State;
+use crate::exec::command_table::Found;
+use crate::metrics::Stopwatch;
+use crate::shard::Shard;
+use kevy_proto::command::Flags;
+use kevy_proto::resp::ErrorReply;
+use std::fmt;
+use std::time::Duration;
+
+/// What lets a shard see to its clients in the middle of a script, if its host can.
+#[derive(Default)]
+pub(crate) struct Attendant(Option<Box<Attend>>);
+
+type Attend = dyn FnMut(&mut Shard);
+
+impl fmt::Debug for Attendant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if self.0.is_some() {
+            "Attendant"
+        } else {
+            "No attendant"
+        })
+    }
+}
+
+impl Active<'_, '_> {
+    /// The script is slow: says so and sees to other clients. Returns whether one of them wants it ended.
+    pub(super) fn be_busy(&mut self, elapsed: Duration) -> bool {
+        let shard = &mut *self.shard;
+        shard.exec.is_busy = true;
+        let signals = shard.env.config().process.scripts.clone();
+        let script = SlowScript {
+            name: self.run.code.name().to_owned(),
+            is_function: self.run.code.is_function(),
+            request: self.run.request.iter().map(<[u8]>::to_vec).collect(),
+            elapsed,
+            has_written: self.run.has_written,
+            is_killed: false,
+        };
+        signals.report(shard.env.id(), script.clone());
+        shard.attend();
+        signals.report(shard.env.id(), script)
+    }
+}
+
+impl Shard {
+    /// Sets what sees to clients while a script is slow.
+    pub(crate) fn set_attendant(&mut self, attend: impl FnMut(&mut Self) + 'static) {
+        self.exec.attendant = Attendant(Some(Box::new(attend)));
+    }
+
+    /// Sees to clients in the middle of a script, and leaves everything else as it was.
+    pub(crate) fn attend(&mut self) {
+        let Some(mut attend) = self.exec.attendant.0.take() else {
+            return;
+        };
+        let stopwatch = self.metrics.replace_stopwatch(Stopwatch::default());
+        self.exec.is_attending = true;
+        attend(self);
+        self.exec.is_attending = false;
+        self.metrics.replace_stopwatch(stopwatch);
+        self.exec.attendant = Attendant(Some(attend));
+    }
+
+    /// Ends the scripts that are slow, on all shards: the process is to stop.
+    pub(crate) fn end_slow_scripts(&self) {
+        self.env.config().process.scripts.kill_all();
+    }
+
+    /// The script that was slow is over.
+    pub(super) fn end_being_busy(&mut self) {
+        if std::mem::take(&mut self.exec.is_busy) {
+            self.env.config().process.scripts.forget(self.env.id());
+        }
+    }
+
+    /// Why a session may not ask for `found` while a script is slow, on whatever shard.
+    #[inline]
+    pub(crate) fn busy_refusal(&self, found: Found) -> Option<ErrorReply> {
+        let script = self.env.config().process.scripts.first();
+        let is_function = script.is_some_and(|script| script.is_function);
+        (!found.handler.flags().contains(Flags::ALLOW_BUSY)).then(|| busy_error(is_function))
+    }
+
+    /// Bytes came from a client in the middle of a script.
+    pub(crate) fn handle_bytes_while_busy(&mut self, slot: Slot, bytes: &[u8]) {
+        let Some(mut session) = self.clients.take_session(slot) else {
+            return;
+        };
+        self.metrics.stats().input_bytes += bytes.len() as u64;
+        if session.state != State::Draining {
+            session.input.extend_from_slice(bytes);
+        }
+        if session.state == State::Open {
+            self.execute_buffered(&mut session);
+        }
+        self.check_query_buffer(&mut session);
+        self.return_session(session);
+    }
+}

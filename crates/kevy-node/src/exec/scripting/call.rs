@@ -1,0 +1,170 @@
+//! What a running script asks of its shard: `redis.call` and its kin.
+
+use super::run::Run;
+use crate::clients::NO_SLOT;
+use crate::exec::command_table::{Found, Handler};
+use crate::exec::commands::Outcome;
+use crate::metrics::Failure;
+use crate::shard::Shard;
+use bytes::BytesMut;
+use kevy_proto::command::Flags;
+use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
+use std::time::Duration;
+
+pub(super) const NOT_ALLOWED: ErrorReply =
+    ErrorReply::text("ERR This Redis command is not allowed from script");
+
+/// A script at work on its shard.
+pub(super) struct Active<'a, 'b> {
+    pub(super) shard: &'a mut Shard,
+    pub(super) run: Run<'b>,
+}
+
+impl kevy_lua::Host for Active<'_, '_> {
+    fn call(&mut self, args: Args<'_>, version: RespVersion, out: &mut BytesMut) {
+        self.shard
+            .call_from_script(&mut self.run, args, version, out);
+    }
+
+    fn has_command(&mut self, args: Args<'_>) -> bool {
+        let found = self.shard.commands.find(args);
+        matches!(found, Ok(_) | Err(ErrorReply::WrongArity(_)))
+    }
+
+    fn attend(&mut self, elapsed: Duration) -> bool {
+        self.be_busy(elapsed)
+    }
+}
+
+impl Shard {
+    /// Carries out a command of a script; its reply, which may be an error, is appended to `out`.
+    fn call_from_script(
+        &mut self,
+        run: &mut Run<'_>,
+        args: Args<'_>,
+        version: RespVersion,
+        out: &mut BytesMut,
+    ) {
+        let found = self.find_for_script(run.is_read_only, args);
+        let found = found.map_err(|error| after_writes(run.has_written, error));
+        let found = match found.and_then(|found| Self::has_room(run, found)) {
+            Ok(found) => found,
+            Err(error) => {
+                if let Ok(found) = self.commands.find(args) {
+                    self.metrics
+                        .stats()
+                        .count_failure(found.index, Failure::Rejected);
+                }
+                return self.refuse_script(version, &error, out);
+            }
+        };
+        self.metrics.stats().count_call(found.index);
+        if self.clients.has_monitors() {
+            self.show("lua", found, args);
+        }
+        self.metrics.measure(&self.env, found.index, args.len());
+        let ran = match found.handler {
+            Handler::Engine(command) if matches!(command.name, "sort" | "sort_ro") => {
+                let id = self.env.map().owner_of_key(args.at(1));
+                self.stores.get(id).keyspace.set_sorts_sets(true);
+                self.run_command(command, args, version, out);
+                self.stores.get(id).keyspace.set_sorts_sets(false);
+                Ok(())
+            }
+            Handler::Engine(command) => {
+                self.run_command(command, args, version, out);
+                Ok(())
+            }
+            Handler::Node(command) => self.call_node(command.run, args, version, out),
+        };
+        self.metrics.note_run();
+        let flags = found.handler.flags();
+
+        if ran.is_ok() && (flags.contains(Flags::WRITE) || flags.contains(Flags::MAY_REPLICATE)) {
+            run.has_written = true;
+        }
+        if let Err(error) = ran {
+            self.metrics
+                .stats()
+                .count_failure(found.index, Failure::Failed);
+            self.refuse_script(version, &error, out);
+        }
+    }
+
+    fn refuse_script(&mut self, version: RespVersion, error: &ErrorReply, out: &mut BytesMut) {
+        self.metrics.stats().count_error(error);
+        Encoder::new(out, version).error(error);
+    }
+
+    /// Finds a command that the script may call now.
+    fn find_for_script(&mut self, is_read_only: bool, args: Args<'_>) -> Result<Found, ErrorReply> {
+        let found = self.commands.find(args).map_err(|error| {
+            ErrorReply::text(if matches!(error, ErrorReply::WrongArity(_)) {
+                "ERR Wrong number of args calling Redis command from script"
+            } else {
+                "ERR Unknown Redis command called from script"
+            })
+        })?;
+        let flags = found.handler.flags();
+        // Blocking commands do not wait here, as in `MULTI`.
+        let pops = matches!(found.handler, Handler::Engine(_)) && flags.contains(Flags::BLOCKING);
+        if flags.contains(Flags::NOSCRIPT) && !pops {
+            return Err(NOT_ALLOWED);
+        }
+        let writes = flags.contains(Flags::WRITE);
+        if is_read_only && (writes || flags.contains(Flags::MAY_REPLICATE)) {
+            return Err(ErrorReply::text(
+                "ERR Write commands are not allowed from read-only scripts.",
+            ));
+        }
+        let refusal = match found.handler {
+            Handler::Engine(command) if writes => self.refusal_of_command(command, args),
+            Handler::Node(_) if writes => self.write_refusal(),
+            Handler::Engine(_) | Handler::Node(_) => None,
+        };
+        refusal.map_or(Ok(found), Err)
+    }
+
+    /// Refuses what needs memory when there is none; a script that has written goes on.
+    fn has_room(run: &Run<'_>, found: Found) -> Result<Found, ErrorReply> {
+        let may_grow = run.allows_oom || run.has_written || !run.is_out_of_memory;
+        if found.handler.flags().contains(Flags::DENYOOM) && !may_grow {
+            return Err(ErrorReply::OutOfMemory);
+        }
+        Ok(found)
+    }
+
+    /// Runs a command of the node, for a session that is nobody's.
+    fn call_node(
+        &mut self,
+        run: crate::exec::commands::Run,
+        args: Args<'_>,
+        version: RespVersion,
+        out: &mut BytesMut,
+    ) -> Result<(), ErrorReply> {
+        let mut session = self.clients.anonymous_session(&self.env, version);
+        match run(self, &mut session, args, out) {
+            Ok(Outcome::Replied) => Ok(()),
+            Ok(Outcome::Ask(query, finish)) => {
+                let answers = self.answer_script(&query).ok_or(NOT_ALLOWED)?;
+                finish.call(self, NO_SLOT, answers, &mut Encoder::new(out, version));
+                Ok(())
+            }
+            Ok(Outcome::Silent | Outcome::Later) => Err(NOT_ALLOWED),
+            Err(error) => {
+                out.clear();
+                Err(error)
+            }
+        }
+    }
+}
+
+/// What a script is told that is refused a write because of its scope. If it has written before, the client must not take it for a
+/// command that did nothing and can be sent again.
+pub(super) fn after_writes(has_written: bool, error: ErrorReply) -> ErrorReply {
+    if !has_written || !matches!(error.code(), "MISDIRECTED" | "QUIESCED") {
+        return error;
+    }
+    let text = format!("ERR the script was refused a write after others were carried out: {error}");
+    ErrorReply::Other(text.into())
+}

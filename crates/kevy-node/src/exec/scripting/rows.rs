@@ -1,0 +1,203 @@
+//! The commands that run scripts, and those that change the libraries of all shards.
+//!
+//! Their rows are those of commands on keys, so that they are routed and locked as such; but it is the shard that carries
+//! them out ([`Shard::run_script_command`](crate::shard::Shard)).
+
+use crate::scripting::{NO_SCRIPT, check_keys, digest_of};
+use crate::shard::Shard;
+use bytes::BytesMut;
+use kevy_engine::{Command, Context};
+use kevy_lua::Code;
+use kevy_proto::command::{Flags, Join, Keys, Placement, Row};
+use kevy_proto::resp::{Args, ErrorReply, RespVersion};
+
+const SCRIPT_FLAGS: Flags = Flags::NOSCRIPT
+    .with(Flags::STALE)
+    .with(Flags::SKIP_MONITOR)
+    .with(Flags::NO_MANDATORY_KEYS)
+    .with(Flags::MOVABLEKEYS)
+    .with(Flags::RUNS_SCRIPT);
+const READ_FLAGS: Flags = SCRIPT_FLAGS.with(Flags::READONLY);
+
+const SCRIPT: Command = Row {
+    name: "",
+    arity: -3,
+    flags: SCRIPT_FLAGS,
+    keys: Keys::Counted {
+        count_at: 2,
+        extra_first: 0,
+    },
+    placement: Placement::Together,
+    group: "scripting",
+    since: "7.0.0",
+    complexity: "Depends on the script that is executed.",
+    summary: "",
+    run: elsewhere,
+    subcommands: &[],
+};
+
+/// Changes the libraries of every shard.
+const CHANGE: Command = Row {
+    flags: Flags::WRITE
+        .with(Flags::DENYOOM)
+        .with(Flags::NOSCRIPT)
+        .with(Flags::RUNS_SCRIPT),
+    keys: Keys::None,
+    placement: Placement::EveryShard(Join::Same),
+    ..SCRIPT
+};
+
+/// The commands.
+pub(crate) const COMMANDS: &[Command] = &[
+    Command {
+        name: "eval",
+        since: "2.6.0",
+        summary: "Executes a server-side Lua script.",
+        ..SCRIPT
+    },
+    Command {
+        name: "eval_ro",
+        flags: READ_FLAGS,
+        summary: "Executes a read-only server-side Lua script.",
+        ..SCRIPT
+    },
+    Command {
+        name: "evalsha",
+        since: "2.6.0",
+        summary: "Executes a server-side Lua script by SHA1 digest.",
+        ..SCRIPT
+    },
+    Command {
+        name: "evalsha_ro",
+        flags: READ_FLAGS,
+        summary: "Executes a read-only server-side Lua script by SHA1 digest.",
+        ..SCRIPT
+    },
+    Command {
+        name: "fcall",
+        complexity: "Depends on the function that is executed.",
+        summary: "Invokes a function.",
+        ..SCRIPT
+    },
+    Command {
+        name: "fcall_ro",
+        flags: READ_FLAGS,
+        complexity: "Depends on the function that is executed.",
+        summary: "Invokes a read-only function.",
+        ..SCRIPT
+    },
+    Command {
+        name: "function",
+        arity: -2,
+        flags: Flags::NONE,
+        keys: Keys::None,
+        placement: Placement::Node,
+        complexity: "Depends on subcommand.",
+        summary: "A container for function commands.",
+        subcommands: &[
+            Command {
+                name: "load",
+                complexity: "O(1) (considering compilation time is redundant)",
+                summary: "Creates a library.",
+                ..CHANGE
+            },
+            Command {
+                name: "delete",
+                arity: 3,
+                flags: Flags::WRITE.with(Flags::NOSCRIPT).with(Flags::RUNS_SCRIPT),
+                complexity: "O(1)",
+                summary: "Deletes a library and its functions.",
+                ..CHANGE
+            },
+            Command {
+                name: "flush",
+                arity: -2,
+                flags: Flags::WRITE.with(Flags::NOSCRIPT).with(Flags::RUNS_SCRIPT),
+                complexity: "O(N) where N is the number of functions deleted",
+                summary: "Deletes all libraries and functions.",
+                ..CHANGE
+            },
+            Command {
+                name: "restore",
+                complexity: "O(N) where N is the number of functions on the payload",
+                summary: "Restores all libraries from a payload.",
+                ..CHANGE
+            },
+        ],
+        ..SCRIPT
+    },
+];
+
+/// Never called: [`Shard::run_script_command`](crate::shard::Shard) takes its place.
+fn elsewhere(_: &mut Context<'_>, _: Args<'_>) -> Result<(), ErrorReply> {
+    Err(ErrorReply::text("ERR scripts run on shards only"))
+}
+
+impl Shard {
+    /// `FCALL` and `FCALL_RO`.
+    fn call_function(
+        &mut self,
+        args: Args<'_>,
+        version: RespVersion,
+        out: &mut BytesMut,
+    ) -> Result<(), ErrorReply> {
+        let mut functions = self.scripts.lock_functions();
+        let (vm, code) = functions.find(&mut self.scripts, args)?;
+        self.run_code(vm, &code, args, version, out)
+    }
+
+    /// Carries out a command of this file; its reply is appended to `out`.
+    ///
+    /// # Errors
+    /// What is to be replied instead; nobody has counted it.
+    pub(super) fn run_script_command(
+        &mut self,
+
+        command: &'static Command,
+        args: Args<'_>,
+        version: RespVersion,
+        out: &mut BytesMut,
+    ) -> Result<(), ErrorReply> {
+        match command.name {
+            "eval" | "eval_ro" => {
+                check_keys(args, ErrorReply::NotInteger)?;
+                let digest = self.scripts.learn_script(args.at(1))?;
+                let code = self.scripts.cached_code(&digest)?;
+                self.run_with_vm(&code, args, version, out)
+            }
+            "evalsha" | "evalsha_ro" => {
+                let digest = digest_of(args.at(1)).ok_or(NO_SCRIPT)?;
+                check_keys(args, ErrorReply::NotInteger)?;
+                let code = self.scripts.cached_code(&digest)?;
+                self.run_with_vm(&code, args, version, out)
+            }
+            "fcall" | "fcall_ro" => self.call_function(args, version, out),
+            name => {
+                let mut logged = Vec::new();
+                let changed = self
+                    .scripts
+                    .change_libraries(name, args, version, out, &mut logged);
+                for id in self.env.all_shards().filter(|_| self.durability.has_log()) {
+                    logged
+                        .iter()
+                        .for_each(|effect| self.stores.get(id).log.stage(effect.args()));
+                }
+                changed
+            }
+        }
+    }
+
+    fn run_with_vm(
+        &mut self,
+        code: &Code,
+
+        args: Args<'_>,
+        version: RespVersion,
+        out: &mut BytesMut,
+    ) -> Result<(), ErrorReply> {
+        let vm = self.scripts.take_vm()?;
+        let result = self.run_code(&vm, code, args, version, out);
+        self.scripts.put_vm(vm);
+        result
+    }
+}

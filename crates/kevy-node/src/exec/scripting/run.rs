@@ -1,0 +1,142 @@
+//! Runs a script or a function in one go: the shard does nothing else meanwhile, and what it calls is carried out at once.
+//!
+//! What it changes is committed with its unit.
+
+use super::call::Active;
+use crate::metrics::Failure;
+use crate::shard::Shard;
+use bytes::BytesMut;
+use kevy_engine::Command;
+use kevy_lua::{Code, Outcome, ScriptFlags, Vm};
+use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
+use std::time::Duration;
+
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
+/// A script at work.
+#[derive(Debug)]
+pub(super) struct Run<'a> {
+    pub(super) code: &'a Code,
+    /// It may change nothing.
+    pub(super) is_read_only: bool,
+    /// It may grow although `maxmemory` is reached.
+    pub(super) allows_oom: bool,
+    /// `maxmemory` was reached when it began.
+    pub(super) is_out_of_memory: bool,
+    /// It has carried out a command that writes.
+    pub(super) has_written: bool,
+    /// The request, for who asks what is running.
+    pub(super) request: Args<'a>,
+}
+
+impl Shard {
+    /// Runs a script, or changes libraries.
+    pub(crate) fn run_script(
+        &mut self,
+        command: &'static Command,
+        args: Args<'_>,
+        version: RespVersion,
+        out: &mut BytesMut,
+    ) {
+        let (index, mark) = (self.metrics.current_command(), out.len());
+        let ran = self.run_script_command(command, args, version, out);
+
+        if let Err(error) = ran {
+            out.truncate(mark);
+            self.metrics
+                .stats()
+                .count_command_error(index, Failure::Failed, &error);
+            Encoder::new(out, version).error(&error);
+        }
+    }
+
+    /// Runs `code` with the keys and arguments of `args` behind the number of keys, and replies.
+    pub(super) fn run_code(
+        &mut self,
+        vm: &Vm,
+        code: &Code,
+
+        args: Args<'_>,
+        version: RespVersion,
+        out: &mut BytesMut,
+    ) -> Result<(), ErrorReply> {
+        let is_read_only = self.check_code(code, args)?;
+        let is_out_of_memory = self.is_out_of_memory();
+        let has = |flag| code.flags().is_some_and(|flags| flags.contains(flag));
+        let run = Run {
+            code,
+            is_read_only,
+            allows_oom: has(ScriptFlags::ALLOW_OOM),
+            is_out_of_memory,
+            has_written: false,
+            request: args,
+        };
+        let index = self.metrics.current_command();
+        let patience = Duration::from_millis(self.env.settings().server.busy_reply_threshold);
+        let mut reply = Encoder::new(out, version).with_limit(self.exec.reply_limit.bytes);
+        self.scripts.set_running(true);
+        let mut host = Active { shard: self, run };
+        let ending = vm.execute(code, split_arguments(args), patience, &mut host, &mut reply);
+        // Only the end of the process ends a script that has written.
+        if host.run.has_written && ending.was_killed {
+            self.abandon_unit();
+        }
+        self.scripts.set_running(false);
+        self.end_being_busy();
+        self.metrics.set_current_command(index);
+        match ending.outcome {
+            Outcome::Replied => {}
+            Outcome::Failed {
+                error,
+                is_counted: false,
+            } => return Err(error),
+            Outcome::Failed { error, .. } => {
+                self.metrics.stats().count_failure(index, Failure::Failed);
+                reply.error(&error);
+            }
+            Outcome::RepliedError(uncounted) => {
+                self.metrics.stats().count_failure(index, Failure::Failed);
+                if let Some(error) = uncounted {
+                    self.metrics.stats().count_error(&error);
+                }
+            }
+        }
+        self.exec.reply_limit.is_exceeded |= reply.is_over_limit();
+        Ok(())
+    }
+
+    /// Whether the first line of a script lets it run now; whether it must not write.
+    fn check_code(&mut self, code: &Code, args: Args<'_>) -> Result<bool, ErrorReply> {
+        let is_read_only = args.at(0).to_ascii_lowercase().ends_with(b"_ro");
+        let Some(flags) = code.flags() else {
+            return Ok(is_read_only);
+        };
+        if flags.contains(ScriptFlags::NO_CLUSTER) && self.env.settings().cluster.enabled {
+            return Err(ErrorReply::text(
+                "ERR Can not run script on cluster, 'no-cluster' flag is set.",
+            ));
+        }
+        if flags.contains(ScriptFlags::NO_WRITES) {
+            return Ok(true);
+        }
+        if is_read_only {
+            return Err(ErrorReply::text(
+                "ERR Can not execute a script with write flag using *_ro command.",
+            ));
+        }
+        if let Some(refusal) = self.write_refusal() {
+            return Err(refusal);
+        }
+        if !flags.contains(ScriptFlags::ALLOW_OOM) && self.is_out_of_memory() {
+            return Err(ErrorReply::OutOfMemory);
+        }
+        Ok(false)
+    }
+}
+
+/// The keys and the other arguments of a request whose argument 2 counts the keys.
+pub(super) fn split_arguments(args: Args<'_>) -> (Args<'_>, Args<'_>) {
+    let count = std::str::from_utf8(args.at(2)).ok();
+    let count: usize = count.and_then(|text| text.parse().ok()).unwrap_or_default();
+    let behind = args.skip(3);
+    (behind.first(count), behind.skip(count))
+}

@@ -1,0 +1,422 @@
+//! What is asked about scripts and functions: `SCRIPT`, and the part of `FUNCTION` that changes nothing.
+
+use crate::base::{Kill, SlowScript};
+use crate::clients::Session;
+use crate::exec::commands::{Answered, HELP, NodeCommand, Outcome, ROW, help, ok};
+use crate::scripting::digest_of;
+use crate::shard::Shard;
+use bytes::BytesMut;
+use kevy_engine::glob;
+
+use kevy_lua::Library;
+use kevy_proto::command::{Flags, Placement};
+use kevy_proto::resp::{Args, Encoder, ErrorReply};
+
+const SCRIPTING: NodeCommand = NodeCommand {
+    arity: 2,
+    flags: Flags::NOSCRIPT,
+    placement: Placement::Node,
+    group: "scripting",
+    since: "7.0.0",
+    complexity: "O(1)",
+    ..ROW
+};
+
+/// The commands.
+pub(crate) const COMMANDS: &[NodeCommand] = &[
+    NodeCommand {
+        name: "script",
+        arity: -2,
+        flags: Flags::NONE,
+        since: "2.6.0",
+        complexity: "Depends on subcommand.",
+        summary: "A container for Lua scripts management commands.",
+        subcommands: &[
+            NodeCommand {
+                name: "load",
+                arity: 3,
+                flags: Flags::NOSCRIPT.with(Flags::STALE),
+                since: "2.6.0",
+                complexity: "O(N) with N being the length in bytes of the script body.",
+                summary: "Loads a server-side Lua script to the script cache.",
+                run: script_load,
+                ..SCRIPTING
+            },
+            NodeCommand {
+                name: "exists",
+                arity: -3,
+                since: "2.6.0",
+                complexity: "O(N) with N being the number of scripts to check (so checking a single script is an O(1) operation).",
+                summary: "Determines whether server-side Lua scripts exist in the script cache.",
+                run: script_exists,
+                ..SCRIPTING
+            },
+            NodeCommand {
+                name: "flush",
+                arity: -2,
+                since: "2.6.0",
+                complexity: "O(N) with N being the number of scripts in cache",
+                summary: "Removes all server-side Lua scripts from the script cache.",
+                run: script_flush,
+                ..SCRIPTING
+            },
+            NodeCommand {
+                name: "kill",
+                flags: Flags::NOSCRIPT.with(Flags::ALLOW_BUSY),
+                since: "2.6.0",
+                summary: "Terminates a server-side Lua script during execution.",
+                run: script_kill,
+                ..SCRIPTING
+            },
+            NodeCommand {
+                name: "debug",
+                arity: 3,
+                since: "3.2.0",
+                summary: "Sets the debug mode of server-side Lua scripts: there is none but NO.",
+                run: script_debug,
+                ..SCRIPTING
+            },
+            NodeCommand {
+                group: "scripting",
+                run: script_help,
+                ..HELP
+            },
+        ],
+        ..SCRIPTING
+    },
+    NodeCommand {
+        name: "function",
+        arity: -2,
+        flags: Flags::NONE,
+        subcommands: &[
+            NodeCommand {
+                name: "list",
+                arity: -2,
+                complexity: "O(N) where N is the number of functions",
+                summary: "Returns information about all libraries.",
+                run: function_list,
+                ..SCRIPTING
+            },
+            NodeCommand {
+                name: "stats",
+                flags: Flags::NOSCRIPT.with(Flags::ALLOW_BUSY),
+                summary: "Returns information about a function during execution.",
+                run: function_stats,
+                ..SCRIPTING
+            },
+            NodeCommand {
+                name: "dump",
+                complexity: "O(N) where N is the number of functions",
+                summary: "Dumps all libraries into a serialized binary payload.",
+                run: function_dump,
+                ..SCRIPTING
+            },
+            NodeCommand {
+                name: "kill",
+                flags: Flags::NOSCRIPT.with(Flags::ALLOW_BUSY),
+                summary: "Terminates a function during execution.",
+                run: function_kill,
+                ..SCRIPTING
+            },
+            NodeCommand {
+                group: "scripting",
+                run: function_help,
+                ..HELP
+            },
+        ],
+        ..SCRIPTING
+    },
+];
+
+fn script_load(
+    shard: &mut Shard,
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
+    let digest = shard.scripts.load_script(args.at(2))?;
+    Encoder::new(reply, session.client.version).bulk(digest.as_bytes());
+    Ok(Outcome::Replied)
+}
+
+fn script_exists(
+    shard: &mut Shard,
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
+    let mut reply = Encoder::new(reply, session.client.version);
+    let digests = args.skip(2);
+    reply.array(digests.len());
+    for digest in digests.iter() {
+        reply.integer(i64::from(
+            digest_of(digest).is_some_and(|digest| shard.scripts.knows_script(&digest)),
+        ));
+    }
+    Ok(Outcome::Replied)
+}
+
+fn script_flush(
+    shard: &mut Shard,
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
+    let is_mode =
+        |mode: &[u8]| mode.eq_ignore_ascii_case(b"sync") || mode.eq_ignore_ascii_case(b"async");
+    if args.len() > 3 || args.get(2).is_some_and(|mode| !is_mode(mode)) {
+        return Err(ErrorReply::text(
+            "ERR SCRIPT FLUSH only support SYNC|ASYNC option",
+        ));
+    }
+    shard.scripts.flush_scripts();
+    ok(session, reply)
+}
+
+/// There is no debugger.
+fn script_debug(
+    _: &mut Shard,
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
+    match args.at(2).to_ascii_lowercase().as_slice() {
+        b"no" => ok(session, reply),
+        b"yes" | b"sync" => Err(ErrorReply::text("ERR there is no debugger for scripts")),
+        _ => Err(ErrorReply::text("ERR Use SCRIPT DEBUG YES/SYNC/NO")),
+    }
+}
+
+fn script_kill(
+    shard: &mut Shard,
+    session: &mut Session,
+    _: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
+    shard.kill_slow(session, false, reply)
+}
+
+fn function_kill(
+    shard: &mut Shard,
+    session: &mut Session,
+    _: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
+    shard.kill_slow(session, true, reply)
+}
+
+impl Shard {
+    fn kill_slow(&self, session: &Session, functions: bool, reply: &mut BytesMut) -> Answered {
+        match self.env.config().process.scripts.kill(functions) {
+            Kill::Done => ok(session, reply),
+            Kill::NotBusy => Err(ErrorReply::text(
+                "NOTBUSY No scripts in execution right now.",
+            )),
+            Kill::Unkillable => Err(ErrorReply::text(
+                "UNKILLABLE Sorry the script already executed write commands against the dataset. You can either wait the script termination or kill the server in a hard way using the SHUTDOWN NOSAVE command.",
+            )),
+            Kill::OtherKind => Err(busy_error(!functions)),
+        }
+    }
+}
+
+/// What clients are told while a script is slow.
+pub(crate) fn busy_error(is_function: bool) -> ErrorReply {
+    ErrorReply::text(if is_function {
+        "BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE."
+    } else {
+        "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE."
+    })
+}
+
+fn function_list(
+    shard: &mut Shard,
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
+    let (mut with_code, mut pattern) = (false, None);
+    let mut options = args.skip(2).iter();
+    while let Some(option) = options.next() {
+        match option.to_ascii_lowercase().as_slice() {
+            b"withcode" if !with_code => with_code = true,
+            b"libraryname" if pattern.is_none() => {
+                let missing = ErrorReply::text("ERR library name argument was not given");
+                pattern = Some(options.next().ok_or(missing)?);
+            }
+            _ => {
+                return Err(ErrorReply::quoting("ERR Unknown argument ", option, ""));
+            }
+        }
+    }
+    let suits = |name: &str| pattern.is_none_or(|pattern| glob::matches(pattern, name.as_bytes()));
+    shard.scripts.sync_libraries();
+    let libraries = shard.scripts.libraries().iter();
+    let chosen: Vec<(&str, &Library)> = libraries.filter(|(name, _)| suits(name)).collect();
+    let mut reply = Encoder::new(reply, session.client.version);
+    reply.array(chosen.len());
+    for (name, library) in chosen {
+        describe_library(name, library, with_code, &mut reply);
+    }
+    Ok(Outcome::Replied)
+}
+
+fn describe_library(name: &str, library: &Library, with_code: bool, reply: &mut Encoder<'_>) {
+    reply.map(if with_code { 4 } else { 3 });
+    reply.bulk(b"library_name");
+    reply.bulk(name.as_bytes());
+    reply.bulk(b"engine");
+    reply.bulk(b"LUA");
+    reply.bulk(b"functions");
+    reply.array(library.functions.len());
+    for function in &library.functions {
+        reply.map(3);
+        reply.bulk(b"name");
+        reply.bulk(function.name.as_bytes());
+        reply.bulk(b"description");
+        reply.bulk_or_null(function.description.as_deref().map(str::as_bytes));
+        reply.bulk(b"flags");
+        reply.set(function.flags.names().count());
+        function.flags.names().for_each(|flag| reply.simple(flag));
+    }
+    if with_code {
+        reply.bulk(b"library_code");
+        reply.bulk(&library.code);
+    }
+}
+
+fn function_stats(
+    shard: &mut Shard,
+    session: &mut Session,
+    _: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
+    let mut reply = Encoder::new(reply, session.client.version);
+    let running = shard.env.config().process.scripts.first();
+    if let Some(script) = &running
+        && !script.is_function
+    {
+        return Err(busy_error(false));
+    }
+    reply.map(2);
+    reply.bulk(b"running_script");
+    match running {
+        Some(script) => describe_running(&script, &mut reply),
+        None => reply.null(),
+    }
+    shard.scripts.sync_libraries();
+    let report = shard.scripts.scripting_report();
+    reply.bulk(b"engines");
+    reply.map(1);
+    reply.bulk(b"LUA");
+    reply.map(2);
+    reply.bulk(b"libraries_count");
+    reply.length(report.libraries);
+    reply.bulk(b"functions_count");
+    reply.length(report.functions);
+    Ok(Outcome::Replied)
+}
+
+fn describe_running(script: &SlowScript, reply: &mut Encoder<'_>) {
+    reply.map(3);
+    reply.bulk(b"name");
+    reply.bulk(script.name.as_bytes());
+    reply.bulk(b"command");
+    reply.array(script.request.len());
+    script.request.iter().for_each(|arg| reply.bulk(arg));
+    reply.bulk(b"duration_ms");
+    reply.integer(script.elapsed.as_millis() as i64);
+}
+
+fn function_dump(
+    shard: &mut Shard,
+    session: &mut Session,
+    _: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
+    shard.scripts.sync_libraries();
+    let payload = shard.scripts.dump_libraries();
+    Encoder::new(reply, session.client.version).bulk(&payload);
+    Ok(Outcome::Replied)
+}
+
+fn script_help(
+    _: &mut Shard,
+    session: &mut Session,
+    _: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
+    help(session, reply, SCRIPT_HELP)
+}
+
+fn function_help(
+    _: &mut Shard,
+    session: &mut Session,
+    _: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
+    help(session, reply, FUNCTION_HELP)
+}
+
+const SCRIPT_HELP: &[&str] = &[
+    "SCRIPT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+    "DEBUG (YES|SYNC|NO)",
+    "    Set the debug mode for subsequent scripts executed.",
+    "EXISTS <sha1> [<sha1> ...]",
+    "    Return information about the existence of the scripts in the script cache.",
+    "FLUSH [ASYNC|SYNC]",
+    "    Flush the Lua scripts cache. Very dangerous on replicas.",
+    "    When called without the optional mode argument, the behavior is determined by the",
+    "    lazyfree-lazy-user-flush configuration directive. Valid modes are:",
+    "    * ASYNC: Asynchronously flush the scripts cache.",
+    "    * SYNC: Synchronously flush the scripts cache.",
+    "KILL",
+    "    Kill the currently executing Lua script.",
+    "LOAD <script>",
+    "    Load a script into the scripts cache without executing it.",
+    "HELP",
+    "    Print this help.",
+];
+
+const FUNCTION_HELP: &[&str] = &[
+    "FUNCTION <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+    "LOAD [REPLACE] <FUNCTION CODE>",
+    "    Create a new library with the given library name and code.",
+    "DELETE <LIBRARY NAME>",
+    "    Delete the given library.",
+    "LIST [LIBRARYNAME PATTERN] [WITHCODE]",
+    "    Return general information on all the libraries:",
+    "    * Library name",
+    "    * The engine used to run the Library",
+    "    * Library description",
+    "    * Functions list",
+    "    * Library code (if WITHCODE is given)",
+    "    It also possible to get only function that matches a pattern using LIBRARYNAME argument.",
+    "STATS",
+    "    Return information about the current function running:",
+    "    * Function name",
+    "    * Command used to run the function",
+    "    * Duration in MS that the function is running",
+    "    If no function is running, return nil",
+    "    In addition, returns a list of available engines.",
+    "KILL",
+    "    Kill the current running function.",
+    "FLUSH [ASYNC|SYNC]",
+    "    Delete all the libraries.",
+    "    When called without the optional mode argument, the behavior is determined by the",
+    "    lazyfree-lazy-user-flush configuration directive. Valid modes are:",
+    "    * ASYNC: Asynchronously flush the libraries.",
+    "    * SYNC: Synchronously flush the libraries.",
+    "DUMP",
+    "    Return a serialized payload representing the current libraries, can be restored using FUNCTION RESTORE command",
+    "RESTORE <PAYLOAD> [FLUSH|APPEND|REPLACE]",
+    "    Restore the libraries represented by the given payload, it is possible to give a restore policy to",
+    "    control how to handle existing libraries (default APPEND):",
+    "    * FLUSH: delete all existing libraries.",
+    "    * APPEND: appends the restored libraries to the existing libraries. On collision, abort.",
+    "    * REPLACE: appends the restored libraries to the existing libraries, On collision, replace the old",
+    "      libraries with the new libraries (notice that even on this option there is a chance of failure",
+    "      in case of functions name collision with another library).",
+    "HELP",
+    "    Print this help.",
+];

@@ -1,0 +1,85 @@
+//! What a shard counts and measures, for `INFO`, `LATENCY` and `SLOWLOG`.
+
+pub mod histogram;
+pub mod latency;
+pub mod slow_log;
+pub(crate) mod stats;
+mod stopwatch;
+
+use crate::base::Env;
+pub(crate) use histogram::{Histogram, Histograms};
+use kevy_proto::time::Now;
+pub(crate) use latency::{Event, Latencies, Sample, Series};
+use parking_lot::{Mutex, MutexGuard};
+pub(crate) use slow_log::{SlowLog, SlowRequest};
+use stats::MAX_ERROR_CODES;
+pub(crate) use stats::{CommandStats, Failure, Stats, UNKNOWN_COMMAND};
+use std::sync::Arc;
+pub(crate) use stopwatch::{Speed, Stopwatch};
+
+/// The metrics of one shard.
+#[derive(Debug)]
+pub(crate) struct Metrics {
+    stats: Stats,
+    stopwatch: Stopwatch,
+    histograms: Histograms,
+    latencies: Latencies,
+    /// By the number of the command.
+    speeds: Box<[Speed]>,
+    /// The process has one.
+    slow_log: Arc<Mutex<SlowLog>>,
+}
+
+impl Metrics {
+    pub(crate) fn new(now: Now, speeds: Box<[Speed]>) -> Self {
+        Self {
+            stats: Stats::new(now),
+            stopwatch: Stopwatch::default(),
+            histograms: Histograms::default(),
+            latencies: Latencies::default(),
+            speeds,
+            slow_log: Arc::default(),
+        }
+    }
+
+    pub(crate) fn join(&mut self, slow_log: Arc<Mutex<SlowLog>>) {
+        self.slow_log = slow_log;
+    }
+
+    #[inline]
+    pub(crate) fn stats(&mut self) -> &mut Stats {
+        &mut self.stats
+    }
+
+    pub(crate) fn read_stats(&self) -> &Stats {
+        &self.stats
+    }
+
+    pub(crate) fn histograms(&self) -> &Histograms {
+        &self.histograms
+    }
+
+    pub(crate) fn latencies(&mut self) -> &mut Latencies {
+        &mut self.latencies
+    }
+
+    pub(crate) fn slow_log(&self) -> MutexGuard<'_, SlowLog> {
+        self.slow_log.lock()
+    }
+
+    /// Sets the counters back to zero (`CONFIG RESETSTAT`).
+    pub(crate) fn reset_stats(&mut self, env: &Env) {
+        self.stats = Stats::new(env.now());
+        self.histograms = Histograms::default();
+    }
+
+    /// Panics if an invariant is broken.
+    pub(crate) fn check(&self) {
+        assert!(
+            self.stats.commands.len() <= self.speeds.len(),
+            "only known commands are counted"
+        );
+        assert!(self.stats.errors.len() <= MAX_ERROR_CODES);
+        assert!(self.stats.errors.values().sum::<u64>() <= self.stats.error_replies);
+    }
+}

@@ -1,0 +1,176 @@
+//! The slow log: requests that took long, with who sent them. The process has one.
+
+use super::Metrics;
+use crate::base::Env;
+use kevy_proto::resp::Args;
+use kevy_proto::time::UnixMillis;
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// Most arguments that an entry keeps; the last of them then says how many are missing.
+const MAX_ARGUMENTS: usize = 32;
+/// Most bytes of an argument that an entry keeps.
+const MAX_ARGUMENT_BYTES: usize = 128;
+/// Most entries, whatever `slowlog-max-len` allows.
+const MAX_ENTRIES: u64 = 1 << 20;
+
+/// A request that took long.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SlowRequest {
+    /// Its number; they rise and never repeat while the process lives.
+    pub id: u64,
+    /// When it was over.
+    pub at: UnixMillis,
+    /// How long it took, in microseconds.
+    pub micros: u64,
+    /// Its arguments, cut as Redis cuts them.
+    pub arguments: Vec<Vec<u8>>,
+    /// The client's address.
+    pub address: String,
+    /// The client's name, empty if it has none.
+    pub client_name: Vec<u8>,
+}
+
+/// The log.
+#[derive(Debug, Default)]
+pub(crate) struct SlowLog {
+    /// Newest first.
+    entries: VecDeque<SlowRequest>,
+    next_id: u64,
+}
+
+impl SlowLog {
+    /// The newest entries, at most `count`.
+    pub(crate) fn newest(&self, count: usize) -> Vec<SlowRequest> {
+        self.entries.iter().take(count).cloned().collect()
+    }
+
+    /// How many there are.
+    pub(crate) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Forgets all.
+    pub(crate) fn clear(&mut self) {
+        self.entries.clear();
+    }
+
+    fn add(&mut self, mut request: SlowRequest, max_len: u64) {
+        request.id = self.next_id;
+        self.next_id += 1;
+        self.entries.push_front(request);
+        self.entries.truncate(max_len.min(MAX_ENTRIES) as usize);
+    }
+}
+
+impl Metrics {
+    /// Logs a request if it has taken long. `EXEC` is not logged, what it runs is.
+    pub(crate) fn log_slow(
+        &self,
+        env: &Env,
+        address: &str,
+        client_name: &[u8],
+        args: Args<'_>,
+        took: Duration,
+    ) {
+        let is_slow = u64::try_from(env.settings().monitoring.slowlog_log_slower_than)
+            .is_ok_and(|threshold| took.as_micros() as u64 >= threshold);
+        if !is_slow || args.at(0).eq_ignore_ascii_case(b"exec") {
+            return;
+        }
+        let request = SlowRequest {
+            id: 0,
+            at: env.now().unix,
+            micros: took.as_micros() as u64,
+            arguments: shortened(args),
+            address: address.to_owned(),
+            client_name: client_name.to_vec(),
+        };
+        self.slow_log()
+            .add(request, env.settings().monitoring.slowlog_max_len);
+    }
+}
+
+/// The arguments as the log keeps them. Passwords are not kept.
+fn shortened(args: Args<'_>) -> Vec<Vec<u8>> {
+    if args.at(0).eq_ignore_ascii_case(b"auth") {
+        let hidden = args.iter().skip(1).map(|_| b"(redacted)".to_vec());
+        return [args.at(0).to_vec()]
+            .into_iter()
+            .chain(hidden)
+            .take(MAX_ARGUMENTS)
+            .collect();
+    }
+    let count = args.len();
+    let kept = if count > MAX_ARGUMENTS {
+        MAX_ARGUMENTS - 1
+    } else {
+        count
+    };
+    let mut arguments: Vec<Vec<u8>> = args.iter().take(kept).map(shortened_argument).collect();
+    if kept < count {
+        arguments.push(format!("... ({} more arguments)", count - kept).into_bytes());
+    }
+    arguments
+}
+
+fn shortened_argument(argument: &[u8]) -> Vec<u8> {
+    if argument.len() <= MAX_ARGUMENT_BYTES {
+        return argument.to_vec();
+    }
+    let mut kept = argument[..MAX_ARGUMENT_BYTES].to_vec();
+    let more = argument.len() - MAX_ARGUMENT_BYTES;
+    kept.extend_from_slice(format!("... ({more} more bytes)").as_bytes());
+    kept
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kevy_proto::resp::RequestBuffer;
+
+    fn request(micros: u64) -> SlowRequest {
+        SlowRequest {
+            id: 0,
+            at: UnixMillis(0),
+            micros,
+            arguments: Vec::new(),
+            address: String::new(),
+            client_name: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn numbers_go_on_after_a_reset_and_the_oldest_entries_go() {
+        let mut log = SlowLog::default();
+        for micros in 0..5 {
+            log.add(request(micros), 3);
+        }
+        let ids = |log: &SlowLog| log.newest(9).iter().map(|e| e.id).collect::<Vec<_>>();
+        assert_eq!(ids(&log), [4, 3, 2]);
+        log.clear();
+        log.add(request(9), 3);
+        assert_eq!((ids(&log), log.len()), (vec![5], 1));
+        log.add(request(9), 0);
+        assert_eq!(log.len(), 0);
+    }
+
+    /// Observed on redis-server 7.0.15.
+    #[test]
+    fn arguments_are_cut_as_redis_cuts_them() {
+        let cut =
+            |words: &[&[u8]]| shortened(RequestBuffer::from_slices(words.iter().copied()).args());
+        let long = [b'x'; 140];
+        assert_eq!(
+            cut(&[b"set", b"k", &long])[2],
+            [&[b'x'; 128][..], b"... (12 more bytes)"].concat()
+        );
+        let many = cut(&[&b"x"[..]; 42]);
+        assert_eq!(
+            (many.len(), &many[31][..]),
+            (32, &b"... (11 more arguments)"[..])
+        );
+        assert_eq!(cut(&[&b"x"[..]; 32]).len(), 32);
+        assert_eq!(cut(&[b"auth", b"secret"])[1], b"(redacted)");
+    }
+}

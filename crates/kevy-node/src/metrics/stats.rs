@@ -1,0 +1,247 @@
+//! Counters of one shard. `INFO` adds those of all shards up.
+
+use kevy_proto::resp::ErrorReply;
+use kevy_proto::time::{Instant, Now};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Most codes of errors that are counted apart, as in Redis.
+pub const MAX_ERROR_CODES: usize = 128;
+
+/// The number of a command that is not counted.
+pub const UNKNOWN_COMMAND: usize = usize::MAX;
+
+/// How many commands' counters are published together.
+const BLOCK_COMMANDS: usize = 8;
+
+/// What is counted of one command.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CommandStats {
+    /// Calls.
+    pub calls: u64,
+    /// How long they took together; those that are measured in batches count with their shares.
+    pub nanos: u64,
+    /// Requests that were refused before they ran.
+    pub rejected: u64,
+    /// Calls that ended with an error.
+    pub failed: u64,
+}
+
+/// How a command came to its error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Failure {
+    /// It was refused before it ran.
+    Rejected,
+    /// It ran.
+    Failed,
+}
+
+/// Counters when the last sample was taken.
+#[derive(Clone, Copy, Debug, Default)]
+struct Sampled {
+    at: Instant,
+    commands: u64,
+    input_bytes: u64,
+    output_bytes: u64,
+}
+
+/// Counters of one shard since its start (or `CONFIG RESETSTAT`).
+#[derive(Clone, Debug)]
+pub struct Stats {
+    /// Bytes sent to replicas and to the primary.
+    pub replicated_output_bytes: u64,
+    /// Replicas that got a snapshot.
+    pub full_syncs: u64,
+    /// Replicas that continued where they were.
+    pub partial_syncs: u64,
+    /// Replicas that could not.
+    pub refused_partial_syncs: u64,
+    /// Connections accepted.
+    pub connections_received: u64,
+    /// Connections refused for `maxclients`.
+    pub rejected_connections: u64,
+    /// Requests executed for our own sessions.
+    pub commands_processed: u64,
+    /// How long the longest turn took: as long everybody else waited.
+    pub longest_turn: Duration,
+    /// Errors replied.
+    pub error_replies: u64,
+    /// The same by their codes (`ERR`, `WRONGTYPE`).
+    pub errors: BTreeMap<String, u64>,
+    /// Connections closed for breaking the protocol.
+    pub protocol_errors: u64,
+    /// Connections closed for a query buffer above its limit.
+    pub query_buffer_limit_disconnections: u64,
+    /// Connections closed for replies above their limit.
+    pub output_buffer_limit_disconnections: u64,
+    /// Bytes received from clients.
+    pub input_bytes: u64,
+    /// Bytes sent to clients.
+    pub output_bytes: u64,
+    /// Units that held several stores.
+    pub transactions: u64,
+    /// Those that took the permit because a latch was contended.
+    pub transactions_in_order: u64,
+    /// Times that a latch was not free at once.
+    pub locks_refused: u64,
+    /// Times that a request waited for a latch, the permit or a closed store.
+    pub lock_waits: u64,
+    /// Blocked sessions of other shards that were served here.
+    pub offers: u64,
+    /// What is counted of each command, by its number in the command table.
+    pub commands: Vec<CommandStats>,
+    /// Requests per second lately.
+    pub ops_per_second: u64,
+    /// Bytes received per second lately.
+    pub input_bytes_per_second: u64,
+    /// Bytes sent per second lately.
+    pub output_bytes_per_second: u64,
+    /// Most bytes that keys and values took when a sample was taken.
+    pub peak_bytes: usize,
+    sampled: Sampled,
+    /// A bit for each block of `commands` that has changed since the counters were published.
+    changed_blocks: u128,
+    /// More than counters has changed since then.
+    is_stale: bool,
+}
+
+impl Stats {
+    /// Counters at zero.
+    pub fn new(now: Now) -> Self {
+        Self {
+            replicated_output_bytes: 0,
+            full_syncs: 0,
+            partial_syncs: 0,
+            refused_partial_syncs: 0,
+            connections_received: 0,
+            rejected_connections: 0,
+            longest_turn: Duration::ZERO,
+            commands_processed: 0,
+            error_replies: 0,
+            errors: BTreeMap::new(),
+            protocol_errors: 0,
+            query_buffer_limit_disconnections: 0,
+            output_buffer_limit_disconnections: 0,
+            input_bytes: 0,
+            output_bytes: 0,
+            transactions: 0,
+            transactions_in_order: 0,
+            locks_refused: 0,
+            lock_waits: 0,
+            offers: 0,
+            commands: Vec::new(),
+            ops_per_second: 0,
+            input_bytes_per_second: 0,
+            output_bytes_per_second: 0,
+            peak_bytes: 0,
+            changed_blocks: 0,
+            is_stale: true,
+            sampled: Sampled {
+                at: now.monotonic,
+                ..Sampled::default()
+            },
+        }
+    }
+
+    /// Counts a call of the command with this number.
+    pub fn count_call(&mut self, index: usize) {
+        if let Some(command) = self.command(index) {
+            command.calls += 1;
+        }
+    }
+
+    /// Counts how long calls of the command with this number took.
+    pub fn count_time(&mut self, index: usize, nanos: u64) {
+        if let Some(command) = self.command(index) {
+            command.nanos += nanos;
+        }
+    }
+
+    /// Counts an error reply.
+    pub fn count_error(&mut self, error: &ErrorReply) {
+        self.error_replies += 1;
+        let code = error.code();
+        if let Some(count) = self.errors.get_mut(code) {
+            *count += 1;
+        } else if self.errors.len() < MAX_ERROR_CODES {
+            self.errors.insert(code.to_owned(), 1);
+        }
+    }
+
+    /// Counts an error of the command with this number: it was refused, or it failed when it ran.
+    pub fn count_command_error(&mut self, index: usize, how: Failure, error: &ErrorReply) {
+        self.count_error(error);
+        self.count_failure(index, how);
+    }
+
+    /// Counts that the command with this number came to an error that is counted elsewhere.
+    pub fn count_failure(&mut self, index: usize, how: Failure) {
+        let Some(command) = self.command(index) else {
+            return;
+        };
+        match how {
+            Failure::Rejected => command.rejected += 1,
+            Failure::Failed => command.failed += 1,
+        }
+    }
+
+    #[inline]
+    fn command(&mut self, index: usize) -> Option<&mut CommandStats> {
+        if self.commands.len() <= index && index != UNKNOWN_COMMAND {
+            self.commands.resize(index + 1, CommandStats::default());
+        }
+        let command = self.commands.get_mut(index)?;
+        self.changed_blocks |= 1 << (index / BLOCK_COMMANDS % u128::BITS as usize);
+        Some(command)
+    }
+
+    /// Has the whole summary published at the end of the turn.
+    pub(crate) fn mark_stale(&mut self) {
+        self.is_stale = true;
+    }
+
+    /// Whether more than counters has changed since the last call.
+    pub(crate) fn take_stale(&mut self) -> bool {
+        std::mem::take(&mut self.is_stale)
+    }
+
+    /// Brings the published copy up to date.
+    pub(crate) fn publish_to(&mut self, copy: &mut Self) {
+        copy.commands
+            .resize(self.commands.len(), CommandStats::default());
+        while self.changed_blocks != 0 {
+            let start = self.changed_blocks.trailing_zeros() as usize * BLOCK_COMMANDS;
+            let block = start..self.commands.len().min(start + BLOCK_COMMANDS);
+            copy.commands[block.clone()].copy_from_slice(&self.commands[block]);
+            self.changed_blocks &= self.changed_blocks - 1;
+        }
+        if copy.error_replies != self.error_replies {
+            copy.errors.clone_from(&self.errors);
+        }
+        *copy = Self {
+            commands: std::mem::take(&mut copy.commands),
+            errors: std::mem::take(&mut copy.errors),
+            ..*self
+        };
+    }
+
+    /// Takes a sample for what `INFO` tells per second, once a cron.
+    pub fn sample(&mut self, now: Now, used_bytes: usize) {
+        self.peak_bytes = self.peak_bytes.max(used_bytes);
+        let before = self.sampled;
+        let elapsed_ms = now.monotonic.saturating_since(before.at).as_millis() as u64;
+        if elapsed_ms == 0 {
+            return;
+        }
+        let rate = |now: u64, before: u64| now.saturating_sub(before) * 1000 / elapsed_ms;
+        self.ops_per_second = rate(self.commands_processed, before.commands);
+        self.input_bytes_per_second = rate(self.input_bytes, before.input_bytes);
+        self.output_bytes_per_second = rate(self.output_bytes, before.output_bytes);
+        self.sampled = Sampled {
+            at: now.monotonic,
+            commands: self.commands_processed,
+            input_bytes: self.input_bytes,
+            output_bytes: self.output_bytes,
+        };
+    }
+}

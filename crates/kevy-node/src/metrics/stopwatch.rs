@@ -1,0 +1,142 @@
+//! How long commands take, without a reading of the clock for each.
+//!
+//! A clock costs tens of nanoseconds, a `GET` a few hundred. So commands that take constant or logarithmic time and have few
+//! arguments are measured together, as many as run without a pause, and each is counted with its share; any other command
+//! is measured alone. Decision record 0009 has the reasons and what it costs.
+
+use super::Metrics;
+use super::latency::Event;
+use super::stats::{Failure, UNKNOWN_COMMAND};
+use crate::base::Env;
+use kevy_proto::resp::ErrorReply;
+use kevy_proto::time::Instant;
+use std::time::Duration;
+
+/// Most commands that are measured together.
+const MAX_TOGETHER: usize = 64;
+/// A command with more arguments is measured alone, however fast it is said to be.
+const MAX_ARGUMENTS_TOGETHER: usize = 16;
+/// With a `slowlog-log-slower-than` below this, in microseconds, each command is measured alone.
+const EXACT_BELOW_MICROS: i64 = 1000;
+
+/// How long a command is expected to take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Speed {
+    /// Flagged as fast.
+    Fast,
+    /// Not flagged, but of constant complexity.
+    Constant,
+    Other,
+}
+
+/// Measures the commands that a shard runs.
+#[derive(Debug, Default)]
+pub(crate) struct Stopwatch {
+    /// The command at work, by its number in the command table.
+    current: usize,
+    /// Whether it is to be measured alone.
+    alone: bool,
+    /// The last reading.
+    mark: Instant,
+    /// Commands that have run since.
+    unsettled: Vec<usize>,
+}
+
+impl Metrics {
+    /// Begins to measure what runs from now on.
+    #[inline]
+    pub(crate) fn start_stopwatch(&mut self, env: &Env) {
+        self.stopwatch.mark = env.clock();
+    }
+
+    #[inline]
+    pub(crate) fn last_reading(&self) -> Instant {
+        self.stopwatch.mark
+    }
+
+    /// The command at work, by its number in the command table.
+    #[inline]
+    pub(crate) fn current_command(&self) -> usize {
+        self.stopwatch.current
+    }
+
+    pub(crate) fn set_current_command(&mut self, index: usize) {
+        self.stopwatch.current = index;
+    }
+
+    /// The command at work has run, here and now.
+    #[inline]
+    pub(crate) fn note_run(&mut self) {
+        if self.stopwatch.current != UNKNOWN_COMMAND {
+            self.stopwatch.unsettled.push(self.stopwatch.current);
+        }
+    }
+
+    /// Whether what has run is to be counted before anything else runs.
+    #[inline]
+    pub(crate) fn is_measurement_due(&self) -> bool {
+        let length = self.stopwatch.unsettled.len();
+        length > 0 && (self.stopwatch.alone || length >= MAX_TOGETHER)
+    }
+
+    /// Lets other commands be measured in the middle of one.
+    pub(crate) fn replace_stopwatch(&mut self, stopwatch: Stopwatch) -> Stopwatch {
+        std::mem::replace(&mut self.stopwatch, stopwatch)
+    }
+
+    /// Counts an error of the command at work, which has run.
+    pub(crate) fn count_failed(&mut self, error: &ErrorReply) {
+        self.stats
+            .count_command_error(self.stopwatch.current, Failure::Failed, error);
+    }
+
+    /// A command is about to run.
+    #[inline]
+    pub(crate) fn measure(&mut self, env: &Env, index: usize, arguments: usize) {
+        let threshold = env.settings().monitoring.slowlog_log_slower_than;
+        let exact = (0..EXACT_BELOW_MICROS).contains(&threshold);
+        let alone =
+            exact || arguments > MAX_ARGUMENTS_TOGETHER || self.speeds[index] == Speed::Other;
+        if alone && !self.stopwatch.unsettled.is_empty() {
+            self.settle_stopwatch(env);
+        }
+        self.stopwatch.current = index;
+        self.stopwatch.alone = alone;
+    }
+
+    /// Counts what has run since the last reading. If that was one command, how long it took.
+    pub(crate) fn settle_stopwatch(&mut self, env: &Env) -> Option<Duration> {
+        let now = env.clock();
+        let elapsed = now.saturating_since(self.stopwatch.mark);
+        self.stopwatch.mark = now;
+        let count = self.stopwatch.unsettled.len();
+        if count == 0 {
+            return None;
+        }
+        let share = elapsed / count as u32;
+        let mut unsettled = std::mem::take(&mut self.stopwatch.unsettled);
+        for alike in unsettled.chunk_by(|one, other| one == other) {
+            self.count_duration(env, alike[0], share, alike.len() as u64);
+        }
+        unsettled.clear();
+        self.stopwatch.unsettled = unsettled;
+        (count == 1).then_some(elapsed)
+    }
+
+    /// Counts that a command took `share`, `times` times.
+    pub(crate) fn count_duration(&mut self, env: &Env, index: usize, share: Duration, times: u64) {
+        let nanos = share.as_nanos() as u64;
+        self.stats.count_time(index, nanos * times);
+        if env.settings().monitoring.latency_tracking {
+            self.histograms.record(index, nanos, times);
+        }
+        if env.settings().monitoring.latency_monitor_threshold > 0 {
+            let event = if self.speeds[index] == Speed::Fast {
+                Event::FastCommand
+            } else {
+                Event::Command
+            };
+            self.note_latency(env, event, share);
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! How a shard's source and sink are set up.
+
+use crate::base::Env;
+use kevy_proto::ids::ShardId;
+use kevy_replicate::{Share, SinkConfig, SourceConfig};
+use std::time::Duration;
+
+/// How this shard's source is set up.
+pub(super) fn source_config(env: &Env) -> SourceConfig {
+    let settings = &env.settings().replication;
+    let shards = env.shards();
+    SourceConfig {
+        port: Some(env.settings().server.port),
+        backlog_bytes: (settings.replication_buffer_size / u64::from(shards)) as usize,
+        reconnect_window: Duration::from_millis(settings.reconnect_window_ms),
+        ignores_epochs: ignores_epochs(env),
+        ..SourceConfig::new(env.id(), shards)
+    }
+}
+
+/// How this shard's sink is set up.
+pub(super) fn sink_config(env: &Env) -> SinkConfig {
+    let config = &env.config().replication;
+    let share = share(env);
+    // Several readers of one stream must have names of their own.
+    let (id, stream) = match share {
+        Some(_) => {
+            let id = format!("{}-{}", config.replica_id, env.id());
+            (id, (ShardId(0), 1))
+        }
+        None => (config.replica_id.clone(), (env.id(), env.shards())),
+    };
+    let usual = SinkConfig::new(&id, Some(stream));
+    SinkConfig {
+        share,
+        port: Some(env.settings().server.port),
+        held_bytes: config.held_bytes.unwrap_or(usual.held_bytes),
+        ignores_epochs: ignores_epochs(env),
+        ..usual
+    }
+}
+
+/// What this shard takes of a stream that tells of all keys; nothing if its primary has a stream for each shard.
+pub(super) fn share(env: &Env) -> Option<Share> {
+    let is_single = env.settings().replication.single_source && env.shards() > 1;
+    is_single.then(|| Share {
+        shard: env.id(),
+        shards: env.shards(),
+    })
+}
+
+/// Only a mutant of the simulator does.
+pub(super) fn ignores_epochs(env: &Env) -> bool {
+    let member = env.config().election;
+    member.is_some_and(|member| {
+        member
+            .mutation
+            .is(kevy_elect::Mutation::IgnoreEpochInHandshake)
+    })
+}

@@ -1,0 +1,131 @@
+//! The role with which a shard begins.
+
+use super::config::sink_config;
+use super::events::Event;
+use super::upstream::Upstream;
+use super::{Context, Following, Replication, Role, SharedStreams};
+use kevy_config::ReplicationRole;
+use kevy_proto::log::push_position;
+use kevy_proto::replication::{Epoch, History, HistoryId, Position};
+use kevy_proto::rng::Rng;
+use kevy_replicate::Sink;
+use std::sync::Arc;
+
+impl Replication {
+    /// The data is loaded, and `recovered` is what it is as replication counts it. Begins as the settings say; `None` on a standalone
+    /// node. This shard's store is latched.
+    pub(crate) fn start(
+        cx: &mut Context<'_>,
+        shared: Arc<SharedStreams>,
+        recovered: Option<Position>,
+    ) -> Option<Self> {
+        let is_doubtful = recovered.as_ref().is_some_and(Position::is_doubtful);
+        let recovered = recovered.filter(|position| !position.history.is_unknown());
+        if cx.env.elects() {
+            return Some(Self::start_as_replica(
+                cx,
+                shared,
+                recovered,
+                is_doubtful,
+                None,
+            ));
+        }
+        if cx.env.has_scopes() {
+            return Some(Self::start_as_primary(cx, shared, recovered));
+        }
+        let settings = &mut cx.env.settings_mut().replication;
+        let upstream = match settings.role {
+            ReplicationRole::Replica => {
+                let upstream = settings.upstream.as_deref().and_then(Upstream::parse);
+                if upstream.is_none() {
+                    cx.env.fail("[replication] upstream is no host:port".into());
+                    return None;
+                }
+                upstream
+            }
+            // Only a restart after `REPLICAOF` gives another role an upstream.
+            _ if let Some(upstream) = settings.upstream.take() => Upstream::parse(&upstream),
+            ReplicationRole::Primary => return Some(Self::start_as_primary(cx, shared, recovered)),
+            ReplicationRole::Standalone => {
+                if recovered.is_some() {
+                    // What is logged from here on counts for no history.
+                    let unknown = Position {
+                        history: History::unknown(),
+                        offset: 0,
+                    };
+                    cx.log.append(cx.env, |out| push_position(out, &unknown));
+                }
+                return None;
+            }
+        };
+        Some(Self::start_as_replica(
+            cx,
+            shared,
+            recovered,
+            is_doubtful,
+            upstream,
+        ))
+    }
+
+    /// Begins to write: `recovered` is what there is. This shard's store is latched.
+    pub(crate) fn start_as_primary(
+        cx: &mut Context<'_>,
+        shared: Arc<SharedStreams>,
+        recovered: Option<Position>,
+    ) -> Self {
+        let is_empty = cx.stores.own().keyspace.is_empty();
+        let (mut history, offset) = match recovered {
+            Some(position) => (position.history, position.offset),
+            // Only an empty key space is where every history begins.
+            None if is_empty => (History::unknown(), 0),
+            None => (History::unknown(), 1),
+        };
+        history.cut(offset);
+        let mut primary = Self::new(cx, shared, history, offset);
+        primary
+            .source
+            .lead(HistoryId(cx.env.config().replication.branch), Epoch(0));
+        primary.log_position(cx.env, cx.log);
+        primary
+    }
+
+    /// Begins to follow a primary, once there is one: `recovered` is what there is; `is_doubtful` if that is not known although
+    /// it was written.
+    fn start_as_replica(
+        cx: &mut Context<'_>,
+        shared: Arc<SharedStreams>,
+        recovered: Option<Position>,
+        is_doubtful: bool,
+        upstream: Option<Upstream>,
+    ) -> Self {
+        let position = match recovered {
+            Some(position) => Some(position),
+            None => (cx.stores.own().keyspace.is_empty() && !is_doubtful).then(Position::empty),
+        };
+        // Keys that a node wrote alone, or placed over other shards, have no position but are a consistent state.
+        let was_alone = position.is_none() && !is_doubtful;
+        let is_known = position.is_some() || was_alone;
+        let (history, offset) = match &position {
+            Some(position) => (position.history.clone(), position.offset),
+            None => (History::unknown(), was_alone.into()),
+        };
+        let mut replica = Self::new(cx, shared, history, offset);
+        let address = upstream.as_ref().map(Upstream::to_string);
+        replica.source.follow(address);
+        let rng = Rng::from_seed(cx.env.rng().next_u64());
+        let mut sink = Sink::new(sink_config(cx.env), position, rng, cx.env.now().monotonic);
+        if upstream.is_none() {
+            sink.stop();
+        }
+        replica.role = Role::Replica(Box::new(Following { sink, upstream }));
+        replica.is_shown = is_known;
+        replica.is_diverged = is_doubtful;
+        replica.events.push(Event::AdmissionChanged);
+        replica.log_position(cx.env, cx.log);
+        if !is_known {
+            // Perhaps a mixture that a crash has left.
+            replica.hide_mixture();
+        }
+        replica
+    }
+}

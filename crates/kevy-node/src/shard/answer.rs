@@ -1,0 +1,206 @@
+//! How a shard answers the questions of the control plane.
+
+use super::Shard;
+use crate::base::{Caller, Slot};
+use crate::clients::Session;
+use crate::exec::{Answer, ClientFilter, Query, Summary};
+use crate::replication::ReplicaQuestion;
+use bytes::Bytes;
+use kevy_config::{AppendFsync, Settings};
+use kevy_proto::ids::{ConnectionId, ShardId};
+use kevy_proto::resp::ErrorReply;
+use kevy_proto::time::Instant;
+
+const NO_SCOPES: ErrorReply = ErrorReply::text("ERR this server has no [cluster] scopes");
+
+impl Shard {
+    /// Answers a question about this shard, or does what was asked.
+    pub(super) fn answer(&mut self, caller: Caller, query: Query) {
+        // The answer covers all that the asking client has written.
+        self.scripts.sync_libraries();
+        self.own_store();
+        if !matches!(query, Query::Summary { .. }) {
+            self.stores.release();
+        }
+        let answer = match query {
+            Query::Summary { histograms } => Answer::Summary(self.summary_with(histograms)),
+            Query::Clients(filter) => Answer::Clients(self.client_lines(&filter)),
+            Query::Kill(filter) => Answer::Count(self.kill(&filter)),
+            Query::Unblock(connection, with_error) => Answer::Count(self.clients.unblock_client(
+                &mut self.env,
+                &mut self.metrics,
+                connection,
+                with_error,
+            )),
+            Query::Configure(settings) => return self.take_settings(caller, *settings),
+            Query::Observe(observation) => Answer::Observed(Box::new(self.observe(observation))),
+            // The asking shard has done it at the place of the command, for the stores, too.
+            Query::ResetStats if caller.0 == self.env.id() => Answer::Done,
+            Query::ResetStats => {
+                self.metrics.reset_stats(&self.env);
+                Answer::Done
+            }
+            Query::SetActiveExpire(active) => {
+                self.own_store().keyspace.set_active_expire(active);
+                Answer::Done
+            }
+            Query::CountKeys(slot) => Answer::Count(self.own_store().keyspace.count_in_slot(slot)),
+            Query::Keys(slot, limit) => {
+                self.own_store();
+                self.keys_in_slot(self.env.id(), slot, limit)
+            }
+            Query::Track {
+                connection,
+                prefixes,
+                redirect,
+            } => Answer::Count(self.begin_listening(connection, &prefixes, redirect)),
+            Query::MonitorJoined(shard) => {
+                self.clients.count_monitor(shard);
+                Answer::Done
+            }
+            Query::Pause(mode, until) => {
+                self.pause(mode, until);
+                Answer::Done
+            }
+            Query::Unpause => {
+                self.unpause();
+                Answer::Done
+            }
+            Query::Save(_, true) | Query::Reload { .. } if !self.durability.has_log() => {
+                Answer::Count(1)
+            }
+            Query::Save(kind, is_awaited) => {
+                self.with_log(|log, _, _, _| log.want_snapshot(kind, is_awaited.then_some(caller)));
+                if is_awaited {
+                    return;
+                }
+                Answer::Done
+            }
+            Query::Reload { saves } => {
+                self.with_log(|log, _, _, _| log.want_reload(saves, caller));
+                return self.drive_reload();
+            }
+            // Shard 0 decides; the others only answer that they were asked.
+            Query::ChangeRole(_) | Query::Scopes(_) if self.env.id() != ShardId(0) => Answer::Done,
+            Query::ChangeRole(wish) => return self.change_role(caller, &wish),
+            Query::Scopes(request) => match self
+                .with_scopes(|scoping, cx| scoping.request_of_scopes(cx.env, caller, request))
+            {
+                Some(()) => return,
+                None => Answer::Failed(NO_SCOPES),
+            },
+            Query::AwaitReplicas(question, until) => {
+                return self.await_replicas(caller, &question, until);
+            }
+            // No command asks these. They are kept for programs written against release 0.1.0.
+            Query::Watch(..)
+            | Query::Publish(_)
+            | Query::Topics(..)
+            | Query::Subscribers(..)
+            | Query::LoadScript(_)
+            | Query::FlushScripts => Answer::Done,
+        };
+        self.reply(caller, answer);
+    }
+
+    pub(super) fn refuse_caller(&mut self, caller: Caller, text: &'static str) {
+        self.reply(caller, Answer::Failed(ErrorReply::text(text)));
+    }
+
+    fn await_replicas(
+        &mut self,
+        caller: Caller,
+        question: &ReplicaQuestion,
+        until: Option<Instant>,
+    ) {
+        let awaited = question.awaited(
+            &self.env,
+            self.replication.as_deref(),
+            self.durability.log_mut(),
+        );
+        if self.replication.is_none() {
+            return self.reply(caller, awaited.reply(None, self.durability.log()));
+        }
+        self.with_replication(|replication, cx| {
+            replication.await_replicas(cx, caller, awaited, until)
+        });
+    }
+
+    /// Notes that a connection listens for changes of keys; 1 if who is to be told in its place is here.
+    fn begin_listening(
+        &mut self,
+        connection: ConnectionId,
+        prefixes: &[Bytes],
+        redirect: Option<ConnectionId>,
+    ) -> usize {
+        if !prefixes.is_empty() {
+            self.own_store().tracking.add_listener(connection, prefixes);
+        }
+        usize::from(redirect.is_some_and(|to| self.clients.has_connection(to)))
+    }
+
+    fn summary_with(&self, histograms: bool) -> Box<Summary> {
+        Box::new(Summary {
+            histograms: histograms.then(|| self.metrics.histograms().clone()),
+            ..self.summary()
+        })
+    }
+
+    fn take_settings(&mut self, caller: Caller, settings: Settings) {
+        let was_always = self.env.settings().persistence.appendfsync == AppendFsync::Always;
+        self.configure(settings);
+        self.own_store();
+        self.clients
+            .configure_store(&self.env, &mut self.stores, self.env.id());
+        self.note_replicated();
+        self.publish_admission();
+        // From the reply on nothing that anybody has seen may be lost.
+        let is_stricter =
+            !was_always && self.env.settings().persistence.appendfsync == AppendFsync::Always;
+        if !is_stricter
+            || self
+                .with_log(|log, env, stores, _| log.tell_once_stable(env, stores, caller))
+                .is_none()
+        {
+            self.reply(caller, Answer::Done);
+        }
+    }
+
+    fn client_lines(&self, filter: &ClientFilter) -> Vec<(u64, String)> {
+        let sessions = self
+            .clients
+            .sessions()
+            .filter(|session| filter.suits(session));
+        sessions
+            .map(|session| (session.id.0, self.client_line(session)))
+            .collect()
+    }
+
+    /// Closes the sessions that suit, the asking one (which waits for the answer) only after its reply.
+    fn kill(&mut self, filter: &ClientFilter) -> usize {
+        let victims: Vec<Slot> = self
+            .clients
+            .sessions()
+            .filter(|session| filter.suits(session))
+            .map(|session| session.slot)
+            .collect();
+        for &slot in &victims {
+            if self
+                .clients
+                .session(slot)
+                .is_some_and(Session::waits_for_shards)
+            {
+                self.drain_when_answered(slot);
+            } else {
+                self.close(slot);
+            }
+        }
+        victims.len()
+    }
+
+    fn drain_when_answered(&mut self, slot: Slot) {
+        if let Some(session) = self.clients.session_mut(slot) {
+            session.drain();
+        }
+    }
+}

@@ -1,0 +1,347 @@
+//! Hands what happens on a connection to the part that owns it.
+
+use super::{BLOCKED_INPUT_BYTES, Shard};
+use crate::base::{Door, Peer, Slot};
+use crate::clients::{Session, State};
+use crate::peers::is_of_election;
+use crate::replication::Replication;
+use crate::scopes::is_of_move;
+
+/// The part that a connection belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Owner {
+    Clients,
+    /// A replica, the primary, or a question to another node.
+    Replication,
+    /// Another member of the cluster.
+    Peers,
+    /// The target of a scope's move.
+    Move,
+}
+
+impl Owner {
+    /// The owner of a connection that the shard has asked for with this number.
+    fn of_number(number: u64) -> Self {
+        if is_of_election(number) {
+            Self::Peers
+        } else if is_of_move(number) {
+            Self::Move
+        } else {
+            Self::Replication
+        }
+    }
+}
+
+impl Shard {
+    #[inline]
+    pub(super) fn owner_of(&self, slot: Slot) -> Owner {
+        // Members and scopes begin after replication.
+        let Some(replication) = &self.replication else {
+            return Owner::Clients;
+        };
+        if replication.is_link(slot) {
+            Owner::Replication
+        } else if self.peers.is_member_link(slot) {
+            Owner::Peers
+        } else if self
+            .control()
+            .is_some_and(|control| control.is_move_link(slot))
+        {
+            Owner::Move
+        } else {
+            Owner::Clients
+        }
+    }
+
+    /// The next connection to be made: its number and the address.
+    pub fn poll_connect(&mut self) -> Option<(u64, String)> {
+        self.peers
+            .poll_member_connect()
+            .or_else(|| self.scopes.as_mut()?.control_mut()?.poll_move_connect())
+            .or_else(|| self.replication.as_mut()?.poll_connect())
+    }
+
+    /// A connection that was asked for could not be made.
+    pub fn handle_not_connected(&mut self, number: u64, reason: &str) {
+        match Owner::of_number(number) {
+            Owner::Peers => self.peers.member_not_connected(&self.env, number),
+            Owner::Move => {
+                _ = self.with_control(|control, cx| control.move_link_lost(cx.env, number, reason))
+            }
+            Owner::Clients | Owner::Replication => {
+                _ = self.with_replication(|replication, cx| {
+                    replication.link_not_connected(cx.env, number, reason)
+                })
+            }
+        }
+    }
+
+    /// A connection was accepted, or made.
+    pub fn handle_connected(&mut self, slot: Slot, peer: Peer) {
+        let taken = match peer.door {
+            Door::Main | Door::Shard(_) | Door::Unix => {
+                return self
+                    .clients
+                    .add_session(&mut self.env, &mut self.metrics, slot, peer);
+            }
+            Door::Election => return self.peers.member_connected(&mut self.env, slot, None),
+            Door::Upstream(number) if is_of_election(number) => {
+                return self
+                    .peers
+                    .member_connected(&mut self.env, slot, Some(number));
+            }
+            Door::Upstream(number) if is_of_move(number) => {
+                self.with_control(|control, cx| control.move_connected(cx.env, slot, number))
+            }
+            Door::Upstream(_) | Door::Replication => self.with_replication(|replication, cx| {
+                replication.link_connected(cx.env, slot, &peer)
+            }),
+        };
+        if taken.is_none() {
+            self.env.sockets().close(slot);
+        }
+    }
+
+    /// Bytes came over a connection.
+    pub fn handle_bytes(&mut self, slot: Slot, bytes: &[u8]) {
+        match self.owner_of(slot) {
+            Owner::Clients => {
+                self.take_input(slot, bytes);
+                self.handle_local();
+            }
+            Owner::Replication => {
+                self.with_replication(|replication, cx| {
+                    replication.link_bytes(cx.env, slot, bytes)
+                });
+                self.take_sink_effects();
+            }
+            Owner::Peers => {
+                self.peers.member_bytes(slot, bytes);
+                self.with_elector(|elector, cx| elector.take_frames(cx, slot));
+                self.with_control(|control, cx| control.take_frames(cx, slot));
+            }
+            Owner::Move => {
+                _ = self.with_control(|control, cx| control.move_link_bytes(cx.env, slot, bytes))
+            }
+        }
+    }
+
+    fn take_input(&mut self, slot: Slot, bytes: &[u8]) {
+        let Some(mut session) = self.clients.take_session(slot) else {
+            return;
+        };
+        self.metrics.stats().input_bytes += bytes.len() as u64;
+        session.may_dispatch = true;
+        if session.input.is_empty() && session.state == State::Open {
+            let consumed = self.execute_input(&mut session, bytes);
+            if session.state != State::Draining {
+                session.input.extend_from_slice(&bytes[consumed..]);
+            }
+        } else if session.state != State::Draining {
+            session.input.extend_from_slice(bytes);
+            self.execute_buffered(&mut session);
+        }
+        self.check_query_buffer(&mut session);
+        self.return_session(session);
+    }
+
+    /// `count` bytes of a connection's output were sent.
+    pub fn handle_sent(&mut self, slot: Slot, count: usize) {
+        match self.owner_of(slot) {
+            Owner::Clients => {}
+            Owner::Replication => {
+                self.with_replication(|replication, cx| {
+                    replication.link_sent(cx.metrics, slot, count)
+                });
+                return;
+            }
+            Owner::Peers => return self.peers.member_sent(slot, count),
+            Owner::Move => {
+                self.with_control(|control, cx| control.move_link_sent(cx.env, slot, count));
+                return;
+            }
+        }
+        self.metrics.stats().output_bytes += count as u64;
+        let Some(session) = self.clients.session_mut(slot) else {
+            return;
+        };
+        session.replies.consume(count);
+        session.awaits_writable = !session.replies.sendable().is_empty();
+        if session.is_drained() {
+            self.close(slot);
+        }
+    }
+
+    /// The client has closed its side: what it sent still runs, and is answered. Said again, it means that the client is gone.
+    pub fn handle_disconnected(&mut self, slot: Slot) {
+        if self.close_link(slot) {
+            return;
+        }
+        let Some(mut session) = self.clients.take_session(slot) else {
+            return;
+        };
+        session.is_output_closed |= std::mem::replace(&mut session.is_input_closed, true);
+        self.return_session(session);
+        if self.clients.session(slot).is_some_and(Session::is_drained) {
+            self.close(slot);
+        }
+        self.handle_local();
+    }
+
+    /// Nothing can be sent to `slot` any more. Requests that are still in the socket are read and run.
+    pub(super) fn handle_send_failed(&mut self, slot: Slot) {
+        if self.close_link(slot) {
+            return;
+        }
+        if let Some(mut session) = self.clients.take_session(slot) {
+            session.is_output_closed = true;
+            self.env.sockets().read_again(slot);
+            self.return_session(session);
+        }
+    }
+
+    /// Closes a connection that is no client's. False if it is a client's.
+    fn close_link(&mut self, slot: Slot) -> bool {
+        match self.owner_of(slot) {
+            Owner::Clients => return false,
+            Owner::Replication => {
+                _ = self.with_replication(|replication, cx| replication.link_closed(cx.env, slot))
+            }
+            Owner::Peers => self.peers.member_closed(&mut self.env, slot),
+            Owner::Move => {
+                _ = self.with_control(|control, cx| control.move_link_closed(cx.env, slot))
+            }
+        }
+        true
+    }
+
+    /// The next connection with output to send.
+    pub fn poll_output(&mut self) -> Option<Slot> {
+        while let Some(slot) = self.env.sockets().poll_output() {
+            let is_due = match self.owner_of(slot) {
+                Owner::Clients => Some(self.is_session_due(slot)),
+                Owner::Replication => {
+                    self.with_replication(|replication, cx| replication.link_is_due(cx.env, slot))
+                }
+                Owner::Peers => Some(self.peers.member_is_due(slot)),
+                Owner::Move => self.with_control(|control, _| control.move_link_is_due(slot)),
+            };
+            if is_due == Some(true) {
+                return Some(slot);
+            }
+        }
+        None
+    }
+
+    /// Takes a session out of the list of those with output; whether it has some that may leave.
+    fn is_session_due(&mut self, slot: Slot) -> bool {
+        let authority = self.authority();
+        if !self.durability.gate_output(
+            &mut self.env,
+            &self.stores,
+            &mut self.clients,
+            slot,
+            authority,
+        ) {
+            self.close(slot);
+        }
+        let Some(session) = self.clients.session_mut(slot) else {
+            return false;
+        };
+        session.in_output_list = false;
+        let is_due = !session.awaits_writable && !session.replies.sendable().is_empty();
+        if session.is_drained() {
+            self.close(slot);
+        }
+        is_due
+    }
+
+    /// Whether [`Shard::poll_output`] may return something.
+    pub fn has_output(&self) -> bool {
+        self.env.has_output()
+            || self
+                .replication
+                .as_deref()
+                .is_some_and(Replication::has_link_output)
+    }
+
+    /// Bytes to send over the connection at `slot`.
+    pub fn output(&self, slot: Slot) -> &[u8] {
+        let output = match self.owner_of(slot) {
+            Owner::Clients => self
+                .clients
+                .session(slot)
+                .map(|session| session.replies.sendable()),
+            Owner::Replication => self
+                .replication
+                .as_ref()
+                .map(|replication| replication.link_output(slot)),
+            Owner::Peers => Some(self.peers.member_output(slot)),
+            Owner::Move => self.control().map(|control| control.move_link_output(slot)),
+        };
+        output.unwrap_or_default()
+    }
+
+    /// The next connection to close.
+    pub fn poll_close(&mut self) -> Option<Slot> {
+        self.env.sockets().poll_close()
+    }
+
+    /// The next session that was not read for a while and wants to be read again.
+    pub fn poll_readable(&mut self) -> Option<Slot> {
+        // Whoever is not read because of that would only come back.
+        if self.is_congested() {
+            return None;
+        }
+        self.env.sockets().poll_readable()
+    }
+
+    /// Whether [`Shard::poll_readable`] has somebody.
+    pub fn has_readable(&self) -> bool {
+        self.env.has_readable() && !self.is_congested()
+    }
+
+    /// Whether bytes of the client at `slot` are welcome now. If not, the session comes up in [`Shard::poll_readable`].
+    pub fn wants_bytes(&mut self, slot: Slot) -> bool {
+        match self.owner_of(slot) {
+            Owner::Clients => {}
+            Owner::Replication => {
+                return self.with_replication(|replication, cx| {
+                    replication.link_wants_bytes(cx.log, slot)
+                }) == Some(true);
+            }
+            Owner::Peers | Owner::Move => return true,
+        }
+        if self.is_congested() {
+            self.env.sockets().read_again(slot);
+            return false;
+        }
+        let Some(session) = self
+            .clients
+            .session_mut(slot)
+            .filter(|session| !session.is_input_closed)
+        else {
+            return false;
+        };
+        match session.state {
+            // Also of who waits for long the end must be noticed; `client_query_buffer_limit` bounds what comes before it.
+            State::Blocked if session.is_blocked() => true,
+            State::Blocked | State::Paused | State::Parked => {
+                session.is_throttled |= session.input_bytes() >= BLOCKED_INPUT_BYTES;
+                !session.is_throttled
+            }
+            // Of a draining session the end of the stream must still be noticed.
+            State::Open | State::Draining => true,
+        }
+    }
+
+    /// Whether a log or another shard is so far behind that clients must wait. Not beside a slow script: it may be the cause, and
+    /// only a client can end it.
+    fn is_congested(&self) -> bool {
+        let is_behind = self.durability.is_log_congested()
+            || self.stores.admission_elsewhere().is_congested
+            || self.stores.backpressure().is_on()
+            || self.outbox.is_congested();
+        is_behind && !self.env.config().process.scripts.is_busy()
+    }
+}

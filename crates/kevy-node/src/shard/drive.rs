@@ -1,0 +1,383 @@
+//! The loop that joins a [`Shard`] to its [`Host`]: the only async code of the node.
+//!
+//! A turn: wait; hand in what happened (connections, bytes, messages, files, time); then drain what came out: messages
+//! so that other shards start early, then what is to be written, then replies. The shard decides everything; the loop only carries.
+
+use super::Shard;
+use super::connections::Owner;
+use super::host::{Event, Host, Patience, Received, Sent};
+use super::shutdown::SHUTDOWN_GRACE;
+use crate::base::Slot;
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::io;
+use std::rc::Rc;
+
+/// Size of the buffer that bytes are read into, one per shard.
+pub const READ_BUFFER_BYTES: usize = 64 * 1024;
+/// How many buffers are read from one connection before the others get their turn.
+pub const READS_PER_TURN: usize = 8;
+/// How many messages are handled before connections get their turn again.
+pub const MESSAGES_PER_TURN: usize = 1024;
+
+/// Runs `shard` on `host` until it has shut down. Calls `on_open` once it serves clients.
+///
+/// # Errors
+/// What [`Transport::wait`](crate::host::Transport::wait) says: the host cannot go on. Or what the shard says: its data
+/// cannot be loaded, or not be written. Or a [`Restart`](crate::restart::Restart).
+#[expect(
+    clippy::await_holding_refcell_ref,
+    reason = "while the host waits nothing else asks it for anything"
+)]
+pub async fn drive<H: Host + 'static>(
+    mut shard: Shard,
+    host: H,
+    on_open: impl FnOnce(),
+) -> io::Result<()> {
+    let mut driver = Driver::new();
+    let host = Rc::new(RefCell::new(host));
+    attend(&mut shard, &host, &driver.pending);
+    shard.env.set_clock(host.clone());
+    shard.env.set_client_fitter(host.borrow().client_fitter());
+    shard
+        .durability
+        .limit_files(host.borrow().largest_file_bytes());
+    shard.env.inject(host.borrow_mut().injection());
+    let mut on_open = Some(on_open);
+    while !shard.has_finished() {
+        let patience = Patience {
+            none: driver.has_work_left,
+            deadline: shard.deadline(),
+            expects_messages: shard.expects_messages() || shard.durability.awaits_log_writes(),
+        };
+        let is_lent = !patience.none && shard.durability.lend_log(&shard.env, patience.deadline);
+        host.borrow_mut().wait(patience, &mut driver.events).await?;
+        if is_lent && let Some(operation) = shard.durability.reclaim_log(&shard.env) {
+            driver.operations += 1;
+            host.borrow_mut().start(operation);
+        }
+        driver.turn(&mut shard, &host);
+        if let Some(failure) = shard.failure() {
+            return Err(io::Error::other(failure.to_owned()));
+        }
+        if !shard.is_loading()
+            && let Some(on_open) = on_open.take()
+        {
+            on_open();
+        }
+        if std::mem::take(&mut shard.lifecycle.stop_flags.is_aborted) {
+            host.borrow_mut().shutdown_aborted();
+        }
+        if shard.is_shutting_down() {
+            host.borrow_mut().stop_accepting();
+        }
+    }
+    let Some(restart) = shard.shared.restart.get() else {
+        return Ok(());
+    };
+    driver.await_operations(&mut *host.borrow_mut()).await?;
+    Err(io::Error::other(restart.clone()))
+}
+
+/// What the loop keeps between turns.
+struct Driver {
+    events: Vec<Event>,
+    buffer: Box<[u8]>,
+    /// Connections that had more bytes than one turn reads.
+    unread: VecDeque<Slot>,
+    has_work_left: bool,
+    /// Operations on files that have not ended.
+    operations: usize,
+    /// Events that have not been handled: also in the middle of a script they can be looked at.
+    pending: Pending,
+}
+
+/// Events that have not been handled.
+type Pending = Rc<RefCell<VecDeque<Event>>>;
+
+/// Lets the shard see to its clients while a script is slow.
+fn attend<H: Host + 'static>(shard: &mut Shard, host: &Rc<RefCell<H>>, pending: &Pending) {
+    let (host, pending) = (Rc::clone(host), Rc::clone(pending));
+    let mut buffer = Vec::new();
+    shard.set_attendant(move |shard| {
+        // Most shards never come here.
+        buffer.resize(READ_BUFFER_BYTES, 0);
+        // The session at work is out of the table: its output keeps its place until it is back.
+        let announced: Vec<Slot> =
+            std::iter::from_fn(|| shard.env.sockets().poll_output()).collect();
+        let (present, at_work): (Vec<Slot>, _) = announced.into_iter().partition(|slot| {
+            shard.clients.session(*slot).is_some() || shard.owner_of(*slot) != Owner::Clients
+        });
+        present
+            .into_iter()
+            .for_each(|slot| shard.env.sockets().announce(slot));
+        let mut events: Vec<Event> = pending.borrow_mut().drain(..).collect();
+        host.borrow_mut().poll_events(&mut events);
+        for event in events {
+            let later = attend_to(shard, &host, event, &mut buffer);
+            pending.borrow_mut().extend(later);
+        }
+        shard.review_deferred();
+        for _ in 0..MESSAGES_PER_TURN {
+            let received = host.borrow_mut().receive_message();
+            let Some((from, message)) = received else {
+                break;
+            };
+            shard.handle_message_while_busy(from, message);
+        }
+        send_messages(shard, &host);
+        send_replies(shard, &host);
+        at_work
+            .into_iter()
+            .for_each(|slot| shard.env.sockets().announce(slot));
+    });
+}
+
+/// Handles an event in the middle of a script; what has to wait until it is over comes back.
+fn attend_to<H: Host>(
+    shard: &mut Shard,
+    host: &RefCell<H>,
+    event: Event,
+    buffer: &mut [u8],
+) -> Option<Event> {
+    match event {
+        Event::Connected { slot, peer } => shard.handle_connected(slot, peer),
+        // Other nodes wait for the script's end.
+        Event::Readable(slot) if shard.owner_of(slot) != Owner::Clients => return Some(event),
+        Event::Readable(slot) => {
+            if !read_while_busy(shard, host, slot, buffer) {
+                return Some(Event::Readable(slot));
+            }
+        }
+        Event::ShutdownRequested => {
+            shard.end_slow_scripts();
+            shard.lifecycle.stop_flags.must_not_wait = true;
+            return Some(event);
+        }
+        Event::Writable(_) | Event::NotConnected { .. } | Event::Disk { .. } => return Some(event),
+    }
+    None
+}
+
+/// Reads `slot` in the middle of a script; whether there is nothing left to be done for it afterwards.
+fn read_while_busy<H: Host>(
+    shard: &mut Shard,
+    host: &RefCell<H>,
+    slot: Slot,
+    buffer: &mut [u8],
+) -> bool {
+    loop {
+        if !shard.wants_bytes(slot) {
+            return false;
+        }
+        let received = host.borrow_mut().receive_bytes(slot, buffer);
+        match received {
+            Received::Bytes(count) => {
+                shard.handle_bytes_while_busy(slot, &buffer[..count]);
+                if count < buffer.len() {
+                    return true;
+                }
+            }
+            Received::Nothing => return true,
+            // Who is gone is forgotten when the shard is at rest.
+            Received::Closed => return false,
+        }
+    }
+}
+
+impl Driver {
+    fn new() -> Self {
+        let buffer = vec![0; READ_BUFFER_BYTES].into_boxed_slice();
+        Self {
+            events: Vec::new(),
+            buffer,
+            unread: VecDeque::new(),
+            has_work_left: false,
+            operations: 0,
+            pending: Pending::default(),
+        }
+    }
+
+    fn turn<H: Host>(&mut self, shard: &mut Shard, host: &RefCell<H>) {
+        // First of all: a slow script may begin, or be waited for, in any handler.
+        self.pending.borrow_mut().extend(self.events.drain(..));
+        let now = host.borrow().now();
+        shard.handle_time(now);
+        for _ in 0..self.unread.len() {
+            if let Some(slot) = self.unread.pop_front() {
+                self.read(shard, host, slot);
+            }
+        }
+
+        while let Some(event) = self.next_event() {
+            self.handle(shard, host, event);
+        }
+        let messages_left = take_messages(shard, host);
+        while let Some(slot) = shard.poll_readable() {
+            self.read(shard, host, slot);
+        }
+        shard.replicate();
+        self.write_log(shard, host);
+        while let Some((number, address)) = shard.poll_connect() {
+            host.borrow_mut().connect(number, &address);
+        }
+
+        let blocked = send_messages(shard, host);
+        send_replies(shard, host);
+        shard.end_turn();
+        self.has_work_left = messages_left
+            || blocked
+            || !self.unread.is_empty()
+            || !self.pending.borrow().is_empty()
+            || shard.has_output()
+            || shard.has_readable();
+    }
+
+    /// Starts what is to be done with files. Other shards are woken first: they write their logs meanwhile.
+    fn write_log<H: Host>(&mut self, shard: &mut Shard, host: &RefCell<H>) {
+        send_messages(shard, host);
+        self.start_operations(shard, host);
+        host.borrow_mut().poll_ended(&mut self.events);
+        let has_ended = !self.events.is_empty();
+        self.pending.borrow_mut().extend(self.events.drain(..));
+        while let Some(event) = self.next_event() {
+            self.handle(shard, host, event);
+        }
+        if has_ended {
+            shard.advance_stable();
+        }
+        let has_borrowed = shard.durability.write_lent_logs(
+            &mut shard.env,
+            &mut shard.stores,
+            |owner, operation| host.borrow_mut().write_for(owner, operation),
+        );
+        if has_ended || has_borrowed {
+            shard.replicate();
+            self.start_operations(shard, host);
+        }
+    }
+
+    fn start_operations<H: Host>(&mut self, shard: &mut Shard, host: &RefCell<H>) {
+        while let Some(operation) = shard.poll_disk() {
+            self.operations += 1;
+            host.borrow_mut().start(operation);
+        }
+    }
+
+    /// No operation of the old shards may reach the directory once it is opened again.
+    async fn await_operations(&mut self, host: &mut impl Host) -> io::Result<()> {
+        self.events.extend(self.pending.take());
+        loop {
+            self.operations -= self
+                .events
+                .drain(..)
+                .filter(|event| matches!(event, Event::Disk { .. }))
+                .count();
+            if self.operations == 0 {
+                return Ok(());
+            }
+            while host.receive_message().is_some() {}
+            let patience = Patience {
+                none: false,
+                deadline: host.now().monotonic + SHUTDOWN_GRACE,
+                expects_messages: false,
+            };
+            host.wait(patience, &mut self.events).await?;
+        }
+    }
+
+    fn next_event(&self) -> Option<Event> {
+        self.pending.borrow_mut().pop_front()
+    }
+
+    fn handle<H: Host>(&mut self, shard: &mut Shard, host: &RefCell<H>, event: Event) {
+        match event {
+            Event::Connected { slot, peer } => shard.handle_connected(slot, peer),
+            Event::NotConnected { number, reason } => shard.handle_not_connected(number, &reason),
+            Event::Readable(slot) => self.read(shard, host, slot),
+            Event::Writable(slot) => send(shard, host, slot),
+            Event::ShutdownRequested if host.borrow().is_shutdown_forced() => {
+                shard.handle_shutdown();
+            }
+            Event::ShutdownRequested => shard.request_shutdown(),
+            Event::Disk { task, result } => {
+                self.operations -= 1;
+                shard.handle_disk(task, result);
+            }
+        }
+    }
+
+    /// Reads `slot` until it has no more, the session wants no more, or it had its share of the turn.
+    fn read<H: Host>(&mut self, shard: &mut Shard, host: &RefCell<H>, slot: Slot) {
+        for _ in 0..READS_PER_TURN {
+            if !shard.wants_bytes(slot) {
+                return;
+            }
+            let received = host.borrow_mut().receive_bytes(slot, &mut self.buffer);
+            match received {
+                Received::Bytes(count) => {
+                    shard.handle_bytes(slot, &self.buffer[..count]);
+                    if count < self.buffer.len() {
+                        return;
+                    }
+                }
+                Received::Nothing => return,
+                Received::Closed => return shard.handle_disconnected(slot),
+            }
+        }
+        if !self.unread.contains(&slot) {
+            self.unread.push_back(slot);
+        }
+    }
+}
+
+/// Hands in messages of other shards; whether there may be more.
+fn take_messages<H: Host>(shard: &mut Shard, host: &RefCell<H>) -> bool {
+    for _ in 0..MESSAGES_PER_TURN {
+        let received = host.borrow_mut().receive_message();
+        let Some((from, message)) = received else {
+            return false;
+        };
+        shard.handle_message(from, message);
+    }
+    true
+}
+
+/// Sends what is for other shards; whether a full queue kept something back.
+fn send_messages<H: Host>(shard: &mut Shard, host: &RefCell<H>) -> bool {
+    let mut blocked = false;
+    shard.collect_messages();
+    for at in (0..shard.outbox.receivers().len()).rev() {
+        let to = shard.outbox.receivers()[at];
+        while let Some(message) = shard.poll_message(to) {
+            let sent = host.borrow_mut().send_message(to, message);
+            if let Err(message) = sent {
+                shard.take_back(to, message);
+                blocked = true;
+                break;
+            }
+        }
+    }
+    blocked
+}
+
+fn send_replies<H: Host>(shard: &mut Shard, host: &RefCell<H>) {
+    while let Some(slot) = shard.poll_output() {
+        send(shard, host, slot);
+    }
+    while let Some(slot) = shard.poll_close() {
+        host.borrow_mut().close(slot);
+    }
+}
+
+fn send<H: Host>(shard: &mut Shard, host: &RefCell<H>, slot: Slot) {
+    let output = shard.output(slot);
+    if output.is_empty() {
+        return;
+    }
+    let sent = host.borrow_mut().send_bytes(slot, output);
+    match sent {
+        Sent::Bytes(count) => shard.handle_sent(slot, count),
+        Sent::Closed => shard.handle_send_failed(slot),
+    }
+}

@@ -1,0 +1,179 @@
+//! What the node needs of an operating system, as traits. Two hosts implement them: glommio in production (`kevy`),
+//! turmoil in simulation (`kevy-sim`). Nothing else of the node touches sockets, files, clocks or dice.
+//!
+//! One host value belongs to one shard. [`drive`](crate::drive::drive) owns both and is the only place that awaits.
+
+use crate::base::Injection;
+pub use crate::base::{Clock, Door, FitClients, Peer, Slot};
+use crate::exec::Message;
+pub use kevy_log::Disk;
+use kevy_log::{DiskOperation, DiskResult, DiskTask};
+use kevy_proto::ids::ShardId;
+use kevy_proto::time::Instant;
+use std::io;
+use std::time::Duration;
+
+/// Everything one shard's driver needs.
+pub trait Host: Transport + Mesh + Clock + Storage {}
+
+impl<H: Transport + Mesh + Clock + Storage> Host for H {}
+
+/// Gives random numbers: seeds for hashers and generators. The simulator's come from its seed.
+pub trait Entropy {
+    /// Any 64 bits.
+    fn next_u64(&mut self) -> u64;
+}
+
+/// Something that happened to a shard's connections and files.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Event {
+    /// A connection was accepted, or made ([`Door::Upstream`]), at `slot`.
+    Connected {
+        /// Its place until it is closed.
+        slot: Slot,
+        /// Who it is.
+        peer: Peer,
+    },
+    /// A connection that the shard asked for was not made.
+    NotConnected {
+        /// The number it was asked with.
+        number: u64,
+        /// Why, for the operator.
+        reason: String,
+    },
+    /// There may be bytes to read, or the end of the stream. Edge-triggered: read until [`Received::Nothing`] or a short read.
+    Readable(Slot),
+    /// Bytes can be sent again after [`Transport::send`] took less than all.
+    Writable(Slot),
+    /// The process was asked to stop (SIGTERM, SIGINT).
+    ShutdownRequested,
+    /// An operation on a file has ended.
+    Disk {
+        /// What it was for.
+        task: DiskTask,
+        /// How it ended.
+        result: DiskResult,
+    },
+}
+
+/// What [`Transport::receive_bytes`] found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Received {
+    /// That many bytes (at least 1) are in the buffer.
+    Bytes(usize),
+    /// None now; a [`Event::Readable`] will come.
+    Nothing,
+    /// The peer is gone or has closed its side.
+    Closed,
+}
+
+/// How far [`Transport::send_bytes`] came.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sent {
+    /// That many bytes were taken, perhaps 0. If not all: a [`Event::Writable`] will come.
+    Bytes(usize),
+    /// The peer is gone.
+    Closed,
+}
+
+/// How long a host tries to make a connection ([`Transport::connect`]), the lookup of its name included.
+pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How many connections a host makes at once for one shard; it refuses further ones.
+pub const MAX_CONNECTS: usize = 16;
+
+/// How long a shard is willing to wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Patience {
+    /// Not at all: there is work left, only collect what has happened.
+    pub none: bool,
+    /// At most until then.
+    pub deadline: Instant,
+    /// Answers of other shards are outstanding: it pays to poll a little longer before parking.
+    pub expects_messages: bool,
+}
+
+/// The connections of one shard, non-blocking.
+pub trait Transport {
+    /// Waits until an event happened, a message arrived in the mesh, or the patience is over, and appends the events.
+    ///
+    /// # Errors
+    /// Only what makes it pointless to go on (the poller is broken). Faults of one connection show when it is read.
+    fn wait(
+        &mut self,
+        patience: Patience,
+        events: &mut Vec<Event>,
+    ) -> impl Future<Output = io::Result<()>>;
+
+    /// Appends the events that have happened, without waiting: for a shard in the middle of a slow script. A host that cannot
+    /// tell leaves them for [`Transport::wait`].
+    fn poll_events(&mut self, _events: &mut Vec<Event>) {}
+
+    /// Reads what has arrived on `slot` into `buffer`.
+    fn receive_bytes(&mut self, slot: Slot, buffer: &mut [u8]) -> Received;
+
+    /// Sends as much of `bytes` as goes without waiting.
+    fn send_bytes(&mut self, slot: Slot, bytes: &[u8]) -> Sent;
+
+    /// Closes the connection: the peer sees the end of the stream after what was sent. The slot is free from the next turn on.
+    fn close(&mut self, slot: Slot);
+
+    /// Begins to connect to `address`: `host:port`, where the host is a name, an IPv4 address or an IPv6 address in brackets.
+    /// It ends as [`Event::Connected`] with [`Door::Upstream`] of `number`, or as [`Event::NotConnected`], within
+    /// [`CONNECT_TIMEOUT`].
+    fn connect(&mut self, number: u64, address: &str);
+
+    /// How to make room for more clients, if the host has a limit. Asked once.
+    fn client_fitter(&self) -> Option<FitClients> {
+        None
+    }
+
+    /// Whether [`Event::ShutdownRequested`] must not wait for replicas, because another shard has ended.
+    fn is_shutdown_forced(&self) -> bool {
+        false
+    }
+
+    /// A client has aborted the shutdown: the next signal counts as the first. Said on shard 0.
+    fn shutdown_aborted(&mut self) {}
+
+    /// Stops accepting connections, replicas' too, for a clean shutdown.
+    fn stop_accepting(&mut self);
+}
+
+/// Messages between the shards of one process: bounded queues, first in first out per ordered pair of shards, never lost.
+pub trait Mesh {
+    /// Queues `message` for `to` and rings its doorbell if it sleeps.
+    ///
+    /// # Errors
+    /// Gives the message back if the queue is full; the caller keeps it and stops reading from its clients meanwhile.
+    fn send_message(&mut self, to: ShardId, message: Message) -> Result<(), Message>;
+
+    /// The next message for this shard, if there is one.
+    fn receive_message(&mut self) -> Option<(ShardId, Message)>;
+
+    /// What a simulation injects into the shard. Asked once.
+    #[doc(hidden)]
+    fn injection(&mut self) -> Injection {
+        Injection::default()
+    }
+}
+
+/// The files of the data directory while the shard is at work: operations run beside its turns.
+pub trait Storage {
+    /// Begins `operation`; its end comes as [`Event::Disk`]. Operations on one file may overlap only in that a sync covers
+    /// the writes that had ended before it began.
+    fn start(&mut self, operation: DiskOperation);
+
+    /// Appends the ends of operations that are over already, so that replies which wait for them leave in the same turn. A host
+    /// may leave them for [`Transport::wait`].
+    fn poll_ended(&mut self, _events: &mut Vec<Event>) {}
+
+    /// How large a file may grow, in bytes. Asked once.
+    fn largest_file_bytes(&self) -> u64 {
+        u64::MAX
+    }
+
+    /// Does a write to the log of another, idle shard at once. If this returns false, that shard starts the operation itself.
+    fn write_for(&mut self, _owner: ShardId, _operation: &DiskOperation) -> bool {
+        false
+    }
+}

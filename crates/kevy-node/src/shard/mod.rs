@@ -1,0 +1,297 @@
+//! One core's data plane: its parts, and the order in which they take their turns.
+//!
+//! A pure machine. `handle_*` takes what happened; afterwards the host drains `poll_*`: messages for other shards, then
+//! output of sessions, then sessions to close. [`Shard::deadline`] says when [`Shard::handle_time`] is due at the latest.
+//!
+//! A part calls only parts of lower layers. What it wants of others it reports as an event, which the shard carries out in the
+//! same turn. No part waits for a latch: behind a slow script the whole shard is needed to answer clients meanwhile. So the
+//! shard latches the store before it calls a part that uses it.
+
+mod answer;
+mod claims;
+mod connections;
+mod cron;
+mod departure;
+mod disk;
+mod dispatch;
+pub mod drive;
+mod events;
+pub mod host;
+mod roles;
+mod shutdown;
+
+use crate::base::Env;
+use crate::clients::Clients;
+use crate::durability::Durability;
+use crate::election::ElectionState;
+use crate::exec::{CommandTable, Exec, Message, Outbox, Shared};
+use crate::metrics::Metrics;
+use crate::peers::Peers;
+use crate::replication::Replication;
+use crate::scopes::Scoping;
+use crate::scripting::Scripts;
+use crate::store::Stores;
+use departure::{Departure, StopFlags};
+use kevy_proto::ids::ShardId;
+use kevy_proto::time::{Instant, Now};
+use shutdown::Shutdown;
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+pub use crate::base::process::Process;
+pub use crate::base::{Injection, Mutation, ShardConfig};
+#[doc(hidden)]
+pub use crate::exec::retired::SPARE_BATCHES;
+pub use crate::exec::{EXPIRED_PER_TURN, OUTBOX_MESSAGES};
+pub use shutdown::SHUTDOWN_GRACE;
+
+/// How many bytes a session that waits for other shards buffers before it is no longer read.
+pub const BLOCKED_INPUT_BYTES: usize = 64 * 1024;
+
+/// One core's data plane.
+#[derive(Debug)]
+pub struct Shard {
+    pub(crate) env: Env,
+    pub(crate) metrics: Metrics,
+    pub(crate) stores: Stores,
+    pub(crate) scripts: Scripts,
+    pub(crate) clients: Clients,
+    pub(crate) durability: Durability,
+    /// Set once the log is open, unless the node stands alone.
+    pub(crate) replication: Option<Box<Replication>>,
+    pub(crate) peers: Peers,
+    /// Set if this node takes part in elections.
+    pub(crate) election: Option<Box<ElectionState>>,
+    /// Set if several members write.
+    pub(crate) scopes: Option<Box<Scoping>>,
+    pub(crate) exec: Exec,
+    pub(crate) commands: CommandTable,
+    pub(crate) outbox: Outbox,
+    /// What all shards share. Empty until this one has joined.
+    pub(crate) shared: Arc<Shared>,
+    lifecycle: Lifecycle,
+}
+
+/// What a shard keeps between its start and its end that is no part's.
+#[derive(Debug, Default)]
+struct Lifecycle {
+    /// Messages that are not handled yet. They wait here before the shard has joined, and beside a slow script.
+    deferred: VecDeque<(ShardId, Message)>,
+    /// Messages that wait until this shard serves.
+    early: Vec<(ShardId, Message)>,
+    next_cron: Instant,
+    shutdown: Shutdown,
+    departure: Option<Departure>,
+    stop_flags: StopFlags,
+}
+
+impl Shard {
+    /// A shard without keys and sessions.
+    pub fn new(config: ShardConfig) -> Self {
+        let (env, commands) = (Env::new(config), CommandTable::new());
+        let (config, is_first) = (env.config(), env.id() == ShardId(0));
+        let mut shard = Self {
+            metrics: Metrics::new(env.now(), commands.speeds()),
+            stores: Stores::new(config),
+            scripts: Scripts::new(config),
+            clients: Clients::new(),
+            durability: Durability::new(config, env.shards()),
+            replication: None,
+            peers: Peers::default(),
+            election: env.elects().then(Box::default),
+            scopes: Scoping::new(&env),
+            exec: Exec::default(),
+            commands,
+            outbox: Outbox::new(env.id(), env.shards()),
+            shared: Arc::new(Shared::new(config, if is_first { env.shards() } else { 0 })),
+            lifecycle: Lifecycle::default(),
+            env,
+        };
+        if is_first {
+            shard.share_with_parts();
+            for other in shard.env.other_shards() {
+                shard.send(other, Message::Join(Arc::clone(&shard.shared)));
+            }
+        }
+        shard
+    }
+
+    /// Takes what all shards share.
+    fn join(&mut self, shared: Arc<Shared>) {
+        self.shared = shared;
+        self.share_with_parts();
+        self.set_time(self.env.now());
+        self.resume_parked();
+    }
+
+    fn share_with_parts(&mut self) {
+        let shared = &self.shared;
+        self.metrics.join(Arc::clone(&shared.slow_log));
+        self.stores.join(Arc::clone(&shared.stores));
+        self.scripts.join(Arc::clone(&shared.scripts));
+        self.clients.join(Arc::clone(&shared.clients));
+        self.durability.join(Arc::clone(&shared.logs));
+    }
+
+    /// Begins a turn at `now`, and does what has become due.
+    pub fn handle_time(&mut self, now: Now) {
+        self.set_time(now);
+        self.end_pause_if_due();
+        self.clients
+            .end_overdue_waits(&mut self.env, &mut self.metrics, &self.stores);
+        self.resume_yielded();
+        self.drive_snapshots();
+        if now.monotonic >= self.lifecycle.next_cron {
+            self.run_cron();
+        } else {
+            self.continue_expiry();
+        }
+        self.handle_local();
+    }
+
+    /// Goes on with the log, replication and the replies that wait for them: once a turn, when all that came was handed in.
+    pub fn replicate(&mut self) {
+        if !self.stores.has_joined() || self.durability.is_starting() {
+            return;
+        }
+        self.handle_local();
+        self.publish_counters();
+        if !self.durability.has_log() {
+            return;
+        }
+        self.stores.refresh_admission();
+        self.advance_stable();
+        self.collect_log();
+        if self.replication.is_some() {
+            self.drive_roles();
+        }
+        self.publish_admission();
+        self.advance_watermark();
+        self.stores.release();
+        self.durability
+            .wake_log_owners(&mut self.env, &mut self.stores);
+        self.collect_messages();
+        let authority = self.authority();
+        for slot in
+            self.durability
+                .open_gate(&mut self.env, &self.stores, &mut self.clients, authority)
+        {
+            self.close(slot);
+        }
+    }
+
+    /// Ends a turn that began at the time given to [`Shard::handle_time`]: for statistics.
+    pub fn end_turn(&mut self) {
+        let took = self.env.clock().saturating_since(self.env.now().monotonic);
+        let stats = self.metrics.stats();
+        stats.longest_turn = stats.longest_turn.max(took);
+        if let Some(log) = self.durability.log_mut() {
+            log.note_turn(took);
+        }
+        if cfg!(any(debug_assertions, feature = "mutations")) {
+            self.check();
+        }
+    }
+
+    /// Another shard said something.
+    pub fn handle_message(&mut self, from: ShardId, message: Message) {
+        // Any message may stand for a wake-up.
+        self.durability.look_again();
+        if let Message::Join(shared) = message {
+            self.join(shared);
+        } else {
+            self.lifecycle.deferred.push_back((from, message));
+        }
+        self.handle_local();
+    }
+
+    /// When [`Shard::handle_time`] is due at the latest.
+    pub fn deadline(&self) -> Instant {
+        let log = self.durability.log();
+        if self.has_yielded()
+            || (self.stores.has_joined() && !self.lifecycle.deferred.is_empty())
+            || self.has_expiry_backlog()
+            || !self.stores.due_logs().is_empty()
+            || self.env.has_wakes()
+            || self.clients.has_events()
+            || !self.outbox.receivers().is_empty()
+            || log.is_some_and(|log| log.is_collection_due(&self.stores))
+        {
+            return self.env.now().monotonic;
+        }
+        let others = [
+            self.clients.pause_deadline(),
+            self.clients.blocking_deadline(),
+            log.and_then(|log| log.disk_deadline(&self.env)),
+            self.roles_deadline(),
+        ];
+        Instant::earliest(&others).map_or(self.lifecycle.next_cron, |due| {
+            due.min(self.lifecycle.next_cron)
+        })
+    }
+
+    /// Why the shard cannot go on, if it cannot: the process has to stop.
+    pub fn failure(&self) -> Option<&str> {
+        self.env.failure()
+    }
+
+    /// The next message for the shard `to`.
+    pub fn poll_message(&mut self, to: ShardId) -> Option<Message> {
+        self.collect_messages();
+        (to != self.env.id()).then(|| self.outbox.pop(to)).flatten()
+    }
+
+    /// Keeps a message that the queue to `to` had no room for; it is the first to be polled again.
+    pub fn take_back(&mut self, to: ShardId, message: Message) {
+        self.outbox.push_front(to, message);
+    }
+
+    /// Ends a handler: does what it has left to do, in a loop and without recursion, and leaves no latch held.
+    fn handle_local(&mut self) {
+        while self.stores.has_joined() {
+            self.flush_mail();
+            self.stores.release();
+            if self.advance_execution() {
+                continue;
+            }
+            let own = self
+                .outbox
+                .pop(self.env.id())
+                .map(|message| (self.env.id(), message));
+            let Some((from, message)) = own.or_else(|| self.lifecycle.deferred.pop_front()) else {
+                return;
+            };
+            self.dispatch_message(from, message);
+        }
+    }
+
+    /// Panics if an invariant of a part is broken. Between turns.
+    fn check(&self) {
+        self.env.check();
+        self.metrics.check();
+        self.stores.check();
+        self.scripts.check();
+        self.clients.check();
+        self.durability.check(&self.env);
+        self.peers.check();
+        self.exec.check();
+        if let Some(replication) = &self.replication {
+            replication.check(&self.env);
+        }
+        if let Some(election) = &self.election {
+            election.check(&self.env);
+        }
+        if let Some(scoping) = &self.scopes {
+            scoping.check(&self.env);
+        }
+    }
+}
+
+#[cfg(test)]
+mod announcement_tests;
+#[cfg(test)]
+mod pubsub_tests;
+#[cfg(test)]
+mod tests;
+#[cfg(test)]
+mod tracking_tests;

@@ -1,0 +1,233 @@
+//! Joins replication, the election and scopes, which decide together what this node is to others.
+
+use super::Shard;
+use crate::base::{Caller, Lease};
+use crate::durability::Authority;
+use crate::election::ElectionState;
+use crate::replication::{NodeMessage, Replication, RoleWish, ShardMessage};
+use crate::scopes::{Control, ScopeMessage};
+use kevy_proto::ids::ShardId;
+use kevy_proto::replication::Position;
+use kevy_proto::time::Instant;
+use std::sync::Arc;
+use std::time::Duration;
+
+impl Shard {
+    /// Begins as the settings say. The store is latched.
+    pub(super) fn start_replication(&mut self, recovered: Option<Position>) {
+        let is_lost = recovered
+            .as_ref()
+            .is_some_and(|position| position.is_doubtful() && position.history.is_unknown());
+        let streams = Arc::clone(&self.shared.streams);
+        if let Some((replication, mut cx)) = self.replication_context() {
+            *replication = Replication::start(&mut cx, streams, recovered).map(Box::new);
+        }
+        self.dispatch_events();
+        self.with_election(|election, cx| election.tell_started(cx.replication, is_lost));
+        self.with_scopes(|scoping, _| scoping.begin_scopes());
+    }
+
+    /// A node that stood alone takes part from now on.
+    fn ensure_replication(&mut self) {
+        if self.replication.is_none() {
+            self.own_store();
+            let streams = Arc::clone(&self.shared.streams);
+            if let Some((replication, mut cx)) = self.replication_context() {
+                *replication = Some(Box::new(Replication::start_as_primary(
+                    &mut cx, streams, None,
+                )));
+            }
+        }
+    }
+
+    /// Once a turn, when all that came was handed in.
+    pub(super) fn drive_roles(&mut self) {
+        self.with_replication(|replication, cx| replication.handle_time(cx));
+        self.take_sink_effects();
+        self.with_replication(|replication, cx| replication.go_on_installing(cx));
+        if let Some(Some(mut walk)) =
+            self.with_replication(|replication, cx| replication.drive_full_sync(cx))
+        {
+            loop {
+                self.own_store();
+                if self.with_replication(|replication, cx| {
+                    replication.walk_for_replicas(cx, &mut walk)
+                }) != Some(true)
+                {
+                    break;
+                }
+            }
+        }
+        self.with_replication(|replication, cx| replication.take_source_events(cx));
+        self.note_replicated();
+        self.with_replication(|replication, cx| replication.finish_waits(cx));
+        if let Some(Some(event)) = self.with_election(|election, cx| election.drive_election(cx)) {
+            self.take_election_event(event);
+        }
+        self.with_scopes(|scoping, cx| scoping.drive_scopes(cx));
+        self.with_replication(|replication, cx| replication.publish_staleness(cx.env));
+        self.handle_local();
+        self.with_replication(|replication, cx| replication.announce_links(cx.env));
+    }
+
+    /// When [`Shard::drive_roles`] is due at the latest.
+    pub(super) fn roles_deadline(&self) -> Option<Instant> {
+        let replication = self.replication.as_ref()?;
+        Instant::earliest(&[
+            replication.deadline(&self.env),
+            self.durability
+                .log()
+                .and_then(|log| log.replicated_deadline(&self.env)),
+            self.peers.deadline(),
+            self.election
+                .as_deref()
+                .and_then(ElectionState::election_deadline),
+            self.control().and_then(Control::scopes_deadline),
+        ])
+    }
+
+    /// Applies the primary's stream, batch by batch, as far as claims allow.
+    pub(super) fn take_sink_effects(&mut self) {
+        while self.with_replication(|replication, cx| replication.take_effects(cx)) == Some(true)
+            && !self
+                .replication
+                .as_deref()
+                .is_some_and(Replication::has_pending)
+        {}
+    }
+
+    /// What decides whether a settled reply may leave.
+    pub(super) fn authority(&self) -> Authority {
+        let (lease, oldest_view) = match (&self.scopes, &self.election) {
+            (Some(scoping), _) => (scoping.lease(), *scoping.valid_views().start()),
+            (None, Some(election)) => (election.lease(), 0),
+            (None, None) => (Lease::Unlimited, 0),
+        };
+        Authority {
+            lease,
+            oldest_view,
+            is_replica: self.is_replica(),
+        }
+    }
+
+    pub(super) fn tell_election_position(&mut self) {
+        self.with_election(|election, cx| election.tell_election_position(cx));
+    }
+
+    /// A shard tells shard 0 something.
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "all others are for replication"
+    )]
+    pub(super) fn take_node_message(&mut self, from: ShardId, message: &NodeMessage) {
+        match *message {
+            NodeMessage::Started(position, is_lost) => self
+                .with_election(|election, cx| election.note_started(cx, from, position, is_lost)),
+            NodeMessage::Reached(position) => {
+                self.with_elector(|elector, cx| elector.note_reached(cx.env, from, position))
+            }
+            _ => self.with_replication(|replication, cx| {
+                replication.take_node_message(cx, from, message)
+            }),
+        };
+    }
+
+    /// Shard 0 tells this shard something.
+    pub(super) fn take_shard_message(&mut self, message: ShardMessage) {
+        if let ShardMessage::Lease(end) = message {
+            return self.take_lease(end);
+        }
+        if let ShardMessage::Deposed { for_good } = message {
+            return self.take_deposition(for_good);
+        }
+        if matches!(
+            message,
+            ShardMessage::Fence(_) | ShardMessage::Follow { .. }
+        ) {
+            self.ensure_replication();
+        }
+        if message.needs_store() {
+            self.own_store();
+        }
+        let stops = matches!(message, ShardMessage::StopFollowing);
+        self.with_replication(|replication, cx| replication.take_shard_message(cx, message));
+        if stops {
+            self.take_sink_effects();
+            self.with_replication(|replication, _| replication.tell_stopped());
+        }
+    }
+
+    fn take_lease(&mut self, end: Option<Instant>) {
+        self.with_election(|election, _| election.take_lease(end));
+        self.durability.look_again();
+    }
+
+    /// Those who wait for keys are told that this node does not write; who waits for replicas, if that is for good, that nobody
+    /// knows what will become of it.
+    fn take_deposition(&mut self, for_good: bool) {
+        self.clients
+            .unblock_writers(&mut self.env, &mut self.metrics);
+        if for_good {
+            self.take_lease(None);
+            self.give_up_on_replicas();
+            for slot in self.durability.unacknowledged_clients(&self.clients) {
+                self.close(slot);
+            }
+        }
+    }
+
+    pub(super) fn take_scope_message(&mut self, from: ShardId, message: ScopeMessage) {
+        let has_room = !matches!(message, ScopeMessage::Check(..)) || self.make_room();
+        if message.needs_store() {
+            self.own_store();
+        }
+        self.with_scopes(|scoping, cx| scoping.take_scope_message(cx, from, message, has_room));
+    }
+
+    /// `REPLICAOF` and `FAILOVER`, on shard 0.
+    pub(super) fn change_role(&mut self, caller: Caller, wish: &RoleWish) {
+        if !self.durability.has_log() {
+            self.refuse_caller(
+                caller,
+                "ERR replication needs the log ([persistence] aof = true)",
+            );
+        } else if self.env.has_scopes() {
+            self.refuse_caller(
+                caller,
+                "ERR a member with [cluster] scopes cannot be a replica: use MOVE-SCOPE",
+            );
+        } else if self.env.elects() {
+            self.with_election(|election, cx| election.wish_of_the_election(cx, caller, wish));
+        } else {
+            self.ensure_replication();
+            self.with_replication(|replication, cx| {
+                replication.wish_for_role(cx.env, caller, wish)
+            });
+        }
+    }
+
+    /// `FAILOVER` without a target.
+    pub(super) fn fail_over_to_any(&mut self, asker: Caller, timeout: Duration) {
+        if self.is_replica() {
+            return self
+                .refuse_caller(asker, "ERR FAILOVER is not valid when server is a replica.");
+        }
+        let target = if self.env.elects() {
+            self.elector()
+                .and_then(|elector| elector.best_member(&self.peers))
+        } else {
+            self.replication
+                .as_ref()
+                .and_then(|replication| replication.furthest_replica(&self.env))
+        };
+        let Some((host, port)) = target else {
+            return self.refuse_caller(asker, "ERR FAILOVER requires connected replicas.");
+        };
+        let wish = RoleWish::FailOver {
+            host,
+            port,
+            timeout,
+        };
+        self.change_role(asker, &wish);
+    }
+}

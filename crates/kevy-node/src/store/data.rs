@@ -1,0 +1,104 @@
+//! One store: what a latch guards.
+
+use super::log_buffer::LogBuffer;
+use super::readers::TrackingTable;
+use super::waiters::Waiters;
+use super::watches::Watches;
+use kevy_config::{MaxmemoryPolicy, Settings};
+use kevy_engine::Effects;
+use kevy_engine::keyspace::{EvictionPolicy, ExpiryMode, Keyspace};
+use kevy_proto::resp::Args;
+use kevy_proto::time::Now;
+
+/// What one latch guards. Each part keeps its own invariants; commands borrow several at once.
+#[derive(Debug)]
+pub(crate) struct Store {
+    pub(crate) keyspace: Keyspace,
+    pub(crate) log: LogBuffer,
+    pub(crate) watches: Watches,
+    pub(crate) tracking: TrackingTable,
+    pub(crate) waiters: Waiters,
+    /// Changes since the start of the process.
+    changes: u64,
+    /// Whether `maxmemory` is set. Without it the shared counters are not kept up.
+    pub(super) is_limited: bool,
+    /// This store's part of the process-wide count of memory.
+    pub(super) reported_bytes: usize,
+}
+
+impl Store {
+    pub(crate) fn new(keyspace: Keyspace, settings: &Settings) -> Self {
+        let mut store = Self {
+            keyspace,
+            log: LogBuffer::default(),
+            watches: Watches::default(),
+            tracking: TrackingTable::default(),
+            waiters: Waiters::default(),
+            changes: 0,
+            is_limited: false,
+            reported_bytes: 0,
+        };
+        store.configure(settings);
+        store
+    }
+
+    /// Takes the settings that concern keys.
+    pub(crate) fn configure(&mut self, settings: &Settings) {
+        self.is_limited = settings.server.maxmemory > 0;
+        let keyspace = &mut self.keyspace;
+        keyspace.set_access_tracking(eviction_policy(settings).tracking());
+        keyspace.set_encoding_limits(settings.encoding.limits);
+        keyspace.set_longest_string(settings.server.proto_max_bulk_len as usize);
+        keyspace.want_events(settings.monitoring.notify_keyspace_events);
+    }
+
+    /// Whether a client watches, caches or waits for a key of this store.
+    #[inline]
+    pub(crate) fn is_observed(&self) -> bool {
+        !self.watches.is_empty() || !self.tracking.is_idle() || !self.waiters.is_empty()
+    }
+
+    /// Whether `key` exists at `now`. An expired key stays in place, so nothing has to be logged.
+    pub(crate) fn exists(&mut self, key: &[u8], now: Now) -> bool {
+        exists(&mut self.keyspace, key, now)
+    }
+
+    pub(crate) fn changes(&self) -> u64 {
+        self.changes
+    }
+
+    pub(crate) fn count_changes(&mut self, count: u64) {
+        self.changes += count;
+    }
+}
+
+pub(super) fn exists(keyspace: &mut Keyspace, key: &[u8], now: Now) -> bool {
+    let mode = keyspace.expiry_mode();
+    keyspace.set_expiry_mode(ExpiryMode::Hide);
+    let exists = keyspace.is_alive(key, now, &mut Effects::off());
+    keyspace.set_expiry_mode(mode);
+    exists
+}
+
+/// The engine's name for `maxmemory-policy`.
+pub(crate) fn eviction_policy(settings: &Settings) -> EvictionPolicy {
+    match settings.server.maxmemory_policy {
+        MaxmemoryPolicy::NoEviction => EvictionPolicy::NoEviction,
+        MaxmemoryPolicy::AllkeysLru => EvictionPolicy::AllKeysLru,
+        MaxmemoryPolicy::AllkeysLfu => EvictionPolicy::AllKeysLfu,
+        MaxmemoryPolicy::AllkeysRandom => EvictionPolicy::AllKeysRandom,
+        MaxmemoryPolicy::VolatileLru => EvictionPolicy::VolatileLru,
+        MaxmemoryPolicy::VolatileLfu => EvictionPolicy::VolatileLfu,
+        MaxmemoryPolicy::VolatileRandom => EvictionPolicy::VolatileRandom,
+        MaxmemoryPolicy::VolatileTtl => EvictionPolicy::VolatileTtl,
+    }
+}
+
+/// The key that an effect concerns. `FLUSHALL` has none.
+pub(crate) fn key_of(effect: Args<'_>) -> Option<&[u8]> {
+    effect.get(if matches!(effect.at(0), b"XGROUP" | b"PFDEBUG") {
+        2
+    } else {
+        1
+    })
+}

@@ -1,0 +1,103 @@
+//! What all shards know of all stores.
+
+use super::admission::{Admission, Admissions};
+use super::data::Store;
+use super::latches::Table;
+use super::ledger::Ledger;
+use super::watermark::Watermark;
+use crate::base::ShardConfig;
+use crossbeam_utils::CachePadded;
+use kevy_engine::Keyspace;
+use kevy_engine::keyspace::Partition;
+use kevy_proto::rng::Rng;
+use kevy_proto::time::UnixMillis;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize};
+
+/// How many bytes may wait for one shard, in its log buffer or in its mailbox, before no shard reads from clients.
+const BACKLOG_BYTES: usize = 64 * 1024 * 1024;
+
+/// The stores of a process, and what orders their commits.
+#[derive(Debug)]
+pub(crate) struct SharedStores {
+    pub(super) table: Table,
+    pub(super) admissions: Admissions,
+    pub(super) ledger: CachePadded<Ledger>,
+    pub(super) backpressure: Backpressure,
+    pub(super) clock: ExpiryClock,
+    pub(super) progress: Box<[CachePadded<Progress>]>,
+}
+
+/// How far the commits of one store have come.
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    pub(super) watermark: Watermark,
+    /// Its log buffer is not empty.
+    pub(super) has_unlogged: AtomicBool,
+}
+
+impl SharedStores {
+    pub(crate) fn new(config: &ShardConfig, shards: u16) -> Self {
+        let mut rng = Rng::from_seed(config.seed);
+        let stores = (0..shards).map(|index| {
+            let partition = Partition {
+                index,
+                count: shards,
+            };
+            Store::new(
+                Keyspace::with_partition(rng.next_u64(), partition),
+                &config.settings,
+            )
+        });
+
+        Self {
+            table: Table::new(stores),
+            admissions: Admissions::new(shards, &Admission::initial(config)),
+            ledger: CachePadded::default(),
+            backpressure: Backpressure::default(),
+            clock: ExpiryClock(AtomicI64::new(config.now.unix.0)),
+            progress: (0..shards).map(|_| CachePadded::default()).collect(),
+        }
+    }
+}
+
+/// Counts the queues that are above [`BACKLOG_BYTES`].
+#[derive(Debug, Default)]
+pub(crate) struct Backpressure(AtomicUsize);
+
+impl Backpressure {
+    /// A queue has changed its size, in bytes.
+    #[inline]
+    pub(crate) fn note(&self, before: usize, after: usize) {
+        match (before > BACKLOG_BYTES, after > BACKLOG_BYTES) {
+            (false, true) => _ = self.0.fetch_add(1, Relaxed),
+            (true, false) => _ = self.0.fetch_sub(1, Relaxed),
+            (true, true) | (false, false) => {}
+        }
+    }
+
+    pub(crate) fn is_on(&self) -> bool {
+        self.0.load(Relaxed) > 0
+    }
+}
+
+/// The latest reading of the wall clock on any shard. Commands run at this time, so a key that has expired for one client
+/// has expired for all.
+#[derive(Debug)]
+pub(crate) struct ExpiryClock(AtomicI64);
+
+impl ExpiryClock {
+    #[inline]
+    pub(crate) fn now(&self) -> UnixMillis {
+        UnixMillis(self.0.load(SeqCst))
+    }
+
+    /// Takes a shard's new reading. One that is earlier than the same shard's last means that the clock was set back.
+    pub(crate) fn note(&self, before: UnixMillis, now: UnixMillis) {
+        if now < before {
+            self.0.store(now.0, SeqCst);
+        } else if now > self.now() {
+            self.0.fetch_max(now.0, SeqCst);
+        }
+    }
+}
