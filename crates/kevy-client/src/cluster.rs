@@ -1,14 +1,14 @@
 //! A client of a whole cluster: one connection to each shard, and each command to the shard that owns its key.
 //!
 //! Four machines decide, and do no I/O: [`topology`] (who owns a slot), [`writers`] (who writes a prefix), [`redirect`] (what an
-//! error reply tells a router) and [`router`] (where a command goes next). [`client`] and its twin on tokio carry commands to where
-//! they say.
+//! error reply tells a router) and [`router`] (where a command goes next). [`driver`] sends commands where they say.
 
 pub(crate) mod backoff;
 mod client;
+pub(crate) mod driver;
 mod options;
 pub(crate) mod redirect;
-pub(crate) mod router;
+mod router;
 mod topology;
 pub(crate) mod writers;
 

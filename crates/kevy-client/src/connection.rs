@@ -1,12 +1,8 @@
 //! A connection named by a URL.
 
-use kevy_proto::resp::Reply;
-
-use crate::examples::example;
+use crate::stream::prelude::*;
 use crate::url::{Place, Target};
-use crate::verbs::prelude::*;
-use crate::verbs::{blocking_verbs, for_each_verb, for_each_verb_of_many_keys, with_keys};
-use crate::{Client, FromReply, KevyResult, Options, Pipeline, Transaction, url};
+use crate::{Client, Pipeline, Transaction, url};
 
 /// A store that a URL names: so far always a server.
 ///
@@ -141,15 +137,4 @@ let replies = transaction.exec()?;")]
     }
 }
 
-/// An example of a verb.
-macro_rules! verb_example {
-    ($code:literal) => {
-        example!(connection: "Connection", "connection.", $code, "?;")
-    };
-}
-
-/// The verbs.
-impl Connection {
-    for_each_verb!(blocking_verbs);
-    for_each_verb_of_many_keys!(blocking_verbs);
-}
+verb_methods!(connection: Connection, for_each_verb, for_each_verb_of_many_keys);

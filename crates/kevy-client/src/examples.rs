@@ -1,19 +1,8 @@
 //! Examples of the documentation that need a server, a line each where they stand. They are compiled with the doc tests.
 
-/// What somebody does with a value of a type of this crate.
+/// What somebody does with a value of a type of this crate. The hidden function is async so that the code may `.await`.
 macro_rules! example {
-    ($name:ident: $type:literal, $($code:expr),+) => {
-        concat!(
-            "\n```no_run\n# fn example(mut ", stringify!($name), ": kevy_client::", $type,
-            ") -> kevy_client::KevyResult<()> {\n", $($code,)+ "\n# Ok(())\n# }\n```\n"
-        )
-    };
-}
-
-/// As `example`, to `.await`.
-#[cfg(feature = "tokio")]
-macro_rules! async_example {
-    ($name:ident: $type:literal, $($code:expr),+) => {
+    ($name:ident: $type:expr, $($code:expr),+) => {
         concat!(
             "\n```no_run\n# async fn example(mut ", stringify!($name), ": kevy_client::", $type,
             ") -> kevy_client::KevyResult<()> {\n", $($code,)+ "\n# Ok(())\n# }\n```\n"
@@ -31,6 +20,4 @@ macro_rules! run_example {
     };
 }
 
-#[cfg(feature = "tokio")]
-pub(crate) use async_example;
 pub(crate) use {example, run_example};

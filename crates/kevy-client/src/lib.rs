@@ -13,8 +13,9 @@
 //! `.await`: `AsyncClient`, `AsyncSubscriber`, `AsyncClusterClient`, `AsyncReadWriteClient`, `AsyncPipeline`.
 //!
 //! What decides does no I/O: the conversation on a connection ([`protocol`]), what a subscriber is told
-//! ([`Subscription`]), where a command goes (`cluster/router.rs`, `read_write/router.rs`). The blocking and the tokio clients only
-//! carry bytes for these machines, so they cannot differ in what they decide.
+//! ([`Subscription`]), where a command goes (`cluster/router.rs`, `read_write/router.rs`). One async driver for each kind of
+//! client runs these machines. The blocking and the tokio clients share the drivers and differ only in their sockets; the blocking
+//! ones need no runtime.
 //!
 //! ```no_run
 //! use kevy_client::ClusterClient;
@@ -33,6 +34,7 @@ mod connection;
 mod error;
 mod examples;
 mod link;
+mod methods;
 mod options;
 mod pipeline;
 pub mod protocol;

@@ -3,10 +3,7 @@
 //! They go in windows: as many as fit [`WINDOW_BYTES`], then their replies are read, then the next window. So neither side
 //! ever waits with full buffers for the other one to read, however long the pipeline is.
 
-use kevy_proto::resp::Reply;
-
 use crate::examples::run_example;
-use crate::link::Link;
 use crate::{Call, KevyResult};
 
 /// Bytes of requests that are in flight at once in a pipeline (or one request, if it is larger).
@@ -97,23 +94,6 @@ pub(crate) fn window<C: std::borrow::Borrow<Call>>(calls: &[C]) -> usize {
         bytes <= WINDOW_BYTES
     });
     fitting.count().max(1).min(calls.len())
-}
-
-/// Carries out `calls` on one connection.
-pub(crate) fn run(link: &mut Link, calls: &[Call]) -> KevyResult<Vec<Reply>> {
-    link.fresh()?;
-    let mut replies = Vec::with_capacity(calls.len());
-    let mut rest = calls;
-    while !rest.is_empty() {
-        let (now, later) = rest.split_at(window(rest));
-        now.iter().for_each(|call| link.queue(call));
-        link.flush()?;
-        for _ in now {
-            replies.push(link.receive()?);
-        }
-        rest = later;
-    }
-    Ok(replies)
 }
 
 #[cfg(test)]

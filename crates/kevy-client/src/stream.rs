@@ -1,11 +1,14 @@
-//! The blocking host's sockets.
+//! The blocking host: its sockets, and how it completes a driver's futures without a runtime.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use crate::link::Socket;
 use crate::{KevyError, KevyResult, Options};
 
 /// A connected socket.
@@ -15,9 +18,11 @@ pub(crate) enum Stream {
     Unix(UnixStream),
 }
 
-impl Stream {
+impl Socket for Stream {
+    const KEEPS_PUSHES: bool = true;
+
     /// Tries each address of `host` until one answers.
-    pub(crate) fn tcp(host: &str, port: u16, options: &Options) -> KevyResult<Self> {
+    async fn tcp(host: &str, port: u16, options: &Options) -> KevyResult<Self> {
         let mut last = io::Error::from(io::ErrorKind::NotFound);
         for address in (host, port).to_socket_addrs()? {
             match TcpStream::connect_timeout(&address, options.connect_timeout) {
@@ -32,31 +37,35 @@ impl Stream {
         Err(KevyError::from(last))
     }
 
-    pub(crate) fn unix(path: &Path, options: &Options) -> KevyResult<Self> {
+    fn unix(path: &Path, options: &Options) -> KevyResult<Self> {
         let stream = UnixStream::connect(path)?;
         stream.set_write_timeout(options.timeout)?;
         Ok(Self::Unix(stream))
     }
 
-    pub(crate) fn set_read_timeout(&self, timeout: Option<Duration>) -> io::Result<()> {
+    fn set_read_timeout(&mut self, timeout: Option<Duration>) -> io::Result<()> {
         match self {
             Self::Tcp(stream) => stream.set_read_timeout(timeout),
             Self::Unix(stream) => stream.set_read_timeout(timeout),
         }
     }
 
-    pub(crate) fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+    async fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         retrying(|| match self {
             Self::Tcp(stream) => stream.read(buffer),
             Self::Unix(stream) => stream.read(buffer),
         })
     }
 
-    pub(crate) fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+    async fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         retrying(|| match self {
             Self::Tcp(stream) => stream.write(bytes),
             Self::Unix(stream) => stream.write(bytes),
         })
+    }
+
+    async fn sleep(pause: Duration) {
+        std::thread::sleep(pause);
     }
 }
 
@@ -68,4 +77,31 @@ fn retrying(mut call: impl FnMut() -> io::Result<usize>) -> io::Result<usize> {
             outcome => return outcome,
         }
     }
+}
+
+/// Runs a future that awaits nothing but a [`Stream`].
+pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
+    match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(value) => value,
+        Poll::Pending => unreachable!("a blocking socket never yields"),
+    }
+}
+
+/// What [`crate::methods`] needs from this host.
+pub(crate) mod prelude {
+    macro_rules! wait {
+        ($future:expr) => {
+            $crate::stream::block_on($future)
+        };
+    }
+
+    macro_rules! await_text {
+        () => {
+            ""
+        };
+    }
+
+    pub(crate) use crate::methods::prelude::*;
+    pub(crate) use crate::verbs::blocking_verbs as verbs;
+    pub(crate) use {await_text, wait};
 }

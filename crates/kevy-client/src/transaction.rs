@@ -5,8 +5,10 @@ use std::collections::VecDeque;
 use kevy_proto::resp::Reply;
 
 use crate::examples::{example, run_example};
+use crate::link::LinkOwner;
+use crate::stream::block_on;
 use crate::verbs::with_keys;
-use crate::{Call, Client, FromReply, KevyError, KevyResult, pipeline};
+use crate::{Call, Client, FromReply, KevyError, KevyResult};
 use kevy_proto::resp::values::{elements, is_null, no_error};
 
 /// A transaction that is being written. Commands wait here until `exec`, which sends them all at once.
@@ -144,7 +146,7 @@ if transaction.exec_watched()?.is_none() {
         self.calls.iter().try_for_each(Call::check)?;
         self.ended = true;
         self.calls.push(Call::write("EXEC"));
-        outcome(pipeline::run(self.client.link(), &self.calls)?)
+        outcome(block_on(self.client.link().run(&self.calls))?)
     }
 
     /// As [`exec_watched`](Self::exec_watched), for replies with types.

@@ -3,7 +3,8 @@
 use kevy_proto::resp::Reply;
 
 use super::{AsyncClient, AsyncClusterClient};
-use crate::examples::async_example;
+use crate::examples::example;
+use crate::link::LinkOwner;
 use crate::{Call, KevyResult, Pipeline};
 
 /// Commands that are sent without waiting for each other's replies: the twin of [`Pipeline`] on tokio.
@@ -45,14 +46,14 @@ impl<'a> AsyncPipeline<'a> {
     }
 
     /// Adds a command, its name first. A cluster's client takes the first argument for its key.
-    #[doc = async_example!(pipeline: "AsyncPipeline<'_>", "let replies = pipeline.cmd(&[\"INCR\", \"n\"]).execute().await?;")]
+    #[doc = example!(pipeline: "AsyncPipeline<'_>", "let replies = pipeline.cmd(&[\"INCR\", \"n\"]).execute().await?;")]
     pub fn cmd<A: AsRef<[u8]>>(mut self, words: &[A]) -> Self {
         self.pipeline.cmd(words);
         self
     }
 
     /// Adds a command that says which of its arguments is the key.
-    #[doc = async_example!(pipeline: "AsyncPipeline<'_>", "let replies = pipeline.call(kevy_client::Call::write(\"INCR\").key(b\"n\")).execute().await?;")]
+    #[doc = example!(pipeline: "AsyncPipeline<'_>", "let replies = pipeline.call(kevy_client::Call::write(\"INCR\").key(b\"n\")).execute().await?;")]
     pub fn call(mut self, call: Call) -> Self {
         self.pipeline.call(call);
         self
@@ -63,12 +64,12 @@ impl<'a> AsyncPipeline<'a> {
     /// # Errors
     ///
     /// When the connection fails or nothing comes in time; what was carried out is unknown then.
-    #[doc = async_example!(pipeline: "AsyncPipeline<'_>", "let replies = pipeline.cmd(&[\"INCR\", \"n\"]).execute().await?;")]
+    #[doc = example!(pipeline: "AsyncPipeline<'_>", "let replies = pipeline.cmd(&[\"INCR\", \"n\"]).execute().await?;")]
     pub async fn execute(self) -> KevyResult<Vec<Reply>> {
         let calls = self.pipeline.into_calls()?;
         match self.target {
-            Target::Client(client) => client.run(&calls).await,
-            Target::Cluster(client) => client.run(&calls).await,
+            Target::Client(client) => client.link().run(&calls).await,
+            Target::Cluster(client) => client.driver.run(&calls).await,
         }
     }
 }

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use kevy_client::{AsyncClient, AsyncClusterClient, AsyncSubscriber, PubsubEvent, Reply};
+use kevy_client::{
+    AsyncClient, AsyncClusterClient, AsyncReadWriteClient, AsyncSubscriber, KevyResult,
+    PubsubEvent, Reply,
+};
 
 use crate::cluster::{alone, quick};
 use crate::fake::{Fake, Step, line};
@@ -101,5 +104,28 @@ fn a_subscriber_loses_nothing_when_its_waiting_is_dropped() {
             payload: b"m".to_vec(),
         };
         assert_eq!(subscriber.recv_message().await.unwrap(), message);
+    });
+}
+
+/// The drivers are generic, so only the concrete futures show whether `tokio::spawn` accepts them.
+#[test]
+fn futures_can_move_between_threads() {
+    fn assert_send<F: Future<Output = KevyResult<()>> + Send + 'static>(_: F) {}
+    assert_send(async {
+        let mut client = AsyncClient::connect("127.0.0.1", 0).await?;
+        client.request(&["PING"]).await?;
+        client.watch(&[b"k"]).await?;
+        client.transaction(|_| {}).await?;
+        let mut cluster = AsyncClusterClient::connect("127.0.0.1", 0).await?;
+        cluster.shard_of(b"k").await?.get(b"k").await?;
+        cluster.mset(&[(b"k", b"v")]).await?;
+        cluster.mget(&[b"k"]).await?;
+        cluster.del(&[b"k"]).await?;
+        cluster.pipeline().cmd(&["PING"]).execute().await?;
+        cluster.subscriber().await?.recv_message().await?;
+        AsyncSubscriber::connect_channels("", &[b"a"]).await?;
+        let mut pair = AsyncReadWriteClient::connect(("127.0.0.1", 0), &[]).await?;
+        pair.request(&["PING"]).await?;
+        pair.ping().await
     });
 }

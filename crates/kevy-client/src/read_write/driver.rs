@@ -1,0 +1,66 @@
+//! Sends commands to the servers that the router chooses, on any host.
+
+use std::collections::HashMap;
+
+use super::router::Router;
+use crate::cluster::writers::scopes_call;
+use crate::link::{Failure, Link, Socket};
+use crate::{Access, Address, Call, KevyError, KevyResult, Options, Reply};
+
+#[derive(Debug)]
+pub(crate) struct Driver<S> {
+    router: Router,
+    links: HashMap<Address, Link<S>>,
+    options: Options,
+}
+
+impl<S: Socket> Driver<S> {
+    pub(crate) async fn connect(
+        primary: (&str, u16),
+        replicas: &[(&str, u16)],
+        options: Options,
+    ) -> KevyResult<Self> {
+        let mut driver = Self {
+            router: Router::new(primary, replicas),
+            links: HashMap::new(),
+            options,
+        };
+        let commands = driver.send(&Call::read("COMMAND"), Access::Write).await?;
+        driver.router.learn_commands(commands)?;
+        let scopes = driver.send(&scopes_call(), Access::Write).await?;
+        driver.router.learn_scopes(scopes);
+        Ok(driver)
+    }
+
+    /// Sends a command with the access that the primary's `COMMAND` gives it.
+    pub(crate) async fn request(&mut self, call: &Call) -> KevyResult<Reply> {
+        let access = self.router.access(call.words().at(0));
+        self.send(call, access).await
+    }
+
+    /// Carries a command until it arrives: to any replica with [`Access::Read`], else to the one who writes its key.
+    pub(crate) async fn send(&mut self, call: &Call, access: Access) -> KevyResult<Reply> {
+        let mut journey = self.router.depart(call, access);
+        loop {
+            if let Some(pause) = journey.take_pause() {
+                S::sleep(pause).await;
+            }
+            let outcome = match self.link(journey.target()).await {
+                Ok(link) => link.exchange(&journey.call()).await,
+                Err(error) => Err(Failure::unsent(error)),
+            };
+            if let Some(end) = self.router.arrive(&mut journey, outcome) {
+                return end;
+            }
+        }
+    }
+
+    async fn link(&mut self, address: &Address) -> KevyResult<&mut Link<S>> {
+        if self.links.get(address).is_none_or(Link::is_closed) {
+            self.links.retain(|known, _| self.router.knows(known));
+            let link = Link::tcp(address.host(), address.port(), &self.options).await?;
+            self.links.insert(address.clone(), link);
+        }
+        self.links.get_mut(address).ok_or(KevyError::Closed)
+    }
+}
