@@ -79,15 +79,21 @@ struct File {
 struct Unsynced {
     offset: u64,
     bytes: Bytes,
-    /// The write has ended: the system has it.
-    has_landed: bool,
-    /// The write has ended with an error. Readers do not see it, so neither does the disk after the next sync.
-    has_failed: bool,
+    state: WriteState,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum WriteState {
+    InFlight,
+    /// The kernel has it.
+    Landed,
+    /// Readers do not see it, so neither does the disk after the next sync.
+    Failed,
 }
 
 impl Unsynced {
     fn has_ended(&self) -> bool {
-        self.has_landed || self.has_failed
+        self.state != WriteState::InFlight
     }
 }
 
@@ -165,7 +171,8 @@ impl SimulatedDisk {
         if crash == Crash::Process {
             // What was under way has reached the system, or not.
             for file in files.values_mut() {
-                file.unsynced.retain(|write| write.has_landed);
+                file.unsynced
+                    .retain(|write| write.state == WriteState::Landed);
             }
             return;
         }
@@ -242,8 +249,7 @@ impl SimulatedDisk {
         file.unsynced.push(Unsynced {
             offset,
             bytes: bytes.clone(),
-            has_landed: true,
-            has_failed: false,
+            state: WriteState::Landed,
         });
         true
     }
@@ -264,8 +270,7 @@ impl SimulatedDisk {
             file.unsynced.push(Unsynced {
                 offset,
                 bytes: bytes.clone(),
-                has_landed: false,
-                has_failed: false,
+                state: WriteState::InFlight,
             });
         }
         let result = self.operate().await;
@@ -275,7 +280,10 @@ impl SimulatedDisk {
             }
             let mut writes = file.unsynced.iter_mut();
             if let Some(write) = writes.find(|write| !write.has_ended() && write.offset == offset) {
-                (write.has_landed, write.has_failed) = (result.is_ok(), result.is_err());
+                write.state = match result {
+                    Ok(()) => WriteState::Landed,
+                    Err(_) => WriteState::Failed,
+                };
             }
         }
         result
