@@ -198,6 +198,17 @@ impl Client {
         self.receive().await
     }
 
+    /// Sends requests as a pipeline and waits for all replies.
+    pub(crate) async fn call_all(&mut self, requests: Vec<Request>) -> Result<Vec<Reply>, Failure> {
+        let count = requests.len();
+        self.send(requests);
+        let mut replies = Vec::with_capacity(count);
+        for _ in 0..count {
+            replies.push(self.receive().await?);
+        }
+        Ok(replies)
+    }
+
     /// Sends a request until it is not refused: a node whose disk fails refuses writes for a while.
     ///
     /// # Errors

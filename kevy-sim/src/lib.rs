@@ -6,7 +6,7 @@
 //! * [`checks`] look at the [`history`] alone, as a user of the node could.
 //! * [`trace`] turns a run into a number that must be the same every time; [`marks`] count situations that must be met.
 //! * [`simulation`] puts one run together; [`replication`] one with a primary and its replicas; [`cluster`] one with
-//!   members that elect their primary; [`scopes`] one with members that share out who writes what; [`members`] is what the last two have in common.
+//!   members that elect their primary; [`scopes`] one with members that share out who writes what; [`members`] is the driver of the last two.
 
 #![forbid(unsafe_code)]
 

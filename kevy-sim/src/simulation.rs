@@ -6,26 +6,19 @@ use crate::cluster;
 use crate::faults::Threads;
 use crate::history::{History, Operation};
 use crate::marks::{Mark, Marks};
-use crate::members::Timeline;
+use crate::members::{self, Timeline};
 use crate::replication;
 use crate::reply::{Reply, request};
 use crate::scopes;
 use crate::swarm::Options;
 use crate::trace::{Event, Trace};
-use crate::turmoil_host::{
-    Crash, Hooks, MakeShard, Node, NodeClock, Sabotage, Seat, SimulatedDisk, Upstream,
-};
+use crate::turmoil_host::{Crash, MakeShard, Node, NodeClock, Running, Sabotage, Seat};
 use crate::workloads::Workload;
 use crate::world::{TaskSet, World, WorldConfig, sleep};
 use kevy_elect::Mutation;
-use kevy_node::host::{Clock, Entropy};
-use kevy_node::replication::ReplicationConfig;
-use kevy_node::settings::Settings;
-use kevy_node::shard::{Process, Shard, ShardConfig};
 use kevy_proto::rng::Rng;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// Simulated time after which a run that is not over has failed.
@@ -60,6 +53,27 @@ pub struct Report {
     pub text: Option<String>,
 }
 
+impl Report {
+    /// A report without a timeline.
+    pub(crate) fn new(
+        context: &Context,
+        violation: Option<Violation>,
+        simulated: Duration,
+    ) -> Self {
+        Self {
+            violation,
+            hash: context.trace.hash(),
+            events: context.trace.events(),
+            simulated,
+            requests: context.history.len(),
+            faults: context.trace.faults(),
+            timeline: None,
+            marks: Marks::clone(&context.marks),
+            text: context.trace.take_text(),
+        }
+    }
+}
+
 /// How a simulation is run, beside its options.
 #[derive(Clone, Default)]
 pub struct Run {
@@ -78,10 +92,10 @@ pub struct Run {
 /// Runs one simulation of kevy's own shards.
 pub fn simulate(options: Options, run: &Run) -> Report {
     if options.scopes.is_some() {
-        return scopes::simulate(options, run);
+        return members::simulate::<scopes::Play>(options, run);
     }
     if options.cluster.is_some() {
-        return cluster::simulate(options, run);
+        return members::simulate::<cluster::Play>(options, run);
     }
     if options.replication.is_some() {
         return replication::simulate(options, run);
@@ -104,45 +118,13 @@ pub fn simulate_with(options: Options, run: &Run, make_shard: MakeShard) -> Repo
         .or(stopped)
         .or_else(|| stage.check().err());
     drop(sim);
-    let context = &stage.context;
-    Report {
-        violation,
-        hash: context.trace.hash(),
-        events: context.trace.events(),
-        simulated,
-        requests: context.history.len(),
-        faults: context.trace.faults(),
-        timeline: None,
-        marks: (*context.marks).clone(),
-        text: context.trace.take_text(),
-    }
+    Report::new(&stage.context, violation, simulated)
 }
 
-/// One of kevy's shards, as it runs in production but for its host.
-fn kevy_shard(mut seat: Seat) -> crate::turmoil_host::Running {
-    let mut settings = Settings::default();
-    settings.server.threads = seat.options.shards;
-    settings.server.accept_shards = Some(seat.options.accept_shards);
+fn kevy_shard(seat: Seat) -> Running {
+    let mut settings = seat.options.settings();
     settings.persistence.aof = seat.journal.is_some();
-    if let Some(disk) = &seat.options.disk {
-        settings.persistence.appendfsync = disk.appendfsync;
-        settings.persistence.auto_aof_rewrite_min_size = disk.rewrite_bytes;
-    }
-    let shard = Shard::new(ShardConfig {
-        id: seat.shard,
-        settings: Arc::new(settings),
-        seed: seat.entropy.next_u64(),
-        process: Process::default(),
-        now: seat.host.now(),
-        journal: seat.journal.take(),
-        replication: ReplicationConfig {
-            branch: seat.branch,
-            ..ReplicationConfig::default()
-        },
-        election: None,
-        scopes: None,
-    });
-    Box::pin(kevy_node::drive::drive(shard, seat.host, || {}))
+    seat.run(settings, |_| {})
 }
 
 /// Everything that takes part in one simulation.
@@ -166,21 +148,8 @@ impl Stage {
             clock,
             node: NODE,
         };
-        let node = Node {
-            options: Rc::clone(&context.options),
-            trace: Rc::clone(&context.trace),
-            marks: Rc::clone(&context.marks),
-            sabotage: run.sabotage,
-            stop: Rc::default(),
-            disk: context
-                .options
-                .disk
-                .map(|disk| SimulatedDisk::new(context.options.seed ^ 0xf11e, disk.faults)),
-            upstream: Upstream::default(),
-            hooks: Hooks::default(),
-            starts: Rc::default(),
-            make_shard,
-        };
+        let (options, trace) = (Rc::clone(&context.options), Rc::clone(&context.trace));
+        let node = Node::new(&context, options, trace, run.sabotage, make_shard);
         Self {
             context,
             threads: Threads::of(&node),

@@ -6,7 +6,7 @@ use crate::replication::ReplicationOptions;
 use crate::scopes::ScopesOptions;
 use crate::turmoil_host::DiskFaults;
 use crate::workloads::Workload;
-use kevy_node::settings::AppendFsync;
+use kevy_node::settings::{AppendFsync, Settings};
 use kevy_proto::rng::Rng;
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -157,6 +157,24 @@ impl Options {
     /// Whether nodes outside of a cluster come back from a crash with another thread count.
     pub(crate) fn changes_threads(&self) -> bool {
         self.seed % 7 == 5
+    }
+
+    /// The seed of node `number` of several.
+    pub(crate) fn seed_of_node(&self, number: usize) -> u64 {
+        Rng::from_seed(self.seed ^ (number as u64 + 1) << 24).next_u64()
+    }
+
+    /// The settings of a node with a log, whatever its role.
+    pub(crate) fn settings(&self) -> Settings {
+        let mut settings = Settings::default();
+        settings.server.threads = self.shards;
+        settings.server.accept_shards = Some(self.accept_shards);
+        settings.persistence.aof = true;
+        if let Some(disk) = &self.disk {
+            settings.persistence.appendfsync = disk.appendfsync;
+            settings.persistence.auto_aof_rewrite_min_size = disk.rewrite_bytes;
+        }
+        settings
     }
 
     /// A primary with replicas, as the seed decides.

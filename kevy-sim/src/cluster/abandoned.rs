@@ -23,7 +23,7 @@ impl Troubles {
         self.record(sim, "all streams closed, then crash", primary, "");
         self.play.wants_probe.set(true);
         self.play.administrator.ring();
-        let shards = self.play.context.options.shards;
+        let shards = self.play.context().options.shards;
         let streams = |replica| (0..shards).map(move |shard| (replica, ShardId(shard)));
         self.closed = self
             .others_of(primary)
@@ -45,7 +45,7 @@ pub(super) async fn probe(play: Rc<Play>) {
     let mut visitor = Visitor::new(&play, play.options().clients + 2);
     let key = format!("probe{}", play.next_value());
     let writes_until = simulated_time() + Duration::from_millis(WRITE_MILLIS);
-    while let (false, Some((_, primary))) = (play.over.get(), play.observer.newest()) {
+    while let (false, Some((_, primary))) = (play.is_over(), play.observer.newest()) {
         visitor.go_to(primary);
         if simulated_time() < writes_until {
             let value = play.next_value().to_string();

@@ -183,7 +183,7 @@ impl Troubles {
         let mut replicas = self.others_of(primary);
         let first = self.rng.below(replicas.len() as u64) as usize;
         replicas.rotate_left(first);
-        for shard in 0..self.play.context.options.shards {
+        for shard in 0..self.play.context().options.shards {
             let closed = replicas.iter().skip(needed);
             let closed = closed.map(|replica| (*replica, ShardId(shard)));
             self.closed.extend(closed);

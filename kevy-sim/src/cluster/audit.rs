@@ -28,7 +28,7 @@ pub(super) async fn audit(play: &Rc<Play>, client: u32) -> Result<(), Violation>
                 let [waiting, taken] = &content.lists;
                 let is_lossless = play.options().keeps_what_it_acknowledged();
                 let mut jobs = play.jobs.borrow_mut();
-                jobs.allow_for(&play.power_losses);
+                jobs.allow_for(play.power_losses());
                 return jobs.check(waiting, taken, is_lossless);
             }
             Err(reason) => why = reason,
@@ -85,7 +85,7 @@ fn look_for_counts(play: &Play, content: &Content) -> Result<(), Violation> {
     for (client, counter) in &mut *play.counted.borrow_mut() {
         let there = content.values.get(&own_key(*client));
         let there = there.and_then(|text| text.parse().ok()).unwrap_or(0);
-        counter.observe(there, &play.power_losses)?;
+        counter.observe(there, play.power_losses())?;
     }
     Ok(())
 }

@@ -40,7 +40,7 @@ pub(super) fn is_refusal(reply: &Reply) -> bool {
 /// Works until it is told to end.
 pub(super) async fn work(play: Rc<Play>, number: u32) {
     let mut visitor = Visitor::new(&play, number);
-    while !play.over.get() {
+    while !play.is_over() {
         let longest = play.options().pause_max.as_millis() as u64;
         sleep(Duration::from_millis(visitor.rng.below(longest + 1))).await;
         let key = format!("r{}", visitor.rng.below(SHARED_KEYS));
@@ -64,7 +64,6 @@ pub(super) async fn work(play: Rc<Play>, number: u32) {
             _ => read_elsewhere(&mut visitor, &group).await,
         }
     }
-    play.finished.set(play.finished.get() + 1);
 }
 
 /// The key on which a client counts.
@@ -81,12 +80,12 @@ async fn count(visitor: &mut Visitor) {
             if play.options().keeps_what_it_acknowledged() {
                 let mut counters = play.counted.borrow_mut();
                 let counter = counters.entry(number).or_default();
-                visitor.judge(counter.count(*now, visitor.ack, &play.power_losses));
+                visitor.judge(counter.count(*now, visitor.ack, play.power_losses()));
             }
         }
         Some([Reply::Error(text)]) => {
             if text.starts_with(b"NOREPLICAS primary lost quorum") {
-                play.context.marks.meet(Mark::FencedMidWrite);
+                play.context().marks.meet(Mark::FencedMidWrite);
             }
             visitor.look_around().await;
         }
@@ -213,7 +212,7 @@ async fn read_group(visitor: &mut Visitor, group: &str) {
 /// Hands the primary over or starts a probe, when it is asked to.
 pub(super) async fn administrate(play: Rc<Play>, number: u32) {
     let mut visitor = Visitor::new(&play, number);
-    while !play.over.get() {
+    while !play.is_over() {
         play.administrator.rung().await;
         if play.wants_probe.take() {
             spawn(abandoned::probe(Rc::clone(&play)));
@@ -230,5 +229,4 @@ pub(super) async fn administrate(play: Rc<Play>, number: u32) {
         // Whatever comes of it is seen by others.
         let _ = visitor.ask(vec![request(words)]).await;
     }
-    play.finished.set(play.finished.get() + 1);
 }

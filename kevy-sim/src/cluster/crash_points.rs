@@ -111,7 +111,7 @@ impl Troubles {
     }
 
     fn await_point(&mut self, point: Point, operations_per_shard: u64) {
-        let shards = u64::from(self.play.context.options.shards);
+        let shards = u64::from(self.play.context().options.shards);
         let operations = self.rng.below(operations_per_shard * shards);
         self.play
             .crash_points
@@ -132,7 +132,7 @@ impl Troubles {
             if self.rng.below(3) == 0 {
                 let operations = 1 + self
                     .rng
-                    .below(12 * u64::from(self.play.context.options.shards));
+                    .below(12 * u64::from(self.play.context().options.shards));
                 self.play
                     .crash_points
                     .arm(member, Mark::CrashedInRecovery, |tripwire| {

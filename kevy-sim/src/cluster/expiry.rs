@@ -62,7 +62,7 @@ pub(super) async fn read(visitor: &mut Visitor) {
     let until = simulated_time() + options.tick;
     let is_ahead = |member| clock_of(&*play, member).at(until).unix.0 < timed.deadline_millis;
     let must_be_there = options.keeps_what_it_acknowledged()
-        && !play.power_losses.may_lose(timed.ack)
+        && !play.power_losses().may_lose(timed.ack)
         && was_primary
         && play.observer.is_newest(node)
         && (0..options.members).all(is_ahead);

@@ -9,10 +9,9 @@
 //! | `what members say` | a primary that hears of another one of its epoch, a replica that finds what cannot be |
 
 use super::Play;
-use crate::checks::Violation;
 use crate::events::is_bug;
 use crate::marks::{Mark, Marks};
-use crate::members::{Moment, Role, What, number_of};
+use crate::members::{Findings, Role, What, number_of};
 use crate::turmoil_host::{OnReplaced, OnReply};
 use crate::world::simulated_time;
 use kevy_elect::{Effect, Report};
@@ -28,6 +27,7 @@ use std::time::Duration;
 pub(super) struct Observer {
     marks: Rc<Marks>,
     seen: RefCell<Seen>,
+    pub(super) findings: Findings,
 }
 
 #[derive(Default)]
@@ -43,8 +43,6 @@ struct Seen {
     has_joined: Vec<bool>,
     /// By member: the simulator has destroyed a disk of it.
     was_wiped: Vec<bool>,
-    moments: Vec<Moment>,
-    violation: Option<Violation>,
 }
 
 impl Observer {
@@ -60,39 +58,8 @@ impl Observer {
         Self {
             marks: Rc::clone(marks),
             seen: RefCell::new(seen),
+            findings: Findings::default(),
         }
-    }
-
-    /// The first thing that must not happen.
-    pub(super) fn violation(&self) -> Option<Violation> {
-        self.seen.borrow().violation.clone()
-    }
-
-    pub(super) fn moments(&self) -> Vec<Moment> {
-        self.seen.borrow().moments.clone()
-    }
-
-    fn accuse(&self, check: &'static str, what: &str) {
-        self.accuse_at(simulated_time(), check, what);
-    }
-
-    fn accuse_at(&self, at: Duration, check: &'static str, what: &str) {
-        let mut seen = self.seen.borrow_mut();
-        if seen.violation.is_none() {
-            let at = at.as_secs_f64();
-            seen.violation = Some(Violation::new(check, format!("at {at:.3} s {what}")));
-        }
-    }
-
-    fn note(&self, member: usize, what: What) {
-        self.note_at(simulated_time(), member, what);
-    }
-
-    pub(super) fn note_at(&self, at: Duration, member: usize, what: What) {
-        self.seen
-            .borrow_mut()
-            .moments
-            .push(Moment { at, member, what });
     }
 
     pub(super) fn role(&self, member: usize) -> Role {
@@ -147,7 +114,7 @@ impl Observer {
     fn become_role_at(&self, at: Duration, member: usize, role: Role, epoch: u64) {
         let before = std::mem::replace(&mut self.seen.borrow_mut().roles[member], role);
         if before != role {
-            self.note_at(at, member, What::Role(role, epoch));
+            self.findings.note_at(at, member, What::Role(role, epoch));
         }
     }
 
@@ -158,7 +125,8 @@ impl Observer {
             return;
         };
         if is_bug(event) {
-            self.accuse("what members say", &format!("{name}: {event:?}"));
+            self.findings
+                .accuse("what members say", &format!("{name}: {event:?}"));
         } else if let NodeEvent::Election(effect) = event {
             self.see_effect(member, effect);
         } else if let NodeEvent::Source(SourceEvent::Forked { .. }) = event {
@@ -204,7 +172,7 @@ impl Observer {
         }
         if other != member {
             let what = format!("n{other} and n{member} are primary of epoch {epoch}");
-            self.accuse("one_primary_per_epoch", &what);
+            self.findings.accuse("one_primary_per_epoch", &what);
         }
     }
 
@@ -222,7 +190,7 @@ impl Observer {
         if !number.iter().all(u8::is_ascii_digit) || super::expiry::is_deadline(number) {
             return;
         }
-        self.note(member, What::Acknowledged);
+        self.findings.note(member, What::Acknowledged);
         let seen = self.seen.borrow();
         let own = seen.opened_by[member];
         // Hosts take turns: one may be ahead of the one that speaks.
@@ -235,7 +203,7 @@ impl Observer {
             let what = format!(
                 "n{member}, primary of epoch {own}, acknowledges a write although n{other} writes in epoch {epoch}"
             );
-            self.accuse("fenced_acks_nothing", &what);
+            self.findings.accuse("fenced_acks_nothing", &what);
         }
     }
 
@@ -267,14 +235,14 @@ impl Observer {
         };
         if now.0 < epoch {
             let what = format!("n{member} goes back from epoch {epoch} to {}", now.0);
-            self.accuse_at(at, "one_vote_per_epoch", &what);
+            self.findings.accuse_at(at, "one_vote_per_epoch", &what);
         }
         if now.0 == epoch && vote != Vote::None && now.1 != vote {
             let what = format!(
                 "n{member} replaces its vote {vote:?} in epoch {epoch} by {:?}",
                 now.1
             );
-            self.accuse_at(at, "one_vote_per_epoch", &what);
+            self.findings.accuse_at(at, "one_vote_per_epoch", &what);
         }
     }
 }
@@ -296,7 +264,7 @@ pub(super) fn on_reply(play: &Rc<Play>, member: usize) -> OnReply {
     let play = Rc::clone(play);
     Rc::new(move |bytes| {
         // The audit asks for texts, of which a piece may look like a number, and writes nothing.
-        if !play.quiet.get() {
+        if !play.shared.quiet.get() {
             play.observer.see_reply(member, bytes);
         }
     })
@@ -332,7 +300,10 @@ mod tests {
     }
 
     fn check_name(observer: &Observer) -> Option<&'static str> {
-        observer.violation().map(|violation| violation.check)
+        observer
+            .findings
+            .violation()
+            .map(|violation| violation.check)
     }
 
     fn open(observer: &Observer, name: &str, epoch: u64) {

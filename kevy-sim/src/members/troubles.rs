@@ -136,6 +136,7 @@ impl<P: Scene> Troubles<P> {
     fn note(&self, sim: &World, event: Event<'_>, member: usize, text: String) {
         self.play.context().trace.record(sim.elapsed(), event);
         self.play
+            .findings()
             .note_at(sim.elapsed(), member, What::Trouble(text));
     }
 

@@ -82,12 +82,7 @@ impl<P: Scene> Visitor<P> {
             };
             Client::connect(context, self.number, &mut self.rng).await?
         };
-        let count = requests.len();
-        client.send(requests);
-        let mut replies = Vec::with_capacity(count);
-        for _ in 0..count {
-            replies.push(client.receive().await?);
-        }
+        let replies = client.call_all(requests).await?;
         self.client = Some(client);
         Ok(replies)
     }

@@ -83,12 +83,7 @@ impl Visitor {
             Some(client) => client,
             None => Client::connect(self.context.clone(), self.number, &mut self.rng).await?,
         };
-        let mut replies = Vec::with_capacity(requests.len());
-        let count = requests.len();
-        client.send(requests);
-        for _ in 0..count {
-            replies.push(client.receive().await?);
-        }
+        let replies = client.call_all(requests).await?;
         self.client = Some(client);
         Ok(replies)
     }

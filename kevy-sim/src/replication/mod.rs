@@ -26,24 +26,19 @@ use crate::simulation::{Report, Run};
 use crate::swarm::Options;
 use crate::trace::Trace;
 use crate::turmoil_host::{
-    DiskFaults, Hooks, MakeShard, Node, NodeClock, Running, Sabotage, Seat, SimulatedDisk,
-    Upstream, replication_port,
+    DiskFaults, MakeShard, Node, NodeClock, Sabotage, Seat, replication_port,
 };
 use crate::world::{TaskSet, World, WorldConfig, sleep};
 use crate::{events, node_log};
 use actors::Visitor;
 use flaps::Flaps;
-use kevy_node::host::{Clock, Entropy};
-use kevy_node::replication::ReplicationConfig;
 use kevy_node::settings::{AppendFsync, ReplicationRole, Settings};
-use kevy_node::shard::{Process, Shard, ShardConfig};
 use kevy_proto::ids::ShardId;
 use kevy_proto::rng::Rng;
 use observer::Observer;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 use troubles::Troubles;
 
@@ -138,17 +133,7 @@ pub(crate) fn simulate(options: Options, run: &Run) -> Report {
         .or(ended.err().map(|e| Violation::new("node", e.to_string())))
         .or(stopped);
     drop(sim);
-    Report {
-        violation,
-        hash: context.trace.hash(),
-        events: context.trace.events(),
-        simulated,
-        requests: context.history.len(),
-        faults: context.trace.faults(),
-        timeline: None,
-        marks: (*context.marks).clone(),
-        text: context.trace.take_text(),
-    }
+    Report::new(context, violation, simulated)
 }
 
 /// Everything that takes part in one simulation.
@@ -261,72 +246,34 @@ impl Stage {
 
 fn node(play: &Rc<Play>, number: NodeNumber, run: &Run) -> Node {
     let context = &play.context;
-    let disk = play.options().disks[number];
     let mut options = (*context.options).clone();
-    // Dice of its own.
-    options.seed = Rng::from_seed(options.seed ^ (number as u64 + 1) << 24).next_u64();
-    options.disk = Some(disk);
-    Node {
-        trace: Rc::new(context.trace.of_node(number as u8 + 1)),
-        marks: Rc::clone(&context.marks),
-        sabotage: run.sabotage,
-        stop: Rc::default(),
-        disk: Some(SimulatedDisk::new(options.seed ^ 0xf11e, disk.faults)),
-        upstream: Upstream::default(),
-        hooks: Hooks::default(),
-        starts: Rc::default(),
-        make_shard: make_shard(number, run.sabotage),
-        options: Rc::new(options),
-    }
+    options.seed = options.seed_of_node(number);
+    options.disk = Some(play.options().disks[number]);
+    let trace = Rc::new(context.trace.of_node(number as u8 + 1));
+    let make_shard = make_shard(number, run.sabotage);
+    Node::new(context, Rc::new(options), trace, run.sabotage, make_shard)
 }
 
-/// Makes shards of a node, as they run in production but for their host.
 fn make_shard(number: NodeNumber, sabotage: Option<Sabotage>) -> MakeShard {
-    Rc::new(move |seat: Seat| -> Running {
-        let Seat {
-            shard,
-            host,
-            mut entropy,
-            options,
-            journal,
-            branch,
-            memory: _,
-            scopes: _,
-        } = seat;
-        let mut settings = settings(number, &options);
+    Rc::new(move |seat: Seat| {
+        let mut settings = settings(number, &seat.options);
         let policy = &mut settings.persistence.appendfsync;
         if sabotage == Some(Sabotage::LateSync) && *policy == AppendFsync::Everysec {
             *policy = AppendFsync::No;
         }
-        let held_bytes = options.replication.and_then(|options| options.held_bytes);
-        let shard = Shard::new(ShardConfig {
-            id: shard,
-            settings: Arc::new(settings),
-            seed: entropy.next_u64(),
-            process: Process::default(),
-            now: host.now(),
-            journal,
-            replication: ReplicationConfig {
-                replica_id: NODES[number].into(),
-                branch,
-                held_bytes,
-            },
-            election: None,
-            scopes: None,
-        });
-        Box::pin(kevy_node::drive::drive(shard, host, || {}))
+        let held_bytes = seat
+            .options
+            .replication
+            .and_then(|options| options.held_bytes);
+        seat.run(settings, |config| {
+            config.replication.replica_id = NODES[number].into();
+            config.replication.held_bytes = held_bytes;
+        })
     })
 }
 
 fn settings(number: NodeNumber, options: &Options) -> Settings {
-    let mut settings = Settings::default();
-    settings.server.threads = options.shards;
-    settings.server.accept_shards = Some(options.accept_shards);
-    settings.persistence.aof = true;
-    if let Some(disk) = &options.disk {
-        settings.persistence.appendfsync = disk.appendfsync;
-        settings.persistence.auto_aof_rewrite_min_size = disk.rewrite_bytes;
-    }
+    let mut settings = options.settings();
     if let Some(replication) = &options.replication {
         settings.replication.replication_buffer_size = replication.buffer_bytes;
     }

@@ -38,7 +38,7 @@ impl Order {
 pub(super) async fn administrate(play: Rc<Play>, number: u32) {
     let mut visitor = Visitor::new(&play, number);
     let mut calling_off = TaskSet::default();
-    while !play.over.get() {
+    while !play.is_over() {
         sleep(LOOKS_EVERY).await;
         let moves_by_itself = visitor.rng.below(60) == 0;
         let order = play.order.take();
@@ -58,7 +58,6 @@ pub(super) async fn administrate(play: Rc<Play>, number: u32) {
         visitor.ask(vec![request(words)]).await;
     }
     calling_off.join_all().await;
-    play.finished.set(play.finished.get() + 1);
 }
 
 /// Calls a move from a member off, after some time.

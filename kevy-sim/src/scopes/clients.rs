@@ -153,7 +153,7 @@ impl Worker {
                 ledger,
                 last,
                 (before == after).then_some(ack),
-                &play.power_losses,
+                play.power_losses(),
             )
         });
         match result {
@@ -302,7 +302,7 @@ pub(super) async fn work(play: Rc<Play>, number: u32) {
     } else {
         &Kind::ALL[..Kind::ALL.len() - 1]
     };
-    while !play.over.get() {
+    while !play.is_over() {
         let longest = play.options().pause_max.as_millis() as u64;
         let rng = &mut worker.visitor.rng;
         sleep(Duration::from_millis(rng.below(longest + 1))).await;
@@ -324,5 +324,4 @@ pub(super) async fn work(play: Rc<Play>, number: u32) {
             _ => worker.try_odd_things(scope).await,
         }
     }
-    play.finished.set(play.finished.get() + 1);
 }

@@ -7,10 +7,9 @@
 //! | `ingest_all_or_nothing` | what is remembered durably: a source gives a scope away only when its target has all of it; a target takes it only then, and then always |
 //! | `what members say` | files that are damaged or that nobody knows |
 
-use crate::checks::Violation;
 use crate::events::is_bug;
 use crate::marks::{Mark, Marks};
-use crate::members::{Moment, What, name_of, number_of};
+use crate::members::{Findings, What, name_of, number_of};
 use crate::world::simulated_time;
 use kevy_node::events::NodeEvent;
 use kevy_proto::scope::{MoveId, ScopeMemory, ScopeRecord, Term};
@@ -29,6 +28,7 @@ pub(super) struct Observer {
     table: ScopeTable,
     marks: Rc<Marks>,
     seen: RefCell<Seen>,
+    pub(super) findings: Findings,
 }
 
 #[derive(Default)]
@@ -45,8 +45,6 @@ struct Seen {
     applied: BTreeSet<MoveId>,
     /// By scope: how often a fallback that had not received everything has accepted writes.
     lineages: Vec<u64>,
-    moments: Vec<Moment>,
-    violation: Option<Violation>,
 }
 
 /// What one member is to one scope.
@@ -83,29 +81,8 @@ impl Observer {
             table,
             marks: Rc::clone(marks),
             seen: RefCell::new(seen),
+            findings: Findings::default(),
         }
-    }
-
-    /// The first thing that must not happen.
-    pub(super) fn violation(&self) -> Option<Violation> {
-        self.seen.borrow().violation.clone()
-    }
-
-    pub(super) fn moments(&self) -> Vec<Moment> {
-        self.seen.borrow().moments.clone()
-    }
-
-    fn accuse(&self, check: &'static str, what: &str) {
-        let mut seen = self.seen.borrow_mut();
-        if seen.violation.is_none() {
-            let at = simulated_time().as_secs_f64();
-            seen.violation = Some(Violation::new(check, format!("at {at:.3} s {what}")));
-        }
-    }
-
-    pub(super) fn note_at(&self, at: Duration, member: usize, what: What) {
-        let moment = Moment { at, member, what };
-        self.seen.borrow_mut().moments.push(moment);
     }
 
     fn prefix(&self, scope: usize) -> &str {
@@ -159,11 +136,12 @@ impl Observer {
             return;
         };
         if is_bug(event) {
-            self.accuse("what members say", &format!("{name}: {event:?}"));
+            self.findings
+                .accuse("what members say", &format!("{name}: {event:?}"));
         } else if let NodeEvent::Scope(effect) = event {
             self.see_effect(member, effect);
         } else if let NodeEvent::MoveBegan(scope, to) = event {
-            self.note_at(simulated_time(), member, What::Says(format!("{event:?}")));
+            self.findings.note(member, What::Says(format!("{event:?}")));
             self.seen.borrow_mut().moving[member] =
                 number_of(to.as_str()).map(|to| (scope.index(), to));
         }
@@ -187,7 +165,8 @@ impl Observer {
             Effect::Report(_) => {}
             _ => return,
         }
-        self.note_at(simulated_time(), member, What::Says(format!("{effect:?}")));
+        self.findings
+            .note(member, What::Says(format!("{effect:?}")));
     }
 
     fn end_move(&self, member: usize, report: &MoveReport) {
@@ -220,7 +199,7 @@ impl Observer {
         if let Some(other) = other {
             let prefix = self.prefix(scope);
             let what = format!("n{other} and n{member} write '{prefix}' in term {term}");
-            self.accuse("one_writer_per_prefix", &what);
+            self.findings.accuse("one_writer_per_prefix", &what);
         }
     }
 
@@ -250,7 +229,7 @@ impl Observer {
             return;
         }
         let text = format!("remembers {}", in_short(record));
-        self.note_at(simulated_time(), member, What::Says(text));
+        self.findings.note(member, What::Says(text));
         self.see_commit(member, scope, &before, record);
         self.see_stage(member, scope, &before, record);
     }
@@ -269,7 +248,7 @@ impl Observer {
         let (prefix, to) = (self.prefix(scope), given.to);
         if !is_staged {
             let what = format!("n{member} gives '{prefix}' to {to}, which has not all of it");
-            self.accuse("ingest_all_or_nothing", &what);
+            self.findings.accuse("ingest_all_or_nothing", &what);
         }
         let row = self.table.iter().nth(scope).map(|(_, row)| row);
         let fallback = row.and_then(|row| row.fallback);
@@ -302,7 +281,7 @@ impl Observer {
             } else {
                 format!("n{member} forgets '{prefix}', which was given to it")
             };
-            self.accuse("ingest_all_or_nothing", &what);
+            self.findings.accuse("ingest_all_or_nothing", &what);
         }
     }
 
@@ -326,7 +305,7 @@ impl Observer {
     fn see_acknowledgement(&self, member: usize, scope: usize) {
         // Hosts take turns: one may be ahead of the one that speaks.
         let now = simulated_time();
-        self.note_at(now, member, What::Acknowledged);
+        self.findings.note_at(now, member, What::Acknowledged);
         let seen = self.seen.borrow();
         let own = seen.stands[member][scope].opened.map(|(term, _)| term);
         let higher = seen.stands.iter().enumerate().find_map(|(other, stands)| {
@@ -339,7 +318,7 @@ impl Observer {
             let what = format!(
                 "n{member} acknowledges a write to '{prefix}' in term {own:?} although n{other} writes in term {term}"
             );
-            self.accuse("one_writer_per_prefix", &what);
+            self.findings.accuse("one_writer_per_prefix", &what);
         }
     }
 

@@ -18,17 +18,21 @@ pub use listen::{ELECTION_PORT, MAIN_PORT, replication_port, shard_port};
 pub use mesh::{Sabotage, kind};
 pub use shard_host::ShardHost;
 
+use crate::client::Context;
 use crate::marks::{Mark, Marks};
 use crate::swarm::Options;
 use crate::trace::Trace;
 use crate::world::{Bell, Task, TaskSet, current_host, simulated_time, sleep, spawn};
 use connection::{Connection, Inbox};
 use kevy_elect::Memory;
-use kevy_node::election::{is_of_election, read_ballot};
+use kevy_node::election::{MemberConfig, is_of_election, read_ballot};
+use kevy_node::host::{Clock, Entropy};
 use kevy_node::log::{JournalConfig, Opener, open_directory};
+use kevy_node::replication::ReplicationConfig;
 use kevy_node::restart::{Restart, keep_shard_count};
-use kevy_node::scopes::read_scopes;
+use kevy_node::scopes::{ScopesConfig, read_scopes};
 use kevy_node::settings::{ReplicationRole, Settings};
+use kevy_node::shard::{Shard, ShardConfig};
 use kevy_proto::election::Envelope;
 use kevy_proto::ids::ShardId;
 use kevy_proto::rng::Rng;
@@ -38,6 +42,7 @@ use std::cell::{Cell, RefCell};
 use std::io;
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Unless it is empty, opening the directory rolls back to it.
@@ -61,6 +66,36 @@ pub struct Seat {
     pub memory: Option<Memory>,
     /// What a member with scopes remembers of them.
     pub scopes: Option<kevy_scope::Memory>,
+}
+
+impl Seat {
+    /// Runs one of kevy's shards, as in production but for its host. `configure` changes what a simulation wants otherwise.
+    pub(crate) fn run(
+        mut self,
+        settings: Settings,
+        configure: impl FnOnce(&mut ShardConfig),
+    ) -> Running {
+        let mut config = ShardConfig {
+            id: self.shard,
+            settings: Arc::new(settings),
+            seed: self.entropy.next_u64(),
+            process: kevy_node::shard::Process::default(),
+            now: self.host.now(),
+            journal: self.journal,
+            replication: ReplicationConfig {
+                branch: self.branch,
+                ..ReplicationConfig::default()
+            },
+            election: self.memory.map(MemberConfig::new),
+            scopes: self.scopes.map(ScopesConfig::new),
+        };
+        configure(&mut config);
+        Box::pin(kevy_node::drive::drive(
+            Shard::new(config),
+            self.host,
+            || {},
+        ))
+    }
 }
 
 /// A shard at work: ready once it has shut down.
@@ -179,6 +214,31 @@ pub struct Node {
 }
 
 impl Node {
+    /// A node without hooks, with the disk that `options` describe.
+    pub(crate) fn new(
+        context: &Context,
+        options: Rc<Options>,
+        trace: Rc<Trace>,
+        sabotage: Option<Sabotage>,
+        make_shard: MakeShard,
+    ) -> Self {
+        let disk = options
+            .disk
+            .map(|disk| SimulatedDisk::new(options.seed ^ 0xf11e, disk.faults));
+        Self {
+            options,
+            trace,
+            marks: Rc::clone(&context.marks),
+            sabotage,
+            stop: Rc::default(),
+            disk,
+            upstream: Upstream::default(),
+            hooks: Hooks::default(),
+            starts: Rc::default(),
+            make_shard,
+        }
+    }
+
     /// Runs all shards until each has shut down.
     ///
     /// # Errors

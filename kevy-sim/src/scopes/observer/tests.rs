@@ -14,7 +14,10 @@ fn observer() -> Observer {
 }
 
 fn check_name(observer: &Observer) -> Option<&'static str> {
-    observer.violation().map(|violation| violation.check)
+    observer
+        .findings
+        .violation()
+        .map(|violation| violation.check)
 }
 
 fn record(observer: &Observer, member: usize, change: impl Fn(&mut ScopeRecord)) {
