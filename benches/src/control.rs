@@ -3,6 +3,7 @@
 //! It shares no code with the server it judges, so a fault in the server's own codec cannot hide here.
 
 use std::collections::HashMap;
+use std::fmt;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
@@ -32,6 +33,18 @@ pub enum Value {
     Nil,
     /// `-text`
     Error(String),
+}
+
+impl fmt::Display for Value {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Text(text) => write!(f, "\"{}\"", text.escape_ascii()),
+            Self::Integer(number) => write!(f, "(integer) {number}"),
+            Self::Array(items) => write!(f, "(array of length {})", items.len()),
+            Self::Nil => f.write_str("(nil)"),
+            Self::Error(text) => write!(f, "(error) {text}"),
+        }
+    }
 }
 
 /// One blocking connection.
@@ -68,7 +81,7 @@ impl Control {
         self.stream
             .get_mut()
             .write_all(&request)
-            .doing(|| format!("send {words:?}"))?;
+            .doing(|| format!("send {}", words.join(" ")))?;
         read_value(&mut self.stream, MAX_DEPTH)
     }
 
@@ -79,7 +92,7 @@ impl Control {
     pub fn info(&mut self, section: &str) -> Result<HashMap<String, String>, Error> {
         let reply = self.call(&["INFO", section])?;
         let Value::Text(text) = &reply else {
-            return Err(Error::Reply(format!("INFO {section}: {reply:?}")));
+            return Err(Error::Reply(format!("INFO {section}: {reply}")));
         };
         Ok(info_fields(&String::from_utf8_lossy(text)))
     }
@@ -104,7 +117,7 @@ impl Control {
     pub fn key_count(&mut self) -> Result<u64, Error> {
         let reply = self.call(&["DBSIZE"])?;
         let Value::Integer(count) = reply else {
-            return Err(Error::Reply(format!("DBSIZE: {reply:?}")));
+            return Err(Error::Reply(format!("DBSIZE: {reply}")));
         };
         Ok(count.unsigned_abs())
     }
@@ -185,7 +198,7 @@ fn read_bulk(from: &mut impl BufRead, length: u64) -> Result<Value, Error> {
         .read_to_end(&mut body)
         .doing(|| "read a bulk".to_owned())?;
     if body.len() as u64 != length + 2 || !body.ends_with(b"\r\n") {
-        return Err(Error::Reply("a bulk without its end".into()));
+        return Err(Error::Reply("an unterminated bulk string".into()));
     }
     body.truncate(length as usize);
     Ok(Value::Text(body))

@@ -35,7 +35,7 @@ impl FromStr for Cores {
             let first = core_number(first)?;
             let last = core_number(last)?;
             if first > last {
-                return Err(format!("`{part}` runs backwards"));
+                return Err(format!("`{part}` is a descending range"));
             }
             cores.extend(first..=last);
         }

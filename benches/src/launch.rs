@@ -101,7 +101,9 @@ impl Target {
     pub fn parse(text: &str) -> Result<Self, String> {
         let (name, command) = text.split_once('=').ok_or("expected NAME=COMMAND")?;
         if name.is_empty() || name.contains(['/', ' ']) {
-            return Err(format!("`{name}` is no name: no spaces, no `/`, not empty"));
+            return Err(format!(
+                "`{name}` is not a valid name: no spaces, no `/`, not empty"
+            ));
         }
         let words = shlex::split(command).ok_or("unbalanced quotes")?;
         if !words.iter().any(|word| word.contains("{port}")) {
@@ -368,7 +370,7 @@ fn wait_for_pong(target: &Target, running: &mut Running, begun: Instant) -> Resu
                 Ok(Value::Text(text)) if text == b"PONG" => return Ok(control),
                 Ok(Value::Error(_)) => asked = Some(control),
                 Err(_) => {}
-                Ok(other) => return Err(target.failure(format!("answered PING with {other:?}"))),
+                Ok(other) => return Err(target.failure(format!("answered PING with {other}"))),
             }
         }
         if let Some(death) = running.death() {

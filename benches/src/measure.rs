@@ -172,7 +172,7 @@ fn key_space(
     };
     let slots = control.call(&["CLUSTER", "SLOTS"])?;
     let own = first_shard(&slots)
-        .ok_or_else(|| Error::Reply(format!("CLUSTER SLOTS answered {slots:?}")))?;
+        .ok_or_else(|| Error::Reply(format!("CLUSTER SLOTS answered {slots}")))?;
     let is_own = |slot: u16| own.iter().any(|(from, to)| (*from..=*to).contains(&slot));
     KeySpace::parted(keys, cell.value_bytes, percent, is_own).map_err(Error::Reply)
 }

@@ -344,7 +344,10 @@ impl Options {
         for core in asked.into_iter().flatten().flat_map(Cores::list) {
             if !usable.contains(core) {
                 return Err(Error::Usage(format!(
-                    "core {core} is not usable; these are: {usable:?}"
+                    "core {core} is not usable; choose from: {}",
+                    Cores::new(usable.to_vec())
+                        .map(|cores| cores.to_string())
+                        .unwrap_or_default()
                 )));
             }
         }

@@ -198,7 +198,8 @@ fn baseline(options: &Options, cells: &[PlannedCell]) -> Result<String, Error> {
             && !names.contains(&name.as_str())
         {
             return Err(Error::Usage(format!(
-                "--baseline {name} is not measured in every cell; these are: {names:?}"
+                "--baseline {name} is not measured in every cell; choose one of: {}",
+                names.join(", ")
             )));
         }
     }

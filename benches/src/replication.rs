@@ -100,7 +100,8 @@ impl Attached {
         match info.get("connected_slaves") {
             Some(count) if *count == self.0.len().to_string() => Ok(()),
             other => Err(Error::Reply(format!(
-                "{other:?} of {} replicas are left at the end",
+                "{} of {} replicas are left at the end",
+                other.map_or("none", String::as_str),
                 self.0.len()
             ))),
         }

@@ -215,7 +215,7 @@ fn persistence_sweeps_loads_and_saves() {
     assert_eq!(output.status.code(), Some(1));
     let errors = text(&output.stderr);
     assert!(
-        errors.contains("does not tell its longest turn"),
+        errors.contains("does not report its longest turn"),
         "{errors}"
     );
 

@@ -95,7 +95,7 @@ pub(crate) fn task() -> Task {
 /// Flags of a server stand before a subcommand that starts none: they would do nothing.
 fn misplaced_flags() -> ExitCode {
     eprintln!(
-        "kevy: check, import and export take their flags behind their names, and none of a server's"
+        "kevy: check, import and export take their flags after the subcommand, and no server flags"
     );
     ExitCode::from(EXIT_FAULTS)
 }

@@ -178,7 +178,7 @@ fn warn_if_open(settings: &Settings) {
     if settings.reachable_from_outside() {
         tracing::warn!(
             "Listening on an address that other machines can reach. kevy has no AUTH and no TLS by design: \
-             let a firewall or a proxy decide who gets here"
+             restrict access with a firewall or a proxy"
         );
     }
 }

@@ -40,13 +40,13 @@ pub(crate) enum TransferError {
     #[error(transparent)]
     Directory(#[from] StartError),
     /// There is no data directory to read.
-    #[error("{} holds no data of kevy", .0.display())]
+    #[error("{} holds no kevy data", .0.display())]
     NoData(PathBuf),
     /// A file that is to be made is there already.
-    #[error("{} exists already: name a file that does not", .0.display())]
+    #[error("{} exists already: choose another file name", .0.display())]
     Exists(PathBuf),
     /// The data directory has files.
-    #[error("data directory {} is not empty: name one that is, or that does not exist yet", .0.display())]
+    #[error("data directory {} is not empty: choose an empty or new directory", .0.display())]
     DirectoryUsed(PathBuf),
     /// A directory does not hold one manifest.
     #[error("{} holds {count} manifests of append-only files: name a directory with one (Redis calls it appendonlydir), or a file", directory.display())]
@@ -89,7 +89,7 @@ pub(crate) enum TransferError {
         offset: u64,
     },
     /// A request of an append-only file cannot be carried out.
-    #[error("{}: at byte {offset}: {name} cannot be carried out: {reason}", path.display())]
+    #[error("{}: at byte {offset}: {name} cannot be replayed: {reason}", path.display())]
     Request {
         /// The file.
         path: PathBuf,
@@ -106,9 +106,7 @@ pub(crate) enum TransferError {
     )]
     OtherDatabases(String),
     /// A file holds a key more than once.
-    #[error(
-        "there is a key that the file holds twice: it is damaged, and Redis would not load it either"
-    )]
+    #[error("the file holds a duplicate key: it is damaged, and Redis would not load it either")]
     KeyTwice,
     /// A key cannot be written in the version asked for.
     #[error(transparent)]

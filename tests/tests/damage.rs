@@ -366,9 +366,13 @@ fn a_directory_in_use_or_without_data_is_not_checked() {
     let ended = check(server.directory(), true);
     assert_ended(&ended, 1, &["is used by another kevy"]);
     let empty = TempDir::new().expect("a temporary directory");
-    assert_ended(&check(empty.path(), false), 1, &["no data"]);
+    assert_ended(&check(empty.path(), false), 1, &["not a data directory"]);
     assert_eq!(file_names(empty.path(), "").len(), 0, "nothing is made");
-    assert_ended(&check(&empty.path().join("none"), false), 1, &["no data"]);
+    assert_ended(
+        &check(&empty.path().join("none"), false),
+        1,
+        &["not a data directory"],
+    );
     assert_ended(&run_kevy(&["check"], &[]), 2, &["Usage"]);
 }
 

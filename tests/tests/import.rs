@@ -359,7 +359,7 @@ fn nothing_is_overwritten() {
     let export = kevy(&["export", "--rdb", "new.rdb", "--dir", &text(nothing.path())]);
     assert_eq!(export.code, Some(1));
     assert!(
-        export.stderr.contains("holds no data of kevy"),
+        export.stderr.contains("holds no kevy data"),
         "{}",
         export.stderr
     );

@@ -118,7 +118,7 @@ fn reset(control: &mut Control) -> Result<(), Error> {
     match control.call(&["CONFIG", "RESETSTAT"])? {
         Value::Text(_) => Ok(()),
         other @ (Value::Integer(_) | Value::Array(_) | Value::Nil | Value::Error(_)) => {
-            Err(Error::Reply(format!("CONFIG RESETSTAT: {other:?}")))
+            Err(Error::Reply(format!("CONFIG RESETSTAT: {other}")))
         }
     }
 }
@@ -145,7 +145,7 @@ fn save_for(control: &mut Control, window: Duration) -> Result<Saved, Error> {
         match control.call(&["BGSAVE"])? {
             Value::Text(_) => {}
             other @ (Value::Integer(_) | Value::Array(_) | Value::Nil | Value::Error(_)) => {
-                return Err(Error::Reply(format!("BGSAVE: {other:?}")));
+                return Err(Error::Reply(format!("BGSAVE: {other}")));
             }
         }
         if count == 0 {
@@ -289,7 +289,7 @@ pub fn findings(results: &[SaveResult], most_us: Option<f64>) -> Vec<String> {
             "a turn of {} takes {turn:.0} us while a snapshot begins, above {most} us",
             result.name
         )),
-        None => Some(format!("{} does not tell its longest turn", result.name)),
+        None => Some(format!("{} does not report its longest turn", result.name)),
     })
     .collect()
 }

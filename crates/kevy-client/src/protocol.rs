@@ -6,6 +6,7 @@
 //! future does not spoil the connection.
 
 use bytes::{Buf, BytesMut};
+use kevy_proto::resp::values::ValueFault;
 use kevy_proto::resp::{Reply, ReplyDecoder, encode_request};
 
 use crate::examples::run_example;
@@ -141,8 +142,9 @@ assert_eq!(conversation.poll_event()?, None);")]
                 continue;
             }
             if self.awaited == 0 {
+                let fault = KevyError::from(ValueFault::unexpected(&reply));
                 return Err(KevyError::Protocol(format!(
-                    "a reply without a request: {reply:?}"
+                    "{fault}, sent without a request"
                 )));
             }
             self.awaited -= 1;

@@ -242,7 +242,7 @@ assert!(subscription.poll_event().is_some_and(|event| event.is_message()));")]
     fn queue(&mut self, event: PubsubEvent) -> KevyResult<()> {
         if self.events.len() == MAX_QUEUED_EVENTS {
             return Err(KevyError::Protocol(format!(
-                "more than {MAX_QUEUED_EVENTS} events that nobody took"
+                "more than {MAX_QUEUED_EVENTS} events are queued; call recv before changing subscriptions"
             )));
         }
         match &event {

@@ -336,9 +336,7 @@ replies.expect_empty()?;")]
     pub fn expect_empty(&self) -> KevyResult<()> {
         match self.remaining() {
             0 => Ok(()),
-            left => Err(KevyError::Protocol(format!(
-                "{left} replies were not taken"
-            ))),
+            left => Err(KevyError::Protocol(format!("{left} replies were not read"))),
         }
     }
 }

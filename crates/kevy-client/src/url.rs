@@ -45,12 +45,12 @@ pub(crate) fn parse(url: &str) -> KevyResult<Target> {
             database: None,
         }),
         "mem" | "file" => Err(KevyError::Unsupported(format!(
-            "{scheme}:// opens a store inside this process, which is the embedded store's work and not this client's"
+            "{scheme}:// names an in-process store; open it with kevy-embedded"
         ))),
         "rediss" | "kevys" => Err(KevyError::Unsupported(
-            "TLS: kevy speaks none, put a proxy before it".to_owned(),
+            "kevy has no TLS; connect through a TLS proxy".to_owned(),
         )),
-        _ => Err(invalid(url, "its scheme is none of kevy, redis, tcp, unix")),
+        _ => Err(invalid(url, "the scheme must be kevy, redis, tcp or unix")),
     }
 }
 
@@ -60,17 +60,18 @@ fn database(url: &str, path: &str) -> KevyResult<Option<u32>> {
     }
     let number = path
         .parse()
-        .map_err(|_| invalid(url, "its database is no number"))?;
+        .map_err(|_| invalid(url, "the database must be a number"))?;
     Ok(Some(number))
 }
 
 fn tcp(url: &str, authority: &str) -> KevyResult<Place> {
     if authority.contains('@') {
         return Err(KevyError::Unsupported(
-            "a user or a password in a URL: kevy has neither".to_owned(),
+            "kevy has no authentication; remove the user and password from the URL".to_owned(),
         ));
     }
-    let (host, port) = split(authority).ok_or_else(|| invalid(url, "its port is no number"))?;
+    let (host, port) =
+        split(authority).ok_or_else(|| invalid(url, "the port must be a number up to 65535"))?;
     if host.is_empty() {
         return Err(invalid(url, "it has no host"));
     }
@@ -94,7 +95,7 @@ fn split(authority: &str) -> Option<(&str, u16)> {
 }
 
 fn invalid(url: &str, why: &str) -> KevyError {
-    KevyError::InvalidInput(format!("{url:?} is no address: {why}"))
+    KevyError::InvalidInput(format!("{url:?} is not a valid URL: {why}"))
 }
 
 #[cfg(test)]

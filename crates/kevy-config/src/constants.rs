@@ -23,14 +23,14 @@ pub const CONSTANTS: [Constant; 12] = [
     Constant {
         name: "lfu-log-factor",
         value: "10",
-        live: Live::Fixed("kevy has no other factor"),
+        live: Live::Fixed("kevy supports only the default factor"),
         about: "How slowly the access counters of keys rise.",
         ..CONSTANT
     },
     Constant {
         name: "lfu-decay-time",
         value: "1",
-        live: Live::Fixed("kevy has no other time"),
+        live: Live::Fixed("kevy supports only the default decay time"),
         about: "After how many minutes without access the counters fall by one.",
         ..CONSTANT
     },

@@ -78,7 +78,7 @@ impl Draft {
     }
 
     fn unknown_at_top(&mut self, key: &str, is_section: bool, origin: Origin) {
-        let problem = format!("{} stands in no section", plain(key));
+        let problem = format!("{} is outside any section", plain(key));
         let known = directives().find(|row| row.key == key);
         let advice = match known {
             Some(row) => format!("write it below [{}]", row.section),

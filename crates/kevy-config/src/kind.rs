@@ -286,7 +286,7 @@ fn parse_addresses(text: &str) -> Result<Vec<IpAddr>, Invalid> {
     for word in words {
         let address = parse_address(word)?;
         if addresses.contains(&address) {
-            return Err(Invalid::Because("an address stands there twice"));
+            return Err(Invalid::Because("an address is listed twice"));
         }
         if addresses.len() == MAX_ADDRESSES {
             return Err(Invalid::Because("more than 16 addresses"));

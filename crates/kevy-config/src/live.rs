@@ -384,7 +384,7 @@ mod tests {
         (
             &["appendonly", "no"],
             "appendonly",
-            "the log is begun at the start; restart kevy with or without it",
+            "it applies at startup only; change the setting and restart kevy",
         ),
         (&["save", "900 1 5"], "save", "Invalid save parameters"),
         (
@@ -406,7 +406,7 @@ mod tests {
         (
             &["replica-read-only", "no"],
             "replica-read-only",
-            "kevy's replicas cannot be written",
+            "kevy's replicas are always read-only",
         ),
         (
             &["replication-role", "primary"],

@@ -129,7 +129,7 @@ impl Draft {
         if self.settings.replication.role == ReplicationRole::Replica {
             self.fault(
                 self.origin_of(&names),
-                "[cluster] scopes with [replication] role = \"replica\": a member that writes follows nobody".into(),
+                "[cluster] scopes with [replication] role = \"replica\": a scope writer cannot be a replica".into(),
                 "give role = \"primary\", or take this server out of peers and scopes",
             );
         }
@@ -254,7 +254,7 @@ mod tests {
                 format!(
                     "node_id = 'a'\n{TABLE}\nscopes = 'p:=a'\n[replication]\nrole = 'replica'\nupstream = 'h:1'"
                 ),
-                "a member that writes follows nobody",
+                "a scope writer cannot be a replica",
             ),
         ] {
             let faults = resolve(&cluster).unwrap_err();

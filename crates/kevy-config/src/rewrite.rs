@@ -27,7 +27,7 @@ pub fn rewritten(text: &str, settings: &Settings) -> Result<String, String> {
     if resolved(&text, settings)? == *settings {
         Ok(text)
     } else {
-        Err("the settings do not survive being written".to_owned())
+        Err("the rewritten file would not load with the same settings".to_owned())
     }
 }
 
@@ -50,14 +50,14 @@ fn put(document: &mut DocumentMut, row: &Directive, value: Option<String>) -> Re
         .entry(row.section)
         .or_insert(Item::Table(Table::new()))
         .as_table_like_mut()
-        .ok_or_else(|| format!("{} is no section", row.section))?;
+        .ok_or_else(|| format!("{} is not a section", row.section))?;
     let Some(literal) = value else {
         section.remove(row.key);
         return Ok(());
     };
     let mut value: Value = literal
         .parse()
-        .map_err(|_| format!("{literal} is no TOML value"))?;
+        .map_err(|_| format!("{literal} is not a TOML value"))?;
     match section.get_mut(row.key).and_then(Item::as_value_mut) {
         Some(old) => {
             *value.decor_mut() = old.decor().clone();

@@ -85,7 +85,8 @@ impl Draft {
         if !replication.replica_read_only {
             self.fault(
                 self.origin_of(&["replica-read-only"]),
-                "[replication] replica_read_only = false: kevy's replicas cannot be written".into(),
+                "[replication] replica_read_only = false: kevy's replicas are always read-only"
+                    .into(),
                 "give true",
             );
         }
@@ -94,7 +95,7 @@ impl Draft {
             let problem = if elects {
                 "[replication] single_source = true among the members of a cluster: any of them may become primary, and each has a stream for each shard"
             } else {
-                "[replication] single_source = true of a node that follows nobody"
+                "[replication] single_source = true on a node that is not a replica"
             };
             self.fault(
                 self.origin_of(&["replication-single-source"]),

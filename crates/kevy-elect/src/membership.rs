@@ -218,7 +218,7 @@ impl fmt::Display for MembershipFault {
         match self {
             Self::Empty => f.write_str("peers is empty"),
             Self::TooMany(count) => {
-                write!(f, "peers has {count} members, {MAX_MEMBERS} are the most")
+                write!(f, "peers has {count} members; the maximum is {MAX_MEMBERS}")
             }
             Self::Shape(entry) => write!(
                 f,
@@ -229,7 +229,7 @@ impl fmt::Display for MembershipFault {
             Self::Port(entry) => {
                 write!(f, "'{entry}' in peers: a port is a number from 1 to 65535")
             }
-            Self::Duplicate(id) => write!(f, "'{id}' stands twice in peers"),
+            Self::Duplicate(id) => write!(f, "'{id}' appears twice in peers"),
             Self::SameAddress(one, other) => write!(
                 f,
                 "'{one}' and '{other}' in peers listen for elections at the same address"
@@ -244,12 +244,12 @@ impl core::error::Error for MembershipFault {}
 impl fmt::Display for MembershipWarning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Alone => "peers has one member: nobody can take over from it",
+            Self::Alone => "peers has one member: failover is not possible; use three or more",
             Self::Two => {
                 "peers has two members: a majority of two is both, so if either is down, writes are fenced"
             }
             Self::Even => {
-                "peers has an even number of members, which tolerates no more failures than one less"
+                "peers has an even number of members, which tolerates no more failures than one member fewer; use an odd number"
             }
         })
     }
@@ -303,13 +303,13 @@ mod tests {
             let entry = ["a@h:", port].concat();
             assert!(fault(&entry).contains("a port is a number"), "{entry}");
         }
-        assert_eq!(fault("b@h:1,b@i:1"), "'b' stands twice in peers");
+        assert_eq!(fault("b@h:1,b@i:1"), "'b' appears twice in peers");
         assert!(fault("b@h:1,c@H:1").contains("the same address"));
         assert_eq!(fault("a@h:1,c@h:2"), "node_id 'b' is not in peers");
         let many: Vec<_> = (0..32)
             .map(|n| alloc::format!("n{n}@h:{}", n + 1))
             .collect();
-        assert!(fault(&many.join(",")).contains("32 members, 31 are the most"));
+        assert!(fault(&many.join(",")).contains("32 members; the maximum is 31"));
     }
 
     #[test]

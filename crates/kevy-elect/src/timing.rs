@@ -103,10 +103,8 @@ fn outlasts(long: Duration, short: Duration) -> bool {
 impl fmt::Display for TimingFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::LeaseTooLong => "with clocks that drift the lease may outlast down_after",
-            Self::ElectionTooLong => {
-                "with clocks that drift the election timeout may outlast down_after"
-            }
+            Self::LeaseTooLong => "with clock drift the lease may outlast down_after",
+            Self::ElectionTooLong => "with clock drift the election timeout may outlast down_after",
             Self::HeartbeatTooLong => {
                 "the heartbeat is zero or longer than half of the lease or the election timeout"
             }

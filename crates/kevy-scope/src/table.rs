@@ -242,7 +242,7 @@ impl fmt::Display for ScopeFault {
             Self::Prefix(entry, fault) => write!(f, "'{entry}' in scopes: {fault}"),
             Self::Pattern(prefix) => write!(
                 f,
-                "'{prefix}*' in scopes: a prefix is no pattern; write '{prefix}'"
+                "'{prefix}*' in scopes: a prefix is not a pattern; write '{prefix}'"
             ),
             Self::Id(entry, fault) => write!(f, "'{entry}' in scopes: {fault}"),
             Self::Unknown(entry, id) => {
@@ -258,7 +258,7 @@ impl fmt::Display for ScopeFault {
                 "'{prefix}' stands twice in scopes, for '{one}' and for '{other}': a prefix has one writer and at most one fallback"
             ),
             Self::TooMany(count) => {
-                write!(f, "scopes has {count} entries, {MAX_SCOPES} are the most")
+                write!(f, "scopes has {count} entries; the maximum is {MAX_SCOPES}")
             }
         }
     }
@@ -349,7 +349,7 @@ mod tests {
             ("=a", "'=a' in scopes: the prefix is empty"),
             (
                 "app:*=a",
-                "'app:*' in scopes: a prefix is no pattern; write 'app:'",
+                "'app:*' in scopes: a prefix is not a pattern; write 'app:'",
             ),
             ("app:=d", "'app:=d' in scopes: 'd' is not in peers"),
             ("app:=a|d", "'app:=a|d' in scopes: 'd' is not in peers"),
@@ -369,7 +369,7 @@ mod tests {
         let many: Vec<_> = (0..65).map(|at| format!("p{at}=a")).collect();
         assert_eq!(
             fault(&many.join(",")),
-            "scopes has 65 entries, 64 are the most"
+            "scopes has 65 entries; the maximum is 64"
         );
         assert!(parse(&many[1..].join(",")).is_ok());
     }

@@ -152,9 +152,9 @@ fn number<N: core::str::FromStr>(text: &str) -> Result<N, BallotFault> {
 impl fmt::Display for BallotFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Checksum => f.write_str("it was not written to its end, or is damaged"),
-            Self::Version(format) => write!(f, "it is of format {format}, written by a newer kevy"),
-            Self::Malformed => f.write_str("its lines are not those of a ballot"),
+            Self::Checksum => f.write_str("it is truncated or damaged"),
+            Self::Version(format) => write!(f, "it has format {format}, written by a newer kevy"),
+            Self::Malformed => f.write_str("it is not a valid ballot file"),
         }
     }
 }

@@ -179,16 +179,16 @@ fn required<T>(tag: u8, value: Option<T>) -> Result<T, FrameFault> {
 impl fmt::Display for FrameFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Length(length) => write!(f, "no election frame has {length} bytes"),
+            Self::Length(length) => write!(
+                f,
+                "an election frame has an invalid length of {length} bytes"
+            ),
             Self::Version(version) => write!(
                 f,
-                "an election frame is of version {version}, understood is {VERSION}"
+                "an election frame has version {version}; this kevy supports {VERSION}"
             ),
-            Self::Field(tag) => write!(f, "field {tag} of an election frame is cut off"),
-            Self::Value(tag) => write!(
-                f,
-                "field {tag} of an election frame has an impossible value"
-            ),
+            Self::Field(tag) => write!(f, "field {tag} of an election frame is truncated"),
+            Self::Value(tag) => write!(f, "field {tag} of an election frame has an invalid value"),
             Self::Missing(tag) => write!(f, "an election frame lacks field {tag}"),
         }
     }

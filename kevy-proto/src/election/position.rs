@@ -78,7 +78,7 @@ impl Positions {
 
 impl fmt::Display for PositionsFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "positions are of 1 to {MAX_SHARDS} shards")
+        write!(f, "positions must cover 1 to {MAX_SHARDS} shards")
     }
 }
 

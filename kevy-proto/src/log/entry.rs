@@ -433,10 +433,7 @@ impl fmt::Display for EntryFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Malformed => f.write_str("an entry is malformed"),
-            Self::Kind(kind) => write!(
-                f,
-                "an entry is of kind {kind}, which this kevy does not know"
-            ),
+            Self::Kind(kind) => write!(f, "an entry has unknown kind {kind}"),
         }
     }
 }

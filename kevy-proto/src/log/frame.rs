@@ -131,7 +131,7 @@ impl fmt::Display for FrameFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Short => "the file ends within a frame",
-            Self::Misplaced => "no frame begins there",
+            Self::Misplaced => "no frame starts at this offset",
             Self::Checksum => "the checksum of a frame is wrong",
         })
     }

@@ -221,10 +221,10 @@ impl fmt::Display for StreamFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::LineTooLong => "a line of the stream is too long",
-            Self::Envelope => "something in the stream is no message",
+            Self::Envelope => "the stream contains an invalid message",
             Self::Number => "a number in the stream is malformed",
             Self::NegativeOffset => "an offset in the stream is negative",
-            Self::Payload => "bytes in the stream are too long, none, or not ended as they must",
+            Self::Payload => "a bulk string in the stream is too long, empty or not terminated",
         })
     }
 }

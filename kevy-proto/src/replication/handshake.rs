@@ -295,7 +295,7 @@ impl fmt::Display for RequestFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Command => "this port is for replicas: REPLICATE FROM <offset> ID <name>",
-            Self::Shape => "REPLICATE needs FROM <offset> ID <name> and pairs of words",
+            Self::Shape => "REPLICATE needs FROM <offset> ID <name>, then name-value pairs",
             Self::Number => "a number is malformed or out of range",
             Self::Id => "ID must be 1 to 64 visible ASCII characters",
         })

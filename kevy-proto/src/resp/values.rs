@@ -20,7 +20,23 @@ pub enum ValueFault {
 impl ValueFault {
     /// A reply of another type.
     pub fn unexpected(reply: &Reply) -> Self {
-        Self::Unexpected(format!("unexpected reply: {reply:?}"))
+        let found = match reply {
+            Reply::Simple(text) => format!("status \"{}\"", text.escape_ascii()),
+            Reply::Error(text) => format!("error \"{}\"", text.escape_ascii()),
+            Reply::Bulk(text) | Reply::Verbatim { text, .. } => {
+                format!("string \"{}\"", text.escape_ascii())
+            }
+            Reply::BigNumber(digits) => format!("big number {}", digits.escape_ascii()),
+            Reply::Integer(number) => format!("integer {number}"),
+            Reply::Double(number) => format!("double {number}"),
+            Reply::Boolean(value) => format!("boolean {value}"),
+            Reply::Null | Reply::NullArray => "null".to_string(),
+            Reply::Array(items) => format!("array of length {}", items.len()),
+            Reply::Set(items) => format!("set of size {}", items.len()),
+            Reply::Push(items) => format!("push of length {}", items.len()),
+            Reply::Map(pairs) => format!("map of size {}", pairs.len()),
+        };
+        Self::Unexpected(format!("unexpected reply: {found}"))
     }
 }
 
@@ -231,7 +247,7 @@ pub fn page(reply: Reply) -> Result<(u64, Reply), ValueFault> {
     let cursor = text(cursor)?;
     match cursor.parse() {
         Ok(cursor) => Ok((cursor, items)),
-        Err(_) => Err(ValueFault::Unexpected(format!("no cursor: {cursor}"))),
+        Err(_) => Err(ValueFault::Unexpected(format!("invalid cursor: {cursor}"))),
     }
 }
 

@@ -173,14 +173,14 @@ impl<'a> Reader<'a> {
 impl fmt::Display for IngestFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Short => f.write_str("the frame is cut off"),
+            Self::Short => f.write_str("the frame is truncated"),
             Self::Version(version) => write!(
                 f,
-                "the frame is of version {version}, understood is {INGEST_VERSION}"
+                "the frame has version {version}; this kevy supports {INGEST_VERSION}"
             ),
-            Self::Kind(kind) => write!(f, "there is no frame of kind {kind}"),
+            Self::Kind(kind) => write!(f, "unknown frame kind {kind}"),
             Self::Checksum => f.write_str("the frame's checksum is wrong"),
-            Self::Name => f.write_str("the frame names no member"),
+            Self::Name => f.write_str("the frame has an invalid member id"),
             Self::Items => f.write_str("the items do not fill the frame"),
             Self::Count(count) => write!(
                 f,
@@ -190,7 +190,7 @@ impl fmt::Display for IngestFault {
                 f,
                 "a frame of several items has at most {MAX_FRAME_OF_ITEMS_BYTES} bytes, not {bytes}"
             ),
-            Self::Trailing => f.write_str("something follows the frame"),
+            Self::Trailing => f.write_str("the frame has trailing bytes"),
         }
     }
 }

@@ -259,9 +259,9 @@ fn move_id(text: &str) -> Option<MoveId> {
 impl fmt::Display for ScopeMemoryFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Checksum => f.write_str("it was not written to its end, or is damaged"),
-            Self::Version(format) => write!(f, "it is of format {format}, written by a newer kevy"),
-            Self::Malformed => f.write_str("its lines are not those of a memory of scopes"),
+            Self::Checksum => f.write_str("it is truncated or damaged"),
+            Self::Version(format) => write!(f, "it has format {format}, written by a newer kevy"),
+            Self::Malformed => f.write_str("it is not a valid scope state file"),
         }
     }
 }

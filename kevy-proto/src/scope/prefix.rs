@@ -88,7 +88,7 @@ impl fmt::Display for PrefixFault {
                 "the prefix has the character '{}'; anything but white space, control characters, ',' and '=' is allowed",
                 character.escape_default()
             ),
-            Self::Encoding => f.write_str("the prefix is no UTF-8"),
+            Self::Encoding => f.write_str("the prefix is not valid UTF-8"),
         }
     }
 }

@@ -29,7 +29,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 enum CheckError {
     #[error(transparent)]
     Start(#[from] StartError),
-    #[error("{0} is no data directory: it has no {LAYOUT_FILE}, nor any other file of kevy's")]
+    #[error("{0} is not a data directory: it has no {LAYOUT_FILE} and no other kevy file")]
     NoData(String),
     #[error("{0}")]
     Directory(#[from] DirectoryFault),

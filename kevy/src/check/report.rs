@@ -32,14 +32,14 @@ pub(super) fn verdict(inspection: &Inspection, wants_repair: bool) -> &'static s
     let mut files = inspection.shards.iter().flat_map(|shard| &shard.files);
     match (inspection.is_whole(), wants_repair) {
         (true, _) if files.any(is_torn) => {
-            "whole, but for a torn tail that the next start keeps aside and cuts\n"
+            "whole, except for a torn tail, which the next start backs up and truncates\n"
         }
         (true, _) => "whole\n",
         (false, false) => {
-            "DAMAGED: a server does not start with it. Bring it back from a backup, or let --repair cut the logs \
-             before what is damaged\n"
+            "DAMAGED: the server will not start. Restore from a backup, or run --repair to truncate the logs \
+             before the damage\n"
         }
-        (false, true) => "DAMAGED: a server does not start with it. Bring it back from a backup\n",
+        (false, true) => "DAMAGED: the server will not start. Restore from a backup\n",
     }
 }
 
@@ -89,7 +89,7 @@ fn describe_file(text: &mut String, file: &FileInspection) {
         FileState::Unreadable(fault) => writeln!(text, "DAMAGED: {fault}"),
         FileState::Damaged(fault) => writeln!(
             text,
-            "DAMAGED: {fault}. Behind that are {rest} bytes, of which {} frames with {} entries can be read",
+            "DAMAGED: {fault}. It is followed by {rest} bytes, of which {} frames with {} entries can be read",
             file.behind.frames, file.behind.entries
         ),
     };
@@ -100,7 +100,7 @@ fn describe_transactions(text: &mut String, inspection: &Inspection) {
     if !dropped.is_empty() {
         let _ = write!(
             text,
-            "transactions over several shards: {} are incomplete and are dropped at the next start:",
+            "cross-shard transactions: {} are incomplete and are dropped at the next start:",
             dropped.len()
         );
         for (run, id) in dropped.iter().take(NAMED_TRANSACTIONS) {
@@ -115,7 +115,7 @@ fn describe_transactions(text: &mut String, inspection: &Inspection) {
     if inspection.above.is_some() {
         let _ = writeln!(
             text,
-            "transactions over several shards: one is incomplete and others may have seen it: {} entries of its time \
+            "cross-shard transactions: one is incomplete and others may have seen it: {} entries of its time \
              and later are dropped at the next start",
             inspection.skipped_entries
         );
@@ -124,11 +124,9 @@ fn describe_transactions(text: &mut String, inspection: &Inspection) {
 
 fn kind_of(leftover: Leftover) -> &'static str {
     match leftover {
-        Leftover::TornTail => "a torn tail that an earlier start has cut; not needed",
-        Leftover::DamagedPart => "what a repair has cut; not needed",
-        Leftover::EarlierGeneration => {
-            "the data before it was placed over another number of shards; not needed"
-        }
+        Leftover::TornTail => "a torn tail truncated by an earlier start; not needed",
+        Leftover::DamagedPart => "data truncated by a repair; not needed",
+        Leftover::EarlierGeneration => "the data from before the shard count changed; not needed",
         Leftover::Unfinished => "unfinished work; the next start removes it",
     }
 }

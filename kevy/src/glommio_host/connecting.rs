@@ -118,7 +118,7 @@ impl Connecting {
             until: Instant::now() + CONNECT_TIMEOUT,
             trying: None,
             untried: Vec::new(),
-            reason: format!("{address}: looking up the name takes too long"),
+            reason: format!("{address}: the DNS lookup timed out"),
         };
         if let Ok(address) = address.parse() {
             attempt.untried.push(address);
@@ -202,7 +202,7 @@ impl Connecting {
     /// Tries the next address; without any it has failed.
     fn try_next(&mut self, mut attempt: Attempt, registry: &Registry) {
         while let Some(address) = attempt.untried.pop() {
-            attempt.reason = format!("{address}: no answer");
+            attempt.reason = format!("{address}: connection timed out");
             match open(address, attempt.slot, registry, self.keepalive_seconds) {
                 Ok(socket) => {
                     attempt.trying = Some((address, socket));
@@ -226,7 +226,7 @@ impl Connecting {
     fn look_up(&self, address: &str, slot: Slot, number: u64) -> Result<(), String> {
         let (host, port) = split(address).ok_or("not host:port")?;
         if Arc::strong_count(&self.lookups) > MAX_LOOKUPS {
-            return Err("too many names are being looked up".to_owned());
+            return Err("too many DNS lookups are in progress".to_owned());
         }
         let (host, counted) = (host.to_owned(), Arc::clone(&self.lookups));
         let (found, bell) = (self.found.0.clone(), self.bell.clone());

@@ -170,9 +170,9 @@ impl Loader {
             }
             Item::Key(key) => self.put(key),
             Item::EmptyKey(_) => self.report.empty += 1,
-            Item::Function(_) => self.report.not_kept("libraries of functions"),
+            Item::Function(_) => self.report.not_kept("function libraries"),
             Item::ModuleAux(module) => {
-                let what = format!("notes of the module {module}");
+                let what = format!("auxiliary records of the module {module}");
                 self.report.not_kept(&what);
             }
             Item::End { checked } => self.report.unchecked += u64::from(!checked),
@@ -325,7 +325,7 @@ impl Refusal {
                 "it moves keys between databases; let Redis rewrite the file first (BGREWRITEAOF)"
                     .into()
             }
-            Self::Misplaced => "no append-only file should hold it".into(),
+            Self::Misplaced => "it is not valid in an append-only file".into(),
         };
         TransferError::Request {
             path: path.to_owned(),

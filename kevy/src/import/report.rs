@@ -59,19 +59,19 @@ impl Display for Report {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         write!(f, "imported {} keys", self.keys)?;
         if self.requests > 0 {
-            write!(f, " ({} requests carried out)", self.requests)?;
+            write!(f, " ({} commands replayed)", self.requests)?;
         }
         let mut left_out = |count: u64, what: &str| match count {
             0 => Ok(()),
             _ => write!(f, "\nleft out: {count} {what}"),
         };
-        left_out(self.expired, "keys whose time had come")?;
+        left_out(self.expired, "expired keys")?;
         left_out(self.empty, "keys without elements")?;
         left_out(
             self.torn_bytes,
             "bytes of an unfinished request or transaction at the end",
         )?;
-        left_out(self.trailing_bytes, "bytes behind the end of the RDB file")?;
+        left_out(self.trailing_bytes, "bytes after the end of the RDB file")?;
         for (what, count) in &self.not_kept {
             left_out(*count, what)?;
         }
@@ -98,7 +98,7 @@ mod tests {
         };
         assert_eq!(
             report.to_string(),
-            "imported 7 keys\nleft out: 2 keys whose time had come"
+            "imported 7 keys\nleft out: 2 expired keys"
         );
         report.expired = 0;
         report.not_kept("SCRIPT");

@@ -142,7 +142,7 @@ fn keys_are_written_as_they_are_read() {
     assert_eq!(streamed(&all).unwrap(), ["b=1"]);
     records.push(KEY);
     let twice = streamed(&rdb(&records)).unwrap_err().to_string();
-    assert!(twice.contains("twice"), "{twice}");
+    assert!(twice.contains("duplicate key"), "{twice}");
 }
 
 #[test]
@@ -243,21 +243,18 @@ fn what_cannot_be_carried_out_is_named() {
     for (line, part) in [
         (
             "MOVE a 1",
-            "MOVE cannot be carried out: it moves keys between databases",
+            "MOVE cannot be replayed: it moves keys between databases",
         ),
         ("SWAPDB 0 1", "between databases"),
         ("COPY a b DB 1", "between databases"),
-        (
-            "NONE x 0",
-            "NONE cannot be carried out: ERR unknown command",
-        ),
-        ("EVAL x 0", "EVAL cannot be carried out"),
-        ("LPUSH a 1", "LPUSH cannot be carried out: WRONGTYPE"),
+        ("NONE x 0", "NONE cannot be replayed: ERR unknown command"),
+        ("EVAL x 0", "EVAL cannot be replayed"),
+        ("LPUSH a 1", "LPUSH cannot be replayed: WRONGTYPE"),
         (
             "SUBSCRIBE a",
-            "SUBSCRIBE cannot be carried out: no append-only file should hold it",
+            "SUBSCRIBE cannot be replayed: it is not valid in an append-only file",
         ),
-        ("SELECT x", "SELECT cannot be carried out"),
+        ("SELECT x", "SELECT cannot be replayed"),
     ] {
         let words = refused(&requests(&["SET a 1", line]));
         assert!(

@@ -104,7 +104,7 @@ impl Topology {
             let mut parts = elements(range)?.into_iter();
             let (Some(first), Some(last), Some(owner)) = (parts.next(), parts.next(), parts.next())
             else {
-                return Err(malformed("a range without owner"));
+                return Err(malformed("a slot range has no owner"));
             };
             let (first, last) = (slot(first)?, slot(last)?);
             let owner = topology.index(node(owner, from)?)?;
@@ -163,7 +163,7 @@ fn slot(reply: Reply) -> KevyResult<usize> {
 fn node(reply: Reply, from: &Address) -> KevyResult<Address> {
     let mut parts = elements(reply)?.into_iter();
     let (Some(host), Some(port)) = (parts.next(), parts.next()) else {
-        return Err(malformed("a node without port"));
+        return Err(malformed("a node has no port"));
     };
     let host = Option::<String>::from_reply(host)?.unwrap_or_default();
     let port =

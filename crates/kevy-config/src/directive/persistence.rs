@@ -15,7 +15,7 @@ pub(super) static ROWS: [Directive; 5] = [
         env: Some("KEVY_AOF"),
         name: "appendonly",
         kind: Kind::Switch(plain!(persistence.aof)),
-        live: Live::Fixed("the log is begun at the start; restart kevy with or without it"),
+        live: Live::Fixed("it applies at startup only; change the setting and restart kevy"),
         about: "Log every write to disk, in `dir`. Without it everything is gone after a restart.",
         ..ROW
     },

@@ -138,4 +138,4 @@ pub(super) static ROWS: [Directive; 10] = [
 ];
 
 /// Why a replica cannot be made writable.
-const NOT_WRITABLE: &str = "kevy's replicas cannot be written";
+const NOT_WRITABLE: &str = "kevy's replicas are always read-only";

@@ -150,7 +150,7 @@ const FILE_FAULTS: [(&str, &str); 15] = [
     ),
     (
         "port = 1",
-        "1: port stands in no section; write it below [server]",
+        "1: port is outside any section; write it below [server]",
     ),
     (
         "[server]\nport = 0",
@@ -307,12 +307,12 @@ fn a_primary_and_its_replica_are_read_from_the_file() {
 const REPLICATION_FAULTS: [(&str, &str); 14] = [
     (
         "single_source = true",
-        "2: [replication] single_source = true of a node that follows nobody; \
+        "2: [replication] single_source = true on a node that is not a replica; \
          give false, or role = \"replica\" and the upstream of an embedded writer",
     ),
     (
         "replica_read_only = false",
-        "2: [replication] replica_read_only = false: kevy's replicas cannot be written; give true",
+        "2: [replication] replica_read_only = false: kevy's replicas are always read-only; give true",
     ),
     (
         "role = 'replica'",

@@ -229,8 +229,8 @@ impl fmt::Display for HandoverRefused {
             Self::NotPrimary => "this member is not the primary, or has lost its quorum",
             Self::Target => "the target is not another member",
             Self::Down => "the target is down",
-            Self::Busy => "a handover is under way",
-            Self::Nothing => "no handover is under way that could be taken back",
+            Self::Busy => "a handover is already in progress",
+            Self::Nothing => "there is no handover that can be aborted",
         })
     }
 }

@@ -240,10 +240,10 @@ impl fmt::Display for MoveFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Target(text) => write!(f, "the target refused: {text}"),
-            Self::TargetDown => f.write_str("the target is not heard any more"),
-            Self::Called => f.write_str("it was called off"),
-            Self::TooLong => f.write_str("writes had waited for too long"),
-            Self::NotWriter => f.write_str("the source is not the writer any more"),
+            Self::TargetDown => f.write_str("the target is unreachable"),
+            Self::Called => f.write_str("it was aborted"),
+            Self::TooLong => f.write_str("writes were quiesced for too long"),
+            Self::NotWriter => f.write_str("the source is no longer the writer"),
         }
     }
 }

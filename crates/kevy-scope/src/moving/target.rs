@@ -218,18 +218,22 @@ impl fmt::Display for TargetRefusal {
             Self::NotTarget(id) => write!(f, "ERR the move is meant for '{id}'"),
             Self::NotMember(id) => write!(f, "ERR '{id}' is not in peers here"),
             Self::NewerTerm(id) => write!(f, "ERR the scope has another writer, '{id}'"),
-            Self::Busy => f.write_str("ERR another move to this server is unfinished"),
+            Self::Busy => f.write_str(
+                "ERR another move to this server is in progress; retry when it has ended",
+            ),
             Self::Leftover => {
-                f.write_str("ERR the scope's former keys are still being deleted here")
+                f.write_str("ERR the scope's former keys are still being deleted here; retry later")
             }
-            Self::Blank => f.write_str("ERR this server does not know yet who writes what"),
-            Self::UnknownMove => f.write_str("ERR no such move is under way here"),
-            Self::OutOfTurn => f.write_str("ERR a frame of the move came out of turn"),
-            Self::Count => f.write_str("ERR not everything that was sent has come"),
+            Self::Blank => {
+                f.write_str("ERR this server has not learned the scopes' writers yet; retry later")
+            }
+            Self::UnknownMove => f.write_str("ERR no such move is in progress here"),
+            Self::OutOfTurn => f.write_str("ERR a frame of the move arrived out of order"),
+            Self::Count => f.write_str("ERR the received data is incomplete"),
             Self::Item { key, reason } => {
                 write!(f, "ERR key '{}' was refused: {reason}", key.escape_ascii())
             }
-            Self::Storage(reason) => write!(f, "ERR what was received cannot be kept: {reason}"),
+            Self::Storage(reason) => write!(f, "ERR cannot store the received data: {reason}"),
         }
     }
 }

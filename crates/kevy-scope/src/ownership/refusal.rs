@@ -48,9 +48,9 @@ impl fmt::Display for MoveRefusal {
             Self::NotWriter(id) => write!(f, "ERR the scope's writer is '{id}'"),
             Self::Fenced => f.write_str("NOREPLICAS primary lost quorum; writes fenced"),
             Self::Unwritten => f.write_str(
-                "ERR this server took the scope over, and nobody has written to it since: the keys are the former writer's, which gets the scope back when it is there",
+                "ERR this server took the scope over as its fallback and has accepted no write: the former writer has the keys and gets the scope back when it returns",
             ),
-            Self::Busy => f.write_str("ERR another move from this server is unfinished"),
+            Self::Busy => f.write_str("ERR another move from this server is in progress; retry when it has ended"),
             Self::TargetDown(id) => write!(f, "ERR '{id}' is down"),
         }
     }

@@ -47,7 +47,7 @@ fn a_move_is_refused_with_a_reason() {
             "p:",
             A,
             C,
-            "ERR another move from this server is unfinished",
+            "ERR another move from this server is in progress; retry when it has ended",
         ),
     ] {
         assert_eq!(begin(&mut world, member, prefix, from, to), text);
@@ -97,7 +97,7 @@ fn a_target_refuses_what_is_not_for_it() {
     };
     let cases: [(&str, Vec<u8>, &str); 7] = [
         ("x:", frame(A, C, 0), "ERR there is no scope 'x:' here"),
-        ("p:", b"\x01\x01".to_vec(), "ERR the frame is cut off"),
+        ("p:", b"\x01\x01".to_vec(), "ERR the frame is truncated"),
         ("p:", frame(A, B, 0), "ERR the move is meant for 'b'"),
         ("p:", frame(4, C, 0), "ERR 'e' is not in peers here"),
         (
@@ -108,7 +108,7 @@ fn a_target_refuses_what_is_not_for_it() {
         (
             "p:",
             seal.encode(MoveId(1)),
-            "ERR no such move is under way here",
+            "ERR no such move is in progress here",
         ),
         ("p:", frame(C, C, 0), "ERR 'c' is not in peers here"),
     ];
@@ -121,7 +121,8 @@ fn a_target_refuses_what_is_not_for_it() {
         from: id(B),
         to: id(C),
     };
-    let busy = "ERR another move to this server is unfinished".to_string();
+    let busy =
+        "ERR another move to this server is in progress; retry when it has ended".to_string();
     assert_eq!(
         ingest(&mut world, C, "r:", &other.encode(MoveId(2))),
         Err("ERR the scope has another writer, 'c'".to_string())
