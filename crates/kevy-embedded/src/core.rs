@@ -1,6 +1,5 @@
 //! What all handles of a store share: the shards behind their locks, and how a command gets to them.
 
-use crate::COMMANDS;
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::held::Held;
@@ -15,6 +14,7 @@ use crate::writer::Writer;
 use crate::{KevyError, KevyResult};
 use kevy_engine::keyspace::ExpiryMode;
 use kevy_engine::{Command, may_block};
+use kevy_log::COMMANDS;
 use kevy_log::fs::{DirectoryLock, LockFault};
 use kevy_proto::command::Flags;
 use kevy_proto::resp::{Args, Reply, ReplyDecoder};

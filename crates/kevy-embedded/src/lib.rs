@@ -73,7 +73,3 @@ pub use store::Store;
 pub use transaction::Transaction;
 pub use verbs::Aggregate;
 pub use writer::{WriterInfo, WriterReplica};
-
-/// The commands that a store can run.
-static COMMANDS: std::sync::LazyLock<kevy_engine::commands::CommandIndex> =
-    std::sync::LazyLock::new(Default::default);

@@ -71,7 +71,7 @@ fn by_cursor(cursor: &[u8], map: SlotMap) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::COMMANDS;
+    use kevy_log::COMMANDS;
     use kevy_proto::resp::RequestBuffer;
 
     fn reach(words: &[&str]) -> Reach {

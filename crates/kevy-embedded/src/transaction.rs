@@ -1,6 +1,5 @@
 //! Several commands as one: nobody sees a part of them, and if they are given up nothing is left of them.
 
-use crate::COMMANDS;
 use crate::FromReply;
 use crate::call::Call;
 use crate::core::{Core, TransactionMark, decoded};
@@ -10,6 +9,7 @@ use crate::{KevyError, KevyResult};
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 use kevy_engine::keyspace::Detached;
+use kevy_log::COMMANDS;
 use kevy_proto::resp::{Args, Reply};
 
 /// How many keys are removed at a time that had expired before the transaction began.

@@ -52,9 +52,9 @@ pub use operation::{DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask, 
 pub use piece::{LoadProgress, Piece, TornTail};
 pub use pieces::FRAME_BYTES;
 pub use repair::{Cut, KeptCopy, Remedy, cut_log, remedy};
-#[doc(hidden)]
-pub use replay::changes_libraries;
 pub use replay::replay;
+#[doc(hidden)]
+pub use replay::{COMMANDS, changes_libraries};
 pub use rollback::check_rollback;
 pub use snapshot::SnapshotWriter;
 pub use streamed::{SnapshotFrames, SnapshotReader};

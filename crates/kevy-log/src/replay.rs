@@ -8,7 +8,9 @@ use kevy_proto::resp::{Args, Encoder, RespVersion};
 use kevy_proto::time::Now;
 use std::sync::LazyLock;
 
-static COMMANDS: LazyLock<CommandIndex> = LazyLock::new(CommandIndex::default);
+/// The engine's commands by name. The engine has no standard library, and so no lazy static of its own.
+#[doc(hidden)]
+pub static COMMANDS: LazyLock<CommandIndex> = LazyLock::new(CommandIndex::default);
 
 /// Carries out the `requests` of an entry on `keyspace`, but for those that concern no key. The keyspace should be one that removes nothing by itself
 /// ([`Ignore`](kevy_engine::keyspace::ExpiryMode::Ignore)).

@@ -1,10 +1,10 @@
 //! An entry of the primary's log, carried out on the store's own keys.
 
-use crate::COMMANDS;
 use crate::core::Core;
 use crate::held::Held;
 use crate::reach::Reach;
 use kevy_engine::keyspace::ExpiryMode;
+use kevy_log::COMMANDS;
 use kevy_proto::log::{Entry, Requests, key_of_effect};
 use kevy_proto::resp::Args;
 use kevy_proto::slot::SlotMap;
