@@ -178,6 +178,54 @@ fn a_store_follows_a_server_under_load_and_after_its_crash() {
     }
 }
 
+/// Moves 1 from `a` to `b`, which are on different shards, in one of three atomic ways. `a` is the negative of `b` throughout.
+fn transfer(connection: &mut Connection, round: i64) {
+    match round % 3 {
+        0 => drop(connection.run(&format!("MSET a -{round} b {round}"))),
+        1 => {
+            for command in ["MULTI", "DECR a", "INCR b", "EXEC"] {
+                connection.run(command);
+            }
+        }
+        _ => {
+            let script = "redis.call('DECR', KEYS[1]) return redis.call('INCR', KEYS[2])";
+            connection.ask(&["EVAL", script, "2", "a", "b"]);
+        }
+    }
+}
+
+#[test]
+fn a_store_shows_transactions_whole_across_full_syncs_and_crashes() {
+    for config in ["", "replication_buffer_size = \"16kb\"\n"] {
+        let mut primary = Node::primary(3, config);
+        contents::fill(&mut primary.connect(), "before:", 200);
+        let config = Config::default()
+            .with_replica_upstream(&format!("127.0.0.1:{}", primary.port_base()))
+            .with_replica_reconnect(Duration::from_millis(20), Duration::from_millis(200));
+        let store = Store::open(config).unwrap();
+        std::thread::scope(|scope| {
+            let writing = scope.spawn(|| {
+                for life in 0..4 {
+                    if life > 0 {
+                        primary.kill();
+                        primary.start_again();
+                    }
+                    let mut connection = primary.connect();
+                    (1..=3000).for_each(|round| transfer(&mut connection, round));
+                }
+                await_same(&primary, &store);
+            });
+            while !writing.is_finished() {
+                let values = store.mget(&[b"a", b"b"]).unwrap();
+                let negated = values[1].as_ref().map(|b| [b"-", &b[..]].concat());
+                assert_eq!(values[0], negated);
+                std::thread::yield_now();
+            }
+        });
+        assert_eq!(store.get(b"b").unwrap(), Some(b"3000".to_vec()));
+    }
+}
+
 #[test]
 fn a_store_hides_what_has_expired_on_its_primary() {
     let primary = Node::primary(2, "");

@@ -49,6 +49,7 @@ mod replica;
 mod scopes;
 mod shard;
 mod shared;
+mod socket;
 mod store;
 mod transaction;
 mod verbs;

@@ -144,7 +144,7 @@ impl Shard {
 }
 
 /// Runs a command. A panic of the engine is a bug of it; whose process this is shall not end by it.
-fn run_on(
+pub(crate) fn run_on(
     keyspace: &mut Keyspace,
     effects: &mut Effects,
     command: &'static Command,

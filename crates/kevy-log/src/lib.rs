@@ -18,6 +18,7 @@ mod expected;
 mod file_inspection;
 #[cfg(feature = "fs")]
 pub mod fs;
+mod incoming;
 mod inspection;
 mod journal;
 mod load_fault;
@@ -43,6 +44,7 @@ pub use directory::{DirectoryFault, Opener, load_directory, open_directory};
 pub use directory_writer::DirectoryWriter;
 pub use disk::{Disk, at_once};
 pub use file_inspection::{Count, FileInspection, FileState};
+pub use incoming::{IncomingSnapshot, ReceivedSnapshot};
 pub use inspection::{Inspection, Leftover, ShardInspection, inspect_directory};
 pub use journal::{Journal, JournalConfig, JournalNews, SEGMENT_BYTES};
 pub use load_fault::{LoadFault, LoadReason};

@@ -18,11 +18,21 @@ pub static COMMANDS: LazyLock<CommandIndex> = LazyLock::new(CommandIndex::defaul
 /// # Errors
 /// The first request that cannot be carried out, for people: whoever wrote it was wrong, or newer.
 pub fn replay(keyspace: &mut Keyspace, now: Now, requests: &Requests<'_>) -> Result<(), String> {
+    replay_selected(keyspace, now, requests, |args| !changes_libraries(args))
+}
+
+/// As [`replay`], for the requests that `selects` accepts.
+pub(super) fn replay_selected(
+    keyspace: &mut Keyspace,
+    now: Now,
+    requests: &Requests<'_>,
+    mut selects: impl FnMut(Args<'_>) -> bool,
+) -> Result<(), String> {
     let mut effects = Effects::off();
     let mut reply = BytesMut::new();
     let mut failed = None;
     requests.for_each(|args| {
-        if changes_libraries(args) {
+        if !selects(args) {
             return;
         }
         reply.clear();

@@ -2,6 +2,7 @@
 
 use crate::TransactionKey;
 use kevy_proto::ids::ShardId;
+use kevy_proto::log::SurveyedRun;
 use kevy_proto::replication::HistoryId;
 
 /// Parts to let go, on several shards at once.
@@ -39,6 +40,26 @@ pub struct Contained {
     pub parts: Vec<(TransactionKey, Vec<ShardId>)>,
     /// What the other shards had logged when all parts of what is named above, and of what is settled, were there.
     pub others: Vec<(ShardId, u64)>,
+}
+
+impl Contained {
+    /// What a snapshot of `branch` contains, by its first entry and the offsets that it names for the `others`.
+    pub fn of_snapshot(
+        branch: Option<HistoryId>,
+        run: SurveyedRun,
+        others: Vec<(ShardId, u64)>,
+    ) -> Self {
+        let Some(history) = branch else {
+            return Self::default();
+        };
+        let settled = |(coordinator, below)| (history, coordinator, below);
+        let part = |(id, participants)| (TransactionKey { history, id }, participants);
+        Self {
+            settled_below: run.settled_below.into_iter().map(settled).collect(),
+            parts: run.open.into_iter().map(part).collect(),
+            others,
+        }
+    }
 }
 
 impl Release {

@@ -87,7 +87,7 @@ impl Share {
     }
 }
 
-fn requests_of(payload: &[u8]) -> Requests<'_> {
+pub(crate) fn requests_of(payload: &[u8]) -> Requests<'_> {
     match Entries::of(payload).next() {
         Some(Ok(Entry::Effects(requests) | Entry::Part(_, requests))) => requests,
         _ => Requests::none(),

@@ -1,75 +1,177 @@
-//! An entry of the primary's log, carried out on the store's own keys.
+//! Applies the primary's entries to the store's keys, which are sharded differently.
+//!
+//! While the streams are not at a consistent cut, a server rejects reads. A store serves its last consistent state instead: it
+//! stages the changes, and publishes them at once. Entries are applied to copies of the keys, not queued, so the size of the data
+//! set bounds what is staged.
 
-use crate::core::Core;
+use crate::KevyResult;
+use crate::core::{Core, random};
 use crate::held::Held;
 use crate::reach::Reach;
+use crate::shard::run_on;
 use kevy_engine::keyspace::ExpiryMode;
-use kevy_log::COMMANDS;
-use kevy_proto::log::{Entry, Requests, key_of_effect};
+use kevy_engine::{Effects, Keyspace};
+use kevy_log::{COMMANDS, changes_libraries};
+use kevy_proto::ids::ShardId;
+use kevy_proto::log::key_of_effect;
 use kevy_proto::resp::Args;
 use kevy_proto::slot::SlotMap;
+use kevy_replicate::Incoming;
+use std::collections::{BTreeMap, HashSet};
 
-/// Why an entry was not carried out.
-#[derive(Debug)]
-pub(super) enum Refusal {
-    /// What is here is no state of the primary's any more: a snapshot is needed.
-    Resync(String),
-    /// The store has ended.
-    Closed,
+/// Changes the store's keys for the streams of one primary.
+pub(super) struct Applier<'a> {
+    core: &'a Core,
+    /// Which stream carries which keys.
+    streams: SlotMap,
+    staged: BTreeMap<ShardId, Staged>,
 }
 
-/// Which of how many streams.
-pub(super) type Which = (u16, u16);
+/// One stream's changes that readers do not see yet.
+struct Staged {
+    keyspace: Keyspace,
+    /// The visible keys that `keyspace` supersedes; `None` for all keys of the stream.
+    replaced: Option<HashSet<Vec<u8>>>,
+}
 
-/// Carries out an entry of a stream.
-pub(super) fn apply(core: &Core, entry: &Entry<'_>, which: Which) -> Result<(), Refusal> {
-    match entry {
-        Entry::Effects(requests) | Entry::Part(_, requests) => carry_out(core, requests, which),
-        Entry::EarlierRunsSettled => Ok(()),
-        Entry::Dropped { transactions, .. } if transactions.is_empty() => Ok(()),
-        Entry::Dropped { .. } | Entry::Skipped { .. } => Err(Refusal::Resync(
-            "a transaction that was applied here was torn by a crash of the primary".to_owned(),
-        )),
-        Entry::Position(_)
-        | Entry::Reached(_)
-        | Entry::SnapshotBegin(_)
-        | Entry::SnapshotEnd { .. }
-        | Entry::Piece(_) => Err(Refusal::Resync("it sent what no stream has".to_owned())),
+impl<'a> Applier<'a> {
+    pub(super) fn new(core: &'a Core, streams: u16) -> Self {
+        Self {
+            core,
+            streams: SlotMap::new(streams),
+            staged: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn has_staged(&self, stream: ShardId) -> bool {
+        self.staged.contains_key(&stream)
+    }
+
+    /// Stages `keyspace` in place of all keys of a stream.
+    pub(super) fn replace(&mut self, stream: ShardId, keyspace: Keyspace) {
+        let replaced = None;
+        self.staged.insert(stream, Staged { keyspace, replaced });
+    }
+
+    /// Applies entries atomically, or stages them unless the state after them `is_consistent`. Returns the first failure of each
+    /// stream.
+    pub(super) fn apply(
+        &mut self,
+        batch: &[(ShardId, Incoming)],
+        is_consistent: bool,
+    ) -> KevyResult<BTreeMap<ShardId, String>> {
+        let mut is_visible = is_consistent && self.staged.is_empty();
+        let mut needed = vec![false; self.core.shards.len()];
+        for_each_request(batch, |_, args| {
+            // A newer primary's command must not fail halfway through a visible transaction.
+            is_visible &= COMMANDS.find(args).is_ok();
+            match key_of_effect(args) {
+                Some(key) => needed[self.core.map.owner_of_key(key).index()] = true,
+                None => needed.fill(true),
+            }
+        });
+        let owners = (0..needed.len()).filter(|index| needed[*index]);
+        let mut held = self.core.hold(&Reach::Owners(owners.collect()))?;
+        set_mode(&mut held, ExpiryMode::Ignore);
+        let mut failures = BTreeMap::new();
+        for_each_request(batch, |stream, args| {
+            if let Err(error) = self.run(&mut held, stream, args, is_visible) {
+                let name = String::from_utf8_lossy(args.at(0));
+                let failure = || format!("Cannot apply {name} from the primary: {error}");
+                failures.entry(stream).or_insert_with(failure);
+            }
+        });
+        set_mode(&mut held, ExpiryMode::Hide);
+        drop(held);
+        self.core.waiters.wake();
+        Ok(failures)
+    }
+
+    fn run(
+        &mut self,
+        held: &mut Held<'_>,
+        stream: ShardId,
+        args: Args<'_>,
+        is_visible: bool,
+    ) -> KevyResult<()> {
+        let (command, now) = (COMMANDS.find(args)?, held.now);
+        let Some(key) = key_of_effect(args) else {
+            if is_visible {
+                self.flush(held, |other| other == stream);
+            } else {
+                self.replace(stream, empty_keyspace());
+            }
+            return Ok(());
+        };
+        let shard = held.shard(self.core.map.owner_of_key(key).index())?;
+        if is_visible {
+            return shard.run(command, args, now).map(drop);
+        }
+        let staged = self.staged.entry(stream).or_insert_with(|| Staged {
+            keyspace: empty_keyspace(),
+            replaced: Some(HashSet::new()),
+        });
+        if let Some(replaced) = staged.replaced.as_mut().filter(|keys| !keys.contains(key))
+            && let Some(copy) = shard.keyspace.copy_as(key, key)
+        {
+            replaced.insert(key.to_vec());
+            staged.keyspace.put(copy);
+        }
+        let effects = &mut Effects::off();
+        run_on(&mut staged.keyspace, effects, command, args, now).map(drop)
+    }
+
+    /// Makes all that is staged visible at once.
+    pub(super) fn publish(&mut self) -> KevyResult<()> {
+        if self.staged.is_empty() {
+            return Ok(());
+        }
+        let all = std::mem::take(&mut self.staged);
+        let owner = |key: &[u8]| self.core.map.owner_of_key(key).index();
+        let mut held = self.core.hold(&Reach::Each)?;
+        self.flush(&mut held, |stream| {
+            all.get(&stream).is_some_and(|own| own.replaced.is_none())
+        });
+        for mut staged in all.into_values() {
+            for key in staged.replaced.iter().flatten() {
+                held.shard(owner(key))?.keyspace.take(key);
+            }
+            for key in keys_of(&staged.keyspace, |_| true) {
+                if let Some(entry) = staged.keyspace.take(&key) {
+                    held.shard(owner(&key))?.keyspace.put(entry);
+                }
+            }
+        }
+        drop(held);
+        self.core.waiters.wake();
+        Ok(())
+    }
+
+    /// Removes the visible keys of the streams that `selects` accepts.
+    fn flush(&self, held: &mut Held<'_>, selects: impl Fn(ShardId) -> bool) {
+        let streams = || (0..self.streams.shards()).map(ShardId);
+        let is_selected = |key: &[u8]| selects(self.streams.owner_of_key(key));
+        for (_, shard) in held.shards() {
+            if streams().all(&selects) {
+                shard.keyspace.clear();
+            } else if streams().any(&selects) {
+                for key in keys_of(&shard.keyspace, is_selected) {
+                    shard.keyspace.take(&key);
+                }
+            }
+        }
     }
 }
 
-fn is_flush(args: Args<'_>) -> bool {
-    args.at(0) == b"FLUSHALL" || args.at(0) == b"FLUSHDB"
-}
-
-/// Carries out all requests of an entry at once.
-fn carry_out(core: &Core, requests: &Requests<'_>, which: Which) -> Result<(), Refusal> {
-    let mut owners = Vec::new();
-    let mut is_flushing = false;
-    requests.for_each(|args| {
-        is_flushing |= is_flush(args);
-        let key = key_of_effect(args);
-        owners.extend(key.map(|key| core.map.owner_of_key(key).index()));
-    });
-    owners.sort_unstable();
-    owners.dedup();
-    let reach = if is_flushing {
-        Reach::Each
-    } else {
-        Reach::Owners(owners)
-    };
-    let mut held = core.hold(&reach).map_err(|_| Refusal::Closed)?;
-    set_mode(&mut held, ExpiryMode::Ignore);
-    let mut failure = None;
-    requests.for_each(|args| {
-        if failure.is_none() {
-            failure = run(core, &mut held, args, which).err();
-        }
-    });
-    set_mode(&mut held, ExpiryMode::Hide);
-    drop(held);
-    core.waiters.wake();
-    failure.map_or(Ok(()), |text| Err(Refusal::Resync(text)))
+/// Skips function libraries: a store runs no scripts.
+fn for_each_request(batch: &[(ShardId, Incoming)], mut take: impl FnMut(ShardId, Args<'_>)) {
+    for (stream, entry) in batch {
+        entry.requests().for_each(|args| {
+            if !changes_libraries(args) {
+                take(*stream, args);
+            }
+        });
+    }
 }
 
 fn set_mode(held: &mut Held<'_>, mode: ExpiryMode) {
@@ -77,42 +179,13 @@ fn set_mode(held: &mut Held<'_>, mode: ExpiryMode) {
         .for_each(|(_, shard)| shard.keyspace.set_expiry_mode(mode));
 }
 
-fn run(core: &Core, held: &mut Held<'_>, args: Args<'_>, which: Which) -> Result<(), String> {
-    if is_flush(args) {
-        remove_keys_of(held, which);
-        return Ok(());
-    }
-    // Libraries of functions are no keys: a store runs no scripts.
-    if args.at(0) == b"FUNCTION" {
-        return Ok(());
-    }
-    let describe = |error: String| {
-        let name = String::from_utf8_lossy(args.at(0)).into_owned();
-        format!("{name} cannot be carried out: {error}")
-    };
-    let command = COMMANDS
-        .find(args)
-        .map_err(|error| describe(error.to_string()))?;
-    let key = key_of_effect(args).unwrap_or_default();
-    let reach = Reach::One(core.map.owner_of_key(key).index());
-    let ran = held.run(command, args, &reach);
-    ran.map(drop).map_err(|error| describe(error.to_string()))
+fn keys_of(keyspace: &Keyspace, selects: impl Fn(&[u8]) -> bool) -> Vec<Vec<u8>> {
+    let selected = keyspace.iter().filter(|entry| selects(entry.key()));
+    selected.map(|entry| entry.key().to_vec()).collect()
 }
 
-/// Removes every key that the primary's shard owns.
-pub(super) fn remove_keys_of(held: &mut Held<'_>, (shard, shards): Which) {
-    let map = SlotMap::new(shards);
-    for (_, own) in held.shards() {
-        if shards == 1 {
-            own.keyspace.clear();
-            continue;
-        }
-        let keys = own.keyspace.iter().map(|entry| entry.key().to_vec());
-        let keys: Vec<Vec<u8>> = keys
-            .filter(|key| map.owner_of_key(key).0 == shard)
-            .collect();
-        for key in keys {
-            own.keyspace.take(&key);
-        }
-    }
+pub(super) fn empty_keyspace() -> Keyspace {
+    let mut keyspace = Keyspace::new(random());
+    keyspace.set_expiry_mode(ExpiryMode::Ignore);
+    keyspace
 }

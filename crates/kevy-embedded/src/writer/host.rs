@@ -6,13 +6,13 @@
 use super::full_sync::FullSync;
 use super::{Stream, Writer};
 use crate::core::{Core, lock};
-use bytes::{Buf, Bytes};
+use crate::socket::{self, CLOSE_TIMEOUT, EVENTS, Socket};
 use kevy_proto::time::Instant;
 use kevy_replicate::{LinkId, SourceEvent};
-use mio::net::{TcpListener, TcpStream};
+use mio::net::TcpListener;
 use mio::{Events, Interest, Poll, Token};
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind};
 use std::net::Shutdown;
 use std::time::Duration;
 
@@ -21,16 +21,10 @@ const LISTENER: Token = Token(0);
 pub(super) const WAKER: Token = Token(1);
 /// Connections are named from here on, each once.
 const FIRST_LINK: usize = 2;
-/// How many sockets are told of at a time.
-const EVENTS: usize = 128;
-/// How many bytes go over a connection before the others have their turn.
-const TURN_BYTES: usize = 1 << 20;
 /// How much is asked of the machine, or read, at a time.
 const ROOM_BYTES: usize = 64 * 1024;
 /// How long the end waits for replicas to take what was written, and then for them to close.
 const END_PATIENCE: Duration = Duration::from_secs(1);
-/// How long a connection may take to close that was told its end.
-const CLOSE_PATIENCE: Duration = Duration::from_secs(1);
 /// How long listening rests that has failed, for want of descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -51,13 +45,7 @@ pub(super) struct Host {
 
 #[derive(Debug)]
 struct Link {
-    socket: TcpStream,
-    /// Being sent.
-    output: Bytes,
-    /// The socket takes nothing now.
-    is_blocked: bool,
-    /// More may have come than was read.
-    is_unread: bool,
+    socket: Socket,
     end: LinkEnd,
 }
 
@@ -90,14 +78,10 @@ impl Host {
         let mut events = Events::with_capacity(EVENTS);
         loop {
             let wait = self.wait(writer, core.clock.monotonic());
-            match self.poll.poll(&mut events, wait) {
-                Ok(()) => {}
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => {
-                    return tracing::error!(
-                        "Stopped serving replicas: {error}. Open the store again to resume"
-                    );
-                }
+            if let Err(error) = socket::wait(&mut self.poll, &mut events, wait) {
+                return tracing::error!(
+                    "Stopped serving replicas: {error}. Open the store again to resume"
+                );
             }
             let now = core.clock.monotonic();
             for event in &events {
@@ -106,8 +90,7 @@ impl Host {
                     WAKER => {}
                     Token(number) => {
                         if let Some(link) = self.links.get_mut(&LinkId(number as u64)) {
-                            link.is_unread |= event.is_readable();
-                            link.is_blocked &= !event.is_writable();
+                            link.socket.note(event);
                         }
                     }
                 }
@@ -125,9 +108,9 @@ impl Host {
     /// How long there is nothing to do. From now on what is written wakes.
     fn wait(&self, writer: &Writer, now: Instant) -> Option<Duration> {
         let mut stream = lock(&writer.stream);
-        let has_work = self.links.iter().any(|(id, link)| {
-            let has_output = !link.output.is_empty() || stream.source.has_output(*id);
-            link.is_unread || (!link.is_blocked && has_output)
+        let has_work = self.links.iter().any(|(id, Link { socket, .. })| {
+            let has_output = !socket.output.is_empty() || stream.source.has_output(*id);
+            socket.is_readable || (socket.is_writable && has_output)
         });
         if has_work || self.ends_at.is_none() && stream.is_stopping {
             return Some(Duration::ZERO);
@@ -163,19 +146,25 @@ impl Host {
             self.accepts_at = None;
             self.accept(writer, now);
         }
-        self.read(writer, now);
+        let mut buffer = vec![0; ROOM_BYTES];
+        self.for_each_link(writer, now, |link, id| {
+            link.read(id, writer, &mut buffer, now)
+        });
         let is_ending = self.ends_at.is_some();
         self.full_sync.drive(core, &writer.stream, is_ending, now);
         self.take_events(&mut lock(&writer.stream));
         if is_ending {
             self.close_those_that_have_all(&lock(&writer.stream));
         }
-        self.write(writer, now);
+        self.for_each_link(writer, now, |link, id| link.send(id, writer, now));
     }
 
     fn accept(&mut self, writer: &Writer, now: Instant) {
         while let Some(listener) = &self.listener {
-            let (mut socket, peer) = match listener.accept() {
+            let token = Token(self.next_link);
+            let register =
+                |(stream, peer)| Ok((Socket::register(stream, &self.poll, token)?, peer));
+            let (socket, peer) = match listener.accept().and_then(register) {
                 Ok(accepted) => accepted,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
@@ -185,74 +174,29 @@ impl Host {
                     return;
                 }
             };
-            let number = self.next_link;
             self.next_link += 1;
-            let interest = Interest::READABLE | Interest::WRITABLE;
-            let registry = self.poll.registry();
-            let registered = registry.register(&mut socket, Token(number), interest);
-            if let Err(error) = registered.and_then(|()| socket.set_nodelay(true)) {
-                tracing::warn!("Accepting a replica's connection failed: {error}");
-                continue;
-            }
-            let id = LinkId(number as u64);
-            let link = Link {
-                socket,
-                output: Bytes::new(),
-                is_blocked: false,
-                is_unread: true,
-                end: LinkEnd::Open,
-            };
-            self.links.insert(id, link);
+            let (id, end) = (LinkId(token.0 as u64), LinkEnd::Open);
+            self.links.insert(id, Link { socket, end });
             let mut stream = lock(&writer.stream);
             stream.source.handle_open(id, &peer.to_string(), now);
             self.take_events(&mut stream);
         }
     }
 
-    /// Reads what has come, from each some.
-    fn read(&mut self, writer: &Writer, now: Instant) {
-        let mut bytes = vec![0; ROOM_BYTES];
-        let mut gone = Vec::new();
-        for (id, link) in &mut self.links {
-            if matches!(link.end, LinkEnd::Told(at) if at <= now) {
-                gone.push(*id);
-                continue;
+    /// Drops the connections for which `step` fails.
+    fn for_each_link(
+        &mut self,
+        writer: &Writer,
+        now: Instant,
+        mut step: impl FnMut(&mut Link, LinkId) -> io::Result<()>,
+    ) {
+        self.links.retain(|id, link| {
+            let is_open = step(link, *id).is_ok();
+            if !is_open {
+                lock(&writer.stream).source.handle_closed(*id, now);
             }
-            if !link.is_unread {
-                continue;
-            }
-            match link.socket.read(&mut bytes) {
-                Ok(0) => gone.push(*id),
-                // Who was told the end has nothing to say that counts.
-                Ok(_) if link.end != LinkEnd::Open => {}
-                Ok(length) => {
-                    let mut stream = lock(&writer.stream);
-                    stream.source.handle_bytes(*id, &bytes[..length], now);
-                }
-                Err(error) if error.kind() == ErrorKind::WouldBlock => link.is_unread = false,
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(_) => gone.push(*id),
-            }
-        }
-        self.forget(&gone, writer, now);
-    }
-
-    fn forget(&mut self, gone: &[LinkId], writer: &Writer, now: Instant) {
-        for id in gone {
-            self.links.remove(id);
-            lock(&writer.stream).source.handle_closed(*id, now);
-        }
-    }
-
-    /// Sends what there is, over each connection some.
-    fn write(&mut self, writer: &Writer, now: Instant) {
-        let mut gone = Vec::new();
-        for (id, link) in &mut self.links {
-            if !link.send(*id, writer, now) {
-                gone.push(*id);
-            }
-        }
-        self.forget(&gone, writer, now);
+            is_open
+        });
     }
 
     fn take_events(&mut self, stream: &mut Stream) {
@@ -309,38 +253,30 @@ impl Link {
         }
     }
 
-    /// Sends some of what there is; false if the connection is gone.
-    fn send(&mut self, id: LinkId, writer: &Writer, now: Instant) -> bool {
-        let mut room = TURN_BYTES;
-        while room > 0 && !self.is_blocked {
-            if self.output.is_empty() {
-                let next = lock(&writer.stream).source.poll_transmit(id, ROOM_BYTES);
-                let Some(next) = next else {
-                    return self.tell_end(now);
-                };
-                self.output = next;
-            }
-            match self.socket.write(&self.output) {
-                Ok(0) => return false,
-                Ok(length) => {
-                    self.output.advance(length);
-                    room = room.saturating_sub(length);
-                }
-                Err(error) if error.kind() == ErrorKind::WouldBlock => self.is_blocked = true,
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(_) => return false,
-            }
+    fn read(
+        &mut self,
+        id: LinkId,
+        writer: &Writer,
+        buffer: &mut [u8],
+        now: Instant,
+    ) -> io::Result<()> {
+        if matches!(self.end, LinkEnd::Told(at) if at <= now) {
+            return Err(ErrorKind::TimedOut.into());
         }
-        true
+        // A closing connection is still read, so that the replica sees no reset.
+        let bytes = self.socket.read(buffer)?;
+        if !bytes.is_empty() && self.end == LinkEnd::Open {
+            lock(&writer.stream).source.handle_bytes(id, bytes, now);
+        }
+        Ok(())
     }
 
-    /// Nothing is left to be sent: if it is to be closed the other side sees the end of the stream, not a broken connection. So
-    /// what it still says is read.
-    fn tell_end(&mut self, now: Instant) -> bool {
-        if self.end == LinkEnd::Closing {
-            self.end = LinkEnd::Told(now + CLOSE_PATIENCE);
-            return self.socket.shutdown(Shutdown::Write).is_ok();
+    fn send(&mut self, id: LinkId, writer: &Writer, now: Instant) -> io::Result<()> {
+        let next = || lock(&writer.stream).source.poll_transmit(id, ROOM_BYTES);
+        if self.socket.send(next)? && self.end == LinkEnd::Closing {
+            self.end = LinkEnd::Told(now + CLOSE_TIMEOUT);
+            self.socket.stream.shutdown(Shutdown::Write)?;
         }
-        true
+        Ok(())
     }
 }

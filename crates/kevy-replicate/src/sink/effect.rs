@@ -6,6 +6,7 @@ use bytes::Bytes;
 use kevy_proto::ids::TransactionId;
 use kevy_proto::log::EntryFault;
 use kevy_proto::replication::{Epoch, History, StreamFault};
+use std::fmt;
 
 /// What is to be done.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -119,5 +120,47 @@ impl SinkReport {
         };
         let (_, counts) = text.split_once("shard count mismatch: the primary has ")?;
         counts.split_once(',')?.0.parse().ok()
+    }
+}
+
+impl fmt::Display for SinkReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let why = match self {
+            Self::Lost => return f.write_str("Lost the connection to the primary"),
+            Self::Refused(why) => return write!(f, "The primary refuses this replica: {why}"),
+            Self::Discarded { common, entries } => {
+                return write!(
+                    f,
+                    "{entries} entries after offset {common} are not in the primary's history and are discarded"
+                );
+            }
+            Self::Outdated { epoch, floor } => {
+                &format!("its epoch {epoch} is outdated; waiting for epoch {floor} or later")
+            }
+            Self::ShardsMismatch { primary, replica } => {
+                &format!("it has {primary} streams, but this replica expects {replica}")
+            }
+            Self::CalledOff => "another shard lost parts of cross-shard transactions",
+            Self::Silent => "it does not answer. Check the primary and the network",
+            Self::Stalled => "it has more entries, but sends none",
+            Self::Protocol(fault) => {
+                &format!("{fault}. Check that upstream is its replication port")
+            }
+            Self::OutOfPlace => "it sent an unexpected message",
+            Self::OffsetGap { expected, got } => {
+                &format!("it sent offset {got} in place of {expected}")
+            }
+            Self::EpochMismatch => "an entry's epoch does not match its history",
+            Self::HistoryMismatch => "its history differs from this replica's",
+            Self::SnapshotDamaged => "its snapshot is damaged",
+            Self::Entry(fault) => {
+                &format!("an entry cannot be read ({fault}). Check that both run the same version")
+            }
+            Self::AppliedIsVoid(_) | Self::AppliedIsSkipped => {
+                "it has rolled back writes that were applied here"
+            }
+            Self::Doubted => "its entries could not be applied here",
+        };
+        write!(f, "Resyncing with the primary: {why}")
     }
 }

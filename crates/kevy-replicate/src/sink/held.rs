@@ -1,9 +1,10 @@
 //! Entries that have come and are not applied: most go straight on, parts of transactions wait for the others.
 
 use crate::Share;
+use crate::share::requests_of;
 use bytes::Bytes;
 use kevy_proto::ids::{ShardId, TransactionId};
-use kevy_proto::log::{Entries, Entry, EntryFault};
+use kevy_proto::log::{Entries, Entry, EntryFault, Requests};
 use kevy_proto::replication::{Epoch, HistoryId};
 use std::collections::VecDeque;
 
@@ -21,6 +22,13 @@ pub struct Incoming {
     pub payload: Bytes,
     /// A transaction's part that a later entry declares void: it is logged and counted, but not carried out.
     pub void: bool,
+}
+
+impl Incoming {
+    /// What to apply: nothing if the entry is void or has no requests.
+    pub fn requests(&self) -> Requests<'_> {
+        requests_of(if self.void { &[] } else { &self.payload })
+    }
 }
 
 /// A transaction, unique over all runs of all primaries.

@@ -107,6 +107,7 @@ impl Sink {
         self.epoch = Some(terms.epoch);
         self.primary_last = terms.offset;
         self.primary_port = terms.port;
+        self.primary_shards = terms.shards;
         self.progress_at = now;
         self.ack_at = now + ACK_INTERVAL;
         self.mark = None;

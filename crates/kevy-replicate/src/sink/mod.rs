@@ -92,6 +92,7 @@ pub struct Sink {
     primary_last: u64,
     /// The port of its clients.
     primary_port: Option<u16>,
+    primary_shards: Option<u16>,
     fresh_at: Option<Instant>,
     mark: Option<(u64, Instant)>,
     epoch: Option<Epoch>,
@@ -128,6 +129,7 @@ impl Sink {
             progress_at: now,
             primary_last: 0,
             primary_port: None,
+            primary_shards: None,
             fresh_at: None,
             mark: None,
             epoch: None,

@@ -51,6 +51,11 @@ impl Sink {
         }
     }
 
+    /// The shard count in the primary's last answer, if it had one.
+    pub fn primary_shards(&self) -> Option<u16> {
+        self.primary_shards
+    }
+
     /// For how long this shard cannot show that it has everything the primary has (`replica_max_staleness_ms`); `None` if it
     /// never could. The way of a heartbeat from the primary is not counted.
     pub fn staleness(&self, now: Instant) -> Option<Duration> {
