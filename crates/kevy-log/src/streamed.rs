@@ -2,7 +2,14 @@
 
 use super::pieces::{FRAME_BYTES, Joiner, in_frames};
 use bytes::{Buf, Bytes, BytesMut};
-use kevy_proto::log::{Entries, Entry, FrameFault, decode_frame, encode_frame};
+use kevy_proto::log::{
+    Entries, Entry, FrameFault, SurveyedRun, decode_frame, encode_frame, push_effects,
+    push_snapshot_begin, push_snapshot_end,
+};
+use kevy_proto::resp::{Args, RequestBuffer};
+
+/// About how many bytes of entries a frame of keys has.
+const KEYS_FRAME_BYTES: usize = 64 * 1024;
 
 /// Makes frames of the entries of a snapshot for replicas.
 #[derive(Debug, Default)]
@@ -13,6 +20,28 @@ pub struct SnapshotFrames {
 }
 
 impl SnapshotFrames {
+    /// Begins a snapshot with its cross-shard transactions and the requests that load its function libraries.
+    pub fn begin(runs: &[SurveyedRun], libraries: &[RequestBuffer]) -> Self {
+        let mut frames = Self::default();
+        push_snapshot_begin(&mut frames.entries, runs);
+        for library in libraries {
+            push_effects(&mut frames.entries, std::iter::once(library.args()));
+        }
+        frames
+    }
+
+    /// Adds requests that rebuild keys. Returns the frames that are ready.
+    pub fn push<'a>(&mut self, effects: impl Iterator<Item = Args<'a>>) -> Vec<Bytes> {
+        effects.for_each(|effect| push_effects(&mut self.entries, std::iter::once(effect)));
+        self.seal(KEYS_FRAME_BYTES)
+    }
+
+    /// Ends a snapshot of so many keys. Returns its last frames.
+    pub fn end(&mut self, keys: u64) -> Vec<Bytes> {
+        push_snapshot_end(&mut self.entries, keys);
+        self.seal(0)
+    }
+
     /// Where entries are pushed to.
     pub fn entries(&mut self) -> &mut BytesMut {
         &mut self.entries
@@ -105,8 +134,6 @@ fn take_entries(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kevy_proto::log::push_effects;
-    use kevy_proto::resp::RequestBuffer;
 
     #[test]
     fn entries_come_out_as_they_went_in_whatever_the_frames_and_chunks() {

@@ -30,7 +30,7 @@ pub use sink::{
 };
 pub use source::{
     CloseReason, HANDSHAKE_TIMEOUT, HEARTBEAT, LinkId, MAX_SNAPSHOT_ATTEMPTS, NoSnapshot,
-    ReplicaStatus, SNAPSHOT_PENDING_BYTES, Source, SourceConfig, SourceEvent,
+    ReplicaStatus, SNAPSHOT_PENDING_BYTES, SnapshotTransfer, Source, SourceConfig, SourceEvent,
 };
 pub use together::Together;
 pub use wire::DecodedFrame;

@@ -64,6 +64,8 @@ pub(crate) struct ShardLog {
     work: Condvar,
     synced: AtomicU64,
     is_faulty: AtomicBool,
+    /// Requests that load the function libraries that a server has logged. Snapshots carry them along.
+    libraries: Vec<RequestBuffer>,
 }
 
 #[derive(Debug)]
@@ -76,8 +78,6 @@ struct State {
     /// The worker is to look again before it sleeps.
     is_poked: bool,
     snapshots: Snapshots,
-    /// Libraries of functions that a server has put into the log, as requests: they are carried along.
-    libraries: Vec<RequestBuffer>,
     /// The log was ended for a clean stop.
     is_closed: bool,
 }
@@ -352,9 +352,8 @@ impl Log {
     }
 
     /// Libraries of functions that a server has left in the directory, as requests. Each shard has them all, and they never change here.
-    pub(crate) fn libraries(&self) -> Vec<RequestBuffer> {
-        let first = self.shards.first();
-        first.map_or_else(Vec::new, |shard| shard.lock().libraries.clone())
+    pub(crate) fn libraries(&self) -> &[RequestBuffer] {
+        self.shards.first().map_or(&[], |shard| &shard.libraries)
     }
 
     /// Lets the workers make everything durable and end.
@@ -410,12 +409,12 @@ impl ShardLog {
                 sleeps_until: None,
                 is_poked: false,
                 snapshots: Snapshots::default(),
-                libraries,
                 is_closed: false,
             }),
             progress: Condvar::new(),
             work: Condvar::new(),
             is_faulty: AtomicBool::new(false),
+            libraries,
         }
     }
 

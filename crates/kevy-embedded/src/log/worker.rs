@@ -183,7 +183,7 @@ impl Worker<'_> {
         let below = crate::core::lock(&self.log.ledger).next_sequence();
         tracing::debug!(shard = self.index, below, "A snapshot begins");
         state.journal.begin_snapshot(None);
-        let libraries = state.libraries.iter().map(RequestBuffer::args);
+        let libraries = self.shard.libraries.iter().map(RequestBuffer::args);
         state.journal.push_entries(libraries);
         let snapshots = &mut state.snapshots;
         snapshots.is_wanted = false;

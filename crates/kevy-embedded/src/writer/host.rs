@@ -122,7 +122,7 @@ impl Host {
         });
         let others = [
             stream.source.deadline(),
-            self.full_sync.deadline(&stream, now),
+            self.full_sync.deadline(&stream.source, now),
             self.ends_at,
             self.accepts_at,
         ];
@@ -150,12 +150,13 @@ impl Host {
         self.for_each_link(writer, now, |link, id| {
             link.read(id, writer, &mut buffer, now)
         });
-        let is_ending = self.ends_at.is_some();
-        self.full_sync.drive(core, &writer.stream, is_ending, now);
-        self.take_events(&mut lock(&writer.stream));
-        if is_ending {
+        if self.ends_at.is_some() {
+            self.full_sync.end(core);
             self.close_those_that_have_all(&lock(&writer.stream));
+        } else {
+            self.full_sync.drive(core, &writer.stream, now);
         }
+        self.take_events(&mut lock(&writer.stream));
         self.for_each_link(writer, now, |link, id| link.send(id, writer, now));
     }
 
@@ -201,37 +202,15 @@ impl Host {
 
     fn take_events(&mut self, stream: &mut Stream) {
         while let Some(event) = stream.source.poll_event() {
-            match event {
-                SourceEvent::Close { link, reason } => {
-                    tracing::info!("Closing a replica's connection: {reason}");
-                    if let Some(link) = self.links.get_mut(&link) {
-                        link.close();
-                    }
-                }
-                SourceEvent::Attached {
-                    replica, continues, ..
-                } => tracing::info!(replica, continues, "Replica connected"),
-                SourceEvent::FellOut {
-                    replica,
-                    lag_entries,
-                } => tracing::warn!(
-                    replica,
-                    "A replica is {lag_entries} entries behind, more than the backlog holds; starting a full sync"
-                ),
-                SourceEvent::SnapshotOutrun { replica, .. } => tracing::warn!(
-                    replica,
-                    "The backlog overflowed during a full sync, which starts again. Use a larger backlog"
-                ),
-                SourceEvent::Forked { replica, .. } => {
-                    tracing::warn!(
-                        replica,
-                        "A replica has diverged from this store and needs a full sync"
-                    );
-                }
-                SourceEvent::Detached { replica } => {
-                    tracing::info!(replica, "Replica disconnected");
-                }
-                SourceEvent::Acknowledged => {}
+            if event.is_warning() {
+                tracing::warn!("{event}");
+            } else if event != SourceEvent::Acknowledged {
+                tracing::info!("{event}");
+            }
+            if let SourceEvent::Close { link, .. } = event
+                && let Some(link) = self.links.get_mut(&link)
+            {
+                link.close();
             }
         }
     }

@@ -15,11 +15,13 @@ mod handshake;
 mod link;
 mod slot;
 mod snapshot;
+mod transfer;
 mod transmit;
 
 pub use link::{CloseReason, LinkId};
 pub use slot::ReplicaStatus;
 pub use snapshot::{MAX_SNAPSHOT_ATTEMPTS, NoSnapshot, SNAPSHOT_PENDING_BYTES};
+pub use transfer::SnapshotTransfer;
 
 use crate::Backlog;
 use bytes::Bytes;
@@ -29,6 +31,7 @@ use kevy_proto::time::Instant;
 use link::{Link, LinkState};
 use slot::Slot;
 use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
 use std::time::Duration;
 
 /// How often a primary says that it is there.
@@ -126,6 +129,65 @@ pub enum SourceEvent {
         /// The replica's name.
         replica: String,
     },
+}
+
+impl SourceEvent {
+    /// Whether an operator should look at it.
+    pub fn is_warning(&self) -> bool {
+        match self {
+            Self::Close { reason, .. } => {
+                !matches!(reason, CloseReason::HistoryChanged | CloseReason::Replaced)
+            }
+            Self::Forked { .. } | Self::FellOut { .. } | Self::SnapshotOutrun { .. } => true,
+            Self::Attached { .. } | Self::Acknowledged | Self::Detached { .. } => false,
+        }
+    }
+}
+
+impl fmt::Display for SourceEvent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Close { reason, .. } => write!(f, "Closing a replica's connection: {reason}"),
+            Self::Attached {
+                replica,
+                offset,
+                continues,
+                ..
+            } => {
+                let how = if *continues {
+                    "partial resync"
+                } else {
+                    "full sync"
+                };
+                write!(
+                    f,
+                    "Replica connected: {how} of {replica}, which is at offset {offset}"
+                )
+            }
+            Self::Forked {
+                replica,
+                common,
+                discarded,
+            } => write!(
+                f,
+                "Replica {replica} has diverged after offset {common}, and discards {discarded} entries"
+            ),
+            Self::FellOut {
+                replica,
+                lag_entries,
+            } => write!(
+                f,
+                "Replica {replica} is {lag_entries} entries behind, more than the backlog holds; starting a full sync"
+            ),
+            Self::SnapshotOutrun { replica, .. } => write!(
+                f,
+                "The backlog overflowed during a full sync of {replica}, which starts again. Raise replication_buffer_size \
+                 (embedded: with_embed_writer_backlog)"
+            ),
+            Self::Acknowledged => f.write_str("A replica acknowledged entries"),
+            Self::Detached { replica } => write!(f, "Replica disconnected: {replica}"),
+        }
+    }
 }
 
 /// The primary's side of one shard's stream; on a replica, what is ready to become one.

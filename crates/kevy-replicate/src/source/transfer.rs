@@ -1,0 +1,64 @@
+//! One snapshot for all replicas that wait for one. The slowest sets the pace.
+
+use super::{LinkId, Source};
+use bytes::Bytes;
+
+/// With less room than this on any connection, the snapshot pauses.
+const MIN_ROOM_BYTES: usize = 256 * 1024;
+
+/// A snapshot on its way to replicas. A source has one at a time. Connections that close, or fall out of the backlog, are skipped.
+#[derive(Debug)]
+pub struct SnapshotTransfer {
+    links: Vec<LinkId>,
+    offset: u64,
+}
+
+impl SnapshotTransfer {
+    /// Begins a snapshot at the source's last offset, if any replica waits for one.
+    pub fn begin(source: &mut Source) -> Option<Self> {
+        let offset = source.last_offset();
+        let mut links: Vec<LinkId> = source.wants_snapshot().collect();
+        links.retain(|link| source.snapshot_begin(*link, offset).is_ok());
+        (!links.is_empty()).then_some(Self { links, offset })
+    }
+
+    /// Whether no replica takes it any more.
+    pub fn is_abandoned(&self, source: &Source) -> bool {
+        !self.links.iter().any(|link| source.takes_snapshot(*link))
+    }
+
+    /// Whether all replicas that take it have room for more.
+    pub fn has_room(&self, source: &Source) -> bool {
+        let is_full =
+            |link| source.takes_snapshot(link) && source.snapshot_room(link) < MIN_ROOM_BYTES;
+        !self.links.iter().copied().any(is_full)
+    }
+
+    /// Whether replicas may have all entries in it ([`Source::set_sendable`]). It must not end before that.
+    pub fn is_sendable(&self, source: &Source) -> bool {
+        self.offset <= source.sendable_offset()
+    }
+
+    /// Sends its next frames.
+    pub fn send(&self, source: &mut Source, frames: &[Bytes]) {
+        for link in &self.links {
+            for frame in frames {
+                let _ = source.snapshot_chunk(*link, frame.clone());
+            }
+        }
+    }
+
+    /// All frames are sent; the stream continues after it.
+    pub fn end(&self, source: &mut Source) {
+        for link in &self.links {
+            let _ = source.snapshot_end(*link);
+        }
+    }
+
+    /// Gives it up; the replicas wait for the next one.
+    pub fn restart(&self, source: &mut Source) {
+        for link in &self.links {
+            source.snapshot_restart(*link);
+        }
+    }
+}
