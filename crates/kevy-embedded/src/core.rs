@@ -86,14 +86,10 @@ impl Core {
             None => config.shard_count()?,
         };
         let wants_effects = lock.is_some() || config.embed_writer.is_some();
-        let shards = Shard::all(&config, count, mode, wants_effects);
-        let (shards, log) = match (directory, lock) {
-            (Some(directory), Some(lock)) => {
-                let opened = log::open(&config, &directory, clock, lock, shards)?;
-                (opened.shards, Some(Arc::new(opened.log)))
-            }
-            _ => (shards, None),
-        };
+        let mut shards = Shard::all(&config, count, mode, wants_effects);
+        let open = |(path, lock)| log::open(&config, path, clock, lock, &mut shards);
+        let log = directory.as_deref().zip(lock).map(open);
+        let log = log.transpose()?.map(Arc::new);
         let has_libraries = log.as_ref().is_some_and(|log| !log.libraries().is_empty());
         let has_keys = shards.iter().any(|shard| !shard.keyspace.is_empty());
         let writer = Writer::of(&config, log.as_ref(), !has_libraries && !has_keys)?;

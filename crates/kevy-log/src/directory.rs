@@ -14,7 +14,7 @@ use super::loader::Loader;
 use super::manifest::{Files, LAYOUT_FILE, Layout, Manifest, SnapshotFile};
 use super::operation::{DiskAction, TEMPORARY_SUFFIX};
 use super::piece::LoadProgress;
-use super::replay::{changes_libraries, replay};
+use super::replay::{changes_libraries, replay_selected};
 use super::rollback::{read_checkpoint, roll_back};
 use super::snapshot::SnapshotWriter;
 use super::survey::{Survey, judge};
@@ -24,7 +24,7 @@ use bytes::Bytes;
 use kevy_engine::keyspace::{ExpiryMode, SnapshotProgress};
 use kevy_engine::{Effects, Keyspace};
 use kevy_proto::ids::ShardId;
-use kevy_proto::log::{FileKind, Requests, SegmentHeader};
+use kevy_proto::log::{FileKind, SegmentHeader};
 use kevy_proto::resp::RequestBuffer;
 use kevy_proto::slot::SlotMap;
 use kevy_proto::time::Now;
@@ -234,13 +234,6 @@ struct Loaded {
     libraries: Vec<RequestBuffer>,
 }
 
-/// What the files of a shard are carried out on.
-struct Target<'a> {
-    keyspace: &'a mut Keyspace,
-    libraries: Vec<RequestBuffer>,
-    now: Now,
-}
-
 async fn load(
     disk: &mut impl Disk,
     layout: Layout,
@@ -262,7 +255,7 @@ async fn load(
         .map(|manifest| Loader::new(files(layout), *manifest))
         .collect();
     for (index, loader) in loaders.iter_mut().enumerate() {
-        run_pass(disk, loader, end_of(index), None).await?;
+        run_pass(disk, loader, end_of(index), None, |_, _| {}).await?;
     }
     let surveys: Vec<Survey> = loaders
         .iter()
@@ -274,25 +267,26 @@ async fn load(
         let mut keyspace = Keyspace::new(opener.seed);
         keyspace.set_expiry_mode(ExpiryMode::Ignore);
         loader.begin_load(&judgement);
-        let mut target = Target {
-            keyspace: &mut keyspace,
-            libraries: Vec::new(),
-            now: opener.now,
-        };
-        run_pass(disk, loader, end_of(index), Some(&mut target)).await?;
-        loaded.libraries = target.libraries;
+        let target = Some((&mut keyspace, opener.now));
+        loaded.libraries = run_pass(disk, loader, end_of(index), target, |_, _| {}).await?;
         loaded.keyspaces.push(keyspace);
     }
     Ok(loaded)
 }
 
-/// One pass over a shard's files, of which the last counts up to `end`; `target` is what to carry it out on.
-async fn run_pass(
+/// Runs the loader's current pass over a shard's files, of which the last counts up to byte `end`. The second pass is applied to
+/// `target`, and calls `report` with the bytes read and the keys loaded. Returns the requests that load function libraries.
+///
+/// # Errors
+/// If a file is missing or damaged.
+pub async fn run_pass(
     disk: &mut impl Disk,
     loader: &mut Loader,
     end: u64,
-    mut target: Option<&mut Target<'_>>,
-) -> Result<(), DirectoryFault> {
+    mut target: Option<(&mut Keyspace, Now)>,
+    mut report: impl FnMut(u64, usize),
+) -> Result<Vec<RequestBuffer>, DirectoryFault> {
+    let mut libraries = Vec::new();
     while let Some(piece) = loader.next_piece() {
         let (offset, mut length) = (piece.offset, piece.length);
         if piece.file == loader.last_file() {
@@ -311,33 +305,27 @@ async fn run_pass(
         let mut applied = Ok(());
         let progress = loader.handle_piece(&bytes, |requests| {
             if applied.is_ok()
-                && let Some(target) = &mut target
+                && let Some((keyspace, now)) = &mut target
             {
-                applied = target.carry_out(&requests);
+                applied = replay_selected(keyspace, *now, &requests, |args| {
+                    let is_library = changes_libraries(args);
+                    libraries.extend(is_library.then(|| RequestBuffer::from_args(args)));
+                    !is_library
+                });
             }
         });
         applied.map_err(|request| DirectoryFault::Request(piece.file.to_string(), request))?;
         let progress = progress.map_err(DirectoryFault::Load)?;
-        if let Some(target) = &target {
-            let checked = loader.check_snapshot(target.keyspace.len());
+        if let Some((keyspace, _)) = &target {
+            let checked = loader.check_snapshot(keyspace.len());
             checked.map_err(DirectoryFault::Load)?;
+            report(loader.read_bytes(), keyspace.len());
         }
         if progress == LoadProgress::Done {
             break;
         }
     }
-    Ok(())
-}
-
-impl Target<'_> {
-    fn carry_out(&mut self, requests: &Requests<'_>) -> Result<(), String> {
-        requests.for_each(|args| {
-            if changes_libraries(args) {
-                self.libraries.push(RequestBuffer::from_args(args));
-            }
-        });
-        replay(self.keyspace, self.now, requests)
-    }
+    Ok(libraries)
 }
 
 // ---- re-homing -------------------------------------------------------------------------------------------------------

@@ -11,6 +11,7 @@
 mod backoff;
 mod endings;
 mod pinning;
+mod recovery;
 #[cfg(test)]
 mod tests;
 
@@ -79,6 +80,7 @@ pub struct Journal {
     base_bytes: u64,
     /// A segment has begun.
     is_open: bool,
+    is_closed: bool,
 }
 
 /// Work on the set of files, by its next step.
@@ -146,6 +148,7 @@ impl Journal {
             fault: None,
             base_bytes,
             is_open: false,
+            is_closed: false,
         }
     }
 

@@ -1,6 +1,8 @@
 //! What a loader asks for, and what it finds at the end.
 
+use crate::{DiskAction, DiskOperation, DiskTask};
 use bytes::Bytes;
+use std::fmt;
 use std::sync::Arc;
 
 /// A piece of a file.
@@ -23,6 +25,29 @@ pub struct TornTail {
     pub offset: u64,
     /// What is behind that: to be kept aside.
     pub bytes: Bytes,
+}
+
+impl TornTail {
+    /// The operations that copy it to a file of its own, and then cut it off.
+    pub fn repairs(&self, unix_ms: i64) -> [DiskOperation; 2] {
+        let copy = format!("{}.torn-{unix_ms}", self.file).into();
+        let (task, length) = (DiskTask::Load, self.offset);
+        let steps = [
+            (copy, DiskAction::Replace(self.bytes.clone())),
+            (Arc::clone(&self.file), DiskAction::Cut { length }),
+        ];
+        steps.map(|(file, action)| DiskOperation { task, file, action })
+    }
+}
+
+impl fmt::Display for TornTail {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (file, offset, bytes) = (&self.file, self.offset, self.bytes.len());
+        write!(
+            f,
+            "{file} ends with {bytes} bytes of a torn write after byte {offset}; they are moved to {file}.torn-*"
+        )
+    }
 }
 
 /// How far loading is.

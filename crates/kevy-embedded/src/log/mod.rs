@@ -47,8 +47,6 @@ pub(crate) struct Log {
     epoch: AtomicU64,
     /// Who reads or writes waits until it is durable.
     pub(crate) is_always: bool,
-    rewrite_percentage: u64,
-    rewrite_min_bytes: u64,
     is_stopping: AtomicBool,
     pub(crate) report: OpenReport,
     _lock: DirectoryLock,
@@ -78,8 +76,6 @@ struct State {
     /// The worker is to look again before it sleeps.
     is_poked: bool,
     snapshots: Snapshots,
-    /// The log was ended for a clean stop.
-    is_closed: bool,
 }
 
 /// How a shard is doing with its snapshots.
@@ -94,6 +90,12 @@ struct Snapshots {
     ended: u64,
     /// Why the last one failed, if it did.
     failure: Option<String>,
+}
+
+impl Snapshots {
+    fn is_active(&self) -> bool {
+        self.is_wanted || self.running.is_some() || self.abandons_walk
+    }
 }
 
 /// What who has written, or read, waits for.
@@ -171,10 +173,9 @@ impl Log {
 
     /// Each writer's log gets its part. It counts if every part is there.
     fn append_parts(&self, held: &mut Held<'_>, writers: &[usize], now: Now, gate: &mut Gate) {
-        let synced = |index: usize| self.shards[index].synced.load(Ordering::Acquire);
         let _commit = lock(&self.commit);
         let epoch = self.epoch() + 1;
-        let ticket = lock(&self.ledger).begin(synced);
+        let ticket = lock(&self.ledger).begin(|index| self.synced(index));
         let mut part = TransactionPart {
             id: TransactionId {
                 coordinator: ShardId(0),
@@ -220,16 +221,13 @@ impl Log {
             } else if let Some(write) = state.journal.poll_write(now) {
                 let result = state.disk.act(&write.file, write.action);
                 state.journal.handle_done(write.task, result, now);
-            } else if state.is_closed {
+            } else if state.journal.is_closed() {
                 gate.fault = Some("the store was shut down".into());
                 break;
             } else {
                 // The worker is writing, or begins a new segment.
                 shard.poke(&mut state);
-                state = shard
-                    .progress
-                    .wait(state)
-                    .unwrap_or_else(PoisonError::into_inner);
+                state = shard.await_progress(state);
             }
         }
         shard.wake_if_due(&mut state);
@@ -270,10 +268,7 @@ impl Log {
                 if let Some(fault) = state.journal.fault() {
                     return Err(KevyError::NotDurable(fault.to_string()));
                 }
-                state = shard
-                    .progress
-                    .wait(state)
-                    .unwrap_or_else(PoisonError::into_inner);
+                state = shard.await_progress(state);
             }
         }
         Ok(())
@@ -281,8 +276,13 @@ impl Log {
 
     /// Whether all of this is durable.
     pub(crate) fn is_durable(&self, awaited: &[Awaited]) -> bool {
-        let synced = |index: usize| self.shards[index].synced.load(Ordering::Acquire);
-        awaited.iter().all(|(index, end)| synced(*index) >= *end)
+        awaited
+            .iter()
+            .all(|&(index, end)| self.synced(index) >= end)
+    }
+
+    fn synced(&self, index: usize) -> u64 {
+        self.shards[index].synced.load(Ordering::Acquire)
     }
 
     /// Whether the log can be written.
@@ -311,6 +311,10 @@ impl Log {
     /// # Errors
     /// [`KevyError::NotDurable`] if the disk fails.
     pub(crate) fn sync(&self) -> KevyResult<()> {
+        self.wait(&self.request_sync())
+    }
+
+    fn request_sync(&self) -> Gate {
         let mut gate = Gate::default();
         for (index, shard) in self.shards.iter().enumerate() {
             let mut state = shard.lock();
@@ -318,7 +322,7 @@ impl Log {
             state.journal.request_sync();
             shard.poke(&mut state);
         }
-        self.wait(&gate)
+        gate
     }
 
     /// Takes a snapshot of every shard as it is now or a moment later, and waits until they have taken the place of the log.
@@ -339,10 +343,7 @@ impl Log {
                 if self.is_stopping.load(Ordering::Relaxed) {
                     return Err(KevyError::Closed);
                 }
-                state = shard
-                    .progress
-                    .wait(state)
-                    .unwrap_or_else(PoisonError::into_inner);
+                state = shard.await_progress(state);
             }
             if let Some(failure) = &state.snapshots.failure {
                 return Err(KevyError::NotDurable(failure.clone()));
@@ -409,7 +410,6 @@ impl ShardLog {
                 sleeps_until: None,
                 is_poked: false,
                 snapshots: Snapshots::default(),
-                is_closed: false,
             }),
             progress: Condvar::new(),
             work: Condvar::new(),
@@ -420,6 +420,11 @@ impl ShardLog {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         lock(&self.state)
+    }
+
+    fn await_progress<'a>(&self, state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
+        let waited = self.progress.wait(state);
+        waited.unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Lets the worker look for what is to be done.

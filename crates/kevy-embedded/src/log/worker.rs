@@ -7,7 +7,6 @@ use kevy_engine::Effects;
 use kevy_engine::keyspace::SnapshotProgress;
 use kevy_log::JournalNews;
 use kevy_log::fs::FileDisk;
-use kevy_proto::log::push_earlier_runs_settled;
 use kevy_proto::resp::RequestBuffer;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
@@ -16,8 +15,6 @@ use std::time::Duration;
 
 /// How many entries are written to a snapshot at a time, under the lock of the shard.
 const ENTRIES_PER_STEP: usize = 128;
-/// How many segments a log may have before a snapshot takes its place, whatever their size.
-const SEGMENTS_MAX: u64 = 64;
 /// How long the worker sleeps if nothing is due.
 const IDLE: Duration = Duration::from_secs(1);
 /// How long it sleeps if a snapshot waits for something.
@@ -122,10 +119,8 @@ impl Worker<'_> {
         if std::mem::take(&mut state.is_poked) {
             return;
         }
-        let snapshots = &state.snapshots;
-        let is_waiting =
-            snapshots.is_wanted || snapshots.running.is_some() || snapshots.abandons_walk;
-        let idle = if is_waiting { SNAPSHOT_PAUSE } else { IDLE };
+        let is_active = state.snapshots.is_active();
+        let idle = if is_active { SNAPSHOT_PAUSE } else { IDLE };
         let until = state
             .journal
             .deadline()
@@ -144,13 +139,7 @@ impl Worker<'_> {
     /// Goes on with a snapshot, unless somebody holds the keys: who does may wait for this thread. Says whether there is more
     /// to be done at once.
     fn drive_snapshot(&mut self) -> bool {
-        let is_idle = {
-            let mut state = self.shard.lock();
-            self.want_if_due(&mut state);
-            let snapshots = &state.snapshots;
-            !snapshots.is_wanted && snapshots.running.is_none() && !snapshots.abandons_walk
-        };
-        if is_idle {
+        if !self.wants_snapshot() {
             return false;
         }
         self.settle();
@@ -196,7 +185,7 @@ impl Worker<'_> {
     fn settle(&self) {
         let running = self.shard.lock().snapshots.running;
         let Some(below) = running else { return };
-        let synced = |index: usize| self.log.shards[index].synced.load(Ordering::Acquire);
+        let synced = |index: usize| self.log.synced(index);
         if crate::core::lock(&self.log.ledger).is_settled_below(below, synced) {
             let mut state = self.shard.lock();
             if let Some(number) = state.journal.snapshot_number() {
@@ -205,26 +194,16 @@ impl Worker<'_> {
         }
     }
 
-    fn want_if_due(&self, state: &mut State) {
-        let snapshots = &state.snapshots;
-        let percentage = self.log.rewrite_percentage;
-        if snapshots.is_wanted
-            || snapshots.running.is_some()
-            || percentage == 0
-            || !state
-                .journal
-                .allows_automatic_snapshot(self.log.clock.monotonic())
-            || self.log.is_stopping.load(Ordering::Relaxed)
-        {
-            return;
-        }
-        let (log_bytes, base_bytes) = state.journal.sizes();
-        let shards = self.log.shards.len() as u64;
-        let has_grown = log_bytes >= self.log.rewrite_min_bytes / shards
-            && log_bytes.saturating_mul(100) >= base_bytes.saturating_mul(percentage);
-        if has_grown || state.journal.segments() > SEGMENTS_MAX {
-            state.snapshots.is_wanted = true;
-        }
+    /// Asks for a snapshot if one is due. Returns whether one is wanted or under way.
+    fn wants_snapshot(&self) -> bool {
+        let state = &mut *self.shard.lock();
+        let (config, now) = (&self.core.config, self.log.clock.monotonic());
+        let journal = &state.journal;
+        state.snapshots.is_wanted |= state.snapshots.running.is_none()
+            && !self.log.is_stopping.load(Ordering::Relaxed)
+            && journal.allows_automatic_snapshot(now)
+            && journal.needs_rewrite(config.rewrite_percentage, config.rewrite_min_bytes);
+        state.snapshots.is_active()
     }
 
     // ---- the end -------------------------------------------------------------------------------------------------
@@ -232,18 +211,10 @@ impl Worker<'_> {
     /// Whether everything is durable, or the disk does not work.
     fn has_ended(&mut self) -> bool {
         let mut state = self.shard.lock();
-        if state.journal.synced() == state.journal.end() {
-            if state.is_closed {
-                return true;
-            }
-            // A last frame that bears witness: everything before it was durable.
-            state.is_closed = true;
-            let now = self.log.clock.now();
-            let epoch = self.log.epoch();
-            let push = push_earlier_runs_settled;
-            state.journal.append(now.monotonic, epoch, push);
+        let now = self.log.clock.monotonic();
+        if state.journal.close(now, self.log.epoch()) {
+            return true;
         }
-        state.journal.request_sync();
         let is_failing = state.journal.fault().is_some();
         drop(state);
         if is_failing && self.failures >= LAST_TRIES {
@@ -289,15 +260,5 @@ impl State {
         self.snapshots.abandons_walk = failure.is_some();
         self.snapshots.ended = self.snapshots.begun;
         self.snapshots.failure = failure;
-    }
-}
-
-impl Log {
-    fn request_sync(&self) {
-        for shard in &self.shards {
-            let mut state = shard.lock();
-            state.journal.request_sync();
-            shard.poke(&mut state);
-        }
     }
 }

@@ -1,4 +1,4 @@
-//! How long to wait after a failed snapshot. Each attempt begins a segment and fills the disk again.
+//! When a snapshot is due, and how long to wait after a failed one. Each attempt begins a segment and fills the disk again.
 
 use super::Journal;
 use kevy_proto::time::Instant;
@@ -8,6 +8,8 @@ use std::time::Duration;
 const AUTOMATIC: (Duration, Duration) = (Duration::from_secs(5), Duration::from_mins(10));
 /// The same for the snapshot of a full sync, without which a replica cannot serve.
 const FULL_SYNC: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(16));
+/// With more segments than this a snapshot is due, whatever their size: each start begins one.
+const SEGMENTS_MAX: u64 = 32;
 
 /// Consecutive failed snapshots.
 #[derive(Debug, Default)]
@@ -31,6 +33,14 @@ impl Backoff {
 }
 
 impl Journal {
+    /// Whether the log has grown to `percentage` of its snapshot, and to its share of `min_bytes`. Never if `percentage` is 0.
+    pub fn needs_rewrite(&self, percentage: u64, min_bytes: u64) -> bool {
+        let (log_bytes, base_bytes) = self.sizes();
+        let has_grown = log_bytes >= min_bytes / u64::from(self.config.manifest.shards.max(1))
+            && log_bytes.saturating_mul(100) >= base_bytes.saturating_mul(percentage);
+        percentage > 0 && (has_grown || self.segments() > SEGMENTS_MAX)
+    }
+
     /// Whether the last failed snapshot was long enough ago to take one that no client asked for.
     pub fn allows_automatic_snapshot(&self, now: Instant) -> bool {
         self.backoff.is_over(AUTOMATIC, now)
