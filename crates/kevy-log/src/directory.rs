@@ -11,27 +11,22 @@ use super::checkpoint::CHECKPOINT_FILE;
 pub use super::directory_fault::DirectoryFault;
 use super::journal::JournalConfig;
 use super::loader::Loader;
-use super::manifest::{Files, LAYOUT_FILE, Layout, Manifest, SnapshotFile};
+use super::manifest::{Files, LAYOUT_FILE, Layout, Manifest};
 use super::operation::{DiskAction, TEMPORARY_SUFFIX};
 use super::piece::LoadProgress;
 use super::replay::{changes_libraries, replay_selected};
 use super::rollback::{read_checkpoint, roll_back};
-use super::snapshot::SnapshotWriter;
 use super::survey::{Survey, judge};
 use super::texts::{read_layout, read_manifests};
-use crate::Disk;
+use crate::{DirectoryWriter, Disk};
 use bytes::Bytes;
-use kevy_engine::keyspace::{ExpiryMode, SnapshotProgress};
-use kevy_engine::{Effects, Keyspace};
+use kevy_engine::Keyspace;
+use kevy_engine::keyspace::ExpiryMode;
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::{FileKind, SegmentHeader};
 use kevy_proto::resp::RequestBuffer;
-use kevy_proto::slot::SlotMap;
 use kevy_proto::time::Now;
 use std::io;
-
-/// How many entries are written at a time.
-const ENTRIES_PER_STEP: usize = 256;
 
 /// Who opens a directory, and when.
 #[derive(Clone, Copy, Debug)]
@@ -344,25 +339,17 @@ async fn rehome(
         old.shards,
         layout.shards
     );
-    let map = SlotMap::new(layout.shards);
-    let mut placed: Vec<Keyspace> = (0..layout.shards)
-        .map(|_| {
-            let mut keyspace = Keyspace::new(opener.seed);
-            keyspace.set_expiry_mode(ExpiryMode::Ignore);
-            keyspace
-        })
-        .collect();
     let loaded = load(disk, old, opener).await?;
+    let mut writer = DirectoryWriter::with_layout(layout, &loaded.libraries, opener.run);
     for mut keyspace in loaded.keyspaces {
         let keys: Vec<Vec<u8>> = keyspace.iter().map(|entry| entry.key().to_vec()).collect();
         for key in keys {
             if let Some(entry) = keyspace.take(&key) {
-                placed[map.owner_of_key(&key).index()].put(entry);
+                writer.put(disk, &entry).await?;
             }
         }
     }
-    write_generation(disk, layout, &mut placed, &loaded.libraries, opener.run).await?;
-    replace(disk, LAYOUT_FILE, layout.to_string()).await?;
+    writer.finish(disk).await?;
     set_aside(disk, layout, opener.now).await?;
     Ok(layout)
 }
@@ -374,70 +361,6 @@ async fn set_aside(disk: &mut impl Disk, layout: Layout, now: Now) -> Result<(),
         if is_old && !name.contains(".premigration.") {
             let to = format!("{name}.premigration.{}", now.unix.0);
             perform(disk, &name, DiskAction::Rename { to }).await?;
-        }
-    }
-    Ok(())
-}
-
-async fn write_generation(
-    disk: &mut impl Disk,
-    layout: Layout,
-    keyspaces: &mut [Keyspace],
-    libraries: &[RequestBuffer],
-    run: u64,
-) -> Result<(), DirectoryFault> {
-    for (index, keyspace) in (0..).zip(keyspaces) {
-        let manifest = Manifest {
-            shard: ShardId(index),
-            shards: layout.shards,
-            snapshot: Some(SnapshotFile {
-                number: 1,
-                position: 0,
-            }),
-            segments: (1, 1),
-        };
-        write_snapshot(disk, layout, manifest.shard, keyspace, libraries, run).await?;
-        write_segment(disk, layout, &manifest, run).await?;
-        let name = files(layout).manifest(manifest.shard);
-        replace(disk, &name, manifest.to_string()).await?;
-    }
-    Ok(())
-}
-
-async fn write_snapshot(
-    disk: &mut impl Disk,
-    layout: Layout,
-    shard: ShardId,
-    keyspace: &mut Keyspace,
-    libraries: &[RequestBuffer],
-    run: u64,
-) -> Result<(), DirectoryFault> {
-    let header = SegmentHeader {
-        kind: FileKind::Snapshot,
-        shard,
-        shards: layout.shards,
-        segment: 1,
-        position: 0,
-        run,
-    };
-    let file = files(layout).snapshot(shard, header.segment);
-    let mut writer = SnapshotWriter::new(file.as_str().into(), &header, &[], false, None);
-    writer.push(libraries.iter().map(RequestBuffer::args));
-    keyspace.begin_snapshot();
-    let mut is_open = true;
-    while !writer.is_synced() {
-        while is_open && writer.wants_entries() {
-            let mut effects = Effects::on();
-            let progress = keyspace.advance_snapshot(ENTRIES_PER_STEP, &mut effects);
-            writer.push(effects.iter());
-            if let SnapshotProgress::Complete(keys) = progress {
-                writer.complete(keys);
-                is_open = false;
-            }
-        }
-        if let Some(action) = writer.poll_action() {
-            perform(disk, &file, action).await?;
-            writer.handle_done();
         }
     }
     Ok(())

@@ -3,14 +3,15 @@
 //!
 //! The layout is written last: without it the directory holds no data, whenever the work is cut short.
 
-use super::directory::{DirectoryFault, perform, replace, write_segment};
-use super::manifest::{Files, LAYOUT_FILE, Layout, Manifest, SnapshotFile};
+use super::directory::{DirectoryFault, files, perform, replace, write_segment};
+use super::manifest::{LAYOUT_FILE, Layout, Manifest, SnapshotFile};
 use super::snapshot::SnapshotWriter;
 use crate::Disk;
 use kevy_engine::Effects;
 use kevy_engine::keyspace::Detached;
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::{FileKind, SegmentHeader};
+use kevy_proto::resp::RequestBuffer;
 use kevy_proto::slot::SlotMap;
 
 /// The generation of a directory that is new.
@@ -41,6 +42,12 @@ impl DirectoryWriter {
             generation: GENERATION,
             shards,
         };
+        Self::with_layout(layout, &[], run)
+    }
+
+    /// Begins any generation of a directory. Every shard gets the requests that load the function `libraries`.
+    pub(super) fn with_layout(layout: Layout, libraries: &[RequestBuffer], run: u64) -> Self {
+        let shards = layout.shards;
         let shard_file = |index| {
             let header = SegmentHeader {
                 kind: FileKind::Snapshot,
@@ -51,10 +58,9 @@ impl DirectoryWriter {
                 run,
             };
             let file = files(layout).snapshot(header.shard, NUMBER);
-            ShardFile {
-                writer: SnapshotWriter::new(file.into(), &header, &[], false, None),
-                keys: 0,
-            }
+            let mut writer = SnapshotWriter::new(file.into(), &header, &[], false, None);
+            writer.push(libraries.iter().map(RequestBuffer::args));
+            ShardFile { writer, keys: 0 }
         };
         Self {
             layout,
@@ -116,12 +122,6 @@ impl ShardFile {
             self.writer.handle_done();
         }
         Ok(())
-    }
-}
-
-fn files(layout: Layout) -> Files {
-    Files {
-        generation: layout.generation,
     }
 }
 
