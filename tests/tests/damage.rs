@@ -323,7 +323,7 @@ fn another_shards_file_is_not_taken_for_ones_own() {
     fs::rename(directory.path().join(from), directory.path().join(&to)).expect("it is there");
     let words = [
         to.as_str(),
-        "byte 0: it is not where it belongs",
+        "byte 0: the file does not match the manifest",
         "of shard 1 of 4",
     ];
     assert_ended(&durable(4).end_in(directory.path()), 1, &words);

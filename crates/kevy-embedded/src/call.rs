@@ -54,9 +54,7 @@ impl Call {
     /// [`KevyError::InvalidInput`] without words.
     pub fn from_args<A: AsRef<[u8]>>(args: &[A]) -> KevyResult<Self> {
         if args.is_empty() {
-            return Err(KevyError::InvalidInput(
-                "a command without words".to_owned(),
-            ));
+            return Err(KevyError::InvalidInput("the command is empty".to_owned()));
         }
         Ok(Self {
             request: RequestBuffer::from_slices(args.iter().map(AsRef::as_ref)),
@@ -150,7 +148,7 @@ impl Call {
     #[must_use]
     pub(crate) fn blocking_for(mut self, limit: Option<Duration>) -> Self {
         if limit.is_some_and(|limit| limit.is_zero()) {
-            self.refusal = Some("a blocking pop with a time limit of 0; None waits for ever");
+            self.refusal = Some("the timeout is 0; pass None to block indefinitely");
         }
         let milliseconds = limit.map_or(0, |limit| limit.as_millis().max(1));
         self.arg(format!(

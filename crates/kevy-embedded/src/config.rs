@@ -441,15 +441,15 @@ impl Config {
                 && id.bytes().all(|b| b.is_ascii_graphic())
         };
         if self.replica_id.as_ref().is_some_and(|id| !is_name(id)) {
-            let text = "a replica's id has 1 to 64 visible ASCII characters";
+            let text = "the replica id must have 1 to 64 visible ASCII characters";
             return Err(KevyError::InvalidInput(text.to_owned()));
         }
         if self.replica_upstream.is_some() && self.embed_writer.is_some() {
-            let text = "a replica that others follow: it is its primary that they can follow";
+            let text = "chained replication; connect other replicas to the primary";
             return Err(KevyError::Unsupported(text.to_owned()));
         }
         if self.replica_upstream.is_some() && self.data_dir.is_some() {
-            let text = "a replica with a directory: its keys are in memory alone";
+            let text = "a replica cannot have a data directory; remove with_persist";
             return Err(KevyError::Unsupported(text.to_owned()));
         }
         Ok(())
@@ -463,7 +463,7 @@ impl Config {
                 Ok(shards as u16)
             } else {
                 Err(KevyError::InvalidInput(format!(
-                    "{shards} shards: 1 to {} are possible",
+                    "the shard count must be 1 to {}, not {shards}",
                     Partition::MOST
                 )))
             };

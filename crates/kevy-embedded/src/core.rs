@@ -248,7 +248,7 @@ impl Core {
         self.check_open()?;
         if self.is_in_transaction() {
             return Err(KevyError::InvalidInput(
-                "the store is used inside of its own transaction, which would wait for itself: use the transaction"
+                "using the store inside its own transaction would deadlock; use the Transaction"
                     .to_owned(),
             ));
         }

@@ -98,7 +98,7 @@ pub enum KevyError {
     #[error("the store is closed")]
     Closed,
     /// A bug of kevy has left some keys in doubt. Those are not served any more; a store with a directory can be opened again.
-    #[error("a bug of kevy has left these keys in doubt: please report it")]
+    #[error("an internal error may have corrupted these keys; reopen the store and report the bug")]
     Broken,
 }
 

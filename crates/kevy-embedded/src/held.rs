@@ -85,7 +85,9 @@ impl<'a> Held<'a> {
         }
         let found = self.others.iter_mut().find(|(held, _)| *held == index);
         found.map(|(_, shard)| &mut **shard).ok_or_else(|| {
-            KevyError::InvalidInput("a key that this transaction did not name".to_owned())
+            KevyError::InvalidInput(
+                "the key is not part of this transaction; pass it to atomic_keys".to_owned(),
+            )
         })
     }
 
@@ -204,7 +206,7 @@ impl<'a> Held<'a> {
     fn run_on_each(&mut self, command: &'static Command, args: Args<'_>) -> KevyResult<Ran> {
         if self.len() < usize::from(self.core.map.shards()) {
             return Err(KevyError::InvalidInput(format!(
-                "{} looks at every key, and this transaction named some",
+                "{} needs all keys; use atomic instead of atomic_keys",
                 command.name
             )));
         }

@@ -29,10 +29,10 @@ impl Scopes {
         let (node_id, peers, scopes) = match (&config.node_id, &config.peers, &config.scopes) {
             (None, None, None) => return Ok(None),
             (Some(node_id), Some(peers), Some(scopes)) => (node_id, peers, scopes),
-            _ => return invalid("node_id, peers and scopes are given together".to_owned()),
+            _ => return invalid("node_id, peers and scopes must be set together".to_owned()),
         };
         if config.replica_upstream.is_some() {
-            let text = "a replica with scopes: a member that writes follows nobody";
+            let text = "a replica cannot have scopes; remove with_scopes or with_replica_upstream";
             return Err(KevyError::Unsupported(text.to_owned()));
         }
         match Self::parse(node_id, peers, scopes) {
@@ -96,7 +96,7 @@ fn check_fallbacks(table: &ScopeTable, own: NodeId) -> Result<(), String> {
     };
     let fallback = scope.fallback.as_ref().map_or("", NodeId::as_str);
     Err(format!(
-        "'{}' in scopes has the fallback '{fallback}', which cannot know whether this store is there and would write beside it: name none",
+        "'{}' in scopes has the fallback '{fallback}', which gets no heartbeats from this store and would become a second writer; remove the fallback",
         scope.prefix
     ))
 }

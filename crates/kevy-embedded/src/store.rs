@@ -369,7 +369,7 @@ impl Store {
         match &self.core().log {
             Some(log) => log.save(),
             None => Err(KevyError::Unsupported(
-                "a snapshot of a store without a directory".to_owned(),
+                "a snapshot needs a data directory; set with_persist".to_owned(),
             )),
         }
     }

@@ -126,7 +126,7 @@ impl<'s> Transaction<'s> {
             self.core.check_scopes(command, args)?;
             if matches!(reach, Reach::Each) || command.keys == kevy_proto::command::Keys::None {
                 return Err(KevyError::Unsupported(format!(
-                    "{} within a transaction",
+                    "{} inside a transaction; call it on the store",
                     command.name
                 )));
             }

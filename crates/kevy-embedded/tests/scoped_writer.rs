@@ -134,7 +134,7 @@ fn each_member_writes_what_the_others_refuse() {
 #[test]
 fn a_table_that_is_wrong_opens_nothing() {
     let fault = |config: Config| told(Store::open(config));
-    let together = "invalid input: node_id, peers and scopes are given together";
+    let together = "invalid input: node_id, peers and scopes must be set together";
     assert_eq!(fault(Config::default().with_node_id("a")), together);
     assert_eq!(
         fault(Config::default().with_scopes(SCOPES).with_peers(PEERS)),
@@ -149,7 +149,7 @@ fn a_table_that_is_wrong_opens_nothing() {
         ),
         (
             "x:=a|b",
-            "'x:' in scopes has the fallback 'b', which cannot know whether this store is there and would write beside it: name none",
+            "'x:' in scopes has the fallback 'b', which gets no heartbeats from this store and would become a second writer; remove the fallback",
         ),
     ] {
         assert_eq!(

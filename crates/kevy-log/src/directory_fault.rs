@@ -27,12 +27,14 @@ impl fmt::Display for DirectoryFault {
             Self::Text(file, fault) => write!(f, "{file}: {fault}"),
             Self::Missing(file) => write!(
                 f,
-                "{file} is missing. Without it the other files say nothing: bring it back from a backup, \
-                 or begin with an empty directory"
+                "{file} is missing. Restore it from a backup, or start with an empty directory"
             ),
             Self::Load(fault) => write!(f, "{fault}"),
             Self::Request(file, request) => {
-                write!(f, "{file} holds {request}, which cannot be carried out")
+                write!(
+                    f,
+                    "{file}: cannot replay the command {request}. Check that no newer kevy wrote it"
+                )
             }
         }
     }

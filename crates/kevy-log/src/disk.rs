@@ -29,6 +29,6 @@ pub fn at_once<F: Future>(future: F) -> F::Output {
     let mut context = Context::from_waker(Waker::noop());
     match pin!(future).poll(&mut context) {
         Poll::Ready(output) => output,
-        Poll::Pending => panic!("this disk keeps nobody waiting"),
+        Poll::Pending => panic!("at_once needs a disk that completes operations synchronously"),
     }
 }

@@ -18,7 +18,7 @@ impl Expected {
     /// Says what is wrong with a header, if anything is.
     pub(super) fn check(&self, header: &SegmentHeader) -> Result<(), String> {
         if header.kind != self.kind {
-            return Err("it is of another kind".to_owned());
+            return Err("its header has the wrong file type".to_owned());
         }
         if (header.shard, header.shards, header.segment) != (self.shard, self.shards, self.number) {
             return Err(format!(
@@ -28,7 +28,7 @@ impl Expected {
         }
         match self.position {
             Some(expected) if expected != header.position => Err(format!(
-                "it begins at position {} of the log, but what comes before ends at {expected}",
+                "it starts at log position {}, but the previous file ends at {expected}",
                 header.position
             )),
             Some(_) | None => Ok(()),

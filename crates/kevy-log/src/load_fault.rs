@@ -49,7 +49,7 @@ impl fmt::Display for LoadFault {
             LoadReason::Misplaced(text) => {
                 write!(
                     f,
-                    "{file}, byte {offset}: it is not where it belongs: {text}"
+                    "{file}, byte {offset}: the file does not match the manifest: {text}"
                 )
             }
             LoadReason::Damaged(fault) => write!(
@@ -62,7 +62,7 @@ impl fmt::Display for LoadFault {
             }
             LoadReason::Keys { said, found } => write!(
                 f,
-                "{file} is damaged: it says at byte {offset} that it holds {said} keys, and rebuilds {found}"
+                "{file} is damaged: its key count at byte {offset} is {said}, but it has {found} keys"
             ),
         }
     }

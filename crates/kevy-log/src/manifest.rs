@@ -235,9 +235,13 @@ impl fmt::Display for ManifestFault {
         match self {
             Self::Checksum => f.write_str("its checksum line is missing or wrong"),
             Self::Title(found) => {
-                write!(f, "it begins with {found:?}, which this kevy does not know")
+                write!(
+                    f,
+                    "unknown header '{}'. Check that no newer kevy wrote it",
+                    found.escape_debug()
+                )
             }
-            Self::Line(line) => write!(f, "the line {line:?} cannot be understood"),
+            Self::Line(line) => write!(f, "invalid line '{}'", line.escape_debug()),
         }
     }
 }

@@ -130,8 +130,8 @@ pub fn remedy(shard: &ShardInspection, all: &[ShardInspection], unix_ms: i64) ->
 /// Why a cut might bring back what must not count.
 fn undecided(file: &str, run: u64) -> String {
     format!(
-        "{file}: in the cut stands what the server found out about torn transactions when run {run} began, and no other log \
-         tells it: half of one could count again. Bring the directory back from a backup"
+        "{file}: truncating it would remove the only record of the transactions that run {run} rolled back, so part of one \
+         could reappear. Restore the directory from a backup"
     )
 }
 
@@ -143,8 +143,7 @@ fn beyond_repair(file: &FileInspection) -> Option<String> {
     }
     if file.kind == FileKind::Snapshot {
         return Some(format!(
-            "{name} is a snapshot that is not whole: the log goes on from it and says nothing without it. \
-             Bring the directory back from a backup"
+            "{name} is a damaged snapshot, and the log is unusable without it. Restore the directory from a backup"
         ));
     }
     let FileState::Damaged(fault) = &file.state else {
@@ -152,7 +151,7 @@ fn beyond_repair(file: &FileInspection) -> Option<String> {
     };
     match &fault.reason {
         LoadReason::Header(SegmentFault::Format(_)) | LoadReason::Entry(EntryFault::Kind(_)) => {
-            Some(format!("{fault}: a newer kevy wrote it, and can read it"))
+            Some(format!("{fault}: a newer kevy wrote it. Use that version"))
         }
         LoadReason::Header(_)
         | LoadReason::Misplaced(_)

@@ -132,8 +132,8 @@ fn cost_bytes(payload: &Bytes) -> usize {
 impl fmt::Display for Missing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::TooOld { first_kept } => write!(f, "entries before {first_kept} are gone"),
-            Self::NotYet => f.write_str("there is no such offset yet"),
+            Self::TooOld { first_kept } => write!(f, "the backlog starts at offset {first_kept}"),
+            Self::NotYet => f.write_str("the offset is beyond the end of the backlog"),
         }
     }
 }

@@ -147,11 +147,11 @@ impl From<StreamFault> for WireError {
 impl fmt::Display for WireError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Truncated => "the bytes end too early",
-            Self::BadEnvelope => "the bytes are something else",
+            Self::Truncated => "the frame is truncated",
+            Self::BadEnvelope => "the bytes are not a replication frame",
             Self::BadOffset => "a number is malformed",
             Self::NegativeOffset => "an offset is negative",
-            Self::BadPayload => "the payload is too long, empty, or not ended as it must",
+            Self::BadPayload => "the payload is too long, empty, or lacks its terminator",
         })
     }
 }

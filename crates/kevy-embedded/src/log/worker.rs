@@ -170,7 +170,7 @@ impl Worker<'_> {
 
     fn begin(&self, state: &mut State) {
         let below = crate::core::lock(&self.log.ledger).next_sequence();
-        tracing::debug!(shard = self.index, below, "A snapshot begins");
+        tracing::debug!(shard = self.index, below, "Starting a snapshot");
         state.journal.begin_snapshot(None);
         let libraries = self.shard.libraries.iter().map(RequestBuffer::args);
         state.journal.push_entries(libraries);

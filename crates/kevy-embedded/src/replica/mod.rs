@@ -79,7 +79,9 @@ impl Replica {
         let upstream = config.replica_upstream.as_deref();
         let replica = upstream.map(|upstream| {
             let replica = Self::new(config, upstream);
-            replica.ok_or_else(|| KevyError::InvalidInput(format!("{upstream} is no host:port")))
+            replica.ok_or_else(|| {
+                KevyError::InvalidInput(format!("the upstream '{upstream}' must be host:port"))
+            })
         });
         replica.transpose()
     }

@@ -190,7 +190,7 @@ impl Writer {
 
     fn wake(&self) {
         if let Err(error) = self.waker.wake() {
-            tracing::error!("The thread that serves replicas cannot be woken: {error}");
+            tracing::error!("Waking the replication thread failed: {error}");
         }
     }
 
@@ -274,10 +274,12 @@ fn all_of<'a>(written: &[&'a Effects]) -> Vec<Args<'a>> {
 
 /// Listens at the first address that the text stands for and that can be had.
 fn bind(address: &str) -> KevyResult<(mio::net::TcpListener, SocketAddr)> {
-    let mut failure = KevyError::InvalidInput(format!("{address} is no address"));
+    let mut failure = KevyError::InvalidInput(format!("'{address}' resolves to no address"));
     let resolved = address.to_socket_addrs();
     let resolved = resolved.map_err(|error| {
-        KevyError::InvalidInput(format!("{address} is no address to listen at: {error}"))
+        KevyError::InvalidInput(format!(
+            "cannot listen on '{address}': {error}; use host:port"
+        ))
     })?;
     for address in resolved {
         match mio::net::TcpListener::bind(address) {

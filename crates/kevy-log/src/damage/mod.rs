@@ -254,7 +254,7 @@ fn another_shards_file_is_not_taken_for_ones_own() {
         assert_eq!(
             found.to_string(),
             format!(
-                "1.shard-0.3.{kind}, byte 0: it is not where it belongs: it is number 3 of shard 1 of 2"
+                "1.shard-0.3.{kind}, byte 0: the file does not match the manifest: it is number 3 of shard 1 of 2"
             )
         );
         assert_eq!(load(&disk), Err(DirectoryFault::Load(found)));

@@ -58,18 +58,20 @@ impl fmt::Display for ReplicaError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::HandshakeRejected(text) => write!(f, "the primary refused: {text}"),
-            Self::AckMalformed => f.write_str("the primary's answer makes no sense"),
+            Self::AckMalformed => {
+                f.write_str("invalid handshake reply; check that the address is a replication port")
+            }
             Self::Truncated => f.write_str("the connection ended"),
-            Self::Silent => f.write_str("the primary said nothing for too long"),
+            Self::Silent => f.write_str("the primary timed out"),
             Self::OffsetGap { expected, got } => {
-                write!(f, "entry {expected} was due and {got} came")
+                write!(f, "expected offset {expected}, got {got}; reconnect")
             }
             Self::Frame(error) => write!(f, "the stream cannot be read: {error}"),
-            Self::OutOfPlace => f.write_str("a message came where it has no place"),
-            Self::SnapshotDamaged => f.write_str("a snapshot was damaged on its way"),
-            Self::SnapshotNeeded => {
-                f.write_str("the primary no longer has what follows, but sends a snapshot")
-            }
+            Self::OutOfPlace => f.write_str("the primary sent an unexpected message; reconnect"),
+            Self::SnapshotDamaged => f.write_str("the snapshot failed its checksum; reconnect"),
+            Self::SnapshotNeeded => f.write_str(
+                "the primary requires a full sync; use next_event to receive its snapshot",
+            ),
             Self::Io(error) => write!(f, "the connection failed: {error}"),
         }
     }

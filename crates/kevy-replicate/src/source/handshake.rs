@@ -103,7 +103,7 @@ impl Source {
     pub fn handle_handshake(&mut self, link: LinkId, handshake: &Handshake, now: Instant) {
         let greets = |open: &Link| matches!(open.state, LinkState::Greeting);
         if !self.links.get(&link).is_some_and(greets) {
-            let text = "ERR REPLICATE was already said on this connection";
+            let text = "ERR REPLICATE was already sent on this connection";
             return self.refuse(link, text, CloseReason::Protocol);
         }
         if let Err(text) = self.admit(handshake) {
@@ -173,7 +173,7 @@ impl Source {
             (Role::Leads, None) => Ok(()),
             (Role::Sealed(epoch), Some(elected)) if *epoch == elected => Ok(()),
             (Role::Leads | Role::Sealed(_), Some(elected)) => Err(format!(
-                "ERR this node is not sealed for who was elected in epoch {elected}"
+                "ERR this node is not ready to serve the catch-up of the primary elected in epoch {elected}"
             )),
             (Role::Follows { upstream }, _) => {
                 let primary = upstream.as_ref();
@@ -235,7 +235,7 @@ impl Source {
             return;
         };
         if !open.is_accepted() {
-            let text = "ERR REPLCONF ACK comes after REPLICATE";
+            let text = "ERR send REPLICATE before REPLCONF ACK";
             return self.refuse(link, text, CloseReason::Protocol);
         }
         open.heard_at = now;
