@@ -227,6 +227,21 @@ fn a_store_shows_transactions_whole_across_full_syncs_and_crashes() {
 }
 
 #[test]
+fn a_store_shows_what_it_has_acknowledged() {
+    let primary = Node::primary(3, "");
+    // The name may resolve to an IPv6 address first, where nobody listens.
+    let store = Store::open_replica(&format!("localhost:{}", primary.port_base())).unwrap();
+    let mut connection = primary.connect();
+    for round in 1..=100 {
+        transfer(&mut connection, round);
+        assert_eq!(connection.run("WAIT 1 30000").integer(), 1);
+        let expected = round.to_string().into_bytes();
+        assert_eq!(store.get(b"b").unwrap(), Some(expected));
+    }
+    assert_eq!(store.info().replica.unwrap().last_error, None);
+}
+
+#[test]
 fn a_store_hides_what_has_expired_on_its_primary() {
     let primary = Node::primary(2, "");
     let store = Store::open_replica(&format!("127.0.0.1:{}", primary.port_base())).unwrap();
