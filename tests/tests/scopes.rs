@@ -52,7 +52,7 @@ fn a_write_is_carried_out_by_the_writer_of_its_keys_alone() {
     );
     assert_eq!(
         a.run("SET other v").error(),
-        "ERR no scope of [cluster] scopes has the key 'other', so nobody writes it"
+        "ERR no scope of [cluster] scopes has the key 'other'. Use a key under a configured prefix"
     );
     // Blocking commands, scripts, transactions.
     assert_eq!(a.run("BLPOP x:list 0").error(), writer_is(&members, B));
@@ -90,7 +90,7 @@ fn a_write_is_carried_out_by_the_writer_of_its_keys_alone() {
     assert_eq!(members.info(A, "scopes_open").as_deref(), Some("2"));
     assert_eq!(
         a.run("DEBUG POPULATE 10 bill").error(),
-        "ERR DEBUG POPULATE does not know of [cluster] scopes"
+        "ERR DEBUG POPULATE is not available with [cluster] scopes"
     );
     // A script that is refused half-way must not look like a command that did nothing.
     let script = "redis.call('incr', KEYS[1]); return redis.call('incr', KEYS[2])";
@@ -124,7 +124,7 @@ fn bad_moves_are_refused_and_change_nothing() {
         ("MOVE-SCOPE x: a c", "ERR the scope's writer is 'b'"),
         (
             "MOVE-SCOPE bill: ABORT",
-            "ERR no move of 'bill:' from this server can be called off",
+            "ERR no move of 'bill:' from this server can be aborted",
         ),
         ("MOVE-SCOPE bill: from a to", "ERR syntax error"),
         ("MOVE-SCOPE-INGEST bill: nonsense", "ERR"),

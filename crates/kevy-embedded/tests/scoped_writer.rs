@@ -24,7 +24,7 @@ fn told<T: std::fmt::Debug>(result: KevyResult<T>) -> String {
 
 const BY_B: &str = "MISDIRECTED writer is 10.0.0.2:6004";
 const BY_C: &str = "MISDIRECTED writer is [::1]:7003";
-const NOBODY: &str = "ERR no scope has the key 'other', so nobody writes it";
+const NOBODY: &str = "ERR no scope has the key 'other'. Use a key under a configured prefix";
 const SPLIT: &str =
     "CROSSSCOPE Keys in request are written by different members: 'app:' by a, 'app:billing:' by b";
 

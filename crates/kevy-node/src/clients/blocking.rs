@@ -126,7 +126,7 @@ impl Clients {
         self.unblock(env, slot, reply);
     }
 
-    pub(crate) fn unblock(&mut self, env: &mut Env, slot: Slot, reply: BytesMut) {
+    fn unblock(&mut self, env: &mut Env, slot: Slot, reply: BytesMut) {
         let Some(mut session) = self.take_session(slot) else {
             return;
         };
@@ -161,7 +161,7 @@ impl Clients {
     }
 
     /// Unblocks a session with `error`, or as if its time were over. False if it does not wait, or its reply is in the mail.
-    pub(crate) fn interrupt(
+    fn interrupt(
         &mut self,
         env: &mut Env,
         metrics: &mut Metrics,

@@ -67,20 +67,6 @@ impl Clients {
                 || (session.is_monitor && held > MONITOR_OUTPUT_BYTES)
         })
     }
-
-    /// The hard limit of a session's class, in bytes; 0 if there is none.
-    #[inline]
-    pub(crate) fn hard_output_limit(&self, env: &Env, session: &Session) -> u64 {
-        limit_of(session, &env.settings().server.client_output_buffer_limit).hard_bytes
-    }
-
-    /// What the decoder of a session accepts.
-    pub(crate) fn request_limits(&self, env: &Env) -> Limits {
-        Limits {
-            bulk_bytes: env.settings().server.proto_max_bulk_len as usize,
-            ..Limits::default()
-        }
-    }
 }
 
 /// The limit of a session's class.
@@ -93,6 +79,20 @@ fn limit_of(session: &Session, limits: &OutputLimits) -> OutputLimit {
 }
 
 impl Session {
+    /// The hard limit of its class, in bytes; 0 if there is none.
+    #[inline]
+    pub(crate) fn hard_output_limit(&self, env: &Env) -> u64 {
+        limit_of(self, &env.settings().server.client_output_buffer_limit).hard_bytes
+    }
+
+    /// What the decoder of a session accepts.
+    pub(crate) fn request_limits(env: &Env) -> Limits {
+        Limits {
+            bulk_bytes: env.settings().server.proto_max_bulk_len as usize,
+            ..Limits::default()
+        }
+    }
+
     /// Whether its output has been above the soft limit for as long as that allows.
     fn is_slow(&mut self, limits: &OutputLimits, now: Instant) -> bool {
         let limit = limit_of(self, limits);

@@ -191,14 +191,14 @@ impl Clients {
                 Mail::Invalidation(invalidation) => self.take_invalidation(env, invalidation),
                 Mail::MonitorLine(line) => self.take_lines(env, &line),
                 Mail::Served(connection, reply, took) => {
-                    self.take_served(env, metrics, connection, reply, took)
+                    self.take_served(env, metrics, connection, reply, took);
                 }
             }
         }
         self.post.delivering = Dependencies::default();
     }
 
-    /// As [`Shard::deliver_mail`], while `session` is at work and so out of the table.
+    /// As [`Clients::deliver_mail`], while `session` is at work and so out of the table.
     #[cold]
     pub(crate) fn deliver_mail_beside(
         &mut self,
@@ -208,7 +208,7 @@ impl Clients {
         session: &mut Session,
     ) {
         let slot = session.slot;
-        let placeholder = self.anonymous_session(env, session.client.version);
+        let placeholder = Session::anonymous(env, session.client.version);
         self.sessions[slot.index()] = Some(Box::new(std::mem::replace(session, placeholder)));
         self.deliver_mail(env, metrics, stores);
         if let Some(taken) = self.take_session(slot) {

@@ -99,6 +99,34 @@ pub(crate) struct Clients {
     events: Vec<ClientEvent>,
 }
 
+impl Session {
+    /// Ends its watches. Returns the stores that have to forget them.
+    pub(crate) fn take_watched_stores(&mut self, env: &Env) -> BTreeSet<ShardId> {
+        self.has_failed_watch = false;
+        let watched = std::mem::take(&mut self.watched);
+        watched
+            .iter()
+            .map(|key| env.map().owner_of_key(key))
+            .collect()
+    }
+
+    /// A session of no connection, which cannot wait.
+    pub(crate) fn anonymous(env: &Env, version: RespVersion) -> Self {
+        let peer = Peer {
+            door: Door::Main,
+            address: String::new(),
+            local_address: String::new(),
+            local_ip: None,
+            connected_total: 0,
+        };
+        let limits = Limits::default();
+        let mut session = Self::new(ConnectionId(0), NO_SLOT, peer, limits, env.now());
+        session.client.version = version;
+        session.state = State::Blocked;
+        session
+    }
+}
+
 impl Clients {
     pub(crate) fn new() -> Self {
         Self {
@@ -145,7 +173,7 @@ impl Clients {
         let id = ConnectionId::new(self.next_connection, env.id(), env.shards());
         self.next_connection += 1;
         metrics.stats().connections_received += 1;
-        let limits = self.request_limits(env);
+        let limits = Session::request_limits(env);
         let rejected = peer.connected_total > env.settings().server.maxclients as usize;
         let mut session = Box::new(Session::new(id, slot, peer, limits, env.now()));
         if rejected {
@@ -178,22 +206,6 @@ impl Clients {
         self.remove_monitor(session);
         self.connections.remove(&session.id);
         self.abandon_waiting(session);
-    }
-
-    /// A session of no connection, which cannot wait.
-    pub(crate) fn anonymous_session(&self, env: &Env, version: RespVersion) -> Session {
-        let peer = Peer {
-            door: Door::Main,
-            address: String::new(),
-            local_address: String::new(),
-            local_ip: None,
-            connected_total: 0,
-        };
-        let limits = Limits::default();
-        let mut session = Session::new(ConnectionId(0), NO_SLOT, peer, limits, env.now());
-        session.client.version = version;
-        session.state = State::Blocked;
-        session
     }
 
     pub(crate) fn session(&self, slot: Slot) -> Option<&Session> {
@@ -248,22 +260,9 @@ impl Clients {
 
     /// Ends all watches of the session.
     pub(crate) fn unwatch_all(&mut self, env: &Env, session: &mut Session) {
-        for id in self.take_watched_stores(env, session) {
+        for id in session.take_watched_stores(env) {
             self.leftovers.push((id, Leftover::Watches(session.id)));
         }
-    }
-
-    pub(crate) fn take_watched_stores(
-        &self,
-        env: &Env,
-        session: &mut Session,
-    ) -> BTreeSet<ShardId> {
-        session.has_failed_watch = false;
-        let watched = std::mem::take(&mut session.watched);
-        watched
-            .iter()
-            .map(|key| env.map().owner_of_key(key))
-            .collect()
     }
 
     /// The session tracks no more. What it has read is forgotten when it is changed.

@@ -19,6 +19,21 @@ pub(crate) struct Startup {
     fault: OnceLock<DiskFault>,
 }
 
+impl Startup {
+    /// This shard's data is in memory. `position` is its place in the replication stream.
+    pub(super) fn note_loaded(&self, env: &Env, position: Option<&Position>) {
+        let is_readable = if env.starts_as_replica() {
+            position.is_some_and(|position| !position.history.is_unknown())
+                && env.settings().replication.replica_max_staleness_ms == 0
+        } else {
+            // An interrupted move of a scope is completed only once the log is open.
+            !env.has_scopes()
+        };
+        self.readable
+            .fetch_add(is_readable.into(), Ordering::Release);
+    }
+}
+
 impl Durability {
     /// Before the first turn: no file may grow beyond this size.
     pub(crate) fn limit_files(&mut self, largest_bytes: u64) {
@@ -34,21 +49,6 @@ impl Durability {
         fault
             .get()
             .filter(|_| readable.load(Ordering::Acquire) == env.shards())
-    }
-
-    /// This shard's data is in memory. `position` is its place in the replication stream.
-    pub(super) fn note_loaded(&self, env: &Env, position: Option<&Position>) {
-        let is_readable = if env.starts_as_replica() {
-            position.is_some_and(|position| !position.history.is_unknown())
-                && env.settings().replication.replica_max_staleness_ms == 0
-        } else {
-            // An interrupted move of a scope is completed only once the log is open.
-            !env.has_scopes()
-        };
-        self.shared
-            .startup
-            .readable
-            .fetch_add(is_readable.into(), Ordering::Release);
     }
 
     /// An operation on a file has failed.

@@ -42,7 +42,7 @@ enum Verdict {
 }
 
 impl Gate {
-    pub(crate) fn check(&self) {
+    pub(super) fn check(&self) {
         for holds in self.held.values() {
             assert!(!holds.is_empty() && holds.iter().is_sorted_by_key(|hold| hold.number));
         }

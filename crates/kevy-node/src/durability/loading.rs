@@ -17,11 +17,11 @@ use crate::store::Stores;
 use bytes::Bytes;
 use kevy_engine::keyspace::ExpiryMode;
 use kevy_log::{
-    DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask, Journal, JournalConfig, Judgement,
+    DiskAction, DiskOperation, DiskResult, DiskTask, Journal, JournalConfig, Judgement,
     LoadProgress, Loader, RETRY_AFTER, Survey, SyncPolicy, changes_libraries, judge,
 };
 use kevy_proto::ids::ShardId;
-use kevy_proto::log::{Entry, Requests, push_dropped, push_earlier_runs_settled, push_skipped};
+
 use kevy_proto::replication::Position;
 use kevy_proto::time::Instant;
 use std::collections::BTreeSet;
@@ -78,7 +78,7 @@ enum Step {
 
 impl Loading {
     /// What a shard with these files begins with.
-    pub(crate) fn begin(config: &ShardConfig, shards: u16) -> Option<Box<Self>> {
+    pub(super) fn begin(config: &ShardConfig, shards: u16) -> Option<Box<Self>> {
         let files = config.journal.clone()?;
         let now = config.now.monotonic;
         Some(Box::new(Self {
@@ -103,7 +103,7 @@ impl Loading {
         matches!(self.step, Step::SetAside | Step::Cut)
     }
 
-    pub(crate) fn poll(&mut self, now: Instant, unix_ms: i64) -> Option<DiskOperation> {
+    fn poll(&mut self, now: Instant, unix_ms: i64) -> Option<DiskOperation> {
         if self.is_busy || now < self.retry_at {
             return None;
         }
@@ -117,23 +117,9 @@ impl Loading {
                     action: DiskAction::Read { offset, length },
                 }
             }
-            Step::SetAside => {
-                let torn = self.loader.torn_tail()?;
-                DiskOperation {
-                    task: DiskTask::Load,
-                    file: format!("{}.torn-{unix_ms}", torn.file).into(),
-                    action: DiskAction::Replace(torn.bytes.clone()),
-                }
-            }
-            Step::Cut => {
-                let torn = self.loader.torn_tail()?;
-                DiskOperation {
-                    task: DiskTask::Load,
-                    file: Arc::clone(&torn.file),
-                    action: DiskAction::Cut {
-                        length: torn.offset,
-                    },
-                }
+            Step::SetAside | Step::Cut => {
+                let [copy, cut] = self.loader.torn_tail()?.repairs(unix_ms);
+                if self.step == Step::Cut { cut } else { copy }
             }
             Step::Settle => DiskOperation {
                 task: DiskTask::Load,
@@ -148,6 +134,91 @@ impl Loading {
         };
         self.is_busy = true;
         Some(operation)
+    }
+
+    /// The file that is being read.
+    fn file(&self) -> Arc<str> {
+        self.loader
+            .next_piece()
+            .map_or_else(|| "the torn tail".into(), |piece| piece.file)
+    }
+
+    /// Takes a piece of a file; whether the pass is over.
+    fn read(
+        &mut self,
+        env: &Env,
+        stores: &mut Stores,
+        scripts: &mut Scripts,
+        bytes: &Bytes,
+    ) -> Result<bool, String> {
+        let (keyspace, mut applied) = (&mut stores.own().keyspace, Ok(()));
+        keyspace.set_expiry_mode(ExpiryMode::Ignore);
+        let progress = self.loader.handle_piece(bytes, |requests| {
+            if applied.is_ok() {
+                applied = kevy_log::replay(keyspace, env.now(), &requests);
+            }
+            requests.for_each(|args| {
+                if applied.is_ok() && changes_libraries(args) && !scripts.replay_libraries(args) {
+                    applied = Err("FUNCTION LOAD".to_owned());
+                }
+            });
+        });
+        keyspace.set_expiry_mode(ExpiryMode::Hide);
+        let checked = |progress| {
+            self.loader
+                .check_snapshot(keyspace.len())
+                .map(|()| progress)
+        };
+        let progress = progress
+            .and_then(checked)
+            .map_err(|fault| fault.to_string())?;
+        applied.map_err(|request| {
+            format!(
+                "{}: cannot replay the command {request}. Check that no newer kevy wrote it",
+                self.file()
+            )
+        })?;
+        if self.step == Step::Load && env.now().monotonic >= self.next_report {
+            self.next_report = env.now().monotonic + REPORT_INTERVAL;
+            let (shard, keys) = (env.id().0, keyspace.len());
+            tracing::info!(
+                shard,
+                keys,
+                "Loading: {} MB read",
+                self.loader.read_bytes() >> 20
+            );
+        }
+        Ok(progress == LoadProgress::Done)
+    }
+
+    /// Takes what a shard's log knows of transactions. With the last survey the data begins to load.
+    fn take_survey(&mut self, env: &Env, from: ShardId, survey: Survey) {
+        self.surveys[from.index()] = Some(survey);
+        let Some(surveys) = self.surveys.iter().cloned().collect::<Option<Vec<_>>>() else {
+            return;
+        };
+        let judgement = judge(&surveys);
+        report_judgement(env, &judgement);
+        self.surveys = Vec::new();
+        self.epoch = judgement.epoch;
+        self.loader.begin_load(&judgement);
+        self.step = Step::Load;
+    }
+
+    /// Everything is loaded: from now on the shard logs.
+    fn open_log(&mut self, env: &Env) -> Log {
+        self.step = Step::Open;
+        if let Some(torn) = self.loader.torn_tail() {
+            env.emit(NodeEvent::TornTail);
+            tracing::warn!("{torn}");
+            self.step = Step::SetAside;
+        }
+        let (config, now) = (self.config.clone(), env.now());
+        let mut journal =
+            Journal::resume(config, SyncPolicy::EverySecond, &self.loader, now.monotonic);
+        journal.limit_files(self.largest_file_bytes);
+        let fsync = env.settings().persistence.appendfsync;
+        Log::new(journal, fsync, self.epoch + 1, now)
     }
 }
 
@@ -173,212 +244,58 @@ impl Durability {
         scripts: &mut Scripts,
         result: &DiskResult,
     ) {
-        let Some(mut loading) = self.loading.take() else {
+        let Some(loading) = &mut self.loading else {
             return;
         };
         loading.is_busy = false;
-        match result {
-            Ok(bytes) => self.go_on_loading(env, stores, scripts, &mut loading, bytes),
-            Err(fault) if loading.has_torn_tail() && fault.is_lack_of_room() => {
+        match (result, loading.step) {
+            (Ok(bytes), Step::Survey | Step::Load) => {
+                match loading.read(env, stores, scripts, bytes) {
+                    Err(reason) => env.fail(reason),
+                    Ok(false) => {}
+                    Ok(true) if loading.step == Step::Load => loading.step = Step::Settle,
+                    Ok(true) => {
+                        loading.step = Step::Compare;
+                        let survey = loading.loader.survey().clone();
+                        self.events.push(Event::Surveyed(survey.clone()));
+                        loading.take_survey(env, env.id(), survey);
+                    }
+                }
+            }
+            (Ok(_), Step::SetAside) => loading.step = Step::Cut,
+            (Ok(_), Step::Cut) => loading.step = Step::Open,
+            (Ok(_), Step::Settle) => {
+                self.log = Some(Box::new(loading.open_log(env)));
+                self.shared
+                    .startup
+                    .note_loaded(env, loading.loader.replicated());
+            }
+            (Ok(_), _) => {}
+            (Err(fault), _) if loading.has_torn_tail() && fault.is_lack_of_room() => {
                 loading.retry_at = env.now().monotonic + RETRY_AFTER;
             }
-            Err(fault) => self.fail_loading(env, &loading, fault),
-        }
-        self.loading = Some(loading);
-    }
-
-    fn fail_loading(&mut self, env: &mut Env, loading: &Loading, fault: &DiskFault) {
-        let file = loading.loader.next_piece().map(|piece| piece.file);
-        let file = file.as_deref().unwrap_or("the torn tail");
-        env.fail(if fault.kind == io::ErrorKind::NotFound {
-            format!("{file} is missing, although the manifest names it")
-        } else {
-            format!("{file}: {fault}")
-        });
-    }
-
-    fn go_on_loading(
-        &mut self,
-        env: &mut Env,
-        stores: &mut Stores,
-        scripts: &mut Scripts,
-        loading: &mut Loading,
-        bytes: &Bytes,
-    ) {
-        match loading.step {
-            Step::Survey => self.read_on(env, stores, scripts, loading, bytes),
-            Step::Load => {
-                self.read_on(env, stores, scripts, loading, bytes);
-                self.report_progress(env, stores, loading);
-            }
-            Step::SetAside => loading.step = Step::Cut,
-            Step::Cut => loading.step = Step::Open,
-            Step::Settle => self.open_log(env, loading),
-            Step::Compare
-            | Step::Open
-            | Step::SettleDropped(_)
-            | Step::AwaitOthers
-            | Step::AwaitReady => {}
-        }
-    }
-
-    fn read_on(
-        &mut self,
-        env: &mut Env,
-        stores: &mut Stores,
-        scripts: &mut Scripts,
-        loading: &mut Loading,
-        bytes: &Bytes,
-    ) {
-        let mut applied = Ok(());
-        let progress = loading.loader.handle_piece(bytes, |requests| {
-            if applied.is_ok() {
-                applied = self.apply(env, stores, scripts, &requests);
-            }
-        });
-        let progress = progress.and_then(|progress| {
-            let checked = loading.loader.check_snapshot(stores.own().keyspace.len());
-            checked.map(|()| progress)
-        });
-        match (progress, applied) {
-            (Err(fault), _) => env.fail(fault.to_string()),
-            (_, Err(request)) => {
-                let file = loading.loader.next_piece().map(|piece| piece.file);
-                let file = file.as_deref().unwrap_or_default().to_owned();
-                env.fail(format!(
-                    "{file} holds {request}, which cannot be carried out"
-                ));
-            }
-            (Ok(LoadProgress::Reading), Ok(())) => {}
-            (Ok(LoadProgress::Done), Ok(())) => self.end_pass(env, loading),
-        }
-    }
-
-    /// Carries out what the log says.
-    fn apply(
-        &mut self,
-        env: &Env,
-        stores: &mut Stores,
-        scripts: &mut Scripts,
-        requests: &Requests<'_>,
-    ) -> Result<(), String> {
-        stores.own().keyspace.set_expiry_mode(ExpiryMode::Ignore);
-        let keyspace = &mut stores.own().keyspace;
-        let applied = kevy_log::replay(keyspace, env.now(), requests);
-        keyspace.set_expiry_mode(ExpiryMode::Hide);
-        let mut libraries = Ok(());
-        requests.for_each(|args| {
-            if changes_libraries(args) && !scripts.replay_libraries(args) {
-                libraries = Err("a library of functions".to_owned());
-            }
-        });
-        applied.and(libraries)
-    }
-
-    fn end_pass(&mut self, env: &Env, loading: &mut Loading) {
-        match loading.step {
-            Step::Survey => {
-                loading.step = Step::Compare;
-                let survey = loading.loader.survey();
-                self.events.push(Event::Surveyed(survey.clone()));
-                loading.surveys[env.id().index()] = Some(survey.clone());
-                self.compare(env, loading);
-            }
-            Step::Load => loading.step = Step::Settle,
-            Step::Compare
-            | Step::SetAside
-            | Step::Cut
-            | Step::Settle
-            | Step::Open
-            | Step::SettleDropped(_)
-            | Step::AwaitOthers
-            | Step::AwaitReady => {}
+            (Err(fault), _) if fault.kind == io::ErrorKind::NotFound => env.fail(format!(
+                "{} is missing, although the manifest names it. Restore it from a backup",
+                loading.file()
+            )),
+            (Err(fault), _) => env.fail(format!("{}: {fault}", loading.file())),
         }
     }
 
     /// Another shard tells what its log knows of transactions.
     pub(crate) fn take_survey(&mut self, env: &Env, from: ShardId, survey: Survey) {
-        let Some(mut loading) = self.loading.take() else {
-            return;
-        };
-        loading.surveys[from.index()] = Some(survey);
-        self.compare(env, &mut loading);
-        self.loading = Some(loading);
-    }
-
-    fn compare(&mut self, env: &Env, loading: &mut Loading) {
-        if loading.step != Step::Compare {
-            return;
+        if let Some(loading) = &mut self.loading {
+            loading.take_survey(env, from, survey);
         }
-        let surveys: Option<Vec<Survey>> = loading.surveys.iter().cloned().collect();
-        let Some(surveys) = surveys else {
-            return;
-        };
-        let judgement = judge(&surveys);
-        report_judgement(env, &judgement);
-        loading.surveys = Vec::new();
-        loading.epoch = judgement.epoch;
-        loading.loader.begin_load(&judgement);
-        loading.step = Step::Load;
-    }
-
-    /// Everything is loaded: from now on the shard logs.
-    fn open_log(&mut self, env: &Env, loading: &mut Loading) {
-        loading.step = Step::Open;
-        if let Some(torn) = loading.loader.torn_tail() {
-            env.emit(NodeEvent::TornTail);
-            tracing::warn!(
-                "{} ends with {} bytes of a torn write after byte {}; they are moved to {}.torn-*",
-                torn.file,
-                torn.bytes.len(),
-                torn.offset,
-                torn.file
-            );
-            loading.step = Step::SetAside;
-        }
-
-        let loader = &loading.loader;
-        let mut journal = Journal::new(
-            loading.config.clone(),
-            SyncPolicy::EverySecond,
-            loader.end(),
-            loader.survey().clone(),
-            loader.snapshot_bytes(),
-            env.now().monotonic,
-        );
-        journal.limit_files(loading.largest_file_bytes);
-        let fsync = env.settings().persistence.appendfsync;
-        self.log = Some(Box::new(Log::new(
-            journal,
-            fsync,
-            loading.epoch + 1,
-            env.now(),
-        )));
-        self.note_loaded(env, loader.replicated());
     }
 
     /// The first segment of this run has begun.
     pub(crate) fn log_has_opened(&mut self, env: &Env) {
-        let (Some(loading), Some(log)) = (&mut self.loading, &mut self.log) else {
-            return;
-        };
-        let (now, epoch) = (env.now().monotonic, log.commit_epoch);
-        let journal = &mut log.journal;
-        for (run, transactions) in loading.loader.newly_dropped() {
-            let transactions: Vec<_> = transactions.iter().copied().collect();
-            journal.append(now, epoch, |out| push_dropped(out, *run, &transactions));
-            let dropped = Entry::Dropped {
-                run: *run,
-                transactions,
-            };
-            journal.note(&dropped);
+        if let (Some(loading), Some(log)) = (&mut self.loading, &mut self.log) {
+            log.journal
+                .log_dropped(&loading.loader, env.now().monotonic, log.commit_epoch);
+            loading.step = Step::SettleDropped(log.end());
         }
-        if let Some(above) = loading.loader.above() {
-            journal.append(now, epoch, |out| push_skipped(out, above));
-            journal.note(&Entry::Skipped { above });
-        }
-        journal.request_sync();
-        loading.step = Step::SettleDropped(journal.end());
     }
 
     /// Tells the others once what was decided about earlier runs is durable.
@@ -439,8 +356,8 @@ impl Durability {
     pub(crate) fn finish_loading(&mut self, env: &Env, stores: &Stores) -> Option<Position> {
         let (loading, log) = (self.loading.take()?, self.log.as_mut()?);
         log.is_serving = true;
-        log.append(env, push_earlier_runs_settled);
-        log.journal.note(&Entry::EarlierRunsSettled);
+        log.journal
+            .settle_earlier_runs(env.now().monotonic, log.commit_epoch);
         tracing::info!(
             shard = env.id().0,
             keys = stores.inspect(env.id(), |store| store.keyspace.len()),
@@ -456,18 +373,6 @@ impl Durability {
     /// Whether other shards may be serving clients already.
     pub(crate) fn is_about_to_serve(&self) -> bool {
         matches!(&self.loading, Some(loading) if loading.step == Step::AwaitReady)
-    }
-
-    fn report_progress(&self, env: &Env, stores: &Stores, loading: &mut Loading) {
-        if env.now().monotonic >= loading.next_report {
-            loading.next_report = env.now().monotonic + REPORT_INTERVAL;
-            tracing::info!(
-                shard = env.id().0,
-                keys = stores.inspect(env.id(), |store| store.keyspace.len()),
-                "Loading: {} MB read",
-                loading.loader.read_bytes() >> 20
-            );
-        }
     }
 }
 

@@ -24,7 +24,7 @@ const SETTLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What an open shard keeps for its log.
 #[derive(Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
+
 pub(crate) struct Log {
     pub(super) journal: Journal,
     pub(super) snapshots: SnapshotControl,
@@ -43,8 +43,7 @@ pub(crate) struct Log {
     pub(super) is_streamed: bool,
     /// Entries that replication has not taken yet.
     pub(super) appended: VecDeque<Appended>,
-    /// The log was ended for a clean stop.
-    pub(super) is_closed: bool,
+
     /// When a sync is asked for if somebody waits for one, whatever the policy says.
     settle_at: Instant,
     pub(super) events: Vec<Event>,
@@ -60,7 +59,7 @@ pub(crate) struct Appended {
 }
 
 impl Log {
-    pub(crate) fn new(journal: Journal, fsync: AppendFsync, first_epoch: u64, now: Now) -> Self {
+    pub(super) fn new(journal: Journal, fsync: AppendFsync, first_epoch: u64, now: Now) -> Self {
         let mut opened = Self {
             journal,
             snapshots: SnapshotControl::new(now),
@@ -73,7 +72,7 @@ impl Log {
             is_serving: false,
             is_streamed: false,
             appended: VecDeque::new(),
-            is_closed: false,
+
             settle_at: Instant::default(),
             events: Vec::new(),
         };
@@ -182,7 +181,7 @@ impl Log {
             && self.journal.allows_full_sync_snapshot(env.now().monotonic)
     }
 
-    pub(super) fn check_log(&self) {
+    pub(super) fn check(&self) {
         assert!(self.stable() <= self.written() && self.written() <= self.end());
         assert!(self.commit_epoch >= self.first_epoch);
         assert!(

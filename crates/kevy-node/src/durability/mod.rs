@@ -170,7 +170,7 @@ impl Durability {
         );
         if let Some(log) = &self.log {
             assert_eq!(log.is_serving, !self.is_starting());
-            log.check_log();
+            log.check();
         }
         self.gate.check();
     }

@@ -30,7 +30,7 @@ pub(crate) type Reloads = VecDeque<Reload>;
 /// A wish to read the files.
 #[derive(Debug)]
 pub(crate) struct Reload {
-    asker: Caller,
+    caller: Caller,
     /// The claim on all keys.
     ticket: Option<TransactionId>,
     /// How often the files were read.
@@ -82,10 +82,10 @@ impl Reading {
 }
 
 impl Log {
-    /// Wants the files to be read; `asker` is told how many shards could not: 0 or 1.
-    pub(crate) fn want_reload(&mut self, saves: bool, asker: Caller) {
+    /// Wants the files to be read; `caller` is told how many shards could not: 0 or 1.
+    pub(crate) fn want_reload(&mut self, saves: bool, caller: Caller) {
         self.reloads.push_back(Reload {
-            asker,
+            caller,
             ticket: None,
             tries: 0,
             step: if saves { Step::Wanted } else { Step::Saved },
@@ -196,7 +196,7 @@ impl Log {
             return;
         };
         reading.is_busy = false;
-        match self.read_back(env, &mut reading, result) {
+        match Self::read_back(env, &mut reading, result) {
             Ok(LoadProgress::Reading) => {
                 if let Some(reload) = self.reload_mut() {
                     reload.step = Step::Reading(reading);
@@ -209,7 +209,6 @@ impl Log {
 
     /// Takes a piece; `Done` when all is read.
     fn read_back(
-        &self,
         env: &Env,
         reading: &mut Reading,
         result: &DiskResult,
@@ -225,7 +224,7 @@ impl Log {
             }
         });
         let progress = progress.map_err(|fault| fault.to_string())?;
-        applied.map_err(|request| format!("{request} cannot be carried out"))?;
+        applied.map_err(|request| format!("cannot replay the command {request}"))?;
         let checked = reading.loader.check_snapshot(reading.keys.len());
         checked.map_err(|fault| fault.to_string())?;
         if progress == LoadProgress::Done && !reading.is_loading {
@@ -245,7 +244,11 @@ impl Log {
         }
         let tries = self.reload_mut().map_or(TRIES, |reload| reload.tries);
         if tries >= TRIES {
-            return self.end_reload(env, stores, Err("the log does not come to rest"));
+            return self.end_reload(
+                env,
+                stores,
+                Err("the log kept growing. Try again with less write load"),
+            );
         }
         self.begin_reading_once_settled(env, stores);
     }
@@ -261,7 +264,7 @@ impl Log {
             Err(reason) => tracing::error!(shard, "Data could not be reloaded: {reason}"),
         }
         self.events.push(Event::Reply(
-            reload.asker,
+            reload.caller,
             Reply::Count(result.is_err().into()),
         ));
         if let Some(ticket) = reload.ticket {

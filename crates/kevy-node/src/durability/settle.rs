@@ -163,7 +163,7 @@ impl Log {
     }
 
     /// Whether syncs are so far behind that replies have to wait for them.
-    pub(super) fn is_sync_overdue(&self, now: Instant) -> bool {
+    fn is_sync_overdue(&self, now: Instant) -> bool {
         self.fsync == AppendFsync::Everysec
             && self
                 .unsettled
@@ -229,8 +229,8 @@ impl Log {
         match commit.and_then(Commit::part) {
             Some(part) => self.log_part(&part, |log| {
                 log.log_counted(env, Some(&part), |out| {
-                    push_encoded_part(out, &part, effects)
-                })
+                    push_encoded_part(out, &part, effects);
+                });
             }),
             None => self.log_counted(env, None, |out| push_encoded_effects(out, effects)),
         }

@@ -11,7 +11,7 @@ use crate::store::{Store, Stores, Waiting};
 use kevy_engine::Effects;
 use kevy_engine::keyspace::SnapshotProgress;
 use kevy_log::DiskFault;
-use kevy_proto::log::push_earlier_runs_settled;
+
 use kevy_proto::replication::Position;
 use kevy_proto::resp::RequestBuffer;
 use kevy_proto::time::{Instant, Now};
@@ -29,8 +29,6 @@ const REST_FACTOR: u32 = 3;
 const STRETCH_MAX: u32 = 128;
 /// How many steps a turn takes at most in [`TIME_PER_TURN`].
 const STEPS_PER_TURN: usize = 32;
-/// With so many segments the log is worth a snapshot, whatever its size: each start begins one.
-const SEGMENTS_MAX: u64 = 32;
 
 /// Why a snapshot is taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +50,7 @@ pub(crate) struct SnapshotControl {
     /// Where the log ended when the one under way began.
     position: u64,
     /// Who is to be told when the one that is wanted or under way has ended.
-    askers: Vec<Caller>,
+    callers: Vec<Caller>,
     pub(super) report: SaveReport,
     /// Changes that had been counted when the last one began.
     changes_before: u64,
@@ -113,7 +111,7 @@ impl SnapshotControl {
             is_queued: false,
             running: None,
             position: 0,
-            askers: Vec::new(),
+            callers: Vec::new(),
             report: SaveReport {
                 last_save_seconds: now.unix.0 / 1000,
                 ..SaveReport::default()
@@ -147,17 +145,17 @@ impl Log {
         }
     }
 
-    /// Wants a snapshot; `asker` is told when it has ended.
-    pub(crate) fn want_snapshot(&mut self, kind: SaveKind, asker: Option<Caller>) {
+    /// Wants a snapshot; `caller` is told when it has ended.
+    pub(crate) fn want_snapshot(&mut self, kind: SaveKind, caller: Option<Caller>) {
         let control = &mut self.snapshots;
         if control.wanted.is_none() {
             control.wanted = Some(kind);
         }
-        control.askers.extend(asker);
+        control.callers.extend(caller);
     }
 
     /// What this shard knows of its snapshots and its log.
-    pub(crate) fn save_report(&self, env: &Env, stores: &Stores) -> Option<SaveReport> {
+    pub(super) fn save_report(&self, env: &Env, stores: &Stores) -> Option<SaveReport> {
         let control = &self.snapshots;
         let (log_bytes, base_bytes) = self.journal.sizes();
         let now = env.now().monotonic;
@@ -340,17 +338,20 @@ impl Log {
                 control.changes_saved = control.changes_before;
             }
             Some(fault) => {
-                tracing::error!(shard = env.id().0, "Writing a snapshot failed: {fault}")
+                tracing::error!(
+                    shard = env.id().0,
+                    "Writing a snapshot failed: {fault}. Check the disk and its free space"
+                );
             }
         }
         // Who asked while this one was under way means the next.
         if control.wanted.is_none() {
-            let askers = std::mem::take(&mut control.askers);
+            let callers = std::mem::take(&mut control.callers);
             let failed = usize::from(fault.is_some());
             self.events.extend(
-                askers
+                callers
                     .into_iter()
-                    .map(|asker| Event::Reply(asker, Reply::Count(failed))),
+                    .map(|caller| Event::Reply(caller, Reply::Count(failed))),
             );
         }
         if fault.is_none() {
@@ -372,15 +373,17 @@ impl Log {
         let settings = &env.settings().persistence;
         let shards = u64::from(env.shards());
         let percentage = u64::from(settings.auto_aof_rewrite_percentage);
-        let has_grown = report.log_bytes >= settings.auto_aof_rewrite_min_size / shards
-            && report.log_bytes.saturating_mul(100) >= report.base_bytes.saturating_mul(percentage);
+
         let since = env.now().unix.0 / 1000 - report.last_save_seconds;
         let is_due = settings.save.iter().any(|point| {
             since >= point.seconds as i64 && report.changes_since >= point.changes.div_ceil(shards)
         });
         if is_due && report.changes_since > 0 {
             self.want_snapshot(SaveKind::Save, None);
-        } else if percentage > 0 && (has_grown || self.journal.segments() > SEGMENTS_MAX) {
+        } else if self
+            .journal
+            .needs_rewrite(percentage, settings.auto_aof_rewrite_min_size)
+        {
             self.want_snapshot(SaveKind::Rewrite, None);
         }
     }
@@ -403,23 +406,12 @@ impl Log {
         if self.snapshots.is_active() && env.now().monotonic < until {
             return false;
         }
-        let journal = &mut self.journal;
-        if journal.synced() == journal.end() && self.is_closed {
+        if self.journal.close(env.now().monotonic, self.commit_epoch) {
             return true;
         }
-        if journal.synced() == journal.end() {
-            // A last frame that bears witness: everything before it was durable.
-            self.is_closed = true;
-            journal.append(
-                env.now().monotonic,
-                self.commit_epoch,
-                push_earlier_runs_settled,
-            );
-        }
-        journal.request_sync();
-        match journal.fault() {
+        match self.journal.fault() {
             Some(fault) if env.now().monotonic >= until + LOG_GRACE => {
-                env.fail(format!("the end of the log could not be written: {fault}"));
+                env.fail(format!("the end of the log could not be written, so the latest writes may be lost: {fault}"));
                 true
             }
             Some(_) | None => false,

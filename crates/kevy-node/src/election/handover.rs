@@ -29,7 +29,7 @@ impl Elector {
     pub(super) fn fail_over_to_named(
         &self,
         cx: &mut Context<'_>,
-        asker: Caller,
+        caller: Caller,
         name: Option<&str>,
         address: String,
         timeout: Duration,
@@ -41,8 +41,8 @@ impl Elector {
         match id {
             Some(id) => cx
                 .replication
-                .begin_to_give(cx.env, Some(asker), id, address, timeout),
-            None => cx.replication.refuse_change(asker, NO_MEMBER),
+                .begin_to_give(cx.env, Some(caller), id, address, timeout),
+            None => cx.replication.refuse_change(caller, NO_MEMBER),
         }
     }
 
@@ -63,7 +63,7 @@ impl Elector {
     pub(super) fn fail_over(
         &self,
         cx: &mut Context<'_>,
-        asker: Caller,
+        caller: Caller,
         wish: &RoleWish,
         (host, port): (&str, u16),
         timeout: Duration,
@@ -71,7 +71,7 @@ impl Elector {
         if self.is_changing_role(cx.replication) {
             return cx
                 .replication
-                .refuse_change(asker, "ERR another change of role is under way");
+                .refuse_change(caller, "ERR another role change is in progress");
         }
         let bare = |host| str::trim_matches(host, ['[', ']']);
         let listed = self
@@ -80,16 +80,16 @@ impl Elector {
         match listed.map(|member| member.id) {
             Some(id) => cx.replication.begin_to_give(
                 cx.env,
-                Some(asker),
+                Some(caller),
                 id,
                 format!("{host}:{port}"),
                 timeout,
             ),
             // `ROLE` prints addresses that `peers` need not have.
             None if cx.replication.has_replica_at(cx.env, host, port) => {
-                cx.replication.ask_for_member_name(cx.env, asker, wish)
+                cx.replication.ask_for_member_name(cx.env, caller, wish);
             }
-            None => cx.replication.refuse_change(asker, NO_MEMBER),
+            None => cx.replication.refuse_change(caller, NO_MEMBER),
         }
     }
 
@@ -152,26 +152,26 @@ impl Elector {
     pub(super) fn hand_over_to(
         &mut self,
         cx: &mut Context<'_>,
-        asker: Option<Caller>,
+        caller: Option<Caller>,
         member: NodeId,
         timeout: Duration,
     ) {
         let now = cx.env.clock();
         match self.election.hand_over(&member, timeout, now) {
-            Ok(()) => (self.asker, self.is_handing_over) = (asker, true),
+            Ok(()) => (self.caller, self.is_handing_over) = (caller, true),
             Err(refused) => {
                 let why = match refused {
                     HandoverRefused::NotPrimary => "this node is not primary",
                     HandoverRefused::Target => "the target is not another member",
                     HandoverRefused::Down => "the target is down",
                     HandoverRefused::Busy => "there is a failover in progress",
-                    HandoverRefused::Nothing => "there is none",
+                    HandoverRefused::Nothing => "no failover is in progress",
                 };
                 cx.replication.tell_shards(ShardMessage::Unfence);
                 let text = format!("ERR failover refused: {why}");
-                if let Some(asker) = asker {
+                if let Some(caller) = caller {
                     cx.replication
-                        .reply(asker, Err(ErrorReply::Other(text.into())));
+                        .reply(caller, Err(ErrorReply::Other(text.into())));
                 }
             }
         }
@@ -181,11 +181,11 @@ impl Elector {
     pub(super) fn end_handover(&mut self, replication: &mut Replication, done: bool) {
         let is_primary = matches!(self.election.role(), kevy_elect::Role::Primary(_));
         self.is_handing_over = false;
-        let asker = self.asker.take();
+        let caller = self.caller.take();
         if is_primary {
             replication.tell_shards(ShardMessage::Unfence);
         }
-        if let Some(asker) = asker {
+        if let Some(caller) = caller {
             let result = if done {
                 Ok(())
             } else {
@@ -193,7 +193,7 @@ impl Elector {
                     "ERR the failover failed: the target did not become primary",
                 ))
             };
-            replication.reply(asker, result);
+            replication.reply(caller, result);
         }
     }
 }

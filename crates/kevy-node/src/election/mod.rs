@@ -76,7 +76,7 @@ pub(crate) struct Elector {
     targets: Vec<Missing>,
     /// In this run the shards have been told to take something from another member.
     has_fetched: bool,
-    /// Since when it has been a mixture without a primary.
+    /// Since when it has been partially synced without a primary.
     stranded_since: Option<Instant>,
     /// Its shards hold keys although they have no position.
     is_lost: bool,
@@ -84,7 +84,7 @@ pub(crate) struct Elector {
     hidden_at: BTreeMap<ShardId, ShardPosition>,
     is_handing_over: bool,
     /// Who waits for a handover.
-    asker: Option<Caller>,
+    caller: Option<Caller>,
     /// What the shards know of the lease.
     told_lease: Option<Instant>,
 }
@@ -100,7 +100,7 @@ enum Writing {
 }
 
 impl Elector {
-    pub(crate) fn positions(&self) -> Positions {
+    fn positions(&self) -> Positions {
         // There is a shard, and not more than a process can have.
         Positions::new(self.positions.clone()).unwrap_or_else(|_| Positions::empty(1))
     }
@@ -158,7 +158,7 @@ impl Elector {
         self.election.role().leads()
     }
 
-    pub(crate) fn deadline(&self) -> Option<Instant> {
+    fn deadline(&self) -> Option<Instant> {
         let ballot = match &self.ballot {
             Writing::Due(_, at) => Some(*at),
             Writing::Nothing | Writing::UnderWay(_) => None,
@@ -166,20 +166,16 @@ impl Elector {
         Instant::earliest(&[Some(self.election.deadline()), ballot])
     }
 
-    fn check_elector(&self, env: &Env) {
+    fn check(&self, env: &Env) {
         assert_eq!(self.positions.len(), usize::from(env.shards()));
-        assert!(self.asker.is_none() || self.is_handing_over);
+        assert!(self.caller.is_none() || self.is_handing_over);
         assert!(
             matches!(self.ballot, Writing::Nothing) || matches!(self.doing, Some(Step::Persist(_))),
             "a ballot is written as a step"
         );
     }
 
-    pub(crate) fn new(
-        env: &mut Env,
-        positions: Vec<ShardPosition>,
-        is_lost: bool,
-    ) -> Result<Self, String> {
+    fn new(env: &mut Env, positions: Vec<ShardPosition>, is_lost: bool) -> Result<Self, String> {
         let now = env.clock();
         let entropy = env.rng().next_u64();
         let config = election_config(env.settings())?;
@@ -218,7 +214,7 @@ impl Elector {
             is_lost,
             hidden_at: BTreeMap::new(),
             is_handing_over: false,
-            asker: None,
+            caller: None,
             told_lease: None,
         })
     }

@@ -1,5 +1,5 @@
-//! Elections while the shards of this member hold what no primary had: a snapshot has replaced one and not yet the others, or parts
-//! of transactions had to go alone. Nobody must begin a branch on that (decision 0017).
+//! Elections while this member is partially synced: a snapshot has replaced one shard and not yet the others, or parts of
+//! transactions were applied alone. Nobody must begin a branch on that (decision 0017).
 //!
 //! Such a state is hidden. From then on nothing is acknowledged, so all that the election has to keep is where the shards were
 //! when they were hidden.
@@ -16,7 +16,7 @@ impl Elector {
     /// A shard shows nothing, and has just told how far it is.
     pub(super) fn note_hidden(&mut self, env: &Env, from: ShardId) {
         let now = env.clock();
-        // A mixture that was found at the start counts as a lost copy, unless an operator has begun the cluster anew on it.
+        // A partial sync that was found at the start counts as a lost copy, unless an operator has begun the cluster anew on it.
         if !self.has_fetched {
             return;
         }
@@ -35,7 +35,7 @@ impl Elector {
     }
 
     /// The state is whole, and about to be shown.
-    pub(super) fn note_whole(&mut self, env: &Env) {
+    pub(super) fn note_consistent(&mut self, env: &Env) {
         let now = env.clock();
         if self.election.is_mixed() {
             tracing::info!("The sync is complete; this member can be elected again");

@@ -8,7 +8,7 @@ use kevy_elect::{Effect, Report, Role};
 pub(super) fn log_effect(effect: &Effect) {
     match effect {
         Effect::Persist(ballot) => {
-            tracing::debug!("epoch {}, vote {:?}", ballot.epoch, ballot.vote);
+            tracing::debug!("Saving the ballot of epoch {}", ballot.epoch);
         }
         Effect::BecameCandidate { epoch } => {
             tracing::info!("Starting an election for epoch {epoch}");
@@ -120,7 +120,7 @@ fn log_report(report: &Report) {
             );
         }
         Report::NotCaughtUp { epoch } => {
-            tracing::debug!("more is missing than was known in epoch {epoch}");
+            tracing::debug!("More entries have to be fetched before epoch {epoch} opens");
         }
         Report::ShardsMismatch { member, shards } => tracing::warn!(
             "member {member} has another shard count ({shards}) and is ignored. A member without data adopts the group's count by itself; \

@@ -68,25 +68,20 @@ impl ElectionState {
     }
 
     /// Goes on with the election: once a turn, on every shard.
-    pub(crate) fn drive_election(&mut self, cx: &mut Context<'_>) -> Option<Event> {
+    pub(crate) fn drive(&mut self, cx: &mut Context<'_>) -> Option<Event> {
         self.tell_position_now_and_then(cx);
         let (now, random) = (cx.env.clock(), cx.env.rng().next_u64());
         let elector = self.elector.as_mut()?;
         elector.drive(cx, now, random)
     }
 
-    /// When [`ElectionState::drive_election`] is due.
-    pub(crate) fn election_deadline(&self) -> Option<Instant> {
+    /// When [`ElectionState::drive`] is due.
+    pub(crate) fn deadline(&self) -> Option<Instant> {
         Instant::earliest(&[self.tell_at, self.elector().and_then(Elector::deadline)])
     }
 
     /// A client wants the role of this member to change.
-    pub(crate) fn wish_of_the_election(
-        &mut self,
-        cx: &mut Context<'_>,
-        asker: Caller,
-        wish: &RoleWish,
-    ) {
+    pub(crate) fn request_role(&mut self, cx: &mut Context<'_>, caller: Caller, wish: &RoleWish) {
         match (wish, self.elector.as_deref_mut()) {
             (
                 RoleWish::FailOver {
@@ -96,23 +91,24 @@ impl ElectionState {
                 },
                 Some(elector),
             ) if !cx.replication.is_replica() => {
-                elector.fail_over(cx, asker, wish, (host, *port), *timeout)
+                elector.fail_over(cx, caller, wish, (host, *port), *timeout);
             }
-            (RoleWish::FailOver { .. }, _) => cx
-                .replication
-                .refuse_change(asker, "ERR FAILOVER is not valid when server is a replica."),
+            (RoleWish::FailOver { .. }, _) => cx.replication.refuse_change(
+                caller,
+                "ERR FAILOVER is not valid when server is a replica.",
+            ),
             (RoleWish::Abort, elector) => {
                 if elector.is_some_and(|elector| elector.election.abort_handover().is_ok()) {
-                    cx.replication.reply(asker, Ok(()));
+                    cx.replication.reply(caller, Ok(()));
                 } else {
-                    cx.replication.abort_failover(asker);
+                    cx.replication.abort_failover(caller);
                 }
             }
             (RoleWish::Follow { .. } | RoleWish::Lead | RoleWish::Decided, _) => {
                 cx.replication.refuse_change(
-                    asker,
+                    caller,
                     "ERR the members of [cluster] peers elect their primary: use FAILOVER",
-                )
+                );
             }
         }
     }
@@ -124,16 +120,16 @@ impl ElectionState {
             (Notice::CatchingUp(is_on), _) => self.is_pursuing = is_on,
             (_, None) => {}
             (Notice::ShardHidden(shard), Some(elector)) => elector.note_hidden(cx.env, shard),
-            (Notice::Consistent, Some(elector)) => elector.note_whole(cx.env),
+            (Notice::Consistent, Some(elector)) => elector.note_consistent(cx.env),
             (Notice::CannotLead(epoch), Some(elector)) => {
-                elector.election.resign(epoch, cx.env.clock())
+                elector.election.resign(epoch, cx.env.clock());
             }
             (Notice::DecidedChangeEnded, Some(elector)) => elector.decided_change_ended(cx),
-            (Notice::ReadyToHandOver(asker, member, timeout), Some(elector)) => {
-                elector.hand_over_to(cx, asker, member, timeout)
+            (Notice::ReadyToHandOver(caller, member, timeout), Some(elector)) => {
+                elector.hand_over_to(cx, caller, member, timeout);
             }
-            (Notice::TargetNamed(asker, name, address, timeout), Some(elector)) => {
-                elector.fail_over_to_named(cx, asker, name.as_deref(), address, timeout)
+            (Notice::TargetNamed(caller, name, address, timeout), Some(elector)) => {
+                elector.fail_over_to_named(cx, caller, name.as_deref(), address, timeout);
             }
         }
     }
@@ -152,7 +148,7 @@ impl ElectionState {
         );
         if let Some(elector) = &self.elector {
             assert_eq!(env.id(), ShardId(0));
-            elector.check_elector(env);
+            elector.check(env);
         }
     }
 

@@ -64,7 +64,7 @@ impl Shard {
             session.id,
             session.slot,
             session.peer.clone(),
-            self.clients.request_limits(&self.env),
+            Session::request_limits(&self.env),
             self.env.now(),
         );
         proxy.is_proxy = true;

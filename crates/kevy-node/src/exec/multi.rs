@@ -31,7 +31,7 @@ impl Shard {
     /// Ends all watches of the session within its `EXEC`; whether a watched key has changed.
     fn end_watches(&mut self, session: &mut Session) -> bool {
         let mut is_hit = session.has_failed_watch;
-        for id in self.clients.take_watched_stores(&self.env, session) {
+        for id in session.take_watched_stores(&self.env) {
             let store = self.stores.get(id);
             is_hit |= store.is_watch_hit(session.id, self.env.now());
             store.watches.remove(session.id);

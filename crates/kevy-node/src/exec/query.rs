@@ -116,18 +116,13 @@ impl From<Reply> for Answer {
     }
 }
 
+#[expect(clippy::wildcard_enum_match_arm, reason = "each takes one variant")]
 impl Answer {
     /// The keys it names.
     pub fn keys(self) -> Vec<Vec<u8>> {
         match self {
             Self::Keys(keys) => keys,
-            Self::Summary(_)
-            | Self::Clients(_)
-            | Self::Count(_)
-            | Self::Counts(_)
-            | Self::Observed(_)
-            | Self::Failed(_)
-            | Self::Done => Vec::new(),
+            _ => Vec::new(),
         }
     }
 
@@ -135,13 +130,7 @@ impl Answer {
     pub fn counts(self) -> Vec<usize> {
         match self {
             Self::Counts(counts) => counts,
-            Self::Summary(_)
-            | Self::Clients(_)
-            | Self::Count(_)
-            | Self::Keys(_)
-            | Self::Observed(_)
-            | Self::Failed(_)
-            | Self::Done => Vec::new(),
+            _ => Vec::new(),
         }
     }
 
@@ -149,13 +138,7 @@ impl Answer {
     pub(crate) fn save_report(self) -> Option<SaveReport> {
         match self {
             Self::Summary(summary) => summary.persistence,
-            Self::Clients(_)
-            | Self::Count(_)
-            | Self::Counts(_)
-            | Self::Keys(_)
-            | Self::Observed(_)
-            | Self::Failed(_)
-            | Self::Done => None,
+            _ => None,
         }
     }
 
@@ -163,13 +146,15 @@ impl Answer {
     pub(crate) fn replication_report(self) -> Option<ReplicationReport> {
         match self {
             Self::Summary(summary) => Some(summary.replication),
-            Self::Clients(_)
-            | Self::Count(_)
-            | Self::Counts(_)
-            | Self::Keys(_)
-            | Self::Observed(_)
-            | Self::Failed(_)
-            | Self::Done => None,
+            _ => None,
+        }
+    }
+
+    /// What it tells about how the shard fares.
+    pub(crate) fn observed(self) -> Option<Observed> {
+        match self {
+            Self::Observed(observed) => Some(*observed),
+            _ => None,
         }
     }
 
@@ -177,13 +162,7 @@ impl Answer {
     pub(crate) fn failure(self) -> Option<ErrorReply> {
         match self {
             Self::Failed(error) => Some(error),
-            Self::Summary(_)
-            | Self::Clients(_)
-            | Self::Count(_)
-            | Self::Counts(_)
-            | Self::Keys(_)
-            | Self::Observed(_)
-            | Self::Done => None,
+            _ => None,
         }
     }
 
@@ -191,13 +170,7 @@ impl Answer {
     pub fn total(answers: &[Self]) -> usize {
         let count = |answer: &Self| match answer {
             Self::Count(count) => *count,
-            Self::Summary(_)
-            | Self::Clients(_)
-            | Self::Counts(_)
-            | Self::Keys(_)
-            | Self::Observed(_)
-            | Self::Failed(_)
-            | Self::Done => 0,
+            _ => 0,
         };
         answers.iter().map(count).sum()
     }

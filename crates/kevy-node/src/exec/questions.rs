@@ -215,7 +215,7 @@ impl Shard {
             self.configure((**settings).clone());
             (0..self.shards()).for_each(|index| {
                 self.clients
-                    .configure_store(&self.env, &mut self.stores, ShardId(index))
+                    .configure_store(&self.env, &mut self.stores, ShardId(index));
             });
         } else if let Query::Summary { .. } = query {
             let figures = self.figures_of_all_stores();

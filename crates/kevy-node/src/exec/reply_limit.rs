@@ -47,7 +47,7 @@ impl Shard {
     /// How long a reply to `session` may be.
     #[inline]
     pub(super) fn longest_reply(&self, session: &Session) -> usize {
-        match self.clients.hard_output_limit(&self.env, session) {
+        match session.hard_output_limit(&self.env) {
             0 => usize::MAX,
             bytes => bytes as usize,
         }

@@ -23,14 +23,14 @@ const TIME_SLICE: Duration = Duration::from_micros(500);
 const SLICE_BYTES: usize = 1024 * 1024;
 
 impl Shard {
-    /// As [`Shard::measure`], for a command of which only the name is known. Subcommands are not counted then.
+    /// A command is about to run of which only the name is known. Subcommands are not counted then.
     pub(super) fn measure_by_name(&mut self, name: &str) {
         let index = self.commands.position(name.as_bytes());
         self.metrics
             .set_current_command(index.unwrap_or(UNKNOWN_COMMAND));
     }
 
-    /// As [`Shard::settle_stopwatch`], after a request of `session`; a slow one is logged.
+    /// Counts what has run, after a request of `session`; a slow one is logged.
     pub(super) fn settle_request(&mut self, session: &Session, args: Args<'_>) {
         if let Some(took) = self.metrics.settle_stopwatch(&self.env) {
             self.metrics.log_slow(
@@ -202,7 +202,7 @@ impl Shard {
     }
 
     #[inline]
-    pub(super) fn execute(
+    fn execute(
         &mut self,
         session: &mut Session,
         found: Result<Found, ErrorReply>,
@@ -249,7 +249,7 @@ impl Shard {
 
     /// Why the session may not ask for `found` now, if it may not.
     #[inline]
-    pub(super) fn refusal(&self, session: &Session, found: Found) -> Option<ErrorReply> {
+    fn refusal(&self, session: &Session, found: Found) -> Option<ErrorReply> {
         if self.durability.is_starting()
             && let Some(error) = self.refusal_while_loading(found)
         {

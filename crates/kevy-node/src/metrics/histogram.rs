@@ -3,77 +3,65 @@
 
 /// Durations above this count as this, as in Redis: one second.
 const MAX_NANOS: u64 = 1_000_000_000;
-/// Buckets of one width; the next as many are twice as wide.
-const BUCKETS_PER_WIDTH: u64 = 128;
-/// Up to here each nanosecond has a bucket of its own.
-const EXACT_NANOS: u64 = 2 * BUCKETS_PER_WIDTH;
+
 /// The first bound that `LATENCY HISTOGRAM` shows; each further one is twice as large.
 const FIRST_BOUND_NANOS: u64 = 1024;
 
-/// A histogram of durations. It has buckets up to the longest that was recorded: 24 KiB at most.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Histogram {
-    counts: Vec<u64>,
-    total: u64,
-}
+/// A histogram of durations. It has buckets up to the longest that was recorded, 24 KiB at most, and none before the first.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Histogram(Option<Box<hdrhistogram::Histogram<u64>>>);
+
+impl Eq for Histogram {}
 
 impl Histogram {
     /// Counts `times` durations of `nanos` nanoseconds each.
     pub fn record(&mut self, nanos: u64, times: u64) {
-        let bucket = bucket_of(nanos.min(MAX_NANOS));
-        self.grow_to(bucket + 1);
-        self.counts[bucket] += times;
-        self.total += times;
+        // It grows as needed, so nothing is out of range.
+        _ = self.buckets().record_n(nanos.min(MAX_NANOS), times);
     }
 
     /// Adds what another one has counted.
     pub fn merge(&mut self, other: &Self) {
-        self.grow_to(other.counts.len());
-        for (own, more) in self.counts.iter_mut().zip(&other.counts) {
-            *own += more;
+        if let Some(other) = &other.0 {
+            _ = self.buckets().add(&**other);
         }
-        self.total += other.total;
     }
 
-    fn grow_to(&mut self, buckets: usize) {
-        if self.counts.len() < buckets {
-            self.counts.reserve_exact(buckets - self.counts.len());
-            self.counts.resize(buckets, 0);
-        }
+    fn buckets(&mut self) -> &mut hdrhistogram::Histogram<u64> {
+        self.0.get_or_insert_with(|| {
+            Box::new(hdrhistogram::Histogram::new(2).expect("two digits are possible"))
+        })
     }
 
     /// How many durations were recorded.
     pub fn total(&self) -> u64 {
-        self.total
+        self.0.as_ref().map_or(0, |buckets| buckets.len())
     }
 
     /// The duration, in nanoseconds, that `percentile` percent of all did not exceed: the end of its bucket. 0 if nothing
     /// was recorded.
     pub fn percentile_nanos(&self, percentile: f64) -> u64 {
-        let wanted = ((percentile / 100.0 * self.total as f64) + 0.5) as u64;
-        let mut seen = 0;
-        for (bucket, count) in self.counts.iter().enumerate() {
-            seen += count;
-            if seen >= wanted.max(1) {
-                return end_of(bucket);
-            }
-        }
-        0
+        // Redis rounds the rank to the nearest, the library up.
+        let (wanted, mut seen) = ((percentile / 100.0 * self.total() as f64 + 0.5) as u64, 0);
+        let found = self
+            .0
+            .iter()
+            .flat_map(|buckets| buckets.iter_recorded())
+            .find(|bucket| {
+                seen += bucket.count_at_value();
+                seen >= wanted
+            });
+        found.map_or(0, |bucket| bucket.value_iterated_to())
     }
 
     /// For bounds that double, in microseconds, how many durations did not exceed them. Bounds that add nothing are left
     /// out.
     pub fn doubling_bounds(&self) -> Vec<(u64, u64)> {
-        let mut shown: Vec<(u64, u64)> = Vec::new();
-        let mut counts = self.counts.iter().enumerate().peekable();
-        let (mut seen, mut bound) = (0, FIRST_BOUND_NANOS);
-        while seen < self.total {
-            let last = bucket_of(bound.min(MAX_NANOS));
-            while let Some((_, count)) = counts.next_if(|(bucket, _)| *bucket <= last) {
-                seen += count;
-            }
-            if shown.last().map_or(0, |(_, before)| *before) < seen {
-                shown.push((end_of(bucket_of(bound)) / 1000, seen));
+        let (mut shown, mut seen, mut bound) = (Vec::new(), 0, FIRST_BOUND_NANOS);
+        while let Some(buckets) = self.0.as_ref().filter(|buckets| seen < buckets.len()) {
+            let count = buckets.count_between(0, bound);
+            if std::mem::replace(&mut seen, count) < count {
+                shown.push((buckets.highest_equivalent(bound) / 1000, count));
             }
             bound *= 2;
         }
@@ -110,26 +98,6 @@ impl Histograms {
     }
 }
 
-/// The bucket of a duration.
-fn bucket_of(nanos: u64) -> usize {
-    if nanos < EXACT_NANOS {
-        return nanos as usize;
-    }
-    let shift = u64::from(nanos.ilog2()) - u64::from(BUCKETS_PER_WIDTH.ilog2());
-    (shift * BUCKETS_PER_WIDTH + (nanos >> shift)) as usize
-}
-
-/// The longest duration of a bucket.
-fn end_of(bucket: usize) -> u64 {
-    let bucket = bucket as u64;
-    if bucket < EXACT_NANOS {
-        return bucket;
-    }
-    let shift = bucket / BUCKETS_PER_WIDTH - 1;
-    let first = (bucket - shift * BUCKETS_PER_WIDTH) << shift;
-    first + (1 << shift) - 1
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -138,15 +106,17 @@ mod tests {
     fn every_duration_lies_in_its_bucket() {
         let mut before = None;
         for nanos in (0..5000).chain((0..30).flat_map(|bit| [(1 << bit) - 1, 1 << bit])) {
-            let end = end_of(bucket_of(nanos));
+            let mut histogram = Histogram::default();
+            histogram.record(nanos, 1);
+            let end = histogram.percentile_nanos(50.0);
             assert!(
                 nanos <= end && end <= nanos + nanos / 100,
                 "{nanos} in a bucket that ends at {end}"
             );
             if nanos > 0 && nanos < 5000 {
-                assert!(before <= Some(bucket_of(nanos)), "{nanos}");
+                assert!(before <= Some(end), "{nanos}");
             }
-            before = Some(bucket_of(nanos));
+            before = Some(end);
         }
     }
 

@@ -116,7 +116,7 @@ impl Peers {
     }
 
     /// Asks for connections that are due.
-    pub(crate) fn connect(&mut self, now: Instant) {
+    fn connect(&mut self, now: Instant) {
         for out in &mut self.outgoing {
             let Some(address) = &out.address else {
                 continue;
@@ -140,7 +140,7 @@ impl Peers {
         self.outgoing.iter().position(is_it)
     }
 
-    pub(crate) fn rest(&mut self, index: usize, now: Instant) {
+    fn rest(&mut self, index: usize, now: Instant) {
         let out = &mut self.outgoing[index];
         out.state = State::Resting { until: now + REST };
         out.output.clear();
@@ -148,7 +148,7 @@ impl Peers {
     }
 
     /// Closes connections to members that are `silent` and are connected for long: their slots.
-    pub(crate) fn take_stale(&mut self, now: Instant, silent: impl Fn(usize) -> bool) -> Vec<Slot> {
+    fn take_stale(&mut self, now: Instant, silent: impl Fn(usize) -> bool) -> Vec<Slot> {
         let mut stale = Vec::new();
         for index in 0..self.outgoing.len() {
             if let State::Open { slot, since } = self.outgoing[index].state

@@ -6,12 +6,12 @@ use super::node::NodeMessage;
 use super::{Context, Replication, Role};
 use crate::base::NodeEvent;
 use crate::durability::Log;
-use crate::store::{Dependencies, Waiting, find_command, key_of};
+use crate::store::{Dependencies, Waiting, key_of};
 use bytes::BytesMut;
 use kevy_engine::keyspace::ExpiryMode;
 use kevy_log::changes_libraries;
 use kevy_proto::ids::ShardId;
-use kevy_proto::log::{Entries, Entry, Requests, push_encoded_effects};
+use kevy_proto::log::push_encoded_effects;
 use kevy_proto::replication::Position;
 use kevy_proto::resp::{Args, Encoder, RespVersion};
 use kevy_replicate::{Incoming, Sink, SinkEffect, SinkReport};
@@ -86,7 +86,7 @@ impl Replication {
                         && !cx.env.settings().replication.single_source
                         && cx.env.can_adopt_shards(shards) =>
                 {
-                    self.events.push(Event::AdoptShards(shards))
+                    self.events.push(Event::AdoptShards(shards));
                 }
                 Some(_) | None => report_sink(cx.env.id().0, &report),
             },
@@ -94,7 +94,7 @@ impl Replication {
     }
 
     /// The history of what is here is known better.
-    pub(super) fn adopt(&mut self, cx: &mut Context<'_>, position: &Position) {
+    fn adopt(&mut self, cx: &mut Context<'_>, position: &Position) {
         let Position { history, offset } = position.clone();
         self.source.adopt(history, offset, false);
         self.log_position(cx.env, cx.log);
@@ -133,10 +133,8 @@ impl Replication {
         cx.stores.own().keyspace.set_expiry_mode(ExpiryMode::Ignore);
         for entry in &pending {
             self.carry_out_entry(cx, entry);
-            with_requests(entry, |requests| {
-                cx.log
-                    .append(cx.env, |out| push_encoded_effects(out, requests))
-            });
+            cx.log
+                .append(cx.env, |out| push_encoded_effects(out, &entry.requests()));
             self.mirror(entry);
         }
         self.end_applying(cx, last);
@@ -152,8 +150,7 @@ impl Replication {
         if let Some(sink) = self.sink_mut() {
             sink.applied(last);
         }
-        let is_hidden = !self.is_shown;
-        if is_hidden {
+        if !self.is_shown {
             self.tell_position();
         }
     }
@@ -175,13 +172,12 @@ impl Replication {
         cx.stores.effects().want(is_observed);
 
         let mut failed = None;
-        with_requests(entry, |requests| {
-            cx.log.note_keys(requests);
-            requests.for_each(|args| {
-                if !Self::carry_out_request(cx, args) {
-                    failed.get_or_insert_with(|| String::from_utf8_lossy(args.at(0)).into_owned());
-                }
-            });
+        let requests = entry.requests();
+        cx.log.note_keys(&requests);
+        requests.for_each(|args| {
+            if !Self::carry_out_request(cx, args) {
+                failed.get_or_insert_with(|| String::from_utf8_lossy(args.at(0)).into_owned());
+            }
         });
         cx.clients
             .announce_effects(cx.env, cx.stores, cx.env.id(), None);
@@ -217,7 +213,9 @@ impl Replication {
             now: cx.env.now(),
             wait: None,
         };
-        find_command(args).is_ok_and(|command| context.run(command, args).is_ok())
+        kevy_log::COMMANDS
+            .find(args)
+            .is_ok_and(|command| context.run(command, args).is_ok())
     }
 
     /// Keeps an entry for replicas of this node, should it become a primary.
@@ -227,57 +225,15 @@ impl Replication {
     }
 }
 
-/// Hands the requests of an entry to `take`. Whatever the entry is it is handed once, so that it counts one.
-pub(super) fn with_requests(entry: &Incoming, mut take: impl FnMut(&Requests<'_>)) {
-    match Entries::of(&entry.payload).next() {
-        Some(Ok(Entry::Effects(requests) | Entry::Part(_, requests))) if !entry.void => {
-            take(&requests);
-        }
-        _ => take(&Requests::none()),
-    }
-}
-
 fn report_sink(shard: u16, report: &SinkReport) {
-    let resume = |why: &str| tracing::warn!(shard, "Resyncing with the primary: {why}");
-    match report {
-        SinkReport::Lost => tracing::info!(shard, "Lost the connection to the primary"),
-        SinkReport::CalledOff => tracing::info!(
-            shard,
-            "Another shard lost parts of cross-shard transactions; requesting them again on all shards"
-        ),
-        SinkReport::Discarded { common, entries } => tracing::warn!(
-            shard,
-            "{entries} entries after offset {common} are not in the primary's history and are discarded"
-        ),
-        SinkReport::Outdated { epoch, floor } => tracing::warn!(
-            shard,
-            "Not following a primary of the outdated epoch {epoch}; waiting for epoch {floor} or later"
-        ),
-        SinkReport::ShardsMismatch { primary, replica } => tracing::error!(
+    if let SinkReport::ShardsMismatch { primary, replica } = report {
+        tracing::error!(
             shard,
             "The primary has {primary} streams, but this replica expects {replica}. Set [server] threads = {primary}, or [replication] single_source"
-        ),
-        SinkReport::Refused(why) => {
-            tracing::warn!(shard, "the primary refuses this replica: {why}");
-        }
-        SinkReport::Silent => resume("it does not answer. Check the primary and the network"),
-        SinkReport::Stalled => resume("it has more entries, but sends none"),
-        SinkReport::Protocol(fault) => resume(&format!(
-            "{fault}. Check that upstream is its replication port"
-        )),
-        SinkReport::OutOfPlace => resume("it sent an unexpected message"),
-        SinkReport::OffsetGap { expected, got } => {
-            resume(&format!("it sent offset {got} in place of {expected}"));
-        }
-        SinkReport::EpochMismatch => resume("an entry's epoch does not match its history"),
-        SinkReport::HistoryMismatch => resume("its history differs from this replica's"),
-        SinkReport::SnapshotDamaged => resume("its snapshot failed the checksum"),
-        SinkReport::Entry(fault) => resume(&format!(
-            "an entry cannot be read ({fault}). Check that both run the same version"
-        )),
-        SinkReport::AppliedIsVoid(_) | SinkReport::AppliedIsSkipped => {
-            resume("it has rolled back writes that were applied here");
-        }
-        SinkReport::Doubted => resume("its entries could not be applied here"),
+        );
+    } else if matches!(report, SinkReport::Lost | SinkReport::CalledOff) {
+        tracing::info!(shard, "{report}");
+    } else {
+        tracing::warn!(shard, "{report}");
     }
 }

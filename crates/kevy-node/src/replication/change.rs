@@ -11,13 +11,13 @@
 
 use super::events::Notice;
 use super::node::{NodeMessage, ShardMessage};
+use super::requests::RoleWish;
 use super::upstream::Upstream;
-use super::wishes::RoleWish;
 use super::{Context, Replication};
 use crate::base::{Caller, Env};
-use crate::durability::Commit;
+
 use kevy_proto::election::NodeId;
-use kevy_proto::ids::ShardId;
+
 use kevy_proto::replication::Epoch;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
@@ -39,7 +39,7 @@ pub enum Fence {
 pub(super) struct Change {
     pub(super) wish: RoleWish,
     /// Who waits for its end; the election if nobody is named.
-    pub(super) asker: Option<Caller>,
+    pub(super) caller: Option<Caller>,
     pub(super) step: Step,
     pub(super) until: Option<Instant>,
 }
@@ -74,12 +74,24 @@ pub(crate) enum Next {
 }
 
 impl Replication {
+    pub(super) fn change(&self) -> Option<&Change> {
+        self.node.as_ref()?.change.as_ref()
+    }
+
+    fn change_mut(&mut self) -> Option<&mut Change> {
+        self.node.as_mut()?.change.as_mut()
+    }
+
+    fn take_change(&mut self) -> Option<Change> {
+        self.node.as_mut()?.change.take()
+    }
+
     /// The change is over, for better or worse.
     fn end_change(&mut self, result: Result<(), ErrorReply>) {
         self.forget_asked_node();
-        let change = self.node.as_deref_mut().and_then(|node| node.change.take());
-        match change.map(|change| change.asker) {
-            Some(Some(asker)) => self.reply(asker, result),
+        let change = self.take_change();
+        match change.map(|change| change.caller) {
+            Some(Some(caller)) => self.reply(caller, result),
             Some(None) => self.tell_election(Notice::DecidedChangeEnded),
             None => {}
         }
@@ -99,7 +111,7 @@ impl Replication {
         };
         node.change = Some(Change {
             wish: RoleWish::Decided,
-            asker: None,
+            caller: None,
             step,
             until: None,
         });
@@ -114,7 +126,7 @@ impl Replication {
     pub(crate) fn begin_to_give(
         &mut self,
         env: &Env,
-        asker: Option<Caller>,
+        caller: Option<Caller>,
         member: NodeId,
         address: String,
         timeout: Duration,
@@ -123,7 +135,7 @@ impl Replication {
         if let Some(node) = self.node.as_deref_mut() {
             node.change = Some(Change {
                 wish: RoleWish::Decided,
-                asker,
+                caller,
                 step: Step::Fencing {
                     left,
                     next: Next::GiveTo(member),
@@ -136,17 +148,13 @@ impl Replication {
 
     /// Whether a change is under way.
     pub(crate) fn is_changing(&self) -> bool {
-        let node = self.node.as_ref();
-        node.is_some_and(|node| node.change.is_some())
+        self.change().is_some()
     }
 
     /// The change cannot be completed: things go back to what they were.
     pub(super) fn fail_change(&mut self, why: &str) {
         tracing::warn!("The role change failed: {why}");
-        let step = self
-            .node
-            .as_deref_mut()
-            .and_then(|node| node.change.as_ref());
+        let step = self.change();
         let was_fenced = match step.map(|change| &change.step) {
             Some(Step::Fencing { .. } | Step::HandingOver { .. } | Step::Promoting(_)) => true,
             Some(Step::Asking | Step::Stopping { .. } | Step::Beginning { .. }) | None => false,
@@ -160,30 +168,22 @@ impl Replication {
     /// Ends a change that takes too long.
     pub(super) fn end_overdue_change(&mut self, env: &Env) {
         let now = env.now().monotonic;
-        let change = self
-            .node
-            .as_deref_mut()
-            .and_then(|node| node.change.as_ref());
+        let change = self.change();
         let is_overdue = |change: &Change| change.until.is_some_and(|until| until <= now);
         if change.is_some_and(is_overdue) {
-            self.fail_change("it took too long");
+            self.fail_change("it timed out. Check that the other node is reachable and not lagging, and try again");
         }
     }
 
     /// When [`Replication::end_overdue_change`] is due.
     pub(super) fn change_deadline(&self) -> Option<Instant> {
-        let node = self.node.as_ref()?;
-        node.change.as_ref()?.until
+        self.change()?.until
     }
 
     /// What the other node has answered.
     pub(super) fn take_node_answer(&mut self, env: &Env, answer: Result<&[u8], &str>) {
         let elects = env.elects();
-        let change = self
-            .node
-            .as_deref_mut()
-            .and_then(|node| node.change.as_ref());
-        let Some(change) = change else {
+        let Some(change) = self.change() else {
             return;
         };
         match (change.step.clone(), change.wish.clone(), answer) {
@@ -201,11 +201,11 @@ impl Replication {
                 Ok(text),
             ) if elects => {
                 self.forget_asked_node();
-                let change = self.node.as_deref_mut().and_then(|node| node.change.take());
-                if let Some(asker) = change.and_then(|change| change.asker) {
+                let change = self.take_change();
+                if let Some(caller) = change.and_then(|change| change.caller) {
                     let name = field(text, "election_node_id").map(str::to_owned);
                     let address = address(&host, port);
-                    self.tell_election(Notice::TargetNamed(asker, name, address, timeout));
+                    self.tell_election(Notice::TargetNamed(caller, name, address, timeout));
                 }
             }
             (Step::Asking, wish, Ok(text)) => self.take_port_base(env, &wish, text),
@@ -249,9 +249,7 @@ impl Replication {
         }
         let shards = env.shards();
         if !is_target && self.is_replica() {
-            if let Some(node) = self.node.as_deref_mut()
-                && let Some(change) = &mut node.change
-            {
+            if let Some(change) = self.change_mut() {
                 change.until = None;
                 change.step = Step::Stopping {
                     left: 0,
@@ -265,9 +263,7 @@ impl Replication {
         } else {
             Fence::Demotion
         };
-        if let Some(node) = self.node.as_deref_mut()
-            && let Some(change) = &mut node.change
-        {
+        if let Some(change) = self.change_mut() {
             change.step = Step::Fencing {
                 left: shards,
                 next: Next::Follow(upstream, Epoch(0)),
@@ -280,10 +276,7 @@ impl Replication {
     /// A shard has taken a step.
     pub(super) fn count_step(&mut self, cx: &mut Context<'_>, message: &NodeMessage) {
         let shards = cx.env.shards();
-        let Some(node) = self.node.as_deref_mut() else {
-            return;
-        };
-        let Some(change) = &mut node.change else {
+        let Some(change) = self.change_mut() else {
             return;
         };
         let is_failover = matches!(change.wish, RoleWish::FailOver { .. });
@@ -338,7 +331,7 @@ impl Replication {
         match next {
             Next::Lead(epoch) => self.lead_if_sound(cx, epoch),
             Next::Follow(upstream, floor) if followed => {
-                self.follow_another(cx.env, upstream, floor)
+                self.follow_another(cx.env, upstream, floor);
             }
             Next::Follow(upstream, floor) => self.begin_following(cx.env, upstream, floor),
             Next::Rest => self.end_change(Ok(())),
@@ -348,13 +341,13 @@ impl Replication {
 
     /// Writes have stopped: the election does the rest.
     fn give_to(&mut self, env: &Env, member: NodeId) {
-        let change = self.node.as_deref_mut().and_then(|node| node.change.take());
-        let Some(Change { asker, until, .. }) = change else {
+        let change = self.take_change();
+        let Some(Change { caller, until, .. }) = change else {
             return;
         };
         let left = until.map(|until| until.saturating_since(env.now().monotonic));
         self.tell_election(Notice::ReadyToHandOver(
-            asker,
+            caller,
             member,
             left.unwrap_or_default(),
         ));
@@ -381,9 +374,7 @@ impl Replication {
 
     fn begin_following(&mut self, env: &Env, upstream: Upstream, floor: Epoch) {
         let left = env.shards();
-        if let Some(node) = self.node.as_deref_mut()
-            && let Some(change) = &mut node.change
-        {
+        if let Some(change) = self.change_mut() {
             change.step = Step::Beginning { left };
             change.until = None;
         }
@@ -414,8 +405,7 @@ impl Replication {
 
     /// Whether nothing more is to be let go: the shards are about to stop.
     pub(super) fn is_stopping(&self) -> bool {
-        let node = self.node.as_ref();
-        let change = node.and_then(|node| node.change.as_ref());
+        let change = self.change();
         change.is_some_and(|change| matches!(change.step, Step::Stopping { .. }))
     }
 
@@ -443,15 +433,6 @@ impl Replication {
             change.step = Step::Beginning { left: shards };
         }
         self.lead_if_shown(cx);
-    }
-
-    /// The empty transaction over all shards with which an elected member begins.
-    pub(crate) fn opening(&self, cx: &mut Context<'_>) -> Option<Commit> {
-        if !cx.env.elects() {
-            return None;
-        }
-        cx.log
-            .commit_of(cx.stores, (0..cx.env.shards()).map(ShardId).collect())
     }
 }
 

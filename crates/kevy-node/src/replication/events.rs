@@ -86,11 +86,11 @@ impl Replication {
     }
 
     /// Answers a client, after the messages that were queued before.
-    pub(crate) fn reply(&mut self, asker: Caller, result: Result<(), ErrorReply>) {
-        self.events.push(Event::Reply(asker, result.into()));
+    pub(crate) fn reply(&mut self, caller: Caller, result: Result<(), ErrorReply>) {
+        self.events.push(Event::Reply(caller, result.into()));
     }
 
-    pub(crate) fn refuse_change(&mut self, asker: Caller, text: &'static str) {
-        self.reply(asker, Err(ErrorReply::text(text)));
+    pub(crate) fn refuse_change(&mut self, caller: Caller, text: &'static str) {
+        self.reply(caller, Err(ErrorReply::text(text)));
     }
 }

@@ -80,7 +80,7 @@ impl Link {
 
 impl Replication {
     /// Asks for a connection to `address`.
-    pub(crate) fn connect(&mut self, link: LinkId, address: String) {
+    pub(super) fn connect(&mut self, link: LinkId, address: String) {
         let number = self.links.number_of(link);
         self.links.connects.push_back((number, address));
     }
@@ -219,7 +219,7 @@ impl Replication {
                 }
             }
             Some(End::Question(number)) => {
-                self.question_failed(env, number, "it closed the connection")
+                self.question_failed(env, number, "it closed the connection");
             }
             None => {}
         }

@@ -25,13 +25,13 @@ mod node;
 mod refusal;
 mod release;
 mod report;
+mod requests;
 mod start;
 mod steps;
 mod target;
 mod upstream;
 mod visibility;
 mod waits;
-mod wishes;
 
 pub use crate::base::ReplicationConfig;
 pub use change::Fence;
@@ -40,10 +40,10 @@ pub(crate) use events::Notice;
 pub use node::{NodeMessage, ShardMessage};
 pub(crate) use refusal::{LOADING, NOREPLICAS};
 pub use report::{ReplicationReport, Standing};
+pub use requests::RoleWish;
 pub(crate) use target::address_of;
 pub use upstream::Upstream;
 pub use waits::{Awaited, ReplicaQuestion, ReplicaWait, Token};
-pub use wishes::RoleWish;
 
 use crate::base::Env;
 use crate::clients::Clients;
@@ -97,7 +97,7 @@ pub(crate) struct Replication {
     /// Whether readers may see the state. Not while it is no state that the primary had.
     is_shown: bool,
     /// What is here may be a mixture of two states: only a whole snapshot ends that.
-    is_mixture: bool,
+    is_partially_synced: bool,
     /// The keys are of no position until they are replaced: the log said so, or an entry could not be applied.
     is_diverged: bool,
     /// No shard of this node shows anything, and a crash rolls back to the checkpoint.
@@ -180,7 +180,7 @@ struct Following {
 
 impl Replication {
     /// A primary's, of a state of this history.
-    pub(crate) fn new(
+    fn new(
         cx: &mut Context<'_>,
         shared: Arc<SharedStreams>,
         history: History,
@@ -207,7 +207,7 @@ impl Replication {
             pending: VecDeque::new(),
             is_apply_queued: false,
             is_shown: true,
-            is_mixture: false,
+            is_partially_synced: false,
             is_diverged: false,
             is_hidden_everywhere: false,
             waits: Vec::new(),

@@ -336,7 +336,7 @@ impl Replication {
             } => self.prepare_release(id, generation, up_to),
             ShardMessage::StartOver => self.start_over(cx.env),
             ShardMessage::LetGo { id, commit, up_to } => {
-                self.carry_out_release(cx, id, &commit, up_to)
+                self.carry_out_release(cx, id, &commit, up_to);
             }
         }
     }

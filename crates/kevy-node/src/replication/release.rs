@@ -3,7 +3,6 @@
 //!
 //! Stores are claimed in the order of their numbers, so that nobody waits in a circle (decision record 0004).
 
-use super::apply::with_requests;
 use super::events::Event;
 use super::node::{NodeMessage, ShardMessage};
 use super::{Context, Replication};
@@ -51,10 +50,7 @@ impl Replication {
 
     /// A shard holds still; whether it is for a release.
     pub(crate) fn release_granted(&mut self, id: TransactionId) -> bool {
-        let Some(node) = self.node.as_deref_mut() else {
-            return false;
-        };
-        let Some(releasing) = &mut node.releasing else {
+        let Some(releasing) = self.node.as_mut().and_then(|node| node.releasing.as_mut()) else {
             return false;
         };
         let Step::Locking(at) = releasing.step else {
@@ -229,12 +225,12 @@ fn log_released(env: &Env, log: &mut Log, group: &[Incoming], commit: &Commit) {
     let append = |log: &mut Log| {
         log.append(env, |out| {
             for entry in group {
-                with_requests(entry, |requests| match &part {
-                    Some(part) => push_encoded_part(out, part, requests),
-                    None => push_encoded_effects(out, requests),
-                });
+                match &part {
+                    Some(part) => push_encoded_part(out, part, &entry.requests()),
+                    None => push_encoded_effects(out, &entry.requests()),
+                }
             }
-        })
+        });
     };
     match &part {
         Some(part) => log.log_part(part, append),

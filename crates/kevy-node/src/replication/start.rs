@@ -38,7 +38,8 @@ impl Replication {
             ReplicationRole::Replica => {
                 let upstream = settings.upstream.as_deref().and_then(Upstream::parse);
                 if upstream.is_none() {
-                    cx.env.fail("[replication] upstream is no host:port".into());
+                    cx.env
+                        .fail("[replication] upstream must be host:port".into());
                     return None;
                 }
                 upstream
@@ -123,8 +124,8 @@ impl Replication {
         replica.events.push(Event::AdmissionChanged);
         replica.log_position(cx.env, cx.log);
         if !is_known {
-            // Perhaps a mixture that a crash has left.
-            replica.hide_mixture();
+            // Perhaps a partial sync that a crash has left.
+            replica.hide_partial_sync();
         }
         replica
     }

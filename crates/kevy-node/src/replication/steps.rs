@@ -38,7 +38,7 @@ impl Replication {
     }
 
     /// Says when the replica whose clients connect to `port` has everything.
-    pub(crate) fn hand_over(&mut self, env: &Env, port: u16) {
+    pub(super) fn hand_over(&mut self, env: &Env, port: u16) {
         if let Some(Fence::Migration(address)) = &self.fence {
             self.hands_over_to = Some(Target::new(address.clone(), port));
         }
@@ -74,7 +74,7 @@ impl Replication {
         };
         self.become_replica_of(cx.env, upstream, anew, aim);
         if anew {
-            self.hide_mixture();
+            self.hide_partial_sync();
         }
         self.events.push(Event::AdmissionChanged);
         self.events.push(Event::Demoted);
@@ -176,7 +176,7 @@ impl Replication {
         self.fence = None;
         self.open = OpenParts::default();
         self.is_shown = true;
-        self.is_mixture = false;
+        self.is_partially_synced = false;
         self.is_diverged = false;
         self.is_hidden_everywhere = false;
         self.source.lead(branch, epoch);

@@ -184,7 +184,9 @@ impl Replication {
         if let Some(epoch) = node.and_then(|node| node.leads_when_shown.take()) {
             let high = u128::from(cx.env.rng().next_u64());
             let branch = HistoryId(high << 64 | u128::from(cx.env.rng().next_u64()));
-            let opening = self.opening(cx);
+            // An elected member begins with an empty transaction over all shards.
+            let all = cx.env.all_shards().filter(|_| cx.env.elects()).collect();
+            let opening = cx.log.commit_of(cx.stores, all);
             self.tell_shards(ShardMessage::Lead {
                 branch,
                 epoch,

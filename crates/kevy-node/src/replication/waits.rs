@@ -167,7 +167,7 @@ impl Awaited {
 /// Somebody who waits.
 #[derive(Debug)]
 pub struct ReplicaWait {
-    asker: Caller,
+    caller: Caller,
     awaited: Awaited,
     until: Option<Instant>,
 }
@@ -184,12 +184,12 @@ impl Replication {
     pub(crate) fn await_replicas(
         &mut self,
         cx: &mut Context<'_>,
-        asker: Caller,
+        caller: Caller,
         awaited: Awaited,
         until: Option<Instant>,
     ) {
         self.waits.push(ReplicaWait {
-            asker,
+            caller,
             awaited,
             until,
         });
@@ -197,8 +197,8 @@ impl Replication {
     }
 
     /// Who asked has gone: what it waits for may never come, and nobody would be told.
-    pub(crate) fn stop_waiting_for_replicas(&mut self, log: &Log, asker: Caller) {
-        if let Some(at) = self.waits.iter().position(|wait| wait.asker == asker) {
+    pub(crate) fn stop_waiting_for_replicas(&mut self, log: &Log, caller: Caller) {
+        if let Some(at) = self.waits.iter().position(|wait| wait.caller == caller) {
             let wait = self.waits.swap_remove(at);
             self.tell_waiter(log, &wait);
         }
@@ -241,11 +241,11 @@ impl Replication {
 
     fn tell_waiter(&mut self, log: &Log, wait: &ReplicaWait) {
         let reply = wait.awaited.reply(Some(self), Some(log));
-        self.events.push(Event::Reply(wait.asker, reply));
+        self.events.push(Event::Reply(wait.caller, reply));
     }
 
     /// Whether an entry of a branch is applied here; nothing if that branch is not known here.
-    pub(crate) fn has_reached(&self, branch: HistoryId, offset: u64) -> Option<bool> {
+    fn has_reached(&self, branch: HistoryId, offset: u64) -> Option<bool> {
         let position = match &self.role {
             Role::Primary => self.position(),
             Role::Replica(following) => following.sink.position().cloned(),

@@ -2,7 +2,7 @@
 //! one transaction.
 
 use super::control::Control;
-use super::receiving::{LENGTH_BYTES, Receiving, STAGE_HEAD};
+use super::receiving::{LENGTH_BYTES, Receiving, STAGE_HEAD, parts_of};
 use super::steps::{ScopeMessage, SyncFor};
 use super::storage::{File, STAGE_FILE};
 use super::{Context, Event};
@@ -89,7 +89,7 @@ impl Control {
             Step::Length(_) if bytes.is_empty() => self.begin_locking(env),
             Step::Length(at) => {
                 let Some(length) = bytes.first_chunk() else {
-                    return self.stage_is_damaged(env);
+                    return stage_is_damaged(env);
                 };
                 let length = u32::from_le_bytes(*length);
                 let from = at + LENGTH_BYTES as u64;
@@ -109,9 +109,9 @@ impl Control {
         let of = self.receiving.applying.as_ref().map(|applying| applying.id);
         match decode_ingest(frame) {
             Ok((id, IngestFrame::Items { .. })) if Some(id) == of => {}
-            Ok(_) | Err(_) => return self.stage_is_damaged(env),
+            Ok(_) | Err(_) => return stage_is_damaged(env),
         }
-        let parts = self.parts_of(env, frame);
+        let parts = parts_of(env, frame);
         if let Some(applying) = self.receiving.applying.as_mut() {
             applying.step = Step::Keeping(parts.len(), end);
         }
@@ -119,13 +119,6 @@ impl Control {
             self.events
                 .push(Event::ToShard(shard, ScopeMessage::Stage(items)));
         }
-    }
-
-    /// What was made durable is not what is there.
-    fn stage_is_damaged(&mut self, env: &mut Env) {
-        env.fail(format!(
-            "{STAGE_FILE} is damaged: it holds the only keys of a scope that was moved here. Restore it from a copy, or remove it and scopes.meta to go on without them"
-        ));
     }
 
     /// A shard has kept its part of a frame.
@@ -267,4 +260,11 @@ impl Control {
             self.begin_applying(id, scope);
         }
     }
+}
+
+/// What was made durable is not what is there.
+fn stage_is_damaged(env: &mut Env) {
+    env.fail(format!(
+            "{STAGE_FILE} is damaged: it holds the only keys of a scope that was moved here. Restore it from a copy, or remove it and scopes.meta to go on without them"
+        ));
 }

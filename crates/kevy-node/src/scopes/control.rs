@@ -80,7 +80,7 @@ impl Hearing {
 }
 
 impl Control {
-    pub(crate) fn new(
+    pub(super) fn new(
         env: &Env,
         config: &ScopesConfig,
         table: &ScopeTable,
@@ -145,12 +145,12 @@ impl Control {
     /// Takes what has come over a connection from another member.
     pub(crate) fn take_frames(&mut self, cx: &mut Context<'_>, slot: Slot) {
         while let Some(envelope) = cx.peers.poll_frame(cx.env, slot, decode_beat) {
-            self.take_beat(cx.env, &envelope);
+            self.take_heartbeat(cx.env, &envelope);
         }
     }
 
-    pub(crate) fn reply(&mut self, asker: Caller, result: Result<(), ErrorReply>) {
-        self.events.push(Event::Reply(asker, result.into()));
+    pub(super) fn reply(&mut self, caller: Caller, result: Result<(), ErrorReply>) {
+        self.events.push(Event::Reply(caller, result.into()));
     }
 
     /// Asks a shard for a step.
@@ -224,7 +224,7 @@ impl Control {
     }
 
     /// A beat has come.
-    fn take_beat(&mut self, env: &mut Env, envelope: &BeatEnvelope) {
+    fn take_heartbeat(&mut self, env: &mut Env, envelope: &BeatEnvelope) {
         let now = env.clock();
         let config = self.ownership.config();
         let index = config.members.binary_search(&envelope.from).ok();
@@ -239,7 +239,7 @@ impl Control {
     }
 
     /// When the next turn is due at the latest.
-    pub(crate) fn scopes_deadline(&self) -> Option<Instant> {
+    pub(crate) fn deadline(&self) -> Option<Instant> {
         Instant::earliest(&[
             Some(self.ownership.deadline()),
             self.hearing.deadline(),
@@ -261,7 +261,7 @@ impl Control {
             StepResult::Checked(number, refused) => self.note_checked(cx.env, number, refused),
             StepResult::Staged => self.note_staged_on_shard(),
             StepResult::Applied { has_effects } => {
-                self.note_applied_on_shard(cx, from, has_effects)
+                self.note_applied_on_shard(cx, from, has_effects);
             }
             StepResult::Synced(SyncFor::Applied) => self.note_apply_synced(cx.env),
             StepResult::Synced(SyncFor::Dropped) => self.note_drop_synced(cx.env),

@@ -144,7 +144,7 @@ impl Scoping {
         }))
     }
 
-    pub(crate) fn own(&self) -> NodeId {
+    fn own(&self) -> NodeId {
         self.membership.own().id
     }
 
@@ -212,7 +212,7 @@ impl Scoping {
     }
 
     /// Goes on with scopes: once a turn.
-    pub(crate) fn drive_scopes(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn drive(&mut self, cx: &mut Context<'_>) {
         self.tell_synced(cx.log);
         if let Some(control) = &mut self.control {
             control.drive(cx);
@@ -221,7 +221,7 @@ impl Scoping {
 
     /// A shard tells shard 0 something, or the other way round. The store is latched if the message
     /// [needs it](ScopeMessage::needs_store); `has_room` says whether `maxmemory` allows more keys.
-    pub(crate) fn take_scope_message(
+    pub(crate) fn take_message(
         &mut self,
         cx: &mut Context<'_>,
         from: ShardId,

@@ -16,7 +16,7 @@ use super::control::Control;
 use super::steps::ScopeMessage;
 use super::storage::{File, STAGE_FILE, Storage};
 use crate::base::{Caller, Env};
-use crate::store::{Store, find_command};
+use crate::store::Store;
 use bytes::{Bytes, BytesMut};
 use kevy_engine::Effects;
 use kevy_engine::keyspace::{Detached, Entry, ExpiryMode, Value};
@@ -37,7 +37,7 @@ pub(super) const LENGTH_BYTES: usize = 4;
 pub(super) struct Receiving {
     next_ticket: Ticket,
     /// Who waits for the reply to which frame.
-    askers: BTreeMap<Ticket, Caller>,
+    callers: BTreeMap<Ticket, Caller>,
     /// What is in the file, and how long it is.
     stage: Option<(MoveId, u64)>,
     /// Items on their way to the file.
@@ -95,7 +95,7 @@ impl Control {
     pub(super) fn take_frame(
         &mut self,
         env: &mut Env,
-        asker: Caller,
+        caller: Caller,
         prefix: &[u8],
         frame: &Bytes,
     ) {
@@ -104,7 +104,7 @@ impl Control {
         let receiving = &mut self.receiving;
         receiving.next_ticket += 1;
         let ticket = receiving.next_ticket;
-        receiving.askers.insert(ticket, asker);
+        receiving.callers.insert(ticket, caller);
         match self.ownership.handle_ingest(prefix, frame, ticket, now) {
             Ingest::Replied => {}
             Ingest::Stage { id, scope, .. } => self.begin_checking(env, id, scope, frame.clone()),
@@ -121,16 +121,16 @@ impl Control {
     }
 
     pub(super) fn reply_to_ingest(&mut self, ticket: Ticket, result: Result<(), String>) {
-        let asker = self.receiving.askers.remove(&ticket);
-        if let Some(asker) = asker {
+        let caller = self.receiving.callers.remove(&ticket);
+        if let Some(caller) = caller {
             let result = result.map_err(|text| ErrorReply::Other(text.into()));
-            self.reply(asker, result);
+            self.reply(caller, result);
         }
     }
 
     /// Has shards look at the items of a frame.
     fn begin_checking(&mut self, env: &Env, id: MoveId, scope: ScopeIndex, frame: Bytes) {
-        let parts = self.parts_of(env, &frame);
+        let parts = parts_of(env, &frame);
         let number = self.receiving.next_ticket;
         {
             self.receiving.checking = Some(Checking {
@@ -147,19 +147,6 @@ impl Control {
                 ScopeMessage::Check(number, scope, items),
             ));
         }
-    }
-
-    /// The items of a frame by the shards that own their keys.
-    pub(super) fn parts_of(&self, env: &Env, frame: &[u8]) -> BTreeMap<ShardId, Bytes> {
-        let mut parts: BTreeMap<ShardId, Vec<u8>> = BTreeMap::new();
-        if let Ok((_, IngestFrame::Items { items, .. })) = decode_ingest(frame) {
-            for item in items.iter() {
-                let shard = env.map().owner_of_key(item.key);
-                put_item(parts.entry(shard).or_default(), &item);
-            }
-        }
-        let parts = parts.into_iter();
-        parts.map(|(shard, items)| (shard, items.into())).collect()
     }
 
     /// A shard has looked at its part of a frame.
@@ -276,8 +263,21 @@ pub(super) fn decode_item(
         now,
         wait: None,
     };
-    context.run(find_command(request.args())?, request.args())?;
+    context.run(kevy_log::COMMANDS.find(request.args())?, request.args())?;
     scratch
         .take(item.key)
         .ok_or(ErrorReply::text("ERR Bad data format"))
+}
+
+/// The items of a frame by the shards that own their keys.
+pub(super) fn parts_of(env: &Env, frame: &[u8]) -> BTreeMap<ShardId, Bytes> {
+    let mut parts: BTreeMap<ShardId, Vec<u8>> = BTreeMap::new();
+    if let Ok((_, IngestFrame::Items { items, .. })) = decode_ingest(frame) {
+        for item in items.iter() {
+            let shard = env.map().owner_of_key(item.key);
+            put_item(parts.entry(shard).or_default(), &item);
+        }
+    }
+    let parts = parts.into_iter();
+    parts.map(|(shard, items)| (shard, items.into())).collect()
 }

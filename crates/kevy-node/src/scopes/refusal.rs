@@ -36,7 +36,7 @@ impl Scoping {
             return Some(Refused::Error(ErrorReply::quoting(
                 "ERR no scope of [cluster] scopes has the key '",
                 key.unwrap_or_default(),
-                "', so nobody writes it",
+                "'. Use a key under a configured prefix",
             )));
         }
         self.refusal_of(&touched, now)

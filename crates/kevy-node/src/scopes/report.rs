@@ -30,28 +30,28 @@ impl Scoping {
     pub(crate) fn request_of_scopes(
         &mut self,
         env: &mut Env,
-        asker: Caller,
+        caller: Caller,
         request: ScopeRequest,
     ) {
         let Some(control) = self.control.as_deref_mut() else {
             return self.events.push(Event::Reply(
-                asker,
+                caller,
                 Reply::Failed(ErrorReply::text("LOADING this member is starting")),
             ));
         };
         match request {
             ScopeRequest::Move(prefix, source, target) => {
-                control.want_move(env, asker, &prefix, source, target)
+                control.want_move(env, caller, &prefix, source, target);
             }
             ScopeRequest::Status(prefix) => {
                 let lines = control.status_of_move(env, &prefix);
-                control.answer_lines(asker, lines);
+                control.answer_lines(caller, lines);
             }
-            ScopeRequest::Abort(prefix) => control.abort_move(env, asker, &prefix),
-            ScopeRequest::Ingest(prefix, frame) => control.take_frame(env, asker, &prefix, &frame),
+            ScopeRequest::Abort(prefix) => control.abort_move(env, caller, &prefix),
+            ScopeRequest::Ingest(prefix, frame) => control.take_frame(env, caller, &prefix, &frame),
             ScopeRequest::List => {
                 let lines = control.list_of_scopes(env, self.view.as_ref());
-                control.answer_lines(asker, Ok(lines));
+                control.answer_lines(caller, Ok(lines));
             }
         }
     }
@@ -98,7 +98,7 @@ impl Scoping {
 }
 
 impl Control {
-    fn answer_lines(&mut self, asker: Caller, lines: Result<Vec<(String, String)>, ErrorReply>) {
+    fn answer_lines(&mut self, caller: Caller, lines: Result<Vec<(String, String)>, ErrorReply>) {
         let words = |lines: Vec<(String, String)>| {
             lines
                 .into_iter()
@@ -107,7 +107,7 @@ impl Control {
                 .collect()
         };
         self.events.push(Event::Reply(
-            asker,
+            caller,
             lines.map(words).map_or_else(Reply::Failed, Reply::Words),
         ));
     }
@@ -115,23 +115,23 @@ impl Control {
     fn want_move(
         &mut self,
         env: &mut Env,
-        asker: Caller,
+        caller: Caller,
         prefix: &[u8],
         source: NodeId,
         target: NodeId,
     ) {
         let (now, id) = (env.clock(), MoveId(env.rng().next_u64()));
         match self.ownership.begin_move(prefix, &source, &target, id, now) {
-            Ok(()) => self.mover = Some(asker),
+            Ok(()) => self.mover = Some(caller),
             Err(refusal) => {
                 let text = refusal.to_string();
-                self.reply(asker, Err(ErrorReply::Other(text.into())));
+                self.reply(caller, Err(ErrorReply::Other(text.into())));
             }
         }
         self.carry_out_scope_effects(env);
     }
 
-    fn abort_move(&mut self, env: &mut Env, asker: Caller, prefix: &[u8]) {
+    fn abort_move(&mut self, env: &mut Env, caller: Caller, prefix: &[u8]) {
         let now = env.clock();
         let scope = self.ownership.config().table.find(prefix);
         let was_aborted = scope.is_some_and(|scope| self.ownership.abort_move(scope, now));
@@ -141,10 +141,10 @@ impl Control {
             Err(ErrorReply::quoting(
                 "ERR no move of '",
                 prefix,
-                "' from this server can be called off",
+                "' from this server can be aborted",
             ))
         };
-        self.reply(asker, result);
+        self.reply(caller, result);
         self.carry_out_scope_effects(env);
     }
 

@@ -218,7 +218,7 @@ impl Control {
         };
         self.sending.barrier = None;
         self.sending.reading = None;
-        let asker = self.mover.take();
+        let caller = self.mover.take();
         self.last_move = Some(report);
         let mut lost = None;
         if let Some(link) = &mut self.sending.link {
@@ -228,8 +228,8 @@ impl Control {
         if let Some(number) = lost {
             self.move_link_lost(env, number, "it is over");
         }
-        if let Some(asker) = asker {
-            self.reply(asker, result);
+        if let Some(caller) = caller {
+            self.reply(caller, result);
         }
     }
 }

@@ -252,7 +252,7 @@ impl Scoping {
         item: &Item<'_>,
     ) -> Option<String> {
         if self.table.lookup(item.key) != Some(scope) {
-            return Some("ERR the key is not the scope's".into());
+            return Some("ERR the key does not belong to the scope".into());
         }
         let came = match decode_item(cx.stores.own(), cx.env.now(), item) {
             Ok(entry) => type_of(entry.entry()),

@@ -76,7 +76,7 @@ impl Scripts {
             .collect()
     }
 
-    pub(super) fn load_library(
+    fn load_library(
         &mut self,
         args: Args<'_>,
         version: RespVersion,

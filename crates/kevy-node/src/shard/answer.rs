@@ -3,15 +3,15 @@
 use super::Shard;
 use crate::base::{Caller, Slot};
 use crate::clients::Session;
+use crate::durability::SaveKind;
 use crate::exec::{Answer, ClientFilter, Query, Summary};
 use crate::replication::ReplicaQuestion;
+use crate::scopes::ScopeRequest;
 use bytes::Bytes;
 use kevy_config::{AppendFsync, Settings};
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
-
-const NO_SCOPES: ErrorReply = ErrorReply::text("ERR this server has no [cluster] scopes");
 
 impl Shard {
     /// Answers a question about this shard, or does what was asked.
@@ -66,29 +66,16 @@ impl Shard {
                 self.unpause();
                 Answer::Done
             }
-            Query::Save(_, true) | Query::Reload { .. } if !self.durability.has_log() => {
-                Answer::Count(1)
-            }
-            Query::Save(kind, is_awaited) => {
-                self.with_log(|log, _, _, _| log.want_snapshot(kind, is_awaited.then_some(caller)));
-                if is_awaited {
-                    return;
-                }
+            Query::Save(kind, true) => return self.save(kind, Some(caller)),
+            Query::Save(kind, false) => {
+                self.save(kind, None);
                 Answer::Done
             }
-            Query::Reload { saves } => {
-                self.with_log(|log, _, _, _| log.want_reload(saves, caller));
-                return self.drive_reload();
-            }
+            Query::Reload { saves } => return self.reload(saves, caller),
             // Shard 0 decides; the others only answer that they were asked.
             Query::ChangeRole(_) | Query::Scopes(_) if self.env.id() != ShardId(0) => Answer::Done,
             Query::ChangeRole(wish) => return self.change_role(caller, &wish),
-            Query::Scopes(request) => match self
-                .with_scopes(|scoping, cx| scoping.request_of_scopes(cx.env, caller, request))
-            {
-                Some(()) => return,
-                None => Answer::Failed(NO_SCOPES),
-            },
+            Query::Scopes(request) => return self.request_of_scopes(caller, request),
             Query::AwaitReplicas(question, until) => {
                 return self.await_replicas(caller, &question, until);
             }
@@ -107,6 +94,32 @@ impl Shard {
         self.reply(caller, Answer::Failed(ErrorReply::text(text)));
     }
 
+    fn save(&mut self, kind: SaveKind, caller: Option<Caller>) {
+        if self
+            .with_log(|log, _, _, _| log.want_snapshot(kind, caller))
+            .is_none()
+            && let Some(caller) = caller
+        {
+            self.reply(caller, Answer::Count(1));
+        }
+    }
+
+    fn reload(&mut self, saves: bool, caller: Caller) {
+        match self.with_log(|log, _, _, _| log.want_reload(saves, caller)) {
+            Some(()) => self.drive_reload(),
+            None => self.reply(caller, Answer::Count(1)),
+        }
+    }
+
+    fn request_of_scopes(&mut self, caller: Caller, request: ScopeRequest) {
+        if self
+            .with_scopes(|scoping, cx| scoping.request_of_scopes(cx.env, caller, request))
+            .is_none()
+        {
+            self.refuse_caller(caller, "ERR this server has no [cluster] scopes");
+        }
+    }
+
     fn await_replicas(
         &mut self,
         caller: Caller,
@@ -122,7 +135,7 @@ impl Shard {
             return self.reply(caller, awaited.reply(None, self.durability.log()));
         }
         self.with_replication(|replication, cx| {
-            replication.await_replicas(cx, caller, awaited, until)
+            replication.await_replicas(cx, caller, awaited, until);
         });
     }
 

@@ -2,6 +2,8 @@
 
 use super::Shard;
 use crate::exec::{Lent, Lock, Message};
+use crate::replication::Replication;
+use crate::scopes::Scoping;
 use crate::store::{Access, Claim, Ticket, Waiting};
 use kevy_proto::ids::{ShardId, TransactionId};
 
@@ -38,17 +40,11 @@ impl Shard {
                 self.with_log(|log, env, stores, _| log.begin_reload(env, stores));
             }
             Waiting::Snapshot => self.begin_snapshot(),
-            Waiting::FullSync => {
-                _ = self.with_replication(|replication, cx| replication.begin_full_sync(cx))
-            }
-            Waiting::Apply => {
-                _ = self.with_replication(|replication, cx| replication.apply_granted(cx))
-            }
-            Waiting::Install => {
-                _ = self.with_replication(|replication, cx| replication.install_granted(cx))
-            }
+            Waiting::FullSync => _ = self.with_replication(Replication::begin_full_sync),
+            Waiting::Apply => _ = self.with_replication(Replication::apply_granted),
+            Waiting::Install => _ = self.with_replication(Replication::install_granted),
             Waiting::Quiesce => _ = self.with_replication(|replication, _| replication.quiesced()),
-            Waiting::Scope => _ = self.with_scopes(|scoping, cx| scoping.scope_step_granted(cx)),
+            Waiting::Scope => _ = self.with_scopes(Scoping::scope_step_granted),
         }
         matches!(waiting, Waiting::Holder(..) | Waiting::Reload(_))
     }

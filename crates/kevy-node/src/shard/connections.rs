@@ -66,12 +66,12 @@ impl Shard {
         match Owner::of_number(number) {
             Owner::Peers => self.peers.member_not_connected(&self.env, number),
             Owner::Move => {
-                _ = self.with_control(|control, cx| control.move_link_lost(cx.env, number, reason))
+                self.with_control(|control, cx| control.move_link_lost(cx.env, number, reason));
             }
             Owner::Clients | Owner::Replication => {
-                _ = self.with_replication(|replication, cx| {
-                    replication.link_not_connected(cx.env, number, reason)
-                })
+                self.with_replication(|replication, cx| {
+                    replication.link_not_connected(cx.env, number, reason);
+                });
             }
         }
     }
@@ -94,7 +94,7 @@ impl Shard {
                 self.with_control(|control, cx| control.move_connected(cx.env, slot, number))
             }
             Door::Upstream(_) | Door::Replication => self.with_replication(|replication, cx| {
-                replication.link_connected(cx.env, slot, &peer)
+                replication.link_connected(cx.env, slot, &peer);
             }),
         };
         if taken.is_none() {
@@ -111,7 +111,7 @@ impl Shard {
             }
             Owner::Replication => {
                 self.with_replication(|replication, cx| {
-                    replication.link_bytes(cx.env, slot, bytes)
+                    replication.link_bytes(cx.env, slot, bytes);
                 });
                 self.take_sink_effects();
             }
@@ -121,7 +121,7 @@ impl Shard {
                 self.with_control(|control, cx| control.take_frames(cx, slot));
             }
             Owner::Move => {
-                _ = self.with_control(|control, cx| control.move_link_bytes(cx.env, slot, bytes))
+                self.with_control(|control, cx| control.move_link_bytes(cx.env, slot, bytes));
             }
         }
     }
@@ -151,7 +151,7 @@ impl Shard {
             Owner::Clients => {}
             Owner::Replication => {
                 self.with_replication(|replication, cx| {
-                    replication.link_sent(cx.metrics, slot, count)
+                    replication.link_sent(cx.metrics, slot, count);
                 });
                 return;
             }
@@ -205,11 +205,11 @@ impl Shard {
         match self.owner_of(slot) {
             Owner::Clients => return false,
             Owner::Replication => {
-                _ = self.with_replication(|replication, cx| replication.link_closed(cx.env, slot))
+                self.with_replication(|replication, cx| replication.link_closed(cx.env, slot));
             }
             Owner::Peers => self.peers.member_closed(&mut self.env, slot),
             Owner::Move => {
-                _ = self.with_control(|control, cx| control.move_link_closed(cx.env, slot))
+                self.with_control(|control, cx| control.move_link_closed(cx.env, slot));
             }
         }
         true

@@ -32,7 +32,7 @@ pub(super) struct Departure {
     /// Whether a connected replica lacks something, by this round's reports.
     is_replica_behind: bool,
     /// Clients that wait in `SHUTDOWN`; `maxclients` bounds them.
-    askers: Vec<Caller>,
+    callers: Vec<Caller>,
 }
 
 /// What a shard and its driver tell each other about a shutdown.
@@ -55,8 +55,8 @@ impl Shard {
         }
     }
 
-    /// Shuts the process down once its replicas allow it. `asker` is answered then, or when the shutdown is aborted.
-    pub(super) fn depart(&mut self, asker: Option<Caller>) {
+    /// Shuts the process down once its replicas allow it. `caller` is answered then, or when the shutdown is aborted.
+    pub(super) fn depart(&mut self, caller: Option<Caller>) {
         let (id, now) = (self.env.new_transaction_id(), self.env.now().monotonic);
         let timeout = Duration::from_secs(self.shared.shutdown_timeout.load(Ordering::Relaxed));
         let is_new = self.lifecycle.departure.is_none();
@@ -68,15 +68,18 @@ impl Shard {
             rounds: 0,
             awaited: 0,
             is_replica_behind: false,
-            askers: Vec::new(),
+            callers: Vec::new(),
         });
-        departure.askers.extend(asker);
+        departure.callers.extend(caller);
         if !is_new {
             return;
         }
         let leads = !self.is_replica() || self.elector().is_some_and(Elector::leads);
         if leads && self.replication.is_some() && !timeout.is_zero() && !self.is_shutting_down() {
-            tracing::info!("Waiting for replicas before shutting down, for at most {timeout:?}");
+            tracing::info!(
+                "Waiting for replicas before shutting down, for at most {} s",
+                timeout.as_secs()
+            );
             self.drive_departure();
         } else {
             self.end_departure();
@@ -149,7 +152,7 @@ impl Shard {
             Succession::Possible
                 if is_behind && self.env.now().monotonic < began + STRAGGLER_WAIT => {}
             Succession::Possible => {
-                _ = self.with_elector(|elector, cx| elector.seek_successor(cx, began))
+                self.with_elector(|elector, cx| elector.seek_successor(cx, began));
             }
             Succession::Impossible
                 if is_behind
@@ -163,14 +166,14 @@ impl Shard {
 
     fn end_departure(&mut self) {
         self.shut_all_down();
-        for asker in self
+        for caller in self
             .lifecycle
             .departure
             .take()
             .into_iter()
-            .flat_map(|departure| departure.askers)
+            .flat_map(|departure| departure.callers)
         {
-            self.reply(asker, Answer::Done);
+            self.reply(caller, Answer::Done);
         }
     }
 
@@ -183,8 +186,8 @@ impl Shard {
         tracing::warn!("Shutdown manually aborted");
         self.broadcast_control(ControlMessage::ShutdownAborted);
         self.lifecycle.stop_flags.is_aborted = true;
-        for asker in departure.askers {
-            self.refuse_caller(asker, "ERR Errors trying to SHUTDOWN. Check logs.");
+        for caller in departure.callers {
+            self.refuse_caller(caller, "ERR Errors trying to SHUTDOWN. Check logs.");
         }
         Answer::Done
     }

@@ -208,7 +208,7 @@ impl Shard {
             .as_ref()
             .map(|replication| replication.position().unwrap_or_else(Position::doubtful));
         self.with_log(|log, env, stores, scripts| {
-            log.begin_snapshot_now(env, stores, scripts, is_in_use, position.as_ref())
+            log.begin_snapshot_now(env, stores, scripts, is_in_use, position.as_ref());
         });
     }
 
@@ -216,7 +216,7 @@ impl Shard {
         self.own_store();
         self.with_log(|log, env, stores, _| log.end_snapshot(env, stores, fault));
         self.with_replication(|replication, cx| {
-            replication.install_written(cx.env, fault.is_none())
+            replication.install_written(cx.env, fault.is_none());
         });
     }
 }

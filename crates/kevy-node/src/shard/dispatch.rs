@@ -72,12 +72,12 @@ impl Shard {
             Message::Ask(..) | Message::StopAsking(_) | Message::Control(_)
                 if self.durability.is_about_to_serve() =>
             {
-                self.lifecycle.early.push((from, message))
+                self.lifecycle.early.push((from, message));
             }
             Message::ToNode(_) | Message::FromNode(_) | Message::Scope(_)
                 if self.durability.is_starting() =>
             {
-                self.lifecycle.early.push((from, message))
+                self.lifecycle.early.push((from, message));
             }
             Message::Ask(id, query) => self.answer((from, id), query),
             Message::Told(id, answer) => self.told(id, from, *answer),
@@ -96,9 +96,9 @@ impl Shard {
             Message::FromNode(message) => self.take_shard_message(*message),
             Message::Scope(message) => self.take_scope_message(from, *message),
             Message::StopAsking(id) => {
-                _ = self.with_replication(|replication, cx| {
-                    replication.stop_waiting_for_replicas(cx.log, (from, id))
-                })
+                self.with_replication(|replication, cx| {
+                    replication.stop_waiting_for_replicas(cx.log, (from, id));
+                });
             }
             Message::HowFar(whose, number) => {
                 self.own_store();
@@ -109,9 +109,9 @@ impl Shard {
                 self.send(whose, Message::SoFar(number, offset));
             }
             Message::SoFar(number, offset) => {
-                _ = self.with_replication(|replication, _| {
-                    replication.take_so_far(from, number, offset)
-                })
+                self.with_replication(|replication, _| {
+                    replication.take_so_far(from, number, offset);
+                });
             }
             Message::Control(control) => self.take_control(from, &control),
             Message::ShutDown => self.handle_shutdown(),

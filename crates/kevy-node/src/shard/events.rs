@@ -144,7 +144,7 @@ impl Shard {
         use crate::durability::Event;
         match event {
             Event::Surveyed(survey) => {
-                self.tell_others(|| Message::Surveyed(Box::new(survey.clone())))
+                self.tell_others(|| Message::Surveyed(Box::new(survey.clone())));
             }
             Event::Opened => self.tell_others(|| Message::Opened),
             Event::Ready => {
@@ -171,7 +171,7 @@ impl Shard {
             Event::ToNode(message) => self.send(ShardId(0), Message::ToNode(Box::new(message))),
             Event::ToShard(to, message) => self.send(to, Message::FromNode(Box::new(message))),
             Event::ToAllShards(message) => {
-                self.broadcast(|| Message::FromNode(Box::new(message.clone())))
+                self.broadcast(|| Message::FromNode(Box::new(message.clone())));
             }
             Event::AskForOffsets(number) => self.tell_others(|| Message::HowFar(own, number)),
             Event::Reply(caller, reply) => self.reply(caller, reply),
@@ -185,7 +185,7 @@ impl Shard {
                 // Its position is known only together with those of the other shards: when the state is shown.
                 let position = Position::doubtful();
                 self.with_log(|log, env, stores, scripts| {
-                    log.begin_saving(env, stores, scripts, SaveKind::Rewrite, Some(&position))
+                    log.begin_saving(env, stores, scripts, SaveKind::Rewrite, Some(&position));
                 });
             }
             Event::Promoted(opening) => {
@@ -200,7 +200,7 @@ impl Shard {
                 .unblock_writers(&mut self.env, &mut self.metrics),
             Event::AdoptShards(shards) => self.adopt_shards(shards),
             Event::Election(notice) => {
-                _ = self.with_election(|election, cx| election.take_notice(cx, notice))
+                self.with_election(|election, cx| election.take_notice(cx, notice));
             }
         }
     }
@@ -232,7 +232,7 @@ impl Shard {
         match event {
             Event::ToShard(to, message) => self.send(to, Message::Scope(Box::new(message))),
             Event::ToAllShards(message) => {
-                self.broadcast(|| Message::Scope(Box::new(message.clone())))
+                self.broadcast(|| Message::Scope(Box::new(message.clone())));
             }
             Event::Reply(caller, reply) => self.reply(caller, reply),
             Event::Claim(waiting) => self.claim(waiting),
@@ -242,10 +242,10 @@ impl Shard {
             Event::CommitEffects => self.commit_own_effects(),
             Event::AnnounceEffects => {
                 self.clients
-                    .announce_effects(&self.env, &mut self.stores, self.env.id(), None)
+                    .announce_effects(&self.env, &mut self.stores, self.env.id(), None);
             }
             Event::LogCommit(commit, count, effects) => {
-                self.log_commit(&commit, &Requests::encoded(count, &effects))
+                self.log_commit(&commit, &Requests::encoded(count, &effects));
             }
             Event::ViewChanged => self.durability.look_again(),
             Event::Closed => self

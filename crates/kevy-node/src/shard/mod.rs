@@ -180,7 +180,8 @@ impl Shard {
         }
     }
 
-    /// Ends a turn that began at the time given to [`Shard::handle_time`]: for statistics.
+    /// Ends a turn that began at the time given to [`Shard::handle_time`]: for statistics. Debug builds and the simulator check
+    /// the invariants of all parts here.
     pub fn end_turn(&mut self) {
         let took = self.env.clock().saturating_since(self.env.now().monotonic);
         let stats = self.metrics.stats();
@@ -225,9 +226,8 @@ impl Shard {
             log.and_then(|log| log.disk_deadline(&self.env)),
             self.roles_deadline(),
         ];
-        Instant::earliest(&others).map_or(self.lifecycle.next_cron, |due| {
-            due.min(self.lifecycle.next_cron)
-        })
+        let cron = self.lifecycle.next_cron;
+        Instant::earliest(&others).map_or(cron, |due| due.min(cron))
     }
 
     /// Why the shard cannot go on, if it cannot: the process has to stop.
@@ -250,6 +250,7 @@ impl Shard {
     fn handle_local(&mut self) {
         while self.stores.has_joined() {
             self.flush_mail();
+            self.collect_messages();
             self.stores.release();
             if self.advance_execution() {
                 continue;

@@ -5,7 +5,7 @@ use crate::base::{Caller, Lease};
 use crate::durability::Authority;
 use crate::election::ElectionState;
 use crate::replication::{NodeMessage, Replication, RoleWish, ShardMessage};
-use crate::scopes::{Control, ScopeMessage};
+use crate::scopes::{Control, ScopeMessage, Scoping};
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::Position;
 use kevy_proto::time::Instant;
@@ -42,12 +42,10 @@ impl Shard {
 
     /// Once a turn, when all that came was handed in.
     pub(super) fn drive_roles(&mut self) {
-        self.with_replication(|replication, cx| replication.handle_time(cx));
+        self.with_replication(Replication::handle_time);
         self.take_sink_effects();
-        self.with_replication(|replication, cx| replication.go_on_installing(cx));
-        if let Some(Some(mut walk)) =
-            self.with_replication(|replication, cx| replication.drive_full_sync(cx))
-        {
+        self.with_replication(Replication::go_on_installing);
+        if let Some(Some(mut walk)) = self.with_replication(Replication::drive_full_sync) {
             loop {
                 self.own_store();
                 if self.with_replication(|replication, cx| {
@@ -58,13 +56,13 @@ impl Shard {
                 }
             }
         }
-        self.with_replication(|replication, cx| replication.take_source_events(cx));
+        self.with_replication(Replication::take_source_events);
         self.note_replicated();
-        self.with_replication(|replication, cx| replication.finish_waits(cx));
-        if let Some(Some(event)) = self.with_election(|election, cx| election.drive_election(cx)) {
+        self.with_replication(Replication::finish_waits);
+        if let Some(Some(event)) = self.with_election(ElectionState::drive) {
             self.take_election_event(event);
         }
-        self.with_scopes(|scoping, cx| scoping.drive_scopes(cx));
+        self.with_scopes(Scoping::drive);
         self.with_replication(|replication, cx| replication.publish_staleness(cx.env));
         self.handle_local();
         self.with_replication(|replication, cx| replication.announce_links(cx.env));
@@ -79,16 +77,14 @@ impl Shard {
                 .log()
                 .and_then(|log| log.replicated_deadline(&self.env)),
             self.peers.deadline(),
-            self.election
-                .as_deref()
-                .and_then(ElectionState::election_deadline),
-            self.control().and_then(Control::scopes_deadline),
+            self.election.as_deref().and_then(ElectionState::deadline),
+            self.control().and_then(Control::deadline),
         ])
     }
 
     /// Applies the primary's stream, batch by batch, as far as claims allow.
     pub(super) fn take_sink_effects(&mut self) {
-        while self.with_replication(|replication, cx| replication.take_effects(cx)) == Some(true)
+        while self.with_replication(Replication::take_effects) == Some(true)
             && !self
                 .replication
                 .as_deref()
@@ -111,7 +107,7 @@ impl Shard {
     }
 
     pub(super) fn tell_election_position(&mut self) {
-        self.with_election(|election, cx| election.tell_election_position(cx));
+        self.with_election(ElectionState::tell_election_position);
     }
 
     /// A shard tells shard 0 something.
@@ -127,7 +123,7 @@ impl Shard {
                 self.with_elector(|elector, cx| elector.note_reached(cx.env, from, position))
             }
             _ => self.with_replication(|replication, cx| {
-                replication.take_node_message(cx, from, message)
+                replication.take_node_message(cx, from, message);
             }),
         };
     }
@@ -181,7 +177,7 @@ impl Shard {
         if message.needs_store() {
             self.own_store();
         }
-        self.with_scopes(|scoping, cx| scoping.take_scope_message(cx, from, message, has_room));
+        self.with_scopes(|scoping, cx| scoping.take_message(cx, from, message, has_room));
     }
 
     /// `REPLICAOF` and `FAILOVER`, on shard 0.
@@ -197,20 +193,20 @@ impl Shard {
                 "ERR a member with [cluster] scopes cannot be a replica: use MOVE-SCOPE",
             );
         } else if self.env.elects() {
-            self.with_election(|election, cx| election.wish_of_the_election(cx, caller, wish));
+            self.with_election(|election, cx| election.request_role(cx, caller, wish));
         } else {
             self.ensure_replication();
-            self.with_replication(|replication, cx| {
-                replication.wish_for_role(cx.env, caller, wish)
-            });
+            self.with_replication(|replication, cx| replication.request_role(cx.env, caller, wish));
         }
     }
 
     /// `FAILOVER` without a target.
-    pub(super) fn fail_over_to_any(&mut self, asker: Caller, timeout: Duration) {
+    pub(super) fn fail_over_to_any(&mut self, caller: Caller, timeout: Duration) {
         if self.is_replica() {
-            return self
-                .refuse_caller(asker, "ERR FAILOVER is not valid when server is a replica.");
+            return self.refuse_caller(
+                caller,
+                "ERR FAILOVER is not valid when server is a replica.",
+            );
         }
         let target = if self.env.elects() {
             self.elector()
@@ -221,13 +217,13 @@ impl Shard {
                 .and_then(|replication| replication.furthest_replica(&self.env))
         };
         let Some((host, port)) = target else {
-            return self.refuse_caller(asker, "ERR FAILOVER requires connected replicas.");
+            return self.refuse_caller(caller, "ERR FAILOVER requires connected replicas.");
         };
         let wish = RoleWish::FailOver {
             host,
             port,
             timeout,
         };
-        self.change_role(asker, &wish);
+        self.change_role(caller, &wish);
     }
 }

@@ -104,6 +104,7 @@ impl Process {
                     .or_default()
                     .extend(output);
             }
+            shard.end_turn();
         }
         let pairs: Vec<(u16, u16)> = self
             .queues

@@ -24,7 +24,7 @@ pub(crate) use claims::Waiting;
 pub(crate) use data::{Store, eviction_policy, key_of};
 use kevy_engine::Effects;
 use kevy_proto::ids::ShardId;
-use kevy_proto::resp::{Args, ErrorReply};
+
 use kevy_proto::time::UnixMillis;
 use ledger::Ledger;
 pub(crate) use lock_table::{Access, Claim, Ticket};
@@ -179,11 +179,4 @@ impl fmt::Debug for Stores {
             .field("claims", &self.claims)
             .finish_non_exhaustive()
     }
-}
-
-/// The row of an engine command, for effects that do not come from a client.
-pub(crate) fn find_command(args: Args<'_>) -> Result<&'static kevy_engine::Command, ErrorReply> {
-    static COMMANDS: std::sync::LazyLock<kevy_engine::commands::CommandIndex> =
-        std::sync::LazyLock::new(Default::default);
-    COMMANDS.find(args)
 }

@@ -154,7 +154,7 @@ fn positive(argument: &[u8], max: u64) -> Result<u64, ErrorReply> {
 fn populate(shard: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
     if shard.env.has_scopes() {
         return Err(ErrorReply::text(
-            "ERR DEBUG POPULATE does not know of [cluster] scopes",
+            "ERR DEBUG POPULATE is not available with [cluster] scopes",
         ));
     }
     if args.len() > 5 {

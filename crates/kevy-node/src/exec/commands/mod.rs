@@ -125,17 +125,7 @@ pub(crate) fn ok(session: &Session, reply: &mut BytesMut) -> Answered {
 
 /// How shards fare, of their answers.
 fn observed(answers: Vec<Answer>) -> Vec<Observed> {
-    let observed = answers.into_iter().filter_map(|answer| match answer {
-        Answer::Observed(observed) => Some(*observed),
-        Answer::Summary(_)
-        | Answer::Clients(_)
-        | Answer::Count(_)
-        | Answer::Counts(_)
-        | Answer::Keys(_)
-        | Answer::Failed(_)
-        | Answer::Done => None,
-    });
-    observed.collect()
+    answers.into_iter().filter_map(Answer::observed).collect()
 }
 
 /// Replies with the lines of a `HELP` subcommand.

@@ -2,6 +2,7 @@
 
 use super::run::Run;
 use crate::clients::NO_SLOT;
+use crate::clients::Session;
 use crate::exec::command_table::{Found, Handler};
 use crate::exec::commands::Outcome;
 use crate::metrics::Failure;
@@ -142,7 +143,7 @@ impl Shard {
         version: RespVersion,
         out: &mut BytesMut,
     ) -> Result<(), ErrorReply> {
-        let mut session = self.clients.anonymous_session(&self.env, version);
+        let mut session = Session::anonymous(&self.env, version);
         match run(self, &mut session, args, out) {
             Ok(Outcome::Replied) => Ok(()),
             Ok(Outcome::Ask(query, finish)) => {

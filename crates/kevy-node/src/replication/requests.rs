@@ -1,4 +1,4 @@
-//! What clients wish a node to become: `REPLICAOF host port`, `REPLICAOF NO ONE`, `FAILOVER`.
+//! Role changes that clients ask for: `REPLICAOF host port`, `REPLICAOF NO ONE`, `FAILOVER`.
 
 use super::Replication;
 use super::change::{Change, Next, Step, address};
@@ -41,9 +41,9 @@ pub enum RoleWish {
 
 impl Replication {
     /// A client wants a node without an election to change its role.
-    pub(crate) fn wish_for_role(&mut self, env: &mut Env, asker: Caller, wish: &RoleWish) {
+    pub(crate) fn request_role(&mut self, env: &mut Env, caller: Caller, wish: &RoleWish) {
         if *wish == RoleWish::Abort {
-            return self.abort_failover(asker);
+            return self.abort_failover(caller);
         }
         let now = env.now().monotonic;
         let is_replica = self.is_replica();
@@ -51,7 +51,7 @@ impl Replication {
             return;
         };
         if node.change.is_some() {
-            return self.refuse_change(asker, "ERR another change of role is under way");
+            return self.refuse_change(caller, "ERR another role change is in progress");
         }
         let until = match wish {
             RoleWish::FailOver { timeout, .. } => Some(now + *timeout),
@@ -60,12 +60,12 @@ impl Replication {
         };
         let change = |step| Change {
             wish: wish.clone(),
-            asker: Some(asker),
+            caller: Some(caller),
             step,
             until,
         };
         match wish {
-            RoleWish::Lead if !is_replica => self.reply(asker, Ok(())),
+            RoleWish::Lead if !is_replica => self.reply(caller, Ok(())),
             RoleWish::Lead => {
                 node.change = Some(change(Step::Stopping {
                     left: 0,
@@ -74,7 +74,10 @@ impl Replication {
                 self.stop_following_if_still(env);
             }
             RoleWish::FailOver { .. } if is_replica => {
-                self.refuse_change(asker, "ERR FAILOVER is not valid when server is a replica.");
+                self.refuse_change(
+                    caller,
+                    "ERR FAILOVER is not valid when server is a replica.",
+                );
             }
             RoleWish::Follow { host, port } | RoleWish::FailOver { host, port, .. } => {
                 node.change = Some(change(Step::Asking));
@@ -114,7 +117,7 @@ impl Replication {
     }
 
     /// Asks the target of a `FAILOVER` which member it is.
-    pub(crate) fn ask_for_member_name(&mut self, env: &mut Env, asker: Caller, wish: &RoleWish) {
+    pub(crate) fn ask_for_member_name(&mut self, env: &mut Env, caller: Caller, wish: &RoleWish) {
         let now = env.now().monotonic;
         if let (
             RoleWish::FailOver {
@@ -127,7 +130,7 @@ impl Replication {
         {
             node.change = Some(Change {
                 wish: wish.clone(),
-                asker: Some(asker),
+                caller: Some(caller),
                 step: Step::Asking,
                 until: Some(now + ASK_TIMEOUT.min(*timeout)),
             });
@@ -135,11 +138,8 @@ impl Replication {
         }
     }
 
-    pub(crate) fn abort_failover(&mut self, asker: Caller) {
-        let change = self
-            .node
-            .as_deref_mut()
-            .and_then(|node| node.change.as_ref());
+    pub(crate) fn abort_failover(&mut self, caller: Caller) {
+        let change = self.change();
         match change {
             // Once the target was asked to lead there is no way back but its refusal.
             Some(Change {
@@ -148,9 +148,9 @@ impl Replication {
                 ..
             }) => {
                 self.fail_change("the failover was aborted");
-                self.reply(asker, Ok(()));
+                self.reply(caller, Ok(()));
             }
-            Some(_) | None => self.refuse_change(asker, "ERR No failover in progress."),
+            Some(_) | None => self.refuse_change(caller, "ERR No failover in progress."),
         }
     }
 }
