@@ -2,9 +2,12 @@
 
 use super::sources::Draft;
 use super::{ReplicationRole, Settings};
-use kevy_elect::{Membership, MembershipFault};
+use kevy_elect::{Member, Membership, MembershipFault};
 use kevy_proto::election::NodeId;
 use kevy_scope::{ScopeFault, ScopeTable};
+
+/// The distance from a member's client port to its election port, unless a setting names the latter.
+const ELECTION_PORT_OFFSET: u16 = 200;
 
 impl Settings {
     /// The table of members, if there is one.
@@ -16,7 +19,32 @@ impl Settings {
             return Ok(None);
         };
         let own = NodeId::new(own).map_err(|fault| MembershipFault::Id(own.clone(), fault))?;
-        Membership::parse(own, peers).map(Some)
+        let membership = Membership::parse(own, peers)?;
+        // `id@host:port` gives both ports the same number. If that is where clients connect, the election is elsewhere.
+        let is_client_port = |port| port == self.server.port;
+        let entry = membership.own();
+        if !is_client_port(entry.elect_port) || !is_client_port(entry.client_port) {
+            return Ok(Some(membership));
+        }
+        let mut members = membership.members().to_vec();
+        for member in &mut members {
+            if member.elect_port == member.client_port {
+                member.elect_port = self.election_port_beside(member)?;
+            }
+        }
+        Membership::new(own, members).map(Some)
+    }
+
+    /// The election port of a member whose entry names only its client port.
+    fn election_port_beside(&self, member: &Member) -> Result<u16, MembershipFault> {
+        let port = member.client_port;
+        match self.cluster.elect_port_base {
+            0 => port.checked_add(ELECTION_PORT_OFFSET).ok_or_else(|| {
+                let election = u32::from(port) + u32::from(ELECTION_PORT_OFFSET);
+                MembershipFault::Port(format!("{}@{}:{election}:{port}", member.id, member.host))
+            }),
+            base => Ok(base),
+        }
     }
 
     /// The table of scopes, if there is one.
@@ -202,6 +230,29 @@ mod tests {
     }
 
     #[test]
+    fn entries_with_only_a_client_port_get_an_election_port() {
+        let ports = |cluster: &str| {
+            let settings = resolve(&format!("node_id = 'a'\n{cluster}")).unwrap();
+            let membership = settings.membership().unwrap().unwrap();
+            assert_eq!(settings.election_port(), Some(membership.own().elect_port));
+            let members = membership.members().iter();
+            let ports = members.map(|member| (member.elect_port, member.client_port));
+            ports.collect::<Vec<_>>()
+        };
+        let short = "peers = 'a@h:6004,b@i:7004,c@j:9:6004'";
+        assert_eq!(ports(short), [(6204, 6004), (7204, 7004), (9, 6004)]);
+        assert_eq!(
+            ports(&format!("{short}\nelect_port_base = 16100")),
+            [(16100, 6004), (16100, 7004), (9, 6004)]
+        );
+        // A single port that is not the client port is the election's.
+        assert_eq!(
+            ports("peers = 'a@h:7000,b@i:7001'"),
+            [(7000, 7000), (7001, 7001)]
+        );
+    }
+
+    #[test]
     fn members_with_scopes_elect_nobody() {
         let text = format!("node_id = 'b'\nscopes = 'p:=a|b, q:=c'\n{TABLE}");
         let settings = resolve(&text).unwrap();
@@ -237,6 +288,14 @@ mod tests {
             (
                 format!("node_id = 'a'\n{TABLE}\n[replication]\nlisten_port_base = 6203"),
                 "taken by [replication] listen_port_base",
+            ),
+            (
+                "node_id = 'a'\npeers = 'a@h:6004,b@h:6005'\nelect_port_base = 7000".to_owned(),
+                "give id@host:elect_port:client_port",
+            ),
+            (
+                "node_id = 'a'\npeers = 'a@h:6004,b@i:65500'".to_owned(),
+                "b@i:65700:65500",
             ),
             (
                 "scopes = 'p:=a'".to_owned(),

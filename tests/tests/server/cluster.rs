@@ -209,6 +209,7 @@ fn the_cluster_is_well() {
         let mut connection = Connection::connect(port).expect("it is served");
         let text = connection.run("CLUSTER INFO").text();
         let expected = [
+            "cluster_enabled:1",
             "cluster_state:ok",
             "cluster_slots_assigned:16384",
             "cluster_slots_ok:16384",
@@ -224,6 +225,11 @@ fn the_cluster_is_well() {
             );
         }
         assert_eq!(info(&mut connection, "cluster", "cluster_enabled"), "1");
+        let own = connection.run("CLUSTER MYID").text();
+        for id in [own.as_str(), "unknown"] {
+            let reports = connection.ask(&["CLUSTER", "COUNT-FAILURE-REPORTS", id]);
+            assert_eq!(reports, Reply::Integer(0));
+        }
     }
 }
 

@@ -110,7 +110,7 @@ pub(super) static ROWS: [Directive; 9] = [
             field: number!(cluster.elect_port_base: u16),
         },
         live: Live::Fixed(RESTART),
-        about: "Other members reach this server's election at this port. 0: the elect_port of its own entry in peers.",
+        about: "The port of this server's election, and of members whose entry in peers is id@host:client_port. 0: the elect_port in peers, or the client port + 200.",
         ..ROW
     },
     Directive {

@@ -349,8 +349,8 @@ fn info(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut Bytes
     let shards = shard.shards();
     let epoch = own(shard, session).0 + 1;
     let text = format!(
-        "cluster_state:ok\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{SLOTS}\r\ncluster_slots_pfail:0\r\n\
-         cluster_slots_fail:0\r\ncluster_known_nodes:{shards}\r\ncluster_size:{shards}\r\n\
+        "cluster_enabled:1\r\ncluster_state:ok\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{SLOTS}\r\n\
+         cluster_slots_pfail:0\r\ncluster_slots_fail:0\r\ncluster_known_nodes:{shards}\r\ncluster_size:{shards}\r\n\
          cluster_current_epoch:{shards}\r\ncluster_my_epoch:{epoch}\r\ncluster_stats_messages_sent:0\r\n\
          cluster_stats_messages_received:0\r\ntotal_cluster_links_buffer_limit_exceeded:0\r\n"
     );
@@ -445,11 +445,10 @@ fn known_node(shard: &Shard, id: &[u8]) -> Result<(), ErrorReply> {
 fn count_failure_reports(
     shard: &mut Shard,
     session: &mut Session,
-    args: Args<'_>,
+    _: Args<'_>,
     reply: &mut BytesMut,
 ) -> Answered {
     shard.require_cluster()?;
-    known_node(shard, args.at(2))?;
     Encoder::new(reply, session.client.version).integer(0);
     Ok(Outcome::Replied)
 }
