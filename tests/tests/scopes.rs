@@ -7,9 +7,12 @@ use kevy_client::ReadWriteClient;
 use kevy_tests::connection::{Connection, request};
 use kevy_tests::counter::{Counter, assert_counted};
 use kevy_tests::members::Members;
-use kevy_tests::process;
+use kevy_tests::ports;
+use kevy_tests::process::{self, Process};
 use kevy_tests::reply::Reply;
+use kevy_tests::server::bare_kevy;
 use std::fs;
+use tempfile::TempDir;
 
 const A: usize = 0;
 const B: usize = 1;
@@ -43,7 +46,6 @@ fn a_write_is_carried_out_by_the_writer_of_its_keys_alone() {
     let members = start(2, "");
     let mut a = members.connect(A);
     assert_eq!(a.run("SET auth:1 v").error(), writer_is(&members, C));
-    assert_eq!(a.run("GET auth:1"), Reply::Null);
     assert_eq!(a.run("DEL x:1 x:2 x:3").error(), writer_is(&members, B));
     assert_eq!(a.run("MSET bill:1 v bill:2 v bill:3 v"), Reply::ok());
     assert_eq!(
@@ -106,6 +108,70 @@ fn a_write_is_carried_out_by_the_writer_of_its_keys_alone() {
 }
 
 #[test]
+fn a_read_is_misdirected_on_a_member_without_the_scope() {
+    let members = start(2, "");
+    let mut a = members.connect(A);
+    for line in [
+        "GET auth:first",
+        "EXISTS auth:first auth:2 auth:3 auth:4",
+        "TTL auth:first",
+        "XREAD BLOCK 0 STREAMS auth:log $",
+    ] {
+        assert_eq!(a.run(line).error(), writer_is(&members, C), "{line}");
+    }
+    assert_eq!(
+        a.run("MGET bill:first auth:first").error(),
+        "CROSSSCOPE Keys in request are written by different members: 'auth:' by c, 'bill:' by a"
+    );
+    let script = "return redis.call('get', KEYS[1])";
+    let refused = a.ask(&["EVAL_RO", script, "1", "auth:first"]);
+    assert!(
+        refused.error().starts_with(&writer_is(&members, C)),
+        "{refused:?}"
+    );
+    assert_eq!(a.run("MULTI"), Reply::ok());
+    assert_eq!(a.run("GET auth:first").error(), writer_is(&members, C));
+    assert!(a.run("EXEC").error().starts_with("EXECABORT"));
+    assert_eq!(
+        a.run("MGET bill:first empty:1 other").items(),
+        [Reply::bulk("1"), Reply::Null, Reply::Null]
+    );
+    assert_eq!(a.run("DBSIZE"), Reply::Integer(1));
+}
+
+#[test]
+fn members_listed_by_client_port_meet_at_elect_port_base() {
+    let ports = ports::free_ports(3);
+    let (port, election, streams) = (ports.at(0), ports.at(1), ports.at(2));
+    let peers = [1, 2, 3].map(|number| format!("m{number}@127.0.0.{number}:{port}"));
+    let peers = peers.join(",");
+    let directories = [1, 2, 3].map(|_| TempDir::new().expect("a temporary directory"));
+    let members = directories.iter().zip(1..).map(|(directory, number)| {
+        let text = format!(
+            "[server]\nbind = '127.0.0.{number}'\nport = {port}\nthreads = 1\n\
+             [cluster]\nnode_id = 'm{number}'\npeers = '{peers}'\nelect_port_base = {election}\n\
+             scopes = 'bill:=m1|m2, auth:=m3'\n\
+             [replication]\nlisten_port_base = {streams}\n"
+        );
+        let path = directory.path().join("kevy.toml");
+        fs::write(&path, text).expect("the directory is writable");
+        let mut command = bare_kevy();
+        command.arg("--config").arg(path).current_dir(directory);
+        Process::spawn("member", command, directory.path())
+    });
+    let _members: Vec<_> = members.collect();
+    let writer = process::poll(|| {
+        let mut writer = Connection::connect(port).ok()?;
+        (writer.run("SET bill:1 v") == Reply::ok()).then_some(writer)
+    });
+    let refused = writer.expect("m1 hears a majority").run("SET auth:1 v");
+    assert_eq!(
+        refused.error(),
+        format!("MISDIRECTED writer is 127.0.0.3:{port}")
+    );
+}
+
+#[test]
 fn bad_moves_are_refused_and_change_nothing() {
     let mut members = start(2, "");
     let mut a = members.connect(A);
@@ -141,7 +207,9 @@ fn bad_moves_are_refused_and_change_nothing() {
     alone.kill(C);
     copy_log(&left, members.directory(C));
     members.start_again(C);
-    members.await_reply(C, "TYPE bill:odd", |reply| reply.text() == "list");
+    members.await_reply(C, "KEYS bill:odd", |reply| {
+        *reply == Reply::Array(vec![Reply::bulk("bill:odd")])
+    });
     assert_eq!(a.run("SET bill:odd text"), Reply::ok());
     members.await_reply(A, "MOVE-SCOPE bill: a c", |reply| {
         reply.error().contains("WRONGTYPE") && reply.error().contains("bill:odd")
@@ -260,9 +328,10 @@ fn a_scope_moves_with_all_its_keys_under_load() {
     // The source knows its successor, and keeps nothing.
     let mut a = members.connect(A);
     assert_eq!(a.run("SET bill:0 v").error(), writer_is(&members, C));
+    assert_eq!(a.run("GET bill:0").error(), writer_is(&members, C));
     members.await_reply(A, "DBSIZE", |reply| *reply == Reply::Integer(0));
     watcher.run("MULTI");
-    watcher.run("GET bill:0");
+    watcher.run("PING");
     assert_eq!(watcher.run("EXEC"), Reply::Null);
     let holds = |members: &Members| {
         let mut c = members.connect(C);
@@ -375,6 +444,8 @@ fn a_fallback_that_wrote_keeps_the_scope_until_it_is_handed_back() {
     members.await_reply(A, "SET bill:1 old", |reply| {
         *reply == Reply::Error(writer_is(&members, B))
     });
+    let stale = members.connect(A).run("GET bill:1");
+    assert_eq!(stale.error(), writer_is(&members, B));
     assert_eq!(members.connect(B).run("SET bill:2 fallback"), Reply::ok());
     // The manual procedure: stop, copy, start. The fallback then moves it.
     members.kill(A);

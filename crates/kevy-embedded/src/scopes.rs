@@ -63,8 +63,11 @@ impl Scopes {
         if touched.unscoped {
             let key = keys().find(|key| self.table.lookup(key).is_none());
             let key = key.unwrap_or_default();
-            let refusal =
-                ErrorReply::quoting("ERR no scope has the key '", key, "'. Use a key under a configured prefix");
+            let refusal = ErrorReply::quoting(
+                "ERR no scope has the key '",
+                key,
+                "'. Use a key under a configured prefix",
+            );
             return Err(refusal.into());
         }
         let own = self.members.own().id;

@@ -1,4 +1,4 @@
-//! Who answers what: the view of all scopes that each shard looks at before it carries out a write.
+//! Who answers what: the view of all scopes that each shard looks at before it carries out a command.
 
 use crate::{ScopeIndex, ScopeTable, Touched};
 use alloc::vec::Vec;
@@ -6,7 +6,7 @@ use core::fmt;
 use kevy_proto::election::NodeId;
 use kevy_proto::time::Instant;
 
-/// What a write to a scope is told.
+/// What a command on a scope is told.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
     /// It is carried out here.
@@ -48,6 +48,8 @@ pub(crate) struct Stance {
     pub(crate) posture: Posture,
     /// Until when a write that was accepted may be acknowledged.
     pub(crate) until: Option<Instant>,
+    /// This member holds the newest term that it knows of, with its keys.
+    pub(crate) has_keys: bool,
 }
 
 /// A command's keys are in scopes that are answered differently.
@@ -70,26 +72,33 @@ impl View {
         }
     }
 
+    /// What a read of a scope is told. A holder answers without a lease, and as the source of a move until that is committed.
+    pub fn answer_read(&self, scope: ScopeIndex) -> Answer {
+        let stance = self.stances[scope.index()];
+        match stance.posture {
+            Posture::Elsewhere(node) => Answer::Misdirected(node),
+            Posture::Moving(node) if !stance.has_keys => Answer::Quiesced(node),
+            Posture::Open | Posture::FirstWrite | Posture::Fenced | Posture::Moving(_) => {
+                Answer::Here
+            }
+        }
+    }
+
+    /// What a read of several scopes is told.
+    ///
+    /// # Errors
+    /// No member has all of them.
+    pub fn answer_all_reads(&self, touched: &Touched) -> Result<Answer, Split> {
+        combine(touched, |scope| self.answer_read(scope))
+    }
+
     /// What a write to several scopes is told: what each of them is told, if that is the same. Whoever writes keys of no scope is
     /// not looked at here.
     ///
     /// # Errors
     /// They belong to different writers.
     pub fn answer_all(&self, touched: &Touched, now: Instant) -> Result<Answer, Split> {
-        let mut answers = touched.scopes.iter().map(|scope| self.answer(*scope, now));
-        let Some(first) = answers.next() else {
-            return Ok(Answer::Here);
-        };
-        let owner = writer(first);
-        let rest: Vec<_> = answers.collect();
-        if rest.iter().any(|answer| writer(*answer) != owner) {
-            let answers = core::iter::once(first).chain(rest);
-            let owners = touched.scopes.iter().copied().zip(answers.map(writer));
-            return Err(Split {
-                owners: owners.collect(),
-            });
-        }
-        Ok(rest.into_iter().fold(first, sterner))
+        combine(touched, |scope| self.answer(scope, now))
     }
 
     /// Whether the reply to a write that was carried out may leave at `now`. To be asked right before it leaves.
@@ -130,6 +139,21 @@ impl ScopeTable {
         }
         Ok(first)
     }
+}
+
+/// The one answer for several scopes, if they have one writer.
+fn combine(touched: &Touched, answer: impl Fn(ScopeIndex) -> Answer) -> Result<Answer, Split> {
+    let scopes = || touched.scopes.iter().copied();
+    let Some(first) = scopes().next().map(&answer) else {
+        return Ok(Answer::Here);
+    };
+    if scopes().any(|scope| writer(answer(scope)) != writer(first)) {
+        let owners = scopes().map(|scope| (scope, writer(answer(scope))));
+        return Err(Split {
+            owners: owners.collect(),
+        });
+    }
+    Ok(scopes().map(answer).fold(first, sterner))
 }
 
 /// Who writes, or will; none for this member itself.
@@ -184,6 +208,7 @@ mod tests {
         let stance = |posture, until: Option<u64>| Stance {
             posture,
             until: until.map(at),
+            has_keys: until.is_some(),
         };
         View {
             own: id("a"),
@@ -217,6 +242,16 @@ mod tests {
         assert_eq!(answer(3, 99), Answer::Quiesced(id("b")));
         assert!(view.may_acknowledge(ScopeIndex(3), at(9)));
         assert!(!view.may_acknowledge(ScopeIndex(2), at(9)));
+    }
+
+    #[test]
+    fn reads_are_answered_where_the_keys_are() {
+        let mut view = view();
+        let answers: Vec<_> = (0..5).map(|at| view.answer_read(ScopeIndex(at))).collect();
+        let (here, elsewhere) = (Answer::Here, Answer::Misdirected(id("b")));
+        assert_eq!(answers, [here, here, elsewhere, here, here]);
+        view.stances[3].has_keys = false;
+        assert_eq!(view.answer_read(ScopeIndex(3)), Answer::Quiesced(id("b")));
     }
 
     #[test]

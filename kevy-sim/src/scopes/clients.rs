@@ -195,7 +195,7 @@ impl Worker {
         self.ask_writer(scope, vec![write]).await;
     }
 
-    /// A group is whole on every member, or nothing of it is there; but for a member that is deleting it.
+    /// A member that answers a read shows a group whole, or nothing of it.
     async fn read_anywhere(&mut self, scope: usize) {
         let play = Rc::clone(&self.visitor.play);
         self.visitor.go_elsewhere();
@@ -203,9 +203,7 @@ impl Worker {
         let prefix = &play.prefixes[scope];
         let keys = GROUP.map(|part| format!("{prefix}{part}"));
         let read = request(["MGET"].into_iter().chain(keys.iter().map(String::as_str)));
-        let before = play.observer.leftovers(node, scope);
         let replies = self.visitor.ask(vec![read]).await;
-        let is_deleting = before.1 || before != play.observer.leftovers(node, scope);
         let values = replies.as_ref().and_then(|replies| elements(&replies[0]));
         let Some(values) = values else {
             return;
@@ -213,7 +211,7 @@ impl Worker {
         let there = values.iter().filter(|value| **value != Reply::Null);
         let there: Vec<_> = there.collect();
         let is_same = there.iter().all(|value| *value == there[0]);
-        let is_whole = there.is_empty() || there.len() == values.len() || is_deleting;
+        let is_whole = there.is_empty() || there.len() == values.len();
         if !is_same || !is_whole {
             let what = format!("n{node} shows {values:?} of '{prefix}'");
             play.accuse(Violation::new("ingest_all_or_nothing", what));

@@ -56,8 +56,6 @@ struct Stand {
     is_open: bool,
     /// The newest term in which it did, and since when.
     opened: Option<(Term, Duration)>,
-    /// How often it began to delete what it had given away.
-    leftovers: u64,
 }
 
 impl Observer {
@@ -66,7 +64,6 @@ impl Observer {
             record: unwritten(member, scope),
             is_open: false,
             opened: None,
-            leftovers: 0,
         };
         let stands = |member| table.iter().map(move |(_, scope)| stand(member, scope));
         let seen = Seen {
@@ -104,12 +101,6 @@ impl Observer {
     /// Changes when what was acknowledged before may be gone.
     pub(super) fn lineage(&self, scope: usize) -> u64 {
         self.seen.borrow().lineages[scope]
-    }
-
-    /// Changes while keys of the scope are deleted at a member; and whether they are now.
-    pub(super) fn leftovers(&self, member: usize, scope: usize) -> (u64, bool) {
-        let stand = &self.seen.borrow().stands[member][scope];
-        (stand.leftovers, stand.record.leftover)
     }
 
     /// Why what members remember is not at rest; nothing if it is.
@@ -219,7 +210,6 @@ impl Observer {
         let mut seen = self.seen.borrow_mut();
         let stand = &mut seen.stands[member][scope];
         let before = std::mem::replace(&mut stand.record, record.clone());
-        stand.leftovers += u64::from(record.leftover && !before.leftover);
         if wrote_after_taking_over(member, record) && !wrote_after_taking_over(member, &before) {
             seen.lineages[scope] += 1;
             self.marks.meet(Mark::FallbackWrote);

@@ -92,14 +92,18 @@ impl Shard {
     /// Why a command is refused to a client of this member, if it is.
     fn refusal_by_scope(&mut self, found: Found, args: Args<'_>) -> Option<ErrorReply> {
         match found.handler {
-            Handler::Engine(command) => self.refusal_of_write(command, args),
+            Handler::Engine(command) => self.refusal_of_keys(command, args),
             Handler::Node(_) => None,
         }
     }
 
-    /// Why a write to keys is refused, if it is.
-    fn refusal_of_write(&mut self, command: &Command, args: Args<'_>) -> Option<ErrorReply> {
-        let scoping = self.scopes.as_ref().filter(|_| command.is_write())?;
+    /// Why the scopes of its keys keep a command from running here, if they do.
+    pub(super) fn refusal_of_keys(
+        &mut self,
+        command: &Command,
+        args: Args<'_>,
+    ) -> Option<ErrorReply> {
+        let scoping = self.scopes.as_ref()?;
         match scoping.refusal(command, args, self.env.now().monotonic)? {
             Refused::Error(error) => Some(error),
             Refused::First(scope, error) => {
@@ -251,12 +255,12 @@ impl Shard {
         command: &Command,
         args: Args<'_>,
     ) -> Option<ErrorReply> {
-        if command.is_write() {
+        let refusal = if command.is_write() {
             self.write_refusal()
-                .or_else(|| self.refusal_of_write(command, args))
         } else {
             self.read_refusal()
-        }
+        };
+        refusal.or_else(|| self.refusal_of_keys(command, args))
     }
 }
 

@@ -206,7 +206,7 @@ impl Control {
             } => self.transmit_frame(env, id, (to, scope), &frame, awaited),
             Effect::ReadSlice { id, scope } => self.read_slice(env, id, scope),
             Effect::MoveEnded { report } => self.end_move(env, report),
-            Effect::DropSlice { scope } => self.begin_dropping(scope),
+            Effect::DropSlice { scope } => self.begin_dropping(env, scope),
             Effect::DropStage { id, .. } => self.drop_stage(id),
             Effect::ApplyStage { id, scope } => self.begin_applying(id, scope),
             Effect::IngestReply { ticket, result } => self.reply_to_ingest(ticket, result),

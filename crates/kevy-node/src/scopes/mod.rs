@@ -7,7 +7,7 @@
 //!        MOVE-SCOPE-INGEST, to the target's clients' port
 //! ```
 //!
-//! * `refusal`: what a write is told, and when its reply may leave.
+//! * `refusal`: what a command is told because of its keys.
 //! * `control`: shard 0 drives the machine, and carries out what it wants done.
 //! * `steps`: what shards do for it, one step at a time, each while no transaction has locks.
 //! * `sending` and `receiving`: a move, at its source and at its target.

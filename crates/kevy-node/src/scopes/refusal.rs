@@ -1,14 +1,14 @@
-//! What a write is told because of the scopes of its keys. Nothing of what is refused was done.
+//! What a command is told because of the scopes of its keys. Nothing of what is refused was done.
 
 use super::{Scoping, address};
 use kevy_engine::Command;
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Instant;
-use kevy_scope::{Answer, Posture, ScopeIndex, Touched};
+use kevy_scope::{Answer, Posture, ScopeIndex, Split, Touched};
 
 const FENCED: ErrorReply = ErrorReply::text("NOREPLICAS primary lost quorum; writes fenced");
 
-/// Why a write is refused.
+/// Why a command is refused.
 pub(crate) enum Refused {
     /// With this error.
     Error(ErrorReply),
@@ -17,7 +17,7 @@ pub(crate) enum Refused {
 }
 
 impl Scoping {
-    /// Why a write to keys is refused, if it is.
+    /// Why a command on keys is refused, if it is.
     pub(crate) fn refusal(
         &self,
         command: &Command,
@@ -26,11 +26,14 @@ impl Scoping {
     ) -> Option<Refused> {
         let mut positions = Vec::new();
         command.keys.positions(args, &mut positions);
+        let keys = || positions.iter().map(|at| args.at(*at));
+        let touched = self.table.touched(keys());
+        if !command.is_write() {
+            return self.refusal_of_read(&touched).map(Refused::Error);
+        }
         if positions.is_empty() {
             return self.refusal_of_all(now).map(Refused::Error);
         }
-        let keys = || positions.iter().map(|at| args.at(*at));
-        let touched = self.table.touched(keys());
         if touched.unscoped {
             let key = keys().find(|key| self.table.lookup(key).is_none());
             return Some(Refused::Error(ErrorReply::quoting(
@@ -42,16 +45,32 @@ impl Scoping {
         self.refusal_of(&touched, now)
     }
 
+    /// Before the first view the table says where the keys are.
+    fn refusal_of_read(&self, touched: &Touched) -> Option<ErrorReply> {
+        let answer = match &self.view {
+            Some(view) => view.answer_all_reads(touched),
+            None => self.table.writer_of(touched).map(|writer| {
+                let other = writer.filter(|writer| *writer != self.own());
+                other.map_or(Answer::Here, Answer::Misdirected)
+            }),
+        };
+        answer.map_or_else(
+            |split| Some(self.error_of_split(&split)),
+            |answer| self.error_of(answer),
+        )
+    }
+
+    fn error_of_split(&self, split: &Split) -> ErrorReply {
+        ErrorReply::Other(split.text(&self.table, self.own()).into())
+    }
+
     fn refusal_of(&self, touched: &Touched, now: Instant) -> Option<Refused> {
         let Some(view) = &self.view else {
             return Some(Refused::Error(FENCED));
         };
         let answer = match view.answer_all(touched, now) {
             Ok(answer) => answer,
-            Err(split) => {
-                let text = split.text(&self.table, self.own());
-                return Some(Refused::Error(ErrorReply::Other(text.into())));
-            }
+            Err(split) => return Some(Refused::Error(self.error_of_split(&split))),
         };
         let error = self.error_of(answer)?;
         let first = touched

@@ -24,8 +24,10 @@ pub(super) struct Sending {
     pub(super) link: Option<Link>,
     pub(super) connects: VecDeque<(u64, String)>,
     pub(super) next_number: u64,
-    /// The scope whose keys are deleted, and the shards that have not made it durable.
+    /// The scope whose keys are deleted, and how many shards have not confirmed the sync before or after that.
     drop_syncing: Option<(ScopeIndex, usize)>,
+    /// It is the sync after.
+    has_dropped: bool,
 }
 
 /// Keys that are being read.
@@ -145,12 +147,20 @@ impl Control {
     }
 
     /// Deletes the keys of a scope that was moved away.
-    pub(super) fn begin_dropping(&mut self, scope: ScopeIndex) {
+    pub(super) fn begin_dropping(&mut self, env: &Env, scope: ScopeIndex) {
         self.dropping.push(scope);
         if self.dropping.len() == 1 {
-            let first = ShardId(0);
-            self.ask_for_step(first, first_drop(scope, first));
+            self.sync_for_drop(env, scope, false);
         }
+    }
+
+    /// Asks all shards for a sync. Before the keys are deleted its answers show that every shard has the view that refuses to read
+    /// them.
+    fn sync_for_drop(&mut self, env: &Env, scope: ScopeIndex, has_dropped: bool) {
+        self.sending.drop_syncing = Some((scope, usize::from(env.shards())));
+        self.sending.has_dropped = has_dropped;
+        self.events
+            .push(Event::ToAllShards(ScopeMessage::Sync(SyncFor::Dropped)));
     }
 
     /// A shard has deleted some.
@@ -165,11 +175,7 @@ impl Control {
                 let shard = ShardId(from.0 + 1);
                 self.ask_for_step(shard, first_drop(scope, shard));
             }
-            None => {
-                self.sending.drop_syncing = Some((scope, usize::from(shards)));
-                self.events
-                    .push(Event::ToAllShards(ScopeMessage::Sync(SyncFor::Dropped)));
-            }
+            None => self.sync_for_drop(env, scope, true),
         }
     }
 
@@ -185,11 +191,13 @@ impl Control {
             return;
         }
         self.sending.drop_syncing = None;
+        if !self.sending.has_dropped {
+            return self.ask_for_step(ShardId(0), first_drop(scope, ShardId(0)));
+        }
         self.dropping.remove(0);
         self.ownership.handle_dropped(scope, now);
         if let Some(scope) = self.dropping.first().copied() {
-            let first = ShardId(0);
-            self.ask_for_step(first, first_drop(scope, first));
+            self.sync_for_drop(env, scope, false);
         }
     }
 

@@ -15,9 +15,13 @@ impl Ownership {
     /// All scopes as they are at `now`.
     pub fn view(&self, now: Instant) -> View {
         let scopes = (0..self.scopes.len()).map(|at| ScopeIndex(at as u16));
-        let stance = |scope| Stance {
-            posture: self.posture(scope, now),
-            until: self.state(scope).lease_end,
+        let stance = |scope| {
+            let state = self.state(scope);
+            Stance {
+                posture: self.posture(scope, now),
+                until: state.lease_end,
+                has_keys: state.record.holder == self.config.own && state.record.data.is_some(),
+            }
         };
         View {
             own: self.config.own,

@@ -121,7 +121,8 @@ impl Shard {
         let refusal = match found.handler {
             Handler::Engine(command) if writes => self.refusal_of_command(command, args),
             Handler::Node(_) if writes => self.write_refusal(),
-            Handler::Engine(_) | Handler::Node(_) => None,
+            Handler::Engine(command) => self.refusal_of_keys(command, args),
+            Handler::Node(_) => None,
         };
         refusal.map_or(Ok(found), Err)
     }
@@ -160,12 +161,12 @@ impl Shard {
     }
 }
 
-/// What a script is told that is refused a write because of its scope. If it has written before, the client must not take it for a
+/// What a script is told that is refused a command because of its scope. If it has written before, the client must not take it for a
 /// command that did nothing and can be sent again.
 pub(super) fn after_writes(has_written: bool, error: ErrorReply) -> ErrorReply {
     if !has_written || !matches!(error.code(), "MISDIRECTED" | "QUIESCED") {
         return error;
     }
-    let text = format!("ERR the script was refused a write after others were carried out: {error}");
+    let text = format!("ERR the script was refused a command after it had written: {error}");
     ErrorReply::Other(text.into())
 }
