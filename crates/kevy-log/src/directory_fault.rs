@@ -3,41 +3,23 @@
 use super::load_fault::LoadFault;
 use super::manifest::ManifestFault;
 use super::operation::DiskFault;
-use std::fmt;
 
 /// Why a directory cannot be opened.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DirectoryFault {
     /// The file system says no.
+    #[error("{0}: {1}")]
     Disk(String, DiskFault),
     /// A layout or manifest cannot be read.
+    #[error("{0}: {1}")]
     Text(String, ManifestFault),
     /// A file is missing.
+    #[error("{0} is missing. Restore it from a backup, or start with an empty directory")]
     Missing(String),
     /// A file is damaged.
+    #[error("{0}")]
     Load(LoadFault),
     /// A file asks for what cannot be carried out.
+    #[error("{0}: cannot replay the command {1}. Check that no newer kevy wrote it")]
     Request(String, String),
 }
-
-impl fmt::Display for DirectoryFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Disk(file, fault) => write!(f, "{file}: {fault}"),
-            Self::Text(file, fault) => write!(f, "{file}: {fault}"),
-            Self::Missing(file) => write!(
-                f,
-                "{file} is missing. Restore it from a backup, or start with an empty directory"
-            ),
-            Self::Load(fault) => write!(f, "{fault}"),
-            Self::Request(file, request) => {
-                write!(
-                    f,
-                    "{file}: cannot replay the command {request}. Check that no newer kevy wrote it"
-                )
-            }
-        }
-    }
-}
-
-impl std::error::Error for DirectoryFault {}

@@ -57,13 +57,16 @@ pub struct SnapshotFile {
 }
 
 /// Why a text is no layout, or no manifest.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ManifestFault {
     /// The checksum line is missing or wrong: it was not written to its end, or damaged.
+    #[error("its checksum line is missing or wrong")]
     Checksum,
     /// It is of another kind, or of a newer version.
+    #[error("unknown header '{}'. Check that no newer kevy wrote it", .0.escape_debug())]
     Title(String),
     /// This line cannot be understood.
+    #[error("invalid line '{}'", .0.escape_debug())]
     Line(String),
 }
 
@@ -229,24 +232,6 @@ impl FromStr for Manifest {
         })
     }
 }
-
-impl fmt::Display for ManifestFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Checksum => f.write_str("its checksum line is missing or wrong"),
-            Self::Title(found) => {
-                write!(
-                    f,
-                    "unknown header '{}'. Check that no newer kevy wrote it",
-                    found.escape_debug()
-                )
-            }
-            Self::Line(line) => write!(f, "invalid line '{}'", line.escape_debug()),
-        }
-    }
-}
-
-impl std::error::Error for ManifestFault {}
 
 #[cfg(test)]
 mod tests {

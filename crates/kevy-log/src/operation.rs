@@ -1,7 +1,6 @@
 //! What is to be done with the files of the data directory, as data: the host does it beside the shard's turns.
 
 use bytes::Bytes;
-use std::fmt;
 use std::io;
 use std::sync::Arc;
 
@@ -79,7 +78,8 @@ pub enum DiskAction {
 pub type DiskResult = Result<Bytes, DiskFault>;
 
 /// Why an operation failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
 pub struct DiskFault {
     /// Its kind.
     pub kind: io::ErrorKind,
@@ -109,11 +109,3 @@ impl From<io::Error> for DiskFault {
         Self { kind, message }
     }
 }
-
-impl fmt::Display for DiskFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
-}
-
-impl std::error::Error for DiskFault {}

@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use kevy_proto::replication::{Epoch, MAX_ENTRY_BYTES};
 use std::collections::VecDeque;
-use std::fmt;
 
 /// What an entry is taken to need beyond its bytes.
 pub const ENTRY_OVERHEAD_BYTES: usize = 64;
@@ -29,14 +28,16 @@ pub struct StoredEntry {
 }
 
 /// Why entries cannot be given.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Missing {
     /// The first of them is no longer kept.
+    #[error("the backlog starts at offset {first_kept}")]
     TooOld {
         /// The oldest that is.
         first_kept: u64,
     },
     /// They have not been written: whoever asks is of another history.
+    #[error("the offset is beyond the end of the backlog")]
     NotYet,
 }
 
@@ -128,17 +129,6 @@ impl Backlog {
 fn cost_bytes(payload: &Bytes) -> usize {
     payload.len() + ENTRY_OVERHEAD_BYTES
 }
-
-impl fmt::Display for Missing {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::TooOld { first_kept } => write!(f, "the backlog starts at offset {first_kept}"),
-            Self::NotYet => f.write_str("the offset is beyond the end of the backlog"),
-        }
-    }
-}
-
-impl std::error::Error for Missing {}
 
 #[cfg(test)]
 mod tests {

@@ -8,7 +8,6 @@ use kevy_proto::replication::{
     Epoch, SnapshotTotals, StreamFault, StreamLimits, StreamMessage, decode_message, push_entry,
     push_snapshot_begin, push_snapshot_chunk, push_snapshot_end,
 };
-use std::fmt;
 
 /// An entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,17 +40,22 @@ pub enum SnapshotMarker {
 }
 
 /// Why bytes are not what was looked for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
     /// They end too early: with more of them it may be one.
+    #[error("the frame is truncated")]
     Truncated,
     /// They are something else.
+    #[error("the bytes are not a replication frame")]
     BadEnvelope,
     /// A number is malformed.
+    #[error("a number is malformed")]
     BadOffset,
     /// An offset is negative.
+    #[error("an offset is negative")]
     NegativeOffset,
     /// The bytes within are too long, none, or not ended as they must.
+    #[error("the payload is too long, empty, or lacks its terminator")]
     BadPayload,
 }
 
@@ -143,20 +147,6 @@ impl From<StreamFault> for WireError {
         }
     }
 }
-
-impl fmt::Display for WireError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Truncated => "the frame is truncated",
-            Self::BadEnvelope => "the bytes are not a replication frame",
-            Self::BadOffset => "a number is malformed",
-            Self::NegativeOffset => "an offset is negative",
-            Self::BadPayload => "the payload is too long, empty, or lacks its terminator",
-        })
-    }
-}
-
-impl std::error::Error for WireError {}
 
 #[cfg(test)]
 mod tests {

@@ -10,7 +10,6 @@
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
-use core::fmt;
 
 /// The longest manifest that is read: Redis's have three lines.
 pub const MANIFEST_MAX_BYTES: usize = 1 << 20;
@@ -25,21 +24,14 @@ pub struct Manifest {
 }
 
 /// Why a text is no manifest.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("line {line}: {what}")]
 pub struct ManifestFault {
     /// Which line, from 1.
     pub line: usize,
     /// What is wrong with it.
     pub what: &'static str,
 }
-
-impl fmt::Display for ManifestFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "line {}: {}", self.line, self.what)
-    }
-}
-
-impl core::error::Error for ManifestFault {}
 
 impl Manifest {
     /// Reads a manifest.

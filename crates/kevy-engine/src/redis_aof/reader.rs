@@ -2,7 +2,6 @@
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
-use core::fmt;
 use core::mem;
 use kevy_proto::resp::{Args, Decoded, Decoder, Limits, ProtocolError, RequestBuffer};
 
@@ -63,33 +62,21 @@ pub struct Tail {
 }
 
 /// Why a file cannot be read on.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AofFault {
     /// A request does not begin here, but must.
+    #[error("at byte {0}: no request begins here")]
     NotARequest(u64),
     /// The request that begins here is malformed.
+    #[error("at byte {0}: {1}")]
     Malformed(u64, ProtocolError),
     /// `EXEC` without `MULTI`, or `MULTI` in a transaction.
+    #[error("at byte {0}: EXEC without MULTI, or MULTI twice")]
     Transaction(u64),
     /// The transaction that begins here is longer than [`LONGEST_TRANSACTION_BYTES`].
+    #[error("at byte {0}: a transaction of more than {LONGEST_TRANSACTION_BYTES} bytes")]
     TooLong(u64),
 }
-
-impl fmt::Display for AofFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotARequest(at) => write!(f, "at byte {at}: no request begins here"),
-            Self::Malformed(at, error) => write!(f, "at byte {at}: {error}"),
-            Self::Transaction(at) => write!(f, "at byte {at}: EXEC without MULTI, or MULTI twice"),
-            Self::TooLong(at) => write!(
-                f,
-                "at byte {at}: a transaction of more than {LONGEST_TRANSACTION_BYTES} bytes"
-            ),
-        }
-    }
-}
-
-impl core::error::Error for AofFault {}
 
 impl AofReader {
     /// A reader of what begins at byte `offset` of its file: behind an RDB file, if it begins with one.

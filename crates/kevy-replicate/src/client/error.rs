@@ -1,21 +1,25 @@
 //! Why a stream ended.
 
 use crate::wire::WireError;
-use std::fmt;
 use std::io::{self, ErrorKind};
 
 /// Why a stream ended.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum ReplicaError {
     /// The primary said no.
+    #[error("the primary refused: {0}")]
     HandshakeRejected(String),
     /// The primary's answer makes no sense.
+    #[error("invalid handshake reply; check that the address is a replication port")]
     AckMalformed,
     /// The connection ended.
+    #[error("the connection ended")]
     Truncated,
     /// The primary said nothing for too long.
+    #[error("the primary timed out")]
     Silent,
     /// Entries are missing.
+    #[error("expected offset {expected}, got {got}; reconnect")]
     OffsetGap {
         /// The offset that was due.
         expected: u64,
@@ -23,15 +27,20 @@ pub enum ReplicaError {
         got: u64,
     },
     /// Something else came than a primary sends.
-    Frame(WireError),
+    #[error("the stream cannot be read: {0}")]
+    Frame(#[source] WireError),
     /// A message came where it has no place.
+    #[error("the primary sent an unexpected message; reconnect")]
     OutOfPlace,
     /// The snapshot's bytes are not those that were sent.
+    #[error("the snapshot failed its checksum; reconnect")]
     SnapshotDamaged,
     /// A snapshot came, and the reader wants frames only: [`super::ReplicaClient::next_event`] gives both.
+    #[error("the primary requires a full sync; use next_event to receive its snapshot")]
     SnapshotNeeded,
     /// The connection failed.
-    Io(io::Error),
+    #[error("the connection failed: {0}")]
+    Io(#[source] io::Error),
 }
 
 /// Whether the other side is gone.
@@ -50,46 +59,6 @@ impl From<io::Error> for ReplicaError {
             Self::Truncated
         } else {
             Self::Io(error)
-        }
-    }
-}
-
-impl fmt::Display for ReplicaError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::HandshakeRejected(text) => write!(f, "the primary refused: {text}"),
-            Self::AckMalformed => {
-                f.write_str("invalid handshake reply; check that the address is a replication port")
-            }
-            Self::Truncated => f.write_str("the connection ended"),
-            Self::Silent => f.write_str("the primary timed out"),
-            Self::OffsetGap { expected, got } => {
-                write!(f, "expected offset {expected}, got {got}; reconnect")
-            }
-            Self::Frame(error) => write!(f, "the stream cannot be read: {error}"),
-            Self::OutOfPlace => f.write_str("the primary sent an unexpected message; reconnect"),
-            Self::SnapshotDamaged => f.write_str("the snapshot failed its checksum; reconnect"),
-            Self::SnapshotNeeded => f.write_str(
-                "the primary requires a full sync; use next_event to receive its snapshot",
-            ),
-            Self::Io(error) => write!(f, "the connection failed: {error}"),
-        }
-    }
-}
-
-impl std::error::Error for ReplicaError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::Frame(error) => Some(error),
-            Self::Io(error) => Some(error),
-            Self::HandshakeRejected(_)
-            | Self::AckMalformed
-            | Self::Truncated
-            | Self::Silent
-            | Self::OffsetGap { .. }
-            | Self::OutOfPlace
-            | Self::SnapshotDamaged
-            | Self::SnapshotNeeded => None,
         }
     }
 }

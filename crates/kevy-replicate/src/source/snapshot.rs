@@ -7,7 +7,6 @@ use bytes::{Bytes, BytesMut};
 use kevy_proto::replication::{
     MAX_CHUNK_BYTES, push_snapshot_begin, push_snapshot_chunk, push_snapshot_end,
 };
-use std::fmt;
 
 /// How much of a snapshot may wait for a connection to take it.
 pub const SNAPSHOT_PENDING_BYTES: usize = 1 << 20;
@@ -15,7 +14,8 @@ pub const SNAPSHOT_PENDING_BYTES: usize = 1 << 20;
 pub const MAX_SNAPSHOT_ATTEMPTS: u32 = 3;
 
 /// No snapshot is under way for this connection: it went, or the snapshot was outrun.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("no snapshot is under way for this connection")]
 pub struct NoSnapshot;
 
 impl Source {
@@ -149,11 +149,3 @@ impl Source {
         ids.for_each(|id| self.close(id, CloseReason::SnapshotsOutrun));
     }
 }
-
-impl fmt::Display for NoSnapshot {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("no snapshot is under way for this connection")
-    }
-}
-
-impl std::error::Error for NoSnapshot {}

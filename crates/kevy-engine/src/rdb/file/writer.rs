@@ -5,7 +5,6 @@ use super::{MAGIC, opcode};
 use crate::keyspace::{Entry, Value};
 use crate::value::Collection;
 use alloc::vec::Vec;
-use core::fmt;
 use core::mem;
 
 /// The version of a file that is written.
@@ -40,23 +39,12 @@ impl FileVersion {
 }
 
 /// A key cannot be written in the version that was chosen.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("fields of the hash \"{}\" have deadlines, which need RDB version 12", .key.escape_ascii())]
 pub struct NeedsNewer {
     /// The key.
     pub key: Vec<u8>,
 }
-
-impl fmt::Display for NeedsNewer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let key = self.key.escape_ascii();
-        write!(
-            f,
-            "fields of the hash \"{key}\" have deadlines, which need RDB version 12"
-        )
-    }
-}
-
-impl core::error::Error for NeedsNewer {}
 
 /// Writes a file: a header, [`aux`](Self::aux), one [`database`](Self::database), its keys, and the
 /// [`finish`](Self::finish); what was made of it so far is [taken](Self::take) as often as the caller likes.
