@@ -3,12 +3,13 @@
 mod field;
 
 use super::bitmap::bit_offset;
+use super::columns::in_group;
 use super::string::is_raw;
 use crate::keyspace::StringMut;
 use crate::{Command, Context, EventClasses, number};
 use alloc::vec::Vec;
 use field::{Field, Overflow};
-use kevy_proto::command::{Flags, ONE_KEY, Placement, Row};
+use kevy_proto::command::{Flags, Row};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 const BAD_TYPE: ErrorReply = ErrorReply::text(
@@ -21,27 +22,21 @@ pub(super) const COMMANDS: &[Command] = &[
         name: "bitfield",
         arity: -2,
         flags: Flags::WRITE.with(Flags::DENYOOM),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "bitmap",
         since: "3.2.0",
         complexity: "O(1) for each subcommand specified",
         summary: "Perform arbitrary bitfield integer operations on strings",
         run: bitfield,
-        subcommands: &[],
+        ..in_group("bitmap")
     },
     Row {
         name: "bitfield_ro",
         arity: -2,
         flags: Flags::READONLY.with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "bitmap",
         since: "6.0.0",
         complexity: "O(1) for each subcommand specified",
         summary: "Perform arbitrary bitfield integer operations on strings. Read-only variant of BITFIELD",
         run: bitfield_ro,
-        subcommands: &[],
+        ..in_group("bitmap")
     },
 ];
 

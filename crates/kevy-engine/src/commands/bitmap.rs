@@ -2,13 +2,14 @@
 
 mod bits;
 
+use super::columns::in_group;
 use super::string::{clamped_range, is_backwards, is_raw};
 use crate::keyspace::{Encoding, Expiry};
 use crate::{Command, Context, EventClasses, number};
 use alloc::vec::Vec;
 use bits::Operation;
 use core::ops::Range;
-use kevy_proto::command::{Flags, Keys, ONE_KEY, Placement, Row};
+use kevy_proto::command::{Flags, Keys, Row};
 use kevy_proto::resp::{Args, ErrorReply};
 
 const BAD_OFFSET: ErrorReply = ErrorReply::text("ERR bit offset is not an integer or out of range");
@@ -19,53 +20,41 @@ pub(super) const COMMANDS: &[Command] = &[
         name: "setbit",
         arity: 4,
         flags: Flags::WRITE.with(Flags::DENYOOM),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "bitmap",
         since: "2.2.0",
         complexity: "O(1)",
         summary: "Sets or clears the bit at offset in the string value stored at key",
         run: setbit,
-        subcommands: &[],
+        ..in_group("bitmap")
     },
     Row {
         name: "getbit",
         arity: 3,
         flags: Flags::READONLY.with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "bitmap",
         since: "2.2.0",
         complexity: "O(1)",
         summary: "Returns the bit value at offset in the string value stored at key",
         run: getbit,
-        subcommands: &[],
+        ..in_group("bitmap")
     },
     Row {
         name: "bitcount",
         arity: -2,
         flags: Flags::READONLY,
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "bitmap",
         since: "2.6.0",
         complexity: "O(N)",
         summary: "Count set bits in a string",
         run: bitcount,
-        subcommands: &[],
+        ..in_group("bitmap")
     },
     Row {
         name: "bitpos",
         arity: -3,
         flags: Flags::READONLY,
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "bitmap",
         since: "2.8.7",
         complexity: "O(N)",
         summary: "Find first bit set or clear in a string",
         run: bitpos,
-        subcommands: &[],
+        ..in_group("bitmap")
     },
     Row {
         name: "bitop",
@@ -76,13 +65,11 @@ pub(super) const COMMANDS: &[Command] = &[
             last: -1,
             step: 1,
         },
-        placement: Placement::Together,
-        group: "bitmap",
         since: "2.6.0",
         complexity: "O(N)",
         summary: "Perform bitwise operations between strings",
         run: bitop,
-        subcommands: &[],
+        ..in_group("bitmap")
     },
 ];
 

@@ -1,12 +1,13 @@
 //! `DUMP` and `RESTORE`: keys that travel to and from Redis.
 
+use super::columns::in_group;
 use super::is_option;
 use crate::keyspace::{Expiry, ExpiryMode};
 use crate::number::integer;
 use crate::rdb::{Decoded, Encoded, Kind, Reader, decode, payload};
 use crate::value::EncodingLimits;
 use crate::{Command, Context, EventClasses};
-use kevy_proto::command::{Flags, ONE_KEY, Placement, Row};
+use kevy_proto::command::{Flags, Row};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::UnixMillis;
 
@@ -16,14 +17,11 @@ pub(super) const COMMANDS: &[Command] = &[
         name: "dump",
         arity: 2,
         flags: Flags::READONLY,
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "generic",
         since: "2.6.0",
         complexity: "O(1) to access the key and additional O(N*M) to serialize it, where N is the number of objects composing the value and M their average size. For small string values the time complexity is thus O(1)+O(1*M) where M is small, so simply O(1).",
         summary: "Returns a serialized form of the value that a key holds.",
         run: dump,
-        subcommands: &[],
+        ..in_group("generic")
     },
     RESTORE,
     Row {
@@ -40,14 +38,11 @@ const RESTORE: Command = Row {
     name: "restore",
     arity: -4,
     flags: Flags::WRITE.with(Flags::DENYOOM),
-    keys: ONE_KEY,
-    placement: Placement::Together,
-    group: "generic",
     since: "2.6.0",
     complexity: "O(1) to create the new key and additional O(N*M) to reconstruct the serialized value, where N is the number of objects composing the value and M their average size. For small string values the time complexity is thus O(1)+O(1*M) where M is small, so simply O(1). However for sorted set values the complexity is O(N*M*log(N)) because inserting values into sorted sets is O(log(N)).",
     summary: "Creates a key from the serialized form of a value.",
     run: restore,
-    subcommands: &[],
+    ..in_group("generic")
 };
 
 fn dump(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {

@@ -2,12 +2,13 @@
 //!
 //! Whatever a client says, an expiry is stored and logged as an absolute Unix time in milliseconds.
 
+use super::columns::in_group;
 use crate::keyspace::{ExpiryMode, KeyAccess};
 use crate::number::integer;
 use crate::{Command, Context, EventClasses};
 use alloc::string::String;
 use core::cmp::Ordering;
-use kevy_proto::command::{Flags, ONE_KEY, Placement, Row};
+use kevy_proto::command::{Flags, Row};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::UnixMillis;
 
@@ -85,14 +86,11 @@ const fn write_row(
         name,
         arity,
         flags: Flags::WRITE.with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "generic",
         since,
         complexity: "O(1)",
         summary,
         run,
-        subcommands: &[],
+        ..in_group("generic")
     }
 }
 

@@ -1,10 +1,11 @@
 //! Whole keys, whatever they hold: `DEL UNLINK EXISTS TOUCH TYPE RENAME RENAMENX COPY`.
 
+use super::columns::in_group;
 use super::is_option;
 use crate::keyspace::Detached;
 use crate::number::database;
 use crate::{Command, Context, EventClasses};
-use kevy_proto::command::{ALL_KEYS, Flags, Join, ONE_KEY, Placement, Row, TWO_KEYS};
+use kevy_proto::command::{ALL_KEYS, Flags, Join, Placement, Row, TWO_KEYS};
 use kevy_proto::resp::{Args, ErrorReply};
 
 const SAME_OBJECT: ErrorReply = ErrorReply::text("ERR source and destination objects are the same");
@@ -17,12 +18,11 @@ pub(super) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE,
         keys: ALL_KEYS,
         placement: Placement::Split(Join::Sum),
-        group: "generic",
         since: "1.0.0",
         complexity: "O(N) where N is the number of keys that will be removed. When a key to remove holds a value other than a string, the individual complexity for this key is O(M) where M is the number of elements in the list, set, sorted set or hash. Removing a single key that holds a string value is O(1).",
         summary: "Deletes one or more keys.",
         run: del,
-        subcommands: &[],
+        ..in_group("generic")
     },
     Row {
         name: "unlink",
@@ -30,12 +30,11 @@ pub(super) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::FAST),
         keys: ALL_KEYS,
         placement: Placement::Split(Join::Sum),
-        group: "generic",
         since: "4.0.0",
         complexity: "O(1) for each key removed regardless of its size. Then the command does O(N) work to reclaim memory, where N is the number of allocations the deleted objects were composed of.",
         summary: "Deletes one or more keys; here the same as DEL.",
         run: del,
-        subcommands: &[],
+        ..in_group("generic")
     },
     Row {
         name: "exists",
@@ -43,12 +42,11 @@ pub(super) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY.with(Flags::FAST),
         keys: ALL_KEYS,
         placement: Placement::Split(Join::Sum),
-        group: "generic",
         since: "1.0.0",
         complexity: "O(N) where N is the number of keys to check.",
         summary: "Counts how many of the given keys exist, each as often as it is given.",
         run: exists,
-        subcommands: &[],
+        ..in_group("generic")
     },
     Row {
         name: "touch",
@@ -56,77 +54,64 @@ pub(super) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY.with(Flags::FAST),
         keys: ALL_KEYS,
         placement: Placement::Split(Join::Sum),
-        group: "generic",
         since: "3.2.1",
         complexity: "O(N) where N is the number of keys that will be touched.",
         summary: "Notes an access of the given keys and counts those that exist.",
         run: touch,
-        subcommands: &[],
+        ..in_group("generic")
     },
     Row {
         name: "type",
         arity: 2,
         flags: Flags::READONLY.with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "generic",
         since: "1.0.0",
         complexity: "O(1)",
         summary: "Returns the type of the value that a key holds.",
         run: type_of,
-        subcommands: &[],
+        ..in_group("generic")
     },
     Row {
         name: "rename",
         arity: 3,
         flags: Flags::WRITE,
         keys: TWO_KEYS,
-        placement: Placement::Together,
-        group: "generic",
         since: "1.0.0",
         complexity: "O(1)",
         summary: "Renames a key, in the place of what the new name held.",
         run: rename,
-        subcommands: &[],
+        ..in_group("generic")
     },
     Row {
         name: "renamenx",
         arity: 3,
         flags: Flags::WRITE.with(Flags::FAST),
         keys: TWO_KEYS,
-        placement: Placement::Together,
-        group: "generic",
         since: "1.0.0",
         complexity: "O(1)",
         summary: "Renames a key, only if the new name does not exist.",
         run: renamenx,
-        subcommands: &[],
+        ..in_group("generic")
     },
     Row {
         name: "copy",
         arity: -3,
         flags: Flags::WRITE.with(Flags::DENYOOM),
         keys: TWO_KEYS,
-        placement: Placement::Together,
-        group: "generic",
         since: "6.2.0",
         complexity: "O(N) worst case for collections, where N is the number of nested items. O(1) for string values.",
         summary: "Copies the value of a key to a new key.",
         run: copy,
-        subcommands: &[],
+        ..in_group("generic")
     },
     Row {
         name: "move",
         arity: 3,
         flags: Flags::WRITE.with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "generic",
         since: "1.0.0",
         complexity: "O(1)",
         summary: "Moves a key to another database: an error, for there is one only.",
         run: move_to_database,
-        subcommands: &[],
+        ..in_group("generic")
     },
 ];
 

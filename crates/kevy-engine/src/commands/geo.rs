@@ -4,6 +4,7 @@ mod cell;
 pub(super) mod search;
 mod sphere;
 
+use super::columns::in_group;
 use super::sorted_set::add;
 use crate::commands::is_option;
 use crate::value::SortedSet;
@@ -11,7 +12,7 @@ use crate::{Command, Context, double};
 use alloc::format;
 use alloc::vec::Vec;
 use cell::Cell;
-use kevy_proto::command::{Flags, ONE_KEY, Placement, Row};
+use kevy_proto::command::{Flags, Row};
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 use sphere::{Point, Shape};
 
@@ -21,53 +22,41 @@ pub(super) const COMMANDS: &[Command] = &[
         name: "geoadd",
         arity: -5,
         flags: Flags::WRITE.with(Flags::DENYOOM),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "geo",
         since: "3.2.0",
         complexity: "O(log(N)) for each item added, where N is the number of elements in the sorted set.",
         summary: "Add one or more geospatial items in the geospatial index represented using a sorted set",
         run: geoadd,
-        subcommands: &[],
+        ..in_group("geo")
     },
     Row {
         name: "geodist",
         arity: -4,
         flags: Flags::READONLY,
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "geo",
         since: "3.2.0",
         complexity: "O(log(N))",
         summary: "Returns the distance between two members of a geospatial index",
         run: geodist,
-        subcommands: &[],
+        ..in_group("geo")
     },
     Row {
         name: "geohash",
         arity: -2,
         flags: Flags::READONLY,
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "geo",
         since: "3.2.0",
         complexity: "O(log(N)) for each member requested, where N is the number of elements in the sorted set.",
         summary: "Returns members of a geospatial index as standard geohash strings",
         run: geohash,
-        subcommands: &[],
+        ..in_group("geo")
     },
     Row {
         name: "geopos",
         arity: -2,
         flags: Flags::READONLY,
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "geo",
         since: "3.2.0",
         complexity: "O(N) where N is the number of members requested.",
         summary: "Returns longitude and latitude of members of a geospatial index",
         run: geopos,
-        subcommands: &[],
+        ..in_group("geo")
     },
 ];
 

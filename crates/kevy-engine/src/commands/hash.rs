@@ -9,10 +9,11 @@ pub(super) mod field_expiry;
 mod random;
 mod read;
 
+use super::columns::in_group;
 use crate::value::{EncodingLimits, Hash};
 use crate::{Command, Context};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, ONE_KEY, Placement, Row};
+use kevy_proto::command::{Flags, Row};
 use kevy_proto::resp::ErrorReply;
 
 /// The most expired fields that a change of a hash removes first: enough to keep up with what expires, few enough that
@@ -66,14 +67,11 @@ const fn row(
         name,
         arity,
         flags,
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "hash",
         since,
         complexity,
         summary,
         run,
-        subcommands: &[],
+        ..in_group("hash")
     }
 }
 

@@ -1,5 +1,6 @@
 //! `PFADD PFCOUNT PFMERGE PFDEBUG`: counting different elements in strings.
 
+use super::columns::{KEY_OF_SUBCOMMAND, in_group};
 use super::expiry::is;
 use super::string::is_raw;
 use crate::hyperloglog::{self, Corrupted, Encoding, Observation, REGISTERS};
@@ -9,7 +10,7 @@ use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::fmt::Write as _;
-use kevy_proto::command::{ALL_KEYS, Flags, Keys, ONE_KEY, Placement, Row};
+use kevy_proto::command::{ALL_KEYS, Flags, Keys, Row};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this family.
@@ -18,70 +19,55 @@ pub(super) const COMMANDS: &[Command] = &[
         name: "pfadd",
         arity: -2,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "hyperloglog",
         since: "2.8.9",
         complexity: "O(1) to add every element.",
         summary: "Adds elements to a HyperLogLog; says whether its count may have changed.",
         run: pfadd,
-        subcommands: &[],
+        ..in_group("hyperloglog")
     },
     Row {
         name: "pfcount",
         arity: -2,
         flags: Flags::READONLY.with(Flags::MAY_REPLICATE),
         keys: ALL_KEYS,
-        placement: Placement::Together,
-        group: "hyperloglog",
         since: "2.8.9",
         complexity: "O(1) with a very small average constant time when called with a single key. O(N) with N being the number of keys, and much bigger constant times, when called with multiple keys.",
         summary: "Estimates how many different elements HyperLogLogs hold together.",
         run: pfcount,
-        subcommands: &[],
+        ..in_group("hyperloglog")
     },
     Row {
         name: "pfmerge",
         arity: -2,
         flags: Flags::WRITE.with(Flags::DENYOOM),
         keys: ALL_KEYS,
-        placement: Placement::Together,
-        group: "hyperloglog",
         since: "2.8.9",
         complexity: "O(N) to merge N HyperLogLogs, but with high constant times.",
         summary: "Adds the elements of HyperLogLogs to the first of them.",
         run: pfmerge,
-        subcommands: &[],
+        ..in_group("hyperloglog")
     },
     Row {
         name: "pfdebug",
         arity: 3,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::ADMIN),
-        keys: Keys::Range {
-            first: 2,
-            last: 2,
-            step: 1,
-        },
-        placement: Placement::Together,
-        group: "hyperloglog",
+        keys: KEY_OF_SUBCOMMAND,
         since: "2.8.9",
         complexity: "N/A",
         summary: "Shows the inside of a HyperLogLog: ENCODING, GETREG, DECODE; or makes it dense: TODENSE.",
         run: pfdebug,
-        subcommands: &[],
+        ..in_group("hyperloglog")
     },
     Row {
         name: "pfselftest",
         arity: 1,
         flags: Flags::ADMIN,
         keys: Keys::None,
-        placement: Placement::Together,
-        group: "hyperloglog",
         since: "2.8.9",
         complexity: "N/A",
         summary: "Counts known numbers of elements and says whether the estimates are near.",
         run: pfselftest,
-        subcommands: &[],
+        ..in_group("hyperloglog")
     },
 ];
 

@@ -1,6 +1,7 @@
 //! What operators and tests look at in a key: `MEMORY USAGE`, and the parts of `DEBUG` that name a key. The rest of these two
 //! containers is the node's.
 
+use super::columns::{KEY_OF_SUBCOMMAND, in_group};
 use crate::digest::Digest;
 use crate::keyspace::{Encoding, Entry};
 use crate::number::integer;
@@ -101,21 +102,13 @@ pub(super) const COMMANDS: &[Command] = &[
 ];
 
 const KEYED: Command = Row {
-    name: "",
     arity: 3,
     flags: ADMIN,
-    keys: Keys::Range {
-        first: 2,
-        last: 2,
-        step: 1,
-    },
-    placement: Placement::Together,
-    group: "server",
+    keys: KEY_OF_SUBCOMMAND,
     since: "1.0.0",
     complexity: "O(1)",
-    summary: "",
     run: no_subcommand,
-    subcommands: &[],
+    ..in_group("server")
 };
 
 const NO_SUCH_KEY: ErrorReply = ErrorReply::NoSuchKey;

@@ -1,5 +1,6 @@
 //! The keyspace as a whole: `KEYS SCAN RANDOMKEY DBSIZE FLUSHALL FLUSHDB`.
 
+use super::columns::in_group;
 use super::is_option;
 use crate::glob;
 use crate::keyspace::{Cursor, Entry, ExpiryMode, Keyspace};
@@ -23,12 +24,11 @@ pub(super) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY,
         keys: Keys::None,
         placement: Placement::EveryShard(Join::Concat),
-        group: "generic",
         since: "1.0.0",
         complexity: "O(N) with N being the number of keys in the database, under the assumption that the key names in the database and the given pattern have limited length.",
         summary: "Returns all key names that match a pattern.",
         run: keys,
-        subcommands: &[],
+        ..in_group("generic")
     },
     Row {
         name: "scan",
@@ -36,12 +36,11 @@ pub(super) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY,
         keys: Keys::None,
         placement: Placement::Cursor(1),
-        group: "generic",
         since: "2.8.0",
         complexity: "O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to return back to 0. N is the number of elements inside the collection.",
         summary: "Iterates over the key names, some at each call.",
         run: scan,
-        subcommands: &[],
+        ..in_group("generic")
     },
     Row {
         name: "randomkey",
@@ -49,12 +48,11 @@ pub(super) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY,
         keys: Keys::None,
         placement: Placement::EveryShard(Join::Weighted),
-        group: "generic",
         since: "1.0.0",
         complexity: "O(1)",
         summary: "Returns a random key name.",
         run: randomkey,
-        subcommands: &[],
+        ..in_group("generic")
     },
     Row {
         name: "dbsize",
@@ -62,12 +60,11 @@ pub(super) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY.with(Flags::FAST),
         keys: Keys::None,
         placement: Placement::EveryShard(Join::Sum),
-        group: "server",
         since: "1.0.0",
         complexity: "O(1)",
         summary: "Returns the number of keys.",
         run: dbsize,
-        subcommands: &[],
+        ..in_group("server")
     },
     Row {
         name: "flushall",
@@ -75,12 +72,11 @@ pub(super) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE,
         keys: Keys::None,
         placement: Placement::EveryShard(Join::Same),
-        group: "server",
         since: "1.0.0",
         complexity: "O(N) where N is the total number of keys in all databases",
         summary: "Removes all keys.",
         run: flush,
-        subcommands: &[],
+        ..in_group("server")
     },
     Row {
         name: "flushdb",
@@ -88,12 +84,11 @@ pub(super) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE,
         keys: Keys::None,
         placement: Placement::EveryShard(Join::Same),
-        group: "server",
         since: "1.0.0",
         complexity: "O(N) where N is the number of keys in the selected database",
         summary: "Removes all keys of the current database, which is the only one.",
         run: flush,
-        subcommands: &[],
+        ..in_group("server")
     },
 ];
 

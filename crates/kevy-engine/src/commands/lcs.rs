@@ -2,8 +2,9 @@
 
 mod subsequence;
 
+use super::columns::in_group;
 use crate::{Command, Context, number};
-use kevy_proto::command::{Flags, Placement, Row, TWO_KEYS};
+use kevy_proto::command::{Flags, Row, TWO_KEYS};
 use kevy_proto::resp::{Args, ErrorReply};
 use subsequence::Run;
 
@@ -13,13 +14,11 @@ pub(super) const COMMANDS: &[Command] = &[Row {
     arity: -3,
     flags: Flags::READONLY,
     keys: TWO_KEYS,
-    placement: Placement::Together,
-    group: "string",
     since: "7.0.0",
     complexity: "O(N*M) where N and M are the lengths of s1 and s2, respectively",
     summary: "Find longest common substring",
     run: lcs,
-    subcommands: &[],
+    ..in_group("string")
 }];
 
 #[derive(Clone, Copy, Default)]

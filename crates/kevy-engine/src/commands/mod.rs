@@ -7,6 +7,7 @@
 
 mod bitfield;
 mod bitmap;
+mod columns;
 mod dump;
 mod element_scan;
 mod expiry;

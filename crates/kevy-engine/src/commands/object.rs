@@ -1,8 +1,9 @@
 //! `OBJECT`: how a value is stored and when it was used.
 
+use super::columns::{KEY_OF_SUBCOMMAND, in_group};
 use crate::keyspace::{AccessTracking, Entry};
 use crate::{Command, Context};
-use kevy_proto::command::{Flags, Keys, Placement, Row};
+use kevy_proto::command::{Flags, Keys, Row};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this family.
@@ -11,8 +12,6 @@ pub(super) const COMMANDS: &[Command] = &[Row {
     arity: -2,
     flags: Flags::NONE,
     keys: Keys::None,
-    placement: Placement::Together,
-    group: "generic",
     since: "2.2.3",
     complexity: "Depends on subcommand.",
     summary: "A container for object introspection commands.",
@@ -31,11 +30,9 @@ pub(super) const COMMANDS: &[Command] = &[Row {
             freq,
         ),
         Row {
-            name: "help",
             arity: 2,
             flags: Flags::LOADING.with(Flags::STALE),
             keys: Keys::None,
-            placement: Placement::Together,
             ..row(
                 "help",
                 "6.2.0",
@@ -56,6 +53,7 @@ pub(super) const COMMANDS: &[Command] = &[Row {
             refcount,
         ),
     ],
+    ..in_group("generic")
 }];
 
 const fn row(
@@ -68,18 +66,12 @@ const fn row(
         name,
         arity: 3,
         flags: Flags::READONLY,
-        keys: Keys::Range {
-            first: 2,
-            last: 2,
-            step: 1,
-        },
-        placement: Placement::Together,
-        group: "generic",
+        keys: KEY_OF_SUBCOMMAND,
         since,
         complexity: "O(1)",
         summary,
         run,
-        subcommands: &[],
+        ..in_group("generic")
     }
 }
 

@@ -4,8 +4,9 @@ pub(super) mod algebra;
 pub(super) mod members;
 pub(super) mod random;
 
+use super::columns::in_group;
 use crate::Command;
-use kevy_proto::command::{Flags, Keys, Placement, Row};
+use kevy_proto::command::{Flags, Keys, Row};
 
 /// What most rows of sets share.
 const fn row(name: &'static str, arity: i32, flags: Flags, keys: Keys, run: crate::Run) -> Command {
@@ -14,12 +15,9 @@ const fn row(name: &'static str, arity: i32, flags: Flags, keys: Keys, run: crat
         arity,
         flags,
         keys,
-        placement: Placement::Together,
-        group: "set",
         since: "1.0.0",
         complexity: "O(1)",
-        summary: "",
         run,
-        subcommands: &[],
+        ..in_group("set")
     }
 }

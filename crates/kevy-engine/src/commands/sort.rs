@@ -11,13 +11,14 @@ mod reach;
 
 pub use reach::{sort_follows_patterns, sort_reach};
 
+use super::columns::in_group;
 use super::is_option;
 use crate::number::integer;
 use crate::value::{Collection, End, List};
 use crate::{Command, Context, EventClasses};
 use alloc::vec::Vec;
 use core::ops::Range;
-use kevy_proto::command::{Flags, Keys, ONE_KEY, Placement, Row};
+use kevy_proto::command::{Flags, Keys, Row};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this family.
@@ -30,26 +31,21 @@ pub(super) const COMMANDS: &[Command] = &[
             first: 1,
             option: "store",
         },
-        placement: Placement::Together,
-        group: "generic",
         since: "1.0.0",
         complexity: COMPLEXITY,
         summary: "Sorts the elements of a list, a set or a sorted set, optionally storing the result.",
         run: |cx, args| sort(cx, args, true),
-        subcommands: &[],
+        ..in_group("generic")
     },
     Row {
         name: "sort_ro",
         arity: -2,
         flags: Flags::READONLY.with(Flags::MOVABLEKEYS),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "generic",
         since: "7.0.0",
         complexity: COMPLEXITY,
         summary: "Returns the sorted elements of a list, a set or a sorted set.",
         run: |cx, args| sort(cx, args, false),
-        subcommands: &[],
+        ..in_group("generic")
     },
 ];
 

@@ -2,6 +2,7 @@
 
 use super::sphere::{Point, Region, Shape};
 use super::{circle, point, put_distance, put_point, rectangle};
+use crate::commands::columns::in_group;
 use crate::commands::is_option;
 use crate::commands::sorted_set::store;
 use crate::number::integer;
@@ -11,7 +12,7 @@ use crate::{Command, Context};
 use alloc::format;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
-use kevy_proto::command::{Flags, Keys, ONE_KEY, Placement, Row, TWO_KEYS};
+use kevy_proto::command::{Flags, Keys, Row, TWO_KEYS};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 /// The commands of this file.
@@ -20,27 +21,22 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         name: "geosearch",
         arity: -7,
         flags: Flags::READONLY,
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "geo",
         since: "6.2.0",
         complexity: "O(N+log(M)) where N is the number of elements in the grid-aligned bounding box area around the shape provided as the filter and M is the number of items inside the shape",
         summary: "Query a sorted set representing a geospatial index to fetch members inside an area of a box or a circle",
         run: geosearch,
-        subcommands: &[],
+        ..in_group("geo")
     },
     Row {
         name: "geosearchstore",
         arity: -8,
         flags: Flags::WRITE.with(Flags::DENYOOM),
         keys: TWO_KEYS,
-        placement: Placement::Together,
-        group: "geo",
         since: "6.2.0",
         complexity: "O(N+log(M)) where N is the number of elements in the grid-aligned bounding box area around the shape provided as the filter and M is the number of items inside the shape",
         summary: "Query a sorted set representing a geospatial index to fetch members inside an area of a box or a circle, and store the result in another key",
         run: geosearchstore,
-        subcommands: &[],
+        ..in_group("geo")
     },
     Row {
         name: "georadius",
@@ -50,26 +46,21 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
             first: 1,
             option: "store|storedist",
         },
-        placement: Placement::Together,
-        group: "geo",
         since: "3.2.0",
         complexity: "O(N+log(M)) where N is the number of elements inside the bounding box of the circular area delimited by center and radius and M is the number of items inside the index.",
         summary: "Query a sorted set representing a geospatial index to fetch members matching a given maximum distance from a point",
         run: georadius,
-        subcommands: &[],
+        ..in_group("geo")
     },
     Row {
         name: "georadius_ro",
         arity: -6,
         flags: Flags::READONLY,
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "geo",
         since: "3.2.10",
         complexity: "O(N+log(M)) where N is the number of elements inside the bounding box of the circular area delimited by center and radius and M is the number of items inside the index.",
         summary: "A read-only variant for GEORADIUS",
         run: georadius_ro,
-        subcommands: &[],
+        ..in_group("geo")
     },
     Row {
         name: "georadiusbymember",
@@ -79,26 +70,21 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
             first: 1,
             option: "store|storedist",
         },
-        placement: Placement::Together,
-        group: "geo",
         since: "3.2.0",
         complexity: "O(N+log(M)) where N is the number of elements inside the bounding box of the circular area delimited by center and radius and M is the number of items inside the index.",
         summary: "Query a sorted set representing a geospatial index to fetch members matching a given maximum distance from a member",
         run: georadiusbymember,
-        subcommands: &[],
+        ..in_group("geo")
     },
     Row {
         name: "georadiusbymember_ro",
         arity: -5,
         flags: Flags::READONLY,
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "geo",
         since: "3.2.10",
         complexity: "O(N+log(M)) where N is the number of elements inside the bounding box of the circular area delimited by center and radius and M is the number of items inside the index.",
         summary: "A read-only variant for GEORADIUSBYMEMBER",
         run: georadiusbymember_ro,
-        subcommands: &[],
+        ..in_group("geo")
     },
 ];
 

@@ -4,10 +4,11 @@
 use super::end_at;
 use super::pop::{BatchPop, take};
 use super::shift::move_element;
+use crate::commands::columns::{COUNTED_AFTER_TIMEOUT, in_group};
 use crate::value::End;
 use crate::wait::{Awaited, KEYS_BEFORE_TIMEOUT, timeout};
 use crate::{Command, Context};
-use kevy_proto::command::{Flags, Keys, Placement, Row, TWO_KEYS};
+use kevy_proto::command::{Flags, Row, TWO_KEYS};
 use kevy_proto::resp::{Args, ErrorReply};
 
 const POP: Flags = Flags::WRITE.with(Flags::NOSCRIPT).with(Flags::BLOCKING);
@@ -25,43 +26,34 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         name: "blmpop",
         arity: -5,
         flags: Flags::WRITE.with(Flags::BLOCKING).with(Flags::MOVABLEKEYS),
-        keys: Keys::Counted {
-            count_at: 2,
-            extra_first: 0,
-        },
-        placement: Placement::Together,
-        group: "list",
+        keys: COUNTED_AFTER_TIMEOUT,
         since: "7.0.0",
         complexity: "O(N+M) where N is the number of provided keys and M is the number of elements returned.",
         summary: "Pop elements from a list, or block until one is available",
         run: blmpop,
-        subcommands: &[],
+        ..in_group("list")
     },
     Row {
         name: "blmove",
         arity: 6,
         flags: POP.with(Flags::DENYOOM),
         keys: TWO_KEYS,
-        placement: Placement::Together,
-        group: "list",
         since: "6.2.0",
         complexity: "O(1)",
         summary: "Pop an element from a list, push it to another list and return it; or block until one is available",
         run: blmove,
-        subcommands: &[],
+        ..in_group("list")
     },
     Row {
         name: "brpoplpush",
         arity: 4,
         flags: POP.with(Flags::DENYOOM),
         keys: TWO_KEYS,
-        placement: Placement::Together,
-        group: "list",
         since: "2.2.0",
         complexity: "O(1)",
         summary: "Pop an element from a list, push it to another list and return it; or block until one is available",
         run: brpoplpush,
-        subcommands: &[],
+        ..in_group("list")
     },
 ];
 
@@ -70,13 +62,11 @@ const BLPOP: Command = Row {
     arity: -3,
     flags: POP,
     keys: KEYS_BEFORE_TIMEOUT,
-    placement: Placement::Together,
-    group: "list",
     since: "2.0.0",
     complexity: "O(N) where N is the number of provided keys.",
     summary: "Remove and get the first element in a list, or block until one is available",
     run: |cx, args| pop_first(cx, args, End::Left),
-    subcommands: &[],
+    ..in_group("list")
 };
 
 fn pop_first(cx: &mut Context<'_>, args: Args<'_>, end: End) -> Result<(), ErrorReply> {

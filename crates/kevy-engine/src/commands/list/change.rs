@@ -1,11 +1,12 @@
 //! Lists that are changed in place: `LSET LINSERT LREM LTRIM`.
 
 use super::{position_of, range_of};
+use crate::commands::columns::in_group;
 use crate::commands::is_option;
 use crate::number::integer;
 use crate::value::{End, List};
 use crate::{Command, Context, EventClasses};
-use kevy_proto::command::{Flags, ONE_KEY, Placement, Row};
+use kevy_proto::command::{Flags, Row};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this family.
@@ -14,53 +15,41 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         name: "lset",
         arity: 4,
         flags: Flags::WRITE.with(Flags::DENYOOM),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "list",
         since: "1.0.0",
         complexity: "O(N) where N is the length of the list. Setting either the first or the last element of the list is O(1).",
         summary: "Sets an element of a list by its index.",
         run: lset,
-        subcommands: &[],
+        ..in_group("list")
     },
     Row {
         name: "linsert",
         arity: 5,
         flags: Flags::WRITE.with(Flags::DENYOOM),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "list",
         since: "2.2.0",
         complexity: "O(N) where N is the number of elements to traverse before seeing the value pivot. This means that inserting somewhere on the left end on the list (head) can be considered O(1) and inserting somewhere on the right end (tail) is O(N).",
         summary: "Adds an element before or after another element of a list.",
         run: linsert,
-        subcommands: &[],
+        ..in_group("list")
     },
     Row {
         name: "lrem",
         arity: 4,
         flags: Flags::WRITE,
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "list",
         since: "1.0.0",
         complexity: "O(N+M) where N is the length of the list and M is the number of elements removed.",
         summary: "Removes equal elements from a list.",
         run: lrem,
-        subcommands: &[],
+        ..in_group("list")
     },
     Row {
         name: "ltrim",
         arity: 4,
         flags: Flags::WRITE,
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "list",
         since: "1.0.0",
         complexity: "O(N) where N is the number of elements to be removed by the operation.",
         summary: "Removes all elements of a list outside of a range.",
         run: ltrim,
-        subcommands: &[],
+        ..in_group("list")
     },
 ];
 

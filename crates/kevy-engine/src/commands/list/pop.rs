@@ -1,12 +1,13 @@
 //! Elements taken from an end of a list: `LPOP RPOP LMPOP`.
 
 use super::end_at;
+use crate::commands::columns::{COUNTED_KEYS, in_group};
 use crate::commands::is_option;
 use crate::number::parse_i64;
 use crate::value::{End, List};
 use crate::{Command, Context, Effects, EventClasses, Keyspace};
 use alloc::string::String;
-use kevy_proto::command::{Flags, Keys, ONE_KEY, Placement, Row};
+use kevy_proto::command::{Flags, Row};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Now;
 
@@ -16,43 +17,32 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         name: "lpop",
         arity: -2,
         flags: Flags::WRITE.with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "list",
         since: "1.0.0",
         complexity: "O(N) where N is the number of elements returned",
         summary: "Removes and returns the first elements of a list.",
         run: |cx, args| pop_one_or_count(cx, args, "lpop", End::Left),
-        subcommands: &[],
+        ..in_group("list")
     },
     Row {
         name: "rpop",
         arity: -2,
         flags: Flags::WRITE.with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "list",
         since: "1.0.0",
         complexity: "O(N) where N is the number of elements returned",
         summary: "Removes and returns the last elements of a list.",
         run: |cx, args| pop_one_or_count(cx, args, "rpop", End::Right),
-        subcommands: &[],
+        ..in_group("list")
     },
     Row {
         name: "lmpop",
         arity: -4,
         flags: Flags::WRITE.with(Flags::MOVABLEKEYS),
-        keys: Keys::Counted {
-            count_at: 1,
-            extra_first: 0,
-        },
-        placement: Placement::Together,
-        group: "list",
+        keys: COUNTED_KEYS,
         since: "7.0.0",
         complexity: "O(N+M) where N is the number of provided keys and M is the number of elements returned.",
         summary: "Removes and returns elements of the first list that has any.",
         run: lmpop,
-        subcommands: &[],
+        ..in_group("list")
     },
 ];
 

@@ -1,9 +1,10 @@
 //! Lists that grow at an end: `LPUSH RPUSH LPUSHX RPUSHX`.
 
+use crate::commands::columns::in_group;
 use crate::value::{End, List};
 use crate::{Command, Context, Effects, EventClasses};
 use alloc::vec;
-use kevy_proto::command::{Flags, ONE_KEY, Placement, Row};
+use kevy_proto::command::{Flags, Row};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this family.
@@ -44,14 +45,11 @@ const fn row(
         name,
         arity: -3,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "list",
         since,
         complexity: "O(1) for each element added, so O(N) to add N elements when the command is called with multiple arguments.",
         summary,
         run,
-        subcommands: &[],
+        ..in_group("list")
     }
 }
 

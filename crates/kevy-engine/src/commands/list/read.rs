@@ -1,12 +1,13 @@
 //! Lists that are read: `LLEN LINDEX LRANGE LPOS`.
 
 use super::{position_of, range_of};
+use crate::commands::columns::in_group;
 use crate::commands::is_option;
 use crate::number::{integer, parse_i64};
 use crate::value::{End, List};
 use crate::{Command, Context};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, ONE_KEY, Placement, Row};
+use kevy_proto::command::{Flags, Row};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this family.
@@ -15,53 +16,41 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         name: "llen",
         arity: 2,
         flags: Flags::READONLY.with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "list",
         since: "1.0.0",
         complexity: "O(1)",
         summary: "Returns the length of a list.",
         run: llen,
-        subcommands: &[],
+        ..in_group("list")
     },
     Row {
         name: "lindex",
         arity: 3,
         flags: Flags::READONLY,
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "list",
         since: "1.0.0",
         complexity: "O(N) where N is the number of elements to traverse to get to the element at index. This makes asking for the first or the last element of the list O(1).",
         summary: "Returns an element of a list by its index.",
         run: lindex,
-        subcommands: &[],
+        ..in_group("list")
     },
     Row {
         name: "lrange",
         arity: 4,
         flags: Flags::READONLY,
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "list",
         since: "1.0.0",
         complexity: "O(S+N) where S is the distance of start offset from HEAD for small lists, from nearest end (HEAD or TAIL) for large lists; and N is the number of elements in the specified range.",
         summary: "Returns a range of elements of a list.",
         run: lrange,
-        subcommands: &[],
+        ..in_group("list")
     },
     Row {
         name: "lpos",
         arity: -3,
         flags: Flags::READONLY,
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "list",
         since: "6.0.6",
         complexity: "O(N) where N is the number of elements in the list, for the average case. When searching for elements near the head or the tail of the list, or when the MAXLEN option is provided, the command may run in constant time.",
         summary: "Returns the indices of equal elements of a list.",
         run: lpos,
-        subcommands: &[],
+        ..in_group("list")
     },
 ];
 

@@ -3,10 +3,11 @@
 use super::pop::{emit_pop, pop_event};
 use super::push::push_event;
 use super::{end_at, end_name};
+use crate::commands::columns::in_group;
 use crate::value::{End, List};
 use crate::{Command, Context, Effects, EventClasses, Keyspace};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Placement, Row, TWO_KEYS};
+use kevy_proto::command::{Flags, Row, TWO_KEYS};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Now;
 
@@ -17,26 +18,22 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: 5,
         flags: Flags::WRITE.with(Flags::DENYOOM),
         keys: TWO_KEYS,
-        placement: Placement::Together,
-        group: "list",
         since: "6.2.0",
         complexity: "O(1)",
         summary: "Moves an element from an end of a list to an end of another and returns it.",
         run: lmove,
-        subcommands: &[],
+        ..in_group("list")
     },
     Row {
         name: "rpoplpush",
         arity: 3,
         flags: Flags::WRITE.with(Flags::DENYOOM),
         keys: TWO_KEYS,
-        placement: Placement::Together,
-        group: "list",
         since: "1.2.0",
         complexity: "O(1)",
         summary: "Moves the last element of a list to the head of another and returns it.",
         run: rpoplpush,
-        subcommands: &[],
+        ..in_group("list")
     },
 ];
 

@@ -1,13 +1,14 @@
 //! Sets combined: `SINTER SUNION SDIFF`, the same with `STORE`, and `SINTERCARD`.
 
 use super::row;
+use crate::commands::columns::COUNTED_KEYS;
 use crate::commands::is_option;
 use crate::keyspace::Entry;
 use crate::number::parse_i64;
 use crate::value::{Collection, EncodingLimits, Member, Set};
 use crate::{Command, Context, Effects, EventClasses, Keyspace};
 use alloc::vec::Vec;
-use kevy_proto::command::{ALL_KEYS, Flags, Keys};
+use kevy_proto::command::{ALL_KEYS, Flags};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Now;
 
@@ -35,10 +36,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
             "sintercard",
             -3,
             Flags::READONLY.with(Flags::MOVABLEKEYS),
-            Keys::Counted {
-                count_at: 1,
-                extra_first: 0,
-            },
+            COUNTED_KEYS,
             sintercard,
         )
     },

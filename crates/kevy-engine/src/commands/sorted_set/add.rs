@@ -1,11 +1,12 @@
 //! Members that get scores: `ZADD` and `ZINCRBY`.
 
+use crate::commands::columns::in_group;
 use crate::commands::is_option;
 use crate::value::sorted_set::{emit_additions, is_change};
 use crate::value::{EncodingLimits, SortedSet};
 use crate::{Command, Context, EventClasses, double};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, ONE_KEY, Placement, Row};
+use kevy_proto::command::{Flags, Row};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
@@ -14,27 +15,21 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         name: "zadd",
         arity: -4,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "sorted-set",
         since: "1.2.0",
         complexity: "O(log(N)) for each item added, where N is the number of elements in the sorted set.",
         summary: "Add one or more members to a sorted set, or update its score if it already exists",
         run: zadd,
-        subcommands: &[],
+        ..in_group("sorted-set")
     },
     Row {
         name: "zincrby",
         arity: 4,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "sorted-set",
         since: "1.2.0",
         complexity: "O(log(N)) where N is the number of elements in the sorted set.",
         summary: "Increment the score of a member in a sorted set",
         run: zincrby,
-        subcommands: &[],
+        ..in_group("sorted-set")
     },
 ];
 

@@ -2,9 +2,10 @@
 //! ([`Wait`](crate::Wait)).
 
 use super::pop::{End, many_options, pop_first, pop_first_many};
+use crate::commands::columns::{COUNTED_AFTER_TIMEOUT, in_group};
 use crate::wait::{Awaited, KEYS_BEFORE_TIMEOUT, timeout};
 use crate::{Command, Context};
-use kevy_proto::command::{Flags, Keys, Placement, Row};
+use kevy_proto::command::{Flags, Row};
 use kevy_proto::resp::{Args, ErrorReply};
 
 const POP: Flags = Flags::WRITE
@@ -26,18 +27,13 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         name: "bzmpop",
         arity: -5,
         flags: Flags::WRITE.with(Flags::BLOCKING).with(Flags::MOVABLEKEYS),
-        keys: Keys::Counted {
-            count_at: 2,
-            extra_first: 0,
-        },
-        placement: Placement::Together,
-        group: "sorted-set",
+        keys: COUNTED_AFTER_TIMEOUT,
         since: "7.0.0",
         complexity: "O(K) + O(M*log(N)) where K is the number of provided keys, N being the number of elements in the \
             sorted set, and M being the number of elements popped.",
         summary: "Remove and return members with scores in a sorted set or block until one is available",
         run: bzmpop,
-        subcommands: &[],
+        ..in_group("sorted-set")
     },
 ];
 
@@ -46,14 +42,12 @@ const BZPOPMIN: Command = Row {
     arity: -3,
     flags: POP,
     keys: KEYS_BEFORE_TIMEOUT,
-    placement: Placement::Together,
-    group: "sorted-set",
     since: "5.0.0",
     complexity: "O(log(N)) with N being the number of elements in the sorted set.",
     summary: "Remove and return the member with the lowest score from one or more sorted sets, or block until one \
         is available",
     run: |cx, args| pop(cx, args, End::Min),
-    subcommands: &[],
+    ..in_group("sorted-set")
 };
 
 fn pop(cx: &mut Context<'_>, args: Args<'_>, end: End) -> Result<(), ErrorReply> {

@@ -2,6 +2,7 @@
 
 use super::source::Source;
 use super::{reply_elements, store};
+use crate::commands::columns::{COUNTED_KEYS, DESTINATION_AND_COUNTED, in_group};
 use crate::commands::is_option;
 use crate::number::integer;
 use crate::value::EncodingLimits;
@@ -10,7 +11,7 @@ use crate::{Command, Context, double};
 use alloc::format;
 use alloc::vec;
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Keys, Placement, Row};
+use kevy_proto::command::{Flags, Row};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
@@ -19,113 +20,78 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         name: "zunion",
         arity: -3,
         flags: Flags::READONLY.with(Flags::MOVABLEKEYS),
-        keys: Keys::Counted {
-            count_at: 1,
-            extra_first: 0,
-        },
-        placement: Placement::Together,
-        group: "sorted-set",
+        keys: COUNTED_KEYS,
         since: "6.2.0",
         complexity: "O(N)+O(M*log(M)) with N being the sum of the sizes of the input sorted sets, and M being the number of elements in the resulting sorted set.",
         summary: "Add multiple sorted sets",
         run: zunion,
-        subcommands: &[],
+        ..in_group("sorted-set")
     },
     Row {
         name: "zinter",
         arity: -3,
         flags: Flags::READONLY.with(Flags::MOVABLEKEYS),
-        keys: Keys::Counted {
-            count_at: 1,
-            extra_first: 0,
-        },
-        placement: Placement::Together,
-        group: "sorted-set",
+        keys: COUNTED_KEYS,
         since: "6.2.0",
         complexity: "O(N*K)+O(M*log(M)) worst case with N being the smallest input sorted set, K being the number of input sorted sets and M being the number of elements in the resulting sorted set.",
         summary: "Intersect multiple sorted sets",
         run: zinter,
-        subcommands: &[],
+        ..in_group("sorted-set")
     },
     Row {
         name: "zdiff",
         arity: -3,
         flags: Flags::READONLY.with(Flags::MOVABLEKEYS),
-        keys: Keys::Counted {
-            count_at: 1,
-            extra_first: 0,
-        },
-        placement: Placement::Together,
-        group: "sorted-set",
+        keys: COUNTED_KEYS,
         since: "6.2.0",
         complexity: "O(L + (N-K)log(N)) worst case where L is the total number of elements in all the sets, N is the size of the first set, and K is the size of the result set.",
         summary: "Subtract multiple sorted sets",
         run: zdiff,
-        subcommands: &[],
+        ..in_group("sorted-set")
     },
     Row {
         name: "zunionstore",
         arity: -4,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::MOVABLEKEYS),
-        keys: Keys::Counted {
-            count_at: 2,
-            extra_first: 1,
-        },
-        placement: Placement::Together,
-        group: "sorted-set",
+        keys: DESTINATION_AND_COUNTED,
         since: "2.0.0",
         complexity: "O(N)+O(M log(M)) with N being the sum of the sizes of the input sorted sets, and M being the number of elements in the resulting sorted set.",
         summary: "Add multiple sorted sets and store the resulting sorted set in a new key",
         run: zunionstore,
-        subcommands: &[],
+        ..in_group("sorted-set")
     },
     Row {
         name: "zinterstore",
         arity: -4,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::MOVABLEKEYS),
-        keys: Keys::Counted {
-            count_at: 2,
-            extra_first: 1,
-        },
-        placement: Placement::Together,
-        group: "sorted-set",
+        keys: DESTINATION_AND_COUNTED,
         since: "2.0.0",
         complexity: "O(N*K)+O(M*log(M)) worst case with N being the smallest input sorted set, K being the number of input sorted sets and M being the number of elements in the resulting sorted set.",
         summary: "Intersect multiple sorted sets and store the resulting sorted set in a new key",
         run: zinterstore,
-        subcommands: &[],
+        ..in_group("sorted-set")
     },
     Row {
         name: "zdiffstore",
         arity: -4,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::MOVABLEKEYS),
-        keys: Keys::Counted {
-            count_at: 2,
-            extra_first: 1,
-        },
-        placement: Placement::Together,
-        group: "sorted-set",
+        keys: DESTINATION_AND_COUNTED,
         since: "6.2.0",
         complexity: "O(L + (N-K)log(N)) worst case where L is the total number of elements in all the sets, N is the size of the first set, and K is the size of the result set.",
         summary: "Subtract multiple sorted sets and store the resulting sorted set in a new key",
         run: zdiffstore,
-        subcommands: &[],
+        ..in_group("sorted-set")
     },
     Row {
         name: "zintercard",
         arity: -3,
         flags: Flags::READONLY.with(Flags::MOVABLEKEYS),
-        keys: Keys::Counted {
-            count_at: 1,
-            extra_first: 0,
-        },
-        placement: Placement::Together,
-        group: "sorted-set",
+        keys: COUNTED_KEYS,
         since: "7.0.0",
         complexity: "O(N*K) worst case with N being the smallest input sorted set, K being the number of input sorted sets.",
         summary: "Intersect multiple sorted sets and return the cardinality of the result",
         run: zintercard,
-        subcommands: &[],
+        ..in_group("sorted-set")
     },
 ];
 

@@ -1,10 +1,11 @@
 //! Scores, ranks and counts: `ZSCORE ZMSCORE ZCARD ZRANK ZREVRANK ZCOUNT ZLEXCOUNT`.
 
 use super::bounds::{Bounds, MemberBounds, ScoreBounds};
+use crate::commands::columns::in_group;
 use crate::commands::is_option;
 use crate::value::SortedSet;
 use crate::{Command, Context};
-use kevy_proto::command::{Flags, ONE_KEY, Placement, Row};
+use kevy_proto::command::{Flags, Row};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
@@ -13,92 +14,71 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         name: "zscore",
         arity: 3,
         flags: Flags::READONLY.with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "sorted-set",
         since: "1.2.0",
         complexity: "O(1)",
         summary: "Get the score associated with the given member in a sorted set",
         run: zscore,
-        subcommands: &[],
+        ..in_group("sorted-set")
     },
     Row {
         name: "zmscore",
         arity: -3,
         flags: Flags::READONLY.with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "sorted-set",
         since: "6.2.0",
         complexity: "O(N) where N is the number of members being requested.",
         summary: "Get the score associated with the given members in a sorted set",
         run: zmscore,
-        subcommands: &[],
+        ..in_group("sorted-set")
     },
     Row {
         name: "zcard",
         arity: 2,
         flags: Flags::READONLY.with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "sorted-set",
         since: "1.2.0",
         complexity: "O(1)",
         summary: "Get the number of members in a sorted set",
         run: zcard,
-        subcommands: &[],
+        ..in_group("sorted-set")
     },
     Row {
         name: "zrank",
         arity: -3,
         flags: Flags::READONLY.with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "sorted-set",
         since: "2.0.0",
         complexity: "O(log(N))",
         summary: "Determine the index of a member in a sorted set",
         run: zrank,
-        subcommands: &[],
+        ..in_group("sorted-set")
     },
     Row {
         name: "zrevrank",
         arity: -3,
         flags: Flags::READONLY.with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "sorted-set",
         since: "2.0.0",
         complexity: "O(log(N))",
         summary: "Determine the index of a member in a sorted set, with scores ordered from high to low",
         run: zrevrank,
-        subcommands: &[],
+        ..in_group("sorted-set")
     },
     Row {
         name: "zcount",
         arity: 4,
         flags: Flags::READONLY.with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "sorted-set",
         since: "2.0.0",
         complexity: "O(log(N)) with N being the number of elements in the sorted set.",
         summary: "Count the members in a sorted set with scores within the given values",
         run: zcount,
-        subcommands: &[],
+        ..in_group("sorted-set")
     },
     Row {
         name: "zlexcount",
         arity: 4,
         flags: Flags::READONLY.with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "sorted-set",
         since: "2.8.9",
         complexity: "O(log(N)) with N being the number of elements in the sorted set.",
         summary: "Count the number of members in a sorted set between a given lexicographical range",
         run: zlexcount,
-        subcommands: &[],
+        ..in_group("sorted-set")
     },
 ];
 

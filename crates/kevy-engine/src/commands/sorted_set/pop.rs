@@ -2,13 +2,14 @@
 //! something ([`pop_first`], [`pop_first_many`]).
 
 use super::reply_elements;
+use crate::commands::columns::{COUNTED_KEYS, in_group};
 use crate::commands::is_option;
 use crate::number::integer;
 use crate::value::SortedSet;
 use crate::value::sorted_set::emit_removals;
 use crate::{Command, Context, EventClasses};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Keys, ONE_KEY, Placement, Row};
+use kevy_proto::command::{Flags, Row};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
@@ -17,43 +18,32 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         name: "zpopmin",
         arity: -2,
         flags: Flags::WRITE.with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "sorted-set",
         since: "5.0.0",
         complexity: "O(log(N)*M) with N being the number of elements in the sorted set, and M being the number of elements popped.",
         summary: "Remove and return members with the lowest scores in a sorted set",
         run: zpopmin,
-        subcommands: &[],
+        ..in_group("sorted-set")
     },
     Row {
         name: "zpopmax",
         arity: -2,
         flags: Flags::WRITE.with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "sorted-set",
         since: "5.0.0",
         complexity: "O(log(N)*M) with N being the number of elements in the sorted set, and M being the number of elements popped.",
         summary: "Remove and return members with the highest scores in a sorted set",
         run: zpopmax,
-        subcommands: &[],
+        ..in_group("sorted-set")
     },
     Row {
         name: "zmpop",
         arity: -4,
         flags: Flags::WRITE.with(Flags::MOVABLEKEYS),
-        keys: Keys::Counted {
-            count_at: 1,
-            extra_first: 0,
-        },
-        placement: Placement::Together,
-        group: "sorted-set",
+        keys: COUNTED_KEYS,
         since: "7.0.0",
         complexity: "O(K) + O(M*log(N)) where K is the number of provided keys, N being the number of elements in the sorted set, and M being the number of elements popped.",
         summary: "Remove and return members with scores in a sorted set",
         run: zmpop,
-        subcommands: &[],
+        ..in_group("sorted-set")
     },
 ];
 

@@ -1,13 +1,14 @@
 //! Members at random: `ZRANDMEMBER`.
 
 use super::reply_elements;
+use crate::commands::columns::in_group;
 use crate::commands::is_option;
 use crate::number::integer;
 use crate::value::SortedSet;
 use crate::{Command, Context};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, ONE_KEY, Placement, Row};
+use kevy_proto::command::{Flags, Row};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::rng::Rng;
 
@@ -19,14 +20,11 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[Row {
     name: "zrandmember",
     arity: -2,
     flags: Flags::READONLY,
-    keys: ONE_KEY,
-    placement: Placement::Together,
-    group: "sorted-set",
     since: "6.2.0",
     complexity: "O(N) where N is the number of elements returned",
     summary: "Get one or multiple random elements from a sorted set",
     run: zrandmember,
-    subcommands: &[],
+    ..in_group("sorted-set")
 }];
 
 fn zrandmember(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {

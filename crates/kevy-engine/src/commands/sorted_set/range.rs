@@ -2,12 +2,13 @@
 
 use super::bounds::{Bounds, MemberBounds, RankBounds, ScoreBounds};
 use super::{reply_elements, store};
+use crate::commands::columns::in_group;
 use crate::commands::is_option;
 use crate::number::integer;
 use crate::value::SortedSet;
 use crate::{Command, Context};
 use core::ops::Range;
-use kevy_proto::command::{Flags, ONE_KEY, Placement, Row, TWO_KEYS};
+use kevy_proto::command::{Flags, Row, TWO_KEYS};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
@@ -16,92 +17,72 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         name: "zrange",
         arity: -4,
         flags: Flags::READONLY,
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "sorted-set",
         since: "1.2.0",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements returned.",
         summary: "Return a range of members in a sorted set",
         run: zrange,
-        subcommands: &[],
+        ..in_group("sorted-set")
     },
     Row {
         name: "zrangestore",
         arity: -5,
         flags: Flags::WRITE.with(Flags::DENYOOM),
         keys: TWO_KEYS,
-        placement: Placement::Together,
-        group: "sorted-set",
         since: "6.2.0",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements stored into the destination key.",
         summary: "Store a range of members from sorted set into another key",
         run: zrangestore,
-        subcommands: &[],
+        ..in_group("sorted-set")
     },
     Row {
         name: "zrangebyscore",
         arity: -4,
         flags: Flags::READONLY,
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "sorted-set",
         since: "1.0.5",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements being returned. If M is constant (e.g. always asking for the first 10 elements with LIMIT), you can consider it O(log(N)).",
         summary: "Return a range of members in a sorted set, by score",
         run: zrangebyscore,
-        subcommands: &[],
+        ..in_group("sorted-set")
     },
     Row {
         name: "zrevrangebyscore",
         arity: -4,
         flags: Flags::READONLY,
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "sorted-set",
         since: "2.2.0",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements being returned. If M is constant (e.g. always asking for the first 10 elements with LIMIT), you can consider it O(log(N)).",
         summary: "Return a range of members in a sorted set, by score, with scores ordered from high to low",
         run: zrevrangebyscore,
-        subcommands: &[],
+        ..in_group("sorted-set")
     },
     Row {
         name: "zrangebylex",
         arity: -4,
         flags: Flags::READONLY,
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "sorted-set",
         since: "2.8.9",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements being returned. If M is constant (e.g. always asking for the first 10 elements with LIMIT), you can consider it O(log(N)).",
         summary: "Return a range of members in a sorted set, by lexicographical range",
         run: zrangebylex,
-        subcommands: &[],
+        ..in_group("sorted-set")
     },
     Row {
         name: "zrevrangebylex",
         arity: -4,
         flags: Flags::READONLY,
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "sorted-set",
         since: "2.8.9",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements being returned. If M is constant (e.g. always asking for the first 10 elements with LIMIT), you can consider it O(log(N)).",
         summary: "Return a range of members in a sorted set, by lexicographical range, ordered from higher to lower strings",
         run: zrevrangebylex,
-        subcommands: &[],
+        ..in_group("sorted-set")
     },
     Row {
         name: "zrevrange",
         arity: -4,
         flags: Flags::READONLY,
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "sorted-set",
         since: "1.2.0",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements returned.",
         summary: "Return a range of members in a sorted set, by index, with scores ordered from high to low",
         run: zrevrange,
-        subcommands: &[],
+        ..in_group("sorted-set")
     },
 ];
 

@@ -1,11 +1,12 @@
 //! Members that go: `ZREM ZREMRANGEBYRANK ZREMRANGEBYSCORE ZREMRANGEBYLEX`.
 
 use super::bounds::{Bounds, MemberBounds, RankBounds, ScoreBounds};
+use crate::commands::columns::in_group;
 use crate::value::SortedSet;
 use crate::value::sorted_set::emit_removals;
 use crate::{Command, Context, EventClasses};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, ONE_KEY, Placement, Row};
+use kevy_proto::command::{Flags, Row};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
@@ -14,53 +15,41 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         name: "zrem",
         arity: -3,
         flags: Flags::WRITE.with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "sorted-set",
         since: "1.2.0",
         complexity: "O(M*log(N)) with N being the number of elements in the sorted set and M the number of elements to be removed.",
         summary: "Remove one or more members from a sorted set",
         run: zrem,
-        subcommands: &[],
+        ..in_group("sorted-set")
     },
     Row {
         name: "zremrangebyrank",
         arity: 4,
         flags: Flags::WRITE,
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "sorted-set",
         since: "2.0.0",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements removed by the operation.",
         summary: "Remove all members in a sorted set within the given indexes",
         run: zremrangebyrank,
-        subcommands: &[],
+        ..in_group("sorted-set")
     },
     Row {
         name: "zremrangebyscore",
         arity: 4,
         flags: Flags::WRITE,
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "sorted-set",
         since: "1.2.0",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements removed by the operation.",
         summary: "Remove all members in a sorted set within the given scores",
         run: zremrangebyscore,
-        subcommands: &[],
+        ..in_group("sorted-set")
     },
     Row {
         name: "zremrangebylex",
         arity: 4,
         flags: Flags::WRITE,
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "sorted-set",
         since: "2.8.9",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements removed by the operation.",
         summary: "Remove all members in a sorted set between the given lexicographical range",
         run: zremrangebylex,
-        subcommands: &[],
+        ..in_group("sorted-set")
     },
 ];
 

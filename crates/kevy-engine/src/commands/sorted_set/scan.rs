@@ -1,12 +1,13 @@
 //! Sorted sets step by step: `ZSCAN`.
 
+use crate::commands::columns::in_group;
 use crate::commands::element_scan::{ElementScan, cursor, reply_head, reply_missing};
 use crate::keyspace::Encoding;
 use crate::value::sorted_set::Cursor;
 use crate::value::{Collection, SortedSet};
 use crate::{Command, Context};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, ONE_KEY, Placement, Row};
+use kevy_proto::command::{Flags, Row};
 use kevy_proto::resp::{Args, DoubleBuffer, Encoder, ErrorReply};
 
 /// The commands of this file.
@@ -14,14 +15,11 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[Row {
     name: "zscan",
     arity: -3,
     flags: Flags::READONLY,
-    keys: ONE_KEY,
-    placement: Placement::Together,
-    group: "sorted-set",
     since: "2.8.0",
     complexity: "O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to return back to 0. N is the number of elements inside the collection..",
     summary: "Incrementally iterate sorted sets elements and associated scores",
     run: zscan,
-    subcommands: &[],
+    ..in_group("sorted-set")
 }];
 
 fn zscan(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {

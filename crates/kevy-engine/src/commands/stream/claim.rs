@@ -1,6 +1,7 @@
 //! Pending entries that change hands: `XCLAIM XAUTOCLAIM`.
 
 use super::{GroupChange, GroupName, id, no_group, reply_entry, reply_id};
+use crate::commands::columns::in_group;
 use crate::commands::is_option;
 use crate::keyspace::ExpiryMode;
 use crate::number::{integer, parse_i64};
@@ -8,7 +9,7 @@ use crate::value::EncodingLimits;
 use crate::value::stream::{ConsumerNumber, Entries, Group, Pending, Stream, StreamId};
 use crate::{Command, Context};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, ONE_KEY, Placement, Row};
+use kevy_proto::command::{Flags, Row};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 /// The commands of this file.
@@ -17,29 +18,23 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         name: "xclaim",
         arity: -6,
         flags: Flags::WRITE.with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "stream",
         since: "5.0.0",
         complexity: "O(log N) with N being the number of messages in the PEL of the consumer group.",
         summary: "Changes (or acquires) ownership of a message in a consumer group, as if the message was delivered \
             to the specified consumer.",
         run: xclaim,
-        subcommands: &[],
+        ..in_group("stream")
     },
     Row {
         name: "xautoclaim",
         arity: -6,
         flags: Flags::WRITE.with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "stream",
         since: "6.2.0",
         complexity: "O(1) if COUNT is small.",
         summary: "Changes (or acquires) ownership of messages in a consumer group, as if the messages were delivered \
             to the specified consumer.",
         run: xautoclaim,
-        subcommands: &[],
+        ..in_group("stream")
     },
 ];
 

@@ -4,13 +4,14 @@ use super::{
     GroupName, bad_subcommand, emit_progress, emit_with_tail, id, no_group_in_key,
     note_consumer_created,
 };
+use crate::commands::columns::{KEY_OF_SUBCOMMAND, in_group};
 use crate::commands::is_option;
 use crate::number::integer;
 use crate::value::EncodingLimits;
 use crate::value::stream::{Group, IdText, Stream, StreamId};
 use crate::{Command, Context, EventClasses};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Keys, ONE_KEY, Placement, Row};
+use kevy_proto::command::{Flags, Keys, Row};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
@@ -20,28 +21,24 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: -2,
         flags: Flags::NONE,
         keys: Keys::None,
-        placement: Placement::Together,
-        group: "stream",
         since: "5.0.0",
         complexity: "Depends on subcommand.",
         summary: "A container for consumer groups commands",
         run: help,
         subcommands: SUBCOMMANDS,
+        ..in_group("stream")
     },
     Row {
         name: "xack",
         arity: -4,
         flags: Flags::WRITE.with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "stream",
         since: "5.0.0",
         complexity: "O(1) for each message ID processed.",
         summary: "Marks a pending message as correctly processed, effectively removing it from the pending entries \
             list of the consumer group. Return value of the command is the number of messages successfully \
             acknowledged, that is, the IDs we were actually able to resolve in the PEL.",
         run: xack,
-        subcommands: &[],
+        ..in_group("stream")
     },
 ];
 
@@ -95,18 +92,12 @@ const fn row(name: &'static str, summary: &'static str, run: crate::Run) -> Comm
         name,
         arity: 5,
         flags: Flags::WRITE,
-        keys: Keys::Range {
-            first: 2,
-            last: 2,
-            step: 1,
-        },
-        placement: Placement::Together,
-        group: "stream",
+        keys: KEY_OF_SUBCOMMAND,
         since: "5.0.0",
         complexity: "O(1)",
         summary,
         run,
-        subcommands: &[],
+        ..in_group("stream")
     }
 }
 

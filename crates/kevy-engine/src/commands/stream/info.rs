@@ -1,11 +1,12 @@
 //! Looking into streams: `XINFO`.
 
 use super::{bad_subcommand, no_group_in_key, reply_entry, reply_id, reply_range};
+use crate::commands::columns::{KEY_OF_SUBCOMMAND, in_group};
 use crate::commands::is_option;
 use crate::number::integer;
 use crate::value::stream::{Consumer, Entries, Entry, Group, Stream, StreamId};
 use crate::{Command, Context};
-use kevy_proto::command::{Flags, Keys, Placement, Row};
+use kevy_proto::command::{Flags, Keys, Row};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 /// The commands of this file.
@@ -14,8 +15,6 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[Row {
     arity: -2,
     flags: Flags::NONE,
     keys: Keys::None,
-    placement: Placement::Together,
-    group: "stream",
     since: "5.0.0",
     complexity: "Depends on subcommand.",
     summary: "A container for stream introspection commands",
@@ -45,6 +44,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[Row {
             ..row("stream", "Get information about a stream", stream)
         },
     ],
+    ..in_group("stream")
 }];
 
 const fn row(name: &'static str, summary: &'static str, run: crate::Run) -> Command {
@@ -52,18 +52,12 @@ const fn row(name: &'static str, summary: &'static str, run: crate::Run) -> Comm
         name,
         arity: 3,
         flags: Flags::READONLY,
-        keys: Keys::Range {
-            first: 2,
-            last: 2,
-            step: 1,
-        },
-        placement: Placement::Together,
-        group: "stream",
+        keys: KEY_OF_SUBCOMMAND,
         since: "5.0.0",
         complexity: "O(1)",
         summary,
         run,
-        subcommands: &[],
+        ..in_group("stream")
     }
 }
 

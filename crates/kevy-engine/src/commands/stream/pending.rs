@@ -1,12 +1,13 @@
 //! Looking at what is pending: `XPENDING`.
 
 use super::{id, no_group, reply_id};
+use crate::commands::columns::in_group;
 use crate::commands::is_option;
 use crate::number::integer;
 use crate::value::stream::{Group, Pending, Stream, StreamId};
 use crate::{Command, Context};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, ONE_KEY, Placement, Row};
+use kevy_proto::command::{Flags, Row};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 /// The commands of this file.
@@ -14,9 +15,6 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[Row {
     name: "xpending",
     arity: -3,
     flags: Flags::READONLY,
-    keys: ONE_KEY,
-    placement: Placement::Together,
-    group: "stream",
     since: "5.0.0",
     complexity: "O(N) with N being the number of elements returned, so asking for a small fixed number of entries per \
         call is O(1). O(M), where M is the total number of entries scanned when used with the IDLE filter. When the \
@@ -25,7 +23,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[Row {
     summary: "Return information and entries from a stream consumer group pending entries list, that are messages \
         fetched but never acknowledged.",
     run: xpending,
-    subcommands: &[],
+    ..in_group("stream")
 }];
 
 /// The extended form: which pending entries to show.

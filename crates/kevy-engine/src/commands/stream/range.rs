@@ -1,11 +1,12 @@
 //! Reading entries by their ids: `XLEN XRANGE XREVRANGE`.
 
 use super::{id, limit, reply_entry, reply_range};
+use crate::commands::columns::in_group;
 use crate::commands::is_option;
 use crate::number::integer;
 use crate::value::stream::{Stream, StreamId};
 use crate::{Command, Context};
-use kevy_proto::command::{Flags, ONE_KEY, Placement, Row};
+use kevy_proto::command::{Flags, Row};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
@@ -14,41 +15,32 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         name: "xlen",
         arity: 2,
         flags: Flags::READONLY.with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "stream",
         since: "5.0.0",
         complexity: "O(1)",
         summary: "Return the number of entries in a stream",
         run: xlen,
-        subcommands: &[],
+        ..in_group("stream")
     },
     Row {
         name: "xrange",
         arity: -4,
         flags: Flags::READONLY,
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "stream",
         since: "5.0.0",
         complexity: RANGE_COMPLEXITY,
         summary: "Return a range of elements in a stream, with IDs matching the specified IDs interval",
         run: xrange,
-        subcommands: &[],
+        ..in_group("stream")
     },
     Row {
         name: "xrevrange",
         arity: -4,
         flags: Flags::READONLY,
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "stream",
         since: "5.0.0",
         complexity: REVERSE_COMPLEXITY,
         summary: "Return a range of elements in a stream, with IDs matching the specified IDs interval, in reverse \
             order (from greater to smaller IDs) compared to XRANGE",
         run: xrevrange,
-        subcommands: &[],
+        ..in_group("stream")
     },
 ];
 

@@ -1,6 +1,7 @@
 //! Reading what is new: `XREAD`, and `XREADGROUP` as a consumer of a group.
 
 use super::{GroupChange, GroupName, id, limit, no_group, reply_entry, reply_id, reply_range};
+use crate::commands::columns::in_group;
 use crate::commands::is_option;
 use crate::number::{integer, parse_i64};
 use crate::value::EncodingLimits;
@@ -8,7 +9,7 @@ use crate::value::stream::{Entries, Group, Pending, Stream, StreamId};
 use crate::{Command, Context};
 use alloc::vec::Vec;
 use bytes::BytesMut;
-use kevy_proto::command::{Flags, Keys, Placement, Row};
+use kevy_proto::command::{Flags, Keys, Row};
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 
 /// The commands of this file.
@@ -20,8 +21,6 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
             .with(Flags::BLOCKING)
             .with(Flags::MOVABLEKEYS),
         keys: Keys::AfterOption { option: "STREAMS" },
-        placement: Placement::Together,
-        group: "stream",
         since: "5.0.0",
         complexity: "For each stream mentioned: O(N) with N being the number of elements being returned, it means \
             that XREAD-ing with a fixed COUNT is O(1). Note that when the BLOCK option is used, XADD will pay O(M) \
@@ -29,15 +28,13 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Return never seen elements in multiple streams, with IDs greater than the ones reported by the \
             caller for each stream. Can block.",
         run: xread,
-        subcommands: &[],
+        ..in_group("stream")
     },
     Row {
         name: "xreadgroup",
         arity: -7,
         flags: Flags::WRITE.with(Flags::BLOCKING).with(Flags::MOVABLEKEYS),
         keys: Keys::AfterOption { option: "STREAMS" },
-        placement: Placement::Together,
-        group: "stream",
         since: "5.0.0",
         complexity: "For each stream mentioned: O(M) with M being the number of elements returned. If M is constant \
             (e.g. always asking for the first 10 elements with COUNT), you can consider it O(1). On the other side \
@@ -46,7 +43,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Return new entries from a stream using a consumer group, or access the history of the pending \
             entries for a given consumer. Can block.",
         run: xreadgroup,
-        subcommands: &[],
+        ..in_group("stream")
     },
 ];
 

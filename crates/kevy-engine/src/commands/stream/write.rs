@@ -2,6 +2,7 @@
 
 use super::id::{self, NewId};
 use super::{emit_with_tail, reply_id};
+use crate::commands::columns::in_group;
 use crate::commands::is_option;
 use crate::number::integer;
 use crate::value::EncodingLimits;
@@ -9,7 +10,7 @@ use crate::value::stream::{Entries, IdText, Keep, Stream, StreamId, Trim};
 use crate::{Command, Context, EventClasses};
 use alloc::string::String;
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, ONE_KEY, Placement, Row};
+use kevy_proto::command::{Flags, Row};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
@@ -18,56 +19,44 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         name: "xadd",
         arity: -5,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "stream",
         since: "5.0.0",
         complexity: "O(1) when adding a new entry, O(N) when trimming where N being the number of entries evicted.",
         summary: "Appends a new entry to a stream",
         run: xadd,
-        subcommands: &[],
+        ..in_group("stream")
     },
     Row {
         name: "xtrim",
         arity: -4,
         flags: Flags::WRITE,
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "stream",
         since: "5.0.0",
         complexity: "O(N), with N being the number of evicted entries. Constant times are very small however, since \
             entries are organized in macro nodes containing multiple entries that can be released with a single \
             deallocation.",
         summary: "Trims the stream to (approximately if '~' is passed) a certain size",
         run: xtrim,
-        subcommands: &[],
+        ..in_group("stream")
     },
     Row {
         name: "xdel",
         arity: -3,
         flags: Flags::WRITE.with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "stream",
         since: "5.0.0",
         complexity: "O(1) for each single item to delete in the stream, regardless of the stream size.",
         summary: "Removes the specified entries from the stream. Returns the number of items actually deleted, that \
             may be different from the number of IDs passed in case certain IDs do not exist.",
         run: xdel,
-        subcommands: &[],
+        ..in_group("stream")
     },
     Row {
         name: "xsetid",
         arity: -3,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "stream",
         since: "5.0.0",
         complexity: "O(1)",
         summary: "An internal command for replicating stream values",
         run: xsetid,
-        subcommands: &[],
+        ..in_group("stream")
     },
 ];
 

@@ -1,9 +1,10 @@
 //! Changing strings in place: `APPEND` and `SETRANGE`.
 
 use super::{check_length, is_raw};
+use crate::commands::columns::in_group;
 use crate::keyspace::Expiry;
 use crate::{Command, Context, EventClasses, number};
-use kevy_proto::command::{Flags, ONE_KEY, Placement, Row};
+use kevy_proto::command::{Flags, Row};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
@@ -12,31 +13,25 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         name: "append",
         arity: 3,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "string",
         since: "2.0.0",
         complexity: "O(1). The amortized time complexity is O(1) assuming the appended value is small and the already \
             present value is of any size, since the dynamic string library used by Redis will double the free space \
             available on every reallocation.",
         summary: "Append a value to a key",
         run: append,
-        subcommands: &[],
+        ..in_group("string")
     },
     Row {
         name: "setrange",
         arity: 4,
         flags: Flags::WRITE.with(Flags::DENYOOM),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "string",
         since: "2.2.0",
         complexity: "O(1), not counting the time taken to copy the new string in place. Usually, this string is very \
             small so the amortized complexity is O(1). Otherwise, complexity is O(M) with M being the length of the \
             value argument.",
         summary: "Overwrite part of a string at key starting at the specified offset",
         run: setrange,
-        subcommands: &[],
+        ..in_group("string")
     },
 ];
 

@@ -2,8 +2,9 @@
 
 use super::expiry_option::TimeUnit;
 use super::{clamped_range, is_backwards, is_past};
+use crate::commands::columns::in_group;
 use crate::{Command, Context, EventClasses, number};
-use kevy_proto::command::{ALL_KEYS, Flags, Join, ONE_KEY, Placement, Row};
+use kevy_proto::command::{ALL_KEYS, Flags, Join, Placement, Row};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// Redis documents the same for `GETRANGE` and `SUBSTR`.
@@ -17,40 +18,31 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         name: "get",
         arity: 2,
         flags: Flags::READONLY.with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "string",
         since: "1.0.0",
         complexity: "O(1)",
         summary: "Get the value of a key",
         run: get,
-        subcommands: &[],
+        ..in_group("string")
     },
     Row {
         name: "getex",
         arity: -2,
         flags: Flags::WRITE.with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "string",
         since: "6.2.0",
         complexity: "O(1)",
         summary: "Get the value of a key and optionally set its expiration",
         run: getex,
-        subcommands: &[],
+        ..in_group("string")
     },
     Row {
         name: "getdel",
         arity: 2,
         flags: Flags::WRITE.with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "string",
         since: "6.2.0",
         complexity: "O(1)",
         summary: "Get the value of a key and delete the key",
         run: getdel,
-        subcommands: &[],
+        ..in_group("string")
     },
     Row {
         name: "mget",
@@ -58,51 +50,41 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY.with(Flags::FAST),
         keys: ALL_KEYS,
         placement: Placement::Split(Join::ByPosition),
-        group: "string",
         since: "1.0.0",
         complexity: "O(N) where N is the number of keys to retrieve.",
         summary: "Get the values of all the given keys",
         run: mget,
-        subcommands: &[],
+        ..in_group("string")
     },
     Row {
         name: "strlen",
         arity: 2,
         flags: Flags::READONLY.with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "string",
         since: "2.2.0",
         complexity: "O(1)",
         summary: "Get the length of the value stored in a key",
         run: strlen,
-        subcommands: &[],
+        ..in_group("string")
     },
     Row {
         name: "getrange",
         arity: 4,
         flags: Flags::READONLY,
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "string",
         since: "2.4.0",
         complexity: RANGE_COMPLEXITY,
         summary: "Get a substring of the string stored at a key",
         run: getrange,
-        subcommands: &[],
+        ..in_group("string")
     },
     Row {
         name: "substr",
         arity: 4,
         flags: Flags::READONLY,
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "string",
         since: "1.0.0",
         complexity: RANGE_COMPLEXITY,
         summary: "Get a substring of the string stored at a key",
         run: getrange,
-        subcommands: &[],
+        ..in_group("string")
     },
 ];
 

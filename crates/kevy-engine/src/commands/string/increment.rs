@@ -1,10 +1,11 @@
 //! Counting with strings that hold numbers.
 
 use super::emit_set;
+use crate::commands::columns::in_group;
 use crate::keyspace::Expiry;
 use crate::long_double::LongDouble;
 use crate::{Command, Context, EventClasses, number};
-use kevy_proto::command::{Flags, ONE_KEY, Placement, Row};
+use kevy_proto::command::{Flags, Row};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// What all commands of this file may do.
@@ -16,66 +17,51 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         name: "incr",
         arity: 2,
         flags: FLAGS,
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "string",
         since: "1.0.0",
         complexity: "O(1)",
         summary: "Increment the integer value of a key by one",
         run: incr,
-        subcommands: &[],
+        ..in_group("string")
     },
     Row {
         name: "decr",
         arity: 2,
         flags: FLAGS,
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "string",
         since: "1.0.0",
         complexity: "O(1)",
         summary: "Decrement the integer value of a key by one",
         run: decr,
-        subcommands: &[],
+        ..in_group("string")
     },
     Row {
         name: "incrby",
         arity: 3,
         flags: FLAGS,
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "string",
         since: "1.0.0",
         complexity: "O(1)",
         summary: "Increment the integer value of a key by the given amount",
         run: incrby,
-        subcommands: &[],
+        ..in_group("string")
     },
     Row {
         name: "decrby",
         arity: 3,
         flags: FLAGS,
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "string",
         since: "1.0.0",
         complexity: "O(1)",
         summary: "Decrement the integer value of a key by the given number",
         run: decrby,
-        subcommands: &[],
+        ..in_group("string")
     },
     Row {
         name: "incrbyfloat",
         arity: 3,
         flags: FLAGS,
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "string",
         since: "2.6.0",
         complexity: "O(1)",
         summary: "Increment the float value of a key by the given amount",
         run: incrbyfloat,
-        subcommands: &[],
+        ..in_group("string")
     },
 ];
 

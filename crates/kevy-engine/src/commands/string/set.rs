@@ -2,9 +2,10 @@
 
 use super::expiry_option::TimeUnit;
 use super::{emit_set, is_past};
+use crate::commands::columns::in_group;
 use crate::keyspace::{Expiry, ExpiryMode, KeyAccess};
 use crate::{Command, Context, Effects, EventClasses};
-use kevy_proto::command::{Flags, Join, Keys, ONE_KEY, Placement, Row};
+use kevy_proto::command::{Flags, Join, Keys, Placement, Row};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Now;
 
@@ -21,66 +22,51 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         name: "set",
         arity: -3,
         flags: Flags::WRITE.with(Flags::DENYOOM),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "string",
         since: "1.0.0",
         complexity: "O(1)",
         summary: "Set the string value of a key",
         run: set,
-        subcommands: &[],
+        ..in_group("string")
     },
     Row {
         name: "setnx",
         arity: 3,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "string",
         since: "1.0.0",
         complexity: "O(1)",
         summary: "Set the value of a key, only if the key does not exist",
         run: setnx,
-        subcommands: &[],
+        ..in_group("string")
     },
     Row {
         name: "setex",
         arity: 4,
         flags: Flags::WRITE.with(Flags::DENYOOM),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "string",
         since: "2.0.0",
         complexity: "O(1)",
         summary: "Set the value and expiration of a key",
         run: setex,
-        subcommands: &[],
+        ..in_group("string")
     },
     Row {
         name: "psetex",
         arity: 4,
         flags: Flags::WRITE.with(Flags::DENYOOM),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "string",
         since: "2.6.0",
         complexity: "O(1)",
         summary: "Set the value and expiration in milliseconds of a key",
         run: psetex,
-        subcommands: &[],
+        ..in_group("string")
     },
     Row {
         name: "getset",
         arity: 3,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
-        keys: ONE_KEY,
-        placement: Placement::Together,
-        group: "string",
         since: "1.0.0",
         complexity: "O(1)",
         summary: "Set the string value of a key and return its old value",
         run: getset,
-        subcommands: &[],
+        ..in_group("string")
     },
     Row {
         name: "mset",
@@ -88,25 +74,22 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::DENYOOM),
         keys: KEYS_AND_VALUES,
         placement: Placement::Split(Join::Same),
-        group: "string",
         since: "1.0.1",
         complexity: "O(N) where N is the number of keys to set.",
         summary: "Set multiple keys to multiple values",
         run: mset,
-        subcommands: &[],
+        ..in_group("string")
     },
     Row {
         name: "msetnx",
         arity: -3,
         flags: Flags::WRITE.with(Flags::DENYOOM),
         keys: KEYS_AND_VALUES,
-        placement: Placement::Together,
-        group: "string",
         since: "1.0.1",
         complexity: "O(N) where N is the number of keys to set.",
         summary: "Set multiple keys to multiple values, only if none of the keys exist",
         run: msetnx,
-        subcommands: &[],
+        ..in_group("string")
     },
 ];
 

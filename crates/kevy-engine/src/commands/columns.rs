@@ -1,0 +1,64 @@
+//! Columns that many rows have in common.
+
+use crate::Command;
+use kevy_proto::command::{Flags, Keys, ONE_KEY, Placement, Row};
+use kevy_proto::resp::ErrorReply;
+
+/// `subcommand key`.
+pub(super) const KEY_OF_SUBCOMMAND: Keys = Keys::Range {
+    first: 2,
+    last: 2,
+    step: 1,
+};
+/// `numkeys key ...`.
+pub(super) const COUNTED_KEYS: Keys = Keys::Counted {
+    count_at: 1,
+    extra_first: 0,
+};
+/// `timeout numkeys key ...`.
+pub(super) const COUNTED_AFTER_TIMEOUT: Keys = Keys::Counted {
+    count_at: 2,
+    extra_first: 0,
+};
+/// `destination numkeys key ...`.
+pub(super) const DESTINATION_AND_COUNTED: Keys = Keys::Counted {
+    count_at: 2,
+    extra_first: 1,
+};
+
+/// The base of a row of `group`: one key at argument 1, run where that key is, no subcommands.
+///
+/// The other columns are blank, and every row fills them in.
+pub(super) const fn in_group(group: &'static str) -> Command {
+    Row {
+        group,
+        keys: ONE_KEY,
+        placement: Placement::Together,
+        subcommands: &[],
+        name: "",
+        arity: 0,
+        flags: Flags::NONE,
+        since: "",
+        complexity: "",
+        summary: "",
+        run: |_, _| Err(ErrorReply::Syntax),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::commands::families;
+
+    #[test]
+    fn no_row_leaves_a_column_blank() {
+        let commands = families().flatten();
+        for row in commands.flat_map(|row| row.subcommands.iter().chain([row])) {
+            let texts = [row.name, row.since, row.complexity, row.summary];
+            assert!(!texts.contains(&""), "{texts:?}");
+            assert_ne!(row.arity, 0, "{}", row.name);
+            let is_container = !row.subcommands.is_empty();
+            assert!(is_container || row.flags != Flags::NONE, "{}", row.name);
+        }
+    }
+}
