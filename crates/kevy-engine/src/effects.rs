@@ -48,7 +48,17 @@ impl Effects {
     /// Adds one effect.
     pub fn emit(&mut self, request: &[&[u8]]) {
         self.changes += 1;
-        self.keep(request);
+        self.keep(request.iter().copied());
+    }
+
+    /// Adds one effect: `head` and then `tail`, which is read only if effects are wanted.
+    pub(crate) fn emit_with_tail<'a>(
+        &mut self,
+        head: &[&'a [u8]],
+        tail: impl IntoIterator<Item = &'a [u8]>,
+    ) {
+        self.changes += 1;
+        self.keep(head.iter().copied().chain(tail));
     }
 
     /// Adds an effect of which nobody is told: what it changes is how a value is stored, not what it is.
@@ -56,10 +66,10 @@ impl Effects {
         if self.wanted {
             self.unnoticed.push(self.starts.len());
         }
-        self.keep(request);
+        self.keep(request.iter().copied());
     }
 
-    fn keep(&mut self, request: &[&[u8]]) {
+    fn keep<'a>(&mut self, request: impl Iterator<Item = &'a [u8]>) {
         if !self.wanted {
             return;
         }

@@ -110,14 +110,3 @@ fn edit_or_create<R>(
     cx.keyspace.note_expired_fields(key, &expired, cx.effects);
     Ok(result)
 }
-
-/// Emits `command` with the fields it changed.
-fn emit_for_fields<'a>(
-    cx: &mut Context<'_>,
-    command: &[&'a [u8]],
-    fields: impl IntoIterator<Item = &'a [u8]>,
-) {
-    let mut request = command.to_vec();
-    request.extend(fields);
-    cx.effects.emit(&request);
-}

@@ -94,11 +94,8 @@ fn pfadd(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         Some(Encoding::Sparse) | None => add_sparse(access, observations, limit)?,
     };
     if changed {
-        let request: Vec<&[u8]> = [&b"PFADD"[..], key]
-            .into_iter()
-            .chain(args.skip(2).iter())
-            .collect();
-        cx.effects.emit(&request);
+        cx.effects
+            .emit_with_tail(&[b"PFADD", key], args.skip(2).iter());
         cx.keyspace.note_event(EventClasses::STRING, "pfadd", key);
     } else if !was_raw {
         cx.effects.emit_unnoticed(&[b"PFADD", key]);

@@ -53,20 +53,6 @@ fn reply_range(
     }
 }
 
-/// Emits a request whose tail is made only if somebody wants it.
-fn emit_with_tail<'a>(
-    effects: &mut Effects,
-    head: &[&'a [u8]],
-    tail: impl Iterator<Item = &'a [u8]>,
-) {
-    if !effects.wanted() {
-        return effects.emit(head);
-    }
-    let mut request: Vec<&[u8]> = head.to_vec();
-    request.extend(tail);
-    effects.emit(&request);
-}
-
 /// A group of a stream, as its effects name it.
 #[derive(Clone, Copy, Debug)]
 struct GroupName<'a> {

@@ -52,10 +52,7 @@ impl Keyspace {
             return;
         }
         self.stats.expired_fields += names.len() as u64;
-        let mut request: Vec<&[u8]> = Vec::with_capacity(names.len() + 2);
-        request.extend([b"HDEL", key]);
-        request.extend(names.iter().map(Vec::as_slice));
-        effects.emit(&request);
+        effects.emit_with_tail(&[b"HDEL", key], names.iter().map(Vec::as_slice));
         self.note_event(EventClasses::HASH, "hexpired", key);
     }
 

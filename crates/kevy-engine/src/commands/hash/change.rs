@@ -1,6 +1,6 @@
 //! Commands that change fields of hashes.
 
-use super::{edit, edit_or_create, emit_for_fields};
+use super::{edit, edit_or_create};
 use crate::commands::expiry::name_of;
 use crate::long_double::LongDouble;
 use crate::number::{integer, parse_i64};
@@ -34,7 +34,7 @@ fn set_pairs(cx: &mut Context<'_>, args: Args<'_>) -> Result<usize, ErrorReply> 
             .filter(|&at| hash.set(lasting(pairs.at(at), pairs.at(at + 1)), now_ms, limits))
             .count()
     })?;
-    emit_for_fields(cx, &[b"HSET", key], pairs.iter());
+    cx.effects.emit_with_tail(&[b"HSET", key], pairs.iter());
     cx.keyspace.note_event(EventClasses::HASH, "hset", key);
     Ok(added)
 }
@@ -69,7 +69,8 @@ pub(super) fn hdel(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorRepl
     })?
     .unwrap_or_default();
     if !removed.is_empty() {
-        emit_for_fields(cx, &[b"HDEL", key], removed.iter().copied());
+        cx.effects
+            .emit_with_tail(&[b"HDEL", key], removed.iter().copied());
         cx.keyspace.note_event(EventClasses::HASH, "hdel", key);
     }
     cx.reply.length(removed.len());

@@ -2,7 +2,7 @@
 //! removed.
 
 use super::field_expiry::{deadline_of, fields, shown_fields};
-use super::{GROW, WRITE, edit, edit_or_create, emit_for_fields, row};
+use super::{GROW, WRITE, edit, edit_or_create, row};
 use crate::commands::expiry::{Given, is};
 use crate::keyspace::ExpiryMode;
 use crate::value::hash::Field;
@@ -273,11 +273,12 @@ fn hsetex(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         return Ok(());
     };
     if !removed.is_empty() {
-        emit_for_fields(cx, &[b"HDEL", key], removed);
+        cx.effects.emit_with_tail(&[b"HDEL", key], removed);
         cx.keyspace.note_event(EventClasses::HASH, "hdel", key);
     }
     if !passed {
-        emit_for_fields(cx, &[b"HSET", key], order.pairs.iter());
+        cx.effects
+            .emit_with_tail(&[b"HSET", key], order.pairs.iter());
         cx.keyspace.note_event(EventClasses::HASH, "hset", key);
         emit_deadlines(cx, key, &order, &deadlines);
     }
@@ -315,9 +316,12 @@ fn emit_deadline(cx: &mut Context<'_>, key: &[u8], deadline: Option<i64>, names:
     match deadline {
         Some(deadline) => {
             let at = at.format(deadline).as_bytes();
-            emit_for_fields(cx, &[b"HPEXPIREAT", key, at, b"FIELDS", count], names);
+            cx.effects
+                .emit_with_tail(&[b"HPEXPIREAT", key, at, b"FIELDS", count], names);
         }
-        None => emit_for_fields(cx, &[b"HPERSIST", key, b"FIELDS", count], names),
+        None => cx
+            .effects
+            .emit_with_tail(&[b"HPERSIST", key, b"FIELDS", count], names),
     }
 }
 
@@ -331,7 +335,7 @@ fn emit_removed(
     let gone = names.iter().enumerate().filter(|(at, _)| was_there(*at));
     let gone: Vec<&[u8]> = gone.map(|(_, name)| name).collect();
     if !gone.is_empty() {
-        emit_for_fields(cx, &[b"HDEL", key], gone);
+        cx.effects.emit_with_tail(&[b"HDEL", key], gone);
         cx.keyspace.note_event(EventClasses::HASH, "hdel", key);
     }
 }

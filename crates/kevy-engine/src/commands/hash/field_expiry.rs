@@ -2,7 +2,7 @@
 //!
 //! Whatever a client says, a deadline is stored and logged as an absolute Unix time in milliseconds.
 
-use super::{GROW, READ, WRITE, edit, emit_for_fields, row};
+use super::{GROW, READ, WRITE, edit, row};
 use crate::commands::expiry::{Condition, Given, is, name_of};
 use crate::keyspace::ExpiryMode;
 use crate::number::{integer, parse_i64};
@@ -70,13 +70,14 @@ fn hexpire(cx: &mut Context<'_>, args: Args<'_>, given: Given) -> Result<(), Err
     })?;
     let changed = changed_fields(names, outcomes.as_deref());
     if !changed.is_empty() && passed {
-        emit_for_fields(cx, &[b"HDEL", key], changed);
+        cx.effects.emit_with_tail(&[b"HDEL", key], changed);
         cx.keyspace.note_event(EventClasses::HASH, "hdel", key);
     } else if !changed.is_empty() {
         let [mut at, mut count] = [itoa::Buffer::new(); 2];
         let at = at.format(deadline.0).as_bytes();
         let count = count.format(changed.len()).as_bytes();
-        emit_for_fields(cx, &[b"HPEXPIREAT", key, at, b"FIELDS", count], changed);
+        cx.effects
+            .emit_with_tail(&[b"HPEXPIREAT", key, at, b"FIELDS", count], changed);
         cx.keyspace.note_event(EventClasses::HASH, "hexpire", key);
     }
     reply_outcomes(cx, names, outcomes);
@@ -181,7 +182,8 @@ fn hpersist(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     if !changed.is_empty() {
         let mut digits = itoa::Buffer::new();
         let count = digits.format(changed.len()).as_bytes();
-        emit_for_fields(cx, &[b"HPERSIST", key, b"FIELDS", count], changed);
+        cx.effects
+            .emit_with_tail(&[b"HPERSIST", key, b"FIELDS", count], changed);
         cx.keyspace.note_event(EventClasses::HASH, "hpersist", key);
     }
     reply_outcomes(cx, names, outcomes);

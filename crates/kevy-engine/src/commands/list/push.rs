@@ -3,7 +3,6 @@
 use crate::commands::columns::in_group;
 use crate::value::{End, List};
 use crate::{Command, Context, Effects, EventClasses};
-use alloc::vec;
 use kevy_proto::command::{Flags, Row};
 use kevy_proto::resp::{Args, ErrorReply};
 
@@ -97,11 +96,5 @@ fn emit_push(effects: &mut Effects, end: End, args: Args<'_>) {
         End::Left => b"LPUSH",
         End::Right => b"RPUSH",
     };
-    if !effects.wanted() {
-        effects.emit(&[name]);
-        return;
-    }
-    let mut request = vec![name];
-    request.extend(args.skip(1).iter());
-    effects.emit(&request);
+    effects.emit_with_tail(&[name], args.skip(1).iter());
 }

@@ -3,8 +3,7 @@
 use super::row;
 use crate::commands::element_scan::{self, ElementScan};
 use crate::value::{Member, Set};
-use crate::{Command, Context, Effects, EventClasses};
-use alloc::vec;
+use crate::{Command, Context, EventClasses};
 use alloc::vec::Vec;
 use kevy_proto::command::{Flags, ONE_KEY, TWO_KEYS};
 use kevy_proto::resp::{Args, ErrorReply};
@@ -84,7 +83,7 @@ fn sadd(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
                 members.filter(|member| set.add(member, limits)).count()
             })?;
     if added > 0 {
-        emit(cx.effects, b"SADD", args);
+        cx.effects.emit_with_tail(&[b"SADD"], args.skip(1).iter());
         cx.keyspace
             .note_event(EventClasses::SET, "sadd", args.at(1));
     }
@@ -101,23 +100,12 @@ fn srem(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         })?
         .unwrap_or(0);
     if removed > 0 {
-        emit(cx.effects, b"SREM", args);
+        cx.effects.emit_with_tail(&[b"SREM"], args.skip(1).iter());
         cx.keyspace
             .note_event(EventClasses::SET, "srem", args.at(1));
     }
     cx.reply.length(removed);
     Ok(())
-}
-
-/// Tells the log what was done, by a request with the arguments of `args`.
-fn emit(effects: &mut Effects, name: &[u8], args: Args<'_>) {
-    if !effects.wanted() {
-        effects.emit(&[name]);
-        return;
-    }
-    let mut request = vec![name];
-    request.extend(args.skip(1).iter());
-    effects.emit(&request);
 }
 
 fn smove(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {

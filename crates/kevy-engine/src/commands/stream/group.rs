@@ -1,9 +1,6 @@
 //! Consumer groups: `XGROUP`, and `XACK`.
 
-use super::{
-    GroupName, bad_subcommand, emit_progress, emit_with_tail, id, no_group_in_key,
-    note_consumer_created,
-};
+use super::{GroupName, bad_subcommand, emit_progress, id, no_group_in_key, note_consumer_created};
 use crate::commands::columns::{KEY_OF_SUBCOMMAND, in_group};
 use crate::commands::is_option;
 use crate::number::integer;
@@ -340,7 +337,7 @@ fn xack(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     if !acknowledged.is_empty() {
         let texts: Vec<IdText> = acknowledged.iter().map(|id| id.text()).collect();
         let ids = texts.iter().map(IdText::as_bytes);
-        emit_with_tail(cx.effects, &[b"XACK", key, name], ids);
+        cx.effects.emit_with_tail(&[b"XACK", key, name], ids);
     }
     cx.reply.length(acknowledged.len());
     Ok(())

@@ -1,7 +1,7 @@
 //! Adding and removing entries: `XADD XTRIM XDEL XSETID`.
 
 use super::id::{self, NewId};
-use super::{emit_with_tail, reply_id};
+use super::reply_id;
 use crate::commands::columns::in_group;
 use crate::commands::is_option;
 use crate::number::integer;
@@ -120,11 +120,13 @@ fn emit_added(cx: &mut Context<'_>, key: &[u8], added: &Added, pairs: Args<'_>) 
     let id = added.id.text();
     let mut digits = itoa::Buffer::new();
     match added.left {
-        None => emit_with_tail(cx.effects, &[b"XADD", key, id.as_bytes()], pairs.iter()),
+        None => cx
+            .effects
+            .emit_with_tail(&[b"XADD", key, id.as_bytes()], pairs.iter()),
         Some(left) => {
             let left = digits.format(left).as_bytes();
             let head = [b"XADD", key, b"MAXLEN", b"=", left, id.as_bytes()];
-            emit_with_tail(cx.effects, &head, pairs.iter());
+            cx.effects.emit_with_tail(&head, pairs.iter());
         }
     }
 }
@@ -353,7 +355,7 @@ fn xdel(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     if !deleted.is_empty() {
         let texts: Vec<IdText> = deleted.iter().map(|id| id.text()).collect();
         let ids = texts.iter().map(IdText::as_bytes);
-        emit_with_tail(cx.effects, &[b"XDEL", key], ids);
+        cx.effects.emit_with_tail(&[b"XDEL", key], ids);
         cx.keyspace.note_event(EventClasses::STREAM, "xdel", key);
     }
     cx.reply.length(deleted.len());
