@@ -21,6 +21,7 @@ mod keys;
 mod lcs;
 mod list;
 mod object;
+mod picking;
 mod set;
 mod sort;
 mod sorted_set;

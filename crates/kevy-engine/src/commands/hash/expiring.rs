@@ -1,7 +1,7 @@
 //! `HGETEX HSETEX HGETDEL` of Redis 8.0: values of fields that are read or written together with their expiry, or read and
 //! removed.
 
-use super::field_expiry::{deadline_of, fields, shown_fields};
+use super::field_expiry::{deadline_of, field_pairs, fields, shown_fields};
 use super::{GROW, WRITE, edit, edit_or_create, row};
 use crate::commands::expiry::{Given, is};
 use crate::keyspace::ExpiryMode;
@@ -220,30 +220,6 @@ impl<'a> Order<'a> {
             deadline
         };
         (0..self.pairs.len()).step_by(2).map(set).collect()
-    }
-}
-
-/// Reads `FIELDS count field value ...` at `at`, to the end of the arguments.
-fn field_pairs(args: Args<'_>, at: usize) -> Result<Args<'_>, ErrorReply> {
-    const NO_MATCH: ErrorReply =
-        ErrorReply::text("ERR The `numfields` parameter must match the number of arguments");
-    if at + 2 > args.len() || !is(args.at(at), "fields") {
-        return Err(ErrorReply::text(
-            "ERR Mandatory argument FIELDS is missing or not at the right position",
-        ));
-    }
-    let count = crate::number::parse_i64(args.at(at + 1)).filter(|&count| count > 0);
-    let count = count.ok_or(ErrorReply::text(
-        "ERR Number of fields must be a positive integer",
-    ))?;
-    let pairs = args.skip(at + 2);
-    let twice = usize::try_from(count)
-        .ok()
-        .and_then(|count| count.checked_mul(2));
-    if twice == Some(pairs.len()) {
-        Ok(pairs)
-    } else {
-        Err(NO_MATCH)
     }
 }
 

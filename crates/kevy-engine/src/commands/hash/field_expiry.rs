@@ -24,6 +24,8 @@ const CHANGED: i64 = 1;
 /// The field is gone, for its new deadline has passed.
 const REMOVED: i64 = 2;
 
+const NOT_POSITIVE: &str = "ERR Number of fields must be a positive integer";
+
 const PER_FIELD: &str = "O(N) where N is the number of specified fields";
 const SINCE: &str = "7.4.0";
 
@@ -107,6 +109,20 @@ pub(super) fn fields<'a>(
     at: usize,
     bad_count: &'static str,
 ) -> Result<Args<'a>, ErrorReply> {
+    counted_fields(args, at, 1, bad_count)
+}
+
+/// Reads `FIELDS count field value ...` at `at`, to the end of the arguments.
+pub(super) fn field_pairs(args: Args<'_>, at: usize) -> Result<Args<'_>, ErrorReply> {
+    counted_fields(args, at, 2, NOT_POSITIVE)
+}
+
+fn counted_fields<'a>(
+    args: Args<'a>,
+    at: usize,
+    args_per_field: i64,
+    bad_count: &'static str,
+) -> Result<Args<'a>, ErrorReply> {
     if at + 2 > args.len() || !is(args.at(at), "fields") {
         return Err(ErrorReply::text(
             "ERR Mandatory argument FIELDS is missing or not at the right position",
@@ -115,7 +131,7 @@ pub(super) fn fields<'a>(
     let count = parse_i64(args.at(at + 1)).filter(|&count| count > 0);
     let count = count.ok_or(ErrorReply::text(bad_count))?;
     let names = args.skip(at + 2);
-    if usize::try_from(count) != Ok(names.len()) {
+    if count.checked_mul(args_per_field) != Some(names.len() as i64) {
         return Err(ErrorReply::text(
             "ERR The `numfields` parameter must match the number of arguments",
         ));
@@ -220,7 +236,7 @@ fn httl(cx: &mut Context<'_>, args: Args<'_>, given: Given) -> Result<(), ErrorR
 
 /// `FIELDS count field ...` at argument 2.
 pub(super) fn shown_fields(args: Args<'_>) -> Result<Args<'_>, ErrorReply> {
-    fields(args, 2, "ERR Number of fields must be a positive integer")
+    fields(args, 2, NOT_POSITIVE)
 }
 
 /// The deadline as a client wants it; seconds are rounded up, unlike those of keys.

@@ -1,8 +1,7 @@
 //! `HRANDFIELD`.
 
 use crate::Context;
-use crate::commands::is_option;
-use crate::number::integer;
+use crate::commands::picking::{TOO_MANY_DRAWS, draw_options};
 use crate::value::Hash;
 use crate::value::hash::Field;
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
@@ -51,22 +50,12 @@ struct Wanted {
 impl Wanted {
     /// Reads `[count [WITHVALUES]]`; `None` without a count.
     fn read(args: Args<'_>) -> Result<Option<Self>, ErrorReply> {
-        let Some(count) = args.get(2) else {
+        if args.len() <= 2 {
             return Ok(None);
-        };
-        let count = integer(count)?;
-        if count == i64::MIN {
-            return Err(ErrorReply::text(
-                "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
-            ));
         }
-        let values = args.len() > 3;
-        if values && (args.len() > 4 || !is_option(args, 3, "withvalues")) {
-            return Err(ErrorReply::Syntax);
-        }
-        let too_many = count.unsigned_abs() > i64::MAX.unsigned_abs() / 2 && values;
-        if too_many || (count < 0 && count.unsigned_abs() > MOST_DRAWS) {
-            return Err(ErrorReply::text("ERR value is out of range"));
+        let (count, values) = draw_options(args, "withvalues")?;
+        if count < 0 && count.unsigned_abs() > MOST_DRAWS {
+            return Err(TOO_MANY_DRAWS);
         }
         Ok(Some(Self { count, values }))
     }

@@ -2,9 +2,10 @@
 //! ([`Wait`](crate::Wait)); everything else is as in the commands that do not wait.
 
 use super::end_at;
-use super::pop::{BatchPop, take};
+use super::pop::{pop_batch, take};
 use super::shift::move_element;
 use crate::commands::columns::{COUNTED_AFTER_TIMEOUT, in_group};
+use crate::commands::picking::BatchPop;
 use crate::value::End;
 use crate::wait::{Awaited, KEYS_BEFORE_TIMEOUT, timeout};
 use crate::{Command, Context};
@@ -95,11 +96,11 @@ fn pop_first(cx: &mut Context<'_>, args: Args<'_>, end: End) -> Result<(), Error
 }
 
 fn blmpop(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
-    let request = BatchPop::read(args, 2)?;
+    let request = BatchPop::read(args.skip(2), end_at)?;
     let timeout = timeout(args.at(1), cx.now)?;
-    if !request.pop(cx)? {
+    if !pop_batch(cx, request)? {
         cx.reply.null_array();
-        cx.wait(timeout, request.keys().count(), Awaited::List);
+        cx.wait(timeout, request.key_count, Awaited::List);
     }
     Ok(())
 }

@@ -2,8 +2,7 @@
 
 use super::end_at;
 use crate::commands::columns::{COUNTED_KEYS, in_group};
-use crate::commands::is_option;
-use crate::number::parse_i64;
+use crate::commands::picking::{BatchPop, pop_count};
 use crate::value::{End, List};
 use crate::{Command, Context, Effects, EventClasses, Keyspace};
 use alloc::string::String;
@@ -77,100 +76,38 @@ fn pop_one_or_count(
     Ok(())
 }
 
-fn pop_count(text: &[u8]) -> Result<usize, ErrorReply> {
-    parse_i64(text)
-        .and_then(|count| usize::try_from(count).ok())
-        .ok_or(ErrorReply::text(
-            "ERR value is out of range, must be positive",
-        ))
-}
-
 fn lmpop(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
-    if !BatchPop::read(args, 1)?.pop(cx)? {
+    if !pop_batch(cx, BatchPop::read(args.skip(1), end_at)?)? {
         cx.reply.null_array();
     }
     Ok(())
 }
 
-/// The arguments of `LMPOP` and `BLMPOP`: `numkeys key [key ...] LEFT|RIGHT [COUNT count]`.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct BatchPop<'a> {
-    args: Args<'a>,
-    first_key: usize,
-    key_count: usize,
-    end: End,
-    /// The most elements to pop.
-    count: usize,
-}
-
-impl<'a> BatchPop<'a> {
-    /// Reads the arguments from `numkeys`, at `position`, on.
-    ///
-    /// # Errors
-    /// What Redis says about arguments that do not fit.
-    pub(super) fn read(args: Args<'a>, position: usize) -> Result<Self, ErrorReply> {
-        let positive = |position: usize, otherwise: &'static str| {
-            let number = parse_i64(args.at(position)).and_then(|n| usize::try_from(n).ok());
-            number
-                .filter(|&number| number > 0)
-                .ok_or(ErrorReply::text(otherwise))
-        };
-        let key_count = positive(position, "ERR numkeys should be greater than 0")?;
-        let first_key = position + 1;
-        let end_position = first_key
-            .checked_add(key_count)
-            .filter(|&at| at < args.len())
-            .ok_or(ErrorReply::Syntax)?;
-        let end = end_at(args, end_position)?;
-        let count = match args.len() - end_position {
-            1 => 1,
-            2 => return Err(ErrorReply::Syntax),
-            _ if !is_option(args, end_position + 1, "count") => return Err(ErrorReply::Syntax),
-            length => {
-                let count = positive(end_position + 2, "ERR count should be greater than 0")?;
-                if length > 3 {
-                    return Err(ErrorReply::Syntax);
-                }
-                count
-            }
-        };
-        Ok(Self {
-            args,
-            first_key,
-            key_count,
-            end,
-            count,
-        })
-    }
-
-    /// The keys, in the order in which they are tried.
-    pub(super) fn keys(self) -> impl Iterator<Item = &'a [u8]> {
-        self.args.skip(self.first_key).iter().take(self.key_count)
-    }
-
-    /// Pops from the first of the lists that is there, and replies its key and the elements. Says whether there was one;
-    /// if not, nothing is replied.
-    pub(super) fn pop(self, cx: &mut Context<'_>) -> Result<bool, ErrorReply> {
-        for key in self.keys() {
-            let reply = &mut cx.reply;
-            let popped = take(
-                cx.keyspace,
-                cx.now,
-                cx.effects,
-                (key, self.end, self.count),
-                |length, elements| {
-                    reply.array(2);
-                    reply.bulk(key);
-                    reply.array(length);
-                    elements.for_each(|element| reply.bulk(element));
-                },
-            )?;
-            if popped.is_some() {
-                return Ok(true);
-            }
+/// Pops from the first of the lists that is there, and replies its key and the elements. Says whether there was one;
+/// if not, nothing is replied.
+pub(super) fn pop_batch(
+    cx: &mut Context<'_>,
+    request: BatchPop<'_, End>,
+) -> Result<bool, ErrorReply> {
+    for key in request.keys() {
+        let reply = &mut cx.reply;
+        let popped = take(
+            cx.keyspace,
+            cx.now,
+            cx.effects,
+            (key, request.end, request.count),
+            |length, elements| {
+                reply.array(2);
+                reply.bulk(key);
+                reply.array(length);
+                elements.for_each(|element| reply.bulk(element));
+            },
+        )?;
+        if popped.is_some() {
+            return Ok(true);
         }
-        Ok(false)
     }
+    Ok(false)
 }
 
 /// Removes up to `most` elements from an end of the list at `key`, after `meet` saw how many and which. `None` if there is

@@ -1,7 +1,7 @@
 //! Random members of sets: `SPOP SRANDMEMBER`.
 
 use super::row;
-use crate::number::{integer, parse_i64};
+use crate::commands::picking::{TOO_MANY_DRAWS, draw_count, pop_count};
 use crate::value::{Set, emit_in_batches};
 use crate::{Command, Context, EventClasses};
 use alloc::vec::Vec;
@@ -58,10 +58,7 @@ fn pop_one(cx: &mut Context<'_>, key: &[u8]) -> Result<(), ErrorReply> {
 }
 
 fn pop_many(cx: &mut Context<'_>, key: &[u8], count: &[u8]) -> Result<(), ErrorReply> {
-    let count = parse_i64(count).and_then(|count| usize::try_from(count).ok());
-    let count = count.ok_or(ErrorReply::text(
-        "ERR value is out of range, must be positive",
-    ))?;
+    let count = pop_count(count)?;
     let mut rng = fork(cx.keyspace.rng());
     let popped: Option<(Vec<Vec<u8>>, bool)> =
         cx.keyspace
@@ -111,12 +108,7 @@ fn one(cx: &mut Context<'_>, key: &[u8]) -> Result<(), ErrorReply> {
 
 /// Up to `count` different members, or `-count` that may repeat.
 fn many(cx: &mut Context<'_>, key: &[u8], count: &[u8]) -> Result<(), ErrorReply> {
-    let count = integer(count)?;
-    if count == i64::MIN {
-        return Err(ErrorReply::text(
-            "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
-        ));
-    }
+    let count = draw_count(count)?;
     let mut rng = fork(cx.keyspace.rng());
     let set = cx.keyspace.collection::<Set>(key, cx.now, cx.effects)?;
     let Some(set) = set.filter(|_| count != 0) else {
@@ -126,7 +118,7 @@ fn many(cx: &mut Context<'_>, key: &[u8], count: &[u8]) -> Result<(), ErrorReply
     let wanted = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
     if count < 0 {
         if count.unsigned_abs() > MOST_REPEATED {
-            return Err(ErrorReply::text("ERR value is out of range"));
+            return Err(TOO_MANY_DRAWS);
         }
         cx.reply.array(wanted);
         (0..wanted)

@@ -1,8 +1,9 @@
 //! Sorted sets whose members can be waited for: `BZPOPMIN BZPOPMAX BZMPOP`. With nothing to pop they say so
 //! ([`Wait`](crate::Wait)).
 
-use super::pop::{End, many_options, pop_first, pop_first_many};
+use super::pop::{End, end_at, pop_first, pop_first_many};
 use crate::commands::columns::{COUNTED_AFTER_TIMEOUT, in_group};
+use crate::commands::picking::BatchPop;
 use crate::wait::{Awaited, KEYS_BEFORE_TIMEOUT, timeout};
 use crate::{Command, Context};
 use kevy_proto::command::{Flags, Row};
@@ -61,11 +62,11 @@ fn pop(cx: &mut Context<'_>, args: Args<'_>, end: End) -> Result<(), ErrorReply>
 }
 
 fn bzmpop(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
-    let (keys, end, count) = many_options(args.skip(2))?;
+    let request = BatchPop::read(args.skip(2), end_at)?;
     let timeout = timeout(args.at(1), cx.now)?;
-    if !pop_first_many(cx, keys.iter(), end, count)? {
+    if !pop_first_many(cx, request)? {
         cx.reply.null_array();
-        cx.wait(timeout, keys.iter().count(), Awaited::SortedSet);
+        cx.wait(timeout, request.key_count, Awaited::SortedSet);
     }
     Ok(())
 }

@@ -4,7 +4,7 @@
 use super::reply_elements;
 use crate::commands::columns::{COUNTED_KEYS, in_group};
 use crate::commands::is_option;
-use crate::number::integer;
+use crate::commands::picking::{BatchPop, pop_count};
 use crate::value::SortedSet;
 use crate::value::sorted_set::emit_removals;
 use crate::{Command, Context, EventClasses};
@@ -83,18 +83,16 @@ pub(super) fn pop_first<'a>(
     Ok(true)
 }
 
-/// Takes up to `count` members of the first of `keys` that is not empty and replies the key and pairs of member and
+/// Takes members of the first key of `request` that is not empty and replies the key and pairs of member and
 /// score: what `ZMPOP` does, and `BZMPOP` when it need not block. Says whether there were any; if not, nothing is replied.
 ///
 /// # Errors
 /// [`ErrorReply::WrongType`] if a key before that holds something else.
-pub(super) fn pop_first_many<'a>(
+pub(super) fn pop_first_many(
     cx: &mut Context<'_>,
-    keys: impl IntoIterator<Item = &'a [u8]>,
-    end: End,
-    count: usize,
+    request: BatchPop<'_, End>,
 ) -> Result<bool, ErrorReply> {
-    let Some((key, popped)) = take_first(cx, keys, end, count)? else {
+    let Some((key, popped)) = take_first(cx, request.keys(), request.end, request.count)? else {
         return Ok(false);
     };
     cx.reply.array(2);
@@ -167,7 +165,7 @@ fn pop(cx: &mut Context<'_>, args: Args<'_>, end: End) -> Result<(), ErrorReply>
     if args.len() > 3 {
         return Err(ErrorReply::Syntax);
     }
-    let count = args.get(2).map(count).transpose()?;
+    let count = args.get(2).map(pop_count).transpose()?;
     let popped = take(cx, args.at(1), end, count.unwrap_or(1))?;
     let elements = popped.iter().map(|(member, score)| (&member[..], *score));
     match (count, popped.first()) {
@@ -182,67 +180,20 @@ fn pop(cx: &mut Context<'_>, args: Args<'_>, end: End) -> Result<(), ErrorReply>
     Ok(())
 }
 
-fn count(text: &[u8]) -> Result<usize, ErrorReply> {
-    const OUT_OF_RANGE: ErrorReply =
-        ErrorReply::text("ERR value is out of range, must be positive");
-    let count = integer(text).map_err(|_| OUT_OF_RANGE)?;
-    usize::try_from(count).map_err(|_| OUT_OF_RANGE)
-}
-
 fn zmpop(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
-    let (keys, end, count) = many_options(args.skip(1))?;
-    if !pop_first_many(cx, keys.iter(), end, count)? {
+    if !pop_first_many(cx, BatchPop::read(args.skip(1), end_at)?)? {
         cx.reply.null_array();
     }
     Ok(())
 }
 
-/// Reads `numkeys key ... MIN|MAX [COUNT count]`: what `ZMPOP` and, after its timeout, `BZMPOP` are given.
-///
-/// # Errors
-/// Numbers that are not positive, and a wrong syntax, as Redis words them.
-pub(super) fn many_options(args: Args<'_>) -> Result<(KeyList<'_>, End, usize), ErrorReply> {
-    let numkeys = positive(args.at(0), "ERR numkeys should be greater than 0")?;
-    let end_at = numkeys.saturating_add(1);
-    let end = if is_option(args, end_at, "min") {
-        End::Min
-    } else if is_option(args, end_at, "max") {
-        End::Max
+/// The end that the argument at `position` names.
+pub(super) fn end_at(args: Args<'_>, position: usize) -> Result<End, ErrorReply> {
+    if is_option(args, position, "min") {
+        Ok(End::Min)
+    } else if is_option(args, position, "max") {
+        Ok(End::Max)
     } else {
-        return Err(ErrorReply::Syntax);
-    };
-    let count = match args.len() - end_at - 1 {
-        0 => 1,
-        // A second `COUNT`, or one without a number, is no option.
-        given if is_option(args, end_at + 1, "count") && given > 1 => {
-            let count = positive(args.at(end_at + 2), "ERR count should be greater than 0")?;
-            if given > 2 {
-                return Err(ErrorReply::Syntax);
-            }
-            count
-        }
-        _ => return Err(ErrorReply::Syntax),
-    };
-    Ok((KeyList { args, numkeys }, end, count))
-}
-
-fn positive(text: &[u8], error: &'static str) -> Result<usize, ErrorReply> {
-    let number = integer(text).ok().and_then(|n| usize::try_from(n).ok());
-    number
-        .filter(|&number| number > 0)
-        .ok_or(ErrorReply::text(error))
-}
-
-/// Keys that a number comes before.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct KeyList<'a> {
-    args: Args<'a>,
-    numkeys: usize,
-}
-
-impl<'a> KeyList<'a> {
-    /// The keys in order.
-    pub(super) fn iter(self) -> impl Iterator<Item = &'a [u8]> {
-        self.args.skip(1).iter().take(self.numkeys)
+        Err(ErrorReply::Syntax)
     }
 }

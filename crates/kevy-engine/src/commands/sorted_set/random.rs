@@ -2,8 +2,7 @@
 
 use super::reply_elements;
 use crate::commands::columns::in_group;
-use crate::commands::is_option;
-use crate::number::integer;
+use crate::commands::picking::{TOO_MANY_DRAWS, draw_options};
 use crate::value::SortedSet;
 use crate::{Command, Context};
 use alloc::collections::BTreeSet;
@@ -41,7 +40,7 @@ fn zrandmember(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
 
 /// `key count [WITHSCORES]`: up to `count` different members, or `-count` that may repeat.
 fn many(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
-    let (count, with_scores) = options(args)?;
+    let (count, with_scores) = draw_options(args, "withscores")?;
     let mut rng = cx.keyspace.rng().clone();
     let set: Option<&SortedSet> = cx.keyspace.collection(args.at(1), cx.now, cx.effects)?;
     let Some(set) = set.filter(|_| count != 0) else {
@@ -61,31 +60,12 @@ fn many(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         let mut one = || rng.below(set.len() as u64) as usize;
         (0..wanted).map(|_| one()).collect()
     } else {
-        return Err(OUT_OF_RANGE);
+        return Err(TOO_MANY_DRAWS);
     };
     let elements = ranks.iter().filter_map(|&rank| set.at(rank));
     reply_elements(&mut cx.reply, ranks.len(), elements, with_scores);
     *cx.keyspace.rng() = rng;
     Ok(())
-}
-
-const OUT_OF_RANGE: ErrorReply = ErrorReply::text("ERR value is out of range");
-
-fn options(args: Args<'_>) -> Result<(i64, bool), ErrorReply> {
-    let count = integer(args.at(2))?;
-    if count == i64::MIN {
-        return Err(ErrorReply::text(
-            "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
-        ));
-    }
-    let with_scores = args.len() == 4 && is_option(args, 3, "withscores");
-    if args.len() > 3 && !with_scores {
-        return Err(ErrorReply::Syntax);
-    }
-    if with_scores && count.unsigned_abs() > i64::MAX.unsigned_abs() / 2 {
-        return Err(OUT_OF_RANGE);
-    }
-    Ok((count, with_scores))
 }
 
 /// `count` different numbers below `bound`, which is greater, each choice equally likely, in random order (Floyd).

@@ -62,7 +62,25 @@ enum Outcome {
     Left,
 }
 
-impl Claim<'_> {
+impl<'a> Claim<'a> {
+    /// Reads `key group consumer min-idle`: a claim without options.
+    fn read(
+        cx: &Context<'_>,
+        args: Args<'a>,
+        bad_min_idle: &'static str,
+    ) -> Result<Self, ErrorReply> {
+        let now_ms = cx.now.unix.0;
+        Ok(Self {
+            consumer: args.at(3),
+            min_idle_ms: number_or(args.at(4), bad_min_idle)?.max(0),
+            now_ms,
+            delivered_ms: now_ms,
+            deliveries: None,
+            force: false,
+            only_ids: false,
+        })
+    }
+
     fn run(
         &self,
         entries: &Entries,
@@ -158,16 +176,8 @@ fn parse_xclaim<'a>(
     args: Args<'a>,
 ) -> Result<(Vec<StreamId>, StreamId, Claim<'a>), ErrorReply> {
     const BAD_MIN_IDLE: &str = "ERR Invalid min-idle-time argument for XCLAIM";
-    let now_ms = cx.now.unix.0;
-    let mut claim = Claim {
-        consumer: args.at(3),
-        min_idle_ms: number_or(args.at(4), BAD_MIN_IDLE)?.max(0),
-        now_ms,
-        delivered_ms: now_ms,
-        deliveries: None,
-        force: false,
-        only_ids: false,
-    };
+    let mut claim = Claim::read(cx, args, BAD_MIN_IDLE)?;
+    let now_ms = claim.now_ms;
     let ids: Vec<StreamId> = args
         .skip(5)
         .iter()
@@ -285,16 +295,7 @@ fn parse_xautoclaim<'a>(
 ) -> Result<(StreamId, i64, Claim<'a>), ErrorReply> {
     const BAD_MIN_IDLE: &str = "ERR Invalid min-idle-time argument for XAUTOCLAIM";
     const MOST: i64 = i64::MAX / REDIS_ID_BYTES;
-    let now_ms = cx.now.unix.0;
-    let mut claim = Claim {
-        consumer: args.at(3),
-        min_idle_ms: number_or(args.at(4), BAD_MIN_IDLE)?.max(0),
-        now_ms,
-        delivered_ms: now_ms,
-        deliveries: None,
-        force: false,
-        only_ids: false,
-    };
+    let mut claim = Claim::read(cx, args, BAD_MIN_IDLE)?;
     let start = id::parse_start(args.at(5))?;
     let mut count = 100;
     let mut at = 6;
