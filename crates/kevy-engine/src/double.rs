@@ -43,7 +43,8 @@ fn trim_start(text: &[u8]) -> &[u8] {
     &text[start.unwrap_or(text.len())..]
 }
 
-fn split_sign(text: &[u8]) -> (bool, &[u8]) {
+/// Whether `text` starts with a minus, and what follows its sign.
+pub(crate) fn split_sign(text: &[u8]) -> (bool, &[u8]) {
     match text {
         [b'-', rest @ ..] => (true, rest),
         [b'+', rest @ ..] => (false, rest),

@@ -5,6 +5,7 @@
 
 mod natural;
 
+use crate::double::split_sign;
 use alloc::vec::Vec;
 use natural::Natural;
 
@@ -103,15 +104,6 @@ impl LongDouble {
             digits.insert(0, b'-');
         }
         Some(digits)
-    }
-}
-
-/// Whether `text` starts with a minus, and what follows its sign.
-fn split_sign(text: &[u8]) -> (bool, &[u8]) {
-    match text.split_first() {
-        Some((b'-', rest)) => (true, rest),
-        Some((b'+', rest)) => (false, rest),
-        Some(_) | None => (false, text),
     }
 }
 

@@ -35,7 +35,7 @@ pub use stream::request_for_stream;
 pub(crate) use stream::{group_has_news, stream_blocks};
 
 use crate::Command;
-use kevy_proto::resp::Args;
+use kevy_proto::resp::{Args, Encoder};
 
 /// Every command of the engine, family by family.
 pub fn families() -> impl Iterator<Item = &'static [Command]> {
@@ -87,6 +87,12 @@ pub fn families() -> impl Iterator<Item = &'static [Command]> {
         stream::info::COMMANDS,
     ]
     .into_iter()
+}
+
+/// Replies the lines of a `HELP` subcommand.
+fn reply_help(reply: &mut Encoder<'_>, lines: &[&str]) {
+    reply.array(lines.len());
+    lines.iter().for_each(|line| reply.simple(line));
 }
 
 /// Whether the argument at `position` is the option `name`, in any case.

@@ -1,6 +1,7 @@
 //! `OBJECT`: how a value is stored and when it was used.
 
 use super::columns::{KEY_OF_SUBCOMMAND, in_group};
+use super::reply_help;
 use crate::keyspace::{AccessTracking, Entry};
 use crate::{Command, Context};
 use kevy_proto::command::{Flags, Keys, Row};
@@ -148,9 +149,6 @@ fn help(cx: &mut Context<'_>, _args: Args<'_>) -> Result<(), ErrorReply> {
         "HELP",
         "    Print this help.",
     ];
-    cx.reply.array(LINES.len());
-    for line in LINES {
-        cx.reply.simple(line);
-    }
+    reply_help(&mut cx.reply, &LINES);
     Ok(())
 }

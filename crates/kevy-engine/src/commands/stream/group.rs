@@ -3,6 +3,7 @@
 use super::{GroupName, bad_subcommand, emit_progress, id, no_group_in_key, note_consumer_created};
 use crate::commands::columns::{KEY_OF_SUBCOMMAND, in_group};
 use crate::commands::is_option;
+use crate::commands::reply_help;
 use crate::number::integer;
 use crate::value::EncodingLimits;
 use crate::value::stream::{Group, IdText, Stream, StreamId};
@@ -311,10 +312,7 @@ fn help(cx: &mut Context<'_>, _args: Args<'_>) -> Result<(), ErrorReply> {
         "HELP",
         "    Print this help.",
     ];
-    cx.reply.array(LINES.len());
-    for line in LINES {
-        cx.reply.simple(line);
-    }
+    reply_help(&mut cx.reply, &LINES);
     Ok(())
 }
 

@@ -3,6 +3,7 @@
 use super::{bad_subcommand, no_group_in_key, reply_entry, reply_id, reply_range};
 use crate::commands::columns::{KEY_OF_SUBCOMMAND, in_group};
 use crate::commands::is_option;
+use crate::commands::reply_help;
 use crate::number::integer;
 use crate::value::stream::{Consumer, Entries, Entry, Group, Stream, StreamId};
 use crate::{Command, Context};
@@ -73,10 +74,7 @@ fn help(cx: &mut Context<'_>, _args: Args<'_>) -> Result<(), ErrorReply> {
         "HELP",
         "    Print this help.",
     ];
-    cx.reply.array(LINES.len());
-    for line in LINES {
-        cx.reply.simple(line);
-    }
+    reply_help(&mut cx.reply, &LINES);
     Ok(())
 }
 

@@ -11,6 +11,7 @@
 //! listpack would take for the same elements, because Redis's limits are given in these.
 
 use crate::number::parse_i64;
+use crate::varint::varint_len;
 use alloc::vec::Vec;
 
 /// What a listpack takes beside its elements: a header and an end mark, bytes.
@@ -182,7 +183,7 @@ impl Packed {
     }
 
     fn insert_at(&mut self, offset: usize, element: &[u8]) {
-        let head = length_bytes(element.len());
+        let head = varint_len(element.len());
         let place = self.open(offset, element.len() + 2 * head);
         let (front, rest) = place.split_at_mut(head);
         let (middle, back) = rest.split_at_mut(element.len());
@@ -326,12 +327,6 @@ impl DoubleEndedIterator for Iter<'_> {
 
 impl ExactSizeIterator for Iter<'_> {}
 
-/// Bytes that a length takes.
-fn length_bytes(length: usize) -> usize {
-    let bits = usize::BITS - (length | 1).leading_zeros();
-    bits.div_ceil(7) as usize
-}
-
 fn write_length<'a>(places: impl Iterator<Item = &'a mut u8>, length: usize) {
     let mut left = length;
     for place in places {
@@ -383,7 +378,7 @@ pub(in crate::value) fn listpack_entry_bytes(element: &[u8]) -> u64 {
                 }
         }
     };
-    content + length_bytes(content as usize).min(5) as u64
+    content + varint_len(content as usize).min(5) as u64
 }
 
 #[cfg(test)]
