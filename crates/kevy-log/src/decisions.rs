@@ -7,9 +7,10 @@
 
 use super::file_inspection::{FileInspection, FileState};
 use super::inspection::ShardInspection;
-use bytes::BytesMut;
+use super::pieces::framed;
+use bytes::{Bytes, BytesMut};
 use kevy_proto::ids::TransactionId;
-use kevy_proto::log::{Entry, FileKind, encode_frame, push_dropped, push_skipped};
+use kevy_proto::log::{Entry, FileKind, push_dropped, push_skipped};
 
 /// What a start decided.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,7 +40,7 @@ impl Decision {
 }
 
 /// A frame that says these decisions at `position` of the log.
-pub(super) fn frame_of(decisions: &[Decision], position: u64) -> BytesMut {
+pub(super) fn frame_of(decisions: &[Decision], position: u64) -> Bytes {
     let mut entries = BytesMut::new();
     for decision in decisions {
         match decision {
@@ -47,11 +48,7 @@ pub(super) fn frame_of(decisions: &[Decision], position: u64) -> BytesMut {
             Decision::Skipped(above) => push_skipped(&mut entries, *above),
         }
     }
-    let header = encode_frame(position, 0, 0, &entries);
-    let mut frame = BytesMut::with_capacity(header.len() + entries.len());
-    frame.extend_from_slice(&header);
-    frame.extend_from_slice(&entries);
-    frame
+    framed(position, 0, 0, &entries)
 }
 
 /// The decisions about what is left of `shard` when its log is cut in the file `cut`, that are not left themselves. `all` are the

@@ -254,21 +254,15 @@ impl FileReader {
         if let Some(fault) = Entries::of(frame.entries).find_map(Result::err) {
             return Some(LoadReason::Entry(fault));
         }
-        for entry in Entries::of(frame.entries).flatten() {
+        let read = self.joiner.read(frame.entries, |entry| {
             if let Entry::SnapshotEnd { keys } = entry {
-                self.found.keys = Some(keys);
+                self.found.keys = Some(*keys);
             }
-            let Entry::Piece(piece) = &entry else {
-                visit(header, Some((frame, &entry)));
-                continue;
-            };
-            let joined = self.joiner.join(piece).unwrap_or_default();
-            for entry in Entries::of(&joined) {
-                match entry {
-                    Ok(entry) => visit(header, Some((frame, &entry))),
-                    Err(fault) => return Some(LoadReason::Entry(fault)),
-                }
-            }
+            visit(header, Some((frame, entry)));
+            Ok(())
+        });
+        if let Err(fault) = read {
+            return Some(LoadReason::Entry(fault));
         }
         self.found.whole.add_frame(frame);
         None

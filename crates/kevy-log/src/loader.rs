@@ -8,6 +8,7 @@
 //! says where to cut. Anything else that does not fit is damage: loading ends with file and offset.
 
 use super::counting::Counting;
+use super::decisions::Decision;
 use super::expected::Expected;
 use super::load_fault::{LoadFault, LoadReason};
 use super::manifest::{Files, Manifest};
@@ -17,8 +18,8 @@ use super::survey::{Judgement, Survey};
 use bytes::{Buf, BytesMut};
 use kevy_proto::ids::TransactionId;
 use kevy_proto::log::{
-    Entries, Entry, EntryFault, FileKind, Frame, Requests, SEGMENT_HEADER_BYTES, SegmentHeader,
-    Verdict, decode_frame, judge_fault,
+    Entry, FileKind, Frame, Requests, SEGMENT_HEADER_BYTES, SegmentHeader, Verdict, decode_frame,
+    judge_fault,
 };
 use kevy_proto::replication::Position;
 use std::collections::{BTreeMap, BTreeSet};
@@ -342,23 +343,13 @@ impl Loader {
         if kind == FileKind::Log && self.pass == Pass::Survey {
             self.survey.note_epoch(frame.epoch);
         }
-        for entry in Entries::of(frame.entries) {
-            let entry = entry.map_err(|fault| self.entry_fault(fault))?;
-            let Entry::Piece(piece) = &entry else {
-                self.read_entry(frame, kind, &entry, apply);
-                continue;
-            };
-            let joined = self.reader.joiner.join(piece).unwrap_or_default();
-            for entry in Entries::of(&joined) {
-                let entry = entry.map_err(|fault| self.entry_fault(fault))?;
-                self.read_entry(frame, kind, &entry, apply);
-            }
-        }
-        Ok(())
-    }
-
-    fn entry_fault(&self, fault: EntryFault) -> LoadFault {
-        self.fault(self.reader.offset, LoadReason::Entry(fault))
+        let mut joiner = std::mem::take(&mut self.reader.joiner);
+        let read = joiner.read(frame.entries, |entry| {
+            self.read_entry(frame, kind, entry, apply);
+            Ok(())
+        });
+        self.reader.joiner = joiner;
+        read.map_err(|fault| self.fault(self.reader.offset, LoadReason::Entry(fault)))
     }
 
     fn read_entry(
@@ -418,19 +409,12 @@ impl Loader {
 
     /// Keeps what earlier recoveries decided about this log, for as long as it is there.
     fn note_what_does_not_count(&mut self, entry: &Entry<'_>, position: u64) {
-        match entry {
-            Entry::Skipped { above } => self.skipped.push((position, *above)),
-            Entry::Dropped { run, transactions } => {
-                self.dropped.entry(*run).or_default().extend(transactions);
+        match Decision::of(entry) {
+            Some(Decision::Skipped(above)) => self.skipped.push((position, above)),
+            Some(Decision::Dropped(run, transactions)) => {
+                self.dropped.entry(run).or_default().extend(transactions);
             }
-            Entry::Effects(_)
-            | Entry::Part(..)
-            | Entry::EarlierRunsSettled
-            | Entry::Position(_)
-            | Entry::Reached(_)
-            | Entry::SnapshotBegin(_)
-            | Entry::SnapshotEnd { .. }
-            | Entry::Piece(_) => {}
+            None => {}
         }
     }
 

@@ -2,8 +2,8 @@
 //!
 //! Pieces are written one behind the other into one file. A crash may leave the first of them; they count only with the last.
 
-use bytes::BytesMut;
-use kevy_proto::log::{Piece, push_piece};
+use bytes::{Bytes, BytesMut};
+use kevy_proto::log::{Entries, Entry, EntryFault, Piece, encode_frame, push_piece};
 
 /// How many bytes of entries a frame has at most, but for what a piece says of itself: far below what its length could tell, and
 /// what the system writes at once.
@@ -28,6 +28,12 @@ pub(crate) fn in_frames(entries: &[u8], most_bytes: usize, mut frame: impl FnMut
     }
 }
 
+/// The frame at `position` that carries `entries`, with its header.
+pub(crate) fn framed(position: u64, synced: u64, epoch: u64, entries: &[u8]) -> Bytes {
+    let header = encode_frame(position, synced, epoch, entries);
+    [&header[..], entries].concat().into()
+}
+
 /// Puts entries of one file together again.
 #[derive(Debug, Default)]
 pub(crate) struct Joiner {
@@ -36,6 +42,26 @@ pub(crate) struct Joiner {
 }
 
 impl Joiner {
+    /// Hands out the entries of the next frame; in place of a last piece, the entries that the pieces make.
+    pub(crate) fn read<E: From<EntryFault>>(
+        &mut self,
+        entries: &[u8],
+        mut take: impl FnMut(&Entry<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        for entry in Entries::of(entries) {
+            let entry = entry?;
+            let Entry::Piece(piece) = &entry else {
+                take(&entry)?;
+                continue;
+            };
+            for entry in Entries::of(&self.join(piece).unwrap_or_default()) {
+                // A piece of a piece is nothing that anybody takes.
+                take(&entry?)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Takes the next piece; hands out the entries if it is the last.
     pub(crate) fn join(&mut self, piece: &Piece<'_>) -> Option<Vec<u8>> {
         if piece.number == 0 {

@@ -2,11 +2,11 @@
 //! other, then synced once.
 
 use super::operation::DiskAction;
-use super::pieces::{self, in_frames};
+use super::pieces::{self, framed, in_frames};
 use bytes::{Bytes, BytesMut};
 use kevy_proto::log::{
-    FileKind, SEGMENT_HEADER_BYTES, SegmentHeader, SurveyedRun, encode_frame,
-    push_earlier_runs_settled, push_effects, push_position, push_snapshot_begin, push_snapshot_end,
+    FileKind, SEGMENT_HEADER_BYTES, SegmentHeader, SurveyedRun, push_earlier_runs_settled,
+    push_effects, push_position, push_snapshot_begin, push_snapshot_end,
 };
 use kevy_proto::replication::Position;
 use kevy_proto::resp::Args;
@@ -123,13 +123,10 @@ impl SnapshotWriter {
     fn seal_frame(&mut self) {
         let entries = self.entries.split();
         in_frames(&entries, pieces::FRAME_BYTES, |entries| {
-            let header = encode_frame(self.end, self.position, 0, entries);
-            let mut frame = BytesMut::with_capacity(header.len() + entries.len());
-            frame.extend_from_slice(&header);
-            frame.extend_from_slice(entries);
+            let frame = framed(self.end, self.position, 0, entries);
             self.end += frame.len() as u64;
             self.waiting_bytes += frame.len();
-            self.waiting.push_back(frame.freeze());
+            self.waiting.push_back(frame);
         });
     }
 

@@ -1,12 +1,13 @@
 //! A snapshot that travels: its entries in frames, as in a file, with nothing in front of them.
 
-use super::pieces::{FRAME_BYTES, Joiner, in_frames};
+use super::pieces::{FRAME_BYTES, Joiner, framed, in_frames};
 use bytes::{Buf, Bytes, BytesMut};
 use kevy_proto::log::{
-    Entries, Entry, FrameFault, SurveyedRun, decode_frame, encode_frame, push_effects,
-    push_snapshot_begin, push_snapshot_end,
+    Entry, FrameFault, SurveyedRun, decode_frame, push_effects, push_snapshot_begin,
+    push_snapshot_end,
 };
 use kevy_proto::resp::{Args, RequestBuffer};
+use std::error::Error;
 
 /// About how many bytes of entries a frame of keys has.
 const KEYS_FRAME_BYTES: usize = 64 * 1024;
@@ -59,12 +60,9 @@ impl SnapshotFrames {
         }
         let entries = self.entries.split();
         in_frames(&entries, most_bytes, |entries| {
-            let header = encode_frame(self.end, self.end, 0, entries);
-            let mut frame = BytesMut::with_capacity(header.len() + entries.len());
-            frame.extend_from_slice(&header);
-            frame.extend_from_slice(entries);
+            let frame = framed(self.end, self.end, 0, entries);
             self.end += frame.len() as u64;
-            frames.push(frame.freeze());
+            frames.push(frame);
         });
         frames
     }
@@ -94,7 +92,8 @@ impl SnapshotReader {
         loop {
             let length = match decode_frame(&self.buffer, self.next_frame) {
                 Ok(frame) => {
-                    take_entries(frame.entries, &mut self.joiner, &mut take)?;
+                    let read = self.joiner.read(frame.entries, |entry| Ok(take(entry)?));
+                    read.map_err(|fault: Box<dyn Error>| fault.to_string())?;
                     frame.len_bytes()
                 }
                 Err(FrameFault::Short) => return Ok(()),
@@ -109,26 +108,6 @@ impl SnapshotReader {
     pub fn is_whole(&self) -> bool {
         self.buffer.is_empty()
     }
-}
-
-/// Hands out entries, and what pieces of them make.
-fn take_entries(
-    entries: &[u8],
-    joiner: &mut Joiner,
-    take: &mut impl FnMut(&Entry<'_>) -> Result<(), String>,
-) -> Result<(), String> {
-    for entry in Entries::of(entries) {
-        let entry = entry.map_err(|fault| fault.to_string())?;
-        let Entry::Piece(piece) = &entry else {
-            take(&entry)?;
-            continue;
-        };
-        for entry in Entries::of(&joiner.join(piece).unwrap_or_default()) {
-            // A piece of a piece is nothing that anybody takes.
-            take(&entry.map_err(|fault| fault.to_string())?)?;
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

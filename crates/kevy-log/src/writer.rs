@@ -4,9 +4,9 @@
 //! sync covers many turns (group commit), without a timer. What is not synced yet is kept: after a failed sync nobody knows
 //! which of the written bytes are on the disk, so they are written again.
 
-use super::pieces::{FRAME_BYTES, in_frames};
+use super::pieces::{FRAME_BYTES, framed, in_frames};
 use bytes::{Bytes, BytesMut};
-use kevy_proto::log::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES, encode_frame};
+use kevy_proto::log::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -250,12 +250,9 @@ impl LogWriter {
         self.collecting_since = None;
         let entries = self.entries.split();
         in_frames(&entries, self.frame_bytes, |entries| {
-            let header = encode_frame(self.sealed, self.synced, self.epoch, entries);
-            let mut frame = BytesMut::with_capacity(header.len() + entries.len());
-            frame.extend_from_slice(&header);
-            frame.extend_from_slice(entries);
+            let frame = framed(self.sealed, self.synced, self.epoch, entries);
             self.sealed += frame.len() as u64;
-            self.frames.push_back(frame.freeze());
+            self.frames.push_back(frame);
         });
     }
 
