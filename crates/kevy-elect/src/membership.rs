@@ -34,25 +34,34 @@ pub struct Membership {
 }
 
 /// What is wrong with a table.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipFault {
     /// It is empty.
+    #[error("peers is empty")]
     Empty,
     /// It has more than [`MAX_MEMBERS`] members.
+    #[error("peers has {0} members; the maximum is {MAX_MEMBERS}")]
     TooMany(usize),
     /// An entry is not `id@host:elect_port:client_port` or `id@host:port`.
+    #[error("'{0}' in peers is not <id>@<host>:<elect_port>:<client_port> or <id>@<host>:<port>")]
     Shape(String),
     /// An entry's name is none.
+    #[error("'{0}' in peers: {1}")]
     Id(String, NodeIdFault),
     /// An entry's host is empty, too long, or not visible ASCII.
+    #[error("'{0}' in peers has no valid host")]
     Host(String),
     /// An entry's port is no number from 1 to 65535.
+    #[error("'{0}' in peers: a port is a number from 1 to 65535")]
     Port(String),
     /// Two entries have this name.
+    #[error("'{0}' appears twice in peers")]
     Duplicate(NodeId),
     /// Two entries, of these names, listen for elections at the same place.
+    #[error("'{0}' and '{1}' in peers listen for elections at the same address")]
     SameAddress(NodeId, NodeId),
     /// The own name is not in the table.
+    #[error("node_id '{0}' is not in peers")]
     UnknownOwn(NodeId),
 }
 
@@ -212,34 +221,6 @@ fn is_host(host: &str) -> bool {
     let visible = host.bytes().all(|byte| byte.is_ascii_graphic());
     visible && (1..=MAX_HOST_BYTES).contains(&host.len())
 }
-
-impl fmt::Display for MembershipFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Empty => f.write_str("peers is empty"),
-            Self::TooMany(count) => {
-                write!(f, "peers has {count} members; the maximum is {MAX_MEMBERS}")
-            }
-            Self::Shape(entry) => write!(
-                f,
-                "'{entry}' in peers is not <id>@<host>:<elect_port>:<client_port> or <id>@<host>:<port>"
-            ),
-            Self::Id(entry, fault) => write!(f, "'{entry}' in peers: {fault}"),
-            Self::Host(entry) => write!(f, "'{entry}' in peers has no valid host"),
-            Self::Port(entry) => {
-                write!(f, "'{entry}' in peers: a port is a number from 1 to 65535")
-            }
-            Self::Duplicate(id) => write!(f, "'{id}' appears twice in peers"),
-            Self::SameAddress(one, other) => write!(
-                f,
-                "'{one}' and '{other}' in peers listen for elections at the same address"
-            ),
-            Self::UnknownOwn(id) => write!(f, "node_id '{id}' is not in peers"),
-        }
-    }
-}
-
-impl core::error::Error for MembershipFault {}
 
 impl fmt::Display for MembershipWarning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -12,7 +12,6 @@
 //! and leases of two primaries never overlap if `lease * (1 + drift) < down_after * (1 - drift)`. That is what [`Timing::check`]
 //! demands.
 
-use core::fmt;
 use core::time::Duration;
 
 /// How much a clock may gain or lose against true time, in millionths: a tenth. Crystals stay below 200; a clock that is being
@@ -52,15 +51,19 @@ impl Default for Timing {
 }
 
 /// What is wrong with constants.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TimingFault {
     /// With clocks that drift, the lease may outlast a voter's promise.
+    #[error("with clock drift the lease may outlast down_after")]
     LeaseTooLong,
     /// With clocks that drift, a candidacy may outlast the wait of a member that starts.
+    #[error("with clock drift the election timeout may outlast down_after")]
     ElectionTooLong,
     /// The heartbeat is zero, or too long for the other spans.
+    #[error("the heartbeat is zero or longer than half of the lease or the election timeout")]
     HeartbeatTooLong,
     /// The heartbeat is too short for `down_after`: too many rounds would have to be remembered.
+    #[error("the heartbeat is shorter than a thousandth of down_after")]
     HeartbeatTooShort,
 }
 
@@ -99,21 +102,6 @@ fn outlasts(long: Duration, short: Duration) -> bool {
     let drift = u128::from(MAX_CLOCK_DRIFT_PPM);
     short.as_nanos() * (million + drift) < long.as_nanos() * (million - drift)
 }
-
-impl fmt::Display for TimingFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::LeaseTooLong => "with clock drift the lease may outlast down_after",
-            Self::ElectionTooLong => "with clock drift the election timeout may outlast down_after",
-            Self::HeartbeatTooLong => {
-                "the heartbeat is zero or longer than half of the lease or the election timeout"
-            }
-            Self::HeartbeatTooShort => "the heartbeat is shorter than a thousandth of down_after",
-        })
-    }
-}
-
-impl core::error::Error for TimingFault {}
 
 #[cfg(test)]
 mod tests {

@@ -47,25 +47,36 @@ pub struct Touched {
 }
 
 /// What is wrong with a table.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScopeFault {
     /// An entry is not `prefix=writer` or `prefix=writer|fallback`.
+    #[error("'{0}' in scopes is not <prefix>=<writer> or <prefix>=<writer>|<fallback>")]
     Shape(String),
     /// An entry's prefix is none.
+    #[error("'{0}' in scopes: {1}")]
     Prefix(String, PrefixFault),
     /// An entry's prefix ends with `*`, as if it were a pattern.
+    #[error("'{0}*' in scopes: a prefix is not a pattern; write '{0}'")]
     Pattern(String),
     /// An entry names a member by what is no name.
+    #[error("'{0}' in scopes: {1}")]
     Id(String, NodeIdFault),
     /// An entry names a member that is not in the table of members.
+    #[error("'{0}' in scopes: '{1}' is not in peers")]
     Unknown(String, NodeId),
     /// An entry's fallback is its writer.
+    #[error("'{0}' in scopes: the fallback is the writer itself; name another member, or none")]
     OwnFallback(String),
     /// Two entries have this prefix, and the same writer and fallback.
+    #[error("'{0}' stands twice in scopes")]
     Duplicate(Prefix),
     /// Two entries give this prefix to different writers or fallbacks, these.
+    #[error(
+        "'{0}' stands twice in scopes, for '{1}' and for '{2}': a prefix has one writer and at most one fallback"
+    )]
     Contested(Prefix, NodeId, NodeId),
     /// There are more scopes than [`MAX_SCOPES`].
+    #[error("scopes has {0} entries; the maximum is {MAX_SCOPES}")]
     TooMany(usize),
 }
 
@@ -231,40 +242,6 @@ impl Scope {
         })
     }
 }
-
-impl fmt::Display for ScopeFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Shape(entry) => write!(
-                f,
-                "'{entry}' in scopes is not <prefix>=<writer> or <prefix>=<writer>|<fallback>"
-            ),
-            Self::Prefix(entry, fault) => write!(f, "'{entry}' in scopes: {fault}"),
-            Self::Pattern(prefix) => write!(
-                f,
-                "'{prefix}*' in scopes: a prefix is not a pattern; write '{prefix}'"
-            ),
-            Self::Id(entry, fault) => write!(f, "'{entry}' in scopes: {fault}"),
-            Self::Unknown(entry, id) => {
-                write!(f, "'{entry}' in scopes: '{id}' is not in peers")
-            }
-            Self::OwnFallback(entry) => write!(
-                f,
-                "'{entry}' in scopes: the fallback is the writer itself; name another member, or none"
-            ),
-            Self::Duplicate(prefix) => write!(f, "'{prefix}' stands twice in scopes"),
-            Self::Contested(prefix, one, other) => write!(
-                f,
-                "'{prefix}' stands twice in scopes, for '{one}' and for '{other}': a prefix has one writer and at most one fallback"
-            ),
-            Self::TooMany(count) => {
-                write!(f, "scopes has {count} entries; the maximum is {MAX_SCOPES}")
-            }
-        }
-    }
-}
-
-impl core::error::Error for ScopeFault {}
 
 impl fmt::Display for ScopeWarning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -22,7 +22,6 @@ use crate::log::checksum;
 use crate::replication::Epoch;
 use alloc::format;
 use alloc::string::String;
-use core::fmt;
 
 /// The name of the file, in the data directory.
 pub const BALLOT_FILE: &str = "elect.meta";
@@ -57,13 +56,16 @@ pub enum Vote {
 }
 
 /// Why a file is no ballot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BallotFault {
     /// The checksum is missing or wrong: the file was not written to its end, or is damaged.
+    #[error("it is truncated or damaged")]
     Checksum,
     /// It is of a newer format.
+    #[error("it has format {0}, written by a newer kevy")]
     Version(u32),
     /// Its lines are not those of a ballot.
+    #[error("it is not a valid ballot file")]
     Malformed,
 }
 
@@ -148,18 +150,6 @@ fn number<N: core::str::FromStr>(text: &str) -> Result<N, BallotFault> {
     let number = text.parse().ok().filter(|_| digits);
     number.ok_or(BallotFault::Malformed)
 }
-
-impl fmt::Display for BallotFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Checksum => f.write_str("it is truncated or damaged"),
-            Self::Version(format) => write!(f, "it has format {format}, written by a newer kevy"),
-            Self::Malformed => f.write_str("it is not a valid ballot file"),
-        }
-    }
-}
-
-impl core::error::Error for BallotFault {}
 
 #[cfg(test)]
 mod tests {

@@ -7,7 +7,6 @@ use super::{
     Positions, Refuse, ShardPosition, VERSION,
 };
 use crate::replication::Epoch;
-use core::fmt;
 
 /// The length that stands before everything else.
 const LENGTH_BYTES: usize = 4;
@@ -17,17 +16,22 @@ const FIELD_HEADER_BYTES: usize = 3;
 const BODY_HEADER_BYTES: usize = 2;
 
 /// Why bytes are no frame. The connection cannot be read on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameFault {
     /// It is longer than allowed, or too short to be one.
+    #[error("an election frame has an invalid length of {0} bytes")]
     Length(u32),
     /// It is of a version that this member does not understand.
+    #[error("an election frame has version {0}; this kevy supports {VERSION}")]
     Version(u8),
     /// A field ends beyond the frame.
+    #[error("field {0} of an election frame is truncated")]
     Field(u8),
     /// A field has a value that it cannot have, or stands there twice.
+    #[error("field {0} of an election frame has an invalid value")]
     Value(u8),
     /// A field is missing without which the message says nothing.
+    #[error("an election frame lacks field {0}")]
     Missing(u8),
 }
 
@@ -175,26 +179,6 @@ fn halves(bytes: &[u8; POSITION_BYTES]) -> [[u8; 8]; 2] {
 fn required<T>(tag: u8, value: Option<T>) -> Result<T, FrameFault> {
     value.ok_or(FrameFault::Missing(tag))
 }
-
-impl fmt::Display for FrameFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Length(length) => write!(
-                f,
-                "an election frame has an invalid length of {length} bytes"
-            ),
-            Self::Version(version) => write!(
-                f,
-                "an election frame has version {version}; this kevy supports {VERSION}"
-            ),
-            Self::Field(tag) => write!(f, "field {tag} of an election frame is truncated"),
-            Self::Value(tag) => write!(f, "field {tag} of an election frame has an invalid value"),
-            Self::Missing(tag) => write!(f, "an election frame lacks field {tag}"),
-        }
-    }
-}
-
-impl core::error::Error for FrameFault {}
 
 #[cfg(test)]
 mod tests {

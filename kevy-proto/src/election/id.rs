@@ -15,13 +15,16 @@ pub struct NodeId {
 }
 
 /// Why a text is no name of a member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NodeIdFault {
     /// It has no characters.
+    #[error("the name is empty")]
     Empty,
     /// It is longer than [`MAX_NODE_ID_BYTES`].
+    #[error("the name is longer than {MAX_NODE_ID_BYTES} bytes")]
     TooLong,
     /// It has this byte, which is not visible ASCII, or is one of `@ , | =`.
+    #[error("the name has the character '{}'; visible ASCII without '@', ',', '|' and '=' is allowed", .0.escape_ascii())]
     Character(u8),
 }
 
@@ -77,25 +80,6 @@ impl fmt::Debug for NodeId {
         f.write_str(self.as_str())
     }
 }
-
-impl fmt::Display for NodeIdFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Empty => f.write_str("the name is empty"),
-            Self::TooLong => write!(f, "the name is longer than {MAX_NODE_ID_BYTES} bytes"),
-            Self::Character(byte) => {
-                let [byte] = [*byte];
-                write!(
-                    f,
-                    "the name has the character '{}'; visible ASCII without '@', ',', '|' and '=' is allowed",
-                    byte.escape_ascii()
-                )
-            }
-        }
-    }
-}
-
-impl core::error::Error for NodeIdFault {}
 
 #[cfg(test)]
 mod tests {

@@ -2,7 +2,6 @@
 
 use crate::replication::Epoch;
 use alloc::vec::Vec;
-use core::fmt;
 
 /// The most shards that positions are told of.
 pub const MAX_SHARDS: usize = 1024;
@@ -34,7 +33,8 @@ pub struct Rank {
 }
 
 /// There are no shards, or more than [`MAX_SHARDS`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("positions must cover 1 to {MAX_SHARDS} shards")]
 pub struct PositionsFault;
 
 impl Positions {
@@ -75,14 +75,6 @@ impl Positions {
         self.0.len() == other.0.len() && pairs.into_iter().all(|(own, other)| own >= other)
     }
 }
-
-impl fmt::Display for PositionsFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "positions must cover 1 to {MAX_SHARDS} shards")
-    }
-}
-
-impl core::error::Error for PositionsFault {}
 
 #[cfg(test)]
 mod tests {

@@ -10,7 +10,6 @@ use crate::resp::Args;
 use alloc::string::ToString;
 use alloc::vec::Vec;
 use bytes::BytesMut;
-use core::fmt;
 use unsigned_varint::{decode, encode};
 
 const EFFECTS: u8 = 1;
@@ -104,11 +103,13 @@ pub struct TransactionPart {
 }
 
 /// Why bytes are no entry. Behind a checksum that is right it means that whoever wrote them was wrong, or newer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EntryFault {
     /// They end too early, or a number is out of range.
+    #[error("an entry is malformed")]
     Malformed,
     /// A kind of entry that this version does not know.
+    #[error("an entry has unknown kind {0}")]
     Kind(u8),
 }
 
@@ -428,17 +429,6 @@ impl<'a> Iterator for Entries<'a> {
         Some(entry)
     }
 }
-
-impl fmt::Display for EntryFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Malformed => f.write_str("an entry is malformed"),
-            Self::Kind(kind) => write!(f, "an entry has unknown kind {kind}"),
-        }
-    }
-}
-
-impl core::error::Error for EntryFault {}
 
 #[cfg(test)]
 mod tests {

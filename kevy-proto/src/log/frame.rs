@@ -1,7 +1,6 @@
 //! Frames: what one write appends to the log, whole or not at all.
 
 use super::segment::{u32_at, u64_at};
-use core::fmt;
 
 /// Length of a frame without its entries.
 pub const FRAME_HEADER_BYTES: usize = 32;
@@ -29,13 +28,16 @@ impl Frame<'_> {
 }
 
 /// Why bytes are no frame.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameFault {
     /// The bytes end before the frame does.
+    #[error("the file ends within a frame")]
     Short,
     /// The frame says that it belongs elsewhere, or it has no entries.
+    #[error("no frame starts at this offset")]
     Misplaced,
     /// The checksum is wrong.
+    #[error("the checksum of a frame is wrong")]
     Checksum,
 }
 
@@ -126,18 +128,6 @@ fn sum_of(header: &[u8; FRAME_HEADER_BYTES], entries: &[u8]) -> u32 {
     digest.update(entries);
     digest.finalize() as u32
 }
-
-impl fmt::Display for FrameFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Short => "the file ends within a frame",
-            Self::Misplaced => "no frame starts at this offset",
-            Self::Checksum => "the checksum of a frame is wrong",
-        })
-    }
-}
-
-impl core::error::Error for FrameFault {}
 
 #[cfg(test)]
 mod tests {

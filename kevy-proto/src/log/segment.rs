@@ -2,7 +2,6 @@
 
 use super::checksum;
 use crate::ids::ShardId;
-use core::fmt;
 
 /// Length of a segment's header.
 pub const SEGMENT_HEADER_BYTES: usize = 64;
@@ -46,15 +45,19 @@ pub struct SegmentHeader {
 }
 
 /// Why bytes are no segment header.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SegmentFault {
     /// There are fewer bytes than a header has: a crash while the segment was begun.
+    #[error("it ends within its header")]
     Short,
     /// The bytes do not begin as a segment does.
+    #[error("it is neither a log segment nor a snapshot of kevy")]
     NoSegment,
     /// It was written by a newer version.
+    #[error("it has format {0}, which is newer than this kevy reads (up to {FORMAT})")]
     Format(u32),
     /// The checksum is wrong.
+    #[error("the checksum of its header is wrong")]
     Checksum,
 }
 
@@ -120,22 +123,6 @@ pub(super) fn u64_at(bytes: &[u8], start: usize) -> u64 {
     let number = bytes.get(start..).and_then(|rest| rest.first_chunk());
     number.map_or(0, |number| u64::from_le_bytes(*number))
 }
-
-impl fmt::Display for SegmentFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Short => f.write_str("it ends within its header"),
-            Self::NoSegment => f.write_str("it is neither a log segment nor a snapshot of kevy"),
-            Self::Format(format) => write!(
-                f,
-                "it has format {format}, which is newer than this kevy reads (up to {FORMAT})"
-            ),
-            Self::Checksum => f.write_str("the checksum of its header is wrong"),
-        }
-    }
-}
-
-impl core::error::Error for SegmentFault {}
 
 #[cfg(test)]
 mod tests {

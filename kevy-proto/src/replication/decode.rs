@@ -6,7 +6,6 @@ use super::{
     StreamMessage, number,
 };
 use alloc::vec::Vec;
-use core::fmt;
 use core::ops::Range;
 
 /// The most elements that an entry's array may have; what stands between the epoch and the bytes is for later versions.
@@ -33,17 +32,22 @@ impl Default for StreamLimits {
 }
 
 /// Why bytes are nothing that a primary says. The connection cannot be read on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StreamFault {
     /// A line does not end.
+    #[error("a line of the stream is too long")]
     LineTooLong,
     /// It begins as nothing does that a primary sends, or an array has another shape.
+    #[error("the stream contains an invalid message")]
     Envelope,
     /// An offset, an epoch or another number is none.
+    #[error("a number in the stream is malformed")]
     Number,
     /// An offset is negative.
+    #[error("an offset in the stream is negative")]
     NegativeOffset,
     /// The bytes of an entry or a chunk are longer than allowed, or something else than the end of the line follows them.
+    #[error("a bulk string in the stream is too long, empty or not terminated")]
     Payload,
 }
 
@@ -216,20 +220,6 @@ fn hexadecimal(word: &[u8]) -> Result<u32, StreamFault> {
     let value = text.and_then(|text| u32::from_str_radix(text, 16).ok());
     value.ok_or(StreamFault::Number)
 }
-
-impl fmt::Display for StreamFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::LineTooLong => "a line of the stream is too long",
-            Self::Envelope => "the stream contains an invalid message",
-            Self::Number => "a number in the stream is malformed",
-            Self::NegativeOffset => "an offset in the stream is negative",
-            Self::Payload => "a bulk string in the stream is too long, empty or not terminated",
-        })
-    }
-}
-
-impl core::error::Error for StreamFault {}
 
 #[cfg(test)]
 mod tests {

@@ -57,15 +57,19 @@ pub enum PeerRequest {
 }
 
 /// Why a request is none that a replica makes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestFault {
     /// No command of this port.
+    #[error("this port is for replicas: REPLICATE FROM <offset> ID <name>")]
     Command,
     /// It has fewer words than it must have, or a pair lacks its second half.
+    #[error("REPLICATE needs FROM <offset> ID <name>, then name-value pairs")]
     Shape,
     /// A value is no number, or out of range.
+    #[error("a number is malformed or out of range")]
     Number,
     /// The name is empty, too long, or has other characters than visible ASCII.
+    #[error("ID must be 1 to 64 visible ASCII characters")]
     Id,
 }
 
@@ -290,19 +294,6 @@ impl Terms {
         Ok(terms)
     }
 }
-
-impl fmt::Display for RequestFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Command => "this port is for replicas: REPLICATE FROM <offset> ID <name>",
-            Self::Shape => "REPLICATE needs FROM <offset> ID <name>, then name-value pairs",
-            Self::Number => "a number is malformed or out of range",
-            Self::Id => "ID must be 1 to 64 visible ASCII characters",
-        })
-    }
-}
-
-impl core::error::Error for RequestFault {}
 
 #[cfg(test)]
 mod tests {

@@ -6,14 +6,15 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use bytes::Bytes;
-use core::fmt;
 
 /// Why a reply is not the value that was wanted.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ValueFault {
     /// It is an error reply: its text. [`Refusal::of`] knows what it means.
+    #[error("{}", String::from_utf8_lossy(.0))]
     Refused(Bytes),
     /// It is of another type, for people.
+    #[error("{0}")]
     Unexpected(String),
 }
 
@@ -39,17 +40,6 @@ impl ValueFault {
         Self::Unexpected(format!("unexpected reply: {found}"))
     }
 }
-
-impl fmt::Display for ValueFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Refused(text) => f.write_str(&String::from_utf8_lossy(text)),
-            Self::Unexpected(text) => f.write_str(text),
-        }
-    }
-}
-
-impl core::error::Error for ValueFault {}
 
 /// What a store refuses that a program may want to tell apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,28 +8,36 @@ use super::{IngestFrame, Item, MoveId, Term};
 use crate::election::NodeId;
 use crate::log::checksum;
 use crate::time::UnixMillis;
-use core::fmt;
 
 /// Why bytes are no frame of a move.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IngestFault {
     /// Too few bytes.
+    #[error("the frame is truncated")]
     Short,
     /// It is of a version that is not understood.
+    #[error("the frame has version {0}; this kevy supports {INGEST_VERSION}")]
     Version(u8),
     /// There is no such kind.
+    #[error("unknown frame kind {0}")]
     Kind(u8),
     /// The checksum is wrong.
+    #[error("the frame's checksum is wrong")]
     Checksum,
     /// A member's name is none.
+    #[error("the frame has an invalid member id")]
     Name,
     /// The items do not fill the frame, or have no key.
+    #[error("the items do not fill the frame")]
     Items,
     /// More items than a frame may have, or none.
+    #[error("a frame has 1 to {MAX_ITEMS_PER_FRAME} items, not {0}")]
     Count(u32),
     /// Several items in a frame that is too long for several.
+    #[error("a frame of several items has at most {MAX_FRAME_OF_ITEMS_BYTES} bytes, not {0}")]
     TooLong(usize),
     /// Something follows the frame's end.
+    #[error("the frame has trailing bytes")]
     Trailing,
 }
 
@@ -169,33 +177,6 @@ impl<'a> Reader<'a> {
         })
     }
 }
-
-impl fmt::Display for IngestFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Short => f.write_str("the frame is truncated"),
-            Self::Version(version) => write!(
-                f,
-                "the frame has version {version}; this kevy supports {INGEST_VERSION}"
-            ),
-            Self::Kind(kind) => write!(f, "unknown frame kind {kind}"),
-            Self::Checksum => f.write_str("the frame's checksum is wrong"),
-            Self::Name => f.write_str("the frame has an invalid member id"),
-            Self::Items => f.write_str("the items do not fill the frame"),
-            Self::Count(count) => write!(
-                f,
-                "a frame has 1 to {MAX_ITEMS_PER_FRAME} items, not {count}"
-            ),
-            Self::TooLong(bytes) => write!(
-                f,
-                "a frame of several items has at most {MAX_FRAME_OF_ITEMS_BYTES} bytes, not {bytes}"
-            ),
-            Self::Trailing => f.write_str("the frame has trailing bytes"),
-        }
-    }
-}
-
-impl core::error::Error for IngestFault {}
 
 #[cfg(test)]
 mod tests {

@@ -87,13 +87,16 @@ pub struct Staged {
 }
 
 /// Why a file is no memory of scopes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScopeMemoryFault {
     /// The checksum is missing or wrong: the file was not written to its end, or is damaged.
+    #[error("it is truncated or damaged")]
     Checksum,
     /// It is of a newer format.
+    #[error("it has format {0}, written by a newer kevy")]
     Version(u32),
     /// Its lines are not those of a memory of scopes.
+    #[error("it is not a valid scope state file")]
     Malformed,
 }
 
@@ -255,18 +258,6 @@ fn move_id(text: &str) -> Option<MoveId> {
     let id = u64::from_str_radix(text, 16).ok().filter(|_| fits);
     id.map(MoveId)
 }
-
-impl fmt::Display for ScopeMemoryFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Checksum => f.write_str("it is truncated or damaged"),
-            Self::Version(format) => write!(f, "it has format {format}, written by a newer kevy"),
-            Self::Malformed => f.write_str("it is not a valid scope state file"),
-        }
-    }
-}
-
-impl core::error::Error for ScopeMemoryFault {}
 
 #[cfg(test)]
 mod tests {

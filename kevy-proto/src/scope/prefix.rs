@@ -12,15 +12,19 @@ pub const MAX_PREFIX_BYTES: usize = 128;
 pub struct Prefix(Arc<str>);
 
 /// Why a text is no prefix of a scope.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PrefixFault {
     /// It has no characters.
+    #[error("the prefix is empty")]
     Empty,
     /// It is longer than [`MAX_PREFIX_BYTES`].
+    #[error("the prefix is longer than {MAX_PREFIX_BYTES} bytes")]
     TooLong,
     /// It has this character, which is white space, a control character, `,` or `=`.
+    #[error("the prefix has the character '{}'; anything but white space, control characters, ',' and '=' is allowed", .0.escape_default())]
     Character(char),
     /// It is no UTF-8.
+    #[error("the prefix is not valid UTF-8")]
     Encoding,
 }
 
@@ -77,23 +81,6 @@ impl fmt::Debug for Prefix {
         write!(f, "'{}'", self.0)
     }
 }
-
-impl fmt::Display for PrefixFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Empty => f.write_str("the prefix is empty"),
-            Self::TooLong => write!(f, "the prefix is longer than {MAX_PREFIX_BYTES} bytes"),
-            Self::Character(character) => write!(
-                f,
-                "the prefix has the character '{}'; anything but white space, control characters, ',' and '=' is allowed",
-                character.escape_default()
-            ),
-            Self::Encoding => f.write_str("the prefix is not valid UTF-8"),
-        }
-    }
-}
-
-impl core::error::Error for PrefixFault {}
 
 #[cfg(test)]
 mod tests {

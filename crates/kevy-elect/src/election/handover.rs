@@ -17,7 +17,6 @@
 use super::Election;
 use crate::role::Handing;
 use crate::{Effect, Role};
-use core::fmt;
 use core::time::Duration;
 use kevy_proto::election::{NodeId, Vote};
 use kevy_proto::replication::Epoch;
@@ -37,17 +36,22 @@ pub(super) struct Handed {
 }
 
 /// Why there is no handover.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HandoverRefused {
     /// This member is not primary, or is fenced.
+    #[error("this member is not the primary, or has lost its quorum")]
     NotPrimary,
     /// The target is not in the table, or is this member.
+    #[error("the target is not another member")]
     Target,
     /// The target is down.
+    #[error("the target is down")]
     Down,
     /// There is one already.
+    #[error("a handover is already in progress")]
     Busy,
     /// There is none that could still be taken back.
+    #[error("there is no handover that can be aborted")]
     Nothing,
 }
 
@@ -222,17 +226,3 @@ impl Election {
             .push_back(Effect::HandoverEnded { target, done });
     }
 }
-
-impl fmt::Display for HandoverRefused {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::NotPrimary => "this member is not the primary, or has lost its quorum",
-            Self::Target => "the target is not another member",
-            Self::Down => "the target is down",
-            Self::Busy => "a handover is already in progress",
-            Self::Nothing => "there is no handover that can be aborted",
-        })
-    }
-}
-
-impl core::error::Error for HandoverRefused {}

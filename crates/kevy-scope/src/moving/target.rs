@@ -4,7 +4,6 @@ use crate::ScopeIndex;
 use crate::effect::Ticket;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::fmt;
 use core::time::Duration;
 use kevy_proto::election::NodeId;
 use kevy_proto::scope::{IngestFault, Items, Staged, Term};
@@ -43,33 +42,46 @@ pub enum TargetStep<'a> {
 }
 
 /// Why a frame, and with it its move, is refused.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TargetRefusal {
     /// The bytes are no frame.
+    #[error("ERR {0}")]
     Frame(IngestFault),
     /// This server has no scopes.
+    #[error("ERR this server has no scopes")]
     NoScopes,
     /// There is no scope with this prefix.
+    #[error("ERR there is no scope '{}' here", .0.escape_ascii())]
     UnknownScope(Vec<u8>),
     /// The move is meant for this other member.
+    #[error("ERR the move is meant for '{0}'")]
     NotTarget(NodeId),
     /// The source is no member.
+    #[error("ERR '{0}' is not in peers here")]
     NotMember(NodeId),
     /// The target knows a newer term than the source's: this member holds it, or did.
+    #[error("ERR the scope has another writer, '{0}'")]
     NewerTerm(NodeId),
     /// Another move to this target is unfinished.
+    #[error("ERR another move to this server is in progress; retry when it has ended")]
     Busy,
     /// What was given away earlier is still being deleted here.
+    #[error("ERR the scope's former keys are still being deleted here; retry later")]
     Leftover,
     /// It has lost its memory, and does not know yet who writes what.
+    #[error("ERR this server has not learned the scopes' writers yet; retry later")]
     Blank,
     /// No such move was begun here, or it is over.
+    #[error("ERR no such move is in progress here")]
     UnknownMove,
     /// A frame is missing, or comes before the one before it was answered.
+    #[error("ERR a frame of the move arrived out of order")]
     OutOfTurn,
     /// It is not as many frames, keys and bytes as were announced.
+    #[error("ERR the received data is incomplete")]
     Count,
     /// A key was refused.
+    #[error("ERR key '{}' was refused: {reason}", .key.escape_ascii())]
     Item {
         /// Which.
         key: Vec<u8>,
@@ -77,6 +89,7 @@ pub enum TargetRefusal {
         reason: String,
     },
     /// What is staged could not be made durable.
+    #[error("ERR cannot store the received data: {0}")]
     Storage(String),
 }
 
@@ -206,39 +219,6 @@ impl MoveTarget {
         self.staged.term
     }
 }
-
-impl fmt::Display for TargetRefusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Frame(fault) => write!(f, "ERR {fault}"),
-            Self::NoScopes => f.write_str("ERR this server has no scopes"),
-            Self::UnknownScope(prefix) => {
-                write!(f, "ERR there is no scope '{}' here", prefix.escape_ascii())
-            }
-            Self::NotTarget(id) => write!(f, "ERR the move is meant for '{id}'"),
-            Self::NotMember(id) => write!(f, "ERR '{id}' is not in peers here"),
-            Self::NewerTerm(id) => write!(f, "ERR the scope has another writer, '{id}'"),
-            Self::Busy => f.write_str(
-                "ERR another move to this server is in progress; retry when it has ended",
-            ),
-            Self::Leftover => {
-                f.write_str("ERR the scope's former keys are still being deleted here; retry later")
-            }
-            Self::Blank => {
-                f.write_str("ERR this server has not learned the scopes' writers yet; retry later")
-            }
-            Self::UnknownMove => f.write_str("ERR no such move is in progress here"),
-            Self::OutOfTurn => f.write_str("ERR a frame of the move arrived out of order"),
-            Self::Count => f.write_str("ERR the received data is incomplete"),
-            Self::Item { key, reason } => {
-                write!(f, "ERR key '{}' was refused: {reason}", key.escape_ascii())
-            }
-            Self::Storage(reason) => write!(f, "ERR cannot store the received data: {reason}"),
-        }
-    }
-}
-
-impl core::error::Error for TargetRefusal {}
 
 #[cfg(test)]
 mod tests {

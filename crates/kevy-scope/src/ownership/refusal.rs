@@ -3,57 +3,41 @@
 use crate::ScopeIndex;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::fmt;
 use kevy_proto::election::NodeId;
 
 /// Why a move is not begun.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MoveRefusal {
     /// No scope has this prefix.
+    #[error("ERR there is no scope '{}'", .0.escape_ascii())]
     UnknownScope(Vec<u8>),
     /// No scope has this prefix, but its keys overlap with those of that scope: only whole scopes move.
+    #[error("ERR '{}' overlaps the scope '{}', and only whole scopes move", .0.escape_ascii(), .2)]
     Overlaps(Vec<u8>, ScopeIndex, String),
     /// There is no such member.
+    #[error("ERR '{0}' is not in peers")]
     UnknownNode(NodeId),
     /// Moves are begun on the source.
+    #[error("ERR MOVE-SCOPE runs on the current writer: ask '{0}'")]
     NotHere(NodeId),
     /// The scope is there already.
+    #[error("ERR source and target are the same")]
     SameNode,
     /// Somebody else writes the scope.
+    #[error("ERR the scope's writer is '{0}'")]
     NotWriter(NodeId),
     /// This member has no majority.
+    #[error("NOREPLICAS primary lost quorum; writes fenced")]
     Fenced,
     /// It took over, and nobody has written since: what is to be moved is what the former writer has.
+    #[error(
+        "ERR this server took the scope over as its fallback and has accepted no write: the former writer has the keys and gets the scope back when it returns"
+    )]
     Unwritten,
     /// Another move from this member is under way.
+    #[error("ERR another move from this server is in progress; retry when it has ended")]
     Busy,
     /// The target is down.
+    #[error("ERR '{0}' is down")]
     TargetDown(NodeId),
 }
-
-impl fmt::Display for MoveRefusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::UnknownScope(prefix) => {
-                write!(f, "ERR there is no scope '{}'", prefix.escape_ascii())
-            }
-            Self::Overlaps(prefix, _, scope) => write!(
-                f,
-                "ERR '{}' overlaps the scope '{scope}', and only whole scopes move",
-                prefix.escape_ascii()
-            ),
-            Self::UnknownNode(id) => write!(f, "ERR '{id}' is not in peers"),
-            Self::NotHere(id) => write!(f, "ERR MOVE-SCOPE runs on the current writer: ask '{id}'"),
-            Self::SameNode => f.write_str("ERR source and target are the same"),
-            Self::NotWriter(id) => write!(f, "ERR the scope's writer is '{id}'"),
-            Self::Fenced => f.write_str("NOREPLICAS primary lost quorum; writes fenced"),
-            Self::Unwritten => f.write_str(
-                "ERR this server took the scope over as its fallback and has accepted no write: the former writer has the keys and gets the scope back when it returns",
-            ),
-            Self::Busy => f.write_str("ERR another move from this server is in progress; retry when it has ended"),
-            Self::TargetDown(id) => write!(f, "ERR '{id}' is down"),
-        }
-    }
-}
-
-impl core::error::Error for MoveRefusal {}
