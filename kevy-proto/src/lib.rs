@@ -10,7 +10,7 @@
 //! * [`slot`]: which of the 16384 slots a key is in, and which shard owns a slot.
 //! * [`election`]: what the members of a cluster say to each other, and the ballot that each keeps.
 //! * [`scope`]: what they say about who writes which prefix of keys, and a prefix's keys on their way to another writer.
-//! * [`ids`], [`time`], [`rng`], [`rounds`]: numbers with a meaning.
+//! * [`ids`], [`number`], [`time`], [`rng`], [`rounds`]: numbers with a meaning.
 
 #![no_std]
 #![forbid(unsafe_code)]
@@ -21,11 +21,13 @@ pub mod command;
 pub mod election;
 pub mod ids;
 pub mod log;
+pub mod number;
 pub mod replication;
 pub mod resp;
 pub mod rng;
 pub mod rounds;
 pub mod scope;
+mod sealed;
 pub mod slot;
 pub mod time;
 

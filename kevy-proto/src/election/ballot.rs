@@ -18,8 +18,9 @@
 //! for whoever looks for the reason.
 
 use super::NodeId;
-use crate::log::checksum;
+use crate::number::parse_digits;
 use crate::replication::Epoch;
+use crate::sealed::{seal, unseal};
 use alloc::format;
 use alloc::string::String;
 
@@ -80,8 +81,7 @@ impl Ballot {
         let copy = if self.hollow { "lost" } else { "whole" };
         let epoch = self.epoch;
         let text = format!("{TITLE}{FORMAT}\nepoch {epoch}\nvote {vote}\ncopy {copy}\n");
-        let sum = checksum(text.as_bytes());
-        format!("{text}crc32c {sum:08x}\n")
+        seal(&text)
     }
 
     /// Reads the file's text.
@@ -89,15 +89,7 @@ impl Ballot {
     /// # Errors
     /// Why it is no ballot: see the module for what to do.
     pub fn decode(file: &[u8]) -> Result<Self, BallotFault> {
-        let file = file.get(..file.len().min(MAX_BALLOT_BYTES + 1));
-        let text = file.filter(|file| file.len() <= MAX_BALLOT_BYTES);
-        let text = text.and_then(|text| core::str::from_utf8(text).ok());
-        let text = text.ok_or(BallotFault::Checksum)?;
-        let at = text.rfind("crc32c ").ok_or(BallotFault::Checksum)?;
-        let (body, sum) = text.split_at(at);
-        if sum != format!("crc32c {:08x}\n", checksum(body.as_bytes())) {
-            return Err(BallotFault::Checksum);
-        }
+        let body = unseal(file, MAX_BALLOT_BYTES).ok_or(BallotFault::Checksum)?;
         Self::parse(body)
     }
 
@@ -146,14 +138,13 @@ impl Vote {
 }
 
 fn number<N: core::str::FromStr>(text: &str) -> Result<N, BallotFault> {
-    let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    let number = text.parse().ok().filter(|_| digits);
-    number.ok_or(BallotFault::Malformed)
+    parse_digits(text.as_bytes()).ok_or(BallotFault::Malformed)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::log::checksum;
     use alloc::vec::Vec;
     use proptest::prelude::*;
 

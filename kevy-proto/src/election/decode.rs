@@ -7,11 +7,10 @@ use super::{
     Positions, Refuse, ShardPosition, VERSION,
 };
 use crate::replication::Epoch;
+use bytes::Buf;
 
 /// The length that stands before everything else.
 const LENGTH_BYTES: usize = 4;
-/// A field's tag and length.
-const FIELD_HEADER_BYTES: usize = 3;
 /// Version and kind.
 const BODY_HEADER_BYTES: usize = 2;
 
@@ -58,6 +57,13 @@ pub fn decode_frame(buffer: &[u8]) -> Result<Option<(Envelope, usize)>, FrameFau
     Ok(Some((fields.envelope(body[1])?, end)))
 }
 
+/// Takes the next field off `rest` and returns its value; none if it is truncated.
+pub(crate) fn take_field<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let _tag = rest.split_off_first()?;
+    let length = rest.try_get_u16_le().ok()?;
+    rest.split_off(..usize::from(length))
+}
+
 /// Where the fields of a frame are, by their tags. Unknown ones are skipped.
 struct Fields<'a>([Option<&'a [u8]>; tag::LAST as usize + 1]);
 
@@ -65,17 +71,12 @@ impl<'a> Fields<'a> {
     fn read(mut rest: &'a [u8]) -> Result<Self, FrameFault> {
         let mut fields = Self([None; tag::LAST as usize + 1]);
         while let Some(&tag) = rest.first() {
-            let header = rest.first_chunk::<FIELD_HEADER_BYTES>();
-            let [_, low, high] = header.ok_or(FrameFault::Field(tag))?;
-            let end = FIELD_HEADER_BYTES + usize::from(u16::from_le_bytes([*low, *high]));
-            let bytes = rest.get(FIELD_HEADER_BYTES..end);
-            let bytes = bytes.ok_or(FrameFault::Field(tag))?;
+            let bytes = take_field(&mut rest).ok_or(FrameFault::Field(tag))?;
             if let Some(place) = fields.0.get_mut(usize::from(tag))
                 && place.replace(bytes).is_some()
             {
                 return Err(FrameFault::Value(tag));
             }
-            rest = &rest[end..];
         }
         Ok(fields)
     }
@@ -158,22 +159,16 @@ impl<'a> Fields<'a> {
         let bytes = required(tag::POSITIONS, self.0[usize::from(tag::POSITIONS)])?;
         let (shards, rest) = bytes.as_chunks::<POSITION_BYTES>();
         let shards = shards.iter().map(|bytes| {
-            let [first, second] = halves(bytes);
+            let mut bytes = &bytes[..];
             ShardPosition {
-                epoch: Epoch(u64::from_le_bytes(first)),
-                offset: u64::from_le_bytes(second),
+                epoch: Epoch(bytes.get_u64_le()),
+                offset: bytes.get_u64_le(),
             }
         });
         let positions = Positions::new(shards.collect());
         let positions = positions.ok().filter(|_| rest.is_empty());
         positions.ok_or(FrameFault::Value(tag::POSITIONS))
     }
-}
-
-fn halves(bytes: &[u8; POSITION_BYTES]) -> [[u8; 8]; 2] {
-    let mut halves = [[0; 8]; 2];
-    halves.as_flattened_mut().copy_from_slice(bytes);
-    halves
 }
 
 fn required<T>(tag: u8, value: Option<T>) -> Result<T, FrameFault> {

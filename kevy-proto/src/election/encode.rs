@@ -37,14 +37,27 @@ pub(super) mod tag {
 
 /// Appends the frame of a message. What is absent, false or zero is left out.
 pub fn encode_frame(envelope: &Envelope, out: &mut BytesMut) {
+    let parties = (&envelope.from, &envelope.to, envelope.table);
+    frame(out, kind_of(&envelope.message), parties, |out| {
+        message(out, &envelope.message);
+    });
+}
+
+/// Appends a frame of `kind`: the fields that every frame has, and then those that `fields` appends.
+pub(crate) fn frame(
+    out: &mut BytesMut,
+    kind: u8,
+    (from, to, table): (&NodeId, &NodeId, u32),
+    fields: impl FnOnce(&mut BytesMut),
+) {
     let start = out.len();
     out.put_u32_le(0);
     out.put_u8(VERSION);
-    out.put_u8(kind_of(&envelope.message));
-    id(out, tag::FROM, &envelope.from);
-    id(out, tag::TO, &envelope.to);
-    field(out, tag::TABLE, &envelope.table.to_le_bytes());
-    message(out, &envelope.message);
+    out.put_u8(kind);
+    id(out, tag::FROM, from);
+    id(out, tag::TO, to);
+    field(out, tag::TABLE, &table.to_le_bytes());
+    fields(out);
     let length = (out.len() - start - 4) as u32;
     out[start..start + 4].copy_from_slice(&length.to_le_bytes());
 }
@@ -94,7 +107,7 @@ fn message(out: &mut BytesMut, message: &Message) {
     }
 }
 
-fn field(out: &mut BytesMut, tag: u8, bytes: &[u8]) {
+pub(crate) fn field(out: &mut BytesMut, tag: u8, bytes: &[u8]) {
     out.put_u8(tag);
     out.put_u16_le(bytes.len() as u16);
     out.put_slice(bytes);
@@ -117,7 +130,7 @@ fn echo(out: &mut BytesMut, echo: &Echo) {
     }
 }
 
-fn flag(out: &mut BytesMut, tag: u8, set: bool) {
+pub(crate) fn flag(out: &mut BytesMut, tag: u8, set: bool) {
     if set {
         field(out, tag, &[]);
     }

@@ -28,8 +28,10 @@ mod message;
 mod position;
 
 pub use ballot::{BALLOT_FILE, Ballot, BallotFault, MAX_BALLOT_BYTES, Vote};
+pub(crate) use decode::take_field;
 pub use decode::{FrameFault, decode_frame};
 pub use encode::encode_frame;
+pub(crate) use encode::{field, flag, frame};
 pub use id::{MAX_NODE_ID_BYTES, NodeId, NodeIdFault};
 pub use message::{
     Accept, Echo, Envelope, Handover, Heartbeat, Message, Offer, Refusal, Refuse, Standing,

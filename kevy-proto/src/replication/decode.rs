@@ -3,8 +3,9 @@
 use super::handshake::Answer;
 use super::{
     EntryFrame, Epoch, LINE_END, MAX_CHUNK_BYTES, MAX_ENTRY_BYTES, MAX_LINE_BYTES, SnapshotTotals,
-    StreamMessage, number,
+    StreamMessage,
 };
+use crate::number::parse_digits;
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -144,7 +145,7 @@ impl<'a> Reader<'a> {
         if prefix == b':' && digits.first() == Some(&b'-') {
             return Err(StreamFault::NegativeOffset);
         }
-        let value = number::<u64>(digits).filter(|value| i64::try_from(*value).is_ok());
+        let value = parse_digits::<u64>(digits).filter(|value| i64::try_from(*value).is_ok());
         value.map(Some).ok_or(StreamFault::Number)
     }
 
@@ -210,7 +211,7 @@ pub(super) fn word(word: &[u8]) -> Result<u64, StreamFault> {
     if word.first() == Some(&b'-') {
         return Err(StreamFault::NegativeOffset);
     }
-    let value = number::<u64>(word).filter(|value| i64::try_from(*value).is_ok());
+    let value = parse_digits::<u64>(word).filter(|value| i64::try_from(*value).is_ok());
     value.ok_or(StreamFault::Number)
 }
 

@@ -2,7 +2,8 @@
 
 use super::decode::{StreamFault, word};
 use super::message::push_line;
-use super::{Epoch, History, HistoryId, VERSION, number};
+use super::{Epoch, History, HistoryId, VERSION};
+use crate::number::parse_digits;
 use crate::resp::{Args, encode_request};
 use alloc::format;
 use alloc::string::String;
@@ -168,12 +169,12 @@ impl Handshake {
             b"EPOCH" => self.epoch = Some(Epoch(offset(value)?)),
             // A name that is none names nothing that is known here.
             b"HISTORY" => self.history = HistoryId::parse(value),
-            b"SHARDS" => self.shards = Some(number(value).ok_or(RequestFault::Number)?),
-            b"SHARD" => self.shard = Some(number(value).ok_or(RequestFault::Number)?),
+            b"SHARDS" => self.shards = Some(parse_digits(value).ok_or(RequestFault::Number)?),
+            b"SHARD" => self.shard = Some(parse_digits(value).ok_or(RequestFault::Number)?),
             b"SYNC" => self.full = value.eq_ignore_ascii_case(b"full"),
-            b"PORT" => self.port = Some(number(value).ok_or(RequestFault::Number)?),
+            b"PORT" => self.port = Some(parse_digits(value).ok_or(RequestFault::Number)?),
             b"CATCHUP" => self.catch_up = Some(Epoch(offset(value)?)),
-            b"VERSION" => self.version = number(value).ok_or(RequestFault::Number)?,
+            b"VERSION" => self.version = parse_digits(value).ok_or(RequestFault::Number)?,
             _ => {}
         }
         Ok(())
@@ -280,13 +281,13 @@ impl Terms {
         for pair in pairs.chunks(2) {
             match pair {
                 [b"SHARDS", shards] => {
-                    terms.shards = Some(number(shards).ok_or(StreamFault::Number)?);
+                    terms.shards = Some(parse_digits(shards).ok_or(StreamFault::Number)?);
                 }
                 [b"HISTORY", history] => {
                     terms.history = Some(History::parse(history).ok_or(StreamFault::Number)?);
                 }
                 [b"PORT", port] => {
-                    terms.port = Some(number(port).ok_or(StreamFault::Number)?);
+                    terms.port = Some(parse_digits(port).ok_or(StreamFault::Number)?);
                 }
                 _ => {}
             }

@@ -5,7 +5,8 @@
 //! the same; a state whose offset lies beyond the point where its branch was left by the history of another has *forked* from
 //! it. What cannot be shown to be common counts as different.
 
-use super::{Epoch, number};
+use super::Epoch;
+use crate::number::parse_digits;
 use alloc::vec::Vec;
 use core::fmt;
 
@@ -172,8 +173,8 @@ impl Branch {
         let mut fields = text.split(|byte| *byte == b':');
         let branch = Self {
             id: HistoryId::parse(fields.next()?)?,
-            epoch: Epoch(number(fields.next()?)?),
-            start: number(fields.next()?)?,
+            epoch: Epoch(parse_digits(fields.next()?)?),
+            start: parse_digits(fields.next()?)?,
         };
         fields.next().is_none().then_some(branch)
     }

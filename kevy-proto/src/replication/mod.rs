@@ -56,10 +56,3 @@ impl fmt::Display for Epoch {
         write!(f, "{}", self.0)
     }
 }
-
-/// A number in decimal digits and nothing else.
-fn number<N: core::str::FromStr>(text: &[u8]) -> Option<N> {
-    let digits = !text.is_empty() && text.iter().all(u8::is_ascii_digit);
-    let text = core::str::from_utf8(text).ok().filter(|_| digits)?;
-    text.parse().ok()
-}

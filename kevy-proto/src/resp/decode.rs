@@ -10,9 +10,10 @@
 //! any other. Redis accepts a line longer than [`Limits::inline_bytes`] if all of it arrived in one read: here it is refused
 //! however it arrived. Redis accepts up to 2^31 - 1 arguments: here it is [`Limits::arguments`].
 
-use super::header::{Header, HeaderKind, LINE_END_BYTES, USUAL_HEADER_BYTES, signed, usual_header};
+use super::header::{Header, HeaderKind, LINE_END_BYTES, USUAL_HEADER_BYTES, usual_header};
 use super::inline::Line;
 use super::{Args, ProtocolError, Span};
+use crate::number::parse_i64;
 use alloc::vec::Vec;
 use core::num::NonZeroUsize;
 
@@ -249,7 +250,7 @@ impl Decoder {
         if line[0] != kind.byte() {
             return Err(ProtocolError::ExpectedBulk(line[0]));
         }
-        let number = signed(&line[1..end]).ok_or(kind.invalid())?;
+        let number = parse_i64(&line[1..end]).ok_or(kind.invalid())?;
         let number = match (usize::try_from(number), kind) {
             (Ok(number), _) => number,
             // Redis treats every negative count as it treats zero.

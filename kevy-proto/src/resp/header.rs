@@ -85,16 +85,3 @@ fn unsigned(digits: &[u8]) -> Option<(usize, usize)> {
     }
     None
 }
-
-/// A number as Redis reads it: no plus, no leading zeros, no `-0`, within 64 bits.
-pub(super) fn signed(text: &[u8]) -> Option<i64> {
-    let digits = text.strip_prefix(b"-").unwrap_or(text);
-    let negative = digits.len() < text.len();
-    let canonical = match digits {
-        [b'0'] => !negative,
-        [b'1'..=b'9', rest @ ..] => rest.iter().all(u8::is_ascii_digit),
-        _ => false,
-    };
-    let text = core::str::from_utf8(text).ok()?;
-    canonical.then(|| text.parse().ok()).flatten()
-}

@@ -1,7 +1,7 @@
 //! Beats, and how they become bytes.
 
 use super::{Given, MoveId, Prefix, Term};
-use crate::election::{NodeId, VERSION};
+use crate::election::{NodeId, field, flag, frame};
 use alloc::vec::Vec;
 use bytes::{BufMut, BytesMut};
 
@@ -94,32 +94,19 @@ pub fn is_beat(buffer: &[u8]) -> Option<bool> {
 
 /// Appends the frame of a beat.
 pub fn encode_beat(envelope: &BeatEnvelope, out: &mut BytesMut) {
-    let start = out.len();
-    out.put_u32_le(0);
-    out.put_u8(VERSION);
-    out.put_u8(KIND_BEAT);
-    field(out, tag::FROM, envelope.from.as_bytes());
-    field(out, tag::TO, envelope.to.as_bytes());
-    field(out, tag::TABLE, &envelope.table.to_le_bytes());
-    let beat = &envelope.beat;
+    let parties = (&envelope.from, &envelope.to, envelope.table);
+    frame(out, KIND_BEAT, parties, |out| put_beat(out, &envelope.beat));
+}
+
+fn put_beat(out: &mut BytesMut, beat: &Beat) {
     field(out, tag::ROUND, &beat.round.to_le_bytes());
     if let Some(echo) = beat.echo {
         field(out, tag::ECHO, &echo.to_le_bytes());
     }
-    if beat.blank {
-        field(out, tag::BLANK, &[]);
-    }
+    flag(out, tag::BLANK, beat.blank);
     for word in &beat.words {
         put_word(out, word);
     }
-    let length = (out.len() - start - 4) as u32;
-    out[start..start + 4].copy_from_slice(&length.to_le_bytes());
-}
-
-fn field(out: &mut BytesMut, tag: u8, bytes: &[u8]) {
-    out.put_u8(tag);
-    out.put_u16_le(bytes.len() as u16);
-    out.put_slice(bytes);
 }
 
 fn put_word(out: &mut BytesMut, word: &Word) {

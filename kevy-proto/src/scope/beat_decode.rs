@@ -2,8 +2,9 @@
 
 use super::beat::{KIND_BEAT, standing, tag};
 use super::{Beat, BeatEnvelope, Given, MAX_SCOPES, MoveId, Prefix, Standing, Term, Word};
-use crate::election::{FrameFault, MAX_FRAME_BYTES, NodeId, VERSION};
+use crate::election::{FrameFault, MAX_FRAME_BYTES, NodeId, VERSION, take_field};
 use alloc::vec::Vec;
+use bytes::Buf;
 
 /// The length, the version, the kind.
 const HEADER_BYTES: usize = 6;
@@ -49,12 +50,8 @@ impl Fields {
     fn read(mut rest: &[u8]) -> Result<Self, FrameFault> {
         let mut fields = Self::default();
         while let Some(&tag) = rest.first() {
-            let mut reader = Reader { rest: &rest[1..] };
-            let length = reader.array().map(u16::from_le_bytes);
-            let bytes = length.and_then(|length| reader.take(usize::from(length)));
-            let bytes = bytes.ok_or(FrameFault::Field(tag))?;
+            let bytes = take_field(&mut rest).ok_or(FrameFault::Field(tag))?;
             fields.take(tag, bytes).ok_or(FrameFault::Value(tag))?;
-            rest = reader.rest;
         }
         Ok(fields)
     }
@@ -123,43 +120,37 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    fn take(&mut self, length: usize) -> Option<&'a [u8]> {
-        let (bytes, rest) = self.rest.split_at_checked(length)?;
-        self.rest = rest;
-        Some(bytes)
-    }
-
-    fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
-        self.take(N)?.try_into().ok()
+    fn byte(&mut self) -> Option<u8> {
+        self.rest.try_get_u8().ok()
     }
 
     fn number(&mut self) -> Option<u64> {
-        self.array().map(u64::from_le_bytes)
+        self.rest.try_get_u64_le().ok()
     }
 
     fn short(&mut self) -> Option<&'a [u8]> {
-        let [length] = self.array()?;
-        self.take(usize::from(length))
+        let length = self.byte()?;
+        self.rest.split_off(..usize::from(length))
     }
 
     /// A value that may be absent.
     fn optional(&mut self) -> Result<Option<u64>, Unreadable> {
-        match self.array() {
-            Some([0]) => Ok(None),
-            Some([1]) => self.number().map(Some).ok_or(Unreadable),
-            Some([_]) | None => Err(Unreadable),
+        match self.byte() {
+            Some(0) => Ok(None),
+            Some(1) => self.number().map(Some).ok_or(Unreadable),
+            Some(_) | None => Err(Unreadable),
         }
     }
 
     fn standing(&mut self) -> Option<Standing> {
-        match self.array()? {
-            [standing::FOLLOWS] => Some(Standing::Follows),
-            [standing::CLAIMS] => Some(Standing::Claims),
-            [standing::WON] => Some(Standing::Won),
-            [standing::SUCCEEDS] => self.number().map(|term| Standing::Succeeds {
+        match self.byte()? {
+            standing::FOLLOWS => Some(Standing::Follows),
+            standing::CLAIMS => Some(Standing::Claims),
+            standing::WON => Some(Standing::Won),
+            standing::SUCCEEDS => self.number().map(|term| Standing::Succeeds {
                 given_up: Term(term),
             }),
-            [_] => None,
+            _ => None,
         }
     }
 

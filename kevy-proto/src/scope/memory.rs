@@ -27,7 +27,8 @@
 
 use super::{Given, MAX_SCOPES, MoveId, Prefix, Term};
 use crate::election::NodeId;
-use crate::log::checksum;
+use crate::number::parse_digits;
+use crate::sealed::{seal, unseal};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -192,8 +193,7 @@ impl ScopeMemory {
             let written = record.write(&mut text);
             debug_assert!(written.is_ok(), "a string takes any text");
         }
-        let sum = checksum(text.as_bytes());
-        format!("{text}crc32c {sum:08x}\n")
+        seal(&text)
     }
 
     /// Reads the file's text.
@@ -201,14 +201,7 @@ impl ScopeMemory {
     /// # Errors
     /// Why it is no memory of scopes: see the module for what to do.
     pub fn decode(file: &[u8]) -> Result<Self, ScopeMemoryFault> {
-        let file = Some(file).filter(|file| file.len() <= MAX_SCOPE_MEMORY_BYTES);
-        let text = file.and_then(|file| core::str::from_utf8(file).ok());
-        let text = text.ok_or(ScopeMemoryFault::Checksum)?;
-        let at = text.rfind("crc32c ").ok_or(ScopeMemoryFault::Checksum)?;
-        let (body, sum) = text.split_at(at);
-        if sum != format!("crc32c {:08x}\n", checksum(body.as_bytes())) {
-            return Err(ScopeMemoryFault::Checksum);
-        }
+        let body = unseal(file, MAX_SCOPE_MEMORY_BYTES).ok_or(ScopeMemoryFault::Checksum)?;
         let (title, rest) = body.split_once('\n').ok_or(ScopeMemoryFault::Malformed)?;
         let format = title.strip_prefix(TITLE).and_then(number);
         let format = format.ok_or(ScopeMemoryFault::Malformed)?;
@@ -248,8 +241,7 @@ fn name(text: &str) -> Option<NodeId> {
 }
 
 fn number(text: &str) -> Option<u64> {
-    let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    text.parse().ok().filter(|_| digits)
+    parse_digits(text.as_bytes())
 }
 
 fn move_id(text: &str) -> Option<MoveId> {
@@ -262,6 +254,7 @@ fn move_id(text: &str) -> Option<MoveId> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::log::checksum;
     use proptest::prelude::*;
 
     fn id(text: &str) -> NodeId {
