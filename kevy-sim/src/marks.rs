@@ -2,9 +2,13 @@
 //! than it claims, and fails.
 
 use std::cell::RefCell;
+use strum::VariantArray;
 
-/// A situation worth having met.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// A situation worth having met. They stand in groups, from [`Mark::IN_MEMORY`] to [`Mark::SCOPED`], which are ranges of them.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr, VariantArray,
+)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Mark {
     /// A command tried to latch several stores.
     TransactionTried,
@@ -94,6 +98,24 @@ pub enum Mark {
     JobTaken,
     /// A member was asked for a key whose time had come.
     ExpiredKeyRead,
+    /// All members were down at once.
+    AllCrashed,
+    /// A member shut down gracefully.
+    Terminated,
+    /// A node was given another thread count.
+    ThreadsChanged,
+    /// A member crashed right after one shard had logged its part of a transaction.
+    CrashedInTransaction,
+    /// A member crashed while it received or installed a snapshot.
+    CrashedInFullSync,
+    /// An elected member crashed while it fetched from its voters.
+    CrashedInCatchUp,
+    /// A node rolled back to the copy from before an interrupted resync.
+    RolledBack,
+    /// A node restarted with its group's shard count.
+    ShardsAdopted,
+    /// A member crashed again within the first disk operations after a start.
+    CrashedInRecovery,
     /// The simulator destroyed a disk that a majority needed: an operator has to decide.
     OperatorNeeded,
     /// A scope was moved to another member.
@@ -116,94 +138,12 @@ pub enum Mark {
     WriterReturned,
     /// A fallback moved a scope back to its writer.
     HandedBack,
-    /// All members were down at once.
-    AllCrashed,
-    /// A member shut down gracefully.
-    Terminated,
-    /// A node was given another thread count.
-    ThreadsChanged,
-    /// A member crashed right after one shard had logged its part of a transaction.
-    CrashedInTransaction,
-    /// A member crashed while it received or installed a snapshot.
-    CrashedInFullSync,
-    /// An elected member crashed while it fetched from its voters.
-    CrashedInCatchUp,
-    /// A node rolled back to the copy from before an interrupted resync.
-    RolledBack,
-    /// A node restarted with its group's shard count.
-    ShardsAdopted,
-    /// A member crashed again within the first disk operations after a start.
-    CrashedInRecovery,
 }
 
 impl Mark {
     /// All marks.
-    pub const ALL: [Self; 64] = [
-        Self::TransactionTried,
-        Self::LockContended,
-        Self::TransactionOrdered,
-        Self::ClosedMidTransaction,
-        Self::QueueFull,
-        Self::VanishedMidPipeline,
-        Self::ShardPaused,
-        Self::PartialRead,
-        Self::PartialWrite,
-        Self::Crashed,
-        Self::DiskFailed,
-        Self::TornTail,
-        Self::TransactionDropped,
-        Self::SnapshotTaken,
-        Self::ReleasedTogether,
-        Self::StateHidden,
-        Self::HeldTooMuch,
-        Self::ReleaseRefused,
-        Self::FullSync,
-        Self::PartialSync,
-        Self::FellOut,
-        Self::SnapshotOutrun,
-        Self::Forked,
-        Self::CrashedInstalling,
-        Self::PrimaryCrashed,
-        Self::LinkCut,
-        Self::LinkCutOneWay,
-        Self::LinkHeld,
-        Self::DiskWiped,
-        Self::Waited,
-        Self::LinkClosed,
-        Self::FailedOver,
-        Self::LeaseRanOut,
-        Self::FencedMidWrite,
-        Self::RefusedBehind,
-        Self::SuffixDiscarded,
-        Self::MemberStopped,
-        Self::BallotLost,
-        Self::PrimaryIsolated,
-        Self::HandedOver,
-        Self::CaughtUp,
-        Self::SegmentLost,
-        Self::JobTaken,
-        Self::ExpiredKeyRead,
-        Self::AllCrashed,
-        Self::Terminated,
-        Self::ThreadsChanged,
-        Self::CrashedInTransaction,
-        Self::CrashedInFullSync,
-        Self::CrashedInCatchUp,
-        Self::RolledBack,
-        Self::ShardsAdopted,
-        Self::CrashedInRecovery,
-        Self::OperatorNeeded,
-        Self::MoveCommitted,
-        Self::MoveOffQuiescing,
-        Self::MoveOffBeginning,
-        Self::MoveOffSending,
-        Self::MoveOffSealing,
-        Self::SourceCrashed,
-        Self::TargetCrashed,
-        Self::FallbackWrote,
-        Self::WriterReturned,
-        Self::HandedBack,
-    ];
+    pub const ALL: [Self; Self::VARIANTS.len()] =
+        *Self::VARIANTS.first_chunk().expect("there are so many");
 
     /// Those that need no disk.
     pub const IN_MEMORY: &'static [Self] = Self::ALL.split_at(9).0;
@@ -219,72 +159,7 @@ impl Mark {
 
     /// The mark's name in reports.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::TransactionTried => "transaction-tried",
-            Self::LockContended => "lock-contended",
-            Self::TransactionOrdered => "transaction-ordered",
-            Self::ClosedMidTransaction => "closed-mid-transaction",
-            Self::QueueFull => "queue-full",
-            Self::VanishedMidPipeline => "vanished-mid-pipeline",
-            Self::ShardPaused => "shard-paused",
-            Self::PartialRead => "partial-read",
-            Self::PartialWrite => "partial-write",
-            Self::Crashed => "crashed",
-            Self::DiskFailed => "disk-failed",
-            Self::TornTail => "torn-tail",
-            Self::TransactionDropped => "transaction-dropped",
-            Self::SnapshotTaken => "snapshot-taken",
-            Self::ReleasedTogether => "released-together",
-            Self::StateHidden => "state-hidden",
-            Self::HeldTooMuch => "held-too-much",
-            Self::ReleaseRefused => "release-refused",
-            Self::FullSync => "full-sync",
-            Self::PartialSync => "partial-sync",
-            Self::FellOut => "fell-out",
-            Self::SnapshotOutrun => "snapshot-outrun",
-            Self::Forked => "forked",
-            Self::CrashedInstalling => "crashed-installing",
-            Self::PrimaryCrashed => "primary-crashed",
-            Self::LinkCut => "link-cut",
-            Self::LinkCutOneWay => "link-cut-one-way",
-            Self::LinkHeld => "link-held",
-            Self::DiskWiped => "disk-wiped",
-            Self::Waited => "waited",
-            Self::LinkClosed => "link-closed",
-            Self::FailedOver => "failed-over",
-            Self::LeaseRanOut => "lease-ran-out",
-            Self::FencedMidWrite => "fenced-mid-write",
-            Self::RefusedBehind => "refused-behind",
-            Self::CaughtUp => "caught-up",
-            Self::SegmentLost => "segment-lost",
-            Self::JobTaken => "job-taken",
-            Self::ExpiredKeyRead => "expired-key-read",
-            Self::OperatorNeeded => "operator-needed",
-            Self::SuffixDiscarded => "suffix-discarded",
-            Self::MemberStopped => "member-stopped",
-            Self::BallotLost => "ballot-lost",
-            Self::PrimaryIsolated => "primary-isolated",
-            Self::HandedOver => "handed-over",
-            Self::MoveCommitted => "move-committed",
-            Self::MoveOffQuiescing => "move-off-quiescing",
-            Self::MoveOffBeginning => "move-off-beginning",
-            Self::MoveOffSending => "move-off-sending",
-            Self::MoveOffSealing => "move-off-sealing",
-            Self::SourceCrashed => "source-crashed",
-            Self::TargetCrashed => "target-crashed",
-            Self::FallbackWrote => "fallback-wrote",
-            Self::WriterReturned => "writer-returned",
-            Self::HandedBack => "handed-back",
-            Self::AllCrashed => "all-crashed",
-            Self::Terminated => "terminated",
-            Self::ThreadsChanged => "threads-changed",
-            Self::CrashedInTransaction => "crashed-in-transaction",
-            Self::CrashedInFullSync => "crashed-in-full-sync",
-            Self::CrashedInCatchUp => "crashed-in-catch-up",
-            Self::RolledBack => "rolled-back",
-            Self::ShardsAdopted => "shards-adopted",
-            Self::CrashedInRecovery => "crashed-in-recovery",
-        }
+        self.into()
     }
 }
 

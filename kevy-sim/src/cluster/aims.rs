@@ -10,7 +10,8 @@ use kevy_proto::ids::ShardId;
 use std::time::Duration;
 
 /// What the troubles of one simulation aim at.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Aim {
     /// Nothing: they are drawn one by one.
     Anything,
@@ -65,21 +66,7 @@ impl Aim {
 
     /// Its name in the options of a seed.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Anything => "anything",
-            Self::Scattered => "scattered",
-            Self::Restarted => "restarted",
-            Self::Forgotten => "forgotten",
-            Self::SlowVotes => "slow-votes",
-            Self::LateWords => "late-words",
-            Self::LateAnswers => "late-answers",
-            Self::MidVote => "mid-vote",
-            Self::Torn => "torn",
-            Self::MidSync => "mid-sync",
-            Self::MidCatchUp => "mid-catch-up",
-            Self::Resized => "resized",
-            Self::Abandoned => "abandoned",
-        }
+        self.into()
     }
 
     /// The aim of that name.

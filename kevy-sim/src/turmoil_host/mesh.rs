@@ -14,7 +14,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 /// Ways to break the mesh or the shards on purpose: a check that stays silent under sabotage checks nothing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::EnumString)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Sabotage {
     /// Of the messages that wait between two shards the last comes first, and sessions do not wait for their pipelines.
     Unordered,
@@ -47,22 +48,7 @@ pub enum Sabotage {
 impl Sabotage {
     /// The sabotage of that name.
     pub fn from_name(name: &str) -> Option<Self> {
-        match name {
-            "unordered" => Some(Self::Unordered),
-            "lost-releases" => Some(Self::LostReleases),
-            "lost-replies" => Some(Self::LostReplies),
-            "forged-grants" => Some(Self::ForgedGrants),
-            "lost-entries" => Some(Self::LostEntries),
-            "reordered-pipeline" => Some(Self::ReorderedPipeline),
-            "half-run-script" => Some(Self::HalfRunScript),
-            "ignored-ledger" => Some(Self::IgnoredLedger),
-            "reply-before-write" => Some(Self::ReplyBeforeWrite),
-            "no-checkpoint" => Some(Self::NoCheckpoint),
-            "shown-abandoned" => Some(Self::ShownAbandoned),
-            "rehomed-member" => Some(Self::RehomedMember),
-            "late-sync" => Some(Self::LateSync),
-            _ => None,
-        }
+        name.parse().ok()
     }
 
     /// What the shards themselves do wrong.

@@ -16,7 +16,8 @@ use crate::history::Operation;
 use crate::turmoil_host::NodeClock;
 
 /// A workload.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Workload {
     /// Pipelines over all shards with keys of one's own: replies in order (A3).
     Strings,
@@ -60,18 +61,7 @@ impl Workload {
 
     /// Its name on the command line.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Strings => "strings",
-            Self::Pairs => "pairs",
-            Self::Transfers => "transfers",
-            Self::Moves => "moves",
-            Self::Registers => "registers",
-            Self::Expiry => "expiry",
-            Self::Scan => "scan",
-            Self::Queues => "queues",
-            Self::Vanish => "vanish",
-            Self::Serializable => "serializable",
-        }
+        self.into()
     }
 
     /// The workload of that name.
