@@ -1,5 +1,6 @@
 //! Commands over several shards that must look like one step (spec C4).
 
+use super::play_batches;
 use crate::checks::moves::{COPY, ORIGINAL};
 use crate::client::{Client, Failure, Player};
 use crate::reply::{Request, request};
@@ -9,15 +10,30 @@ use kevy_proto::rng::Rng;
 pub(super) const OPERATIONS_PER_GROUP: u32 = 300;
 
 /// How many requests each client may send so that no group gets more than its share.
-pub(super) fn budget(player: &Player) -> u32 {
+fn budget(player: &Player) -> u32 {
     let options = &player.context.options;
     OPERATIONS_PER_GROUP * options.keys / options.clients
 }
 
 /// How many requests a client sends at once at most: too many at once on one group give too many orders to search.
-pub(super) fn pipeline(player: &Player) -> u64 {
+fn pipeline(player: &Player) -> u64 {
     let options = &player.context.options;
     options.pipeline.min(4 * options.keys).into()
+}
+
+/// Sends batches of the requests that `next` draws, within the player's budget.
+pub(super) async fn play_within_budget(
+    mut player: Player,
+    next: fn(&mut Player) -> Request,
+) -> Result<(), Failure> {
+    let mut left = budget(&player);
+    for _ in 0..player.context.options.batches {
+        let count = (1 + player.rng.below(pipeline(&player))).min(left.into());
+        left -= count as u32;
+        let requests = (0..count).map(|_| next(&mut player)).collect();
+        player.batch(requests).await?;
+    }
+    Ok(())
 }
 
 // ---- pairs: groups of keys that are always touched together -------------------------------------------------------------
@@ -25,15 +41,8 @@ pub(super) fn pipeline(player: &Player) -> u64 {
 /// Parts of a group; their keys lie on different shards mostly.
 const PARTS: [&str; 3] = ["a", "b", "c"];
 
-pub(super) async fn play_pairs(mut player: Player) -> Result<(), Failure> {
-    let mut left = budget(&player);
-    for _ in 0..player.context.options.batches {
-        let count = (1 + player.rng.below(pipeline(&player))).min(left.into());
-        left -= count as u32;
-        let requests = (0..count).map(|_| pairs_request(&mut player)).collect();
-        player.batch(requests).await?;
-    }
-    Ok(())
+pub(super) async fn play_pairs(player: Player) -> Result<(), Failure> {
+    play_within_budget(player, pairs_request).await
 }
 
 fn pairs_request(player: &mut Player) -> Request {
@@ -82,13 +91,8 @@ pub(super) async fn prepare_transfers(client: &mut Client) -> Result<(), Failure
     Ok(())
 }
 
-pub(super) async fn play_transfers(mut player: Player) -> Result<(), Failure> {
-    for _ in 0..player.context.options.batches {
-        let count = 1 + player.rng.below(player.context.options.pipeline.into());
-        let requests = (0..count).map(|_| transfer_or_read(&mut player)).collect();
-        player.batch(requests).await?;
-    }
-    Ok(())
+pub(super) async fn play_transfers(player: Player) -> Result<(), Failure> {
+    play_batches(player, transfer_or_read).await
 }
 
 fn transfer_or_read(player: &mut Player) -> Request {
@@ -135,20 +139,15 @@ pub(super) async fn prepare_moves(client: &mut Client) -> Result<(), Failure> {
     Ok(())
 }
 
-pub(super) async fn play_moves(mut player: Player) -> Result<(), Failure> {
+pub(super) async fn play_moves(player: Player) -> Result<(), Failure> {
     let mut version = 0;
-    for _ in 0..player.context.options.batches {
-        let count = 1 + player.rng.below(player.context.options.pipeline.into());
-        let mut requests = Vec::new();
-        for _ in 0..count {
-            version += 1;
-            // One connection writes the original, ever newer: requests of a second one could be overtaken by late ones.
-            let writes = player.number == 0 && player.generation() == 0;
-            requests.push(moves_request(&mut player.rng, writes, version));
-        }
-        player.batch(requests).await?;
-    }
-    Ok(())
+    let next = |player: &mut Player| {
+        version += 1;
+        // One connection writes the original, ever newer: requests of a second one could be overtaken by late ones.
+        let writes = player.number == 0 && player.generation() == 0;
+        moves_request(&mut player.rng, writes, version)
+    };
+    play_batches(player, next).await
 }
 
 fn moves_request(rng: &mut Rng, writes: bool, version: u32) -> Request {

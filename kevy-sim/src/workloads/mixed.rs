@@ -1,18 +1,12 @@
 //! Single keys that everybody reads and writes, and a mixture of everything for clients that vanish.
 
-use super::atomicity::{budget, pipeline, value};
+use super::atomicity::{play_within_budget, value};
+use super::play_batches;
 use crate::client::{Failure, Player};
 use crate::reply::{Request, request};
 
-pub(super) async fn play_registers(mut player: Player) -> Result<(), Failure> {
-    let mut left = budget(&player);
-    for _ in 0..player.context.options.batches {
-        let count = (1 + player.rng.below(pipeline(&player))).min(left.into());
-        left -= count as u32;
-        let requests = (0..count).map(|_| register_request(&mut player)).collect();
-        player.batch(requests).await?;
-    }
-    Ok(())
+pub(super) async fn play_registers(player: Player) -> Result<(), Failure> {
+    play_within_budget(player, register_request).await
 }
 
 fn register_request(player: &mut Player) -> Request {
@@ -32,13 +26,8 @@ fn register_request(player: &mut Player) -> Request {
 /// How many keys the mixture uses.
 const MIXED_KEYS: u64 = 12;
 
-pub(super) async fn play_vanish(mut player: Player) -> Result<(), Failure> {
-    for _ in 0..player.context.options.batches {
-        let count = 1 + player.rng.below(player.context.options.pipeline.into());
-        let requests = (0..count).map(|_| mixed_request(&mut player)).collect();
-        player.batch(requests).await?;
-    }
-    Ok(())
+pub(super) async fn play_vanish(player: Player) -> Result<(), Failure> {
+    play_batches(player, mixed_request).await
 }
 
 fn mixed_request(player: &mut Player) -> Request {

@@ -13,6 +13,7 @@ use crate::checks::{
 };
 use crate::client::{Client, Failure, Player};
 use crate::history::Operation;
+use crate::reply::Request;
 use crate::turmoil_host::NodeClock;
 
 /// A workload.
@@ -137,4 +138,17 @@ impl Workload {
             Self::Serializable => crate::checks::serializable::check(operations),
         }
     }
+}
+
+/// Sends batches of the requests that `next` draws.
+async fn play_batches(
+    mut player: Player,
+    mut next: impl FnMut(&mut Player) -> Request,
+) -> Result<(), Failure> {
+    for _ in 0..player.context.options.batches {
+        let count = 1 + player.rng.below(player.context.options.pipeline.into());
+        let requests = (0..count).map(|_| next(&mut player)).collect();
+        player.batch(requests).await?;
+    }
+    Ok(())
 }

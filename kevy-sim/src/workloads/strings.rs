@@ -1,24 +1,19 @@
 //! Pipelines of everyday commands over all shards, each connection with keys of its own, so that every reply can be predicted.
 
+use super::play_batches;
 use crate::client::{Failure, Player};
 use crate::reply::{Request, request};
-use kevy_proto::rng::Rng;
 
 /// How many keys a connection has.
 const KEYS: u64 = 6;
 
-pub(super) async fn play(mut player: Player) -> Result<(), Failure> {
-    for _ in 0..player.context.options.batches {
-        let prefix = format!("s{}.{}", player.number, player.generation());
-        let count = 1 + player.rng.below(player.context.options.pipeline.into());
-        let rng = &mut player.rng;
-        let requests = (0..count).map(|_| any(rng, &prefix)).collect();
-        player.batch(requests).await?;
-    }
-    Ok(())
+pub(super) async fn play(player: Player) -> Result<(), Failure> {
+    play_batches(player, any).await
 }
 
-fn any(rng: &mut Rng, prefix: &str) -> Request {
+fn any(player: &mut Player) -> Request {
+    let prefix = format!("s{}.{}", player.number, player.generation());
+    let rng = &mut player.rng;
     let mut key = || format!("{prefix}.{}", rng.below(KEYS));
     let (first, second) = (key(), key());
     let value = rng.below(1000).to_string();
