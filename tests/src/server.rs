@@ -284,7 +284,7 @@ pub(crate) fn wait_for_pong(process: &mut Process, port: u16) -> Result<(), Stri
 }
 
 /// kevy without the settings that this process's environment would give it: those are the tests' own.
-pub(crate) fn bare_kevy() -> Command {
+pub fn bare_kevy() -> Command {
     without_settings(Command::new(binary::kevy()))
 }
 
