@@ -60,7 +60,7 @@ pub use replay::{COMMANDS, changes_libraries};
 pub use rollback::check_rollback;
 pub use snapshot::SnapshotWriter;
 pub use streamed::{SnapshotFrames, SnapshotReader};
-pub use survey::{Judgement, Survey, judge};
+pub use survey::{Judgement, OpenParts, Survey, judge};
 #[doc(hidden)]
 pub use texts::read_layout;
 pub use writer::{

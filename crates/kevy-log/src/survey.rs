@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// What one shard's log tells about transactions over several shards.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Survey {
-    runs: BTreeMap<u64, Run>,
+    runs: BTreeMap<u64, OpenParts>,
     /// The runs in the order in which they wrote; the last is the one whose entries are being read.
     order: Vec<u64>,
     /// The run that knew everything before it to be settled.
@@ -27,9 +27,9 @@ pub struct Survey {
     epoch: u64,
 }
 
-/// Transactions of one run of the process, of each run its own numbers.
+/// The transactions of one run of the process that a shard has logged and that other shards may lack. Each run has its own numbers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Run {
+pub struct OpenParts {
     /// For each coordinator: before this number all are durable everywhere.
     settled_below: BTreeMap<ShardId, u64>,
     /// Parts that are here and may be missing elsewhere.
@@ -45,13 +45,14 @@ struct OpenPart {
     is_isolated: bool,
 }
 
-impl Run {
+impl OpenParts {
     fn has_settled(&self, id: &TransactionId) -> bool {
         let below = self.settled_below.get(&id.coordinator);
         below.is_some_and(|below| id.sequence < *below)
     }
 
-    fn note(&mut self, part: &TransactionPart) {
+    /// A part is logged.
+    pub fn note(&mut self, part: &TransactionPart) {
         let coordinator = part.id.coordinator;
         let settled = self.settled_below.entry(coordinator).or_default();
         *settled = part.settled_below.max(*settled);
@@ -69,6 +70,18 @@ impl Run {
             is_isolated: part.is_isolated,
         };
         self.open.insert(part.id, open);
+    }
+
+    /// As a snapshot states it.
+    pub fn surveyed(&self, run: u64) -> SurveyedRun {
+        let open = self.open.iter();
+        let open = open.map(|(id, part)| (*id, part.participants.clone()));
+        SurveyedRun {
+            run,
+            settled_below: self.settled_below.iter().map(|(c, b)| (*c, *b)).collect(),
+            open: open.collect(),
+            dropped: self.dropped.iter().copied().collect(),
+        }
     }
 }
 
@@ -149,7 +162,7 @@ impl Survey {
                 };
                 (*id, part)
             });
-            let run = Run {
+            let run = OpenParts {
                 settled_below: surveyed.settled_below.iter().copied().collect(),
                 open: open.collect(),
                 dropped: surveyed.dropped.iter().copied().collect(),
@@ -161,20 +174,9 @@ impl Survey {
     /// For a snapshot: what is known so far, by runs in their order. Whether earlier runs are settled is said again behind
     /// it, by who takes the snapshot.
     pub fn surveyed_runs(&self) -> Vec<SurveyedRun> {
-        let empty = Run::default();
-        let surveyed = self.order.iter().map(|number| {
-            let run = self.runs.get(number).unwrap_or(&empty);
-            let open = run.open.iter();
-            SurveyedRun {
-                run: *number,
-                settled_below: run.settled_below.iter().map(|(c, b)| (*c, *b)).collect(),
-                open: open
-                    .map(|(id, part)| (*id, part.participants.clone()))
-                    .collect(),
-                dropped: run.dropped.iter().copied().collect(),
-            }
-        });
-        surveyed.collect()
+        let empty = OpenParts::default();
+        let surveyed = |run: &u64| self.runs.get(run).unwrap_or(&empty).surveyed(*run);
+        self.order.iter().map(surveyed).collect()
     }
 
     /// Whether the run under way knows that everything before it is settled.
@@ -206,14 +208,14 @@ pub fn judge(surveys: &[Survey]) -> Judgement {
     let open = decided.filter(|(run, _)| !settled.contains(run) && !proven.contains(run));
     judgement.above = open.map(|(_, above)| *above).min();
     for run in runs.into_iter().filter(|run| !proven.contains(run)) {
-        let of_shards: Vec<Option<&Run>> = surveys.iter().map(|s| s.runs.get(&run)).collect();
+        let of_shards: Vec<Option<&OpenParts>> = surveys.iter().map(|s| s.runs.get(&run)).collect();
         judgement.judge_run(run, &of_shards);
     }
     judgement
 }
 
 impl Judgement {
-    fn judge_run(&mut self, number: u64, shards: &[Option<&Run>]) {
+    fn judge_run(&mut self, number: u64, shards: &[Option<&OpenParts>]) {
         let known = || shards.iter().flatten();
         let is_settled = |id: &TransactionId| known().any(|run| run.has_settled(id));
         let has = |shard: &ShardId, id: &TransactionId| {

@@ -91,7 +91,7 @@ impl Replication {
         self.full_sync = Some(Box::new(FullSync {
             number,
             transfer,
-            frames: SnapshotFrames::begin(&[self.open.surveyed()], &libraries),
+            frames: SnapshotFrames::begin(&[self.open.surveyed(0)], &libraries),
             reached: BTreeMap::new(),
             unheard: shards - 1,
             keys: None,

@@ -4,10 +4,9 @@ use super::node::NodeMessage;
 use super::{Context, Replication, Role};
 use crate::base::Env;
 use crate::durability::{Appended, Log};
-use kevy_proto::ids::{ShardId, TransactionId};
-use kevy_proto::log::{SurveyedRun, TransactionPart, push_position};
+use kevy_proto::log::push_position;
 use kevy_proto::replication::Position;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// For positions of the log which entry of the stream was the last before them, as far as that is not durable.
 #[derive(Debug, Default)]
@@ -66,43 +65,6 @@ impl Marks {
         match offset {
             Some(offset) => self.waiting.push_back((end, offset)),
             None => self.waiting.clear(),
-        }
-    }
-}
-
-/// Transactions over several shards that a primary has logged on one of them and that may not be on all of its others: what a
-/// snapshot for a replica must name.
-#[derive(Debug, Default)]
-pub(crate) struct OpenParts {
-    settled_below: BTreeMap<ShardId, u64>,
-    open: BTreeMap<TransactionId, Vec<ShardId>>,
-}
-
-impl OpenParts {
-    /// A part is logged.
-    pub(crate) fn note(&mut self, part: &TransactionPart) {
-        let coordinator = part.id.coordinator;
-        let settled = self.settled_below.entry(coordinator).or_default();
-        *settled = part.settled_below.max(*settled);
-        let settled = *settled;
-        let id = |sequence| TransactionId {
-            coordinator,
-            sequence,
-        };
-        self.open
-            .extract_if(id(0)..id(settled), |_, _| true)
-            .for_each(drop);
-        self.open.insert(part.id, part.participants.clone());
-    }
-
-    /// As a snapshot says it.
-    pub(super) fn surveyed(&self) -> SurveyedRun {
-        let open = self.open.iter();
-        SurveyedRun {
-            run: 0,
-            settled_below: self.settled_below.iter().map(|(s, b)| (*s, *b)).collect(),
-            open: open.map(|(id, shards)| (*id, shards.clone())).collect(),
-            dropped: Vec::new(),
         }
     }
 }

@@ -3,7 +3,6 @@
 use super::change::Fence;
 use super::config::sink_config;
 use super::events::{Event, Notice};
-use super::logging::OpenParts;
 use super::node::NodeMessage;
 use super::target::Target;
 use super::upstream::Upstream;
@@ -11,6 +10,7 @@ use super::{Context, Following, Replication, Role};
 use crate::base::Env;
 use crate::durability::Commit;
 use crate::store::Waiting;
+use kevy_log::OpenParts;
 use kevy_proto::replication::{Epoch, HistoryId};
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::rng::Rng;

@@ -19,12 +19,13 @@ impl Scripts {
     ) -> Result<(), ErrorReply> {
         self.sync_libraries();
         let before = self.libraries.clone();
+        let mut reply = Encoder::new(out, version);
         match name {
-            "load" => self.load_library(args, version, out, logged),
-            "delete" => self.delete_library(args, version, out, logged),
-            "flush" => self.flush_libraries(args, version, out, logged),
-            _ => self.restore_libraries(args, version, out, logged),
-        }?;
+            "load" => reply.bulk(self.load_library(args, logged)?.as_bytes()),
+            "delete" => self.delete_library(args, logged).map(|()| reply.ok())?,
+            "flush" => self.flush_libraries(args, logged).map(|()| reply.ok())?,
+            _ => self.restore_libraries(args, logged).map(|()| reply.ok())?,
+        }
         // A library that was loaded again begins anew, even if its text is the same.
         let text_of = |libraries: &Libraries, name: &str| {
             libraries.get(name).map(|library| library.code.as_ptr())
@@ -76,13 +77,12 @@ impl Scripts {
             .collect()
     }
 
+    /// Returns the library's name.
     fn load_library(
         &mut self,
         args: Args<'_>,
-        version: RespVersion,
-        out: &mut BytesMut,
         logged: &mut Vec<RequestBuffer>,
-    ) -> Result<(), ErrorReply> {
+    ) -> Result<String, ErrorReply> {
         let mut replace = false;
         for option in args.skip(2).first(args.len().saturating_sub(3)).iter() {
             if !option.eq_ignore_ascii_case(b"replace") {
@@ -94,38 +94,20 @@ impl Scripts {
             }
             replace = true;
         }
-        let name = self.add_library(args.at(args.len() - 1), replace, logged)?;
-        Encoder::new(out, version).bulk(name.as_bytes());
-        Ok(())
-    }
-
-    /// Loads a library and logs it; its name.
-    fn add_library(
-        &mut self,
-        code: &[u8],
-        replace: bool,
-        logged: &mut Vec<RequestBuffer>,
-    ) -> Result<String, ErrorReply> {
+        let code = args.at(args.len() - 1);
         let vm = self.take_vm()?;
         let loaded = vm.load_library(code);
         self.vm = Some(vm);
         let (name, library) = loaded?;
         self.libraries.add(&name, library, replace)?;
 
-        logged.push(RequestBuffer::from_slices([
-            &b"FUNCTION"[..],
-            b"LOAD",
-            b"REPLACE",
-            code,
-        ]));
+        logged.push(loading_effect(code));
         Ok(name)
     }
 
     fn delete_library(
         &mut self,
         args: Args<'_>,
-        version: RespVersion,
-        out: &mut BytesMut,
         logged: &mut Vec<RequestBuffer>,
     ) -> Result<(), ErrorReply> {
         let name = String::from_utf8_lossy(args.at(2));
@@ -137,15 +119,12 @@ impl Scripts {
             b"DELETE",
             args.at(2),
         ]));
-        Encoder::new(out, version).ok();
         Ok(())
     }
 
     fn flush_libraries(
         &mut self,
         args: Args<'_>,
-        version: RespVersion,
-        out: &mut BytesMut,
         logged: &mut Vec<RequestBuffer>,
     ) -> Result<(), ErrorReply> {
         if args.len() > 3 {
@@ -163,15 +142,12 @@ impl Scripts {
         }
         self.libraries.clear();
         logged.push(RequestBuffer::from_slices([&b"FUNCTION"[..], b"FLUSH"]));
-        Encoder::new(out, version).ok();
         Ok(())
     }
 
     fn restore_libraries(
         &mut self,
         args: Args<'_>,
-        version: RespVersion,
-        out: &mut BytesMut,
         logged: &mut Vec<RequestBuffer>,
     ) -> Result<(), ErrorReply> {
         if args.len() > 4 {
@@ -217,14 +193,8 @@ impl Scripts {
             logged.push(RequestBuffer::from_slices([&b"FUNCTION"[..], b"FLUSH"]));
         }
         for code in &codes {
-            logged.push(RequestBuffer::from_slices([
-                &b"FUNCTION"[..],
-                b"LOAD",
-                b"REPLACE",
-                code,
-            ]));
+            logged.push(loading_effect(code));
         }
-        Encoder::new(out, version).ok();
         Ok(())
     }
 

@@ -65,7 +65,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         group: "cluster",
         since: "3.0.0",
         summary: "Enables reads from replicas; every shard is a primary.",
-        run: read_only,
+        run: |shard, session, _, reply| set_read_only(shard, session, reply, true),
         ..ROW
     },
     NodeCommand {
@@ -75,7 +75,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         group: "cluster",
         since: "3.0.0",
         summary: "Ends READONLY.",
-        run: read_write,
+        run: |shard, session, _, reply| set_read_only(shard, session, reply, false),
         ..ROW
     },
     NodeCommand {
@@ -160,7 +160,12 @@ const SUBCOMMANDS: &[NodeCommand] = &[
     },
     NodeCommand {
         flags: ALWAYS,
-        ..sub("help", 2, help_cluster, "Lists the subcommands.")
+        ..sub(
+            "help",
+            2,
+            |_, session, _, reply| help(session, reply, CLUSTER_HELP),
+            "Lists the subcommands.",
+        )
     },
     refused("addslots", -3, CHANGES),
     refused("addslotsrange", -4, CHANGES),
@@ -194,25 +199,9 @@ fn fixed_by_design(
     Err(ErrorReply::Other(error.into()))
 }
 
-fn read_only(
-    shard: &mut Shard,
-    session: &mut Session,
-    _: Args<'_>,
-    reply: &mut BytesMut,
-) -> Answered {
+fn set_read_only(shard: &Shard, session: &mut Session, reply: &mut BytesMut, to: bool) -> Answered {
     shard.require_cluster()?;
-    session.client.readonly = true;
-    ok(session, reply)
-}
-
-fn read_write(
-    shard: &mut Shard,
-    session: &mut Session,
-    _: Args<'_>,
-    reply: &mut BytesMut,
-) -> Answered {
-    shard.require_cluster()?;
-    session.client.readonly = false;
+    session.client.readonly = to;
     ok(session, reply)
 }
 
@@ -432,16 +421,6 @@ fn get_keys_in_slot(
     Ok(Outcome::Ask(Query::Keys(slot, limit), finish))
 }
 
-fn known_node(shard: &Shard, id: &[u8]) -> Result<(), ErrorReply> {
-    if shard
-        .shard_ids()
-        .any(|shard| node_id(shard).as_bytes() == id)
-    {
-        return Ok(());
-    }
-    Err(ErrorReply::quoting("ERR Unknown node ", id, ""))
-}
-
 fn count_failure_reports(
     shard: &mut Shard,
     session: &mut Session,
@@ -460,48 +439,40 @@ fn replicas(
     reply: &mut BytesMut,
 ) -> Answered {
     shard.require_cluster()?;
-    known_node(shard, args.at(2))?;
+    let id = args.at(2);
+    if !shard.shard_ids().any(|of| node_id(of).as_bytes() == id) {
+        return Err(ErrorReply::quoting("ERR Unknown node ", id, ""));
+    }
     Encoder::new(reply, session.client.version).array(0);
     Ok(Outcome::Replied)
 }
 
-fn help_cluster(
-    _: &mut Shard,
-    session: &mut Session,
-    _: Args<'_>,
-    reply: &mut BytesMut,
-) -> Answered {
-    help(
-        session,
-        reply,
-        &[
-            "CLUSTER <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-            "COUNT-FAILURE-REPORTS <node-id>",
-            "    Return number of failure reports for <node-id>.",
-            "COUNTKEYSINSLOT <slot>",
-            "    Return the number of keys in <slot>.",
-            "GETKEYSINSLOT <slot> <count>",
-            "    Return key names stored by current node in a slot.",
-            "INFO",
-            "    Return information about the cluster.",
-            "KEYSLOT <key>",
-            "    Return the hash slot for <key>.",
-            "LINKS",
-            "    Return information about all network links between this node and its peers.",
-            "MYID",
-            "    Return the node id.",
-            "MYSHARDID",
-            "    Return the node's shard id.",
-            "NODES",
-            "    Return cluster configuration seen by node.",
-            "REPLICAS <node-id>",
-            "    Return <node-id> replicas.",
-            "SHARDS",
-            "    Return information about slot range mappings and the nodes associated with them.",
-            "SLOTS",
-            "    Return information about slots range mappings.",
-            "HELP",
-            "    Print this help.",
-        ],
-    )
-}
+const CLUSTER_HELP: &[&str] = &[
+    "CLUSTER <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+    "COUNT-FAILURE-REPORTS <node-id>",
+    "    Return number of failure reports for <node-id>.",
+    "COUNTKEYSINSLOT <slot>",
+    "    Return the number of keys in <slot>.",
+    "GETKEYSINSLOT <slot> <count>",
+    "    Return key names stored by current node in a slot.",
+    "INFO",
+    "    Return information about the cluster.",
+    "KEYSLOT <key>",
+    "    Return the hash slot for <key>.",
+    "LINKS",
+    "    Return information about all network links between this node and its peers.",
+    "MYID",
+    "    Return the node id.",
+    "MYSHARDID",
+    "    Return the node's shard id.",
+    "NODES",
+    "    Return cluster configuration seen by node.",
+    "REPLICAS <node-id>",
+    "    Return <node-id> replicas.",
+    "SHARDS",
+    "    Return information about slot range mappings and the nodes associated with them.",
+    "SLOTS",
+    "    Return information about slots range mappings.",
+    "HELP",
+    "    Print this help.",
+];

@@ -77,7 +77,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
         },
         NodeCommand {
             group: "server",
-            run: help_command,
+            run: |_, session, _, reply| help(session, reply, COMMAND_HELP),
             ..HELP
         },
     ],
@@ -239,14 +239,7 @@ fn describe_keys(name: &str, columns: &Columns, reply: &mut Encoder<'_>) {
         ),
         Keys::AfterOption { option } => return describe_keyword(option, access, reply),
     };
-    reply.array(1);
-    reply.map(3);
-    describe_access(access, reply);
-    reply.bulk(b"begin_search");
-    reply.map(2);
-    reply.bulk(b"type");
-    reply.bulk(b"index");
-    reply.bulk(b"spec");
+    describe_begin("index", access, reply);
     reply.map(1);
     reply.bulk(b"index");
     reply.integer(begin);
@@ -261,10 +254,18 @@ fn describe_keys(name: &str, columns: &Columns, reply: &mut Encoder<'_>) {
     );
 }
 
-fn describe_access(access: &[&str], reply: &mut Encoder<'_>) {
+/// Opens a key specification, up to the map that says where its keys begin.
+fn describe_begin(kind: &str, access: &[&str], reply: &mut Encoder<'_>) {
+    reply.array(1);
+    reply.map(3);
     reply.bulk(b"flags");
     reply.set(access.len());
     access.iter().for_each(|flag| reply.simple(flag));
+    reply.bulk(b"begin_search");
+    reply.map(2);
+    reply.bulk(b"type");
+    reply.bulk(kind.as_bytes());
+    reply.bulk(b"spec");
 }
 
 fn describe_find(kind: &str, find: &[(&str, i64)], reply: &mut Encoder<'_>) {
@@ -282,14 +283,7 @@ fn describe_find(kind: &str, find: &[(&str, i64)], reply: &mut Encoder<'_>) {
 
 /// Keys that follow a word (`STREAMS`).
 fn describe_keyword(option: &str, access: &[&str], reply: &mut Encoder<'_>) {
-    reply.array(1);
-    reply.map(3);
-    describe_access(access, reply);
-    reply.bulk(b"begin_search");
-    reply.map(2);
-    reply.bulk(b"type");
-    reply.bulk(b"keyword");
-    reply.bulk(b"spec");
+    describe_begin("keyword", access, reply);
     reply.map(2);
     reply.bulk(b"keyword");
     reply.bulk(option.as_bytes());
@@ -454,37 +448,26 @@ fn get_keys_and_flags(
     Ok(Outcome::Replied)
 }
 
-fn help_command(
-    _: &mut Shard,
-    session: &mut Session,
-    _: Args<'_>,
-    reply: &mut BytesMut,
-) -> Answered {
-    help(
-        session,
-        reply,
-        &[
-            "COMMAND <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-            "(no subcommand)",
-            "    Return details about all commands.",
-            "COUNT",
-            "    Return the total number of commands in this server.",
-            "LIST",
-            "    Return a list of all commands in this server.",
-            "INFO [<command-name> ...]",
-            "    Return details about multiple commands.",
-            "    If no command names are given, documentation details for all",
-            "    commands are returned.",
-            "DOCS [<command-name> ...]",
-            "    Return documentation details about multiple commands.",
-            "    If no command names are given, documentation details for all",
-            "    commands are returned.",
-            "GETKEYS <full-command>",
-            "    Return the keys from a full command.",
-            "GETKEYSANDFLAGS <full-command>",
-            "    Return the keys and the access flags from a full command.",
-            "HELP",
-            "    Print this help.",
-        ],
-    )
-}
+const COMMAND_HELP: &[&str] = &[
+    "COMMAND <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+    "(no subcommand)",
+    "    Return details about all commands.",
+    "COUNT",
+    "    Return the total number of commands in this server.",
+    "LIST",
+    "    Return a list of all commands in this server.",
+    "INFO [<command-name> ...]",
+    "    Return details about multiple commands.",
+    "    If no command names are given, documentation details for all",
+    "    commands are returned.",
+    "DOCS [<command-name> ...]",
+    "    Return documentation details about multiple commands.",
+    "    If no command names are given, documentation details for all",
+    "    commands are returned.",
+    "GETKEYS <full-command>",
+    "    Return the keys from a full command.",
+    "GETKEYSANDFLAGS <full-command>",
+    "    Return the keys and the access flags from a full command.",
+    "HELP",
+    "    Print this help.",
+];

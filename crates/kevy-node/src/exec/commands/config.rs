@@ -61,7 +61,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
         },
         NodeCommand {
             group: "server",
-            run: help_config,
+            run: |_, session, _, reply| help(session, reply, CONFIG_HELP),
             ..HELP
         },
     ],
@@ -175,27 +175,16 @@ impl Shard {
     }
 }
 
-fn help_config(
-    _: &mut Shard,
-    session: &mut Session,
-    _: Args<'_>,
-    reply: &mut BytesMut,
-) -> Answered {
-    help(
-        session,
-        reply,
-        &[
-            "CONFIG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-            "GET <pattern>",
-            "    Return parameters matching the glob-like <pattern> and their values.",
-            "SET <directive> <value>",
-            "    Set the configuration <directive> to <value>.",
-            "RESETSTAT",
-            "    Reset statistics reported by the INFO command.",
-            "REWRITE",
-            "    Rewrite the configuration file.",
-            "HELP",
-            "    Print this help.",
-        ],
-    )
-}
+const CONFIG_HELP: &[&str] = &[
+    "CONFIG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+    "GET <pattern>",
+    "    Return parameters matching the glob-like <pattern> and their values.",
+    "SET <directive> <value>",
+    "    Set the configuration <directive> to <value>.",
+    "RESETSTAT",
+    "    Reset statistics reported by the INFO command.",
+    "REWRITE",
+    "    Rewrite the configuration file.",
+    "HELP",
+    "    Print this help.",
+];

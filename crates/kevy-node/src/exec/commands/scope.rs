@@ -49,7 +49,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
             },
             NodeCommand {
                 group: "server",
-                run: scope_help,
+                run: |_, session, _, reply| help(session, reply, SCOPE_HELP),
                 ..HELP
             },
         ],
@@ -94,19 +94,13 @@ fn list(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answer
     Ok(Outcome::Ask(Query::Scopes(ScopeRequest::List), pairs()))
 }
 
-fn scope_help(_: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMut) -> Answered {
-    help(
-        session,
-        reply,
-        &[
-            "SCOPE <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-            "LIST",
-            "    Return for each scope its prefix, its owner, and how it stands.",
-            "HELP",
-            "    Print this help.",
-        ],
-    )
-}
+const SCOPE_HELP: &[&str] = &[
+    "SCOPE <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+    "LIST",
+    "    Return for each scope its prefix, its owner, and how it stands.",
+    "HELP",
+    "    Print this help.",
+];
 
 fn member(name: &[u8]) -> Result<NodeId, ErrorReply> {
     let text = std::str::from_utf8(name).ok();

@@ -86,7 +86,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
                 arity: 2,
                 flags: ALWAYS,
                 summary: "Lists the subcommands.",
-                run: help_acl,
+                run: |_, session, _, reply| help(session, reply, ACL_HELP),
                 ..SERVER
             },
         ],
@@ -185,18 +185,12 @@ fn acl_list(_: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut Bytes
     Ok(Outcome::Replied)
 }
 
-fn help_acl(_: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMut) -> Answered {
-    help(
-        session,
-        reply,
-        &[
-            "ACL <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-            "LIST",
-            "    Show users details in config file format.",
-            "WHOAMI",
-            "    Return the current connection username.",
-            "HELP",
-            "    Print this help.",
-        ],
-    )
-}
+const ACL_HELP: &[&str] = &[
+    "ACL <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+    "LIST",
+    "    Show users details in config file format.",
+    "WHOAMI",
+    "    Return the current connection username.",
+    "HELP",
+    "    Print this help.",
+];

@@ -54,7 +54,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
         NodeCommand {
             group: "server",
             since: "6.2.0",
-            run: help_slowlog,
+            run: |_, session, _, reply| help(session, reply, SLOWLOG_HELP),
             ..HELP
         },
     ],
@@ -108,28 +108,17 @@ fn reset(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut Byte
     super::ok(session, reply)
 }
 
-fn help_slowlog(
-    _: &mut Shard,
-    session: &mut Session,
-    _: Args<'_>,
-    reply: &mut BytesMut,
-) -> Answered {
-    help(
-        session,
-        reply,
-        &[
-            "SLOWLOG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-            "GET [<count>]",
-            "    Return top <count> entries from the slowlog (default: 10, -1 mean all).",
-            "    Entries are made of:",
-            "    id, timestamp, time in microseconds, arguments array, client IP and port,",
-            "    client name",
-            "LEN",
-            "    Return the length of the slowlog.",
-            "RESET",
-            "    Reset the slowlog.",
-            "HELP",
-            "    Print this help.",
-        ],
-    )
-}
+const SLOWLOG_HELP: &[&str] = &[
+    "SLOWLOG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+    "GET [<count>]",
+    "    Return top <count> entries from the slowlog (default: 10, -1 mean all).",
+    "    Entries are made of:",
+    "    id, timestamp, time in microseconds, arguments array, client IP and port,",
+    "    client name",
+    "LEN",
+    "    Return the length of the slowlog.",
+    "RESET",
+    "    Reset the slowlog.",
+    "HELP",
+    "    Print this help.",
+];

@@ -78,7 +78,7 @@ pub(crate) const COMMANDS: &[NodeCommand] = &[
             },
             NodeCommand {
                 group: "scripting",
-                run: script_help,
+                run: |_, session, _, reply| help(session, reply, SCRIPT_HELP),
                 ..HELP
             },
         ],
@@ -120,7 +120,7 @@ pub(crate) const COMMANDS: &[NodeCommand] = &[
             },
             NodeCommand {
                 group: "scripting",
-                run: function_help,
+                run: |_, session, _, reply| help(session, reply, FUNCTION_HELP),
                 ..HELP
             },
         ],
@@ -338,24 +338,6 @@ fn function_dump(
     let payload = shard.scripts.dump_libraries();
     Encoder::new(reply, session.client.version).bulk(&payload);
     Ok(Outcome::Replied)
-}
-
-fn script_help(
-    _: &mut Shard,
-    session: &mut Session,
-    _: Args<'_>,
-    reply: &mut BytesMut,
-) -> Answered {
-    help(session, reply, SCRIPT_HELP)
-}
-
-fn function_help(
-    _: &mut Shard,
-    session: &mut Session,
-    _: Args<'_>,
-    reply: &mut BytesMut,
-) -> Answered {
-    help(session, reply, FUNCTION_HELP)
 }
 
 const SCRIPT_HELP: &[&str] = &[
