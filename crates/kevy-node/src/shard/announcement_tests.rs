@@ -25,6 +25,8 @@ pub(super) fn configure(process: &mut Process, name: &str, value: &str) {
     let client = connect(process, 0, 99);
     let reply = process.ask(client, &format!("CONFIG SET {name} {value}"));
     assert_eq!(reply, "+OK\r\n");
+    process.shards[0].handle_disconnected(client.1);
+    assert_eq!(process.shards[0].poll_close(), Some(client.1));
 }
 
 /// Moves the clocks of all shards on, and carries what follows.

@@ -396,7 +396,7 @@ fn a_client_that_vanishes_anywhere_leaves_nothing() {
         }
         process.shards[0].handle_disconnected(client.1);
         process.shards[0].handle_disconnected(client.1);
-        let other = process.connect(0, 0, Door::Main);
+        let other = process.connect(0, 1, Door::Main);
         process.settle();
         process.received.clear();
         let all = process.ask(other, &format!("MGET {b} {c}"));
