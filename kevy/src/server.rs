@@ -191,7 +191,7 @@ fn run_shards(
     journals: Vec<JournalConfig>,
     member: &Memories,
 ) -> Result<Option<Restart>, StartError> {
-    let addresses_for_replicas = addresses(&listeners, |door| !door.is_for_clients());
+    let addresses_for_replicas = addresses(&listeners, |door| door == Door::Replication);
     let addresses = addresses(&listeners, Door::is_for_clients);
     let plan = Plan::new(settings.server.threads, settings.server.port);
     if !plan.is_pinned() {

@@ -54,7 +54,7 @@ fn a_write_is_carried_out_by_the_writer_of_its_keys_alone() {
     );
     assert_eq!(
         a.run("SET other v").error(),
-        "ERR no scope of [cluster] scopes has the key 'other'. Use a key under a configured prefix"
+        "ERR no scope in [cluster] scopes covers the key 'other'. Use a key under a configured prefix"
     );
     // Blocking commands, scripts, transactions.
     assert_eq!(a.run("BLPOP x:list 0").error(), writer_is(&members, B));

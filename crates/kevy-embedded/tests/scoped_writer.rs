@@ -145,7 +145,7 @@ fn a_table_that_is_wrong_opens_nothing() {
         ("x:=d", "'x:=d' in scopes: 'd' is not in peers"),
         (
             "x:=a, x:=b",
-            "'x:' stands twice in scopes, for 'a' and for 'b': a prefix has one writer and at most one fallback",
+            "'x:' is listed twice in scopes, for 'a' and for 'b': a prefix has one writer and at most one fallback",
         ),
         (
             "x:=a|b",

@@ -11,7 +11,7 @@ pub enum DirectoryFault {
     #[error("{0}: {1}")]
     Disk(String, DiskFault),
     /// A layout or manifest cannot be read.
-    #[error("{0}: {1}")]
+    #[error("{0}: {1}. Restore it from a backup")]
     Text(String, ManifestFault),
     /// A file is missing.
     #[error("{0} is missing. Restore it from a backup, or start with an empty directory")]

@@ -10,7 +10,7 @@ pub trait Disk {
     /// Does something with a file.
     ///
     /// # Errors
-    /// As the file system says; [`io::ErrorKind::NotFound`] if a file that is to be read is not there.
+    /// As the file system says; [`std::io::ErrorKind::NotFound`] if a file that is to be read is not there.
     fn perform(&mut self, file: &str, action: DiskAction) -> impl Future<Output = DiskResult>;
 
     /// Names of the files there are, in byte order.

@@ -52,10 +52,7 @@ impl fmt::Display for LoadFault {
                     "{file}, byte {offset}: the file does not match the manifest: {text}"
                 )
             }
-            LoadReason::Damaged(fault) => write!(
-                f,
-                "{file} is damaged at byte {offset}: {fault}, although it was durable"
-            ),
+            LoadReason::Damaged(fault) => write!(f, "{file} is damaged at byte {offset}: {fault}"),
             LoadReason::Entry(fault) => write!(f, "{file}, frame at byte {offset}: {fault}"),
             LoadReason::Incomplete => {
                 write!(f, "{file} ends at byte {offset}, before its last entry")

@@ -68,11 +68,11 @@ pub enum ScopeFault {
     #[error("'{0}' in scopes: the fallback is the writer itself; name another member, or none")]
     OwnFallback(String),
     /// Two entries have this prefix, and the same writer and fallback.
-    #[error("'{0}' stands twice in scopes")]
+    #[error("'{0}' is listed twice in scopes")]
     Duplicate(Prefix),
     /// Two entries give this prefix to different writers or fallbacks, these.
     #[error(
-        "'{0}' stands twice in scopes, for '{1}' and for '{2}': a prefix has one writer and at most one fallback"
+        "'{0}' is listed twice in scopes, for '{1}' and for '{2}': a prefix has one writer and at most one fallback"
     )]
     Contested(Prefix, NodeId, NodeId),
     /// There are more scopes than [`MAX_SCOPES`].
@@ -335,10 +335,10 @@ mod tests {
                 "x=a|a",
                 "'x=a|a' in scopes: the fallback is the writer itself; name another member, or none",
             ),
-            ("x=a,y=b,x=a", "'x' stands twice in scopes"),
+            ("x=a,y=b,x=a", "'x' is listed twice in scopes"),
             (
                 "x=a,x=b",
-                "'x' stands twice in scopes, for 'a' and for 'b': a prefix has one writer and at most one fallback",
+                "'x' is listed twice in scopes, for 'a' and for 'b': a prefix has one writer and at most one fallback",
             ),
         ] {
             assert_eq!(fault(setting), text);

@@ -28,7 +28,7 @@ mod tests {
         let refused = lock(&directory).unwrap_err().to_string();
         let pid = std::process::id();
         assert!(
-            refused.ends_with(&format!("is used by another kevy (pid {pid})")),
+            refused.contains(&format!("is used by another kevy (pid {pid})")),
             "{refused}"
         );
         drop(lock_held);

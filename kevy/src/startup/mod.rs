@@ -61,7 +61,7 @@ pub(crate) enum StartError {
         last: u32,
     },
     /// Another kevy has the data directory.
-    #[error("data directory {} is used by another kevy (pid {pid})", path.display())]
+    #[error("data directory {} is used by another kevy (pid {pid}); stop it, or give another --dir", path.display())]
     DirectoryLocked {
         /// The directory.
         path: PathBuf,

@@ -41,7 +41,7 @@ pub(super) static ROWS: [Directive; 10] = [
                 Ok(())
             },
             show: |settings| settings.replication.upstream.clone().unwrap_or_default(),
-            expects: "host:port, the port being listen_port_base of the primary; nothing unless role is replica",
+            expects: "host:port, the port being listen_port_base of the primary; only if role is replica",
         },
         live: Live::Fixed(RESTART),
         about: "The primary that a replica follows.",

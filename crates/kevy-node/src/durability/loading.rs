@@ -29,6 +29,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+const AFTER_DAMAGE: &str = "Run `kevy check` on the data directory, or restore it from a backup";
+
 /// How often progress is told.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -171,7 +173,7 @@ impl Loading {
         };
         let progress = progress
             .and_then(checked)
-            .map_err(|fault| fault.to_string())?;
+            .map_err(|fault| format!("{fault}. {AFTER_DAMAGE}"))?;
         applied.map_err(|request| {
             format!(
                 "{}: cannot replay the command {request}. Check that no newer kevy wrote it",

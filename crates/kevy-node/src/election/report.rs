@@ -42,10 +42,11 @@ pub(super) fn log_effect(effect: &Effect) {
             tracing::warn!("Lost the primary of epoch {epoch}");
         }
         Effect::HandoverEnded { target, done } => {
-            tracing::info!(done, "The handover to {target} has ended");
+            let outcome = if *done { "is complete" } else { "was aborted" };
+            tracing::info!("The handover to {target} {outcome}");
         }
-        Effect::Down(id) => tracing::warn!("member {id} is down"),
-        Effect::Up(id) => tracing::info!("member {id} is up"),
+        Effect::Down(id) => tracing::warn!("Member {id} is down"),
+        Effect::Up(id) => tracing::info!("Member {id} is up"),
         Effect::Report(report) => log_report(report),
     }
 }

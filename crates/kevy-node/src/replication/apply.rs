@@ -88,6 +88,7 @@ impl Replication {
                 {
                     self.events.push(Event::AdoptShards(shards));
                 }
+                None if self.links.is_unreachable && report == SinkReport::Lost => {}
                 Some(_) | None => report_sink(cx.env.id().0, &report),
             },
         }

@@ -235,7 +235,7 @@ impl Replication {
         let Some(port_base) = field(text, "listen_port_base").and_then(|base| base.parse().ok())
         else {
             let why = format!(
-                "{host}:{port} accepts no replicas: it is not a kevy server, or its [replication] role is \"standalone\""
+                "{host}:{port} accepts no replicas. Give the client port of a kevy server whose [replication] role is not \"standalone\""
             );
             return self.fail_change(&why);
         };
@@ -279,7 +279,6 @@ impl Replication {
         let Some(change) = self.change_mut() else {
             return;
         };
-        let is_failover = matches!(change.wish, RoleWish::FailOver { .. });
         match (&mut change.step, message) {
             (Step::Fencing { left, next }, NodeMessage::Quiesced) => {
                 *left -= 1;
@@ -318,7 +317,7 @@ impl Replication {
             (Step::Beginning { left }, NodeMessage::Begun) => {
                 *left -= 1;
                 if *left == 0 {
-                    tracing::info!(is_failover, "The role change is complete");
+                    tracing::info!("The role change is complete");
                     self.end_change(Ok(()));
                 }
             }

@@ -24,6 +24,8 @@ pub(super) struct Links {
     connects: VecDeque<(u64, String)>,
     /// Which sink the connections to a primary belong to: each numbers its own from 1.
     sink: u64,
+    /// The last attempt to connect to the primary failed. Only the first of a series is logged.
+    pub(super) is_unreachable: bool,
 }
 
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
@@ -113,11 +115,10 @@ impl Replication {
         if number & QUESTION != 0 {
             return self.question_failed(env, number, reason);
         }
-
-        tracing::debug!(
-            shard = env.id().0,
-            "the primary cannot be reached: {reason}"
-        );
+        if !std::mem::replace(&mut self.links.is_unreachable, true) {
+            let shard = env.id().0;
+            tracing::warn!(shard, "Cannot connect to the primary, retrying: {reason}");
+        }
         let now = env.now().monotonic;
         if let Some(link) = self.links.link_of(number)
             && let Some(sink) = self.sink_mut()
@@ -154,6 +155,7 @@ impl Replication {
         match (end, &mut self.role) {
             (End::Replica(id), _) => self.source.handle_open(id, &peer.address, now),
             (End::Primary(id), Role::Replica(following)) if following.sink.awaits(id) => {
+                self.links.is_unreachable = false;
                 following.sink.handle_connected(id, now);
             }
             (End::Question(_), _) => {}

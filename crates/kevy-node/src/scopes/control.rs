@@ -124,7 +124,7 @@ impl Control {
         let (now, random) = (cx.env.clock(), cx.env.rng().next_u64());
         for index in self.hearing.newly_down(now) {
             let id = self.ownership.config().members[index];
-            tracing::warn!("member {id} is down");
+            tracing::warn!("Member {id} is down");
             self.ownership.handle_down(&id, now);
         }
         if self.ownership.deadline() <= now {
@@ -231,7 +231,7 @@ impl Control {
         if let Some(index) = index.filter(|_| envelope.table == config.members_checksum)
             && self.hearing.hear(index, now)
         {
-            tracing::info!("member {} is up", envelope.from);
+            tracing::info!("Member {} is up", envelope.from);
             self.ownership.handle_up(&envelope.from, now);
         }
         self.ownership.handle_beat(envelope, now);

@@ -37,7 +37,7 @@ impl Scoping {
         if touched.unscoped {
             let key = keys().find(|key| self.table.lookup(key).is_none());
             return Some(Refused::Error(ErrorReply::quoting(
-                "ERR no scope of [cluster] scopes has the key '",
+                "ERR no scope in [cluster] scopes covers the key '",
                 key.unwrap_or_default(),
                 "'. Use a key under a configured prefix",
             )));

@@ -141,7 +141,7 @@ impl Control {
             return;
         };
         if link.unanswered.contains(&true) {
-            let text = format!("ERR the target cannot be reached: {reason}");
+            let text = format!("the target cannot be reached: {reason}");
             self.ownership.handle_ingest_reply(link.id, Err(text), now);
         }
         if let Some(slot) = link.slot {

@@ -43,7 +43,7 @@ pub enum Event {
     },
     /// There may be bytes to read, or the end of the stream. Edge-triggered: read until [`Received::Nothing`] or a short read.
     Readable(Slot),
-    /// Bytes can be sent again after [`Transport::send`] took less than all.
+    /// Bytes can be sent again after [`Transport::send_bytes`] took less than all.
     Writable(Slot),
     /// The process was asked to stop (SIGTERM, SIGINT).
     ShutdownRequested,

@@ -239,7 +239,7 @@ impl MoveSource {
 impl fmt::Display for MoveFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Target(text) => write!(f, "the target refused: {text}"),
+            Self::Target(text) => write!(f, "the transfer failed: {text}"),
             Self::TargetDown => f.write_str("the target is unreachable"),
             Self::Called => f.write_str("it was aborted"),
             Self::TooLong => f.write_str("writes were quiesced for too long"),
@@ -306,7 +306,7 @@ mod tests {
         let fault = MoveFault::Target(text.into());
         assert_eq!(
             alloc::format!("{fault}"),
-            "the target refused: ERR 'k': WRONGTYPE"
+            "the transfer failed: ERR 'k': WRONGTYPE"
         );
         assert_eq!(
             source.handle_reply(Err(text.into())),

@@ -193,7 +193,7 @@ fn select(_: &mut Shard, session: &mut Session, args: Args<'_>, reply: &mut Byte
 }
 
 const NO_PASSWORD: ErrorReply = ErrorReply::text(
-    "ERR AUTH called but kevy has no authentication by design: put it behind a proxy or a private network that has",
+    "ERR AUTH called but kevy has no authentication by design. Restrict access with a proxy or a private network",
 );
 
 fn auth(_: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {

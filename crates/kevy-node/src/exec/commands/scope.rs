@@ -58,6 +58,9 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
     },
 ];
 
+const USAGE: ErrorReply = ErrorReply::text(
+    "ERR syntax error. Use MOVE-SCOPE <prefix> [FROM] <id> [TO] <id>, STATUS or ABORT",
+);
 const CHANGES: Flags = ADMIN.with(Flags::NO_ASYNC_LOADING);
 
 /// `MOVE-SCOPE prefix [from] id [to] id`, `MOVE-SCOPE prefix STATUS`, `MOVE-SCOPE prefix ABORT`.
@@ -76,7 +79,7 @@ fn move_scope(_: &mut Shard, session: &mut Session, args: Args<'_>, _: &mut Byte
         (6, word) if is(word, "from") && is(args.at(4), "to") => {
             ScopeRequest::Move(prefix, member(args.at(3))?, member(args.at(5))?)
         }
-        _ => return Err(ErrorReply::Syntax),
+        _ => return Err(USAGE),
     };
     Ok(done(request))
 }
@@ -97,7 +100,7 @@ fn list(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answer
 const SCOPE_HELP: &[&str] = &[
     "SCOPE <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "LIST",
-    "    Return for each scope its prefix, its owner, and how it stands.",
+    "    Return for each scope its prefix, its owner and its state.",
     "HELP",
     "    Print this help.",
 ];
