@@ -166,6 +166,7 @@ fn a_server_goes_on_where_it_was_and_keeps_what_it_has_when_the_store_ends() {
     drop(store);
     // The end of the stream is seen at once, not after a time without heartbeats.
     server.await_log("Lost the connection to the primary", 2);
+    server.await_log("Cannot connect to the primary, retrying: ", 1);
     server.await_info("master_link_status", "down");
     assert_eq!(server.connect().run("DEBUG DIGEST").text(), before);
     let address = format!("127.0.0.1:{port}");

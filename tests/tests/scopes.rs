@@ -129,6 +129,8 @@ fn a_read_is_misdirected_on_a_member_without_the_scope() {
         refused.error().starts_with(&writer_is(&members, C)),
         "{refused:?}"
     );
+    let unused = a.ask(&["EVAL_RO", script, "2", "bill:first", "auth:first"]);
+    assert_eq!(unused, Reply::bulk("1"));
     assert_eq!(a.run("MULTI"), Reply::ok());
     assert_eq!(a.run("GET auth:first").error(), writer_is(&members, C));
     assert!(a.run("EXEC").error().starts_with("EXECABORT"));

@@ -29,7 +29,9 @@ impl Scoping {
         let keys = || positions.iter().map(|at| args.at(*at));
         let touched = self.table.touched(keys());
         if !command.is_write() {
-            return self.refusal_of_read(&touched).map(Refused::Error);
+            // A script is checked at each of its calls: it need not use the keys that it declares.
+            let refusal = self.refusal_of_read(&touched).map(Refused::Error);
+            return refusal.filter(|_| command.group != "scripting");
         }
         if positions.is_empty() {
             return self.refusal_of_all(now).map(Refused::Error);
