@@ -313,12 +313,15 @@ fn a_scope_moves_with_all_its_keys_under_load() {
     let mut waiter = members.connect(A);
     let pop = request(&["BLPOP", "bill:queue", "0"]);
     waiter.send(&pop).expect("a connection");
+    members.await_reply(A, "INFO clients", |reply| {
+        reply.text().contains("blocked_clients:1\r\n")
+    });
     let mut watcher = members.connect(A);
     watcher.run("WATCH bill:0");
     let moved = members.connect(A).run("MOVE-SCOPE bill: from a to c");
     assert_eq!(moved, Reply::ok(), "{}", members.words(A));
     let unblocked = waiter.read().expect("a reply");
-    assert!(unblocked.error().starts_with("UNBLOCKED"));
+    assert!(unblocked.error().starts_with("UNBLOCKED"), "{unblocked:?}");
     for (_, counter) in &counters {
         counter.await_more(50);
     }
