@@ -43,6 +43,7 @@ fn a_write_is_carried_out_by_the_writer_of_its_keys_alone() {
     let members = start(2, "");
     let mut a = members.connect(A);
     assert_eq!(a.run("SET auth:1 v").error(), writer_is(&members, C));
+    assert_eq!(a.run("KEYS auth:*"), Reply::Array(vec![]));
     assert_eq!(a.run("DEL x:1 x:2 x:3").error(), writer_is(&members, B));
     assert_eq!(a.run("MSET bill:1 v bill:2 v bill:3 v"), Reply::ok());
     assert_eq!(

@@ -28,7 +28,9 @@ mod tests {
         let refused = lock(&directory).unwrap_err().to_string();
         let pid = std::process::id();
         assert!(
-            refused.contains(&format!("is used by another kevy (pid {pid})")),
+            refused.ends_with(&format!(
+                "is used by another kevy (pid {pid}); stop it, or give another --dir"
+            )),
             "{refused}"
         );
         drop(lock_held);
