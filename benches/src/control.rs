@@ -71,6 +71,14 @@ impl Control {
         })
     }
 
+    /// As [`Self::connect`], for replies that may take as long as `timeout`.
+    pub(crate) fn connect_waiting(addr: SocketAddr, timeout: Duration) -> Result<Self, Error> {
+        let control = Self::connect(addr)?;
+        let set = control.stream.get_ref().set_read_timeout(Some(timeout));
+        set.doing(|| format!("prepare the connection to {addr}"))?;
+        Ok(control)
+    }
+
     /// Sends one request and waits for its reply.
     ///
     /// # Errors

@@ -27,14 +27,14 @@ const STOP_TIMEOUT: Duration = Duration::from_mins(1);
 /// Between two attempts to connect to a starting server.
 const CONNECT_PAUSE: Duration = Duration::from_micros(500);
 /// Another process may take the chosen port first: so often a start is tried.
-const START_ATTEMPTS: usize = 3;
+pub(crate) const START_ATTEMPTS: usize = 3;
 /// How often a run of free ports is looked for.
 const PORT_ATTEMPTS: usize = 64;
 /// How much of a dead server's log is shown, in bytes.
 const LOG_TAIL_BYTES: usize = 2000;
 
 /// kevy's configuration file when it logs, in the scratch directory; `appendfsync` has no flag.
-const KEVY_CONFIG: &str = "perfgate.toml";
+pub(crate) const KEVY_CONFIG: &str = "perfgate.toml";
 /// In a command that has it this stands for the policy; else [`LOGGING_WORDS`] follow the command.
 const FSYNC_PLACE: &str = "{fsync}";
 /// Makes redis-server log its writes, and load nothing but that log: no rewrite turns it into a snapshot.
@@ -322,7 +322,16 @@ fn start_once(
     cores: Option<&Cores>,
     scratch: &Arc<TempDir>,
 ) -> Result<Running, Error> {
-    let port = free_ports(target.port_count())?;
+    start_at(target, cores, scratch, free_ports(target.port_count())?)
+}
+
+/// One attempt on a given port, for servers that must know each other's ports before they start.
+pub(crate) fn start_at(
+    target: &Target,
+    cores: Option<&Cores>,
+    scratch: &Arc<TempDir>,
+    port: u16,
+) -> Result<Running, Error> {
     target.prepare(scratch.path(), port)?;
     let mut command = command(&target.words(port), scratch)?;
     let begun = Instant::now();
@@ -399,7 +408,7 @@ fn check_identity(target: &Target, running: &Running, control: &mut Control) -> 
 }
 
 /// The first of `count` consecutive ports that nobody listens on now.
-fn free_ports(count: u16) -> Result<u16, Error> {
+pub(crate) fn free_ports(count: u16) -> Result<u16, Error> {
     for _ in 0..PORT_ATTEMPTS {
         let first = bind(0)?;
         let port = first

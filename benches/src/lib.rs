@@ -30,6 +30,7 @@ pub mod replication;
 pub mod reply;
 pub mod report;
 pub mod run;
+mod scope_move;
 pub mod stats;
 pub mod table;
 pub mod workload;

@@ -15,6 +15,7 @@ use crate::memory::Shape;
 use crate::persistence::PersistenceOptions;
 use crate::plan::Accept;
 use crate::replication::ReplicationOptions;
+use crate::scope_move::ScopeMoveOptions;
 use crate::workload::{Command, Fsync, Workload};
 
 /// End-to-end performance gate of kevy: side by side with other servers, in interleaved rounds.
@@ -191,6 +192,8 @@ pub(crate) struct CommandLine {
     pub(crate) workloads: bool,
     #[command(flatten)]
     pub(crate) expiry: ExpiryOptions,
+    #[command(flatten)]
+    pub(crate) scope_move: ScopeMoveOptions,
 }
 
 fn at_least_one(text: &str) -> Result<usize, String> {

@@ -11,12 +11,16 @@ use crate::measure::{Sample, Setup, measure};
 use crate::options::{CommandLine, Options};
 use crate::plan::{Plan, PlannedCell};
 use crate::report::{CellResult, Report};
+use crate::scope_move::{self, ScopeMoveOptions};
 use crate::{gate, idle, interrupt, memory, persistence, plot, process, table};
 
 /// Runs what the whole command line asks for.
 pub(crate) fn dispatch(mut line: CommandLine) -> Result<Vec<String>, Error> {
     if line.expiry.is_on {
         return run_expiry(&line.options, &line.expiry);
+    }
+    if line.scope_move.is_on {
+        return run_scope_move(&line.options, &line.scope_move);
     }
     if line.workloads {
         line.options.select_workloads();
@@ -202,6 +206,14 @@ fn run_expiry(options: &Options, expiry: &ExpiryOptions) -> Result<Vec<String>, 
     println!("{}", expiry::table(&results));
     write_json(options.json.as_deref(), &results)?;
     Ok(expiry::findings(&results, expiry))
+}
+
+fn run_scope_move(options: &Options, moving: &ScopeMoveOptions) -> Result<Vec<String>, Error> {
+    let (_, setup) = prepare(options)?;
+    let result = scope_move::measure(options, &setup, moving)?;
+    println!("{}", scope_move::table(&result));
+    write_json(options.json.as_deref(), &result)?;
+    Ok(scope_move::findings(&result, moving))
 }
 
 fn write_json(path: Option<&Path>, results: &impl Serialize) -> Result<(), Error> {

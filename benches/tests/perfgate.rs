@@ -260,6 +260,8 @@ fn usage_faults_exit_with_two() {
         &["--no-kevy", "--workloads", "--commands", "get"],
         &["--no-kevy", "--expiry", "--idle"],
         &["--no-kevy", "--max-overdue-keys", "1"],
+        &["--no-kevy", "--scope-move"],
+        &["--no-kevy", "--max-write-gap-ms", "1"],
         &["--no-kevy", "--baseline", "nobody"],
         &["--no-kevy", "--server-cores", "x"],
         &["--no-kevy", "--gate", "/nowhere/r.json"],
