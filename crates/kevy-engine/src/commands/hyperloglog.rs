@@ -171,7 +171,7 @@ fn count_one(cx: &mut Context<'_>, key: &[u8]) -> Result<i64, ErrorReply> {
     let count = hyperloglog::count(bytes).map_err(corrupted)?;
     let mut cached = bytes.to_vec();
     // A replica's values are its primary's.
-    if cx.keyspace.expiry_mode() != ExpiryMode::Hide {
+    if cx.keyspace.expiry_mode() != ExpiryMode::Hide && !cx.keyspace.is_foreign(key) {
         hyperloglog::cache_count(&mut cached, count);
         let mut access = cx.keyspace.lookup_for_write(key, cx.now, cx.effects);
         store(&mut access, &cached);

@@ -232,8 +232,7 @@ fn flush(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     if args.len() > 1 && !known {
         return Err(ErrorReply::Syntax);
     }
-    cx.keyspace.clear();
-    cx.effects.emit(&[b"FLUSHALL"]);
+    cx.keyspace.flush(cx.effects);
     cx.reply.ok();
     Ok(())
 }

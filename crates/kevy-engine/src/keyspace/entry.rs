@@ -214,7 +214,7 @@ impl Entry {
     }
 
     /// Emits the effects that rebuild this entry, whatever its key held before.
-    pub(super) fn emit_effects(&self, effects: &mut Effects) {
+    pub fn emit_effects(&self, effects: &mut Effects) {
         let mut digits = itoa::Buffer::new();
         let deadline = self.deadline_ms().map(|at| digits.format(at).as_bytes());
         match self.string() {

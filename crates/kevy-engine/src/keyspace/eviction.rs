@@ -74,7 +74,7 @@ impl Keyspace {
     pub fn evict(&mut self, policy: EvictionPolicy, now: Now, effects: &mut Effects) -> bool {
         let key = match policy {
             EvictionPolicy::NoEviction => None,
-            EvictionPolicy::VolatileTtl => self.next_to_expire(),
+            EvictionPolicy::VolatileTtl => self.sample_by_deadline(),
             EvictionPolicy::AllKeysRandom | EvictionPolicy::VolatileRandom => self.sample(policy),
             EvictionPolicy::AllKeysLru
             | EvictionPolicy::AllKeysLfu
@@ -91,7 +91,7 @@ impl Keyspace {
         now: Now,
     ) -> Option<(i64, Vec<u8>)> {
         if policy == EvictionPolicy::VolatileTtl {
-            let key = self.next_to_expire()?;
+            let key = self.sample_by_deadline()?;
             return Some((self.held(&key)?.deadline_ms()?.saturating_neg(), key));
         }
         let key = self.sample(policy)?;
@@ -105,6 +105,7 @@ impl Keyspace {
         let Some(place) = self
             .table
             .find(hash, |entry| entry.key() == key && may_go(entry))
+            .filter(|_| !self.is_foreign(key))
         else {
             return false;
         };
@@ -125,19 +126,23 @@ impl Keyspace {
 
     /// A random key of those that may go.
     fn sample(&mut self, policy: EvictionPolicy) -> Option<Vec<u8>> {
-        if !policy.wants_expiry() {
-            return self.random_entry().map(|entry| entry.key().to_vec());
-        }
-        if self.expires_len() == 0 {
+        if policy.wants_expiry() && self.expires_len() == 0 {
             return None;
         }
         for _ in 0..VOLATILE_TRIES {
-            let entry = self.random_entry()?;
-            if entry.deadline().is_some() {
+            let place = self.table.random(&mut self.rng)?;
+            let entry = self.table.get(place)?;
+            let suits = !policy.wants_expiry() || entry.deadline().is_some();
+            if suits && !self.is_foreign(entry.key()) {
                 return Some(entry.key().to_vec());
             }
         }
         self.next_to_expire()
+    }
+
+    fn sample_by_deadline(&mut self) -> Option<Vec<u8>> {
+        self.next_to_expire()
+            .or_else(|| self.sample(EvictionPolicy::VolatileTtl))
     }
 
     fn next_to_expire(&self) -> Option<Vec<u8>> {

@@ -7,6 +7,9 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use kevy_proto::time::{Now, UnixMillis};
 
+/// How many deadlines eviction looks at to find one of a key that is not foreign.
+const FOREIGN_DEADLINES_SKIPPED: usize = 256;
+
 /// What a change does to the expiry of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expiry {
@@ -34,23 +37,37 @@ pub enum ExpiryMode {
 /// The deadlines of all keys that have one.
 #[derive(Debug, Default)]
 pub(super) struct Deadlines {
-    /// Invariant: holds `(deadline, hash)` exactly for the entries that have a deadline.
+    /// Invariant: together with `parked`, holds `(deadline, hash)` exactly for the entries that have a deadline.
     order: BTreeSet<(i64, u64)>,
-    /// The sum of the deadlines in `order`, for their average.
+    /// Those of foreign keys that have passed: they would block the others.
+    parked: BTreeSet<(i64, u64)>,
+    /// The sum of all deadlines, for their average.
     sum: i128,
 }
 
 impl Deadlines {
     pub(super) fn add(&mut self, deadline: i64, hash: u64) {
-        if self.order.insert((deadline, hash)) {
+        if !self.parked.contains(&(deadline, hash)) && self.order.insert((deadline, hash)) {
             self.sum += i128::from(deadline);
         }
     }
 
     pub(super) fn remove(&mut self, deadline: i64, hash: u64) {
-        if self.order.remove(&(deadline, hash)) {
+        if self.order.remove(&(deadline, hash)) || self.parked.remove(&(deadline, hash)) {
             self.sum -= i128::from(deadline);
         }
+    }
+
+    pub(super) fn park(&mut self, deadline: i64, hash: u64) {
+        self.parked.extend(self.order.take(&(deadline, hash)));
+    }
+
+    pub(super) fn unpark(&mut self) {
+        self.order.extend(core::mem::take(&mut self.parked));
+    }
+
+    fn len(&self) -> usize {
+        self.order.len() + self.parked.len()
     }
 
     pub(super) fn first(&self) -> Option<(i64, u64)> {
@@ -75,6 +92,7 @@ impl Keyspace {
             && let Some((deadline, hash)) = self.deadlines.due(now)
         {
             match self.with_deadline(deadline, hash) {
+                Some(place) if self.is_foreign_at(place) => self.deadlines.park(deadline, hash),
                 Some(place) => self.expire_at(hash, place, effects),
                 None => self.deadlines.remove(deadline, hash),
             }
@@ -96,12 +114,12 @@ impl Keyspace {
 
     /// Number of keys that have a deadline.
     pub fn expires_len(&self) -> usize {
-        self.deadlines.order.len()
+        self.deadlines.len()
     }
 
     /// The average time to live of the keys that have a deadline, in milliseconds; 0 if there are none.
     pub fn average_ttl_ms(&self, now: Now) -> i64 {
-        let count = self.deadlines.order.len() as i128;
+        let count = self.deadlines.len() as i128;
         if count == 0 {
             return 0;
         }
@@ -128,10 +146,17 @@ impl Keyspace {
         self.active_expire && self.expiry_mode == ExpiryMode::Remove
     }
 
-    /// The entry that goes next by itself, due or not.
+    /// The entry that goes next by itself, due or not, unless too many foreign ones come before it.
     pub(super) fn first_with_deadline(&self) -> Option<Place> {
-        let (deadline, hash) = self.deadlines.first()?;
-        self.with_deadline(deadline, hash)
+        let firsts = self.deadlines.order.iter().take(FOREIGN_DEADLINES_SKIPPED);
+        firsts
+            .filter_map(|(deadline, hash)| self.with_deadline(*deadline, *hash))
+            .find(|place| !self.is_foreign_at(*place))
+    }
+
+    pub(super) fn is_foreign_at(&self, place: Place) -> bool {
+        let entry = self.table.get(place);
+        entry.is_some_and(|entry| self.is_foreign(entry.key()))
     }
 
     fn with_deadline(&self, deadline: i64, hash: u64) -> Option<Place> {

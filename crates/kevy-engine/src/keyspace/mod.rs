@@ -18,6 +18,7 @@ mod entry;
 mod eviction;
 mod exchange;
 mod expiry;
+mod foreign;
 mod growable;
 mod key_access;
 mod object;
@@ -33,6 +34,7 @@ pub(crate) use entry::allocated;
 pub use entry::{EMBSTR_LIMIT_BYTES, Encoding, Entry, Value};
 pub use eviction::EvictionPolicy;
 pub use expiry::{Expiry, ExpiryMode};
+pub use foreign::ForeignKeys;
 pub use growable::StringMut;
 pub use key_access::KeyAccess;
 pub use object::Object;
@@ -91,6 +93,7 @@ pub struct Keyspace {
     tracking: AccessTracking,
     touching: bool,
     expiry_mode: ExpiryMode,
+    foreign: ForeignKeys,
     active_expire: bool,
     /// The sum of the entries' [`Entry::memory_bytes`].
     used_bytes: usize,
@@ -122,6 +125,7 @@ impl Keyspace {
             tracking: AccessTracking::default(),
             touching: true,
             expiry_mode: ExpiryMode::default(),
+            foreign: ForeignKeys::default(),
             active_expire: true,
             used_bytes: 0,
             encoding_limits: EncodingLimits {
@@ -399,7 +403,9 @@ impl Keyspace {
     #[inline]
     fn visible(&mut self, key: &[u8], now: Now, effects: &mut Effects) -> Option<Place> {
         let hash = self.table.hash(key);
-        if self.expiry_mode == ExpiryMode::Hide {
+        if self.expiry_mode == ExpiryMode::Hide
+            || (self.expiry_mode == ExpiryMode::Remove && self.is_foreign(key))
+        {
             let place = self.find(hash, key)?;
             let due = self.table.get(place).is_some_and(|e| is_due(e, now));
             return (!due).then_some(place);

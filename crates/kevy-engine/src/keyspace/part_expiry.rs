@@ -29,6 +29,11 @@ impl Keyspace {
                 self.part_deadlines.remove(deadline, hash);
                 continue;
             };
+            if self.is_foreign_at(place) {
+                self.part_deadlines.park(deadline, hash);
+                left -= 1;
+                continue;
+            }
             let key = self.table.get(place).map(|entry| entry.key().to_vec());
             let key = key.unwrap_or_default();
             let removed = self

@@ -106,6 +106,11 @@ impl Keyspace {
         }
     }
 
+    /// The position of `key` in a scan: it is met by a step from a cursor at or before that.
+    pub fn scan_position(&self, key: &[u8]) -> u64 {
+        crate::segmented::position(self.table.hash(key))
+    }
+
     /// All entries, those included whose time has come. The order is the hash's but for entries close to each other.
     pub fn iter(&self) -> impl Iterator<Item = &Entry> {
         self.table.iter()
