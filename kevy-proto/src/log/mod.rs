@@ -46,7 +46,7 @@ use crate::resp::Args;
 pub fn key_of_effect(request: Args<'_>) -> Option<&[u8]> {
     match request.at(0) {
         b"FLUSHALL" | b"FLUSHDB" | b"FUNCTION" => None,
-        b"XGROUP" => request.get(2),
+        b"XGROUP" | b"PFDEBUG" => request.get(2),
         _ => request.get(1),
     }
 }

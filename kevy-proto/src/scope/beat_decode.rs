@@ -69,7 +69,8 @@ impl Fields {
                 Some(())
             }
             tag::WORD => {
-                let word = (self.words.len() < MAX_SCOPES).then(|| word(bytes))??;
+                // One more than the table has: the keys under no scope.
+                let word = (self.words.len() <= MAX_SCOPES).then(|| word(bytes))??;
                 self.words.push(word);
                 Some(())
             }

@@ -39,7 +39,7 @@ pub const SCOPE_MEMORY_FILE: &str = "scopes.meta";
 /// No memory of scopes is longer as a file.
 pub const MAX_SCOPE_MEMORY_BYTES: usize = 2 * MAX_SCOPES * 512;
 /// Scopes that are not in the table any more are remembered, too.
-const MAX_RECORDS: usize = 2 * MAX_SCOPES;
+const MAX_RECORDS: usize = 2 * MAX_SCOPES + 1;
 
 const TITLE: &str = "kevy scopes ";
 const FORMAT: u32 = 1;
@@ -185,15 +185,21 @@ impl ScopeMemory {
 
     /// The file's text.
     pub fn encode(&self) -> String {
-        let mut text = format!("{TITLE}{FORMAT}\nnode {}\n", self.node);
+        let mut text = format!("{TITLE}{FORMAT}\n");
+        self.write(&mut text);
+        seal(&text)
+    }
+
+    /// Appends the lines between title and checksum.
+    pub(super) fn write(&self, text: &mut String) {
+        text.extend(["node ", self.node.as_str(), "\n"]);
         if self.forgotten {
             text.push_str("forgotten\n");
         }
         for record in &self.scopes {
-            let written = record.write(&mut text);
+            let written = record.write(text);
             debug_assert!(written.is_ok(), "a string takes any text");
         }
-        seal(&text)
     }
 
     /// Reads the file's text.
@@ -211,7 +217,7 @@ impl ScopeMemory {
         Self::parse(rest).ok_or(ScopeMemoryFault::Malformed)
     }
 
-    fn parse(body: &str) -> Option<Self> {
+    pub(super) fn parse(body: &str) -> Option<Self> {
         let mut lines = body.lines();
         let mut memory = Self::empty(name(lines.next()?.strip_prefix("node ")?)?);
         while let Some(line) = lines.next() {

@@ -1,35 +1,42 @@
 //! What the members of a cluster say to each other about scopes, and what each of them must never forget of it.
 //!
 //! A *scope* is a prefix of keys with one writer. Who that is changes by *terms*: each term of a scope has at most one holder, and
-//! only the holder of the newest term accepts writes, while a majority upholds it. Three things are written down here:
+//! only the holder of the newest term accepts writes, while a majority upholds it.
 //!
-//! * [`Beat`]: what a member says to every other one, some times a second, over the connection of the election. It is a frame as
-//!   those of [`crate::election`] are, of a kind that the election skips:
+//! * [`LinkFrame`]: what goes over a connection between members: heartbeats, or the stream of one scope.
+//! * [`Beat`]: the part of a heartbeat that is about terms and leases. It has the form of a frame of [`crate::election`]:
 //!
 //!   ```text
 //!   frame      length:u32  version:u8  kind:u8 = 64  field*       little-endian throughout
 //!   field      tag:u8  length:u16  bytes
 //!   ```
 //!
-//! * [`IngestFrame`]: a scope's keys on their way to another writer, each frame the bulk of one `MOVE-SCOPE-INGEST <prefix> <bulk>`.
-//! * [`ScopeMemory`]: the file `scopes.meta`, which lies next to `elect.meta`.
-//!
-//! **Versions.** As for the election: a newer version is refused; within one, fields and kinds that may be ignored are.
+//! * [`IngestFrame`]: the steps of a move, and the argument of `MOVE-SCOPE-INGEST <prefix> <bulk>`.
+//! * [`ScopeState`]: the file `scopes.meta`; [`ScopeMemory`] is its format 1.
 
 mod beat;
 mod beat_decode;
+mod copies;
 mod ingest;
 mod ingest_decode;
+mod link;
+mod link_decode;
 mod memory;
 mod prefix;
 
 pub use beat::{Beat, BeatEnvelope, Standing, Word, encode_beat, is_beat};
 pub use beat_decode::decode_beat;
+pub use copies::{CopyState, Generation, MAX_SCOPE_STATE_BYTES, ScopeState};
 pub use ingest::{
     ITEM_HEAD_BYTES, IngestFrame, Item, MAX_FRAME_OF_ITEMS_BYTES, MAX_ITEMS_PER_FRAME, MoveId,
     put_item, put_items_frame,
 };
 pub use ingest_decode::{IngestFault, Items, decode_ingest, items_in};
+pub use link::{
+    CopyStatus, Heartbeat, LINK_PREAMBLE, LinkFrame, MAX_CONTROL_FRAME_BYTES, StreamPosition,
+    Subscription,
+};
+pub use link_decode::{LinkFault, decode_link_frame, decode_link_preamble};
 pub use memory::{
     MAX_SCOPE_MEMORY_BYTES, SCOPE_MEMORY_FILE, ScopeMemory, ScopeMemoryFault, ScopeRecord, Staged,
 };

@@ -1,0 +1,250 @@
+//! Connections between members with scopes, protocol version 2, and how their frames become bytes.
+//!
+//! ```text
+//! connection   preamble  frame*                   who connects sends the preamble; little-endian throughout
+//! preamble     length:u32 = 2  version:u8 = 2  0  release 0.1.0 reads this as an election frame of an unknown version
+//! frame        kind:u8  length:u64  body
+//! ```
+//!
+//! The first frame decides what a connection is for: heartbeats in one direction, or the stream of one scope from its writer to the
+//! follower that has connected. *Entries* are effect entries of [`crate::log`], one after the other.
+
+use super::{BeatEnvelope, Generation, Prefix, Term, encode_beat};
+use crate::election::NodeId;
+use alloc::string::String;
+use alloc::vec::Vec;
+use bytes::{BufMut, Bytes, BytesMut};
+
+/// What a connection begins with.
+pub const LINK_PREAMBLE: [u8; 6] = [2, 0, 0, 0, 2, 0];
+/// The longest frame that carries no entries.
+pub const MAX_CONTROL_FRAME_BYTES: usize = 64 * 1024;
+
+/// What a member tells every other one, some times a second.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Heartbeat {
+    /// Terms and leases.
+    pub envelope: BeatEnvelope,
+    /// One for each word of the beat.
+    pub copies: Vec<CopyStatus>,
+}
+
+/// What a member says of its keys of one scope.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "independent flags of a frame"
+)]
+pub struct CopyStatus {
+    /// The newest generation that it knows of.
+    pub newest: Generation,
+    /// The generation of its complete copy.
+    pub complete: Option<Generation>,
+    /// How far it has written the scope's stream, or applied it; 0 if it does not know.
+    pub offset: u64,
+    /// As the writer: the member that is to follow because the scope moves there.
+    pub invited: Option<NodeId>,
+    /// It is the writer, and accepts followers.
+    pub is_serving: bool,
+    /// It follows the scope, or would if the scope had a writer.
+    pub is_follower: bool,
+    /// It takes the scope over if it is the best placed to.
+    pub is_candidate: bool,
+    /// It would uphold a candidate now: no lease binds it.
+    pub is_free: bool,
+    /// It has an incomplete copy.
+    pub is_loading: bool,
+    /// It is the configured writer, and asks for a hand-back.
+    pub wants_back: bool,
+}
+
+/// A point in the stream of a scope.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StreamPosition {
+    /// Random, and drawn anew whenever a member begins to write the scope.
+    pub stream: u64,
+    /// Counts its records.
+    pub offset: u64,
+}
+
+/// A follower asks for the stream of a scope.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Subscription {
+    /// The follower.
+    pub from: NodeId,
+    /// The writer.
+    pub to: NodeId,
+    /// A checksum of the follower's members and prefixes.
+    pub tables: u32,
+    /// The scope.
+    pub prefix: Prefix,
+    /// The term in which it upholds the writer.
+    pub term: Term,
+    /// What its keys are, if it knows.
+    pub position: Option<StreamPosition>,
+    /// [`LinkFrame::Keys`] follow, which the writer adds unless it has them; an empty frame ends them.
+    pub offers_keys: bool,
+}
+
+/// One frame of a connection between members.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LinkFrame {
+    /// See there.
+    Heartbeat(Heartbeat),
+    /// See there.
+    Subscribe(Subscription),
+    /// The stream goes on from `position`.
+    Start {
+        /// Where.
+        position: StreamPosition,
+        /// The writer's generation.
+        generation: Generation,
+        /// All keys are sent first, mixed with the records of those that were sent.
+        is_full: bool,
+    },
+    /// One entry for each key, which rebuilds it.
+    Keys(Bytes),
+    /// One entry for each atomic write, up to an offset.
+    Records(u64, Bytes),
+    /// All keys were sent: the copy is the state at this offset.
+    Synced(u64),
+    /// The writer waits for this follower from here on, so its copy is of this generation.
+    Standby(Generation),
+    /// The follower has a complete copy up to these offsets.
+    Ack {
+        /// As safe as `appendfsync` makes it.
+        applied: u64,
+        /// Synced to its disk.
+        durable: u64,
+    },
+    /// Flow control and keepalive: so many bytes of entries were processed since the last such frame.
+    Credit(u64),
+    /// An [`IngestFrame`](super::IngestFrame) of a move to the follower.
+    Ingest(Bytes),
+    /// The answer to it.
+    IngestReply(Result<(), String>),
+    /// Why the sender ends the stream.
+    Refused(String),
+}
+
+pub(super) mod kind {
+    pub(crate) const HEARTBEAT: u8 = 1;
+    pub(crate) const SUBSCRIBE: u8 = 2;
+    pub(crate) const START: u8 = 3;
+    pub(crate) const KEYS: u8 = 4;
+    pub(crate) const RECORDS: u8 = 5;
+    pub(crate) const SYNCED: u8 = 6;
+    pub(crate) const STANDBY: u8 = 7;
+    pub(crate) const ACK: u8 = 8;
+    pub(crate) const CREDIT: u8 = 9;
+    pub(crate) const INGEST: u8 = 10;
+    pub(crate) const INGEST_REPLY: u8 = 11;
+    pub(crate) const REFUSED: u8 = 12;
+}
+
+/// Kind and length.
+pub(super) const HEADER_BYTES: usize = 9;
+
+impl LinkFrame {
+    /// How many bytes of entries it carries: what flow control counts.
+    pub fn entries_len(&self) -> usize {
+        if let Self::Keys(entries) | Self::Records(_, entries) = self {
+            entries.len()
+        } else {
+            0
+        }
+    }
+
+    /// Appends the frame.
+    pub fn encode(&self, out: &mut BytesMut) {
+        let start = out.len();
+        out.put_bytes(0, HEADER_BYTES);
+        out[start] = self.put_body(out);
+        let length = (out.len() - start - HEADER_BYTES) as u64;
+        out[start + 1..start + HEADER_BYTES].copy_from_slice(&length.to_le_bytes());
+    }
+
+    /// Returns the kind.
+    fn put_body(&self, out: &mut BytesMut) -> u8 {
+        let (kind, numbers, rest): (u8, &[u64], &[u8]) = match self {
+            Self::Heartbeat(heartbeat) => {
+                encode_beat(&heartbeat.envelope, out);
+                heartbeat.copies.iter().for_each(|copy| copy.put(out));
+                return kind::HEARTBEAT;
+            }
+            Self::Subscribe(subscription) => {
+                subscription.put(out);
+                return kind::SUBSCRIBE;
+            }
+            Self::Start {
+                position,
+                generation: Generation { term, number },
+                is_full,
+            } => (
+                kind::START,
+                &[position.stream, position.offset, term.0, *number],
+                &[u8::from(*is_full)],
+            ),
+            Self::Keys(entries) => (kind::KEYS, &[], entries),
+            Self::Records(offset, entries) => (kind::RECORDS, &[*offset], entries),
+            Self::Synced(offset) => (kind::SYNCED, &[*offset], &[]),
+            Self::Standby(Generation { term, number }) => (kind::STANDBY, &[term.0, *number], &[]),
+            Self::Ack { applied, durable } => (kind::ACK, &[*applied, *durable], &[]),
+            Self::Credit(bytes) => (kind::CREDIT, &[*bytes], &[]),
+            Self::Ingest(frame) => (kind::INGEST, &[], frame),
+            Self::IngestReply(Ok(())) => (kind::INGEST_REPLY, &[0], &[]),
+            Self::IngestReply(Err(text)) => (kind::INGEST_REPLY, &[1], text.as_bytes()),
+            Self::Refused(text) => (kind::REFUSED, &[], text.as_bytes()),
+        };
+        numbers.iter().for_each(|number| out.put_u64_le(*number));
+        out.put_slice(rest);
+        kind
+    }
+}
+
+impl CopyStatus {
+    fn put(&self, out: &mut BytesMut) {
+        let flags = [
+            self.complete.is_some(),
+            self.is_serving,
+            self.is_follower,
+            self.is_candidate,
+            self.is_free,
+            self.is_loading,
+            self.wants_back,
+        ];
+        put_flags(out, &flags);
+        for generation in [self.newest, self.complete.unwrap_or_default()] {
+            out.put_u64_le(generation.term.0);
+            out.put_u64_le(generation.number);
+        }
+        out.put_u64_le(self.offset);
+        put_short(out, self.invited.as_ref().map_or(&[], NodeId::as_bytes));
+    }
+}
+
+impl Subscription {
+    fn put(&self, out: &mut BytesMut) {
+        put_flags(out, &[self.position.is_some(), self.offers_keys]);
+        put_short(out, self.from.as_bytes());
+        put_short(out, self.to.as_bytes());
+        out.put_u32_le(self.tables);
+        put_short(out, self.prefix.as_bytes());
+        out.put_u64_le(self.term.0);
+        if let Some(position) = self.position {
+            out.put_u64_le(position.stream);
+            out.put_u64_le(position.offset);
+        }
+    }
+}
+
+/// The first flag is the lowest bit.
+fn put_flags(out: &mut BytesMut, flags: &[bool]) {
+    let set = flags.iter().enumerate();
+    out.put_u8(set.map(|(bit, is_set)| u8::from(*is_set) << bit).sum());
+}
+
+fn put_short(out: &mut BytesMut, bytes: &[u8]) {
+    out.put_u8(bytes.len() as u8);
+    out.put_slice(bytes);
+}
