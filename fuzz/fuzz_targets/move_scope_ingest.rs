@@ -14,7 +14,9 @@ use kevy_proto::election::NodeId;
 use kevy_proto::log::checksum;
 use kevy_proto::scope::{IngestFrame, Item, MoveId, ScopeMemory, decode_ingest};
 use kevy_proto::time::Instant;
-use kevy_scope::{Config, Effect, Handback, Ingest, Memory, Mutation, Ownership, ScopeTable, Timing};
+use kevy_scope::{
+    Config, Effect, Handback, Ingest, Memory, Mutation, Ownership, ScopeTable, Timing,
+};
 use libfuzzer_sys::fuzz_target;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 use std::alloc::System;

@@ -9,9 +9,9 @@ mod engine;
 
 use engine::{Engine, LOW_LIMITS};
 use kevy_engine::keyspace::{Expiry, ExpiryMode};
-use kevy_engine::{Effects, Keyspace};
 use kevy_engine::rdb::Decoded;
 use kevy_engine::rdb::file::{Fault, FileReader, FileVersion, FileWriter, Item, KeyItem, Step};
+use kevy_engine::{Effects, Keyspace};
 use kevy_proto::time::Now;
 use libfuzzer_sys::fuzz_target;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};

@@ -2,6 +2,7 @@
 
 use crate::marks::{Mark, Marks};
 use crate::world::current_host;
+use kevy_member::Notice;
 use kevy_node::events::NodeEvent;
 use kevy_replicate::{CloseReason, SinkEffect, SinkReport, SourceEvent};
 use std::cell::RefCell;
@@ -70,7 +71,7 @@ pub(crate) fn is_bug(event: NodeEvent<'_>) -> bool {
         event,
         NodeEvent::EntryRejected(_)
             | NodeEvent::SnapshotRejected(_)
-            | NodeEvent::StageOrphaned
+            | NodeEvent::Member(Notice::Diverged(_))
             | NodeEvent::Election(Effect::Report(Report::TwoPrimaries { .. }))
             | NodeEvent::Source(SourceEvent::Close {
                 reason: CloseReason::Protocol | CloseReason::FalseAcknowledgement,

@@ -222,7 +222,7 @@ fn mutation(name: &str) -> Result<Mutation, String> {
 
 fn scope_mutation(name: &str) -> Result<kevy_scope::Mutation, String> {
     scopes::mutation_named(name).ok_or_else(|| {
-        let names: Vec<_> = scopes::MUTATIONS.iter().map(|(_, name)| *name).collect();
+        let names: Vec<_> = scopes::mutations().map(|(_, name)| name).collect();
         format!("there is no mutation {name}, but {}", names.join(", "))
     })
 }

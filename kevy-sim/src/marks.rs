@@ -138,6 +138,14 @@ pub enum Mark {
     WriterReturned,
     /// A fallback moved a scope back to its writer.
     HandedBack,
+    /// A follower of a scope continued where it was.
+    FollowerResumed,
+    /// A member took a scope over, and all keys of a client were audited there.
+    TakeoverAudited,
+    /// Another member was elected to write the keys under no scope.
+    UnscopedTakenOver,
+    /// An acknowledged write that a take-over had lost was found in a former writer's file.
+    TailSaved,
 }
 
 impl Mark {

@@ -6,7 +6,7 @@ mod mutants;
 mod seeds;
 
 use kevy_sim::marks::Mark;
-use kevy_sim::scopes::MUTATIONS;
+use kevy_sim::scopes::mutations;
 use kevy_sim::simulation::Run;
 use kevy_sim::swarm::Options;
 
@@ -29,12 +29,12 @@ fn a_seed_gives_the_same_trace_every_time() {
 
 #[test]
 fn scopes_that_do_wrong_are_found() {
-    let mutants = MUTATIONS.map(|(scope_mutation, name)| {
+    let mutants = mutations().map(|(scope_mutation, name)| {
         let run = Run {
             scope_mutation,
             ..Run::default()
         };
         (name, run)
     });
-    mutants::catch(scopes, SEEDS, &mutants);
+    mutants::catch(scopes, SEEDS, &mutants.collect::<Vec<_>>());
 }

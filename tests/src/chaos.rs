@@ -2,8 +2,10 @@
 
 mod audit;
 mod faults;
+mod scopes;
 mod workload;
 
 pub use audit::audit;
 pub use faults::Cluster;
+pub use scopes::ScopedCluster;
 pub use workload::{History, Workload};

@@ -69,7 +69,7 @@ impl Members {
         config: &str,
     ) -> Self {
         let mut members = Self::new(count, shards, config);
-        members.cluster = format!("scopes = \"{scopes}\"\n{cluster}");
+        members.set_scopes(scopes, cluster);
         members.start_all()
     }
 
@@ -88,6 +88,11 @@ impl Members {
             host: |_, _| Ipv4Addr::LOCALHOST,
             all: (0..count).map(member).collect(),
         }
+    }
+
+    /// Sets the table of `scopes` for the next start of each member; `cluster` is more of `[cluster]`.
+    pub fn set_scopes(&mut self, scopes: &str, cluster: &str) {
+        self.cluster = format!("scopes = \"{scopes}\"\n{cluster}");
     }
 
     /// Sets where the first number's member finds the second one's.
@@ -110,11 +115,13 @@ impl Members {
         self
     }
 
-    fn name(index: usize) -> char {
+    /// A member's `node_id`.
+    pub fn name(index: usize) -> char {
         char::from(b'a' + index as u8)
     }
 
-    fn table(&self, viewer: usize) -> String {
+    /// `[cluster] peers` as a member has it.
+    pub fn table(&self, viewer: usize) -> String {
         let members = self.all.iter().enumerate();
         let entries: Vec<_> = members
             .map(|(index, member)| {
@@ -302,6 +309,46 @@ impl Members {
             (count == Reply::Integer(others as i64)).then_some(())
         });
         assert!(written.is_some(), "{line} does not reach every member");
+    }
+
+    /// The running member that acknowledges `SET <key> probe`, once there is one.
+    ///
+    /// # Panics
+    /// When there is none in time.
+    pub fn writer_of(&self, key: &str) -> usize {
+        let writes = |index: &usize| {
+            let reply = Connection::connect(self.port(*index))
+                .and_then(|mut client| client.try_ask(&["SET", key, "probe"]));
+            reply.is_ok_and(|reply| reply == Reply::ok())
+        };
+        let running = || (0..self.count()).filter(|index| self.all[*index].process.is_some());
+        let found = process::poll(|| running().find(writes));
+        found.unwrap_or_else(|| panic!("nobody writes {key}: {:#?}", self.all_words()))
+    }
+
+    /// Waits until a member's copy of a scope is in this `state`: `standby` or `complete`.
+    pub fn await_copy(&self, index: usize, prefix: &str, state: &str) {
+        let ending = format!(" copy={state}");
+        self.await_reply(index, "SCOPE LIST", |reply| {
+            reply.as_items().is_some() && reply.at(prefix).text().ends_with(&ending)
+        });
+    }
+
+    /// The commands in a member's files of unreplicated keys, with spaces between their words.
+    pub fn unreplicated(&self, index: usize) -> String {
+        let files = fs::read_dir(self.directory(index))
+            .expect("a directory")
+            .flatten();
+        let files = files.filter(|file| {
+            file.file_name()
+                .to_string_lossy()
+                .starts_with("unreplicated-")
+        });
+        let text: String = files
+            .map(|file| fs::read_to_string(file.path()).expect("text"))
+            .collect();
+        let words = text.lines().filter(|line| !line.starts_with(['*', '$']));
+        words.collect::<Vec<_>>().join(" ")
     }
 
     /// A field of `INFO replication` of a member, if it answers.

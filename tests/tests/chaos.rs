@@ -2,9 +2,11 @@
 //!
 //! `KEVY_CHAOS_SECONDS` (60) sets for how long faults are injected. `KEVY_CHAOS_SEED` repeats the faults of a run, though not
 //! the timing of its processes.
+//!
+//! With scopes there are four members, and a round has each of its faults once. Only one round runs unless `KEVY_CHAOS_SECONDS` is set.
 
 use fastrand::Rng;
-use kevy_tests::chaos::{Cluster, Workload, audit};
+use kevy_tests::chaos::{Cluster, ScopedCluster, Workload, audit};
 use kevy_tests::members::Members;
 use kevy_tests::reply::Reply;
 use std::time::{Duration, Instant};
@@ -13,6 +15,7 @@ use std::time::{Duration, Instant};
 const ROUND: Duration = Duration::from_mins(1);
 /// About 400 writes fit into the backlog.
 const REPLICATION: &str = "min_replicas_to_write = 1\nreplication_buffer_size = 100000\n";
+const ALWAYS: &str = "[persistence]\nappendfsync = \"always\"\n";
 
 fn variable(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
@@ -41,10 +44,14 @@ fn force_a_full_sync(members: &mut Members, workload: &Workload) {
     assert_ne!(full_syncs(members), before);
 }
 
-fn survives_chaos(persistence: &str) {
+fn seeded() -> Rng {
     let seed = variable("KEVY_CHAOS_SEED").unwrap_or_else(|| fastrand::u64(..));
     println!("KEVY_CHAOS_SEED={seed}");
-    let mut rng = Rng::with_seed(seed);
+    Rng::with_seed(seed)
+}
+
+fn survives_chaos(persistence: &str) {
+    let mut rng = seeded();
     let mut cluster = Cluster::start(&format!("{REPLICATION}{persistence}"), rng.fork());
     cluster.members.primary();
     let end = Instant::now() + Duration::from_secs(variable("KEVY_CHAOS_SECONDS").unwrap_or(60));
@@ -74,6 +81,16 @@ fn survives_chaos(persistence: &str) {
     }
 }
 
+fn scopes_survive_chaos(persistence: &str) {
+    let mut cluster = ScopedCluster::start(&format!("{REPLICATION}{persistence}"), seeded());
+    let end = Instant::now() + Duration::from_secs(variable("KEVY_CHAOS_SECONDS").unwrap_or(0));
+    for round in (0..).take_while(|round| *round == 0 || Instant::now() < end) {
+        let loads = cluster.load(round);
+        cluster.disturb(&loads);
+        cluster.audit(loads);
+    }
+}
+
 #[test]
 fn with_the_default_everysec() {
     survives_chaos("");
@@ -81,5 +98,15 @@ fn with_the_default_everysec() {
 
 #[test]
 fn with_always() {
-    survives_chaos("[persistence]\nappendfsync = \"always\"\n");
+    survives_chaos(ALWAYS);
+}
+
+#[test]
+fn scopes_with_the_default_everysec() {
+    scopes_survive_chaos("");
+}
+
+#[test]
+fn scopes_with_always() {
+    scopes_survive_chaos(ALWAYS);
 }

@@ -24,6 +24,7 @@ fn start(shards: u16, cluster: &str) -> Members {
     members.write(A, "SET bill:first 1");
     members.write(B, "SET x:first 1");
     members.write(C, "SET auth:first 1");
+    members.await_copy(B, "bill:", "standby");
     members
 }
 
@@ -49,10 +50,6 @@ fn a_write_is_carried_out_by_the_writer_of_its_keys_alone() {
     assert_eq!(
         a.run("MSET bill:1 v x:1 v auth:1 v").error(),
         "CROSSSCOPE Keys in request are written by different members: 'auth:' by c, 'bill:' by a, 'x:' by b"
-    );
-    assert_eq!(
-        a.run("SET other v").error(),
-        "ERR no scope in [cluster] scopes covers the key 'other'. Use a key under a configured prefix"
     );
     // Blocking commands, scripts, transactions.
     assert_eq!(a.run("BLPOP x:list 0").error(), writer_is(&members, B));
@@ -100,6 +97,7 @@ fn a_write_is_carried_out_by_the_writer_of_its_keys_alone() {
         "{half_way:?}"
     );
     // A scope without keys moves, too.
+    members.await_reply(A, "DEL empty:1", |reply| *reply == Reply::Integer(0));
     assert_eq!(a.run("MOVE-SCOPE empty: a b"), Reply::ok());
     members.await_reply(B, "SET empty:1 v", |reply| *reply == Reply::ok());
     assert_eq!(a.run("SET empty:2 v").error(), writer_is(&members, B));
@@ -132,10 +130,9 @@ fn a_read_is_misdirected_on_a_member_without_the_scope() {
     assert_eq!(a.run("MULTI"), Reply::ok());
     assert_eq!(a.run("GET auth:first").error(), writer_is(&members, C));
     assert!(a.run("EXEC").error().starts_with("EXECABORT"));
-    assert_eq!(
-        a.run("MGET bill:first empty:1 other").items(),
-        [Reply::bulk("1"), Reply::Null, Reply::Null]
-    );
+    members.await_reply(A, "MGET bill:first empty:1 other", |reply| {
+        *reply == Reply::Array(vec![Reply::bulk("1"), Reply::Null, Reply::Null])
+    });
     assert_eq!(a.run("DBSIZE"), Reply::Integer(1));
 }
 
@@ -166,22 +163,6 @@ fn bad_moves_are_refused_and_change_nothing() {
         let reply = a.run(line);
         assert!(reply.error().starts_with(told), "{line}: {reply:?}");
     }
-    // Something of another type lies at the target: as a former writer would not have left it.
-    let mut alone = Members::start_with_scopes(3, 2, ("bill:=c", ""), ALWAYS);
-    alone.write(C, "SET bill:ready 1");
-    alone.connect(C).run("RPUSH bill:odd 1");
-    let left = alone.directory(C).to_owned();
-    members.kill(C);
-    alone.kill(C);
-    copy_log(&left, members.directory(C));
-    members.start_again(C);
-    members.await_reply(C, "KEYS bill:odd", |reply| {
-        *reply == Reply::Array(vec![Reply::bulk("bill:odd")])
-    });
-    assert_eq!(a.run("SET bill:odd text"), Reply::ok());
-    members.await_reply(A, "MOVE-SCOPE bill: a c", |reply| {
-        reply.error().contains("WRONGTYPE") && reply.error().contains("bill:odd")
-    });
     // A target that is down.
     members.kill(C);
     members.await_reply(A, "MOVE-SCOPE bill: a c", |reply| {
@@ -189,6 +170,29 @@ fn bad_moves_are_refused_and_change_nothing() {
     });
     assert_eq!(a.run("SET bill:odd more"), Reply::ok());
     assert_eq!(a.run("GET bill:odd"), Reply::bulk("more"));
+}
+
+#[test]
+fn a_key_that_lies_at_the_target_is_saved_and_replaced() {
+    let mut members = start(2, "");
+    let mut alone = Members::start_with_scopes(3, 2, ("bill:=c", ""), ALWAYS);
+    alone.write(C, "SET bill:ready 1");
+    alone.connect(C).run("RPUSH bill:odd 1");
+    members.kill(C);
+    alone.kill(C);
+    copy_log(alone.directory(C), members.directory(C));
+    members.start_again(C);
+    members.write(A, "SET bill:odd text");
+    members.await_reply(A, "MOVE-SCOPE bill: a c", |reply| *reply == Reply::ok());
+    assert_eq!(
+        members.connect(C).run("MGET bill:odd bill:ready").items(),
+        [Reply::bulk("text"), Reply::Null]
+    );
+    let saved = members.unreplicated(C);
+    assert!(
+        saved.contains("RPUSH bill:odd 1") && saved.contains("SET bill:ready 1"),
+        "{saved}"
+    );
 }
 
 /// Copies a data directory but for what names its member.
@@ -415,8 +419,11 @@ fn a_fallback_that_wrote_keeps_the_scope_until_it_is_handed_back() {
     members.await_reply(A, "SET bill:1 old", |reply| {
         *reply == Reply::Error(writer_is(&members, B))
     });
-    let stale = members.connect(A).run("GET bill:1");
-    assert_eq!(stale.error(), writer_is(&members, B));
+    // It answers reads only once it follows the fallback.
+    members.await_reply(A, "GET bill:1", |reply| {
+        assert_ne!(*reply, Reply::Null);
+        *reply == Reply::bulk("fallback")
+    });
     assert_eq!(members.connect(B).run("SET bill:2 fallback"), Reply::ok());
     // The manual procedure: stop, copy, start. The fallback then moves it.
     members.kill(A);
@@ -430,8 +437,8 @@ fn a_fallback_that_wrote_keeps_the_scope_until_it_is_handed_back() {
     members.await_reply(A, "SET bill:3 writer", |reply| *reply == Reply::ok());
     let mut a = members.connect(A);
     assert_eq!(
-        a.run("MGET bill:1 bill:2").items(),
-        [Reply::bulk("fallback"), Reply::bulk("fallback")]
+        a.run("MGET bill:first bill:1 bill:2").items(),
+        ["1", "fallback", "fallback"].map(Reply::bulk)
     );
     members.await_reply(B, "SET bill:1 v", |reply| {
         *reply == Reply::Error(writer_is(&members, A))
@@ -446,7 +453,10 @@ fn a_fallback_hands_back_by_itself_if_it_is_to() {
     members.start_again(A);
     members.await_reply(A, "SET bill:2 writer", |reply| *reply == Reply::ok());
     let mut a = members.connect(A);
-    assert_eq!(a.run("GET bill:1"), Reply::bulk("fallback"));
+    assert_eq!(
+        a.run("MGET bill:first bill:1").items(),
+        ["1", "fallback"].map(Reply::bulk)
+    );
 }
 
 #[test]

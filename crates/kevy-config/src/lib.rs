@@ -184,6 +184,8 @@ pub struct Cluster {
     pub scopes: Option<String>,
     /// What becomes of what a fallback has accepted.
     pub handback: HandbackChoice,
+    /// The scopes to follow as a reader, as they were given; see [`Settings::duties`].
+    pub follow: Option<String>,
 }
 
 /// `[persistence]`.

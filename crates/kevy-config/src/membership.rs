@@ -2,12 +2,9 @@
 
 use super::sources::Draft;
 use super::{ReplicationRole, Settings};
-use kevy_elect::{Member, Membership, MembershipFault};
+use kevy_elect::{Membership, MembershipFault};
 use kevy_proto::election::NodeId;
-use kevy_scope::{ScopeFault, ScopeTable};
-
-/// The distance from a member's client port to its election port, unless a setting names the latter.
-const ELECTION_PORT_OFFSET: u16 = 200;
+use kevy_scope::{Duties, ScopeFault, ScopeTable};
 
 impl Settings {
     /// The table of members, if there is one.
@@ -26,25 +23,9 @@ impl Settings {
         if !is_client_port(entry.elect_port) || !is_client_port(entry.client_port) {
             return Ok(Some(membership));
         }
-        let mut members = membership.members().to_vec();
-        for member in &mut members {
-            if member.elect_port == member.client_port {
-                member.elect_port = self.election_port_beside(member)?;
-            }
-        }
-        Membership::new(own, members).map(Some)
-    }
-
-    /// The election port of a member whose entry names only its client port.
-    fn election_port_beside(&self, member: &Member) -> Result<u16, MembershipFault> {
-        let port = member.client_port;
-        match self.cluster.elect_port_base {
-            0 => port.checked_add(ELECTION_PORT_OFFSET).ok_or_else(|| {
-                let election = u32::from(port) + u32::from(ELECTION_PORT_OFFSET);
-                MembershipFault::Port(format!("{}@{}:{election}:{port}", member.id, member.host))
-            }),
-            base => Ok(base),
-        }
+        membership
+            .with_election_ports(self.cluster.elect_port_base)
+            .map(Some)
     }
 
     /// The table of scopes, if there is one.
@@ -66,12 +47,24 @@ impl Settings {
         ScopeTable::parse(scopes, &members)
     }
 
+    /// What the member `own` does for the scopes of `table` that others write.
+    ///
+    /// # Errors
+    /// The entry of `follow` that is no scope; never once the settings are resolved.
+    pub fn duties(&self, table: &ScopeTable, own: &NodeId) -> Result<Duties, &str> {
+        let duties = Duties::parse(self.cluster.follow.as_deref(), table, own)?;
+        Ok(Duties {
+            may_be_primary: true,
+            ..duties
+        })
+    }
+
     /// Whether several members write, by prefixes.
     pub fn has_scopes(&self) -> bool {
         self.cluster.peers.is_some() && self.cluster.scopes.is_some()
     }
 
-    /// Whether a primary is elected.
+    /// Whether a primary of all keys is elected.
     pub fn elects(&self) -> bool {
         self.cluster.peers.is_some() && self.cluster.scopes.is_none()
     }
@@ -99,6 +92,16 @@ impl Draft {
             return;
         }
         let cluster = &self.settings.cluster;
+        if cluster.follow.is_some()
+            && cluster.scopes.is_none()
+            && !self.any_faulty(&["cluster-scopes"])
+        {
+            return self.fault(
+                self.origin_of(&["cluster-follow"]),
+                "[cluster] follow without scopes".into(),
+                "give scopes, or remove follow",
+            );
+        }
         if cluster.node_id.is_some() != cluster.peers.is_some() {
             let (has, lacks) = if cluster.peers.is_some() {
                 ("peers", "node_id")
@@ -154,11 +157,26 @@ impl Draft {
                 "give prefix=writer or prefix=writer|fallback for each scope, with commas between, and members of peers",
             );
         }
-        if self.settings.replication.role == ReplicationRole::Replica {
+        let (Ok(Some(table)), Ok(Some(members))) =
+            (self.settings.scopes(), self.settings.membership())
+        else {
+            return;
+        };
+        let own = members.own().id;
+        let writes = table.iter().any(|(_, scope)| scope.writer == own);
+        if writes && self.settings.replication.role == ReplicationRole::Replica {
             self.fault(
                 self.origin_of(&names),
                 "[cluster] scopes with [replication] role = \"replica\": a scope writer cannot be a replica".into(),
-                "give role = \"primary\", or take this server out of peers and scopes",
+                "give role = \"primary\", and name the scopes to read in [cluster] follow",
+            );
+        }
+        if let Err(entry) = self.settings.duties(&table, &own) {
+            let problem = format!("[cluster] follow: '{entry}' is not a prefix in scopes");
+            self.fault(
+                self.origin_of(&["cluster-follow"]),
+                problem,
+                "give prefixes of scopes with commas between, * for all, or none",
             );
         }
     }
@@ -227,6 +245,29 @@ mod tests {
         assert_eq!(resolve(&elsewhere).unwrap().election_port(), Some(7000));
         let alone = resolve("").unwrap();
         assert!(!alone.elects() && alone.election_port().is_none());
+    }
+
+    #[test]
+    fn follow_names_scopes_and_only_a_reader_may_be_a_replica() {
+        let member = |id: &str, more: &str| {
+            resolve(&format!(
+                "node_id = '{id}'\n{TABLE}\nscopes = 'x:=a|b, y:=a'\n{more}"
+            ))
+        };
+        let fault = |result: Result<Settings, Vec<String>>| result.unwrap_err().join("\n");
+        for follow in ["x:", "x:, y:", "*", "none"] {
+            assert!(
+                member("c", &format!("follow = '{follow}'")).is_ok(),
+                "{follow}"
+            );
+        }
+        assert!(fault(member("c", "follow = 'z:'")).contains("'z:' is not a prefix in scopes"));
+        let without_scopes = resolve(&format!("node_id = 'a'\n{TABLE}\nfollow = '*'"));
+        assert!(fault(without_scopes).contains("follow without scopes"));
+
+        let replica = "[replication]\nrole = 'replica'";
+        assert!(member("c", replica).is_ok());
+        assert!(fault(member("a", replica)).contains("a scope writer cannot be a replica"));
     }
 
     #[test]

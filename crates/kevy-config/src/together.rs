@@ -104,8 +104,9 @@ impl Draft {
             );
         }
         let names = ["replication-upstream", "replication-role"];
-        // Among members the election says who follows whom: a role is only a wish.
-        if has_upstream != is_replica && !elects && !self.any_faulty(&names) {
+        // Among members the election or the scopes say who follows whom: a role is only a wish.
+        let is_reader = is_replica && self.settings.has_scopes();
+        if has_upstream != is_replica && !elects && !is_reader && !self.any_faulty(&names) {
             let (has, needs) = if is_replica {
                 (
                     "no upstream",

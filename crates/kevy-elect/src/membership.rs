@@ -8,6 +8,8 @@ use kevy_proto::log::checksum;
 
 /// The most members of a table.
 pub const MAX_MEMBERS: usize = 31;
+/// The distance from a member's client port to its election port, unless a setting names the latter.
+const ELECTION_PORT_OFFSET: u16 = 200;
 /// The longest name of a host.
 const MAX_HOST_BYTES: usize = 253;
 
@@ -114,6 +116,33 @@ impl Membership {
             members,
             own,
         })
+    }
+
+    /// Takes the one port of each entry `id@host:port` for the client port. The election port is `base`, or with 0 the client
+    /// port + 200.
+    ///
+    /// # Errors
+    /// If that gives no port, or two members the same address.
+    pub fn with_election_ports(&self, base: u16) -> Result<Self, MembershipFault> {
+        let mut members = self.members().to_vec();
+        for member in members
+            .iter_mut()
+            .filter(|of| of.elect_port == of.client_port)
+        {
+            let port = member.client_port;
+            member.elect_port = match base {
+                0 => port.checked_add(ELECTION_PORT_OFFSET).ok_or_else(|| {
+                    let election = u32::from(port) + u32::from(ELECTION_PORT_OFFSET);
+                    MembershipFault::Port(alloc::format!(
+                        "{}@{}:{election}:{port}",
+                        member.id,
+                        member.host
+                    ))
+                })?,
+                base => base,
+            };
+        }
+        Self::new(self.own().id, members)
     }
 
     /// More than half of the table, whoever is alive.

@@ -1,5 +1,7 @@
 //! What a store is to be: builders over defaults.
 
+mod members;
+
 use crate::replica::RECONNECT;
 use crate::writer::BACKLOG_BYTES;
 use crate::{KevyError, KevyResult};
@@ -72,6 +74,11 @@ pub struct Config {
     pub(crate) node_id: Option<String>,
     pub(crate) peers: Option<String>,
     pub(crate) scopes: Option<String>,
+    pub(crate) elect_port_base: Option<u16>,
+    pub(crate) elect_bind: Option<String>,
+    pub(crate) follow: Option<String>,
+    pub(crate) min_replicas_to_write: usize,
+    pub(crate) auto_handback: bool,
 }
 
 impl Default for Config {
@@ -94,6 +101,11 @@ impl Default for Config {
             node_id: None,
             peers: None,
             scopes: None,
+            elect_port_base: None,
+            elect_bind: None,
+            follow: None,
+            min_replicas_to_write: 0,
+            auto_handback: false,
         }
     }
 }
@@ -363,71 +375,6 @@ impl Config {
     #[must_use]
     pub fn with_embed_writer_backlog(mut self, bytes: usize) -> Self {
         self.embed_writer_backlog = bytes;
-        self
-    }
-
-    /// Lets the store write only its own prefixes of keys, and others theirs: `prefix=writer, ...`, the same text in each of them. The
-    /// longest prefix that a key begins with counts. A write to a key of another member is refused with
-    /// [`KevyError::Misdirected`], which says where that one takes writes; a key with no prefix of the table is written by nobody.
-    /// Reads are answered as always.
-    ///
-    /// The table alone decides. A prefix of this store can have no fallback (`prefix=writer|fallback`): the store tells nobody that it is
-    /// there.
-    ///
-    /// ```
-    /// use kevy_embedded::{Config, KevyError, Store};
-    ///
-    /// let config = Config::default()
-    ///     .with_node_id("billing")
-    ///     .with_peers("billing@10.0.0.1:7001, auth@10.0.0.2:7001")
-    ///     .with_scopes("app:billing:=billing, app:auth:=auth");
-    /// let store = Store::open(config)?;
-    /// store.set(b"app:billing:invoice:42", b"...")?;
-    /// let refused = store.set(b"app:auth:session:7", b"...");
-    /// assert!(matches!(refused, Err(KevyError::Misdirected { writer }) if writer == "10.0.0.2:7001"));
-    /// # Ok::<(), kevy_embedded::KevyError>(())
-    /// ```
-    #[must_use]
-    pub fn with_scopes(mut self, scopes: &str) -> Self {
-        self.scopes = Some(scopes.to_owned());
-        self
-    }
-
-    /// The store's name among the members of [`Config::with_peers`]: 1 to 32 visible ASCII characters, none of `@ , | =`.
-    ///
-    /// ```
-    /// use kevy_embedded::{Config, Store};
-    ///
-    /// let config = Config::default()
-    ///     .with_peers("a@10.0.0.1:7001, b@10.0.0.2:7001")
-    ///     .with_scopes("a:=a, b:=b");
-    /// assert!(Store::open(config.clone().with_node_id("b")).is_ok());
-    /// assert!(Store::open(config.with_node_id("c")).is_err(), "it is not in the table");
-    /// # Ok::<(), kevy_embedded::KevyError>(())
-    /// ```
-    #[must_use]
-    pub fn with_node_id(mut self, node_id: &str) -> Self {
-        self.node_id = Some(node_id.to_owned());
-        self
-    }
-
-    /// All members that write, this store included: `name@host:port` for each, with commas between, or `name@host:elect_port:client_port`
-    /// as servers have it. The (last) port is where the member takes writes; for a program that is whatever it offers.
-    ///
-    /// ```
-    /// use kevy_embedded::{Config, KevyError, Store};
-    ///
-    /// let config = Config::default()
-    ///     .with_node_id("a")
-    ///     .with_peers("a@10.0.0.1:7001, b@10.0.0.2:16204:6004")
-    ///     .with_scopes("a:=a, b:=b");
-    /// let refused = Store::open(config)?.incr(b"b:visits").unwrap_err();
-    /// assert_eq!(refused.to_string(), "MISDIRECTED writer is 10.0.0.2:6004");
-    /// # Ok::<(), kevy_embedded::KevyError>(())
-    /// ```
-    #[must_use]
-    pub fn with_peers(mut self, peers: &str) -> Self {
-        self.peers = Some(peers.to_owned());
         self
     }
 

@@ -4,6 +4,7 @@ use crate::clock::Clock;
 use crate::config::Config;
 use crate::held::Held;
 use crate::log::{self, Gate, Log};
+use crate::member::{Member, Writes};
 use crate::pubsub::PubSub;
 use crate::reach::Reach;
 use crate::replica::Replica;
@@ -45,6 +46,8 @@ pub(crate) struct Core {
     pub(crate) log: Option<Arc<Log>>,
     pub(crate) replica: Option<Arc<Replica>>,
     pub(crate) writer: Option<Arc<Writer>>,
+    pub(crate) member: Option<Arc<Member>>,
+    /// Set if the table of scopes alone decides.
     scopes: Option<Scopes>,
     is_closed: AtomicBool,
 }
@@ -66,7 +69,11 @@ impl Core {
     /// If that is not possible.
     pub(crate) fn open(config: Config) -> KevyResult<Self> {
         config.check()?;
-        let scopes = Scopes::of(&config)?;
+        let mut scopes = Scopes::of(&config)?;
+        let of_member = scopes.take_if(|scopes| scopes.needs_member(&config));
+        if of_member.is_none() {
+            config.check_without_member()?;
+        }
         let replica = Replica::of(&config)?;
         let mode = match &replica {
             Some(_) => ExpiryMode::Hide,
@@ -85,7 +92,7 @@ impl Core {
             Some(count) => count,
             None => config.shard_count()?,
         };
-        let wants_effects = lock.is_some() || config.embed_writer.is_some();
+        let wants_effects = lock.is_some() || config.embed_writer.is_some() || of_member.is_some();
         let mut shards = Shard::all(&config, count, mode, wants_effects);
         let open = |(path, lock)| log::open(&config, path, clock, lock, &mut shards);
         let log = directory.as_deref().zip(lock).map(open);
@@ -93,6 +100,14 @@ impl Core {
         let has_libraries = log.as_ref().is_some_and(|log| !log.libraries().is_empty());
         let has_keys = shards.iter().any(|shard| !shard.keyspace.is_empty());
         let writer = Writer::of(&config, log.as_ref(), !has_libraries && !has_keys)?;
+        let join = |scopes| Member::open(&config, scopes, directory.as_deref(), clock.monotonic());
+        let member = of_member.map(join).transpose()?;
+        if let Some(member) = &member {
+            let foreign = member.router.foreign_keys(|_| false);
+            shards
+                .iter_mut()
+                .for_each(|shard| shard.set_foreign_keys(&foreign));
+        }
         Ok(Self {
             map: SlotMap::new(shards.len() as u16),
             shards: shards.into_iter().map(Mutex::new).collect(),
@@ -102,6 +117,7 @@ impl Core {
             log,
             replica: replica.map(Arc::new),
             writer: writer.map(Arc::new),
+            member: member.map(Arc::new),
             scopes,
             is_closed: AtomicBool::new(false),
             config,
@@ -167,9 +183,9 @@ impl Core {
     /// What the command refuses.
     pub(crate) fn run(&self, command: &'static Command, args: Args<'_>) -> KevyResult<Ran> {
         self.check_use(command.is_write())?;
-        self.check_scopes(command, args)?;
         let reach = Reach::of(command, args, self.map);
-        let mut held = self.hold(&reach)?;
+        let (mut held, mut writes) = (self.hold(&reach)?, Writes::default());
+        self.check_scopes(command, args, &mut writes)?;
         let ran = held
             .make_room(command)
             .and_then(|()| held.run(command, args, &reach));
@@ -178,6 +194,7 @@ impl Core {
         // A disk that fails does not keep anybody from reading.
         if command.is_write() {
             settled?;
+            self.confirm(&writes)?;
         }
         Ok(ran)
     }
@@ -219,11 +236,14 @@ impl Core {
         if let Some(writer) = &self.writer {
             writer.append(held, &gate);
         }
+        if let Some(member) = &self.member {
+            member.record(held);
+        }
         held.shards().for_each(|(_, shard)| shard.effects.clear());
         gate
     }
 
-    fn wait(&self, gate: &Gate) -> KevyResult<()> {
+    pub(crate) fn wait(&self, gate: &Gate) -> KevyResult<()> {
         self.log.as_ref().map_or(Ok(()), |log| log.wait(gate))
     }
 
@@ -269,13 +289,31 @@ impl Core {
         self.log.as_ref().map_or(Ok(()), |log| log.check())
     }
 
-    /// Whether the keys of a command are this store's to write, if it writes.
+    /// Whether a command may run here, by the scopes of its keys, which are locked. A member notes in `writes` what it writes.
     ///
     /// # Errors
     /// Who writes them.
-    pub(crate) fn check_scopes(&self, command: &Command, args: Args<'_>) -> KevyResult<()> {
+    pub(crate) fn check_scopes(
+        &self,
+        command: &Command,
+        args: Args<'_>,
+        writes: &mut Writes,
+    ) -> KevyResult<()> {
+        if let Some(member) = &self.member {
+            return member.admit(command, args, self.clock.monotonic(), writes);
+        }
         let scopes = self.scopes.as_ref().filter(|_| command.is_write());
         scopes.map_or(Ok(()), |scopes| scopes.check(command, args))
+    }
+
+    /// Whether a member may tell its caller that `writes` are done.
+    ///
+    /// # Errors
+    /// [`KevyError::Unconfirmed`].
+    pub(crate) fn confirm(&self, writes: &Writes) -> KevyResult<()> {
+        self.member
+            .as_ref()
+            .map_or(Ok(()), |member| member.confirm(self, writes))
     }
 
     pub(crate) fn check_open(&self) -> KevyResult<()> {

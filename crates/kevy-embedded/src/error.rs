@@ -61,6 +61,13 @@ pub enum KevyError {
         /// Where that member takes writes, `host:port`, as the table of members says.
         writer: String,
     },
+    /// The scope of these keys is being moved, or has no writer with a lease and enough followers just now. Try again later.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The write was done here, but the store lost its lease or its followers before it could be confirmed. It may or may not
+    /// survive a take-over.
+    #[error("the write is not confirmed: {0}")]
+    Unconfirmed(&'static str),
     /// Any other refusal of a command, in the server's words.
     #[error("{0}")]
     Command(String),
@@ -145,7 +152,7 @@ impl From<KevyError> for io::Error {
             KevyError::InvalidInput(_) => ErrorKind::InvalidInput,
             KevyError::NoSuchKey => ErrorKind::NotFound,
             KevyError::Unsupported(_) => ErrorKind::Unsupported,
-            KevyError::Locked { .. } => ErrorKind::ResourceBusy,
+            KevyError::Locked { .. } | KevyError::Unavailable(_) => ErrorKind::ResourceBusy,
             KevyError::Closed => ErrorKind::BrokenPipe,
             KevyError::WrongType
             | KevyError::NotInteger
@@ -155,9 +162,10 @@ impl From<KevyError> for io::Error {
             | KevyError::Command(_)
             | KevyError::Unexpected(_)
             | KevyError::Data(_) => ErrorKind::InvalidData,
-            KevyError::Aborted(_) | KevyError::NotDurable(_) | KevyError::Broken => {
-                ErrorKind::Other
-            }
+            KevyError::Aborted(_)
+            | KevyError::NotDurable(_)
+            | KevyError::Unconfirmed(_)
+            | KevyError::Broken => ErrorKind::Other,
         };
         Self::new(kind, error)
     }

@@ -23,6 +23,7 @@
 //! | a copy of a server's keys | [`Store::open_replica`], [`Config::with_replica_upstream`] |
 //! | others to follow it | [`Config::with_embed_writer`] |
 //! | several programs to write, each its own keys | [`Config::with_scopes`] |
+//! | a server to take over while the program is down | [`Config::with_elect_port_base`], [`Store::wait_for_scope`] |
 //! | messages between threads | [`Store::subscribe`], [`Store::publish`] |
 //!
 //! # How it is built
@@ -43,6 +44,7 @@ mod explored;
 mod held;
 mod info;
 mod log;
+mod member;
 mod pubsub;
 mod reach;
 mod replica;

@@ -1,8 +1,6 @@
 //! Which keys a store writes, if several members share out writing by prefix.
 //!
-//! The table and what it answers are the server's. What a store lacks is a server's lease: it tells nobody that it is there, and hears of
-//! nobody. So the table alone says who writes, from beginning to end, and a prefix of this store can have no fallback: that member
-//! would find the store silent, take over, and write beside it.
+//! Here the table alone decides: the store talks to nobody. A full member starts from the same table (`member`).
 
 use crate::config::Config;
 use crate::{KevyError, KevyResult};
@@ -15,8 +13,8 @@ use kevy_scope::ScopeTable;
 /// Who writes what, as one member sees it.
 #[derive(Debug)]
 pub(crate) struct Scopes {
-    members: Membership,
-    table: ScopeTable,
+    pub(crate) members: Membership,
+    pub(crate) table: ScopeTable,
 }
 
 impl Scopes {
@@ -47,8 +45,15 @@ impl Scopes {
         let names: Vec<NodeId> = members.members().iter().map(|member| member.id).collect();
         let table = ScopeTable::parse(scopes, &names).map_err(|fault| fault.to_string())?;
         let table = table.ok_or("scopes is empty")?;
-        check_fallbacks(&table, own)?;
         Ok(Self { members, table })
+    }
+
+    /// Whether the store has to be a full member. A fallback that missed its heartbeats would write beside it.
+    pub(crate) fn needs_member(&self, config: &Config) -> bool {
+        let own = self.members.own().id;
+        let mut rows = self.table.iter().map(|(_, row)| row);
+        config.elect_port_base.is_some()
+            || rows.any(|row| row.writer == own && row.fallback.is_some())
     }
 
     /// Whether the keys of a command that writes are this member's to write. One without keys concerns what is here.
@@ -88,18 +93,4 @@ impl Scopes {
             format!("{}:{}", member.host, member.client_port)
         })
     }
-}
-
-/// The store's own scopes have no fallback, which would write beside it.
-fn check_fallbacks(table: &ScopeTable, own: NodeId) -> Result<(), String> {
-    let mut scopes = table.iter().map(|(_, scope)| scope);
-    let endangered = scopes.find(|scope| scope.writer == own && scope.fallback.is_some());
-    let Some(scope) = endangered else {
-        return Ok(());
-    };
-    let fallback = scope.fallback.as_ref().map_or("", NodeId::as_str);
-    Err(format!(
-        "'{}' in scopes has the fallback '{fallback}', which gets no heartbeats from this store and would become a second writer; remove the fallback",
-        scope.prefix
-    ))
 }

@@ -4,7 +4,7 @@ use crate::config::Config;
 use crate::core::random;
 use crate::{KevyError, KevyResult};
 use bytes::BytesMut;
-use kevy_engine::keyspace::{ExpiryMode, Partition};
+use kevy_engine::keyspace::{ExpiryMode, ForeignKeys, Partition};
 use kevy_engine::{Command, Context, Effects, Keyspace, Wait};
 use kevy_proto::resp::{Args, Encoder, RespVersion};
 use kevy_proto::time::Now;
@@ -84,6 +84,12 @@ impl Shard {
             is_broken: false,
             walk: Walk::None,
         }
+    }
+
+    /// Chooses the keys that other members write.
+    pub(crate) fn set_foreign_keys(&mut self, foreign: &ForeignKeys) {
+        self.keyspace.set_foreign_keys(foreign.clone());
+        self.meeting.set_foreign_keys(foreign.clone());
     }
 
     /// Runs a command on the shard's own keys.

@@ -20,7 +20,7 @@ struct Threads {
     /// Those of the logs, which end last.
     workers: Mutex<Vec<JoinHandle<()>>>,
     others: Mutex<Vec<JoinHandle<()>>>,
-    /// That which serves replicas, which ends when nobody writes any more.
+    /// Those that serve replicas and followers, which end when nobody writes any more.
     writers: Mutex<Vec<JoinHandle<()>>>,
 }
 
@@ -42,6 +42,10 @@ impl Shared {
         self.start_workers()?;
         self.start_writer()?;
         let core = &self.core;
+        if let Some(member) = &core.member {
+            let thread = member.start(Arc::clone(core))?;
+            lock(&self.threads.writers).push(thread);
+        }
         if let Some(replica) = &core.replica {
             // The primary says when a key goes.
             let follower = replica.start(Arc::clone(core))?;
@@ -89,10 +93,9 @@ impl Shared {
         for index in 0..self.core.shards.len() {
             drop(self.core.lock_shard(index));
         }
-        if let Some(writer) = &self.core.writer {
-            writer.stop();
-            join(&self.threads.writers);
-        }
+        self.core.writer.iter().for_each(|writer| writer.stop());
+        self.core.member.iter().for_each(|member| member.stop());
+        join(&self.threads.writers);
         let Some(log) = &self.core.log else {
             return Ok(());
         };

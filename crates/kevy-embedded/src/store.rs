@@ -79,7 +79,7 @@ impl Store {
         Self::open(Config::default().with_replica_upstream(upstream))
     }
 
-    fn core(&self) -> &Core {
+    pub(crate) fn core(&self) -> &Core {
         &self.shared.core
     }
 
@@ -139,6 +139,9 @@ impl Store {
     /// [`KevyError::WrongType`](KevyError::WrongType) if it is something else.
     pub fn get(&self, key: &[u8]) -> KevyResult<Option<Vec<u8>>> {
         let core = self.core();
+        if core.member.is_some() {
+            return self.call(&Call::new("GET").arg(key));
+        }
         core.check_use(false)?;
         let owner = core.map.owner_of_key(key).index();
         let mut held = Held::lock(core, owner, std::iter::empty())?;

@@ -4,6 +4,7 @@ use crate::FromReply;
 use crate::call::Call;
 use crate::core::{Core, TransactionMark, decoded};
 use crate::held::Held;
+use crate::member::Writes;
 use crate::reach::Reach;
 use crate::{KevyError, KevyResult};
 use foldhash::fast::RandomState;
@@ -40,6 +41,7 @@ pub struct Transaction<'s> {
     held: Option<Held<'s>>,
     /// What was at the keys that were changed.
     before: HashMap<Vec<u8>, Option<Detached>, RandomState>,
+    writes: Writes,
     _mark: TransactionMark,
 }
 
@@ -59,6 +61,7 @@ impl<'s> Transaction<'s> {
             core,
             held: Some(held),
             before: HashMap::default(),
+            writes: Writes::default(),
             _mark: core.mark_transaction(),
         })
     }
@@ -123,13 +126,15 @@ impl<'s> Transaction<'s> {
         let reach = Reach::of(command, args, self.core.map);
         if command.is_write() {
             self.core.check_writable()?;
-            self.core.check_scopes(command, args)?;
-            if matches!(reach, Reach::Each) || command.keys == kevy_proto::command::Keys::None {
-                return Err(KevyError::Unsupported(format!(
-                    "{} inside a transaction; call it on the store",
-                    command.name
-                )));
-            }
+        }
+        self.core.check_scopes(command, args, &mut self.writes)?;
+        if command.is_write()
+            && (matches!(reach, Reach::Each) || command.keys == kevy_proto::command::Keys::None)
+        {
+            return Err(KevyError::Unsupported(format!(
+                "{} inside a transaction; call it on the store",
+                command.name
+            )));
         }
         let held = self.held.as_mut().ok_or(KevyError::Closed)?;
         if command.is_write() {
@@ -152,7 +157,10 @@ impl<'s> Transaction<'s> {
     /// Everything counts.
     pub(crate) fn commit(mut self) -> KevyResult<()> {
         match self.held.take() {
-            Some(held) => self.core.settle(held),
+            Some(held) => self
+                .core
+                .settle(held)
+                .and_then(|()| self.core.confirm(&self.writes)),
             None => Ok(()),
         }
     }

@@ -147,10 +147,6 @@ fn a_table_that_is_wrong_opens_nothing() {
             "x:=a, x:=b",
             "'x:' is listed twice in scopes, for 'a' and for 'b': a prefix has one writer and at most one fallback",
         ),
-        (
-            "x:=a|b",
-            "'x:' in scopes has the fallback 'b', which gets no heartbeats from this store and would become a second writer; remove the fallback",
-        ),
     ] {
         assert_eq!(
             fault(config("a").with_scopes(scopes)),

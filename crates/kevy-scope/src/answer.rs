@@ -48,8 +48,10 @@ pub(crate) struct Stance {
     pub(crate) posture: Posture,
     /// Until when a write that was accepted may be acknowledged.
     pub(crate) until: Option<Instant>,
-    /// This member holds the newest term that it knows of, with its keys.
+    /// This member has a complete copy that may be read.
     pub(crate) has_keys: bool,
+    /// The scope has no writer, and this member lacks the keys to become it.
+    pub(crate) is_vacant: bool,
 }
 
 /// A command's keys are in scopes that are answered differently.
@@ -72,16 +74,20 @@ impl View {
         }
     }
 
-    /// What a read of a scope is told. A holder answers without a lease, and as the source of a move until that is committed.
+    /// What a read of a scope is told. Whoever has a complete copy answers, also without a lease.
     pub fn answer_read(&self, scope: ScopeIndex) -> Answer {
         let stance = self.stances[scope.index()];
         match stance.posture {
+            _ if stance.has_keys => Answer::Here,
             Posture::Elsewhere(node) => Answer::Misdirected(node),
-            Posture::Moving(node) if !stance.has_keys => Answer::Quiesced(node),
-            Posture::Open | Posture::FirstWrite | Posture::Fenced | Posture::Moving(_) => {
-                Answer::Here
-            }
+            Posture::Moving(node) => Answer::Quiesced(node),
+            Posture::Open | Posture::FirstWrite | Posture::Fenced => Answer::Fenced,
         }
+    }
+
+    /// Whether a scope is [`Posture::Fenced`] for want of a member with its keys, and not of a majority.
+    pub fn is_vacant(&self, scope: ScopeIndex) -> bool {
+        self.stances[scope.index()].is_vacant
     }
 
     /// What a read of several scopes is told.
@@ -209,6 +215,7 @@ mod tests {
             posture,
             until: until.map(at),
             has_keys: until.is_some(),
+            is_vacant: false,
         };
         View {
             own: id("a"),
@@ -249,7 +256,9 @@ mod tests {
         let mut view = view();
         let answers: Vec<_> = (0..5).map(|at| view.answer_read(ScopeIndex(at))).collect();
         let (here, elsewhere) = (Answer::Here, Answer::Misdirected(id("b")));
-        assert_eq!(answers, [here, here, elsewhere, here, here]);
+        assert_eq!(answers, [here, here, elsewhere, here, Answer::Fenced]);
+        view.stances[2].has_keys = true;
+        assert_eq!(view.answer_read(ScopeIndex(2)), here);
         view.stances[3].has_keys = false;
         assert_eq!(view.answer_read(ScopeIndex(3)), Answer::Quiesced(id("b")));
     }

@@ -1,6 +1,6 @@
 //! What a machine is configured with.
 
-use crate::ScopeTable;
+use crate::{ScopeIndex, ScopeTable};
 use alloc::vec::Vec;
 use core::time::Duration;
 use kevy_proto::election::NodeId;
@@ -25,6 +25,44 @@ pub struct Config {
     pub mutation: Mutation,
 }
 
+/// What a member does for scopes that it is neither writer nor fallback of.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Duties {
+    /// The scopes that it follows as a reader.
+    pub reads: Vec<ScopeIndex>,
+    /// It follows the keys under no scope, and may be elected to write them.
+    pub may_be_primary: bool,
+}
+
+impl Duties {
+    /// Reads the setting `follow`: prefixes with commas between, `*` for all scopes, or `none`. Without it a member follows all
+    /// scopes unless it is the writer of one. `may_be_primary` is left false.
+    ///
+    /// # Errors
+    /// The entry that is no scope's prefix.
+    pub fn parse<'a>(
+        follow: Option<&'a str>,
+        table: &ScopeTable,
+        own: &NodeId,
+    ) -> Result<Self, &'a str> {
+        let all = || table.iter().map(|(scope, _)| scope);
+        let reads = match follow.map(str::trim) {
+            None if table.iter().any(|(_, row)| row.writer == *own) => Vec::new(),
+            None | Some("*") => all().collect(),
+            Some("none") if table.find(b"none").is_none() => Vec::new(),
+            Some(list) => {
+                let prefixes = list.split(',').map(str::trim);
+                let scopes = prefixes.map(|prefix| table.find(prefix.as_bytes()).ok_or(prefix));
+                scopes.collect::<Result<_, _>>()?
+            }
+        };
+        Ok(Self {
+            reads,
+            may_be_primary: false,
+        })
+    }
+}
+
 /// What becomes of a scope whose fallback accepted writes, when the writer is back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Handback {
@@ -46,7 +84,7 @@ pub struct Timing {
     pub down_after: Duration,
     /// How long a claim waits for a majority before it is tried again in a new term.
     pub claim_retry: Duration,
-    /// How long writes wait for a move before it is off: from the quiesce to the commit.
+    /// How long writes wait for a move before it is off: from the quiesce to the commit. Also how long a copy may stand still.
     pub quiesce_limit: Duration,
 }
 
@@ -89,4 +127,14 @@ pub enum Mutation {
     ApplyWhenSealed,
     /// A target forgets what is staged upon any word of the source that does not name the move, however old.
     TrustOldWords,
+    /// A fallback does not follow its scope, and takes over all the same.
+    TakeOverEmpty,
+    /// A copy of an older generation is good enough to take over.
+    TakeOverStale,
+    /// Under `min_replicas_to_write` the writer counts any follower, and does not wait for its standbys.
+    SkipStandbys,
+    /// A former writer's keys are replaced without being saved.
+    DiscardTail,
+    /// A full sync omits the writes to keys that it has sent already.
+    SkipRecordsInSync,
 }

@@ -5,8 +5,10 @@
 //!   beats of the others, the time, and what became of what it wanted done.
 //! * [`View`]: who answers what, for shards: one look before a write is carried out, and one before its reply leaves.
 //!
-//! # What the owner does
-//! (`crates/kevy-node/src/scopes` is that owner. It runs no election beside it: it finds out by the beats who is down, and has no ballot.)
+//! Servers and embedded stores use it through `kevy-member`, which replicates scopes and creates it with [`Ownership::replicated`].
+//!
+//! # Without `kevy-member`
+//! [`Ownership::new`] is for an owner that keeps fallbacks up to date by itself: the machine trusts that they have the keys.
 //!
 //! One [`Ownership`] lives where the election does (the control plane); shards have a [`View`] each. Without scopes
 //! ([`ScopeTable::parse`] gives none) neither exists, and a write costs one look at an `Option`.
@@ -49,7 +51,9 @@ mod ownership;
 mod table;
 
 pub use answer::{Answer, Posture, Split, View};
-pub use config::{Config, Handback, Mutation, Timing};
+pub use config::{Config, Duties, Handback, Mutation, Timing};
 pub use effect::{Effect, MoveReport, Report, Ticket};
-pub use ownership::{Ingest, MAX_QUEUED_EFFECTS, Memory, MoveRefusal, MoveStatus, Ownership};
-pub use table::{Scope, ScopeFault, ScopeIndex, ScopeTable, ScopeWarning, Touched};
+pub use ownership::{
+    Ingest, MAX_QUEUED_EFFECTS, Memory, MoveRefusal, MoveStatus, Ownership, TakeoverRefusal,
+};
+pub use table::{Scope, ScopeFault, ScopeIndex, ScopeTable, ScopeWarning, Touched, UNSCOPED};

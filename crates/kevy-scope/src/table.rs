@@ -11,7 +11,12 @@ use kevy_proto::scope::{MAX_SCOPES, Prefix, PrefixFault};
 pub struct ScopeTable {
     /// In the order of their prefixes; at least one.
     scopes: Vec<Scope>,
+    /// The scope of all other keys, if there is one. It is the last, and outside of that order.
+    unscoped: Option<ScopeIndex>,
 }
+
+/// What stands for the prefix of the keys under no scope. No configured prefix ends with it.
+pub const UNSCOPED: &str = "*";
 
 /// One scope.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -107,13 +112,47 @@ impl ScopeTable {
         for at in 0..scopes.len() {
             scopes[at].enclosing = enclosing(&scopes, at);
         }
-        Ok((!scopes.is_empty()).then_some(Self { scopes }))
+        let unscoped = None;
+        Ok((!scopes.is_empty()).then_some(Self { scopes, unscoped }))
+    }
+
+    /// Adds the scope [`UNSCOPED`], of all keys that have no other. Its configured writer is no member, so its holder is elected.
+    #[must_use]
+    pub fn with_unscoped(mut self) -> Self {
+        if let (None, Ok(prefix), Ok(writer)) =
+            (self.unscoped, Prefix::new(UNSCOPED), NodeId::new(UNSCOPED))
+        {
+            self.unscoped = Some(ScopeIndex(self.scopes.len() as u16));
+            self.scopes.push(Scope {
+                prefix,
+                writer,
+                fallback: None,
+                enclosing: None,
+            });
+        }
+        self
+    }
+
+    /// The scope that [`ScopeTable::with_unscoped`] has added.
+    pub fn unscoped(&self) -> Option<ScopeIndex> {
+        self.unscoped
+    }
+
+    /// The configured scopes.
+    fn named(&self) -> &[Scope] {
+        &self.scopes[..self.unscoped.map_or(self.scopes.len(), ScopeIndex::index)]
+    }
+
+    /// A checksum of the prefixes: tables with the same put each key into the same scope.
+    pub fn prefixes_checksum(&self) -> u32 {
+        let prefixes: Vec<_> = self.named().iter().map(|row| row.prefix.as_str()).collect();
+        kevy_proto::log::checksum(prefixes.join(",").as_bytes())
     }
 
     /// The scope of a key: the one with the longest prefix that the key begins with.
     pub fn lookup(&self, key: &[u8]) -> Option<ScopeIndex> {
         let after = self
-            .scopes
+            .named()
             .partition_point(|scope| scope.prefix.as_bytes() <= key);
         // Every prefix of the key is also a prefix of the last one that does not come after the key.
         let mut candidate = after.checked_sub(1).map(|at| ScopeIndex(at as u16));
@@ -124,7 +163,7 @@ impl ScopeTable {
             }
             candidate = scope.enclosing;
         }
-        None
+        self.unscoped
     }
 
     /// The scopes of several keys.
@@ -145,8 +184,11 @@ impl ScopeTable {
 
     /// The scope with exactly this prefix.
     pub fn find(&self, prefix: &[u8]) -> Option<ScopeIndex> {
+        if prefix == UNSCOPED.as_bytes() {
+            return self.unscoped;
+        }
         let found = self
-            .scopes
+            .named()
             .binary_search_by(|scope| scope.prefix.as_bytes().cmp(prefix));
         found.ok().map(|at| ScopeIndex(at as u16))
     }
@@ -154,8 +196,9 @@ impl ScopeTable {
     /// A scope whose keys some keys with this prefix are, or the other way round.
     pub fn overlapping(&self, prefix: &[u8]) -> Option<ScopeIndex> {
         let inside = |scope: &Scope| scope.prefix.as_bytes().starts_with(prefix);
-        let at = self.scopes.iter().position(inside);
-        self.lookup(prefix).or(at.map(|at| ScopeIndex(at as u16)))
+        let at = self.named().iter().position(inside);
+        let outside = self.lookup(prefix).filter(|at| Some(*at) != self.unscoped);
+        outside.or(at.map(|at| ScopeIndex(at as u16)))
     }
 
     /// A scope.

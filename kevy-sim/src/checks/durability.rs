@@ -60,8 +60,15 @@ impl PowerLosses {
     pub(crate) fn all(&self) -> Vec<PowerLoss> {
         self.0.borrow().clone()
     }
+}
 
-    pub(crate) fn may_lose(&self, ack: Ack) -> bool {
+/// What may have cost acknowledged writes.
+pub(crate) trait Losses {
+    fn may_lose(&self, ack: Ack) -> bool;
+}
+
+impl Losses for PowerLosses {
+    fn may_lose(&self, ack: Ack) -> bool {
         self.0.borrow().iter().any(|loss| {
             ack.holder.is_none_or(|holder| holder == loss.node)
                 && ack.sent <= loss.at
@@ -80,7 +87,7 @@ impl Counter {
         &mut self,
         value: i64,
         ack: Ack,
-        losses: &PowerLosses,
+        losses: &impl Losses,
     ) -> Result<(), Violation> {
         let verdict = self.observe(value - 1, losses);
         self.0.push((value, ack));
@@ -88,7 +95,7 @@ impl Counter {
     }
 
     /// The key holds `value`: a power loss must explain every higher one.
-    pub(crate) fn observe(&mut self, value: i64, losses: &PowerLosses) -> Result<(), Violation> {
+    pub(crate) fn observe(&mut self, value: i64, losses: &impl Losses) -> Result<(), Violation> {
         while let Some((lost, ack)) = self.0.pop_if(|(counted, _)| *counted > value) {
             if !losses.may_lose(ack) {
                 let at = ack.received.as_secs_f64();

@@ -6,6 +6,7 @@
 use super::clients::Visitor;
 use crate::checks::Violation;
 use crate::checks::durability::Ack;
+use crate::checks::durability::Losses;
 use crate::marks::Mark;
 use crate::members::{Scene, clock_of};
 use crate::reply::{Reply, request};

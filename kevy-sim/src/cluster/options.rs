@@ -120,12 +120,12 @@ impl ClusterOptions {
         }
     }
 
-    /// The same for members that elect nobody: fewer of them, and no disk is lost.
+    /// The same for members with scopes: fewer of them, and no disk is lost.
     #[must_use]
     pub(crate) fn for_scopes(self, rng: &mut Rng) -> Self {
         Self {
             members: pick(rng, &[3, 3, 3, 4, 5]),
-            min_replicas: 0,
+            min_replicas: pick(rng, &[0, 1]),
             aim: Aim::Anything,
             wipes_max: 0,
             ..self

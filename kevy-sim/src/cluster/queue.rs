@@ -5,6 +5,7 @@
 
 use super::clients::Visitor;
 use crate::checks::Violation;
+use crate::checks::durability::Losses;
 use crate::checks::durability::{Ack, PowerLosses};
 use crate::marks::Mark;
 use crate::members::Scene;

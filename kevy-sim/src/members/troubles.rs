@@ -27,6 +27,8 @@ pub(crate) enum Remedy {
     Mend(usize, Others, u32),
     /// The links of a member with some others break.
     Break(usize, Others),
+    /// Nothing comes through between a member and some others until that is mended.
+    Partition(usize, Others),
     /// A member stands still.
     Stop(usize),
     /// A member shuts down gracefully, and stays down for so long.
@@ -184,6 +186,7 @@ impl<P: Scene> Troubles<P> {
                 self.cut(sim, member, others, again - 1);
             }
             Remedy::Break(member, others) => self.cut(sim, member, others, 0),
+            Remedy::Partition(member, others) => self.cut_links(sim, member, others, Cut::Both),
             Remedy::Terminate(member, down_for) => self.terminate(sim, member, down_for),
             Remedy::Resize(member, threads) => self.resize(sim, member, threads),
             Remedy::CloseStreams(until) => self.closed_until = until,

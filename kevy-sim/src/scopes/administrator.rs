@@ -52,7 +52,7 @@ pub(super) async fn administrate(play: Rc<Play>, number: u32) {
             calling_off.spawn(call_off(play, number + 1, (order.scope, from), after));
         }
         visitor.go_to(from);
-        let prefix = &play.prefixes[order.scope];
+        let prefix = &play.name_of_scope(order.scope);
         let words = ["MOVE-SCOPE", prefix, name_of(from), name_of(order.to)];
         // Whatever comes of it is seen by others.
         visitor.ask(vec![request(words)]).await;
@@ -65,6 +65,7 @@ async fn call_off(play: Rc<Play>, number: u32, (scope, from): (usize, usize), af
     sleep(after).await;
     let mut visitor = Visitor::new(&play, number);
     visitor.go_to(from);
-    let words = ["MOVE-SCOPE", &play.prefixes[scope], "ABORT"];
+    let prefix = play.name_of_scope(scope);
+    let words = ["MOVE-SCOPE", &prefix, "ABORT"];
     visitor.ask(vec![request(words)]).await;
 }

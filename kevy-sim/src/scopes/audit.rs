@@ -1,11 +1,14 @@
-//! After everything was healed: every scope has a writer to which all members lead, it has what clients were told, and nothing of any
-//! move is left.
+//! After everything was healed: every scope has a writer to which all members lead, it has what clients were told, its followers
+//! have the same, what take-overs have lost is in a file, and nothing of any move is left.
 
 use super::Play;
-use super::clients::Worker;
+use super::clients::{GROUP, Worker};
+use super::values::Kind;
 use crate::checks::Violation;
-use crate::members::{PROGRESS, Scene};
-use crate::turmoil_host::SimulatedDisk;
+use crate::checks::durability::{Ack, Losses};
+use crate::marks::Mark;
+use crate::members::{PROGRESS, Scene, name_of};
+use crate::reply::{Reply, Request, request};
 use crate::world::sleep;
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,8 +18,6 @@ const FOUND_WITHIN: Duration = Duration::from_secs(20);
 /// How long members may take until nothing is left to be done.
 const REST_WITHIN: Duration = Duration::from_secs(100);
 const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(250);
-/// The keys of an unfinished move.
-const STAGE_FILE: &str = "scope.stage";
 
 /// Looks at what is there, and waits until members are at rest.
 pub(super) async fn audit(play: &Rc<Play>, auditor: u32) -> Result<(), Violation> {
@@ -32,23 +33,95 @@ pub(super) async fn audit(play: &Rc<Play>, auditor: u32) -> Result<(), Violation
         }
     }
     let mut waited = Duration::ZERO;
-    loop {
-        let Some(unrest) = unrest(play) else {
-            return Ok(());
-        };
+    while let Err(violation) = check_rest(play, &mut worker).await {
         if waited > REST_WITHIN {
-            return Err(Violation::new("converges", unrest));
+            return Err(violation);
         }
         sleep(LOOK_AGAIN_AFTER).await;
         waited += LOOK_AGAIN_AFTER;
     }
+    Ok(())
 }
 
-/// What is still to be done; nothing if all is.
-fn unrest(play: &Play) -> Option<String> {
-    let disks = play.disks.borrow();
-    let has_stage = |disk: &SimulatedDisk| disk.look(STAGE_FILE, |bytes| bytes.is_some());
-    let left = disks.iter().position(has_stage);
-    let left = left.map(|member| format!("n{member} keeps {STAGE_FILE}"));
-    play.observer.unrest().or(left)
+async fn check_rest(play: &Play, worker: &mut Worker) -> Result<(), Violation> {
+    if let Some(unrest) = play.observer.unrest() {
+        return Err(Violation::new("converges", unrest));
+    }
+    for scope in 0..play.prefixes.len() {
+        check_followers(play, worker, scope).await?;
+    }
+    let lost = play.lost.borrow();
+    lost.iter()
+        .try_for_each(|(key, ack)| check_saved(play, key, *ack))
+}
+
+/// Each member that is to follow a scope answers reads as its writer does, and so does any other that answers them.
+async fn check_followers(play: &Play, worker: &mut Worker, scope: usize) -> Result<(), Violation> {
+    let prefix = &play.prefixes[scope];
+    let fault = |what| Violation::new("followers_match", format!("'{prefix}': {what}"));
+    let writer = play.observer.writer(scope);
+    let writer = writer.ok_or_else(|| fault("it has no writer".to_owned()))?;
+    let mut read = async |member| {
+        worker.visitor.go_to(member);
+        let replies = worker.visitor.ask(reads(play, prefix)).await;
+        replies.filter(|replies| !replies.iter().any(|reply| matches!(reply, Reply::Error(_))))
+    };
+    let written = read(writer).await;
+    for member in (0..play.options().members).filter(|member| *member != writer) {
+        match (read(member).await, &written) {
+            (None, _) if !must_follow(play, member, scope) => {}
+            (Some(read), Some(written)) if read == *written => {}
+            (None, _) => return Err(fault(format!("n{member} does not answer reads"))),
+            (Some(_), _) => return Err(fault(format!("n{member} differs from n{writer}"))),
+        }
+    }
+    Ok(())
+}
+
+/// Of all keys that clients keep in a scope.
+fn reads(play: &Play, prefix: &str) -> Vec<Request> {
+    let clients = || 0..play.options().clients;
+    let values = clients().flat_map(|client| Kind::ALL.map(|kind| kind.read(prefix, client)));
+    let counters = clients().map(|client| format!("{prefix}own{client}"));
+    let texts = counters.chain(GROUP.map(|part| format!("{prefix}{part}")));
+    values
+        .flatten()
+        .chain(texts.map(|key| request(["GET", &key])))
+        .collect()
+}
+
+fn must_follow(play: &Play, member: usize, scope: usize) -> bool {
+    let is_member = |id: kevy_proto::election::NodeId| id.as_str() == name_of(member);
+    let is_reader = !play.table.iter().any(|(_, row)| is_member(row.writer));
+    let mut rows = play
+        .table
+        .iter()
+        .filter(|(index, _)| index.index() == scope);
+    is_reader
+        || play.options().min_replicas > 0
+        || rows.any(|(index, row)| {
+            row.fallback.is_some_and(is_member) || play.table.unscoped() == Some(index)
+        })
+}
+
+/// A former writer has saved a key whose write was lost, unless a power loss has taken the write from it, or from the member
+/// that took over.
+fn check_saved(play: &Play, key: &str, ack: Ack) -> Result<(), Violation> {
+    let line = format!("\r\n{key}\r\n");
+    let has_key = |bytes: &[u8]| bytes.windows(line.len()).any(|at| at == line.as_bytes());
+    let is_saved = play.disks.borrow().iter().any(|disk| {
+        let mut files = disk
+            .names()
+            .into_iter()
+            .filter(|name| name.starts_with("unreplicated-"));
+        files.any(|name| disk.look(&name, |bytes| bytes.is_some_and(has_key)))
+    });
+    if is_saved {
+        play.context().marks.meet(Mark::TailSaved);
+    } else if !play.power_losses().may_lose(ack) {
+        let at = ack.received.as_secs_f64();
+        let what = format!("{key}, acknowledged at {at:.3} s, is in no file of unreplicated keys");
+        return Err(Violation::new("no_lost_ack", what));
+    }
+    Ok(())
 }

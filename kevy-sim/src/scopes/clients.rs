@@ -8,7 +8,8 @@ use super::Play;
 use super::observer::COUNT_FROM;
 use super::values::{Kind, Known};
 use crate::checks::Violation;
-use crate::checks::durability::{Ack, Counter, PowerLosses};
+use crate::checks::durability::{Ack, Counter, Losses};
+use crate::marks::Mark;
 use crate::members::{AWAY, Scene, Visitor, number_of};
 use crate::reply::{Reply, Request, elements, request};
 use crate::world::{simulated_time, sleep};
@@ -16,7 +17,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// Keys of a group, on whatever shards.
-const GROUP: [&str; 4] = ["g1", "g2", "g3", "g4"];
+pub(super) const GROUP: [&str; 4] = ["g1", "g2", "g3", "g4"];
 /// What a write may be refused with. Nothing of it was done then, but for the last, where nobody knows.
 const REFUSALS: [&str; 10] = [
     "MISDIRECTED writer is ",
@@ -35,20 +36,25 @@ const FENCED: &str = "NOREPLICAS ";
 /// What a client was told of its keys in one scope.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Ledger {
-    /// What it was told last belongs to this ([`Observer::lineage`](super::observer::Observer::lineage)).
-    lineage: u64,
+    /// How often the scope had changed its writer when all of these keys were last read.
+    audited: u64,
     counter: Counter,
     values: [Known; Kind::ALL.len()],
 }
 
-impl Ledger {
-    /// Forgets what need not be there any more.
-    fn follow(&mut self, lineage: u64) {
-        if self.lineage != lineage {
-            self.lineage = lineage;
-            self.counter = Counter::default();
-            self.values.iter_mut().for_each(Known::lose);
-        }
+/// What may have cost acknowledged writes of one scope.
+struct ScopeLosses<'a>(&'a Play, usize);
+
+impl Losses for ScopeLosses<'_> {
+    fn may_lose(&self, ack: Ack) -> bool {
+        let Self(play, scope) = *self;
+        let (power, is_synchronous) = (play.power_losses(), play.options().min_replicas > 0);
+        // Hosts take turns: the writer's clock may have been up to a tick ahead of the client's.
+        let received = ack.received + play.options().tick;
+        let takeovers = play.observer.takeovers(scope);
+        let is_only_copy = !(is_synchronous && takeovers.has_left_holder(ack));
+        (is_only_copy && power.may_lose(ack))
+            || takeovers.may_lose(Ack { received, ..ack }, is_synchronous, power)
     }
 }
 
@@ -131,7 +137,7 @@ impl Worker {
         let play = Rc::clone(&self.visitor.play);
         let (client, scope) = (round.client, round.scope);
         let place = (client, scope);
-        let before = play.observer.lineage(scope);
+        let changes = play.observer.takeovers(scope).changes();
         if let (Some(number), Some(kind)) = (round.new, round.kinds.first()) {
             play.with_ledger(place, |ledger| {
                 ledger.values[*kind as usize].attempt(number);
@@ -141,20 +147,17 @@ impl Worker {
             .ask_writer(scope, round.requests(&play.prefixes[scope]))
             .await;
         let last = replies.as_ref().and_then(|replies| replies.last());
-        let after = play.observer.lineage(scope);
         let ack = Ack {
             holder: Some(self.visitor.node),
             ..self.visitor.ack
         };
         let result = play.with_ledger(place, |ledger| {
-            ledger.follow(after);
-            // If it has changed meanwhile, nobody knows to what this belongs.
-            round.conclude(
-                ledger,
-                last,
-                (before == after).then_some(ack),
-                play.power_losses(),
-            )
+            let is_done = round.conclude(&play, ledger, last, ack)?;
+            if is_done && round.kinds.len() == Kind::ALL.len() && ledger.audited < changes {
+                ledger.audited = changes;
+                play.context().marks.meet(Mark::TakeoverAudited);
+            }
+            Ok(is_done)
         });
         match result {
             Ok(is_done) => is_done,
@@ -257,10 +260,10 @@ impl Round {
     /// What the last reply tells: whether everything was done.
     fn conclude(
         &self,
+        play: &Play,
         ledger: &mut Ledger,
         last: Option<&Reply>,
-        ack: Option<Ack>,
-        losses: &PowerLosses,
+        ack: Ack,
     ) -> Result<bool, Violation> {
         let kind = self.kinds.first().map_or(0, |kind| *kind as usize);
         match last {
@@ -269,12 +272,17 @@ impl Round {
                     Some(Reply::Integer(counted)) => *counted,
                     _ => return Err(Violation::new("replies", format!("{replies:?}"))),
                 };
-                let Some(ack) = ack else {
-                    return Ok(true);
-                };
-                ledger.counter.count(counted, ack, losses)?;
+                let losses = ScopeLosses(play, self.scope);
+                ledger.counter.count(counted, ack, &losses)?;
                 for (kind, seen) in self.kinds.iter().zip(replies[2..].chunks(2)) {
-                    ledger.values[*kind as usize].check(*kind, seen, losses)?;
+                    let known = &ledger.values[*kind as usize];
+                    known.check(*kind, seen, &losses)?;
+                    if known.check(*kind, seen, play.power_losses()).is_err() {
+                        let key = kind.key(&play.prefixes[self.scope], self.client);
+                        play.lost
+                            .borrow_mut()
+                            .extend(known.last_ack().map(|ack| (key, ack)));
+                    }
                 }
                 if let Some(number) = self.new {
                     ledger.values[kind].acknowledge(number, ack);
@@ -305,7 +313,11 @@ pub(super) async fn work(play: Rc<Play>, number: u32) {
         let rng = &mut worker.visitor.rng;
         sleep(Duration::from_millis(rng.below(longest + 1))).await;
         let scope = rng.below(play.prefixes.len() as u64) as usize;
+        let audited = play.with_ledger((number, scope), |ledger| ledger.audited);
+        let is_audit_due = audited < play.observer.takeovers(scope).changes();
         match rng.below(20) {
+            // After a take-over, a hand-back or a move, before any key is replaced.
+            0..=12 if is_audit_due => _ = worker.inspect(number, scope, Duration::ZERO).await,
             0..=12 => {
                 let kind = kinds[rng.below(kinds.len() as u64) as usize];
                 let new = (rng.below(3) > 0).then(|| play.next_value());

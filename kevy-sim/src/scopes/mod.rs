@@ -5,7 +5,7 @@
 //! 0   all members start together, and each scope gets its writer
 //! 1   clients write and read; scopes are moved; members crash and stop, links are cut, mostly in the midst of a move
 //! 2   everything is healed: each scope must have a writer soon
-//! 3   clients end; each of them finds what it was told, and nothing of any move is left
+//! 3   clients end; each of them finds what it was told, all followers have the same, and nothing of any move is left
 //! ```
 
 mod administrator;
@@ -14,13 +14,15 @@ mod clients;
 mod mutants;
 mod observer;
 mod options;
+mod takeovers;
 mod troubles;
 mod values;
 
-pub use mutants::{MUTATIONS, mutation_named, name_of_mutation};
+pub use mutants::{COPY_MUTATIONS, MUTATIONS, mutation_named, mutations, name_of_mutation};
 pub use options::ScopesOptions;
 
 use crate::checks::Violation;
+use crate::checks::durability::Ack;
 use crate::members::{self, Findings, Scene, Shared, Stage};
 use crate::simulation::Run;
 use crate::swarm::Options;
@@ -31,7 +33,8 @@ use clients::Ledger;
 use kevy_node::events::NodeEvent;
 use kevy_node::settings::Settings;
 use kevy_node::shard::ShardConfig;
-use kevy_proto::scope::{SCOPE_MEMORY_FILE, ScopeMemory};
+use kevy_proto::scope::{SCOPE_MEMORY_FILE, ScopeState};
+use kevy_scope::{ScopeTable, UNSCOPED};
 use observer::Observer;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -43,15 +46,21 @@ use troubles::Troubles;
 /// claims, and connections that lost a segment are made anew after 2 s and more.
 const WRITERS_WITHIN: Duration = Duration::from_secs(20);
 
+/// What clients' keys under no scope begin with.
+const OTHER_KEYS: &str = "other:";
+
 /// What all that take part in one simulation share.
 pub(crate) struct Play {
     shared: Shared,
     observer: Observer,
-    /// Of the scopes, in the order of their table.
+    table: ScopeTable,
+    /// What the keys of each scope begin with, in the order of the table.
     prefixes: Vec<String>,
     disks: RefCell<Vec<SimulatedDisk>>,
     /// By client and scope: what it was told.
     ledgers: RefCell<BTreeMap<(u32, usize), Ledger>>,
+    /// The keys whose last acknowledged write a take-over has lost.
+    lost: RefCell<Vec<(String, Ack)>>,
     values: Cell<u64>,
     /// What the administrator is to move.
     order: Cell<Option<Order>>,
@@ -62,6 +71,11 @@ impl Play {
     fn next_value(&self) -> u64 {
         self.values.set(self.values.get() + 1);
         self.values.get()
+    }
+
+    /// What `MOVE-SCOPE` calls a scope.
+    fn name_of_scope(&self, scope: usize) -> String {
+        self.prefixes[scope].replace(OTHER_KEYS, UNSCOPED)
     }
 
     fn has_long_values(&self) -> bool {
@@ -77,9 +91,9 @@ impl Play {
         if name != SCOPE_MEMORY_FILE {
             return;
         }
-        let memory = disk.look(name, |bytes| ScopeMemory::decode(bytes?).ok());
-        if let Some(memory) = memory {
-            self.observer.see_memory(member, &memory);
+        let memory = disk.look(name, |bytes| ScopeState::decode(bytes?).ok());
+        if let Some(state) = memory {
+            self.observer.see_memory(member, &state.memory);
         } else {
             let what = format!("n{member} wrote a damaged {name}");
             self.accuse(Violation::new("what members say", what));
@@ -90,13 +104,21 @@ impl Play {
 impl Scene for Play {
     fn new(shared: Shared, members: usize, _: &Run) -> Self {
         let table = members::settings::<Self>(0, &shared.context.options).scopes();
-        let table = table.ok().flatten().expect("a table of scopes");
-        let prefixes = table.iter().map(|(_, scope)| scope.prefix.as_str().into());
+        let table = table
+            .ok()
+            .flatten()
+            .expect("a table of scopes")
+            .with_unscoped();
+        let prefixes = table
+            .iter()
+            .map(|(_, scope)| scope.prefix.as_str().replace(UNSCOPED, OTHER_KEYS));
         Self {
             prefixes: prefixes.collect(),
-            observer: Observer::new(table, members, &shared.context.marks),
+            observer: Observer::new(table.clone(), members, &shared.context.marks),
+            table,
             disks: RefCell::default(),
             ledgers: RefCell::default(),
+            lost: RefCell::default(),
             values: Cell::new(0),
             order: Cell::new(None),
             shared,
@@ -112,7 +134,11 @@ impl Scene for Play {
     }
 
     fn adjust(settings: &mut Settings, options: &Options) {
-        if let Some(scopes) = &options.scopes {
+        if let (Some(scopes), Some(cluster)) = (&options.scopes, &options.cluster) {
+            settings.replication.min_replicas_to_write = cluster.min_replicas;
+            settings.replication.replication_buffer_size = cluster.buffer_bytes;
+            // Every scope needs a follower then, also while its writer is down.
+            settings.cluster.follow = (cluster.min_replicas > 0).then(|| "*".into());
             settings.cluster.scopes = Some(scopes.table.into());
             settings.cluster.handback = scopes.handback;
         }

@@ -2,7 +2,7 @@
 
 use kevy_scope::Mutation;
 
-/// All of them.
+/// Those of leases and moves.
 pub const MUTATIONS: [(Mutation, &str); 10] = [
     (Mutation::SkipLease, "skip-lease"),
     (Mutation::LeaseFromArrival, "lease-from-arrival"),
@@ -16,18 +16,32 @@ pub const MUTATIONS: [(Mutation, &str); 10] = [
     (Mutation::TrustOldWords, "trust-old-words"),
 ];
 
+/// Those of the replication of scopes.
+pub const COPY_MUTATIONS: [(Mutation, &str); 5] = [
+    (Mutation::TakeOverEmpty, "take-over-empty"),
+    (Mutation::TakeOverStale, "take-over-stale"),
+    (Mutation::SkipStandbys, "skip-standbys"),
+    (Mutation::DiscardTail, "discard-tail"),
+    (Mutation::SkipRecordsInSync, "skip-records-in-sync"),
+];
+
+/// All of them.
+pub fn mutations() -> impl Iterator<Item = (Mutation, &'static str)> {
+    MUTATIONS.into_iter().chain(COPY_MUTATIONS)
+}
+
 /// The mutation of this name.
 pub fn mutation_named(name: &str) -> Option<Mutation> {
-    let mut all = MUTATIONS.iter();
+    let mut all = mutations();
     all.find(|(_, known)| *known == name)
-        .map(|(mutation, _)| *mutation)
+        .map(|(mutation, _)| mutation)
 }
 
 /// The name of a mutation.
 pub fn name_of_mutation(mutation: Mutation) -> &'static str {
-    let mut all = MUTATIONS.iter();
+    let mut all = mutations();
     all.find(|(known, _)| *known == mutation)
-        .map_or("none", |(_, name)| *name)
+        .map_or("none", |(_, name)| name)
 }
 
 #[cfg(test)]
@@ -36,7 +50,7 @@ mod tests {
 
     #[test]
     fn names_lead_back() {
-        for (mutation, name) in MUTATIONS {
+        for (mutation, name) in mutations() {
             assert_eq!(mutation_named(name), Some(mutation));
             assert_eq!(name_of_mutation(mutation), name);
         }

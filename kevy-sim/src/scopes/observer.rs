@@ -7,15 +7,17 @@
 //! | `ingest_all_or_nothing` | what is remembered durably: a source gives a scope away only when its target has all of it; a target takes it only then, and then always |
 //! | `what members say` | files that are damaged or that nobody knows |
 
+use super::takeovers::Takeovers;
 use crate::events::is_bug;
 use crate::marks::{Mark, Marks};
 use crate::members::{Findings, What, name_of, number_of};
 use crate::world::simulated_time;
+use kevy_member::Notice;
 use kevy_node::events::NodeEvent;
 use kevy_proto::scope::{MoveId, ScopeMemory, ScopeRecord, Term};
 use kevy_scope::moving::{MovePhase, Outcome};
 use kevy_scope::{Effect, MoveReport, Report, Scope, ScopeTable};
-use std::cell::RefCell;
+use std::cell::{Ref, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
@@ -43,8 +45,8 @@ struct Seen {
     committed: BTreeSet<MoveId>,
     /// Moves whose keys the target has begun to put in place.
     applied: BTreeSet<MoveId>,
-    /// By scope: how often a fallback that had not received everything has accepted writes.
-    lineages: Vec<u64>,
+    /// By scope.
+    takeovers: Vec<Takeovers>,
 }
 
 /// What one member is to one scope.
@@ -67,7 +69,7 @@ impl Observer {
         };
         let stands = |member| table.iter().map(move |(_, scope)| stand(member, scope));
         let seen = Seen {
-            lineages: vec![0; table.len()],
+            takeovers: table.iter().map(|_| Takeovers::default()).collect(),
             stands: (0..members)
                 .map(|member| stands(member).collect())
                 .collect(),
@@ -98,9 +100,9 @@ impl Observer {
         newest.map(|(member, _)| member)
     }
 
-    /// Changes when what was acknowledged before may be gone.
-    pub(super) fn lineage(&self, scope: usize) -> u64 {
-        self.seen.borrow().lineages[scope]
+    /// The writers that a scope has had.
+    pub(super) fn takeovers(&self, scope: usize) -> Ref<'_, Takeovers> {
+        Ref::map(self.seen.borrow(), |seen| &seen.takeovers[scope])
     }
 
     /// Why what members remember is not at rest; nothing if it is.
@@ -131,10 +133,38 @@ impl Observer {
                 .accuse("what members say", &format!("{name}: {event:?}"));
         } else if let NodeEvent::Scope(effect) = event {
             self.see_effect(member, effect);
+        } else if let NodeEvent::Member(notice) = event {
+            self.see_notice(member, notice);
         } else if let NodeEvent::MoveBegan(scope, to) = event {
             self.findings.note(member, What::Says(format!("{event:?}")));
             self.seen.borrow_mut().moving[member] =
                 number_of(to.as_str()).map(|to| (scope.index(), to));
+        }
+    }
+
+    fn see_notice(&self, member: usize, notice: &Notice) {
+        let (takeovers, now) = (&mut self.seen.borrow_mut().takeovers, simulated_time());
+        match *notice {
+            Notice::Wrote(scope, end) => {
+                if takeovers[scope.index()].wrote(member, end, now)
+                    && self.table.unscoped() == Some(scope)
+                {
+                    self.marks.meet(Mark::UnscopedTakenOver);
+                }
+            }
+            Notice::Applied(scope, position) => {
+                takeovers[scope.index()].applied(member, position, now);
+            }
+            Notice::Subscribed(scope, is_full) => {
+                self.findings
+                    .note(member, What::Says(format!("{notice:?}")));
+                if is_full {
+                    takeovers[scope.index()].began_full_sync(member);
+                } else {
+                    self.marks.meet(Mark::FollowerResumed);
+                }
+            }
+            Notice::Effect(_) | Notice::MoveBegan(..) | Notice::Diverged(_) => {}
         }
     }
 
@@ -148,8 +178,10 @@ impl Observer {
             Effect::Closed { scope } => {
                 self.seen.borrow_mut().stands[member][scope.index()].is_open = false;
             }
-            Effect::ApplyStage { id, .. } => {
-                self.seen.borrow_mut().applied.insert(*id);
+            Effect::ApplyStage { id, scope } => {
+                let mut seen = self.seen.borrow_mut();
+                seen.applied.insert(*id);
+                seen.takeovers[scope.index()].moved(member);
             }
             Effect::MoveEnded { report } => self.end_move(member, report),
             Effect::Report(Report::GaveBack { .. }) => self.marks.meet(Mark::WriterReturned),
@@ -211,7 +243,6 @@ impl Observer {
         let stand = &mut seen.stands[member][scope];
         let before = std::mem::replace(&mut stand.record, record.clone());
         if wrote_after_taking_over(member, record) && !wrote_after_taking_over(member, &before) {
-            seen.lineages[scope] += 1;
             self.marks.meet(Mark::FallbackWrote);
         }
         drop(seen);
@@ -340,7 +371,7 @@ fn unwritten(member: usize, scope: &Scope) -> ScopeRecord {
     record
 }
 
-/// Whether a member holds a scope that it has taken over without its keys, and has accepted writes since.
+/// Whether a member holds a scope that it has taken over, and has accepted writes since.
 fn wrote_after_taking_over(member: usize, record: &ScopeRecord) -> bool {
     let holds = record.holder.as_str() == name_of(member) && record.given.is_none();
     holds && record.over.is_some() && record.data == Some(record.term)

@@ -4,7 +4,7 @@
 //! type and its deadline, or a mistake.
 
 use crate::checks::Violation;
-use crate::checks::durability::{Ack, PowerLosses};
+use crate::checks::durability::{Ack, Losses};
 use crate::reply::{Reply, Request, bulk, request};
 use crate::turmoil_host::UNIX_START_MILLIS;
 
@@ -37,7 +37,7 @@ impl Kind {
     ];
 
     /// The key for a client.
-    fn key(self, prefix: &str, client: u32) -> String {
+    pub(super) fn key(self, prefix: &str, client: u32) -> String {
         format!("{prefix}{self:?}{client}")
     }
 
@@ -136,14 +136,12 @@ enum Told {
     Nothing,
     /// The one that is made of this number.
     Made(u64),
-    /// What was acknowledged may be gone: any that was written, or none.
-    Anything,
 }
 
 impl Known {
-    /// What was acknowledged may be gone.
-    pub(super) fn lose(&mut self) {
-        self.told = Told::Anything;
+    /// The last acknowledged write.
+    pub(super) fn last_ack(&self) -> Option<Ack> {
+        self.replaced.last().map(|(ack, _)| *ack)
     }
 
     /// A value is about to be written.
@@ -172,7 +170,7 @@ impl Known {
         &self,
         kind: Kind,
         seen: &[Reply],
-        losses: &PowerLosses,
+        losses: &impl Losses,
     ) -> Result<(), Violation> {
         let is = |number: Option<u64>| kind.shown(number) == seen;
         let may_be = |number: &u64| is(Some(*number));
@@ -180,7 +178,6 @@ impl Known {
         let fits = |told| match told {
             Told::Nothing => is(None),
             Told::Made(number) => is(Some(number)),
-            Told::Anything => was(),
         };
         let mut undone = self
             .replaced
@@ -212,6 +209,7 @@ impl Known {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::checks::durability::PowerLosses;
 
     fn check_name(known: &Known, kind: Kind, seen: &[Reply]) -> Option<&'static str> {
         known
@@ -236,8 +234,6 @@ mod tests {
                 let found = check_name(&known, kind, &kind.shown(lost));
                 assert_eq!(found, Some("no_lost_ack"));
             }
-            known.lose();
-            assert_eq!(check_name(&known, kind, &kind.shown(None)), None);
         }
     }
 

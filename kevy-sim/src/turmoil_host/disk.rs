@@ -152,6 +152,10 @@ impl SimulatedDisk {
         look(inner.files.get(name).map(|file| &file.content[..]))
     }
 
+    pub(crate) fn names(&self) -> Vec<String> {
+        self.inner.borrow().files.keys().cloned().collect()
+    }
+
     /// It is a new one: nothing is on it.
     pub fn wipe(&self) {
         let mut inner = self.inner.borrow_mut();

@@ -52,6 +52,14 @@ pub fn audit(connection: &mut Connection, history: &History) {
     assert_eq!(counter, increments.to_string(), "{}", history.counter());
 }
 
+/// What a member answers for all keys of a client, to compare a follower with its writer.
+pub(super) fn holdings(connection: &mut Connection, history: &History) -> Vec<Reply> {
+    let mut found = read_back(connection, history);
+    found.push(connection.ask(&["LRANGE", &history.inbox(), "0", "-1"]));
+    found.push(connection.ask(&["GET", &history.counter()]));
+    found
+}
+
 /// For each operation, what its own keys hold.
 fn read_back(connection: &mut Connection, history: &History) -> Vec<Reply> {
     let reads = history

@@ -10,6 +10,8 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 const CLIENTS: usize = 4;
+/// Fewer, because several prefixes are loaded at once.
+const CLIENTS_PER_PREFIX: usize = 2;
 /// After this long without a reply a client tries another member.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// Errors that promise that nothing was applied.
@@ -49,13 +51,15 @@ pub(super) enum Outcome {
 /// What one client did. An operation's index is its number.
 #[derive(Debug)]
 pub struct History {
+    /// What its keys begin with; empty in a cluster without scopes.
+    prefix: &'static str,
     pub(super) name: String,
     pub(super) operations: Vec<(Kind, Outcome)>,
 }
 
 impl History {
     pub(super) fn keys(&self, number: usize) -> [String; 3] {
-        ["a", "b", "c"].map(|part| format!("{part}:{}:{number}", self.name))
+        ["a", "b", "c"].map(|part| format!("{}{part}:{}:{number}", self.prefix, self.name))
     }
 
     pub(super) fn value(number: usize) -> String {
@@ -63,11 +67,11 @@ impl History {
     }
 
     pub(super) fn counter(&self) -> String {
-        format!("counter:{}", self.name)
+        format!("{}counter:{}", self.prefix, self.name)
     }
 
     pub(super) fn inbox(&self) -> String {
-        format!("inbox:{}", self.name)
+        format!("{}inbox:{}", self.prefix, self.name)
     }
 
     fn next_requests(&self, kind: Kind) -> Vec<Vec<u8>> {
@@ -117,10 +121,30 @@ pub struct Workload {
 impl Workload {
     /// Starts clients of the members at `ports`. Each `round` has its own keys.
     pub fn start(ports: &[u16], round: usize, rng: &mut Rng) -> Self {
+        Self::spawn("", CLIENTS, ports, round, rng)
+    }
+
+    /// As [`Workload::start`], in a cluster with scopes: all keys begin with `prefix`.
+    pub fn start_under(prefix: &'static str, ports: &[u16], round: usize, rng: &mut Rng) -> Self {
+        Self::spawn(prefix, CLIENTS_PER_PREFIX, ports, round, rng)
+    }
+
+    fn spawn(
+        prefix: &'static str,
+        count: usize,
+        ports: &[u16],
+        round: usize,
+        rng: &mut Rng,
+    ) -> Self {
         let progress = Arc::new(Progress::default());
-        let clients = (0..CLIENTS).map(|client| {
+        let clients = (0..count).map(|client| {
             let (ports, progress, rng) = (ports.to_vec(), Arc::clone(&progress), rng.fork());
-            thread::spawn(move || run_client(format!("{round}.{client}"), &ports, &progress, rng))
+            let history = History {
+                prefix,
+                name: format!("{prefix}{round}.{client}"),
+                operations: Vec::new(),
+            };
+            thread::spawn(move || run_client(history, &ports, &progress, rng))
         });
         Self {
             clients: clients.collect(),
@@ -156,7 +180,7 @@ impl Drop for Workload {
     }
 }
 
-fn run_client(name: String, ports: &[u16], progress: &Progress, mut rng: Rng) -> History {
+fn run_client(mut history: History, ports: &[u16], progress: &Progress, mut rng: Rng) -> History {
     const KINDS: [Kind; 6] = [
         Kind::Set,
         Kind::Mset,
@@ -165,10 +189,7 @@ fn run_client(name: String, ports: &[u16], progress: &Progress, mut rng: Rng) ->
         Kind::Push,
         Kind::Move,
     ];
-    let mut history = History {
-        name,
-        operations: Vec::new(),
-    };
+    let has_scopes = !history.prefix.is_empty();
     while !progress.is_over.load(Relaxed) {
         thread::sleep(Duration::from_millis(20));
         let Ok(mut connection) = Connection::connect(ports[rng.usize(..ports.len())]) else {
@@ -177,8 +198,8 @@ fn run_client(name: String, ports: &[u16], progress: &Progress, mut rng: Rng) ->
         connection.limit(PATIENCE);
         while !progress.is_over.load(Relaxed) {
             let kind = KINDS[rng.usize(..KINDS.len())];
-            let outcome =
-                perform(&mut connection, &history.next_requests(kind)).unwrap_or(Outcome::Unknown);
+            let outcome = perform(&mut connection, &history.next_requests(kind), has_scopes)
+                .unwrap_or(Outcome::Unknown);
             let is_acknowledged = matches!(outcome, Outcome::Acknowledged(_));
             history.operations.push((kind, outcome));
             if !is_acknowledged {
@@ -192,14 +213,19 @@ fn run_client(name: String, ports: &[u16], progress: &Progress, mut rng: Rng) ->
     history
 }
 
-fn perform(connection: &mut Connection, requests: &[Vec<u8>]) -> std::io::Result<Outcome> {
+fn perform(
+    connection: &mut Connection,
+    requests: &[Vec<u8>],
+    has_scopes: bool,
+) -> std::io::Result<Outcome> {
     let mut outcome = Outcome::Unknown;
     for request in requests {
         connection.send(request)?;
         let reply = connection.read()?;
         if let Reply::Error(text) = &reply {
+            let is_misdirected = has_scopes && text.starts_with("MISDIRECTED");
             assert!(
-                REFUSALS.iter().any(|known| text.contains(known)),
+                is_misdirected || REFUSALS.iter().any(|known| text.contains(known)),
                 "unexpected error: {text}"
             );
             return Ok(Outcome::Refused);

@@ -16,7 +16,7 @@ const PEERS_MAX_BYTES: usize = 16 * 1024;
 const SCOPES_MAX_BYTES: usize = 16 * 1024;
 
 /// The rows.
-pub(super) static ROWS: [Directive; 9] = [
+pub(super) static ROWS: [Directive; 10] = [
     Directive {
         section: "cluster",
         key: "enabled",
@@ -124,7 +124,7 @@ pub(super) static ROWS: [Directive; 9] = [
             field: optional_text!(cluster.scopes),
         },
         live: Live::Fixed(RESTART),
-        about: "Who of peers writes the keys with which prefix, the same everywhere: prefix=writer or prefix=writer, a bar and its fallback, with commas between. With it the members elect no primary.",
+        about: "Who of peers writes the keys with which prefix, the same everywhere: prefix=writer or prefix=writer, a bar and its fallback, with commas between. The elected primary writes all other keys.",
         ..ROW
     },
     Directive {
@@ -134,6 +134,20 @@ pub(super) static ROWS: [Directive; 9] = [
         kind: choice!(cluster.handback: HandbackChoice),
         live: Live::Fixed(RESTART),
         about: "What becomes of a scope whose fallback has accepted writes when its writer is back: it stays with the fallback (manual), or the fallback moves it back (auto).",
+        ..ROW
+    },
+    Directive {
+        section: "cluster",
+        key: "follow",
+        env: Some("KEVY_CLUSTER_FOLLOW"),
+        name: "cluster-follow",
+        kind: Kind::Text {
+            max_bytes: SCOPES_MAX_BYTES,
+            what: "prefixes of scopes with commas between, * or none",
+            field: optional_text!(cluster.follow),
+        },
+        live: Live::Fixed(RESTART),
+        about: "The scopes that this member follows to answer reads, beside those that it is the fallback of. Unset: all, unless it is the writer of a scope.",
         ..ROW
     },
 ];

@@ -314,7 +314,27 @@ impl Log {
         self.wait(&self.request_sync())
     }
 
-    fn request_sync(&self) -> Gate {
+    /// Where each log ends now.
+    pub(crate) fn ends(&self) -> Vec<Awaited> {
+        let ends = self.shards.iter().map(|shard| shard.lock().journal.end());
+        ends.enumerate().collect()
+    }
+
+    /// Whether the kernel has everything that was appended.
+    pub(crate) fn is_written(&self) -> bool {
+        let mut states = self.shards.iter().map(ShardLog::lock);
+        states.all(|state| state.journal.written() >= state.journal.end())
+    }
+
+    /// Whether every log can be written, and none holds too much back.
+    pub(crate) fn takes_more(&self) -> bool {
+        let mut states = self.shards.iter().map(ShardLog::lock);
+        states.all(|state| {
+            state.journal.fault().is_none() && state.journal.held_bytes() <= HELD_BYTES
+        })
+    }
+
+    pub(crate) fn request_sync(&self) -> Gate {
         let mut gate = Gate::default();
         for (index, shard) in self.shards.iter().enumerate() {
             let mut state = shard.lock();

@@ -273,7 +273,7 @@ fn all_of<'a>(written: &[&'a Effects]) -> Vec<Args<'a>> {
 }
 
 /// Listens at the first address that the text stands for and that can be had.
-fn bind(address: &str) -> KevyResult<(mio::net::TcpListener, SocketAddr)> {
+pub(crate) fn bind(address: &str) -> KevyResult<(mio::net::TcpListener, SocketAddr)> {
     let mut failure = KevyError::InvalidInput(format!("'{address}' resolves to no address"));
     let resolved = address.to_socket_addrs();
     let resolved = resolved.map_err(|error| {

@@ -18,8 +18,8 @@ pub enum NodeEvent<'a> {
     Sink(&'a SinkEffect),
     /// This member began to move a scope to that member.
     MoveBegan(ScopeIndex, NodeId),
-    /// The staging file of an unknown move was set aside.
-    StageOrphaned,
+    /// What else a member with scopes has done.
+    Member(&'a kevy_member::Notice),
     /// The replicated entry at this offset could not be applied.
     EntryRejected(u64),
     /// The primary's snapshot could not be used, for this reason.

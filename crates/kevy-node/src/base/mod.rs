@@ -20,11 +20,13 @@ pub(crate) use time::Lease;
 
 use connection::Sockets;
 use kevy_config::{ReplicationRole, Settings};
+use kevy_member::Router;
 use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::rng::Rng;
 use kevy_proto::slot::SlotMap;
 use kevy_proto::time::Now;
+use std::sync::Arc;
 use std::time::Duration;
 use time::Time;
 
@@ -54,7 +56,8 @@ pub(crate) struct Env {
     /// The settings in force here: those of the start, changed by `CONFIG SET`.
     settings: Settings,
     map: SlotMap,
-    has_scopes: bool,
+    /// Set if several members write, by prefixes.
+    router: Option<Arc<Router>>,
     /// The moment of this turn.
     now: Now,
     time: Time,
@@ -74,11 +77,7 @@ impl Env {
         let settings = (*config.settings).clone();
         Self {
             map: SlotMap::new(settings.server.threads),
-            has_scopes: config.scopes.is_some()
-                && matches!(
-                    (settings.scopes(), settings.membership()),
-                    (Ok(Some(_)), Ok(Some(_)))
-                ),
+            router: config.router().map(Arc::new),
             now: config.now,
             time: Time::default(),
             rng: Rng::from_seed(config.seed ^ 0x6b65_7679),
@@ -151,12 +150,17 @@ impl Env {
     /// Whether several members write, by prefixes.
     #[inline]
     pub(crate) fn has_scopes(&self) -> bool {
-        self.has_scopes
+        self.router.is_some()
+    }
+
+    pub(crate) fn router(&self) -> Option<&Arc<Router>> {
+        self.router.as_ref()
     }
 
     /// Whether this node follows a primary once it has started.
     pub(crate) fn starts_as_replica(&self) -> bool {
-        self.elects() || self.settings.replication.role == ReplicationRole::Replica
+        let is_replica = self.settings.replication.role == ReplicationRole::Replica;
+        self.elects() || (is_replica && !self.has_scopes())
     }
 
     pub(crate) fn max_lag(&self) -> Duration {

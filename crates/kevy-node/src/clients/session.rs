@@ -7,7 +7,7 @@ use super::reply_order::ReplyOrder;
 use super::subscriptions::Subscribed;
 use super::tracking::client::Tracking;
 use crate::base::{Peer, Slot};
-use crate::store::Dependencies;
+use crate::store::{Dependencies, ScopeSet};
 use bytes::BytesMut;
 use kevy_proto::ids::ConnectionId;
 use kevy_proto::resp::{Args, Decoder, Limits, RequestBuffer, RespVersion};
@@ -34,6 +34,8 @@ pub struct Session {
     pub(crate) subscribed: Subscribed,
     /// What its newest output has to wait for.
     pub(crate) dependencies: Dependencies,
+    /// The scopes that it has written before that output: `WAIT` counts their followers.
+    pub(crate) written_scopes: ScopeSet,
     /// It stands in for a session of another shard.
     pub(crate) is_proxy: bool,
     /// Nothing was dispatched since bytes last came.
@@ -152,6 +154,7 @@ impl Session {
             waits: None,
             subscribed: Subscribed::default(),
             dependencies: Dependencies::default(),
+            written_scopes: ScopeSet::default(),
             is_proxy: false,
             may_dispatch: false,
             has_failed_watch: false,

@@ -26,7 +26,7 @@ impl Startup {
             position.is_some_and(|position| !position.history.is_unknown())
                 && env.settings().replication.replica_max_staleness_ms == 0
         } else {
-            // An interrupted move of a scope is completed only once the log is open.
+            // Who holds which scope is known only once the log is open.
             !env.has_scopes()
         };
         self.readable

@@ -88,6 +88,7 @@ impl Durability {
         self.gate.next_number += 1;
         // A reply that is not in the output yet queues behind this hold, so it waits for the same.
         let dependencies = std::mem::take(&mut session.dependencies);
+        session.written_scopes.add(dependencies.scopes());
         let hold = Hold {
             number,
             dependencies,

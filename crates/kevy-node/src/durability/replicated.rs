@@ -7,6 +7,7 @@
 use super::log::Log;
 use crate::base::{Env, Lease, Mutation};
 use crate::store::Stores;
+use kevy_member::{Feeds, Written};
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
 
@@ -19,13 +20,16 @@ pub(super) struct Replicated {
     up_to: u64,
     /// How many of the first of `waiting` are abandoned.
     abandoned: usize,
+    /// What the next entry waits for of the followers of scopes.
+    written: Written,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 struct Waiting {
     end: u64,
     offset: u64,
     since: Instant,
+    written: Written,
 }
 
 impl Replicated {
@@ -57,17 +61,21 @@ impl Replicated {
     fn note(&mut self, waiting: Waiting, is_new_turn: bool) {
         let may_join = !is_new_turn && self.oldest().is_some();
         match self.waiting.back_mut() {
-            Some(last) if may_join => (last.end, last.offset) = (waiting.end, waiting.offset),
+            Some(last) if may_join => {
+                (last.end, last.offset) = (waiting.end, waiting.offset);
+                last.written.merge(&waiting.written);
+            }
             Some(_) | None => self.waiting.push_back(waiting),
         }
     }
 
     /// Enough replicas have all entries up to `offset`, and the log up to `end` may be told of.
     fn settle(&mut self, offset: u64, end: u64) {
-        while let Some(settled) = self
-            .waiting
-            .pop_front_if(|waiting| waiting.offset <= offset && waiting.end <= end)
-        {
+        self.settle_while(|waiting| waiting.offset <= offset && waiting.end <= end);
+    }
+
+    fn settle_while(&mut self, is_settled: impl Fn(&Waiting) -> bool) {
+        while let Some(settled) = self.waiting.pop_front_if(|waiting| is_settled(waiting)) {
             self.up_to = settled.end;
             self.abandoned = self.abandoned.saturating_sub(1);
         }
@@ -85,8 +93,21 @@ impl Log {
     ) {
         let since = env.now().monotonic;
         if let Some(replicated) = &mut self.replicated {
-            let waiting = Waiting { end, offset, since };
+            let written = std::mem::take(&mut replicated.written);
+            let waiting = Waiting {
+                end,
+                offset,
+                since,
+                written,
+            };
             replicated.note(waiting, is_new_turn);
+        }
+    }
+
+    /// The commits that are logged next have written this much to the feeds of scopes.
+    pub(super) fn await_followers_of(&mut self, written: &Written) {
+        if let Some(replicated) = &mut self.replicated {
+            replicated.written.merge(written);
         }
     }
 
@@ -105,7 +126,7 @@ impl Log {
     pub(crate) fn note_replicated(
         &mut self,
         env: &Env,
-        lease: Lease,
+        (lease, feeds): (Lease, Option<&Feeds>),
         acknowledged: impl Fn(usize, bool) -> u64,
     ) -> bool {
         let wanted = env.settings().replication.min_replicas_to_write as usize;
@@ -121,12 +142,16 @@ impl Log {
             return false;
         };
         // Without a lease another primary may have been elected: it is not said that anything is done.
-        let offset = match wanted {
-            _ if !lease.holds(env) => 0,
-            0 => u64::MAX,
-            _ => acknowledged(wanted, durably),
-        };
-        replicated.settle(offset, synced);
+        match (wanted, feeds) {
+            _ if !lease.holds(env) => replicated.settle(0, synced),
+            (0, _) => replicated.settle(u64::MAX, synced),
+            (_, None) => replicated.settle(acknowledged(wanted, durably), synced),
+            (_, Some(feeds)) => replicated.settle_while(|waiting| {
+                let has_it = |count: &usize| acknowledged(*count, durably) >= waiting.offset;
+                let outside = (1..=wanted).take_while(has_it).count();
+                waiting.end <= synced && feeds.is_replicated(&waiting.written, wanted - outside)
+            }),
+        }
         if replicated.has_abandoned() {
             let peers = env.settings().cluster.peers.as_deref();
             let half = peers.map_or(0, |peers| peers.split(',').count() / 2);

@@ -208,6 +208,9 @@ impl Log {
         }
         let mut records = std::mem::take(&mut self.unsettled.spare);
         let sequence = stores.take_commits(owner, &mut records);
+        let written = &mut stores.get(owner).written;
+        self.await_followers_of(written);
+        written.clear();
         Some((records, sequence))
     }
 

@@ -6,11 +6,12 @@ use crate::base::Lease;
 use crate::clients::Session;
 use crate::election::ElectionState;
 use crate::replication::{LOADING, NOREPLICAS, Replication};
-use crate::scopes::{Refused, ScopeMessage};
+use crate::scopes::ScopeMessage;
 use crate::shard::Shard;
 use crate::store::Admission;
 use kevy_engine::Command;
 use kevy_log::DiskFault;
+use kevy_member::Refusal;
 use kevy_proto::command::Flags;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, ErrorReply};
@@ -104,16 +105,33 @@ impl Shard {
         args: Args<'_>,
     ) -> Option<ErrorReply> {
         let scoping = self.scopes.as_ref()?;
-        match scoping.refusal(command, args, self.env.now().monotonic)? {
-            Refused::Error(error) => Some(error),
-            Refused::First(scope, error) => {
-                self.send(
-                    ShardId(0),
-                    Message::Scope(Box::new(ScopeMessage::FirstWrite(scope))),
-                );
-                Some(error)
+        let touched = match scoping.admit(command, args, self.env.now().monotonic) {
+            Ok(touched) => touched,
+            Err(refusal) => {
+                if let Refusal::FirstWrite(scope, _) = refusal {
+                    let message = ScopeMessage::FirstWrite(scope);
+                    self.send(ShardId(0), Message::Scope(Box::new(message)));
+                }
+                return Some(refusal.into());
             }
+        };
+        let wanted = self.env.settings().replication.min_replicas_to_write as usize;
+        if wanted == 0 || !command.is_write() {
+            return None;
         }
+        let (feeds, outside) = (self.stores.feeds()?, self.good_replicas());
+        let is_short = |scope| feeds.good_followers(scope) + outside < wanted;
+        touched
+            .scopes
+            .into_iter()
+            .any(is_short)
+            .then_some(NOREPLICAS)
+    }
+
+    /// How many replicas of this shard's stream count for `min_replicas_to_write`.
+    pub(crate) fn good_replicas(&self) -> usize {
+        let replication = self.replication.as_deref();
+        replication.map_or(0, |replication| replication.good_replicas(&self.env))
     }
 
     /// Why a session may not ask for this now, if it may not: when it asks, when it queues, and for all that is queued when it

@@ -216,6 +216,7 @@ impl Shard {
     #[inline]
     fn call_engine(&mut self, id: ShardId, call: Call<'_>, out: &mut BytesMut) -> Ran {
         let limit = self.command_reply_limit();
+        self.exec.unit.has_written |= call.command.is_write();
         let (store, effects) = self.stores.with_effects(id);
         let keyspace = &mut store.keyspace;
         let expired_before = keyspace.stats().expired;

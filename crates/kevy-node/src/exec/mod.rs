@@ -12,6 +12,7 @@ mod control;
 mod dispatch;
 mod eviction;
 mod expiry;
+mod following;
 mod join;
 mod keys;
 pub mod message;

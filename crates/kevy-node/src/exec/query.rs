@@ -81,6 +81,11 @@ pub enum Query {
     Scopes(ScopeRequest),
     /// Wait for replicas, until then at the latest; what has come of it.
     AwaitReplicas(Box<ReplicaQuestion>, Option<Instant>),
+    /// The same on a member with scopes, where followers that have this count as replicas.
+    AwaitFollowers(
+        Box<(ReplicaQuestion, kevy_member::Written)>,
+        Option<Instant>,
+    ),
 }
 
 /// A shard's answer.

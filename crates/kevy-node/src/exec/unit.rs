@@ -21,6 +21,8 @@ pub(super) struct Unit {
     pub(super) dependencies: Dependencies,
     /// `maxmemory` was exceeded when it began, and nothing could be evicted.
     pub(super) is_out_of_memory: bool,
+    /// It has run a write command, so its reply waits for the followers of scopes.
+    pub(super) has_written: bool,
     /// `CLIENT NO-TOUCH`.
     pub(super) no_touch: bool,
     /// What `TIME` has told it. As in Redis, time stands still within a unit.
@@ -73,6 +75,7 @@ impl Shard {
         let (store, effects) = self.stores.with_effects(id);
         if !effects.is_empty() && self.durability.has_log() {
             effects.iter().for_each(|effect| store.log.stage(effect));
+            self.stores.stage_for_followers();
         }
         self.clients
             .announce_effects(&self.env, &mut self.stores, id, self.exec.asker.connection);
@@ -81,6 +84,7 @@ impl Shard {
     /// As [`Shard::record_effects`], after a command for which `host` borrowed entries.
     pub(super) fn record_effects_by_key(&mut self, host: ShardId) {
         if self.durability.has_log() {
+            self.stores.stage_for_followers();
             let (effects, map) = (std::mem::take(self.stores.effects()), self.env.map());
             for effect in effects.iter() {
                 self.stores
@@ -233,8 +237,16 @@ impl Shard {
     /// without what it was computed from.
     fn commit_staged(&mut self) {
         let count = self.stores.held().len();
+        let has_written = std::mem::take(&mut self.exec.unit.has_written);
         if !(0..count).any(|at| self.held_store(at).log.has_staged()) {
             return;
+        }
+        if self.env.has_scopes() {
+            let (scopes, wakes) = self.stores.commit_for_followers(has_written);
+            self.exec.unit.dependencies.add_scopes(scopes);
+            if wakes {
+                self.env.wake(ShardId(0));
+            }
         }
         // While writes are refused only expiry has effects, and a store that is no primary's must not get a part.
         let is_group = count > 1 && !self.refuses_writes();
@@ -275,6 +287,7 @@ impl Shard {
         for at in 0..self.stores.held().len() {
             self.held_store(at).log.discard_staged();
         }
+        self.stores.discard_for_followers();
         self.clients.discard_mail();
         self.stop_admitting();
     }

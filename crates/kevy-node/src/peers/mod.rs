@@ -1,4 +1,4 @@
-//! Connections between members: their elections talk over them, or, if there are scopes, who writes what.
+//! Connections between members that elect one primary.
 //!
 //! Each member connects to each other one, and says over that connection whatever it has to say; what comes over connections of
 //! others is only read. A connection that does not take what is said loses it: the next heartbeat says it again. To a member that

@@ -87,12 +87,13 @@ impl Replication {
     /// `min_replicas_to_write`.
     fn refusal_without_replicas(&self, env: &Env) -> Option<ErrorReply> {
         let wanted = env.settings().replication.min_replicas_to_write as usize;
-        if wanted == 0 {
-            return None;
-        }
-        let max_lag = Duration::from_millis(env.settings().replication.min_replicas_max_lag_ms);
-        let now = env.now().monotonic;
-        (self.source.good_replicas(now, max_lag) < wanted).then_some(NOREPLICAS)
+        // With scopes it depends on the keys.
+        (wanted > 0 && !env.has_scopes() && self.good_replicas(env) < wanted).then_some(NOREPLICAS)
+    }
+
+    pub(crate) fn good_replicas(&self, env: &Env) -> usize {
+        self.source
+            .good_replicas(env.now().monotonic, env.max_lag())
     }
 }
 

@@ -7,6 +7,8 @@ use super::events::Event;
 use super::{Context, Replication, Role};
 use crate::base::{Caller, Env, Reply};
 use crate::durability::Log;
+use kevy_member::Written;
+use kevy_proto::ids::ShardId;
 use kevy_proto::replication::HistoryId;
 use kevy_proto::time::Instant;
 use std::fmt;
@@ -170,6 +172,8 @@ pub struct ReplicaWait {
     caller: Caller,
     awaited: Awaited,
     until: Option<Instant>,
+    /// The followers of scopes that have this count, too.
+    written: Written,
 }
 
 impl ReplicaWait {
@@ -185,13 +189,14 @@ impl Replication {
         &mut self,
         cx: &mut Context<'_>,
         caller: Caller,
-        awaited: Awaited,
+        (awaited, written): (Awaited, Written),
         until: Option<Instant>,
     ) {
         self.waits.push(ReplicaWait {
             caller,
             awaited,
             until,
+            written,
         });
         self.end_waits(cx);
     }
@@ -212,16 +217,22 @@ impl Replication {
         }
         let waits = std::mem::take(&mut self.waits);
         let (over, left): (Vec<_>, Vec<_>) = waits.into_iter().partition(|wait| {
-            wait.until.is_some_and(|until| until <= now) || self.is_reached(cx.log, &wait.awaited)
+            wait.until.is_some_and(|until| until <= now) || self.is_reached(cx, wait)
         });
         self.waits = left;
+        // Only shard 0 hears of followers.
+        if cx.env.id() == ShardId(0) && over.iter().any(|wait| !wait.written.is_empty()) {
+            cx.env.other_shards().for_each(|shard| cx.env.wake(shard));
+        }
         over.iter().for_each(|wait| self.tell_waiter(cx.log, wait));
     }
 
-    fn is_reached(&self, log: &Log, awaited: &Awaited) -> bool {
-        match awaited {
+    fn is_reached(&self, cx: &Context<'_>, wait: &ReplicaWait) -> bool {
+        let (log, feeds) = (&*cx.log, cx.stores.feeds());
+        let followers = |durably| feeds.map_or(0, |of| of.followers_with(&wait.written, durably));
+        match &wait.awaited {
             Awaited::Applied { replicas, offset } => {
-                self.source.acknowledged_by(*offset) >= *replicas
+                self.source.acknowledged_by(*offset) + followers(false) >= *replicas
             }
             Awaited::Durable {
                 here,
@@ -230,7 +241,7 @@ impl Replication {
                 position,
             } => {
                 let is_here = !here || log.stable() >= *position;
-                is_here && self.source.durable_on(*offset) >= *replicas
+                is_here && self.source.durable_on(*offset) + followers(true) >= *replicas
             }
             // Of another branch it is no use to wait.
             Awaited::Reached { branch, offset } => {

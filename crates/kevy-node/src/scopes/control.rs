@@ -1,321 +1,246 @@
-//! Shard 0 drives the machine: it hands in beats and time, and carries out what comes of them.
+//! Shard 0 hosts the member: it carries its connections and disk operations, and asks all shards for barriers and flushes.
 
-use super::receiving::Receiving;
-use super::sending::Sending;
-use super::steps::{ScopeMessage, ScopeStep, StepResult, SyncFor};
-use super::storage::Storage;
+use super::messages::{ScopeMessage, StepResult};
 use super::{Context, Event};
-use crate::base::{Caller, Env, NodeEvent, ScopesConfig, Slot};
-use kevy_elect::Membership;
-use kevy_proto::ids::ShardId;
+use crate::base::{Caller, Env, NodeEvent, Slot};
+use kevy_log::DiskOperation;
+use kevy_member::{Action, LinkId, Member, MemberConfig, Notice, Policy};
 use kevy_proto::resp::ErrorReply;
-use kevy_proto::scope::{BeatEnvelope, decode_beat, encode_beat};
 use kevy_proto::time::Instant;
-use kevy_scope::{Config, Effect, MoveReport, Ownership, Report, ScopeIndex, ScopeTable};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What shard 0 knows and does for the scopes of this member.
+/// Numbers of the member's connections have this bit and none above it.
+const MEMBER: u64 = 1 << 61;
+
+/// Whether a connection that was asked for with this number is the member's.
+pub(crate) fn is_of_member(number: u64) -> bool {
+    number >> 61 == 1
+}
+
 #[derive(Debug)]
 pub(crate) struct Control {
-    pub(super) membership: Arc<Membership>,
-    pub(super) ownership: Ownership,
-    hearing: Hearing,
-    pub(super) storage: Storage,
-    pub(super) sending: Sending,
-    pub(super) receiving: Receiving,
-    /// Scopes whose keys are being deleted, one after the other.
-    pub(super) dropping: Vec<ScopeIndex>,
+    member: Member,
+    /// Something was handed in since the member was last driven.
+    is_due: bool,
+    /// What the member said after that: when it is due again, and whether it may have work.
+    deadline: Instant,
+    may_have_work: bool,
+    links: BTreeMap<Slot, LinkId>,
+    slots: BTreeMap<LinkId, Slot>,
+    connects: VecDeque<(u64, String)>,
+    /// How many shards have confirmed the barrier, and each kind of flush.
+    confirmed: [u16; 4],
     /// Who waits for the end of the move from here.
-    pub(super) mover: Option<Caller>,
-    /// How the last move from here went.
-    pub(super) last_move: Option<MoveReport>,
-    next_barrier: u64,
-    pub(super) events: Vec<Event>,
+    mover: Option<Caller>,
+    events: Vec<Event>,
 }
 
-/// Who was heard when.
-#[derive(Debug)]
-struct Hearing {
-    heard_at: Vec<Instant>,
-    is_down: Vec<bool>,
-    own: usize,
-    down_after: Duration,
-}
-
-impl Hearing {
-    fn new(membership: &Membership, down_after: Duration, now: Instant) -> Self {
-        let members = membership.members().len();
-        Self {
-            heard_at: vec![now; members],
-            is_down: vec![false; members],
-            own: membership.own_index(),
-            down_after,
-        }
-    }
-
-    /// A member was heard; whether it was down.
-    fn hear(&mut self, index: usize, now: Instant) -> bool {
-        self.heard_at[index] = now;
-        std::mem::take(&mut self.is_down[index])
-    }
-
-    /// Members that are down since now.
-    fn newly_down(&mut self, now: Instant) -> Vec<usize> {
-        let mut down = Vec::new();
-        for index in 0..self.heard_at.len() {
-            let silent = self.heard_at[index] + self.down_after <= now;
-            if index != self.own && silent && !self.is_down[index] {
-                self.is_down[index] = true;
-                down.push(index);
-            }
-        }
-        down
-    }
-
-    fn deadline(&self) -> Option<Instant> {
-        let up = (0..self.heard_at.len()).filter(|at| *at != self.own && !self.is_down[*at]);
-        up.map(|at| self.heard_at[at] + self.down_after).min()
+fn policy(cx: &Context<'_>) -> Policy {
+    let settings = &cx.env.settings().replication;
+    let staleness = Duration::from_millis(settings.replica_max_staleness_ms);
+    Policy {
+        min_replicas: settings.min_replicas_to_write as usize,
+        outside_replicas: cx.outside_replicas,
+        max_lag: cx.env.max_lag(),
+        max_staleness: Some(staleness).filter(|most| !most.is_zero()),
+        backlog_bytes: settings.replication_buffer_size as usize,
     }
 }
 
 impl Control {
-    pub(super) fn new(
-        env: &Env,
-        config: &ScopesConfig,
-        table: &ScopeTable,
-        membership: Arc<Membership>,
-        entropy: u64,
-    ) -> Self {
-        let now = env.clock();
-        let machine = Config {
-            own: membership.own().id,
-            members: membership
-                .members()
-                .iter()
-                .map(|member| member.id)
-                .collect(),
-            members_checksum: membership.checksum(),
-            table: table.clone(),
-            timing: config.timing,
-            handback: env.settings().cluster.handback.as_machine(),
-            mutation: config.mutation,
+    pub(super) fn new(cx: &mut Context<'_>) -> Option<Self> {
+        let entropy = cx.env.rng().next_u64();
+        let (router, scopes) = (cx.env.router()?, cx.env.config().scopes.as_ref()?);
+        let (settings, own) = (cx.env.settings(), router.membership().own().id);
+        let config = MemberConfig {
+            duties: settings.duties(router.table(), &own).ok()?,
+            timing: scopes.timing,
+            handback: settings.cluster.handback.as_machine(),
+            has_disk: true,
+            mutation: scopes.mutation,
         };
-        if let Some(warning) = table.warning(machine.members.len()) {
-            tracing::warn!("[cluster] {warning}");
-        }
-        Self {
-            ownership: Ownership::new(machine, config.memory.clone(), entropy, now),
-            hearing: Hearing::new(&membership, config.timing.down_after, now),
-            membership,
-            storage: Storage::default(),
-            sending: Sending::default(),
-            receiving: Receiving::default(),
-            dropping: Vec::new(),
+        let shared = (Arc::clone(router), Arc::clone(cx.stores.feeds()?));
+        let memory = scopes.memory.clone();
+        Some(Self {
+            member: Member::new(
+                shared,
+                (config, policy(cx)),
+                memory,
+                entropy,
+                cx.env.clock(),
+            ),
+            is_due: true,
+            deadline: Instant::default(),
+            may_have_work: false,
+            links: BTreeMap::new(),
+            slots: BTreeMap::new(),
+            connects: VecDeque::new(),
+            confirmed: [0; 4],
             mover: None,
-            last_move: None,
-            next_barrier: 0,
             events: Vec::new(),
+        })
+    }
+
+    /// The machine, to hand something in.
+    pub(crate) fn member(&mut self) -> &mut Member {
+        self.is_due = true;
+        &mut self.member
+    }
+
+    pub(crate) fn state(&self) -> &Member {
+        &self.member
+    }
+
+    pub(super) fn check(&self, shards: u16) {
+        self.member.check();
+        assert!(self.events.is_empty() && self.links.len() == self.slots.len());
+        assert!(self.confirmed.iter().all(|count| *count < shards));
+    }
+
+    pub(super) fn take_events(&mut self) -> Vec<Event> {
+        std::mem::take(&mut self.events)
+    }
+
+    pub(super) fn await_move(&mut self, caller: Caller) {
+        self.mover = Some(caller);
+    }
+
+    pub(crate) fn has_work(&self, may_write: impl FnOnce() -> bool) -> bool {
+        self.may_have_work && self.member.has_work(may_write())
+    }
+
+    /// When the member has to be driven at the latest.
+    pub(crate) fn deadline(&self, env: &Env) -> Instant {
+        if self.is_due {
+            env.now().monotonic
+        } else {
+            self.deadline
         }
     }
 
-    /// Goes on with the machine: once a turn.
     pub(super) fn drive(&mut self, cx: &mut Context<'_>) {
-        let (now, random) = (cx.env.clock(), cx.env.rng().next_u64());
-        for index in self.hearing.newly_down(now) {
-            let id = self.ownership.config().members[index];
-            tracing::warn!("Member {id} is down");
-            self.ownership.handle_down(&id, now);
-        }
-        if self.ownership.deadline() <= now {
-            self.ownership.handle_timeout(random, now);
-        }
-        self.try_stage_again(cx.env);
-        cx.peers
-            .tend_member_links(cx.env, now, |index| self.is_silent(index, now));
-        self.carry_out_scope_effects(cx.env);
-        while let Some(envelope) = self.ownership.poll_message() {
-            if let Some(index) = self.membership.index_of(&envelope.to) {
-                cx.peers.say(index, |out| encode_beat(&envelope, out));
-            }
-        }
-        cx.peers.announce_member_links(cx.env);
-    }
-
-    /// Takes what has come over a connection from another member.
-    pub(crate) fn take_frames(&mut self, cx: &mut Context<'_>, slot: Slot) {
-        while let Some(envelope) = cx.peers.poll_frame(cx.env, slot, decode_beat) {
-            self.take_heartbeat(cx.env, &envelope);
-        }
-    }
-
-    pub(super) fn reply(&mut self, caller: Caller, result: Result<(), ErrorReply>) {
-        self.events.push(Event::Reply(caller, result.into()));
-    }
-
-    /// Asks a shard for a step.
-    pub(super) fn ask_for_step(&mut self, shard: ShardId, step: ScopeStep) {
-        self.events
-            .push(Event::ToShard(shard, ScopeMessage::Step(step)));
-    }
-
-    /// Nothing came from a member for so long that its connection may be dead, or nothing reaches it.
-    fn is_silent(&self, index: usize, now: Instant) -> bool {
-        let Some(heard_at) = self.hearing.heard_at.get(index) else {
-            return false;
-        };
-        let id = &self.ownership.config().members[index];
-        *heard_at + self.hearing.down_after / 2 <= now || !self.ownership.is_heard_by(id, now)
-    }
-
-    /// Does what the machine wants done.
-    pub(super) fn carry_out_scope_effects(&mut self, env: &mut Env) {
-        while let Some(effect) = self.ownership.poll_effect() {
-            self.carry_out_scope_effect(env, effect);
-        }
-    }
-
-    fn carry_out_scope_effect(&mut self, env: &mut Env, effect: Effect) {
-        env.emit(NodeEvent::Scope(&effect));
-        match effect {
-            Effect::Persist { version, memory } => {
-                self.storage.persist(version, &memory);
-            }
-            Effect::Publish(view) => self
-                .events
-                .push(Event::ToAllShards(ScopeMessage::View(view))),
-            Effect::Opened { scope, term } => {
-                tracing::info!(
-                    "Now the writer of scope '{}', in term {term}",
-                    self.prefix_of(scope)
-                );
-            }
-            Effect::Closed { scope } => {
-                tracing::info!("No longer the writer of scope '{}'", self.prefix_of(scope));
-            }
-            Effect::Quiesce { id, scope } => {
-                self.log_move(env, scope);
-                self.begin_barrier(id);
-            }
-            Effect::Transmit {
-                id,
-                to,
-                scope,
-                frame,
-                awaited,
-            } => self.transmit_frame(env, id, (to, scope), &frame, awaited),
-            Effect::ReadSlice { id, scope } => self.read_slice(env, id, scope),
-            Effect::MoveEnded { report } => self.end_move(env, report),
-            Effect::DropSlice { scope } => self.begin_dropping(env, scope),
-            Effect::DropStage { id, .. } => self.drop_stage(id),
-            Effect::ApplyStage { id, scope } => self.begin_applying(id, scope),
-            Effect::IngestReply { ticket, result } => self.reply_to_ingest(ticket, result),
-            Effect::Report(report) => self.log_scope_report(&report),
-        }
-    }
-
-    /// Has all shards confirm that they have the last view, and that no write from before runs.
-    fn begin_barrier(&mut self, id: kevy_proto::scope::MoveId) {
-        self.next_barrier += 1;
-        let number = self.next_barrier;
-        self.sending.await_barrier(id, number);
-        self.events
-            .push(Event::ToAllShards(ScopeMessage::Mark(number)));
-    }
-
-    /// A beat has come.
-    fn take_heartbeat(&mut self, env: &mut Env, envelope: &BeatEnvelope) {
-        let now = env.clock();
-        let config = self.ownership.config();
-        let index = config.members.binary_search(&envelope.from).ok();
-        if let Some(index) = index.filter(|_| envelope.table == config.members_checksum)
-            && self.hearing.hear(index, now)
+        let has_news = cx.stores.feeds().is_some_and(|feeds| feeds.take_news());
+        if !std::mem::take(&mut self.is_due) && !has_news && cx.env.now().monotonic < self.deadline
         {
-            tracing::info!("Member {} is up", envelope.from);
-            self.ownership.handle_up(&envelope.from, now);
+            return;
         }
-        self.ownership.handle_beat(envelope, now);
-        self.carry_out_scope_effects(env);
-    }
-
-    /// When the next turn is due at the latest.
-    pub(crate) fn deadline(&self) -> Option<Instant> {
-        Instant::earliest(&[
-            Some(self.ownership.deadline()),
-            self.hearing.deadline(),
-            self.storage.deadline(),
-            self.receiving.deadline(),
-        ])
-    }
-
-    pub(super) fn take_step_result(
-        &mut self,
-        cx: &mut Context<'_>,
-        from: ShardId,
-        result: StepResult,
-    ) {
-        match result {
-            StepResult::Barrier(number) => self.note_barrier(cx.env, number),
-            StepResult::Read { id, items, next } => self.take_slice(cx.env, id, items, next),
-            StepResult::Dropped { next } => self.go_on_dropping(cx.env, from, next),
-            StepResult::Checked(number, refused) => self.note_checked(cx.env, number, refused),
-            StepResult::Staged => self.note_staged_on_shard(),
-            StepResult::Applied { has_effects } => {
-                self.note_applied_on_shard(cx, from, has_effects);
-            }
-            StepResult::Synced(SyncFor::Applied) => self.note_apply_synced(cx.env),
-            StepResult::Synced(SyncFor::Dropped) => self.note_drop_synced(cx.env),
+        self.member.drive(policy(cx), cx.env.clock());
+        while let Some(action) = self.member.poll_action() {
+            self.carry_out(cx.env, action);
         }
+        (self.deadline, self.may_have_work) = (self.member.deadline(), self.member.has_work(true));
     }
 
-    pub(super) fn prefix_of(&self, scope: ScopeIndex) -> &str {
-        self.ownership.config().table.scope(scope).prefix.as_str()
-    }
-
-    fn log_move(&self, env: &Env, scope: ScopeIndex) {
-        if let Some(status) = self.ownership.move_status(env.clock()) {
-            let prefix = self.prefix_of(scope);
-            tracing::info!(
-                "Moving scope '{prefix}' to {}; its writes are quiesced",
-                status.to
-            );
-            env.emit(NodeEvent::MoveBegan(scope, status.to));
-        }
-    }
-
-    fn log_scope_report(&self, report: &Report) {
-        let prefix = |scope: &ScopeIndex| self.prefix_of(*scope).to_owned();
-        match report {
-            Report::MemoryLost => tracing::warn!(
-                "This member has no record of scope ownership, and grants no lease until it has learned it from the others"
-            ),
-            Report::MemoryLearned => {
-                tracing::info!("Learned scope ownership from the other members");
+    fn carry_out(&mut self, env: &mut Env, action: Action) {
+        let mut tell_all = |message| self.events.push(Event::ToAllShards(message));
+        match action {
+            Action::Connect(link, address) => self.connects.push_back((MEMBER | link.0, address)),
+            Action::Send(link) => self
+                .slots
+                .get(&link)
+                .into_iter()
+                .for_each(|slot| env.sockets().announce(*slot)),
+            Action::Close(link) => {
+                if let Some(slot) = self.slots.remove(&link) {
+                    self.links.remove(&slot);
+                    env.sockets().close(slot);
+                }
             }
-            Report::MemoryCopied { from } => {
-                tracing::info!("This member's data directory is a copy of {from}'s");
+            Action::Publish(view) => tell_all(ScopeMessage::View(view)),
+            Action::Barrier(number) => tell_all(ScopeMessage::Mark(number)),
+            Action::Flush(kind, number) => tell_all(ScopeMessage::Flush(kind, number)),
+            Action::Acknowledged if env.settings().replication.min_replicas_to_write > 0 => {
+                env.other_shards().for_each(|shard| env.wake(shard));
             }
-            Report::TakingOver { scope, term } => {
-                tracing::info!("Taking over scope '{}' in term {term}", prefix(scope));
-            }
-            Report::GaveBack { scope, to } => {
-                tracing::info!("Handing scope '{}' back to {to}", prefix(scope));
-            }
-            Report::Superseded { scope, by, term } => {
-                tracing::warn!(
-                    "Scope '{}' belongs to {by} since term {term}",
-                    prefix(scope)
+            Action::Acknowledged => {}
+            Action::MoveEnded(result) => {
+                let result = result.map_err(|text| ErrorReply::Other(text.into()));
+                self.events.extend(
+                    self.mover
+                        .take()
+                        .map(|caller| Event::Reply(caller, result.into())),
                 );
             }
-            Report::HandbackNeeded { scope } => tracing::warn!(
-                "The writer of scope '{}' is back, and this fallback has accepted writes. Return the scope with MOVE-SCOPE, or set handback = \"auto\"",
-                prefix(scope)
-            ),
-            Report::Ignored { from } => {
-                tracing::warn!(
-                    "Ignoring {from}, which has a different [cluster] peers setting. Give all members the same"
-                );
+            Action::Notice(Notice::Effect(effect)) => env.emit(NodeEvent::Scope(&effect)),
+            Action::Notice(Notice::MoveBegan(scope, to)) => {
+                env.emit(NodeEvent::MoveBegan(scope, to));
             }
+            Action::Notice(notice) => env.emit(NodeEvent::Member(&notice)),
+        }
+    }
+
+    /// A shard has confirmed a barrier or a flush.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the retired results")]
+    pub(super) fn count(&mut self, shards: u16, result: &StepResult) {
+        let mut is_last = |at: usize| {
+            self.confirmed[at] = (self.confirmed[at] + 1) % shards;
+            self.confirmed[at] == 0
+        };
+        match *result {
+            StepResult::Barrier(number) if is_last(0) => self.member().handle_barrier(number),
+            StepResult::Flushed(kind, number) if is_last(1 + kind as usize) => {
+                self.member().handle_flushed(kind, number);
+            }
+            _ => {}
+        }
+    }
+
+    pub(crate) fn poll_disk(&mut self, env: &Env) -> Option<DiskOperation> {
+        self.member.poll_disk(env.clock())
+    }
+
+    // ---- connections ---------------------------------------------------------------------------------------------------
+
+    pub(crate) fn is_link(&self, slot: Slot) -> bool {
+        self.links.contains_key(&slot)
+    }
+
+    pub(crate) fn poll_connect(&mut self) -> Option<(u64, String)> {
+        self.connects.pop_front()
+    }
+
+    /// A connection was accepted, or made for this number.
+    pub(crate) fn connected(&mut self, env: &mut Env, slot: Slot, number: Option<u64>) {
+        let link = match number.map(|number| LinkId(number & !MEMBER)) {
+            None => self.member().handle_accepted(env.clock()),
+            Some(link) if self.member().handle_connected(link) => link,
+            Some(_) => return env.sockets().close(slot),
+        };
+        self.links.insert(slot, link);
+        self.slots.insert(link, slot);
+    }
+
+    pub(crate) fn not_connected(&mut self, number: u64, reason: &str) {
+        self.member()
+            .handle_closed(LinkId(number & !MEMBER), reason);
+    }
+
+    pub(crate) fn closed(&mut self, env: &mut Env, slot: Slot) {
+        env.sockets().close(slot);
+        if let Some(link) = self.links.remove(&slot) {
+            self.slots.remove(&link);
+            self.member().handle_closed(link, "the peer closed it");
+        }
+    }
+
+    pub(crate) fn take_bytes(&mut self, env: &Env, slot: Slot, bytes: &[u8]) {
+        if let Some(link) = self.links.get(&slot).copied() {
+            self.member().handle_bytes(link, bytes, env.clock());
+        }
+    }
+
+    pub(crate) fn output(&self, slot: Slot) -> &[u8] {
+        self.links
+            .get(&slot)
+            .map_or(&[], |link| self.member.output(*link))
+    }
+
+    pub(crate) fn sent(&mut self, slot: Slot, count: usize) {
+        if let Some(link) = self.links.get(&slot) {
+            // That may end the connection, or make room for an acknowledgement.
+            self.is_due |= self.member.handle_sent(*link, count);
         }
     }
 }

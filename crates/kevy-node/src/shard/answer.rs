@@ -9,6 +9,7 @@ use crate::replication::ReplicaQuestion;
 use crate::scopes::ScopeRequest;
 use bytes::Bytes;
 use kevy_config::{AppendFsync, Settings};
+use kevy_member::Written;
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
@@ -77,8 +78,9 @@ impl Shard {
             Query::ChangeRole(wish) => return self.change_role(caller, &wish),
             Query::Scopes(request) => return self.request_of_scopes(caller, request),
             Query::AwaitReplicas(question, until) => {
-                return self.await_replicas(caller, &question, until);
+                return self.await_replicas(caller, (*question, Written::default()), until);
             }
+            Query::AwaitFollowers(wait, until) => return self.await_replicas(caller, *wait, until),
             // No command asks these. They are kept for programs written against release 0.1.0.
             Query::Watch(..)
             | Query::Publish(_)
@@ -123,7 +125,7 @@ impl Shard {
     fn await_replicas(
         &mut self,
         caller: Caller,
-        question: &ReplicaQuestion,
+        (question, written): (ReplicaQuestion, Written),
         until: Option<Instant>,
     ) {
         let awaited = question.awaited(
@@ -135,7 +137,7 @@ impl Shard {
             return self.reply(caller, awaited.reply(None, self.durability.log()));
         }
         self.with_replication(|replication, cx| {
-            replication.await_replicas(cx, caller, awaited, until);
+            replication.await_replicas(cx, caller, (awaited, written), until);
         });
     }
 

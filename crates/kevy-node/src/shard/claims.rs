@@ -3,7 +3,6 @@
 use super::Shard;
 use crate::exec::{Lent, Lock, Message};
 use crate::replication::Replication;
-use crate::scopes::Scoping;
 use crate::store::{Access, Claim, Ticket, Waiting};
 use kevy_proto::ids::{ShardId, TransactionId};
 
@@ -44,7 +43,6 @@ impl Shard {
             Waiting::Apply => _ = self.with_replication(Replication::apply_granted),
             Waiting::Install => _ = self.with_replication(Replication::install_granted),
             Waiting::Quiesce => _ = self.with_replication(|replication, _| replication.quiesced()),
-            Waiting::Scope => _ = self.with_scopes(Scoping::scope_step_granted),
         }
         matches!(waiting, Waiting::Holder(..) | Waiting::Reload(_))
     }
@@ -75,10 +73,8 @@ impl Shard {
 
     /// A shard holds a claim for this one.
     pub(super) fn note_granted(&mut self, from: ShardId, id: TransactionId) {
-        if !self.take_grant(from, id)
-            && self.with_replication(|replication, _| replication.release_granted(id)) != Some(true)
-        {
-            self.with_control(|control, cx| control.scope_lock_granted(cx.env, id));
+        if !self.take_grant(from, id) {
+            self.with_replication(|replication, _| replication.release_granted(id));
         }
     }
 }

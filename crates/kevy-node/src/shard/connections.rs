@@ -5,7 +5,7 @@ use crate::base::{Door, Peer, Slot};
 use crate::clients::{Session, State};
 use crate::peers::is_of_election;
 use crate::replication::Replication;
-use crate::scopes::is_of_move;
+use crate::scopes::is_of_member;
 
 /// The part that a connection belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,10 +13,10 @@ pub(super) enum Owner {
     Clients,
     /// A replica, the primary, or a question to another node.
     Replication,
-    /// Another member of the cluster.
+    /// Another member of a cluster that elects one primary.
     Peers,
-    /// The target of a scope's move.
-    Move,
+    /// Another member of a cluster with scopes.
+    Scopes,
 }
 
 impl Owner {
@@ -24,8 +24,8 @@ impl Owner {
     fn of_number(number: u64) -> Self {
         if is_of_election(number) {
             Self::Peers
-        } else if is_of_move(number) {
-            Self::Move
+        } else if is_of_member(number) {
+            Self::Scopes
         } else {
             Self::Replication
         }
@@ -43,11 +43,8 @@ impl Shard {
             Owner::Replication
         } else if self.peers.is_member_link(slot) {
             Owner::Peers
-        } else if self
-            .control()
-            .is_some_and(|control| control.is_move_link(slot))
-        {
-            Owner::Move
+        } else if self.control().is_some_and(|control| control.is_link(slot)) {
+            Owner::Scopes
         } else {
             Owner::Clients
         }
@@ -57,7 +54,7 @@ impl Shard {
     pub fn poll_connect(&mut self) -> Option<(u64, String)> {
         self.peers
             .poll_member_connect()
-            .or_else(|| self.scopes.as_mut()?.control_mut()?.poll_move_connect())
+            .or_else(|| self.scopes.as_mut()?.control_mut()?.poll_connect())
             .or_else(|| self.replication.as_mut()?.poll_connect())
     }
 
@@ -65,8 +62,8 @@ impl Shard {
     pub fn handle_not_connected(&mut self, number: u64, reason: &str) {
         match Owner::of_number(number) {
             Owner::Peers => self.peers.member_not_connected(&self.env, number),
-            Owner::Move => {
-                self.with_control(|control, cx| control.move_link_lost(cx.env, number, reason));
+            Owner::Scopes => {
+                self.with_control(|control, _| control.not_connected(number, reason));
             }
             Owner::Clients | Owner::Replication => {
                 self.with_replication(|replication, cx| {
@@ -84,14 +81,17 @@ impl Shard {
                     .clients
                     .add_session(&mut self.env, &mut self.metrics, slot, peer);
             }
+            Door::Election if self.scopes.is_some() => {
+                self.with_control(|control, env| control.connected(env, slot, None))
+            }
             Door::Election => return self.peers.member_connected(&mut self.env, slot, None),
             Door::Upstream(number) if is_of_election(number) => {
                 return self
                     .peers
                     .member_connected(&mut self.env, slot, Some(number));
             }
-            Door::Upstream(number) if is_of_move(number) => {
-                self.with_control(|control, cx| control.move_connected(cx.env, slot, number))
+            Door::Upstream(number) if is_of_member(number) => {
+                self.with_control(|control, env| control.connected(env, slot, Some(number)))
             }
             Door::Upstream(_) | Door::Replication => self.with_replication(|replication, cx| {
                 replication.link_connected(cx.env, slot, &peer);
@@ -118,10 +118,9 @@ impl Shard {
             Owner::Peers => {
                 self.peers.member_bytes(slot, bytes);
                 self.with_elector(|elector, cx| elector.take_frames(cx, slot));
-                self.with_control(|control, cx| control.take_frames(cx, slot));
             }
-            Owner::Move => {
-                self.with_control(|control, cx| control.move_link_bytes(cx.env, slot, bytes));
+            Owner::Scopes => {
+                self.with_control(|control, env| control.take_bytes(env, slot, bytes));
             }
         }
     }
@@ -156,8 +155,8 @@ impl Shard {
                 return;
             }
             Owner::Peers => return self.peers.member_sent(slot, count),
-            Owner::Move => {
-                self.with_control(|control, cx| control.move_link_sent(cx.env, slot, count));
+            Owner::Scopes => {
+                self.with_control(|control, _| control.sent(slot, count));
                 return;
             }
         }
@@ -208,8 +207,8 @@ impl Shard {
                 self.with_replication(|replication, cx| replication.link_closed(cx.env, slot));
             }
             Owner::Peers => self.peers.member_closed(&mut self.env, slot),
-            Owner::Move => {
-                self.with_control(|control, cx| control.move_link_closed(cx.env, slot));
+            Owner::Scopes => {
+                self.with_control(|control, env| control.closed(env, slot));
             }
         }
         true
@@ -224,7 +223,7 @@ impl Shard {
                     self.with_replication(|replication, cx| replication.link_is_due(cx.env, slot))
                 }
                 Owner::Peers => Some(self.peers.member_is_due(slot)),
-                Owner::Move => self.with_control(|control, _| control.move_link_is_due(slot)),
+                Owner::Scopes => Some(true),
             };
             if is_due == Some(true) {
                 return Some(slot);
@@ -277,7 +276,7 @@ impl Shard {
                 .as_ref()
                 .map(|replication| replication.link_output(slot)),
             Owner::Peers => Some(self.peers.member_output(slot)),
-            Owner::Move => self.control().map(|control| control.move_link_output(slot)),
+            Owner::Scopes => self.control().map(|control| control.output(slot)),
         };
         output.unwrap_or_default()
     }
@@ -310,7 +309,7 @@ impl Shard {
                     replication.link_wants_bytes(cx.log, slot)
                 }) == Some(true);
             }
-            Owner::Peers | Owner::Move => return true,
+            Owner::Peers | Owner::Scopes => return true,
         }
         if self.is_congested() {
             self.env.sockets().read_again(slot);

@@ -126,6 +126,10 @@ impl Shard {
                 .iter()
                 .flat_map(|replication| replication.connected_replicas(&self.env))
                 .any(|replica| replica.state != "online" || replica.lag_entries > 0);
+        let is_behind = is_behind
+            || self
+                .control()
+                .is_some_and(|of| of.state().is_follower_behind());
         self.send_control(ShardId(0), ControlMessage::ShutdownPrepared(id, is_behind));
     }
 

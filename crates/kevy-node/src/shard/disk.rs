@@ -22,7 +22,7 @@ impl Shard {
         let control = self.scopes.as_deref_mut().and_then(Scoping::control_mut);
         elector
             .and_then(|elector| elector.poll_ballot(&self.env))
-            .or_else(|| control.and_then(|control| control.poll_scope_storage(&self.env)))
+            .or_else(|| control.and_then(|control| control.poll_disk(&self.env)))
             .or_else(|| self.durability.poll_journal(&self.env))
     }
 
@@ -36,7 +36,7 @@ impl Shard {
         } else if task == DiskTask::Ballot {
             self.with_elector(|elector, cx| elector.handle_ballot(cx.env, &result));
         } else if task == DiskTask::Scopes {
-            self.with_control(|control, cx| control.handle_scope_storage(cx.env, &result));
+            self.with_control(|control, env| control.member().handle_disk(&result, env.clock()));
         } else {
             self.handle_journal(task, result);
         }
@@ -152,9 +152,11 @@ impl Shard {
                 self.give_up_on_replicas();
             }
             self.with_log(|log, _, _, _| log.set_awaits_replicas(is_wanted));
-        } else if log.note_replicated(&self.env, lease, |replicas, durably| {
-            replication.acknowledged_offset(replicas, durably)
-        }) {
+        } else if log.note_replicated(
+            &self.env,
+            (lease, self.stores.feeds().map(|of| &**of)),
+            |replicas, durably| replication.acknowledged_offset(replicas, durably),
+        ) {
             self.own_store();
             self.with_log(|log, env, stores, _| log.abandon_unreplicated(env, stores));
             self.note_replicated();

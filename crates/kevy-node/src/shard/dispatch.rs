@@ -94,7 +94,7 @@ impl Shard {
             Message::MonitorLeft => self.clients.discount_monitor(from),
             Message::ToNode(message) => self.take_node_message(from, &message),
             Message::FromNode(message) => self.take_shard_message(*message),
-            Message::Scope(message) => self.take_scope_message(from, *message),
+            Message::Scope(message) => self.take_scope_message(*message),
             Message::StopAsking(id) => {
                 self.with_replication(|replication, cx| {
                     replication.stop_waiting_for_replicas(cx.log, (from, id));

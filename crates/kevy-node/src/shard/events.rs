@@ -98,22 +98,22 @@ impl Shard {
         call: impl FnOnce(&mut Scoping, &mut scopes::Context<'_>) -> R,
     ) -> Option<R> {
         let mut cx = scopes::Context {
+            outside_replicas: self.good_replicas(),
             env: &mut self.env,
             stores: &mut self.stores,
             log: self.durability.log_mut()?,
-            peers: &mut self.peers,
         };
         let result = call(self.scopes.as_mut()?, &mut cx);
         self.dispatch_events();
         Some(result)
     }
 
-    /// Calls the control of scopes, on shard 0 and once it has begun.
+    /// Calls the control of scopes, on shard 0 and once it has begun. It acts on that when it is next driven.
     pub(super) fn with_control<R>(
         &mut self,
-        call: impl FnOnce(&mut Control, &mut scopes::Context<'_>) -> R,
+        call: impl FnOnce(&mut Control, &mut Env) -> R,
     ) -> Option<R> {
-        self.with_scopes(|scoping, cx| Some(call(scoping.control_mut()?, cx)))?
+        Some(call(self.scopes.as_mut()?.control_mut()?, &mut self.env))
     }
 
     pub(super) fn control(&self) -> Option<&Control> {
@@ -235,18 +235,6 @@ impl Shard {
                 self.broadcast(|| Message::Scope(Box::new(message.clone())));
             }
             Event::Reply(caller, reply) => self.reply(caller, reply),
-            Event::Claim(waiting) => self.claim(waiting),
-            Event::ReleaseClaim(id) => self.release_claim(id),
-            Event::AskForClaim(shard, id) => self.ask_for_claim(shard, id, Access::Exclusive),
-            Event::AskToRelease(shard, id) => self.send(shard, Message::Release(id)),
-            Event::CommitEffects => self.commit_own_effects(),
-            Event::AnnounceEffects => {
-                self.clients
-                    .announce_effects(&self.env, &mut self.stores, self.env.id(), None);
-            }
-            Event::LogCommit(commit, count, effects) => {
-                self.log_commit(&commit, &Requests::encoded(count, &effects));
-            }
             Event::ViewChanged => self.durability.look_again(),
             Event::Closed => self
                 .clients

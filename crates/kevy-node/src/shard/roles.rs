@@ -5,7 +5,7 @@ use crate::base::{Caller, Lease};
 use crate::durability::Authority;
 use crate::election::ElectionState;
 use crate::replication::{NodeMessage, Replication, RoleWish, ShardMessage};
-use crate::scopes::{Control, ScopeMessage, Scoping};
+use crate::scopes::{ScopeMessage, Scoping};
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::Position;
 use kevy_proto::time::Instant;
@@ -24,7 +24,10 @@ impl Shard {
         }
         self.dispatch_events();
         self.with_election(|election, cx| election.tell_started(cx.replication, is_lost));
-        self.with_scopes(|scoping, _| scoping.begin_scopes());
+        if self.scopes.is_some() {
+            self.own_store();
+            self.with_scopes(Scoping::begin_scopes);
+        }
     }
 
     /// A node that stood alone takes part from now on.
@@ -57,15 +60,22 @@ impl Shard {
             }
         }
         self.with_replication(Replication::take_source_events);
+        self.drive_scopes();
         self.note_replicated();
         self.with_replication(Replication::finish_waits);
         if let Some(Some(event)) = self.with_election(ElectionState::drive) {
             self.take_election_event(event);
         }
-        self.with_scopes(Scoping::drive);
         self.with_replication(|replication, cx| replication.publish_staleness(cx.env));
         self.handle_local();
         self.with_replication(|replication, cx| replication.announce_links(cx.env));
+    }
+
+    fn drive_scopes(&mut self) {
+        self.with_scopes(Scoping::drive);
+        if self.work_for_member() {
+            self.with_scopes(Scoping::drive);
+        }
     }
 
     /// When [`Shard::drive_roles`] is due at the latest.
@@ -78,7 +88,9 @@ impl Shard {
                 .and_then(|log| log.replicated_deadline(&self.env)),
             self.peers.deadline(),
             self.election.as_deref().and_then(ElectionState::deadline),
-            self.control().and_then(Control::deadline),
+            self.control().map(|control| control.deadline(&self.env)),
+            self.has_work_for_member()
+                .then_some(self.env.now().monotonic),
         ])
     }
 
@@ -172,12 +184,11 @@ impl Shard {
         }
     }
 
-    pub(super) fn take_scope_message(&mut self, from: ShardId, message: ScopeMessage) {
-        let has_room = !matches!(message, ScopeMessage::Check(..)) || self.make_room();
-        if message.needs_store() {
+    pub(super) fn take_scope_message(&mut self, message: ScopeMessage) {
+        if matches!(message, ScopeMessage::Flush(..)) {
             self.own_store();
         }
-        self.with_scopes(|scoping, cx| scoping.take_message(cx, from, message, has_room));
+        self.with_scopes(|scoping, cx| scoping.take_message(cx, message));
     }
 
     /// `REPLICAOF` and `FAILOVER`, on shard 0.
@@ -187,6 +198,9 @@ impl Shard {
                 caller,
                 "ERR replication needs the log ([persistence] aof = true)",
             );
+        } else if let (true, RoleWish::FailOver { host, port, .. }) = (self.env.has_scopes(), wish)
+        {
+            self.with_scopes(|scoping, cx| scoping.fail_over(cx.env, caller, Some((host, *port))));
         } else if self.env.has_scopes() {
             self.refuse_caller(
                 caller,
@@ -202,6 +216,12 @@ impl Shard {
 
     /// `FAILOVER` without a target.
     pub(super) fn fail_over_to_any(&mut self, caller: Caller, timeout: Duration) {
+        if self
+            .with_scopes(|scoping, cx| scoping.fail_over(cx.env, caller, None))
+            .is_some()
+        {
+            return;
+        }
         if self.is_replica() {
             return self.refuse_caller(
                 caller,

@@ -1,5 +1,4 @@
-//! Claims on this shard's store, for changes that take several turns: a replica applying a commit group, a scope that arrives,
-//! `DEBUG RELOAD`.
+//! Claims on this shard's store, for changes that take several turns: a replica applying a commit group, `DEBUG RELOAD`.
 
 use super::Stores;
 use super::lock_table::{Access, Claim, LockTable, Ticket};
@@ -23,8 +22,6 @@ pub(crate) enum Waiting {
     Install,
     /// The node hears that no write is under way.
     Quiesce,
-    /// The next step for scopes is taken.
-    Scope,
 }
 
 /// The claims on one store.
@@ -78,8 +75,7 @@ impl Stores {
             | Waiting::FullSync
             | Waiting::Apply
             | Waiting::Install
-            | Waiting::Quiesce
-            | Waiting::Scope => Access::Shared,
+            | Waiting::Quiesce => Access::Shared,
         };
         let (ticket, is_held) = self.claims.table.enqueue(Claim::Whole(access));
         self.claims.waiting.insert(ticket, waiting);

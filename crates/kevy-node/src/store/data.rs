@@ -7,6 +7,7 @@ use super::watches::Watches;
 use kevy_config::{MaxmemoryPolicy, Settings};
 use kevy_engine::Effects;
 use kevy_engine::keyspace::{EvictionPolicy, ExpiryMode, Keyspace};
+use kevy_member::Written;
 use kevy_proto::resp::Args;
 use kevy_proto::time::Now;
 
@@ -15,6 +16,8 @@ use kevy_proto::time::Now;
 pub(crate) struct Store {
     pub(crate) keyspace: Keyspace,
     pub(crate) log: LogBuffer,
+    /// How far the feeds of scopes had come with the commits in `log`.
+    pub(crate) written: Written,
     pub(crate) watches: Watches,
     pub(crate) tracking: TrackingTable,
     pub(crate) waiters: Waiters,
@@ -31,6 +34,7 @@ impl Store {
         let mut store = Self {
             keyspace,
             log: LogBuffer::default(),
+            written: Written::default(),
             watches: Watches::default(),
             tracking: TrackingTable::default(),
             waiters: Waiters::default(),

@@ -6,6 +6,7 @@
 mod admission;
 mod claims;
 mod data;
+mod feeding;
 mod latches;
 mod ledger;
 pub mod lock_table;
@@ -22,6 +23,8 @@ use admission::AdmissionView;
 use claims::Claims;
 pub(crate) use claims::Waiting;
 pub(crate) use data::{Store, eviction_policy, key_of};
+use feeding::Feeding;
+pub(crate) use feeding::ScopeSet;
 use kevy_engine::Effects;
 use kevy_proto::ids::ShardId;
 
@@ -50,6 +53,8 @@ pub(crate) struct Stores {
     permit: Option<ArcMutexGuard<RawMutex, ()>>,
     /// Effects of the command at work.
     effects: Effects,
+    /// The effects of the unit at work, for the followers of scopes.
+    feeding: Feeding,
     admission: AdmissionView,
     claims: Claims,
     /// Other shards whose logs this turn has given work.
@@ -66,6 +71,7 @@ impl Stores {
             held: Vec::new(),
             permit: None,
             effects: Effects::off(),
+            feeding: Feeding::default(),
             admission: AdmissionView::new(config),
             claims: Claims::default(),
             due_logs: Vec::new(),

@@ -9,8 +9,10 @@ use crate::base::ShardConfig;
 use crossbeam_utils::CachePadded;
 use kevy_engine::Keyspace;
 use kevy_engine::keyspace::Partition;
+use kevy_member::Feeds;
 use kevy_proto::rng::Rng;
 use kevy_proto::time::UnixMillis;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize};
 
@@ -25,6 +27,8 @@ pub(crate) struct SharedStores {
     pub(super) ledger: CachePadded<Ledger>,
     pub(super) backpressure: Backpressure,
     pub(super) clock: ExpiryClock,
+    /// Set on a member with scopes.
+    pub(super) feeds: Option<Arc<Feeds>>,
     pub(super) progress: Box<[CachePadded<Progress>]>,
 }
 
@@ -56,6 +60,9 @@ impl SharedStores {
             ledger: CachePadded::default(),
             backpressure: Backpressure::default(),
             clock: ExpiryClock(AtomicI64::new(config.now.unix.0)),
+            feeds: config
+                .router()
+                .map(|router| Arc::new(Feeds::new(router.table().clone()))),
             progress: (0..shards).map(|_| CachePadded::default()).collect(),
         }
     }

@@ -1,5 +1,6 @@
 //! How far a store's commits may be shown to clients, and which commits a reply depends on.
 
+use super::ScopeSet;
 use kevy_proto::ids::ShardId;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
@@ -63,6 +64,8 @@ pub(crate) struct Dependencies {
     commits: SmallVec<[(ShardId, u64, u64); 2]>,
     /// If they were seen on a primary that waits for replicas or a lease: the number of its view of scopes at the first of them.
     view: Option<u64>,
+    /// The scopes that were written.
+    scopes: ScopeSet,
 }
 
 impl Dependencies {
@@ -81,6 +84,7 @@ impl Dependencies {
 
     #[inline]
     pub(crate) fn merge(&mut self, other: &Self) {
+        self.scopes.add(other.scopes);
         for (store, first, last) in other.iter() {
             self.add(store, first, other.view);
             self.add(store, last, other.view);
@@ -90,6 +94,14 @@ impl Dependencies {
     /// Each store with the first and the last commit.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (ShardId, u64, u64)> {
         self.commits.iter().copied()
+    }
+
+    pub(crate) fn add_scopes(&mut self, scopes: ScopeSet) {
+        self.scopes.add(scopes);
+    }
+
+    pub(crate) fn scopes(&self) -> ScopeSet {
+        self.scopes
     }
 
     pub(crate) fn view(&self) -> Option<u64> {

@@ -4,7 +4,7 @@ use super::{Heard, MAX_QUEUED_EFFECTS, Ownership};
 use crate::moving::MoveSource;
 use crate::{Mutation, Report, ScopeIndex};
 use kevy_proto::election::NodeId;
-use kevy_proto::scope::{Beat, BeatEnvelope, Standing, Term, Word};
+use kevy_proto::scope::{Beat, BeatEnvelope, CopyStatus, Heartbeat, Standing, Term, Word};
 use kevy_proto::time::Instant;
 
 impl Ownership {
@@ -54,6 +54,24 @@ impl Ownership {
 
     /// A beat has come.
     pub fn handle_beat(&mut self, envelope: &BeatEnvelope, now: Instant) {
+        self.take_beat(envelope, &[], now);
+    }
+
+    /// As [`Ownership::poll_message`], with what this member has of each scope.
+    pub fn poll_heartbeat(&mut self, now: Instant) -> Option<Heartbeat> {
+        let envelope = self.poll_message()?;
+        let known = self.config.table.iter().map(|(scope, _)| scope);
+        let known = known.filter(|scope| !self.state(*scope).blank);
+        let copies = known.map(|scope| self.status(scope, now)).collect();
+        Some(Heartbeat { envelope, copies })
+    }
+
+    /// A heartbeat has come.
+    pub fn handle_heartbeat(&mut self, heartbeat: &Heartbeat, now: Instant) {
+        self.take_beat(&heartbeat.envelope, &heartbeat.copies, now);
+    }
+
+    fn take_beat(&mut self, envelope: &BeatEnvelope, copies: &[CopyStatus], now: Instant) {
         if self.effects.len() >= MAX_QUEUED_EFFECTS {
             return;
         }
@@ -69,9 +87,19 @@ impl Ownership {
         if after.is_some_and(|after| after >= self.grant_from) {
             self.peers[from].witness = Some(beat.blank);
         }
-        for word in &beat.words {
+        self.peers[from].was_blank |= beat.blank;
+        if beat.blank && self.duties.is_some() {
+            // What it said before it lost its memory does not hold any more.
+            self.peers[from].words.fill(None);
+        }
+        for (at, word) in beat.words.iter().enumerate() {
             if let Some(scope) = self.config.table.find(word.prefix.as_bytes()) {
-                self.hear(scope, from, word, after, now);
+                let heard = Heard {
+                    word: word.clone(),
+                    copy: copies.get(at).copied().unwrap_or_default(),
+                    after,
+                };
+                self.hear(scope, from, &heard, now);
             }
         }
         self.finish(now);
@@ -84,19 +112,10 @@ impl Ownership {
         self.member(&envelope.from).filter(|_| meant && same)
     }
 
-    fn hear(
-        &mut self,
-        scope: ScopeIndex,
-        from: usize,
-        word: &Word,
-        after: Option<Instant>,
-        now: Instant,
-    ) {
-        let id = self.config.members[from];
-        self.peers[from].words[scope.index()] = Some(Heard {
-            word: word.clone(),
-            after,
-        });
+    fn hear(&mut self, scope: ScopeIndex, from: usize, heard: &Heard, now: Instant) {
+        let (id, word, after) = (self.config.members[from], &heard.word, heard.after);
+        self.peers[from].words[scope.index()] = Some(heard.clone());
+        self.hear_generation(scope, heard.copy.newest, now);
         self.take_grant(scope, from, word, after, now);
         let (own, down_after) = (self.config.own, self.config.timing.down_after);
         let state = self.state_mut(scope);
@@ -111,8 +130,24 @@ impl Ownership {
         if word.term > state.seen.0 || (other && (settled || disputed)) {
             state.seen = (word.term, word.holder);
         }
-        if !self.state(scope).blank && self.may_adopt(scope, &id, word, now) {
-            self.adopt(scope, word, now);
+        self.consider(scope, from, now);
+        if self.duties.is_some() && self.is_released(scope) {
+            // The successor's claim may have come before the word that releases this member.
+            for other in self.others() {
+                if !self.peers[other].down {
+                    self.consider(scope, other, now);
+                }
+            }
+        }
+    }
+
+    /// Upholds a member if its last word allows that.
+    fn consider(&mut self, scope: ScopeIndex, from: usize, now: Instant) {
+        let id = self.config.members[from];
+        let heard = self.heard(scope, &id).filter(|_| !self.state(scope).blank);
+        let heard = heard.filter(|heard| self.may_adopt(scope, &id, heard, now));
+        if let Some(word) = heard.map(|heard| heard.word.clone()) {
+            self.adopt(scope, &word, now);
             // It waits for the answer. Only this once: two that wait for each other would never stop.
             self.peers[from].due = true;
         }
@@ -139,8 +174,8 @@ impl Ownership {
     }
 
     /// Whether this member goes over to the newer term of the one that speaks.
-    fn may_adopt(&self, scope: ScopeIndex, from: &NodeId, word: &Word, now: Instant) -> bool {
-        let record = &self.state(scope).record;
+    fn may_adopt(&self, scope: ScopeIndex, from: &NodeId, heard: &Heard, now: Instant) -> bool {
+        let (record, word) = (&self.state(scope).record, &heard.word);
         let newer = word.term > record.term;
         let unlike = word.term == record.term && word.holder != record.holder;
         if word.holder != *from {
@@ -149,6 +184,10 @@ impl Ownership {
         match word.standing {
             Standing::Follows => false,
             Standing::Won => newer || unlike,
+            Standing::Succeeds { .. } | Standing::Claims if self.duties.is_some() => {
+                let is_fit = word.given.is_none() && self.is_current(scope, heard.copy.complete);
+                newer && is_fit && (self.is_released(scope) || self.is_free(scope, from, now))
+            }
             Standing::Succeeds { given_up } => {
                 newer && (given_up >= record.term || self.is_free(scope, from, now))
             }

@@ -42,17 +42,28 @@ impl Ownership {
 
     /// Asks to be upheld in the next term, if there is a reason.
     pub(super) fn claim(&mut self, scope: ScopeIndex, now: Instant) {
-        let Some(standing) = self.reason_to_claim(scope, now) else {
-            return;
-        };
+        if let Some(standing) = self.reason_to_claim(scope, now) {
+            let (record, newest) = (&self.state(scope).record, self.newest_term(scope));
+            let has_keys = has_keys_of(record, newest, &self.config.own);
+            self.begin_claim(scope, standing, has_keys, now);
+        }
+    }
+
+    /// `has_keys`: nobody has writes that this member lacks, so it will not give the term back.
+    pub(super) fn begin_claim(
+        &mut self,
+        scope: ScopeIndex,
+        standing: Standing,
+        has_keys: bool,
+        now: Instant,
+    ) {
         let own = self.config.own;
         let newest = self.newest_term(scope);
         let claim_from = now + self.config.timing.claim_retry;
         let state = self.state_mut(scope);
         let record = &mut state.record;
         let succeeds = matches!(standing, Standing::Succeeds { .. });
-        let has_data = succeeds || has_keys_of(record, newest, &own);
-        if has_data {
+        if succeeds || has_keys {
             record.over = None;
             record.data = Some(newest.next());
         } else {
@@ -63,7 +74,7 @@ impl Ownership {
         }
         (record.term, record.holder, record.given) = (newest.next(), own, None);
         state.seen = (record.term, own);
-        state.won = false;
+        (state.won, state.lease_end) = (false, None);
         state.given_up = succeeds.then_some(newest);
         (state.held_from, state.claim_from) = (now, claim_from);
         self.forget_grants(scope);
@@ -152,6 +163,11 @@ impl Ownership {
         let Some(to) = others.find(|id| self.has_data(scope, id, over)) else {
             return;
         };
+        self.give_term(scope, to, now);
+    }
+
+    /// Gives the term up to a member that has the keys already.
+    pub(super) fn give_term(&mut self, scope: ScopeIndex, to: NodeId, now: Instant) {
         let given = Given { to, by_move: None };
         let state = self.state_mut(scope);
         state.record.given = Some(given);
@@ -179,6 +195,6 @@ impl Ownership {
 }
 
 /// Whether this member has the keys of a term that another holds. Its own claim to that term labelled older keys with it.
-fn has_keys_of(record: &ScopeRecord, term: Term, own: &NodeId) -> bool {
+pub(super) fn has_keys_of(record: &ScopeRecord, term: Term, own: &NodeId) -> bool {
     record.data == Some(term) && (record.term, &record.holder) != (term, own)
 }

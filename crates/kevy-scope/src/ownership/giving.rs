@@ -42,6 +42,23 @@ impl Ownership {
         id: MoveId,
         now: Instant,
     ) -> Result<(), MoveRefusal> {
+        let scope = self.check_move(prefix, from, to, now)?;
+        self.start_move(scope, *to, id, now);
+        self.finish(now);
+        Ok(())
+    }
+
+    /// The scope, if [`Ownership::begin_move`] would succeed now.
+    ///
+    /// # Errors
+    /// Why it would not.
+    pub fn check_move(
+        &self,
+        prefix: &[u8],
+        from: &NodeId,
+        to: &NodeId,
+        now: Instant,
+    ) -> Result<ScopeIndex, MoveRefusal> {
         let table = &self.config.table;
         let Some(scope) = table.find(prefix) else {
             let prefix = prefix.to_vec();
@@ -63,16 +80,14 @@ impl Ownership {
         if *from != self.config.own {
             return Err(MoveRefusal::NotHere(*from));
         }
-        self.start_move(scope, *to, id, now)?;
-        self.finish(now);
-        Ok(())
+        self.check_source_of_move(scope, *to, now)?;
+        Ok(scope)
     }
 
-    fn start_move(
-        &mut self,
+    fn check_source_of_move(
+        &self,
         scope: ScopeIndex,
         to: NodeId,
-        id: MoveId,
         now: Instant,
     ) -> Result<(), MoveRefusal> {
         let own = self.config.own;
@@ -96,12 +111,15 @@ impl Ownership {
         if self.is_down(&to) {
             return Err(MoveRefusal::TargetDown(to));
         }
-        let term = state.record.term;
+        Ok(())
+    }
+
+    fn start_move(&mut self, scope: ScopeIndex, to: NodeId, id: MoveId, now: Instant) {
+        let (own, term) = (self.config.own, self.state(scope).record.term);
         self.source = Some(MoveSource::new(id, scope, term, own, to, now));
         // All shards learn of it before the owner is asked whether they have.
         self.publish(now);
         self.effects.push_back(Effect::Quiesce { id, scope });
-        Ok(())
     }
 
     /// No write that was accepted before [`Effect::Quiesce`] is under way any more.
@@ -140,6 +158,15 @@ impl Ownership {
             self.finish(now);
         }
         found
+    }
+
+    /// Calls a move off, unless it is being committed.
+    pub fn fail_move(&mut self, id: MoveId, fault: MoveFault, now: Instant) {
+        let source = self.source.as_ref();
+        if source.is_some_and(|of| of.id() == id && of.phase() != MovePhase::Committing) {
+            self.abort_source(fault, now);
+            self.finish(now);
+        }
     }
 
     /// The move from this member that is under way: for `MOVE-SCOPE <prefix> STATUS`, and `INFO`.
@@ -212,6 +239,7 @@ impl Ownership {
         record.given = Some(Given { to, by_move });
         (record.over, record.data, record.leftover) = (Some(record.term), None, true);
         (state.won, state.lease_end) = (false, None);
+        state.copy.state.is_received = true;
         self.save(Mutation::ForgetCommit, now);
         self.say_soon();
     }
@@ -295,7 +323,11 @@ impl Ownership {
             let held_from = state.held_from;
             heard.after.is_some_and(|after| after >= held_from)
         });
-        let received = fresh.is_some_and(|heard| heard.word.moving != given.by_move);
+        // A target admits no move of an older term than its own, so a newer term is as good as a fresh word.
+        let newer = self.heard(scope, &given.to).filter(|heard| {
+            self.duties.is_some() && record.over.is_some_and(|term| heard.word.term > term)
+        });
+        let received = (fresh.or(newer)).is_some_and(|heard| heard.word.moving != given.by_move);
         if received && !state.busy {
             self.state_mut(scope).busy = true;
             self.effects.push_back(Effect::DropSlice { scope });
@@ -334,29 +366,48 @@ impl Ownership {
         }
     }
 
-    /// A fallback that has accepted writes moves the scope back, if it is to, or if the writer was brought the fallback's data.
     fn hand_back(&mut self, scope: ScopeIndex, id: MoveId, now: Instant) {
-        let state = self.state(scope);
-        let row = self.config.table.scope(scope);
-        let (writer, held_from, term) = (row.writer, state.held_from, state.record.term);
-        // Not one that somebody moved here on purpose.
-        let took_over = state.won && state.record.over.is_some();
-        let wrote = took_over && state.record.data.is_some();
-        if !wrote || row.fallback != Some(self.config.own) || self.is_down(&writer) {
-            return;
-        }
-        let heard = self.heard(scope, &writer);
-        let fresh = heard.filter(|heard| heard.after.is_some_and(|after| after >= held_from));
-        let Some(heard) = fresh else {
+        let Some(writer) = self.returned_writer(scope) else {
             return;
         };
-        // Also to a writer that has lost its keys: all of them come with the move.
-        if self.config.handback == Handback::Auto || heard.word.data == Some(term) {
-            if now >= self.handback_from && self.start_move(scope, writer, id, now).is_ok() {
-                self.handback_from = now + self.config.timing.claim_retry;
+        let term = self.state(scope).record.term;
+        if !self.is_to_hand_back(scope) {
+            if self.state_mut(scope).handback_reported.replace(term) != Some(term) {
+                self.report(Report::HandbackNeeded { scope });
             }
-        } else if self.state_mut(scope).handback_reported.replace(term) != Some(term) {
-            self.report(Report::HandbackNeeded { scope });
+        } else if self.duties.is_none()
+            && now >= self.handback_from
+            && self.check_source_of_move(scope, writer, now).is_ok()
+        {
+            self.start_move(scope, writer, id, now);
+            self.handback_from = now + self.config.timing.claim_retry;
         }
+    }
+
+    /// For an owner that replicates: to whom it should move a scope, without being asked.
+    pub fn handback_target(&self, scope: ScopeIndex) -> Option<NodeId> {
+        let writer = self.returned_writer(scope);
+        writer.filter(|_| self.is_to_hand_back(scope))
+    }
+
+    /// The configured writer, if it is back and this member writes in its place.
+    fn returned_writer(&self, scope: ScopeIndex) -> Option<NodeId> {
+        let (state, row) = (self.state(scope), self.config.table.scope(scope));
+        let heard = self.fresh(scope, &row.writer)?;
+        // Not one that somebody moved here on purpose.
+        let took_over = state.record.over.is_some() && row.fallback == Some(self.config.own);
+        let wrote = state.won && state.record.data.is_some();
+        (wrote && (took_over || heard.copy.wants_back)).then_some(row.writer)
+    }
+
+    /// Also to a writer that has lost its keys, or was brought this member's data directory.
+    fn is_to_hand_back(&self, scope: ScopeIndex) -> bool {
+        let state = self.state(scope);
+        let heard = self.heard(scope, &self.config.table.scope(scope).writer);
+        let asks = heard.is_some_and(|heard| {
+            heard.copy.wants_back || heard.word.data == Some(state.record.term)
+        });
+        asks || self.config.handback == Handback::Auto
+            || state.copy.returns_in == Some(state.record.term)
     }
 }

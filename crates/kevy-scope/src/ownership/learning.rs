@@ -1,16 +1,21 @@
 //! What a member knows when it starts, and how one that has lost its memory learns it from others.
 
 use super::{Memory, Ownership, State};
-use crate::{Mutation, Report};
+use crate::{Mutation, Report, ScopeIndex};
+use alloc::vec::Vec;
 use kevy_proto::election::NodeId;
 use kevy_proto::scope::{ScopeRecord, Term};
 use kevy_proto::time::Instant;
 
 impl Ownership {
     pub(super) fn recall(&mut self, memory: Memory, now: Instant) {
-        let Memory::Known(memory) = memory else {
-            self.forget();
-            return self.report(Report::MemoryLost);
+        let (memory, stored) = match memory {
+            Memory::Known(memory) => (memory, (0, Vec::new())),
+            Memory::Stored(state) => (state.memory, (state.prefixes, state.copies)),
+            Memory::Lost => {
+                self.forget();
+                return self.report(Report::MemoryLost);
+            }
         };
         let (from, own) = (memory.node, self.config.own);
         if memory.forgotten || from != own {
@@ -25,6 +30,9 @@ impl Ownership {
                 None if from == own => self.unlisted.push(record),
                 None => {}
             }
+        }
+        if self.duties.is_some() {
+            self.restore_copies(from, stored, now);
         }
         if from != own {
             self.report(Report::MemoryCopied { from });
@@ -76,12 +84,18 @@ impl Ownership {
                 continue;
             }
             let record = self.learned(at);
+            let is_held = self.duties.is_none() || self.member(&record.holder).is_some();
             let state = &mut self.scopes[at];
             state.blank = false;
             state.learned_in = self.version + 1;
             state.seen = (record.term, record.holder);
-            state.bound_until = now + self.config.timing.down_after;
+            if is_held {
+                state.bound_until = now + self.config.timing.down_after;
+            }
             state.record = record;
+            if self.duties.is_some() {
+                self.learn_copy(ScopeIndex(at as u16));
+            }
         }
         self.save(Mutation::None, now);
         self.report(Report::MemoryLearned);

@@ -10,29 +10,36 @@
 //!
 //! So leases of two holders never overlap; the argument is that of the election (docs/decisions/0011-elections.md).
 //!
-//! **Data.** Who holds a scope need not have its keys: a fallback begins with what it has. Until it has accepted a write (durably
+//! **Data.** A fallback begins with what it has; `copies` and `succession` see to it that this is enough. Until it has accepted a write (durably
 //! remembered before that write is carried out) it gives the scope back to whoever has the keys as of the term that it took over from. After that it
 //! keeps the scope until it is handed back by a move, or until its own data directory is brought to the writer.
 
 mod beats;
 mod claims;
+mod copies;
 mod giving;
 mod learning;
 mod posture;
 mod receiving;
 mod refusal;
+mod restoring;
+mod succession;
 
 pub use giving::MoveStatus;
 pub use receiving::Ingest;
-pub use refusal::MoveRefusal;
+pub use refusal::{MoveRefusal, TakeoverRefusal};
 
 use crate::moving::{MoveSource, MoveTarget};
-use crate::{Config, Effect, Mutation, Report, ScopeIndex, View};
+use crate::{Config, Duties, Effect, Mutation, Report, ScopeIndex, View};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
+use copies::Copy;
 use kevy_proto::election::NodeId;
 use kevy_proto::rounds::Rounds;
-use kevy_proto::scope::{MoveId, ScopeMemory, ScopeRecord, Staged, Standing, Term, Word};
+use kevy_proto::scope::{
+    CopyState, CopyStatus, MoveId, ScopeMemory, ScopeRecord, ScopeState, Staged, Standing, Term,
+    Word,
+};
 use kevy_proto::time::Instant;
 
 /// How many effects may wait for an owner that does not drain them. Beyond it messages are ignored as if they had been lost.
@@ -48,12 +55,16 @@ pub enum Memory {
     Known(ScopeMemory),
     /// Neither is there, or the file cannot be read.
     Lost,
+    /// What its file says, with what it knows of its copies.
+    Stored(ScopeState),
 }
 
 /// One member's part in who writes which scope.
 #[derive(Clone, Debug)]
 pub struct Ownership {
     config: Config,
+    /// None if the owner replicates by itself.
+    duties: Option<Duties>,
     /// In the order of the table.
     scopes: Vec<State>,
     /// Of scopes that are not in the table: kept for the day when they are again.
@@ -68,7 +79,7 @@ pub struct Ownership {
     /// The newest version that is durable.
     persisted: u64,
     /// What is being made durable, the oldest first.
-    saving: VecDeque<(u64, Vec<ScopeRecord>)>,
+    saving: VecDeque<(u64, Vec<(ScopeRecord, CopyState)>)>,
     source: Option<MoveSource>,
     target: Option<MoveTarget>,
     /// Before it, no scope is handed back by itself.
@@ -86,6 +97,7 @@ struct State {
     learned_in: u64,
     record: ScopeRecord,
     durable: ScopeRecord,
+    copy: Copy,
     /// This member has been upheld by a majority in this term, and run.
     won: bool,
     /// The newest term that was given up, when this member asked to be upheld.
@@ -117,6 +129,8 @@ struct Peer {
     answered: Option<Instant>,
     /// It has said, after this member's wait, that it is blank, or what it knows.
     witness: Option<bool>,
+    /// It was heard while it had no memory.
+    was_blank: bool,
     /// What it last said of each scope.
     words: Vec<Option<Heard>>,
     /// When this member sent the newest round upon which it upholds it, by scopes.
@@ -129,12 +143,35 @@ struct Peer {
 #[derive(Clone, Debug)]
 struct Heard {
     word: Word,
+    copy: CopyStatus,
     after: Option<Instant>,
 }
 
 impl Ownership {
     /// A member that starts. `entropy`: random bits, other ones at each start.
     pub fn new(config: Config, memory: Memory, entropy: u64, now: Instant) -> Self {
+        Self::start(config, None, memory, entropy, now)
+    }
+
+    /// As [`Ownership::new`], for an owner that tells it what becomes of this member's copies. Members exchange heartbeats in place
+    /// of beats, and only one with an up-to-date copy takes a scope over.
+    pub fn replicated(
+        config: Config,
+        duties: Duties,
+        memory: Memory,
+        entropy: u64,
+        now: Instant,
+    ) -> Self {
+        Self::start(config, Some(duties), memory, entropy, now)
+    }
+
+    fn start(
+        config: Config,
+        duties: Option<Duties>,
+        memory: Memory,
+        entropy: u64,
+        now: Instant,
+    ) -> Self {
         let scopes: Vec<_> = config
             .table
             .iter()
@@ -149,6 +186,7 @@ impl Ownership {
             heard: None,
             answered: None,
             witness: None,
+            was_blank: false,
             words: scopes.iter().map(|_| None).collect(),
             granted_at: scopes.iter().map(|_| None).collect(),
             due: true,
@@ -169,6 +207,7 @@ impl Ownership {
             published: None,
             effects: VecDeque::new(),
             config,
+            duties,
         };
         ownership.recall(memory, now);
         ownership.finish(now);
@@ -216,6 +255,9 @@ impl Ownership {
     fn set_down(&mut self, id: &NodeId, down: bool, now: Instant) {
         if let Some(index) = self.member(id) {
             self.peers[index].down = down;
+            if self.duties.is_some() {
+                self.say_soon();
+            }
         }
         self.finish(now);
     }
@@ -233,8 +275,8 @@ impl Ownership {
         self.finish(now);
     }
 
-    fn take_durable(&mut self, records: Vec<ScopeRecord>, now: Instant) {
-        for (at, (state, record)) in self.scopes.iter_mut().zip(records).enumerate() {
+    fn take_durable(&mut self, records: Vec<(ScopeRecord, CopyState)>, now: Instant) {
+        for (at, (state, (record, copy))) in self.scopes.iter_mut().zip(records).enumerate() {
             let (old, new) = (state.durable.staged, record.staged);
             if let Some(Staged { id, .. }) = old.filter(|_| old != new) {
                 let scope = ScopeIndex(at as u16);
@@ -243,7 +285,7 @@ impl Ownership {
             if record.staged.is_some() && record.staged != state.durable.staged {
                 state.staged_from = now;
             }
-            state.durable = record;
+            (state.durable, state.copy.durable) = (record, copy);
         }
         self.conclude_source(now);
         self.conclude_target();
@@ -254,12 +296,18 @@ impl Ownership {
         if self.posture(scope, now) != crate::Posture::FirstWrite {
             return;
         }
+        self.keep_term(scope, now);
+        self.finish(now);
+    }
+
+    /// From when this is durable, the holder does not give its term back.
+    fn keep_term(&mut self, scope: ScopeIndex, now: Instant) {
         let record = &mut self.scopes[scope.index()].record;
         if record.data.is_none() {
             record.data = Some(record.term);
+            self.open_generation(scope, now);
             self.save(Mutation::ForgetFirstWrite, now);
         }
-        self.finish(now);
     }
 
     /// Does what is due because something has changed or time has passed, and says what changed.
@@ -270,8 +318,13 @@ impl Ownership {
             self.renew_lease(scope, now);
             self.tend_staged(scope, now);
             self.tend_leftover(scope);
-            self.give_back(scope, now);
-            self.claim(scope, now);
+            if self.duties.is_some() {
+                self.tend_succession(scope, now);
+                self.tend_generation(scope, now);
+            } else {
+                self.give_back(scope, now);
+                self.claim(scope, now);
+            }
         }
         self.check_source(now);
         self.check_target();
@@ -283,14 +336,15 @@ impl Ownership {
         let records: Vec<_> = self
             .scopes
             .iter()
-            .map(|state| state.record.clone())
+            .map(|state| (state.record.clone(), state.copy.state))
             .collect();
         if kind != Mutation::None && self.mutated(kind) {
             self.take_durable(records, now);
             return;
         }
         self.version += 1;
-        let told = records.iter().zip(self.config.table.iter());
+        let told = records.iter().map(|(record, _)| record);
+        let told = told.zip(self.config.table.iter());
         let forgotten = self.is_blank();
         let known = self
             .scopes
@@ -336,7 +390,8 @@ impl Ownership {
         answered.is_some_and(|sent| now < sent + self.config.timing.down_after)
     }
 
-    fn is_down(&self, id: &NodeId) -> bool {
+    /// Whether the owner has said that a member is down.
+    pub fn is_down(&self, id: &NodeId) -> bool {
         self.member(id).is_some_and(|index| self.peers[index].down)
     }
 
@@ -381,6 +436,7 @@ impl State {
             blank: false,
             learned_in: 0,
             durable: record.clone(),
+            copy: Copy::default(),
             seen: (record.term, record.holder),
             won: false,
             given_up: None,

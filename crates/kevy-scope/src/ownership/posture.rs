@@ -4,6 +4,7 @@ use super::Ownership;
 use crate::answer::Stance;
 use crate::{Answer, Effect, Posture, ScopeIndex, View};
 use kevy_proto::election::NodeId;
+use kevy_proto::scope::Generation;
 use kevy_proto::time::Instant;
 
 impl Ownership {
@@ -20,7 +21,8 @@ impl Ownership {
             Stance {
                 posture: self.posture(scope, now),
                 until: state.lease_end,
-                has_keys: state.record.holder == self.config.own && state.record.data.is_some(),
+                has_keys: self.is_readable(scope),
+                is_vacant: self.is_vacant(scope),
             }
         };
         View {
@@ -52,6 +54,9 @@ impl Ownership {
         if let Some(source) = self.source.as_ref().filter(|s| s.scope() == scope) {
             return Posture::Moving(source.to());
         }
+        if self.is_vacant(scope) {
+            return Posture::Fenced;
+        }
         if state.blank || state.record.holder != own {
             return self.redirect(scope);
         }
@@ -65,8 +70,9 @@ impl Ownership {
         }
         let leased = state.lease_end.is_some_and(|end| now < end);
         match (leased, state.durable.data) {
-            (true, Some(_)) => Posture::Open,
-            (true, None) => Posture::FirstWrite,
+            (true, Some(_)) if self.duties.is_none() || self.is_serving(scope) => Posture::Open,
+            (true, Some(_)) if state.record.over.is_none() => Posture::Moving(own),
+            (true, _) => Posture::FirstWrite,
             // It asks to be upheld: soon it will be, or learn of somebody else.
             (false, _) if !state.won && now < state.claim_from => Posture::Moving(own),
             (false, _) => Posture::Fenced,
@@ -90,8 +96,13 @@ impl Ownership {
                 Posture::Moving(own)
             };
         }
-        if fallback == Some(own) && self.is_down(&owner) {
+        let is_next = fallback == Some(own) || self.is_candidate(scope);
+        // The source of a move may have committed before this member has heard of it.
+        if record.staged.is_some() || (is_next && self.is_down(&owner)) {
             return Posture::Moving(own);
+        }
+        if self.is_unscoped(scope) {
+            return Posture::Elsewhere(owner);
         }
         let has_part = writer == own || fallback == Some(own);
         let by_table = owner == writer || fallback == Some(owner);
@@ -100,6 +111,34 @@ impl Ownership {
             Some(_) | None if has_part || by_table || self.is_down(&writer) => owner,
             Some(_) | None => writer,
         })
+    }
+
+    /// Whether writes would be this member's to answer, but it lacks the keys; or nobody was elected yet.
+    fn is_vacant(&self, scope: ScopeIndex) -> bool {
+        let (own, state) = (self.config.own, self.state(scope));
+        let record = &state.record;
+        if self.duties.is_none() || record.staged.is_some() || self.is_serving(scope) {
+            return false;
+        }
+        let is_fallback = self.config.table.scope(scope).fallback == Some(own);
+        let is_due = state.holds(&own) || (is_fallback && self.is_down(&record.holder));
+        self.member(&record.holder).is_none()
+            || (is_due && !state.blank && !self.is_eligible(scope))
+    }
+
+    /// Whether reads of a scope are answered here.
+    fn is_readable(&self, scope: ScopeIndex) -> bool {
+        let (own, state) = (self.config.own, self.state(scope));
+        let copy = &state.copy.state;
+        if self.duties.is_none() {
+            return state.record.holder == own && state.record.given.is_none();
+        }
+        if state.holds(&own) {
+            return self.is_serving(scope) || self.is_eligible(scope);
+        }
+        // A former writer's keys may have writes that the scope has lost.
+        let is_copy = copy.is_received || copy.newest == Generation::default();
+        copy.complete.is_some() && is_copy && self.wants_copy(scope) && !state.copy.is_stale
     }
 
     /// Who writes a scope, as far as this member knows: for `SCOPE LIST`.
@@ -114,7 +153,7 @@ impl Ownership {
     pub fn disagrees_with_table(&self, scope: ScopeIndex) -> bool {
         let row = self.config.table.scope(scope);
         let holder = self.state(scope).record.holder;
-        holder != row.writer && Some(holder) != row.fallback
+        !self.is_unscoped(scope) && holder != row.writer && Some(holder) != row.fallback
     }
 }
 

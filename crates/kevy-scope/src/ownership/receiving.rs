@@ -7,7 +7,7 @@ use crate::{Effect, Mutation, ScopeIndex};
 use alloc::string::String;
 use alloc::vec::Vec;
 use kevy_proto::election::NodeId;
-use kevy_proto::scope::{IngestFrame, Items, MoveId, Staged, Term, decode_ingest};
+use kevy_proto::scope::{Generation, IngestFrame, Items, MoveId, Staged, Term, decode_ingest};
 use kevy_proto::time::Instant;
 
 /// What the owner has to do with a frame of `MOVE-SCOPE-INGEST`.
@@ -286,6 +286,11 @@ impl Ownership {
         state.busy = false;
         let term = state.record.staged.take().map(|staged| staged.term);
         state.record.data = term;
+        if let Some(term) = term.filter(|_| self.duties.is_some()) {
+            // Everything that the source ever acknowledged is here, and perhaps nowhere else.
+            let (copy, number) = (&mut state.copy.state, u64::MAX);
+            (copy.complete, copy.is_received) = (Some(Generation { term, number }), false);
+        }
         self.save(Mutation::None, now);
         self.finish(now);
     }

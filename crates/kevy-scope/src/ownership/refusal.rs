@@ -41,3 +41,14 @@ pub enum MoveRefusal {
     #[error("ERR '{0}' is down")]
     TargetDown(NodeId),
 }
+
+/// Why an operator cannot make this member the writer of a scope.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TakeoverRefusal {
+    /// It does not know yet who writes what.
+    #[error("ERR this server has not learned the scopes' writers yet; retry later")]
+    Blank,
+    /// This member is up, and has all keys.
+    #[error("ERR '{0}' is up and has all keys of the scope; use MOVE-SCOPE on its writer")]
+    NotNeeded(NodeId),
+}

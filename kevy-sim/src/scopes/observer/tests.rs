@@ -98,17 +98,6 @@ fn what_was_taken_and_not_given_is_found_and_the_other_way_round() {
 }
 
 #[test]
-fn a_fallback_that_writes_begins_anew() {
-    let observer = observer();
-    record(&observer, 1, |record| {
-        (record.term, record.holder, record.over) = (Term(1), id("n1"), Some(Term(0)));
-    });
-    assert_eq!(observer.lineage(0), 0);
-    record(&observer, 1, |record| record.data = Some(Term(1)));
-    assert_eq!(observer.lineage(0), 1);
-}
-
-#[test]
 fn a_target_with_newer_data_may_drop_an_uncommitted_stage_but_not_apply_it() {
     for (applies, found) in [(false, None), (true, Some("ingest_all_or_nothing"))] {
         let observer = observer();

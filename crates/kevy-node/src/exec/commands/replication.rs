@@ -8,6 +8,7 @@ use crate::exec::query::{Answer, Finish, Query};
 use crate::replication::{ReplicaQuestion, ReplicationReport, Standing, Token, address_of};
 use crate::shard::Shard;
 use bytes::BytesMut;
+use kevy_member::Written;
 use kevy_proto::command::Flags;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use kevy_proto::time::Instant;
@@ -222,13 +223,14 @@ fn wait(
         ));
     }
     // Within `EXEC` the session waits already: what is known here is all there is to say.
+    let written = written_by(shard, session);
     if session.state == State::Blocked {
-        let count = shard.replication_report().good_replicas;
+        let count = shard.good_replicas() + followers_with(shard, &written, false);
         Encoder::new(reply, session.client.version).length(count);
         return Ok(Outcome::Replied);
     }
     let Ok(replicas @ 1..) = usize::try_from(replicas) else {
-        return Ok(count_at_least(ReplicaQuestion::Applied(0), None));
+        return Ok(count_at_least(0, written, None));
     };
     if shard.replication.is_none() {
         // Nobody will come.
@@ -239,20 +241,37 @@ fn wait(
         return Ok(Outcome::Later);
     }
     let until = until(shard, timeout);
-    Ok(count_at_least(ReplicaQuestion::Applied(replicas), until))
+    Ok(count_at_least(replicas, written, until))
 }
 
-fn count_at_least(question: ReplicaQuestion, until: Option<Instant>) -> Outcome {
-    let finish = Finish::new(|_, _, answers, reply| {
+/// How far the scopes that a session has written are now; nothing on a node without scopes.
+fn written_by(shard: &Shard, session: &Session) -> Written {
+    let mut scopes = session.written_scopes;
+    scopes.add(session.dependencies.scopes());
+    let feeds = shard.stores.feeds();
+    feeds.map_or_else(Written::default, |feeds| {
+        feeds.ends(|scope| scopes.contains(scope))
+    })
+}
+
+fn followers_with(shard: &Shard, written: &Written, durably: bool) -> usize {
+    let feeds = shard.stores.feeds();
+    feeds.map_or(0, |feeds| feeds.followers_with(written, durably))
+}
+
+fn count_at_least(replicas: usize, written: Written, until: Option<Instant>) -> Outcome {
+    let question = Box::new((ReplicaQuestion::Applied(replicas), written.clone()));
+    let finish = Finish::new(move |shard, _, answers, reply| {
         // Only who has everything on all shards has everything.
         let having = answers.into_iter().map(Answer::keys);
         let common = having.reduce(|mut common, having| {
             common.retain(|name| having.contains(name));
             common
         });
-        reply.length(common.map_or(0, |common| common.len()));
+        let replicas = common.map_or(0, |common| common.len());
+        reply.length(replicas + followers_with(shard, &written, false));
     });
-    Outcome::Ask(Query::AwaitReplicas(Box::new(question), until), finish)
+    Outcome::Ask(Query::AwaitFollowers(question, until), finish)
 }
 
 /// `WAITAOF numlocal numreplicas timeout`.
@@ -292,7 +311,9 @@ fn wait_for_log(
         reply.integer(0);
         return Ok(Outcome::Replied);
     }
-    let finish = Finish::new(|_, _, answers, reply| {
+    let written = written_by(shard, session);
+    let question = Box::new((ReplicaQuestion::Durable { here, replicas }, written.clone()));
+    let finish = Finish::new(move |shard, _, answers, reply| {
         let counts: Vec<Vec<usize>> = answers.into_iter().map(Answer::counts).collect();
         let least = |at: usize| {
             let counts = counts.iter().filter_map(|counts| counts.get(at));
@@ -300,11 +321,10 @@ fn wait_for_log(
         };
         reply.array(2);
         reply.length(least(0));
-        reply.length(least(1));
+        reply.length(least(1) + followers_with(shard, &written, true));
     });
-    let question = ReplicaQuestion::Durable { here, replicas };
     Ok(Outcome::Ask(
-        Query::AwaitReplicas(Box::new(question), until(shard, timeout)),
+        Query::AwaitFollowers(question, until(shard, timeout)),
         finish,
     ))
 }

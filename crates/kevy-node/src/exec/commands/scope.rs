@@ -31,7 +31,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         arity: 3,
         flags: CHANGES,
         complexity: "O(N) with N the bytes of the frame",
-        summary: "An internal command with which a member sends a scope's keys.",
+        summary: "An internal command with which a member of release 0.1.0 sends a scope's keys. It is refused.",
         run: ingest,
         ..SCOPES
     },
@@ -45,6 +45,14 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
                 complexity: "O(N) with N the scopes",
                 summary: "Lists the scopes, and who writes them.",
                 run: list,
+                ..SCOPES
+            },
+            NodeCommand {
+                name: "takeover",
+                arity: 3,
+                flags: CHANGES,
+                summary: "Makes this member the writer of a scope that has none, with the keys that it has.",
+                run: takeover,
                 ..SCOPES
             },
             NodeCommand {
@@ -97,10 +105,20 @@ fn list(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answer
     Ok(Outcome::Ask(Query::Scopes(ScopeRequest::List), pairs()))
 }
 
+/// `SCOPE TAKEOVER prefix`.
+fn takeover(_: &mut Shard, session: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
+    refuse_in_transaction(session)?;
+    Ok(done(ScopeRequest::Takeover(Bytes::copy_from_slice(
+        args.at(2),
+    ))))
+}
+
 const SCOPE_HELP: &[&str] = &[
     "SCOPE <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "LIST",
     "    Return for each scope its prefix, its owner and its state.",
+    "TAKEOVER <prefix>",
+    "    Write a scope that has no writer with the keys that are here. Writes may be lost.",
     "HELP",
     "    Print this help.",
 ];

@@ -1,0 +1,296 @@
+//! The member's thread: it carries the machine's connections and files, and lends it the shards.
+
+use super::Member;
+use super::stores::Lent;
+use crate::core::{Core, lock};
+use crate::log::Awaited;
+use crate::reach::Reach;
+use crate::socket::{self, EVENTS, Socket};
+use bytes::Bytes;
+use kevy_log::fs::FileDisk;
+use kevy_member::{Action, Durability, LinkId, Member as Machine};
+use kevy_proto::time::Instant;
+use mio::net::{TcpListener, TcpStream};
+use mio::{Events, Interest, Poll, Token};
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind, Write};
+use std::net::ToSocketAddrs;
+use std::path::Path;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// Connections have their link's number as their token.
+pub(super) const WAKER: Token = Token(usize::MAX - 1);
+const LISTENER: Token = Token(usize::MAX - 2);
+/// How much of each connection a turn reads.
+const READ_BYTES: usize = 256 * 1024;
+/// How long the end waits for followers to take what was written.
+const END_PATIENCE: Duration = Duration::from_secs(1);
+/// How often the logs are looked at while a follower waits for a sync.
+const SYNC_POLL: Duration = Duration::from_millis(1);
+
+#[derive(Debug)]
+pub(super) struct Host {
+    poll: Poll,
+    listener: TcpListener,
+    disk: Option<FileDisk>,
+    links: BTreeMap<LinkId, Link>,
+    /// The flushes that wait for the logs: one of each kind at most.
+    flushes: Vec<(Durability, u64, Vec<Awaited>)>,
+    buffer: Vec<u8>,
+}
+
+#[derive(Debug)]
+struct Link {
+    socket: Socket,
+    is_connecting: bool,
+}
+
+impl Host {
+    pub(super) fn new(
+        poll: Poll,
+        mut listener: TcpListener,
+        directory: Option<&Path>,
+    ) -> io::Result<Self> {
+        poll.registry()
+            .register(&mut listener, LISTENER, Interest::READABLE)?;
+        Ok(Self {
+            poll,
+            listener,
+            disk: directory.map(FileDisk::new),
+            links: BTreeMap::new(),
+            flushes: Vec::new(),
+            buffer: vec![0; READ_BYTES],
+        })
+    }
+
+    /// Takes part in the cluster until the store ends.
+    pub(super) fn run(mut self, member: &Member, core: &Core) {
+        let (mut events, mut ends_at) = (Events::with_capacity(EVENTS), None);
+        loop {
+            let mut machine = lock(&member.machine);
+            let wait = self.turn(&mut machine, member, core);
+            let now = core.clock.monotonic();
+            if member.is_stopping.load(Ordering::SeqCst)
+                && (!machine.is_follower_behind()
+                    || *ends_at.get_or_insert(now + END_PATIENCE) <= now)
+            {
+                break;
+            }
+            drop(machine);
+            if let Err(error) = socket::wait(&mut self.poll, &mut events, Some(wait)) {
+                tracing::error!(
+                    "Stopped taking part in the cluster: {error}. Open the store again to resume"
+                );
+                break;
+            }
+            for event in &events {
+                if let Some(link) = self.links.get_mut(&LinkId(event.token().0 as u64)) {
+                    link.socket.note(event);
+                }
+            }
+        }
+        member.notify();
+    }
+
+    /// Returns how long there is nothing to do.
+    fn turn(&mut self, machine: &mut Machine, member: &Member, core: &Core) -> Duration {
+        let now = || core.clock.monotonic();
+        self.accept(machine, now());
+        self.for_each_link(machine, |machine, id, link, buffer| {
+            if link.is_connecting && !link.finish_connecting(machine, id)? {
+                return Ok(());
+            }
+            let bytes = link.socket.read(buffer)?;
+            if !bytes.is_empty() {
+                machine.handle_bytes(id, bytes, now());
+            }
+            Ok(())
+        });
+        let first_writes = std::mem::take(&mut lock(&member.requests).first_writes);
+        first_writes
+            .into_iter()
+            .for_each(|scope| machine.handle_first_write(scope, now()));
+        let may_write = core.log.as_ref().is_none_or(|log| log.takes_more());
+        let mut can_work = core.check_open().is_ok();
+        if can_work && machine.has_work(may_write) {
+            can_work = work(machine, core, may_write);
+        }
+        let is_durable =
+            |awaited: &[Awaited]| core.log.as_ref().is_none_or(|log| log.is_durable(awaited));
+        for (kind, number, _) in self
+            .flushes
+            .extract_if(.., |(.., awaited)| is_durable(awaited))
+        {
+            machine.handle_flushed(kind, number);
+        }
+        machine.drive(member.policy, now());
+        let mut is_due = false;
+        while let Some(action) = machine.poll_action() {
+            is_due |= self.carry_out(machine, member, core, action);
+        }
+        is_due |= self.for_each_link(machine, |machine, id, link, _| link.send(machine, id));
+        while let Some(operation) = machine.poll_disk(now()) {
+            let disk = self.disk.as_mut();
+            let result = disk.map_or(Ok(Bytes::new()), |disk| {
+                disk.act(&operation.file, operation.action)
+            });
+            machine.handle_disk(&result, now());
+            is_due = true;
+        }
+        let is_readable = self.links.values().any(|link| link.socket.is_readable);
+        if is_due || is_readable || (can_work && machine.has_work(may_write)) {
+            return Duration::ZERO;
+        }
+        let is_awaited = self
+            .flushes
+            .iter()
+            .any(|(kind, ..)| *kind != Durability::Synced);
+        let wait = machine.deadline().saturating_since(now());
+        if is_awaited {
+            wait.min(SYNC_POLL)
+        } else {
+            wait
+        }
+    }
+
+    /// After a failure, such as for want of descriptors, the next turn tries again.
+    fn accept(&mut self, machine: &mut Machine, now: Instant) {
+        while let Ok((stream, _)) = self.listener.accept() {
+            let id = machine.handle_accepted(now);
+            self.add(machine, id, Ok(stream), false);
+        }
+    }
+
+    fn add(
+        &mut self,
+        machine: &mut Machine,
+        id: LinkId,
+        stream: io::Result<TcpStream>,
+        is_connecting: bool,
+    ) {
+        match stream.and_then(|stream| Socket::register(stream, &self.poll, Token(id.0 as usize))) {
+            Ok(socket) => {
+                _ = self.links.insert(
+                    id,
+                    Link {
+                        socket,
+                        is_connecting,
+                    },
+                );
+            }
+            Err(error) => machine.handle_closed(id, &error.to_string()),
+        }
+    }
+
+    /// Closes the connections for which `step` fails. Returns whether there were any.
+    fn for_each_link(
+        &mut self,
+        machine: &mut Machine,
+        step: impl Fn(&mut Machine, LinkId, &mut Link, &mut [u8]) -> io::Result<()>,
+    ) -> bool {
+        let before = self.links.len();
+        self.links.retain(|id, link| {
+            let result = step(machine, *id, link, &mut self.buffer);
+            result
+                .inspect_err(|error| machine.handle_closed(*id, &error.to_string()))
+                .is_ok()
+        });
+        self.links.len() < before
+    }
+
+    /// Returns whether the machine has been told something that it should act on.
+    fn carry_out(
+        &mut self,
+        machine: &mut Machine,
+        member: &Member,
+        core: &Core,
+        action: Action,
+    ) -> bool {
+        match action {
+            Action::Connect(id, address) => self.add(machine, id, connect(&address), true),
+            Action::Close(id) => _ = self.links.remove(&id),
+            Action::Publish(view) => {
+                member.publish(view);
+                member.notify();
+                core.waiters.wake();
+            }
+            Action::Barrier(number) => {
+                // A command is checked under the locks of its keys, and keeps them until it has run.
+                (0..core.shards.len()).for_each(|index| drop(core.lock_shard(index)));
+                machine.handle_barrier(number);
+                return true;
+            }
+            Action::Flush(kind, number) => {
+                let awaited = core.log.as_ref().map_or_else(Vec::new, |log| match kind {
+                    Durability::Acknowledged if log.is_written() && !log.is_always => Vec::new(),
+                    Durability::Synced => log.ends(),
+                    Durability::Acknowledged | Durability::Forced => log.request_sync().awaited,
+                });
+                let is_done = awaited.is_empty();
+                self.flushes.push((kind, number, awaited));
+                return is_done;
+            }
+            Action::Acknowledged => member.notify(),
+            Action::MoveEnded(result) => {
+                lock(&member.requests).move_result = Some(result);
+                member.notify();
+            }
+            // Every turn sends what there is.
+            Action::Send(_) | Action::Notice(_) => {}
+        }
+        false
+    }
+}
+
+/// Lets the machine take one step. False if the shards cannot be used.
+fn work(machine: &mut Machine, core: &Core, may_write: bool) -> bool {
+    let Ok(held) = core.hold(&Reach::Each) else {
+        return false;
+    };
+    let (now, mut lent) = (held.now, Lent { core, held });
+    machine.work(&mut lent, may_write, now);
+    let has_changed = lent.held.has_changed();
+    drop(lent);
+    if has_changed {
+        core.waiters.wake();
+    }
+    true
+}
+
+/// Each attempt draws one of the addresses of the name, in case one of them never answers.
+fn connect(address: &str) -> io::Result<TcpStream> {
+    let addresses: Vec<_> = address.to_socket_addrs()?.collect();
+    let at = crate::core::random().checked_rem(addresses.len() as u64);
+    TcpStream::connect(addresses[at.ok_or(ErrorKind::AddrNotAvailable)? as usize])
+}
+
+impl Link {
+    /// Returns whether the connection is made.
+    fn finish_connecting(&mut self, machine: &mut Machine, id: LinkId) -> io::Result<bool> {
+        if let Some(error) = self.socket.stream.take_error()? {
+            return Err(error);
+        }
+        self.is_connecting = !self.socket.is_writable;
+        if !self.is_connecting && !machine.handle_connected(id) {
+            return Err(ErrorKind::TimedOut.into());
+        }
+        Ok(!self.is_connecting)
+    }
+
+    fn send(&mut self, machine: &mut Machine, id: LinkId) -> io::Result<()> {
+        while !self.is_connecting && self.socket.is_writable && !machine.output(id).is_empty() {
+            match self.socket.stream.write(machine.output(id)) {
+                Ok(0) => return Err(ErrorKind::WriteZero.into()),
+                // The next heartbeat drives it soon enough.
+                Ok(count) => _ = machine.handle_sent(id, count),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    self.socket.is_writable = false;
+                }
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+}

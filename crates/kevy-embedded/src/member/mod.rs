@@ -1,0 +1,297 @@
+//! A store as a full member of a cluster with scopes. It hosts the servers' machine, `kevy-member`, on a thread of its own.
+//!
+//! Callers check each command against the last view under their locks, record what they write for followers, and look at the
+//! lease again before they return. Locks go in one order: the machine, the shards, then everything else.
+
+mod host;
+mod operations;
+mod stores;
+
+use crate::config::Config;
+use crate::core::{Core, lock, random};
+use crate::held::Held;
+use crate::scopes::Scopes;
+use crate::{KevyError, KevyResult};
+use host::Host;
+use kevy_engine::Command;
+use kevy_log::fs::FileDisk;
+use kevy_member::{Feeds, MemberConfig, Policy, Recorder, Refusal, Router, Written, read_scopes};
+use kevy_proto::resp::{Args, ErrorReply};
+use kevy_proto::time::Instant;
+use kevy_scope::{Duties, Handback, Memory, Mutation, ScopeIndex, Timing, View};
+use mio::{Poll, Waker};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock};
+use std::thread::{Builder, JoinHandle};
+use std::time::Duration;
+
+/// How long a write waits for its followers, and how far one may lag and still count: the servers' `min_replicas_max_lag_ms`.
+const MAX_LAG: Duration = Duration::from_secs(10);
+
+#[derive(Debug)]
+pub(crate) struct Member {
+    pub(crate) router: Arc<Router>,
+    feeds: Arc<Feeds>,
+    policy: Policy,
+    machine: Mutex<kevy_member::Member>,
+    standing: RwLock<Standing>,
+    requests: Mutex<Requests>,
+    /// Goes with `requests`: the view has changed, followers have acknowledged, or a move has ended.
+    changed: Condvar,
+    waker: Waker,
+    /// Until the thread starts.
+    host: Mutex<Option<Host>>,
+    is_stopping: AtomicBool,
+}
+
+#[derive(Debug)]
+struct Standing {
+    view: Option<View>,
+    /// By scope: how often a lease was given up. A write that spans that is not confirmed.
+    losses: Vec<u64>,
+}
+
+/// What passes between callers and the thread.
+#[derive(Debug, Default)]
+struct Requests {
+    /// Each scope at most once.
+    first_writes: Vec<ScopeIndex>,
+    /// Whether a caller waits for a move, and its outcome.
+    is_moving: bool,
+    move_result: Option<Result<(), String>>,
+}
+
+/// The scopes that some commands have written, each with its count of lost leases at that time.
+#[derive(Debug, Default)]
+pub(crate) struct Writes(Vec<(ScopeIndex, u64)>);
+
+impl Member {
+    /// Reads `scopes.meta`, and listens for the other members.
+    pub(crate) fn open(
+        config: &Config,
+        scopes: Scopes,
+        directory: Option<&Path>,
+        now: Instant,
+    ) -> KevyResult<Self> {
+        let (Scopes { mut members, table }, base) = (scopes, config.elect_port_base.unwrap_or(0));
+        if members.own().elect_port == members.own().client_port {
+            let resolved = members.with_election_ports(base);
+            members = resolved.map_err(|fault| KevyError::InvalidInput(fault.to_string()))?;
+        }
+        let own = members.own().clone();
+        let router = Arc::new(Router::new(members, table));
+        let duties =
+            Duties::parse(config.follow.as_deref(), router.table(), &own.id).map_err(|entry| {
+                KevyError::InvalidInput(format!(
+                    "'{entry}' in with_follow is not a prefix in scopes"
+                ))
+            })?;
+        let memory = directory.map_or(Ok(Memory::Lost), |directory| {
+            kevy_log::at_once(read_scopes(&mut FileDisk::new(directory)))
+        });
+        let memory = memory.map_err(|fault| KevyError::Data(fault.to_string()))?;
+        let host = config.elect_bind.as_deref().unwrap_or(&own.host);
+        let address = format!("{host}:{}", if base == 0 { own.elect_port } else { base });
+        let (listener, _) = crate::writer::bind(&address).map_err(|error| {
+            let text = format!("cannot listen for other members on {address}: {error}. See with_elect_port_base and with_elect_bind");
+            KevyError::Io(std::io::Error::other(text))
+        })?;
+        let poll = Poll::new()?;
+        let settings = MemberConfig {
+            duties,
+            timing: Timing::default(),
+            handback: if config.auto_handback {
+                Handback::Auto
+            } else {
+                Handback::Manual
+            },
+            has_disk: directory.is_some(),
+            mutation: Mutation::None,
+        };
+        let policy = Policy {
+            min_replicas: config.min_replicas_to_write,
+            outside_replicas: 0,
+            max_lag: MAX_LAG,
+            max_staleness: None,
+            backlog_bytes: config.embed_writer_backlog,
+        };
+        let feeds = Arc::new(Feeds::new(router.table().clone()));
+        let shared = (Arc::clone(&router), Arc::clone(&feeds));
+        Ok(Self {
+            machine: Mutex::new(kevy_member::Member::new(
+                shared,
+                (settings, policy),
+                memory,
+                random(),
+                now,
+            )),
+            standing: RwLock::new(Standing {
+                view: None,
+                losses: vec![0; router.table().len()],
+            }),
+            requests: Mutex::default(),
+            changed: Condvar::new(),
+            waker: Waker::new(poll.registry(), host::WAKER)?,
+            host: Mutex::new(Some(Host::new(poll, listener, directory)?)),
+            is_stopping: AtomicBool::new(false),
+            router,
+            feeds,
+            policy,
+        })
+    }
+
+    pub(crate) fn start(self: &Arc<Self>, core: Arc<Core>) -> KevyResult<JoinHandle<()>> {
+        let (member, host) = (
+            Arc::clone(self),
+            lock(&self.host).take().ok_or(KevyError::Closed)?,
+        );
+        let thread = Builder::new().name("kevy-member".to_owned());
+        Ok(thread.spawn(move || host.run(&member, &core))?)
+    }
+
+    /// Lets followers have what was written, and ends the thread. Nothing is written any more.
+    pub(crate) fn stop(&self) {
+        self.is_stopping.store(true, Ordering::SeqCst);
+        self.wake();
+    }
+
+    fn wake(&self) {
+        if let Err(error) = self.waker.wake() {
+            tracing::error!("Waking the member's thread failed: {error}");
+        }
+    }
+
+    /// Wakes all callers that wait.
+    fn notify(&self) {
+        drop(lock(&self.requests));
+        self.changed.notify_all();
+    }
+
+    fn publish(&self, view: View) {
+        let mut standing = self
+            .standing
+            .write()
+            .unwrap_or_else(PoisonError::into_inner);
+        for (scope, _) in self.router.table().iter() {
+            standing.losses[scope.index()] += u64::from(!view.is_leased(scope));
+        }
+        standing.view = Some(view);
+    }
+
+    fn look<T>(&self, look: impl FnOnce(&Standing) -> T) -> T {
+        look(&self.standing.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Checks a command, under the locks of its keys, and adds the scopes that it writes to `writes`.
+    pub(crate) fn admit(
+        &self,
+        command: &Command,
+        args: Args<'_>,
+        now: Instant,
+        writes: &mut Writes,
+    ) -> KevyResult<()> {
+        let unavailable = |text: &str| KevyError::Unavailable(text.to_owned());
+        let standing = self.standing.read().unwrap_or_else(PoisonError::into_inner);
+        let view = standing
+            .view
+            .as_ref()
+            .ok_or_else(|| unavailable("LOADING this member is starting"))?;
+        let touched = match self.router.check(view, command, args, now) {
+            Ok(touched) => touched,
+            Err(refusal) => {
+                drop(standing);
+                return Err(self.error_of(refusal));
+            }
+        };
+        for scope in touched.scopes.into_iter().filter(|_| command.is_write()) {
+            let wanted = self.policy.min_replicas;
+            if wanted > 0 && self.feeds.good_followers(scope) < wanted {
+                return Err(unavailable("NOREPLICAS Not enough good replicas to write."));
+            }
+            if writes.0.iter().all(|(known, _)| *known != scope) {
+                writes.0.push((scope, standing.losses[scope.index()]));
+            }
+        }
+        Ok(())
+    }
+
+    fn error_of(&self, refusal: Refusal) -> KevyError {
+        match refusal {
+            Refusal::Misdirected(writer) => return KevyError::Misdirected { writer },
+            Refusal::FirstWrite(scope, _) => self.request_first_write(scope),
+            Refusal::Other(_) => {}
+        }
+        match ErrorReply::from(refusal).to_string() {
+            text if text.starts_with("CROSSSCOPE") => KevyError::Command(text),
+            text => KevyError::Unavailable(text),
+        }
+    }
+
+    fn request_first_write(&self, scope: ScopeIndex) {
+        let first_writes = &mut lock(&self.requests).first_writes;
+        if !first_writes.contains(&scope) {
+            first_writes.push(scope);
+            self.wake();
+        }
+    }
+
+    /// Passes what was done under the locks on to the followers.
+    pub(crate) fn record(&self, held: &mut Held<'_>) {
+        let mut recorder = Recorder::default();
+        for (_, shard) in held.shards() {
+            shard
+                .effects
+                .iter()
+                .for_each(|effect| recorder.stage(&self.feeds, effect));
+        }
+        if recorder.commit(&self.feeds, &mut Written::default()) {
+            self.wake();
+        }
+    }
+
+    /// Waits until enough followers have `writes`, and looks whether this member still holds their leases.
+    pub(crate) fn confirm(&self, core: &Core, writes: &Writes) -> KevyResult<()> {
+        let is_leased = || {
+            self.look(|Standing { view, losses }| {
+                let now = core.clock.monotonic();
+                writes.0.iter().all(|(scope, before)| {
+                    let holds = view
+                        .as_ref()
+                        .is_some_and(|view| view.may_acknowledge(*scope, now));
+                    holds && losses[scope.index()] == *before
+                })
+            })
+        };
+        let wanted = self.policy.min_replicas;
+        if wanted > 0 && !writes.0.is_empty() {
+            let written = self
+                .feeds
+                .ends(|scope| writes.0.iter().any(|(of, _)| *of == scope));
+            let is_replicated = || self.feeds.is_replicated(&written, wanted);
+            drop(self.wait_until(core, MAX_LAG, |_| is_replicated() || !is_leased()));
+            if !is_replicated() {
+                return Err(KevyError::Unconfirmed(
+                    "too few followers have acknowledged it",
+                ));
+            }
+        }
+        is_leased()
+            .then_some(())
+            .ok_or(KevyError::Unconfirmed("the store has lost its lease"))
+    }
+
+    /// Waits until `is_done`, the time is over, or the store is closed.
+    fn wait_until(
+        &self,
+        core: &Core,
+        timeout: Duration,
+        mut is_done: impl FnMut(&Requests) -> bool,
+    ) -> MutexGuard<'_, Requests> {
+        let goes_on = |requests: &mut Requests| !is_done(requests) && core.check_open().is_ok();
+        let waited = self
+            .changed
+            .wait_timeout_while(lock(&self.requests), timeout, goes_on);
+        waited.unwrap_or_else(PoisonError::into_inner).0
+    }
+}

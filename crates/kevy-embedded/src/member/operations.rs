@@ -1,0 +1,109 @@
+//! What a program asks of its store as a member: the methods of [`Store`] that match `SCOPE` and `MOVE-SCOPE`.
+
+use super::Member;
+use crate::core::lock;
+use crate::{KevyError, KevyResult, Store};
+use kevy_proto::election::NodeId;
+use kevy_scope::{Answer, Posture};
+use std::time::Duration;
+
+impl Store {
+    fn member(&self) -> KevyResult<&Member> {
+        self.core().check_use(false)?;
+        let text = "the store is not a full member of a cluster; see with_elect_port_base";
+        self.core()
+            .member
+            .as_deref()
+            .ok_or_else(|| KevyError::Unsupported(text.to_owned()))
+    }
+
+    /// Waits until this store accepts writes to the scope of `key`, and returns whether it does. A new cluster needs 5 s for that,
+    /// and a scope that a fallback has written has to be handed back first.
+    ///
+    /// # Errors
+    /// [`KevyError::Unsupported`] unless the store is a full member.
+    pub fn wait_for_scope(&self, key: &[u8], timeout: Duration) -> KevyResult<bool> {
+        let (member, core) = (self.member()?, self.core());
+        let Some(scope) = member.router.table().lookup(key) else {
+            return Ok(false);
+        };
+        let stance = || {
+            member.look(|standing| {
+                let view = standing.view.as_ref()?;
+                Some((
+                    view.answer(scope, core.clock.monotonic()),
+                    view.posture(scope),
+                ))
+            })
+        };
+        let is_open = || {
+            stance().is_some_and(|(answer, _)| answer == Answer::Here)
+                && member.feeds.good_followers(scope) >= member.policy.min_replicas
+        };
+        let is_taken_over = || stance().is_some_and(|(_, posture)| posture == Posture::FirstWrite);
+        let began = std::time::Instant::now();
+        drop(member.wait_until(core, timeout, |_| is_open() || is_taken_over()));
+        if is_taken_over() {
+            member.request_first_write(scope);
+            drop(member.wait_until(core, timeout.saturating_sub(began.elapsed()), |_| is_open()));
+        }
+        Ok(is_open())
+    }
+
+    /// Each scope's prefix, with its line of `SCOPE LIST`.
+    ///
+    /// # Errors
+    /// [`KevyError::Unsupported`] unless the store is a full member.
+    pub fn scope_list(&self) -> KevyResult<Vec<(String, String)>> {
+        Ok(lock(&self.member()?.machine).list(self.core().clock.monotonic()))
+    }
+
+    /// The fields about scopes that a server has in `INFO replication`: followers, moves, and files of unreplicated keys.
+    ///
+    /// # Errors
+    /// [`KevyError::Unsupported`] unless the store is a full member.
+    pub fn scope_info(&self) -> KevyResult<Vec<(&'static str, String)>> {
+        Ok(lock(&self.member()?.machine).info(self.core().clock.monotonic()))
+    }
+
+    /// Moves a scope of this store to the member `to`, as `MOVE-SCOPE` does, and returns when that one writes it.
+    ///
+    /// # Errors
+    /// Why the scope was not moved.
+    pub fn move_scope(&self, prefix: &str, to: &str) -> KevyResult<()> {
+        let (member, core) = (self.member()?, self.core());
+        let to =
+            NodeId::new(to).map_err(|fault| KevyError::InvalidInput(format!("'{to}': {fault}")))?;
+        if std::mem::replace(&mut lock(&member.requests).is_moving, true) {
+            return Err(KevyError::Command(
+                kevy_scope::MoveRefusal::Busy.to_string(),
+            ));
+        }
+        let own = member.router.membership().own().id;
+        let begun =
+            lock(&member.machine).begin_move(prefix.as_bytes(), &own, &to, core.clock.monotonic());
+        member.wake();
+        let mut requests = member.wait_until(core, Duration::MAX, |of| {
+            begun.is_err() || of.move_result.is_some()
+        });
+        requests.is_moving = false;
+        begun.map_err(KevyError::Command)?;
+        requests
+            .move_result
+            .take()
+            .ok_or(KevyError::Closed)?
+            .map_err(KevyError::Command)
+    }
+
+    /// Makes this store the writer of a scope that has none, with the keys that it has, as `SCOPE TAKEOVER` does. Writes may be
+    /// lost.
+    ///
+    /// # Errors
+    /// If a member with all keys of the scope is up.
+    pub fn take_over_scope(&self, prefix: &str) -> KevyResult<()> {
+        let (member, now) = (self.member()?, self.core().clock.monotonic());
+        let forced = lock(&member.machine).force_takeover(prefix.as_bytes(), now);
+        member.wake();
+        forced.map_err(KevyError::Command)
+    }
+}

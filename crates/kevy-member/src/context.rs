@@ -1,0 +1,104 @@
+//! A member's configuration, and the parts that its writer and follower sides share.
+
+use crate::links::Links;
+use crate::rounds::{Barriers, Flushes};
+use crate::storage::Storage;
+use crate::{Action, Feeds, LinkId, Notice, Router};
+use kevy_proto::election::NodeId;
+use kevy_proto::rng::Rng;
+use kevy_proto::time::Instant;
+use kevy_scope::moving::CHUNK_BYTES;
+use kevy_scope::{Duties, Handback, Mutation, Ownership, ScopeIndex, Timing};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// What a member is started with, beside its tables.
+#[derive(Clone, Debug)]
+pub struct MemberConfig {
+    /// What it follows.
+    pub duties: Duties,
+    /// The constants.
+    pub timing: Timing,
+    /// What becomes of what a fallback accepted.
+    pub handback: Handback,
+    /// Whether the host has a disk. Without one, unreplicated writes cannot be saved.
+    pub has_disk: bool,
+    /// For tests only.
+    #[doc(hidden)]
+    pub mutation: Mutation,
+}
+
+/// The settings that may change while a member runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Policy {
+    /// `min_replicas_to_write`.
+    pub min_replicas: usize,
+    /// How many replicas outside the cluster count towards it now.
+    pub outside_replicas: usize,
+    /// `min_replicas_max_lag_ms`.
+    pub max_lag: Duration,
+    /// `replica_max_staleness_ms`.
+    pub max_staleness: Option<Duration>,
+    /// `replication_buffer_size`: how much of each scope's stream is kept for followers that lag.
+    pub backlog_bytes: usize,
+}
+
+#[derive(Debug)]
+pub(crate) struct Context {
+    pub(crate) router: Arc<Router>,
+    pub(crate) feeds: Arc<Feeds>,
+    pub(crate) ownership: Ownership,
+    pub(crate) links: Links,
+    pub(crate) storage: Storage,
+    pub(crate) barriers: Barriers,
+    pub(crate) flushes: Flushes,
+    pub(crate) actions: VecDeque<Action>,
+    pub(crate) policy: Policy,
+    pub(crate) has_disk: bool,
+    pub(crate) rng: Rng,
+    /// The last reading of the clock.
+    pub(crate) now: Instant,
+}
+
+impl Context {
+    pub(crate) fn timing(&self) -> Timing {
+        self.ownership.config().timing
+    }
+
+    pub(crate) fn own(&self) -> NodeId {
+        self.ownership.config().own
+    }
+
+    pub(crate) fn member(&self, index: usize) -> NodeId {
+        self.ownership.config().members[index]
+    }
+
+    pub(crate) fn prefix(&self, scope: ScopeIndex) -> &str {
+        self.router.table().scope(scope).prefix.as_str()
+    }
+
+    /// Members that exchange a scope must agree on its keys, and on who the members are.
+    pub(crate) fn tables_checksum(&self) -> u32 {
+        self.router.membership().checksum() ^ self.router.table().prefixes_checksum()
+    }
+
+    /// Whether flow control allows another frame of entries. What is under way must stay well within the backlog.
+    pub(crate) fn has_window(&self, link: LinkId) -> bool {
+        self.links
+            .has_window(link, self.policy.backlog_bytes / 4 + 1)
+    }
+
+    /// About how many bytes of entries a frame has.
+    pub(crate) fn frame_bytes(&self) -> usize {
+        CHUNK_BYTES.min(self.policy.backlog_bytes / 16 + 1)
+    }
+
+    pub(crate) fn notice(&mut self, notice: Notice) {
+        self.actions.push_back(Action::Notice(notice));
+    }
+
+    pub(crate) fn is_mutant(&self, mutation: Mutation) -> bool {
+        cfg!(feature = "mutations") && self.ownership.config().mutation == mutation
+    }
+}

@@ -1,0 +1,333 @@
+//! The writes of each scope that this member holds, in one order, and how far followers have them.
+//!
+//! A write is recorded under the locks of all of its keys, so the records of any one key are in the order of its changes.
+
+use bytes::{Bytes, BytesMut};
+use kevy_proto::log::{Requests, key_of_effect, push_encoded_effects, push_request};
+use kevy_proto::resp::Args;
+use kevy_scope::{ScopeIndex, ScopeTable};
+use parking_lot::{Mutex, MutexGuard};
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// What a record takes beside its bytes.
+const RECORD_OVERHEAD_BYTES: usize = 48;
+/// The largest buffer that a recorder keeps for reuse.
+const KEPT_BYTES: usize = 64 * 1024;
+
+/// One feed for each scope of a table.
+#[derive(Debug)]
+pub struct Feeds {
+    table: ScopeTable,
+    by_scope: Box<[Mutex<Feed>]>,
+    /// A record has come that the member waits for.
+    has_news: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Feed {
+    is_open: bool,
+    /// The offset of the last record. It goes on counting when the feed is opened again.
+    end: u64,
+    /// The last records, each an entry of effects.
+    records: VecDeque<Bytes>,
+    bytes: usize,
+    limit_bytes: usize,
+    /// The member has sent everything, and is to be woken by the next record.
+    is_awaited: bool,
+    acks: Acks,
+}
+
+/// What the followers of a scope have acknowledged.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Acks {
+    /// For each follower with a complete copy, its applied and its durable offset.
+    pub(crate) followers: Vec<(u64, u64)>,
+    /// The least offset of the members that may take over, if there are any.
+    pub(crate) standbys: Option<u64>,
+    /// How many followers are within `min_replicas_max_lag_ms`.
+    pub(crate) good: usize,
+}
+
+/// Where the feeds of some scopes ended after some writes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Written(Vec<(ScopeIndex, u64)>);
+
+impl Written {
+    /// Whether it names no scope.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The scopes that it names.
+    pub fn scopes(&self) -> impl Iterator<Item = ScopeIndex> {
+        self.0.iter().map(|(scope, _)| *scope)
+    }
+
+    /// Forgets all scopes.
+    pub fn clear(&mut self) {
+        self.0.clear();
+    }
+
+    /// Adds what `other` names.
+    pub fn merge(&mut self, other: &Self) {
+        other
+            .0
+            .iter()
+            .for_each(|(scope, end)| self.add(*scope, *end));
+    }
+
+    fn add(&mut self, scope: ScopeIndex, end: u64) {
+        match self.0.iter_mut().find(|(known, _)| *known == scope) {
+            Some((_, known)) => *known = end.max(*known),
+            None => self.0.push((scope, end)),
+        }
+    }
+}
+
+impl Feeds {
+    /// All of them closed.
+    pub fn new(table: ScopeTable) -> Self {
+        Self {
+            by_scope: table.iter().map(|_| Mutex::default()).collect(),
+            has_news: AtomicBool::new(false),
+            table,
+        }
+    }
+
+    /// Whether the member has to be driven because of new records. Asking resets it.
+    pub fn take_news(&self) -> bool {
+        self.has_news.swap(false, Ordering::AcqRel)
+    }
+
+    pub(crate) fn lock(&self, scope: ScopeIndex) -> MutexGuard<'_, Feed> {
+        self.by_scope[scope.index()].lock()
+    }
+
+    /// Where the feeds of the chosen scopes end now. If none is chosen: that of the scope with the most followers.
+    pub fn ends(&self, is_chosen: impl Fn(ScopeIndex) -> bool) -> Written {
+        let all = || self.table.iter().map(|(scope, _)| scope);
+        let mut scopes: Vec<_> = all().filter(|scope| is_chosen(*scope)).collect();
+        if scopes.is_empty() {
+            let open = all().filter(|scope| self.lock(*scope).is_open);
+            scopes.extend(open.max_by_key(|scope| self.good_followers(*scope)));
+        }
+        Written(
+            scopes
+                .into_iter()
+                .map(|scope| (scope, self.lock(scope).end))
+                .collect(),
+        )
+    }
+
+    /// How many followers of a scope count for `min_replicas_to_write` now.
+    pub fn good_followers(&self, scope: ScopeIndex) -> usize {
+        self.lock(scope).acks.good
+    }
+
+    /// How many followers each scope of `written` has, at least, that have applied it or made it durable.
+    pub fn followers_with(&self, written: &Written, durably: bool) -> usize {
+        let counts = written.0.iter();
+        let counts = counts.map(|(scope, end)| self.lock(*scope).acks.count(*end, durably));
+        counts.min().unwrap_or(0)
+    }
+
+    /// Whether `written` is on `count` followers, and on every member that may take over. Of a scope that this member does not
+    /// write any more, the view decides.
+    pub fn is_replicated(&self, written: &Written, count: usize) -> bool {
+        written.0.iter().all(|(scope, end)| {
+            let Feed { is_open, acks, .. } = &*self.lock(*scope);
+            let is_on_standbys = acks.standbys.is_none_or(|offset| offset >= *end);
+            !is_open || (is_on_standbys && acks.count(*end, false) >= count)
+        })
+    }
+}
+
+impl Acks {
+    fn count(&self, end: u64, durably: bool) -> usize {
+        let offsets = self.followers.iter();
+        let offsets = offsets.map(|(applied, durable)| if durably { durable } else { applied });
+        offsets.filter(|offset| **offset >= end).count()
+    }
+}
+
+impl Feed {
+    /// The caller holds all locks of the keys.
+    pub(crate) fn open(&mut self, limit_bytes: usize) {
+        (self.is_open, self.limit_bytes, self.acks) = (true, limit_bytes, Acks::default());
+    }
+
+    /// The caller holds all locks of the keys.
+    pub(crate) fn close(&mut self) {
+        self.trim(self.end, 0);
+        (self.is_open, self.acks.good) = (false, 0);
+    }
+
+    pub(crate) fn end(&self) -> u64 {
+        self.end
+    }
+
+    /// Whether all records behind `offset` are there.
+    pub(crate) fn continues(&self, offset: u64) -> bool {
+        (self.end - self.records.len() as u64..=self.end).contains(&offset)
+    }
+
+    /// The records behind `offset`, which [`Feed::continues`], up to about `most_bytes`.
+    pub(crate) fn read(&self, offset: u64, most_bytes: usize) -> Vec<Bytes> {
+        let first = self.records.len() - (self.end - offset) as usize;
+        let mut bytes = 0;
+        let fits = |record: &&Bytes| {
+            let has_room = bytes < most_bytes;
+            bytes += record.len();
+            has_room
+        };
+        self.records
+            .range(first..)
+            .take_while(fits)
+            .cloned()
+            .collect()
+    }
+
+    /// Forgets the records up to `offset`, and takes a new limit.
+    pub(crate) fn trim(&mut self, offset: u64, limit_bytes: usize) {
+        self.limit_bytes = limit_bytes;
+        while self.records.len() as u64 > self.end.saturating_sub(offset) {
+            self.pop();
+        }
+    }
+
+    /// Returns whether they have changed.
+    pub(crate) fn set_acks(&mut self, acks: Acks) -> bool {
+        std::mem::replace(&mut self.acks, acks) != self.acks
+    }
+
+    /// Asks to be woken by the next record.
+    pub(crate) fn await_record(&mut self) {
+        self.is_awaited = true;
+    }
+
+    fn push(&mut self, record: Bytes) {
+        self.end += 1;
+        self.bytes += record.len() + RECORD_OVERHEAD_BYTES;
+        self.records.push_back(record);
+        // One record above the limit stays, or no follower would ever get past it.
+        while self.bytes > self.limit_bytes && self.records.len() > 1 {
+            self.pop();
+        }
+    }
+
+    fn pop(&mut self) {
+        if let Some(record) = self.records.pop_front() {
+            self.bytes -= record.len() + RECORD_OVERHEAD_BYTES;
+        }
+    }
+}
+
+/// Collects the effects of one atomic write at a time, by scope.
+#[derive(Debug, Default)]
+pub struct Recorder {
+    /// Each scope with the number of its effects and these, encoded. Empty ones are kept for their memory.
+    staged: Vec<(ScopeIndex, u64, BytesMut)>,
+}
+
+impl Recorder {
+    /// Adds an effect of the write at work.
+    pub fn stage(&mut self, feeds: &Feeds, effect: Args<'_>) {
+        let Some(scope) = key_of_effect(effect).and_then(|key| feeds.table.lookup(key)) else {
+            return;
+        };
+        let known = self.staged.iter().position(|(of, ..)| *of == scope);
+        let at = known.unwrap_or_else(|| {
+            self.staged.push((scope, 0, BytesMut::new()));
+            self.staged.len() - 1
+        });
+        let (_, count, bytes) = &mut self.staged[at];
+        *count += 1;
+        push_request(bytes, effect);
+    }
+
+    /// Makes one record for each scope that this member writes, and adds their offsets to `written`. To be called before the keys
+    /// are unlocked. Returns whether the member has to be woken.
+    pub fn commit(&mut self, feeds: &Feeds, written: &mut Written) -> bool {
+        let mut wakes = false;
+        for (scope, count, bytes) in self.staged.iter().filter(|(_, count, _)| *count > 0) {
+            let mut record = BytesMut::with_capacity(bytes.len() + size_of::<u128>());
+            push_encoded_effects(&mut record, &Requests::encoded(*count, bytes));
+            let mut feed = feeds.lock(*scope);
+            if feed.is_open {
+                feed.push(record.freeze());
+                written.add(*scope, feed.end);
+                wakes |= std::mem::take(&mut feed.is_awaited);
+            }
+        }
+        self.discard();
+        if wakes {
+            feeds.has_news.store(true, Ordering::Release);
+        }
+        wakes
+    }
+
+    /// Forgets what is staged.
+    pub fn discard(&mut self) {
+        self.staged.retain_mut(|(_, count, bytes)| {
+            *count = 0;
+            bytes.clear();
+            bytes.capacity() <= KEPT_BYTES
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kevy_proto::election::NodeId;
+    use kevy_proto::resp::RequestBuffer;
+
+    /// `p:` is open, `q:` is not.
+    fn feeds(limit_bytes: usize) -> (Feeds, ScopeIndex) {
+        let table = ScopeTable::parse("p:=a,q:=a", &[NodeId::new("a").unwrap()]);
+        let feeds = Feeds::new(table.unwrap().unwrap());
+        let scope = feeds.table.find(b"p:").unwrap();
+        feeds.lock(scope).open(limit_bytes);
+        (feeds, scope)
+    }
+
+    fn write(feeds: &Feeds, keys: &[&str]) -> Written {
+        let (mut recorder, mut written) = (Recorder::default(), Written::default());
+        for key in keys {
+            let effect = RequestBuffer::from_slices([b"DEL", key.as_bytes()]);
+            recorder.stage(feeds, effect.args());
+        }
+        recorder.commit(feeds, &mut written);
+        written
+    }
+
+    #[test]
+    fn a_write_is_one_record_and_the_oldest_make_room() {
+        let (feeds, scope) = feeds(2 * RECORD_OVERHEAD_BYTES + 50);
+        assert_eq!(write(&feeds, &["p:1", "q:1", "p:2"]).0, [(scope, 1)]);
+        assert!(feeds.lock(scope).continues(0));
+        write(&feeds, &["p:3"]);
+        write(&feeds, &["p:4"]);
+        let feed = feeds.lock(scope);
+        assert!(!feed.continues(0) && feed.continues(1) && !feed.continues(4));
+        assert_eq!((feed.read(1, 1).len(), feed.read(1, 100).len()), (1, 2));
+    }
+
+    #[test]
+    fn a_reader_does_not_stand_in_for_a_standby() {
+        let (feeds, scope) = feeds(1000);
+        let written = write(&feeds, &["p:1"]);
+        let acks = |standby| Acks {
+            followers: vec![(1, 0), (standby, 0)],
+            standbys: Some(standby),
+            good: 2,
+        };
+        feeds.lock(scope).set_acks(acks(0));
+        assert_eq!(feeds.followers_with(&written, false), 1);
+        assert!(!feeds.is_replicated(&written, 1));
+        feeds.lock(scope).set_acks(acks(1));
+        assert!(feeds.is_replicated(&written, 2) && !feeds.is_replicated(&written, 3));
+        assert_eq!(feeds.followers_with(&written, true), 0);
+    }
+}

@@ -1,0 +1,112 @@
+//! Heartbeats: each member connects to each other one to send its own, and takes a member for down when it has not heard it.
+
+use crate::LinkId;
+use crate::context::Context;
+use crate::links::Role;
+use kevy_proto::scope::{Heartbeat, LinkFrame};
+use kevy_proto::time::Instant;
+use std::time::Duration;
+
+/// How long a member is left alone after a connection to it could not be made, or ended.
+const RECONNECT_AFTER: Duration = Duration::from_millis(200);
+/// How long a connection to a silent member is kept: the network may have forgotten it.
+const RENEW_AFTER: Duration = Duration::from_secs(2);
+
+#[derive(Debug)]
+pub(crate) struct Heartbeats {
+    /// By member; none for this one.
+    peers: Vec<Option<Peer>>,
+}
+
+#[derive(Debug)]
+struct Peer {
+    link: Option<LinkId>,
+    /// When the link was asked for; without one, when the next may be.
+    since: Instant,
+    heard_at: Instant,
+    is_down: bool,
+}
+
+impl Heartbeats {
+    pub(crate) fn new(members: usize, own: usize, now: Instant) -> Self {
+        let peer = || Peer {
+            link: None,
+            since: now,
+            heard_at: now,
+            is_down: false,
+        };
+        Self {
+            peers: (0..members).map(|at| (at != own).then(peer)).collect(),
+        }
+    }
+
+    pub(crate) fn handle(&mut self, cx: &mut Context, link: LinkId, heartbeat: &Heartbeat) {
+        let (envelope, membership) = (&heartbeat.envelope, cx.router.membership());
+        let index = membership.index_of(&envelope.from);
+        if let Some(index) = index.filter(|_| envelope.table == membership.checksum())
+            && let Some(peer) = &mut self.peers[index]
+        {
+            cx.links.set_role(link, Role::From(index));
+            peer.heard_at = cx.now;
+            // Its words come first: those from before it was down must not count as current.
+            cx.ownership.handle_heartbeat(heartbeat, cx.now);
+            if std::mem::take(&mut peer.is_down) {
+                tracing::info!("Member {} is up", envelope.from);
+                cx.ownership.handle_up(&envelope.from, cx.now);
+            }
+        } else {
+            cx.ownership.handle_heartbeat(heartbeat, cx.now);
+        }
+    }
+
+    /// Notices who is down, and keeps the connections. First in a turn.
+    pub(crate) fn drive(&mut self, cx: &mut Context) {
+        let (now, down_after) = (cx.now, cx.timing().down_after);
+        for (index, peer) in self.peers.iter_mut().enumerate() {
+            let Some(peer) = peer else { continue };
+            let id = cx.member(index);
+            if !peer.is_down && peer.heard_at + down_after <= now {
+                peer.is_down = true;
+                tracing::warn!("Member {id} is down");
+                cx.ownership.handle_down(&id, now);
+            }
+            let is_silent =
+                peer.heard_at + down_after / 2 <= now || !cx.ownership.is_heard_by(&id, now);
+            let is_stale = is_silent && peer.since + RENEW_AFTER <= now;
+            if let Some(link) = peer
+                .link
+                .take_if(|link| is_stale || cx.links.fault(*link).is_some())
+            {
+                cx.links.remove(link);
+                peer.since = now + RECONNECT_AFTER;
+            } else if peer.link.is_none() && peer.since <= now {
+                let address = cx.router.peer_address(index);
+                (peer.link, peer.since) = (Some(cx.links.connect(address, Role::To, now)), now);
+            }
+        }
+        if cx.ownership.deadline() <= now {
+            cx.ownership.handle_timeout(cx.rng.next_u64(), now);
+        }
+    }
+
+    /// Sends what is due. A connection that does not take it loses it: the next heartbeat says it again.
+    pub(crate) fn send(&self, cx: &mut Context) {
+        while let Some(heartbeat) = cx.ownership.poll_heartbeat(cx.now) {
+            let index = cx.router.membership().index_of(&heartbeat.envelope.to);
+            let link = index.and_then(|index| self.peers[index].as_ref()?.link);
+            if let Some(link) = link.filter(|link| cx.links.is_draining(*link)) {
+                cx.links.send(link, &LinkFrame::Heartbeat(heartbeat));
+            }
+        }
+    }
+
+    pub(crate) fn deadline(&self, cx: &Context) -> Option<Instant> {
+        let peers = || self.peers.iter().flatten();
+        let connects = peers()
+            .filter(|peer| peer.link.is_none())
+            .map(|peer| peer.since);
+        let up = peers().filter(|peer| !peer.is_down);
+        let downs = up.map(|peer| peer.heard_at + cx.timing().down_after);
+        connects.chain(downs).min()
+    }
+}

@@ -1,0 +1,217 @@
+//! What a member does with its host's keys: walking over a scope, encoding keys, and applying entries.
+
+use bytes::BytesMut;
+use kevy_engine::keyspace::{self, Entry, ExpiryMode, ForeignKeys};
+use kevy_engine::{Context, Effects, Keyspace};
+use kevy_log::COMMANDS;
+use kevy_proto::log::{self, Entries, Requests, key_of_effect, push_effects};
+use kevy_proto::resp::{Args, Encoder, RespVersion};
+use kevy_proto::time::Now;
+use kevy_scope::{ScopeIndex, ScopeTable};
+
+/// How many keys one step looks at, so that clients get their turn.
+pub(crate) const KEYS_PER_STEP: usize = 2048;
+/// How many keys one scan of a keyspace is asked for.
+const KEYS_PER_SCAN: usize = 512;
+
+/// The keys of a host, in one or more stores. A store is locked when it is first used, and stays so until [`Stores::commit`].
+pub trait Stores {
+    /// How many there are.
+    fn count(&self) -> usize;
+
+    /// Which one has `key`.
+    fn index_of(&self, key: &[u8]) -> usize;
+
+    /// A store's keys, and where to emit what is done to them.
+    fn get(&mut self, index: usize) -> (&mut Keyspace, &mut Effects);
+
+    /// Takes the effects that were emitted for a store.
+    fn record(&mut self, index: usize);
+
+    /// Locks all stores, and gives each of them `foreign`.
+    fn set_foreign_keys(&mut self, foreign: &ForeignKeys);
+
+    /// Logs what was recorded as one transaction, and passes it to the [`Feeds`](crate::Feeds), as for any write.
+    fn commit(&mut self);
+
+    /// Whether the memory limit allows more keys.
+    fn has_room(&mut self) -> bool;
+}
+
+/// Where a walk over all stores stands: everything before it was visited.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Cursor {
+    store: usize,
+    position: u64,
+}
+
+impl Cursor {
+    /// Locks the store in which the next step takes place.
+    pub(crate) fn lock(self, stores: &mut dyn Stores) {
+        stores.get(self.store);
+    }
+
+    /// Whether the walk has passed the place of `key`, whether or not it was there.
+    pub(crate) fn has_passed(self, stores: &mut dyn Stores, key: &[u8]) -> bool {
+        let store = stores.index_of(key);
+        store < self.store
+            || (store == self.store && stores.get(store).0.scan_position(key) < self.position)
+    }
+}
+
+/// The keys of one scope.
+pub(crate) struct Keys<'a> {
+    pub(crate) stores: &'a mut dyn Stores,
+    pub(crate) table: &'a ScopeTable,
+    pub(crate) scope: ScopeIndex,
+    pub(crate) now: Now,
+}
+
+impl Keys<'_> {
+    /// One step of a walk, within one store: until `visit` returns false, or enough keys were looked at. Returns where to go on.
+    pub(crate) fn walk(
+        &mut self,
+        from: Cursor,
+        mut visit: impl FnMut(&Entry) -> bool,
+    ) -> Option<Cursor> {
+        let (store, count) = (from.store, self.stores.count());
+        let keyspace = &*self.stores.get(store).0;
+        let (partition, mut position) = (keyspace.partition().index, from.position);
+        let mut last = None;
+        for _ in 0..KEYS_PER_STEP / KEYS_PER_SCAN {
+            let cursor = keyspace::Cursor {
+                position,
+                partition,
+            };
+            let step = keyspace.scan(cursor, KEYS_PER_SCAN);
+            for entry in step.entries {
+                // A cursor cannot stand between keys of one position.
+                if let Some(last) = last
+                    && let position = keyspace.scan_position(entry.key())
+                    && position > last
+                {
+                    return Some(Cursor { store, position });
+                }
+                if self.table.lookup(entry.key()) == Some(self.scope) && !visit(entry) {
+                    last = Some(keyspace.scan_position(entry.key()));
+                }
+            }
+            position = step.next.position;
+            if position == 0 {
+                let store = store + 1;
+                return (store < count).then_some(Cursor { store, position });
+            }
+        }
+        Some(Cursor { store, position })
+    }
+
+    /// One step of a walk that encodes about `most_bytes` of keys. Returns their entries, their number, and where to go on.
+    pub(crate) fn read(
+        &mut self,
+        from: Cursor,
+        most_bytes: usize,
+    ) -> (BytesMut, u64, Option<Cursor>) {
+        let (mut entries, mut count, mut effects) = (BytesMut::new(), 0, Effects::on());
+        let next = self.walk(from, |entry| {
+            effects.clear();
+            entry.emit_effects(&mut effects);
+            push_effects(&mut entries, effects.iter());
+            count += 1;
+            entries.len() < most_bytes
+        });
+        (entries, count, next)
+    }
+
+    /// What `key` holds, also if it has expired.
+    pub(crate) fn get(&mut self, key: &[u8]) -> Option<&Entry> {
+        let index = self.stores.index_of(key);
+        self.stores.get(index).0.held(key)
+    }
+
+    pub(crate) fn delete(&mut self, key: &[u8]) {
+        let index = self.stores.index_of(key);
+        let (keyspace, effects) = self.stores.get(index);
+        if keyspace.take(key).is_some() {
+            effects.emit(&[b"DEL", key]);
+            self.stores.record(index);
+        }
+    }
+
+    /// Applies the effects of another member.
+    ///
+    /// # Errors
+    /// The name of the first that is not of this scope, or fails. Those before it are applied.
+    pub(crate) fn apply(&mut self, requests: &Requests<'_>) -> Result<(), String> {
+        let mut result = Ok(());
+        requests.for_each(|effect| {
+            if result.is_ok() && !self.apply_effect(effect) {
+                result = Err(effect.get(0).unwrap_or_default().escape_ascii().to_string());
+            }
+        });
+        result
+    }
+
+    fn apply_effect(&mut self, effect: Args<'_>) -> bool {
+        let key = key_of(effect).filter(|key| self.table.lookup(key) == Some(self.scope));
+        let Some(key) = key else {
+            return false;
+        };
+        let index = self.stores.index_of(key);
+        let (keyspace, effects) = self.stores.get(index);
+        if !replay(keyspace, effect, self.now) {
+            return false;
+        }
+        effects.emit(&effect.iter().collect::<Vec<_>>());
+        self.stores.record(index);
+        true
+    }
+}
+
+/// Runs an effect as a log is replayed: what was alive for its writer is alive here. False if it fails, or is no effect.
+pub(crate) fn replay(keyspace: &mut Keyspace, effect: Args<'_>, now: Now) -> bool {
+    let Some(key) = key_of(effect) else {
+        return false;
+    };
+    let Ok(command) = COMMANDS.find(effect) else {
+        return false;
+    };
+    let mut positions = Vec::new();
+    command.keys.positions(effect, &mut positions);
+    if positions.is_empty() || positions.iter().any(|at| effect.at(*at) != key) {
+        return false;
+    }
+    let (mode, mut reply) = (keyspace.expiry_mode(), BytesMut::new());
+    keyspace.set_expiry_mode(ExpiryMode::Ignore);
+    let mut context = Context {
+        keyspace,
+        reply: Encoder::new(&mut reply, RespVersion::V2),
+        effects: &mut Effects::off(),
+        now,
+        wait: None,
+    };
+    let result = context.run(command, effect);
+    keyspace.set_expiry_mode(mode);
+    result.is_ok()
+}
+
+/// The key of an effect that has come from another member, and so may be empty.
+pub(crate) fn key_of(effect: Args<'_>) -> Option<&[u8]> {
+    effect.get(0).and_then(|_| key_of_effect(effect))
+}
+
+/// The key of the first effect.
+pub(crate) fn first_key(requests: &Requests<'_>) -> Vec<u8> {
+    let mut first = None;
+    requests.for_each(|effect| {
+        first.get_or_insert_with(|| key_of(effect).unwrap_or_default().to_vec());
+    });
+    first.unwrap_or_default()
+}
+
+/// The entries of a frame or a record.
+pub(crate) fn entries_of(bytes: &[u8]) -> impl Iterator<Item = Requests<'_>> {
+    Entries::of(bytes).filter_map(|entry| match entry {
+        Ok(log::Entry::Effects(requests)) => Some(requests),
+        Ok(_) | Err(_) => None,
+    })
+}

@@ -1,0 +1,463 @@
+//! The machine: it passes what happens to its parts, and carries out the effects of ownership.
+
+mod effects;
+
+use crate::context::Context;
+use crate::follower::Follower;
+use crate::heartbeats::Heartbeats;
+use crate::keys::Keys;
+use crate::links::{Links, Role};
+use crate::moves::Move;
+use crate::rounds::{Barriers, Flushes};
+use crate::source::Source;
+use crate::storage::Storage;
+use crate::{Action, Durability, Feeds, LinkId, MemberConfig, Policy, Router, Stores};
+use kevy_log::{DiskOperation, DiskResult};
+use kevy_proto::election::NodeId;
+use kevy_proto::rng::Rng;
+use kevy_proto::scope::{LinkFrame, Subscription};
+use kevy_proto::time::{Instant, Now};
+use kevy_scope::{Config, Memory, MoveRefusal, MoveReport, Ownership, ScopeIndex};
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// How many accepted connections may be unidentified, for each member, beside one for each scope.
+const SPARE_LINKS_PER_MEMBER: usize = 4;
+
+/// One member of a cluster with scopes.
+#[derive(Debug)]
+pub struct Member {
+    pub(crate) cx: Context,
+    heartbeats: Heartbeats,
+    /// In the order of the table.
+    pub(crate) scopes: Vec<Scope>,
+    pub(crate) moving: Option<Move>,
+    pub(crate) last_move: Option<MoveReport>,
+    /// Before it, no scope is handed back by itself.
+    handback_from: Instant,
+}
+
+#[derive(Debug)]
+pub(crate) struct Scope {
+    pub(crate) index: ScopeIndex,
+    /// While this member writes it.
+    pub(crate) source: Option<Source>,
+    pub(crate) follower: Follower,
+    /// The stores expire, evict and flush its keys.
+    is_own: bool,
+}
+
+impl Member {
+    /// A member that starts with what [`read_scopes`](crate::read_scopes) found. `entropy`: other random bits at each start.
+    pub fn new(
+        (router, feeds): (Arc<Router>, Arc<Feeds>),
+        (config, policy): (MemberConfig, Policy),
+        memory: Memory,
+        entropy: u64,
+        now: Instant,
+    ) -> Self {
+        let (membership, table) = (router.membership(), router.table());
+        let members = membership.members().len();
+        if let Some(warning) = table.warning(members) {
+            tracing::warn!("[cluster] {warning}");
+        }
+        let machine = Config {
+            own: membership.own().id,
+            members: membership.members().iter().map(|of| of.id).collect(),
+            members_checksum: membership.checksum(),
+            table: table.clone(),
+            timing: config.timing,
+            handback: config.handback,
+            mutation: config.mutation,
+        };
+        let scopes = table.iter().map(|(index, _)| Scope {
+            index,
+            source: None,
+            follower: Follower::new(index),
+            is_own: false,
+        });
+        Self {
+            heartbeats: Heartbeats::new(members, membership.own_index(), now),
+            scopes: scopes.collect(),
+            moving: None,
+            last_move: None,
+            handback_from: now,
+            cx: Context {
+                ownership: Ownership::replicated(machine, config.duties, memory, entropy, now),
+                links: Links::new(members * (table.len() + SPARE_LINKS_PER_MEMBER)),
+                storage: Storage::default(),
+                barriers: Barriers::default(),
+                flushes: Flushes::default(),
+                actions: VecDeque::new(),
+                has_disk: config.has_disk,
+                rng: Rng::from_seed(entropy),
+                router,
+                feeds,
+                policy,
+                now,
+            },
+        }
+    }
+
+    // ---- connections ---------------------------------------------------------------------------------------------------
+
+    /// A connection has come to the election port.
+    pub fn handle_accepted(&mut self, now: Instant) -> LinkId {
+        self.cx.links.accept(now)
+    }
+
+    /// A connection that was asked for is there. False if it is not wanted any more.
+    pub fn handle_connected(&mut self, link: LinkId) -> bool {
+        self.cx.links.handle_connected(link)
+    }
+
+    /// A connection has ended, or could not be made. The member will ask to close it.
+    pub fn handle_closed(&mut self, link: LinkId, reason: &str) {
+        self.cx.links.fail(link, reason.to_owned());
+    }
+
+    /// Bytes have come.
+    pub fn handle_bytes(&mut self, link: LinkId, bytes: &[u8], now: Instant) {
+        self.cx.now = now;
+        self.cx.links.handle_bytes(link, bytes, now);
+        while let Some(frame) = self.cx.links.poll_frame(link) {
+            if let LinkFrame::Heartbeat(heartbeat) = &frame {
+                self.heartbeats.handle(&mut self.cx, link, heartbeat);
+                self.carry_out_effects();
+            } else if let LinkFrame::Subscribe(subscription) = &frame {
+                self.subscribe(link, subscription);
+            } else {
+                self.cx.links.remove(link);
+            }
+        }
+    }
+
+    fn subscribe(&mut self, link: LinkId, wish: &Subscription) {
+        let cx = &mut self.cx;
+        let is_meant =
+            wish.to == cx.own() && wish.from != cx.own() && wish.tables == cx.tables_checksum();
+        let member = cx
+            .router
+            .membership()
+            .index_of(&wish.from)
+            .filter(|_| is_meant);
+        let Some((member, scope)) = member.zip(cx.router.table().find(wish.prefix.as_bytes()))
+        else {
+            let reason = "it has other [cluster] peers or scopes. Give all members the same";
+            return cx.links.refuse(link, reason.into());
+        };
+        match &mut self.scopes[scope.index()].source {
+            Some(source)
+                if cx.ownership.is_serving(scope) && cx.links.set_role(link, Role::Stream) =>
+            {
+                source.subscribe(cx, member, link, wish);
+            }
+            Some(_) | None => cx
+                .links
+                .refuse(link, "it does not write the scope now".into()),
+        }
+    }
+
+    /// What is to be sent over a connection.
+    pub fn output(&self, link: LinkId) -> &[u8] {
+        self.cx.links.output(link)
+    }
+
+    /// `count` bytes of that were sent. Returns whether the member has to be driven because of that.
+    pub fn handle_sent(&mut self, link: LinkId, count: usize) -> bool {
+        let was_draining = self.cx.links.is_draining(link);
+        self.cx.links.handle_sent(link, count);
+        self.cx.links.is_draining(link) != was_draining
+    }
+
+    // ---- answers of the host -------------------------------------------------------------------------------------------
+
+    /// The next operation on a file. One runs at a time.
+    pub fn poll_disk(&mut self, now: Instant) -> Option<DiskOperation> {
+        self.cx.storage.poll(now)
+    }
+
+    /// It has ended.
+    pub fn handle_disk(&mut self, result: &DiskResult, now: Instant) {
+        if let Some(version) = self.cx.storage.handle_done(result, now) {
+            self.cx.ownership.handle_persisted(version, now);
+        }
+    }
+
+    /// See [`Action::Barrier`].
+    pub fn handle_barrier(&mut self, number: u64) {
+        self.cx.barriers.handle_done(number);
+    }
+
+    /// See [`Action::Flush`].
+    pub fn handle_flushed(&mut self, kind: Durability, number: u64) {
+        self.cx.flushes.handle_done(kind, number);
+    }
+
+    /// See [`Refusal::FirstWrite`](crate::Refusal::FirstWrite).
+    pub fn handle_first_write(&mut self, scope: ScopeIndex, now: Instant) {
+        self.cx.ownership.handle_first_write(scope, now);
+    }
+
+    // ---- operators -----------------------------------------------------------------------------------------------------
+
+    /// `MOVE-SCOPE <prefix> <from> <to>`. [`Action::MoveEnded`] follows.
+    ///
+    /// # Errors
+    /// The reply, if the move is not begun.
+    pub fn begin_move(
+        &mut self,
+        prefix: &[u8],
+        from: &NodeId,
+        to: &NodeId,
+        now: Instant,
+    ) -> Result<(), String> {
+        self.cx.now = now;
+        self.start_move(prefix, from, to, true)
+    }
+
+    fn start_move(
+        &mut self,
+        prefix: &[u8],
+        from: &NodeId,
+        to: &NodeId,
+        is_requested: bool,
+    ) -> Result<(), String> {
+        let cx = &mut self.cx;
+        let checked = cx.ownership.check_move(prefix, from, to, cx.now);
+        let scope = checked.map_err(|refusal| refusal.to_string())?;
+        let is_candidate = cx
+            .ownership
+            .copy_of(scope, to)
+            .is_none_or(|copy| copy.is_candidate);
+        if cx.router.table().unscoped() == Some(scope) && !is_candidate {
+            return Err(format!(
+                "ERR '{to}' is an embedded store, and cannot be the primary"
+            ));
+        }
+        let source = self.scopes[scope.index()].source.as_mut();
+        match source.filter(|_| cx.ownership.is_serving(scope)) {
+            Some(_) if self.moving.is_some() => return Err(MoveRefusal::Busy.to_string()),
+            Some(source) => self.moving = Move::begin(cx, scope, *to, source, is_requested),
+            None => return Err(MoveRefusal::Fenced.to_string()),
+        }
+        Ok(())
+    }
+
+    /// `MOVE-SCOPE <prefix> ABORT`. Returns whether there was a move that could still be called off.
+    pub fn abort_move(&mut self, prefix: &[u8], now: Instant) -> bool {
+        self.cx.now = now;
+        let scope = self.cx.router.table().find(prefix);
+        let moving = self
+            .moving
+            .as_mut()
+            .filter(|moving| Some(moving.scope()) == scope);
+        let Some(Ok(report)) = moving.map(|moving| moving.abort(&mut self.cx)) else {
+            return false;
+        };
+        self.end_move(report);
+        self.carry_out_effects();
+        true
+    }
+
+    /// `SCOPE TAKEOVER <prefix>`.
+    ///
+    /// # Errors
+    /// The reply, if it is refused.
+    pub fn force_takeover(&mut self, prefix: &[u8], now: Instant) -> Result<(), String> {
+        let scope = self.find(prefix)?;
+        let forced = self.cx.ownership.force_takeover(scope, now);
+        forced.map_err(|refusal| refusal.to_string())?;
+        let prefix = self.cx.prefix(scope);
+        tracing::warn!("An operator has declared this member's keys of scope '{prefix}' complete");
+        Ok(())
+    }
+
+    pub(crate) fn find(&self, prefix: &[u8]) -> Result<ScopeIndex, String> {
+        let scope = self.cx.router.table().find(prefix);
+        scope.ok_or_else(|| MoveRefusal::UnknownScope(prefix.to_vec()).to_string())
+    }
+
+    // ---- turns ---------------------------------------------------------------------------------------------------------
+
+    /// Does everything that is due and needs no keys.
+    pub fn drive(&mut self, policy: Policy, now: Instant) {
+        (self.cx.policy, self.cx.now) = (policy, now);
+        self.heartbeats.drive(&mut self.cx);
+        self.carry_out_effects();
+        // An effect may let a part go on, and that may have effects.
+        loop {
+            for scope in &mut self.scopes {
+                if let Some(source) = &mut scope.source {
+                    source.drive(&mut self.cx);
+                }
+                scope.follower.drive(&mut self.cx, scope.source.is_some());
+            }
+            let has_carried_out = self.carry_out_effects();
+            self.drive_move();
+            if !(self.carry_out_effects() | has_carried_out) {
+                break;
+            }
+        }
+        self.heartbeats.send(&mut self.cx);
+        let cx = &mut self.cx;
+        cx.links.drive(&cx.timing(), now);
+        cx.actions.extend(cx.barriers.poll());
+        cx.actions.extend(std::iter::from_fn(|| cx.flushes.poll()));
+    }
+
+    /// What is to be done next.
+    pub fn poll_action(&mut self) -> Option<Action> {
+        self.cx
+            .actions
+            .pop_front()
+            .or_else(|| self.cx.links.poll_action())
+    }
+
+    /// When [`Member::drive`] is due at the latest, whatever [`Member::has_work`] says.
+    pub fn deadline(&self) -> Instant {
+        let cx = &self.cx;
+        if cx.links.has_actions() {
+            return cx.now;
+        }
+        let others = Instant::earliest(&[self.heartbeats.deadline(cx), cx.storage.deadline()]);
+        let due = cx.ownership.deadline();
+        others.map_or(due, |other| other.min(due))
+    }
+
+    /// Whether [`Member::work`] would do something. While the log cannot take writes, pass false for `may_write`.
+    pub fn has_work(&self, may_write: bool) -> bool {
+        self.scopes.iter().any(|scope| {
+            let source = scope.source.as_ref();
+            self.is_changing(scope)
+                || source.is_some_and(|of| of.has_work(&self.cx, may_write && scope.is_own))
+                || (may_write && scope.follower.has_work(&self.cx))
+        })
+    }
+
+    /// Takes one step of everything that needs the keys.
+    pub fn work(&mut self, stores: &mut dyn Stores, may_write: bool, now: Now) {
+        if self.scopes.iter().any(|scope| self.is_changing(scope)) {
+            self.change_roles(stores);
+        }
+        let router = Arc::clone(&self.cx.router);
+        for scope in &mut self.scopes {
+            let mut keys = Keys {
+                stores,
+                table: router.table(),
+                scope: scope.index,
+                now,
+            };
+            if let Some(source) = &mut scope.source {
+                source.work(&mut self.cx, &mut keys, may_write && scope.is_own);
+            }
+            if may_write && scope.follower.has_work(&self.cx) {
+                scope.follower.work(&mut self.cx, &mut keys);
+            }
+        }
+    }
+
+    fn may_open(&self, scope: &Scope) -> bool {
+        let is_free = scope.source.is_none() && scope.follower.is_idle();
+        is_free && self.cx.ownership.generation(scope.index).is_some()
+    }
+
+    fn may_close(&self, scope: &Scope) -> bool {
+        scope
+            .source
+            .as_ref()
+            .is_some_and(|source| source.may_close(&self.cx))
+    }
+
+    fn should_be_own(&self, scope: &Scope) -> bool {
+        let moving = self
+            .moving
+            .as_ref()
+            .filter(|moving| moving.scope() == scope.index);
+        let is_given = self.cx.ownership.record(scope.index).given.is_some();
+        let is_kept = scope.source.is_some() && !self.may_close(scope) && !is_given;
+        self.may_open(scope) || (is_kept && !moving.is_some_and(Move::is_frozen))
+    }
+
+    fn is_changing(&self, scope: &Scope) -> bool {
+        self.may_open(scope) || self.may_close(scope) || self.should_be_own(scope) != scope.is_own
+    }
+
+    /// Opens and closes feeds while all stores are locked, so that every change of a key is recorded or comes from a stream.
+    fn change_roles(&mut self, stores: &mut dyn Stores) {
+        let plan = |scope| {
+            (
+                self.should_be_own(scope),
+                self.may_open(scope),
+                self.may_close(scope),
+            )
+        };
+        let plans: Vec<_> = self.scopes.iter().map(plan).collect();
+        let cx = &mut self.cx;
+        stores.set_foreign_keys(&cx.router.foreign_keys(|scope| plans[scope.index()].0));
+        for (scope, (is_own, opens, closes)) in self.scopes.iter_mut().zip(plans) {
+            scope.is_own = is_own;
+            if let Some(generation) = cx.ownership.generation(scope.index).filter(|_| opens) {
+                let parent = scope.follower.replace_position(None);
+                scope.source = Some(Source::open(cx, scope.index, generation, parent));
+                cx.ownership
+                    .set_serving(scope.index, Some(generation.term), cx.now);
+            } else if let Some(source) = scope.source.take_if(|_| closes) {
+                scope.follower.replace_position(Some(source.close(cx)));
+                cx.ownership.set_serving(scope.index, None, cx.now);
+            }
+        }
+        stores.commit();
+    }
+
+    fn drive_move(&mut self) {
+        if let Some(moving) = &mut self.moving {
+            let scope = &mut self.scopes[moving.scope().index()];
+            let report = moving.drive(&mut self.cx, scope.source.as_mut(), scope.is_own);
+            return self.end_move(report);
+        }
+        let (cx, own) = (&self.cx, self.cx.own());
+        if cx.now < self.handback_from {
+            return;
+        }
+        let due = cx.router.table().iter().find_map(|(scope, row)| {
+            let writer = cx
+                .ownership
+                .handback_target(scope)
+                .filter(|_| cx.ownership.is_serving(scope))?;
+            Some((row.prefix.clone(), writer))
+        });
+        if let Some((prefix, writer)) = due {
+            // One that cannot begin is tried again in the next turn.
+            _ = self.start_move(prefix.as_bytes(), &own, &writer, false);
+        }
+    }
+
+    fn end_move(&mut self, report: Option<MoveReport>) {
+        if let Some(report) = report
+            && let Some(moving) = self.moving.take()
+        {
+            moving.end(&mut self.cx, &report);
+            self.handback_from = self.cx.now + self.cx.timing().claim_retry;
+            self.last_move = Some(report);
+        }
+    }
+
+    /// Checks the invariants.
+    ///
+    /// # Panics
+    /// If one is broken.
+    pub fn check(&self) {
+        for scope in &self.scopes {
+            assert!(
+                scope.source.is_none() || scope.follower.is_idle(),
+                "a scope is written or followed"
+            );
+            assert!(
+                scope.source.is_some() || !scope.is_own,
+                "only recorded keys expire"
+            );
+            assert!(scope.source.is_some() || !self.cx.ownership.is_serving(scope.index));
+        }
+    }
+}

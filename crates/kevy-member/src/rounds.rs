@@ -1,0 +1,103 @@
+//! Numbered questions to the host: whether older views are out of use, and whether changes are durable. One round of each kind
+//! is under way at a time, and answers for all that was asked before it began.
+
+use crate::{Action, Durability};
+
+#[derive(Debug, Default)]
+struct Rounds {
+    wanted: u64,
+    asked: u64,
+    done: u64,
+}
+
+impl Rounds {
+    fn poll(&mut self) -> Option<u64> {
+        (self.asked == self.done && self.wanted > self.asked).then(|| {
+            self.asked = self.wanted;
+            self.asked
+        })
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Barriers(Rounds);
+
+impl Barriers {
+    /// The barrier goes out behind the views that are published in this turn.
+    pub(crate) fn request(&mut self) -> u64 {
+        self.0.wanted += 1;
+        self.0.wanted
+    }
+
+    pub(crate) fn has_passed(&self, number: u64) -> bool {
+        number <= self.0.done
+    }
+
+    pub(crate) fn poll(&mut self) -> Option<Action> {
+        self.0.poll().map(Action::Barrier)
+    }
+
+    pub(crate) fn handle_done(&mut self, number: u64) {
+        self.0.done = number;
+    }
+}
+
+/// From the weakest to the strongest: a round also answers for the kinds before it.
+const KINDS: [Durability; 3] = [
+    Durability::Acknowledged,
+    Durability::Synced,
+    Durability::Forced,
+];
+
+#[derive(Debug, Default)]
+pub(crate) struct Flushes {
+    changes: u64,
+    rounds: [Rounds; KINDS.len()],
+}
+
+impl Flushes {
+    /// A number for everything that was committed so far, which [`Flushes::is_done`] will confirm for `kind`.
+    pub(crate) fn request(&mut self, kind: Durability) -> u64 {
+        self.changes += 1;
+        self.rounds[kind as usize].wanted = self.changes;
+        self.changes
+    }
+
+    pub(crate) fn is_done(&self, kind: Durability, number: u64) -> bool {
+        let stronger = &self.rounds[kind as usize..];
+        stronger.iter().any(|rounds| number <= rounds.done)
+    }
+
+    pub(crate) fn poll(&mut self) -> Option<Action> {
+        let mut kinds = KINDS.into_iter().zip(&mut self.rounds);
+        kinds.find_map(|(kind, rounds)| Some(Action::Flush(kind, rounds.poll()?)))
+    }
+
+    pub(crate) fn handle_done(&mut self, kind: Durability, number: u64) {
+        self.rounds[kind as usize].done = number;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_round_answers_only_for_what_was_asked_before_it() {
+        let mut flushes = Flushes::default();
+        let first = flushes.request(Durability::Forced);
+        assert_eq!(
+            flushes.poll(),
+            Some(Action::Flush(Durability::Forced, first))
+        );
+        let second = flushes.request(Durability::Forced);
+        assert_eq!(flushes.poll(), None);
+        flushes.handle_done(Durability::Forced, first);
+        assert!(flushes.is_done(Durability::Acknowledged, first));
+        assert!(!flushes.is_done(Durability::Forced, second));
+        assert_eq!(
+            flushes.poll(),
+            Some(Action::Flush(Durability::Forced, second))
+        );
+    }
+}

@@ -1,0 +1,163 @@
+//! Whether a command may run on this member, by the scopes of its keys. Nothing of what is refused was done.
+
+use kevy_elect::Membership;
+use kevy_engine::Command;
+use kevy_engine::keyspace::ForeignKeys;
+use kevy_proto::election::NodeId;
+use kevy_proto::resp::{Args, ErrorReply};
+use kevy_proto::time::Instant;
+use kevy_scope::{Answer, Posture, ScopeIndex, ScopeTable, Touched, View};
+
+/// The members and scopes of a cluster.
+#[derive(Debug)]
+pub struct Router {
+    membership: Membership,
+    table: ScopeTable,
+}
+
+/// Why a command is refused.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// The member at this address writes its keys.
+    Misdirected(String),
+    /// This member has taken the scope over, and must remember that before it accepts a write: call
+    /// [`Member::handle_first_write`](crate::Member::handle_first_write), and give the client this error.
+    FirstWrite(ScopeIndex, ErrorReply),
+    /// Any other reason.
+    Other(ErrorReply),
+}
+
+impl Refusal {
+    /// A writer without a lease.
+    pub const FENCED: ErrorReply =
+        ErrorReply::text("NOREPLICAS primary lost quorum; writes fenced");
+}
+
+impl From<Refusal> for ErrorReply {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::Misdirected(address) => {
+                Self::Other(format!("MISDIRECTED writer is {address}").into())
+            }
+            Refusal::FirstWrite(_, error) | Refusal::Other(error) => error,
+        }
+    }
+}
+
+impl Router {
+    /// `table` gets the scope of the keys under no other.
+    pub fn new(membership: Membership, table: ScopeTable) -> Self {
+        Self {
+            membership,
+            table: table.with_unscoped(),
+        }
+    }
+
+    /// The members.
+    pub fn membership(&self) -> &Membership {
+        &self.membership
+    }
+
+    /// The scopes.
+    pub fn table(&self) -> &ScopeTable {
+        &self.table
+    }
+
+    /// The keys that a store must leave alone while this member writes the scopes for which `is_own` holds.
+    pub fn foreign_keys(&self, is_own: impl Fn(ScopeIndex) -> bool) -> ForeignKeys {
+        ForeignKeys::new(self.table.iter().map(|(scope, row)| {
+            let prefix = if self.table.unscoped() == Some(scope) {
+                Vec::new()
+            } else {
+                row.prefix.as_bytes().to_vec()
+            };
+            (prefix, !is_own(scope))
+        }))
+    }
+
+    /// The scopes of a command's keys, if it may run at `now`.
+    ///
+    /// # Errors
+    /// Why it may not.
+    pub fn check(
+        &self,
+        view: &View,
+        command: &Command,
+        args: Args<'_>,
+        now: Instant,
+    ) -> Result<Touched, Refusal> {
+        let mut positions = Vec::new();
+        command.keys.positions(args, &mut positions);
+        let mut touched = self.table.touched(positions.iter().map(|at| args.at(*at)));
+        let answer = if command.group == "scripting" {
+            // A script is checked at each of its calls: it need not use the keys that it declares.
+            Ok(Answer::Here)
+        } else if !command.is_write() {
+            view.answer_all_reads(&touched)
+        } else if positions.is_empty() {
+            Ok(self.answer_flush(view, &mut touched, now))
+        } else {
+            view.answer_all(&touched, now)
+        };
+        let own = self.membership.own().id;
+        let other = |text: String| Refusal::Other(ErrorReply::Other(text.into()));
+        let mut scopes = touched.scopes.iter().copied();
+        Err(match answer {
+            Ok(Answer::Here) => return Ok(touched),
+            Err(split) => other(split.text(&self.table, own)),
+            Ok(Answer::Misdirected(writer)) => Refusal::Misdirected(self.address(&writer)),
+            Ok(Answer::Fenced) => match scopes.find(|scope| view.is_vacant(*scope)) {
+                Some(scope) => other(self.text_of_vacancy(scope)),
+                None => Refusal::Other(Refusal::FENCED),
+            },
+            Ok(Answer::Quiesced(to)) => {
+                let text = format!("QUIESCED migrating to {}", self.address(&to));
+                let first = scopes.find(|scope| view.posture(*scope) == Posture::FirstWrite);
+                match first.filter(|_| to == own) {
+                    Some(scope) => Refusal::FirstWrite(scope, ErrorReply::Other(text.into())),
+                    None => other(text),
+                }
+            }
+        })
+    }
+
+    /// `FLUSHALL` concerns the scopes that this member holds, and needs all of them open.
+    fn answer_flush(&self, view: &View, touched: &mut Touched, now: Instant) -> Answer {
+        let is_held = |scope: &ScopeIndex| match view.posture(*scope) {
+            Posture::Open | Posture::FirstWrite => true,
+            Posture::Fenced => !view.is_vacant(*scope),
+            Posture::Moving(_) => view.is_leased(*scope),
+            Posture::Elsewhere(_) => false,
+        };
+        let scopes = self.table.iter().map(|(scope, _)| scope);
+        touched.scopes = scopes.filter(is_held).collect();
+        let mut answers = touched.scopes.iter().map(|scope| view.answer(*scope, now));
+        let refusal = answers.find(|answer| *answer != Answer::Here);
+        refusal.unwrap_or(Answer::Here)
+    }
+
+    fn text_of_vacancy(&self, scope: ScopeIndex) -> String {
+        if self.table.unscoped() == Some(scope) {
+            return "NOREPLICAS no primary is elected for keys under no scope; retry later".into();
+        }
+        format!(
+            "NOREPLICAS this member lacks keys of scope '{}' and cannot be its writer; retry later, or see SCOPE LIST",
+            self.table.scope(scope).prefix
+        )
+    }
+
+    /// `host:port` at which clients reach a member.
+    pub fn address(&self, id: &NodeId) -> String {
+        let index = self.membership.index_of(id);
+        let member = index.map(|index| &self.membership.members()[index]);
+        member.map_or_else(String::new, |member| {
+            format!("{}:{}", member.host, member.client_port)
+        })
+    }
+
+    /// `host:port` at which members reach the one at `index`.
+    pub(crate) fn peer_address(&self, index: usize) -> String {
+        let member = &self.membership.members()[index];
+        format!("{}:{}", member.host, member.elect_port)
+    }
+}

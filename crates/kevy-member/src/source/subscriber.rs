@@ -1,0 +1,287 @@
+//! The writer's end of one stream.
+//!
+//! A full sync walks over the keys while writes go on. Before each step it sends the records so far, without the effects on keys
+//! that the walk has not passed: those are read later, with the effects in them. So the copy is exact when the walk ends.
+
+use crate::context::Context;
+use crate::keys::{Cursor, Keys, entries_of, first_key, key_of};
+use crate::{Durability, LinkId};
+use bytes::{Bytes, BytesMut};
+use kevy_proto::log::push_selected_effects;
+use kevy_proto::scope::{Generation, LinkFrame, MoveId, StreamPosition};
+use kevy_scope::{Mutation, ScopeIndex};
+use std::collections::VecDeque;
+
+#[derive(Debug)]
+pub(crate) struct Subscriber {
+    link: LinkId,
+    scope: ScopeIndex,
+    stream: u64,
+    phase: Phase,
+    /// The offset of the last record that was sent, or needed no sending.
+    sent: u64,
+    /// Where the follower's copy was complete at first.
+    base: u64,
+    ack: Option<(u64, u64)>,
+    /// The generation of which it is a standby, and the offset behind which that is still to be said.
+    standby: Option<(Generation, Option<u64>)>,
+    /// The moves whose frames were not answered yet.
+    unanswered: VecDeque<MoveId>,
+    /// What the full sync has sent, and in how many steps.
+    keys: u64,
+    bytes: u64,
+    steps: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    /// The follower offers its keys.
+    Merging,
+    /// They are being made durable.
+    Merged(u64),
+    /// It is to be told where the stream begins: at this offset, if that is still possible.
+    Starting(Option<u64>),
+    Scanning(Cursor),
+    Streaming,
+}
+
+/// Why a stream has ended.
+#[derive(Debug)]
+pub(super) enum End {
+    /// The follower will connect again.
+    Lost(String),
+    /// It would end the same way again.
+    Refused(String),
+}
+
+impl Subscriber {
+    pub(super) fn new(
+        link: LinkId,
+        scope: ScopeIndex,
+        stream: u64,
+        resumes_at: Option<u64>,
+        offers_keys: bool,
+    ) -> Self {
+        Self {
+            link,
+            scope,
+            stream,
+            phase: if offers_keys {
+                Phase::Merging
+            } else {
+                Phase::Starting(resumes_at)
+            },
+            sent: 0,
+            base: 0,
+            ack: None,
+            standby: None,
+            unanswered: VecDeque::new(),
+            keys: 0,
+            bytes: 0,
+            steps: 0,
+        }
+    }
+
+    pub(super) fn end(self, cx: &mut Context) {
+        cx.links.remove(self.link);
+    }
+
+    pub(crate) fn link(&self) -> LinkId {
+        self.link
+    }
+
+    /// The applied and the durable offset, once the copy is complete.
+    pub(crate) fn ack(&self) -> Option<(u64, u64)> {
+        self.ack
+    }
+
+    pub(crate) fn has_sent(&self, offset: u64) -> bool {
+        self.phase == Phase::Streaming && self.sent >= offset
+    }
+
+    /// Keys and bytes of the full sync so far.
+    pub(crate) fn copied(&self) -> (u64, u64) {
+        (self.keys, self.bytes)
+    }
+
+    /// Changes while the follower gets on.
+    pub(crate) fn progress(&self) -> (u64, Option<u64>) {
+        (self.steps, self.ack.map(|(applied, _)| applied))
+    }
+
+    /// Behind which offset records may still be needed, also after a reconnection.
+    pub(super) fn resumes_at(&self) -> Option<u64> {
+        match self.phase {
+            Phase::Merging | Phase::Merged(_) => None,
+            Phase::Starting(offset) => offset,
+            Phase::Scanning(_) => Some(self.sent),
+            Phase::Streaming => Some(self.ack.map_or(self.base, |(applied, _)| applied)),
+        }
+    }
+
+    /// Sends a frame of a move, behind the records so far.
+    pub(crate) fn send_ingest(&mut self, cx: &mut Context, id: MoveId, frame: Vec<u8>) {
+        self.unanswered.push_back(id);
+        cx.links.send(self.link, &LinkFrame::Ingest(frame.into()));
+    }
+
+    /// Tells the follower, behind the record `offset`, that it is a standby.
+    pub(super) fn make_standby(&mut self, cx: &mut Context, generation: Generation, offset: u64) {
+        if self.ack.is_some() && self.standby.is_none_or(|(of, _)| of != generation) {
+            self.standby = Some((generation, Some(offset)));
+        }
+        if let Some((generation, after)) = &mut self.standby
+            && after.take_if(|after| *after <= self.sent).is_some()
+        {
+            cx.links.send(self.link, &LinkFrame::Standby(*generation));
+        }
+    }
+
+    pub(super) fn drive(&mut self, cx: &mut Context, generation: Generation) -> Result<(), End> {
+        self.take_frames(cx)?;
+        if let Some(fault) = cx.links.fault(self.link) {
+            return Err(End::Lost(fault.to_owned()));
+        }
+        match self.phase {
+            Phase::Merged(flush) if cx.flushes.is_done(Durability::Forced, flush) => {
+                self.start(cx, generation, None);
+            }
+            Phase::Starting(offset) => self.start(cx, generation, offset),
+            Phase::Merging | Phase::Merged(_) | Phase::Scanning(_) | Phase::Streaming => {}
+        }
+        while self.phase == Phase::Streaming && cx.has_window(self.link) {
+            let entries = match &self.take_records(cx)?[..] {
+                [] => break,
+                [record] => record.clone(),
+                records => records.concat().into(),
+            };
+            cx.links
+                .send(self.link, &LinkFrame::Records(self.sent, entries));
+        }
+        Ok(())
+    }
+
+    fn take_frames(&mut self, cx: &mut Context) -> Result<(), End> {
+        while !(self.phase == Phase::Merging
+            && matches!(cx.links.peek(self.link), Some(LinkFrame::Keys(_))))
+        {
+            match cx.links.pop(self.link) {
+                None => break,
+                Some(LinkFrame::Ack { applied, durable })
+                    if self.has_sent(applied.max(durable)) =>
+                {
+                    self.ack = Some((applied, durable));
+                }
+                Some(LinkFrame::IngestReply(reply))
+                    if let Some(id) = self.unanswered.pop_front() =>
+                {
+                    cx.ownership.handle_ingest_reply(id, reply, cx.now);
+                }
+                Some(LinkFrame::Refused(reason)) => return Err(End::Refused(reason)),
+                Some(_) => return Err(End::Lost("it sent an unexpected frame".into())),
+            }
+        }
+        Ok(())
+    }
+
+    fn start(&mut self, cx: &mut Context, generation: Generation, offset: Option<u64>) {
+        let feed = cx.feeds.lock(self.scope);
+        let offset = offset.filter(|offset| feed.continues(*offset));
+        self.sent = offset.unwrap_or(feed.end());
+        self.base = self.sent;
+        self.phase = offset.map_or(Phase::Scanning(Cursor::default()), |_| Phase::Streaming);
+        let start = LinkFrame::Start {
+            position: StreamPosition {
+                stream: self.stream,
+                offset: self.sent,
+            },
+            generation,
+            is_full: offset.is_none(),
+        };
+        cx.links.send(self.link, &start);
+    }
+
+    /// The next records, which count as sent.
+    fn take_records(&mut self, cx: &Context) -> Result<Vec<Bytes>, End> {
+        let feed = cx.feeds.lock(self.scope);
+        if !feed.continues(self.sent) {
+            let reason = "it fell behind by more than [replication] replication_buffer_size";
+            return Err(End::Refused(reason.into()));
+        }
+        let records = feed.read(self.sent, cx.frame_bytes());
+        self.sent += records.len() as u64;
+        Ok(records)
+    }
+
+    pub(super) fn has_work(&self, cx: &Context, is_writable: bool) -> bool {
+        match self.phase {
+            Phase::Merging => {
+                is_writable && matches!(cx.links.peek(self.link), Some(LinkFrame::Keys(_)))
+            }
+            Phase::Scanning(_) => cx.has_window(self.link),
+            Phase::Merged(_) | Phase::Starting(_) | Phase::Streaming => false,
+        }
+    }
+
+    /// One step, if it [has work](Self::has_work). The caller commits.
+    pub(super) fn work(&mut self, cx: &mut Context, keys: &mut Keys<'_>) -> Result<(), End> {
+        match self.phase {
+            Phase::Scanning(cursor) => self.scan(cx, keys, cursor),
+            _ if let Some(LinkFrame::Keys(entries)) = cx.links.pop_and_credit(self.link) => {
+                self.merge(cx, keys, &entries)
+            }
+            Phase::Merging | Phase::Merged(_) | Phase::Starting(_) | Phase::Streaming => Ok(()),
+        }
+    }
+
+    fn scan(&mut self, cx: &mut Context, keys: &mut Keys<'_>, cursor: Cursor) -> Result<(), End> {
+        // From here on no record of that store can be added.
+        cursor.lock(keys.stores);
+        let end = cx.feeds.lock(self.scope).end();
+        while self.sent < end && cx.has_window(self.link) {
+            let mut entries = BytesMut::new();
+            for record in self.take_records(cx)? {
+                for requests in entries_of(&record) {
+                    push_selected_effects(&mut entries, &requests, |effect| {
+                        let is_due =
+                            key_of(effect).is_some_and(|key| cursor.has_passed(keys.stores, key));
+                        is_due && !cx.is_mutant(Mutation::SkipRecordsInSync)
+                    });
+                }
+            }
+            cx.links
+                .send(self.link, &LinkFrame::Records(self.sent, entries.freeze()));
+        }
+        if self.sent < end || !cx.has_window(self.link) {
+            return Ok(());
+        }
+        let (entries, count, next) = keys.read(cursor, cx.frame_bytes());
+        self.steps += 1;
+        self.keys += count;
+        self.bytes += entries.len() as u64;
+        if count > 0 {
+            cx.links.send(self.link, &LinkFrame::Keys(entries.freeze()));
+        }
+        self.phase = next.map_or(Phase::Streaming, Phase::Scanning);
+        if next.is_none() {
+            self.base = self.sent;
+            cx.links.send(self.link, &LinkFrame::Synced(self.sent));
+        }
+        Ok(())
+    }
+
+    /// Adds the offered keys that the scope lacks. They are durable before the follower replaces its own.
+    fn merge(&mut self, cx: &mut Context, keys: &mut Keys<'_>, entries: &[u8]) -> Result<(), End> {
+        self.steps += 1;
+        if entries.is_empty() {
+            self.phase = Phase::Merged(cx.flushes.request(Durability::Forced));
+        }
+        for requests in entries_of(entries) {
+            if keys.get(&first_key(&requests)).is_none() {
+                let applied = keys.apply(&requests);
+                applied.map_err(|name| End::Refused(format!("it offered an invalid {name}")))?;
+            }
+        }
+        Ok(())
+    }
+}

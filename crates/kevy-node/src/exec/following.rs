@@ -1,0 +1,82 @@
+//! Lends the stores to the member, which reads scopes for followers and applies those of other writers. Each step is a unit.
+
+use crate::clients::Asker;
+use crate::scopes::Scoping;
+use crate::shard::Shard;
+use crate::store::Dependencies;
+use kevy_engine::keyspace::ForeignKeys;
+use kevy_engine::{Effects, Keyspace};
+use kevy_proto::ids::ShardId;
+
+/// A shard that holds the permit, and so may latch any store.
+struct Lent<'a>(&'a mut Shard);
+
+impl Shard {
+    /// Whether the logs take what other members write.
+    fn may_follow(&self) -> bool {
+        let is_congested = self.durability.is_log_congested()
+            || self.stores.admission_elsewhere().is_congested
+            || self.stores.backpressure().is_on();
+        !is_congested && self.write_refusal().is_none()
+    }
+
+    pub(crate) fn has_work_for_member(&self) -> bool {
+        let control = self.scopes.as_deref().and_then(Scoping::control);
+        let is_open = || !self.is_closed() && self.refusal_when_stopped().is_none();
+        control.is_some_and(|control| control.has_work(|| self.may_follow()) && is_open())
+    }
+
+    /// Lets the member take one step. Behind a slow script it takes none, and heartbeats go on. Returns whether it had work.
+    pub(crate) fn work_for_member(&mut self) -> bool {
+        if !self.has_work_for_member() {
+            return false;
+        }
+        self.stores.release();
+        if (self.stores.try_permit() || self.stores.wait_for_permit())
+            && self.begin_unit()
+            && !self.is_closed()
+            && let Some(mut control) = self.scopes.as_deref_mut().and_then(Scoping::take_control)
+        {
+            self.exec.asker = Asker::default();
+            self.stores.effects().want(true);
+            let (may_write, now) = (self.may_follow(), self.env.now());
+            control.member().work(&mut Lent(self), may_write, now);
+            if let Some(scoping) = &mut self.scopes {
+                scoping.put_control(control);
+            }
+        }
+        self.stores.release();
+        true
+    }
+}
+
+impl kevy_member::Stores for Lent<'_> {
+    fn count(&self) -> usize {
+        self.0.shards().into()
+    }
+
+    fn index_of(&self, key: &[u8]) -> usize {
+        self.0.env.map().owner_of_key(key).index()
+    }
+
+    fn get(&mut self, index: usize) -> (&mut Keyspace, &mut Effects) {
+        let (store, effects) = self.0.stores.with_effects(ShardId(index as u16));
+        (&mut store.keyspace, effects)
+    }
+
+    fn record(&mut self, index: usize) {
+        self.0.record_effects(ShardId(index as u16));
+    }
+
+    fn set_foreign_keys(&mut self, foreign: &ForeignKeys) {
+        (0..self.count()).for_each(|index| self.get(index).0.set_foreign_keys(foreign.clone()));
+    }
+
+    fn commit(&mut self) {
+        self.0.end_unit(&mut Dependencies::default());
+    }
+
+    fn has_room(&mut self) -> bool {
+        !self.0.exceeds_maxmemory()
+    }
+}

@@ -1,0 +1,88 @@
+//! Messages between shards about scopes. The hidden items are not sent: they are kept for programs written against release 0.1.0.
+
+use crate::durability::Commit;
+use bytes::Bytes;
+use kevy_engine::keyspace::Cursor;
+use kevy_member::Durability;
+use kevy_proto::ids::TransactionId;
+use kevy_proto::scope::MoveId;
+use kevy_scope::{ScopeIndex, View};
+
+/// What the shards of a member say to each other about scopes.
+#[derive(Clone, Debug)]
+pub enum ScopeMessage {
+    /// To shard 0: the sender is loaded.
+    Started,
+    /// To shard 0: a write came to a scope that this member has taken over.
+    FirstWrite(ScopeIndex),
+    /// To shard 0: a barrier or a flush is done.
+    Stepped(StepResult),
+    /// Who answers what from now on.
+    View(View),
+    /// Confirm this barrier: no command of this shard runs under an earlier view.
+    Mark(u64),
+    /// Confirm with this number once everything that was committed is this durable.
+    Flush(Durability, u64),
+    #[doc(hidden)]
+    MarkOf(u64),
+    #[doc(hidden)]
+    Step(ScopeStep),
+    #[doc(hidden)]
+    Check(u64, ScopeIndex, Bytes),
+    #[doc(hidden)]
+    Stage(Bytes),
+    #[doc(hidden)]
+    Apply {
+        id: TransactionId,
+        scope: ScopeIndex,
+    },
+    #[doc(hidden)]
+    Commit {
+        commit: Commit,
+        holder: TransactionId,
+    },
+    #[doc(hidden)]
+    Sync(SyncFor),
+    #[doc(hidden)]
+    DropStaged,
+}
+
+/// What a shard confirms.
+#[derive(Clone, Debug)]
+pub enum StepResult {
+    /// A [`ScopeMessage::Mark`].
+    Barrier(u64),
+    /// A [`ScopeMessage::Flush`].
+    Flushed(Durability, u64),
+    #[doc(hidden)]
+    Read {
+        id: MoveId,
+        items: Vec<Vec<u8>>,
+        next: Option<Cursor>,
+    },
+    #[doc(hidden)]
+    Dropped { next: Option<Cursor> },
+    #[doc(hidden)]
+    Checked(u64, Option<(Vec<u8>, String)>),
+    #[doc(hidden)]
+    Staged,
+    #[doc(hidden)]
+    Applied { has_effects: bool },
+    #[doc(hidden)]
+    Synced(SyncFor),
+}
+
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub enum ScopeStep {
+    Barrier(u64),
+    Read(MoveId, ScopeIndex, Cursor),
+    Drop(ScopeIndex, Cursor),
+}
+
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SyncFor {
+    Applied,
+    Dropped,
+}

@@ -1,0 +1,94 @@
+//! What clients ask of scopes: `MOVE-SCOPE`, `SCOPE`, `FAILOVER`. Shard 0 answers.
+
+use super::{Event, STARTING, Scoping};
+use crate::base::{Caller, Env, Reply};
+use bytes::Bytes;
+use kevy_proto::election::NodeId;
+use kevy_proto::resp::ErrorReply;
+use kevy_scope::UNSCOPED;
+
+/// What a client wants of scopes.
+#[derive(Clone, Debug)]
+pub enum ScopeRequest {
+    /// `MOVE-SCOPE prefix from to`.
+    Move(Bytes, NodeId, NodeId),
+    /// `MOVE-SCOPE prefix STATUS`.
+    Status(Bytes),
+    /// `MOVE-SCOPE prefix ABORT`.
+    Abort(Bytes),
+    /// `MOVE-SCOPE-INGEST prefix frame`.
+    Ingest(Bytes, Bytes),
+    /// `SCOPE LIST`.
+    List,
+    /// `SCOPE TAKEOVER prefix`.
+    Takeover(Bytes),
+}
+
+fn words(lines: Vec<(String, String)>) -> Reply {
+    let words = lines.into_iter().flat_map(|(name, value)| [name, value]);
+    Reply::Words(words.map(String::into_bytes).collect())
+}
+
+impl Scoping {
+    pub(crate) fn request_of_scopes(&mut self, env: &Env, caller: Caller, request: ScopeRequest) {
+        let Some(control) = self.control.as_deref_mut() else {
+            return self
+                .events
+                .push(Event::Reply(caller, Reply::Failed(STARTING)));
+        };
+        let (member, now) = (control.member(), env.clock());
+        let reply = match request {
+            ScopeRequest::Move(prefix, from, to) => {
+                match member.begin_move(&prefix, &from, &to, now) {
+                    Ok(()) => return control.await_move(caller),
+                    Err(text) => Err(text),
+                }
+            }
+            ScopeRequest::Status(prefix) => member.move_status(&prefix).map(words),
+            ScopeRequest::Abort(prefix) if member.abort_move(&prefix, now) => Ok(Reply::Done),
+            ScopeRequest::Abort(prefix) => Err(format!(
+                "ERR no move of '{}' from this server can be aborted",
+                prefix.escape_ascii()
+            )),
+            ScopeRequest::Ingest(prefix, frame) => Err(member.refuse_ingest(&prefix, &frame)),
+            ScopeRequest::List => Ok(words(member.list(now))),
+            ScopeRequest::Takeover(prefix) => {
+                member.force_takeover(&prefix, now).map(|()| Reply::Done)
+            }
+        };
+        let reply = reply.unwrap_or_else(|text| Reply::Failed(ErrorReply::Other(text.into())));
+        self.events.push(Event::Reply(caller, reply));
+    }
+
+    /// `FAILOVER`: moves the keys under no scope to the member whose clients connect at `target`, or to a standby.
+    pub(crate) fn fail_over(&mut self, env: &Env, caller: Caller, target: Option<(&str, u16)>) {
+        let (members, table) = (self.router.membership(), self.router.table());
+        let to = if let Some((host, port)) = target {
+            let mut all = members.members().iter();
+            let found = all.find(|member| member.host == host && member.client_port == port);
+            let id = found.map(|member| member.id);
+            id.ok_or("ERR FAILOVER target HOST and PORT is not a replica.")
+        } else {
+            let control = self.control.as_deref().zip(table.unscoped());
+            let standby = control.and_then(|(control, scope)| control.state().standby(scope));
+            standby.ok_or("ERR FAILOVER requires connected replicas. Send it to the primary: scopes_primary in INFO")
+        };
+        match to {
+            Ok(to) => {
+                let request = ScopeRequest::Move(UNSCOPED.into(), members.own().id, to);
+                self.request_of_scopes(env, caller, request);
+            }
+            Err(text) => self
+                .events
+                .push(Event::Reply(caller, Reply::Failed(ErrorReply::text(text)))),
+        }
+    }
+
+    /// `INFO replication` of a member with scopes.
+    pub(crate) fn scope_fields(&self, env: &Env) -> Vec<(&'static str, String)> {
+        let control = self.control();
+        control.map_or_else(Vec::new, |control| {
+            control.state().info(env.now().monotonic)
+        })
+    }
+}

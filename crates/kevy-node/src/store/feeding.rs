@@ -1,0 +1,75 @@
+//! On a member with scopes each unit's effects also go to the feeds, from which followers get them.
+
+use super::Stores;
+use kevy_member::{Feeds, Recorder, Written};
+use kevy_scope::ScopeIndex;
+use std::sync::Arc;
+
+#[derive(Debug, Default)]
+pub(super) struct Feeding {
+    recorder: Recorder,
+    /// Empty between uses.
+    written: Written,
+}
+
+/// Some scopes. Of more than 64, it may seem to hold more than it was given.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ScopeSet(u64);
+
+impl ScopeSet {
+    fn of(scope: ScopeIndex) -> Self {
+        Self(1 << (scope.index() % 64))
+    }
+
+    pub(crate) fn contains(self, scope: ScopeIndex) -> bool {
+        self.0 & Self::of(scope).0 != 0
+    }
+
+    #[inline]
+    pub(crate) fn add(&mut self, other: Self) {
+        self.0 |= other.0;
+    }
+}
+
+impl Stores {
+    #[inline]
+    pub(crate) fn feeds(&self) -> Option<&Arc<Feeds>> {
+        self.shared.feeds.as_ref()
+    }
+
+    /// Stages the effects of the command at work.
+    #[inline]
+    pub(crate) fn stage_for_followers(&mut self) {
+        if let Some(feeds) = &self.shared.feeds {
+            let recorder = &mut self.feeding.recorder;
+            self.effects
+                .iter()
+                .for_each(|effect| recorder.stage(feeds, effect));
+        }
+    }
+
+    pub(crate) fn discard_for_followers(&mut self) {
+        self.feeding.recorder.discard();
+    }
+
+    /// Commits what is staged, while the unit holds its latches. If it `is_awaited`, the logs of its stores wait for the followers.
+    /// Returns the scopes that it has written, and whether shard 0 has to be woken.
+    pub(crate) fn commit_for_followers(&mut self, is_awaited: bool) -> (ScopeSet, bool) {
+        let (mut scopes, Feeding { recorder, written }) = (ScopeSet::default(), &mut self.feeding);
+        let feeds = self.shared.feeds.as_ref();
+        let wakes = feeds.is_some_and(|feeds| recorder.commit(feeds, written));
+        if is_awaited {
+            written
+                .scopes()
+                .for_each(|scope| scopes.add(ScopeSet::of(scope)));
+            for id in &self.held {
+                let store = self.guards[id.index()].as_mut();
+                store
+                    .into_iter()
+                    .for_each(|store| store.written.merge(written));
+            }
+        }
+        written.clear();
+        (scopes, wakes)
+    }
+}

@@ -1,0 +1,278 @@
+//! Who follows whom as the holder of a replicated scope.
+//!
+//! Safety rests on leases and generations alone. The rules here only choose the member that loses the fewest writes, and keep
+//! claims that cannot win from being made.
+
+use super::claims::has_keys_of;
+use super::{Heard, Ownership, TakeoverRefusal};
+use crate::{Mutation, ScopeIndex};
+use core::cmp::Reverse;
+use kevy_proto::election::NodeId;
+use kevy_proto::scope::{Generation, Standing};
+use kevy_proto::time::Instant;
+
+/// The greatest should hold the scope: the newest copy, a former writer before its followers, the furthest, the first name.
+type Rank = (Option<Generation>, bool, u64, Reverse<NodeId>);
+
+impl Ownership {
+    /// Whether a copy has every write that was acknowledged under `min_replicas_to_write`, as far as this member knows.
+    pub(super) fn is_current(&self, scope: ScopeIndex, complete: Option<Generation>) -> bool {
+        let is_excused = self.mutated(Mutation::TakeOverEmpty)
+            || (self.mutated(Mutation::TakeOverStale) && complete.is_some())
+            || (self.mutated(Mutation::GiveAfterWrites)
+                && complete.is_some()
+                && self.is_given_back(scope));
+        is_excused || complete >= Some(self.copy(scope).newest)
+    }
+
+    /// Whether the newest holder has given its term away without a move.
+    fn is_given_back(&self, scope: ScopeIndex) -> bool {
+        let (record, holder) = (&self.state(scope).record, self.newest_holder(scope));
+        let given = self.given_by(scope, &holder, self.newest_term(scope));
+        let has_succeeded = self.state(scope).given_up.is_some();
+        has_succeeded
+            || given
+                .or(record.given)
+                .is_some_and(|given| given.by_move.is_none())
+    }
+
+    /// Whether this member's copy is good enough to hold the scope.
+    pub fn is_eligible(&self, scope: ScopeIndex) -> bool {
+        !self.state(scope).blank && self.is_current(scope, self.copy(scope).complete)
+    }
+
+    pub(super) fn is_fallback(&self, scope: ScopeIndex) -> bool {
+        self.config.table.scope(scope).fallback == Some(self.config.own)
+    }
+
+    /// Whether the configuration makes this member stand by for the present holder.
+    pub(super) fn is_candidate(&self, scope: ScopeIndex) -> bool {
+        let Some(duties) = &self.duties else {
+            return false;
+        };
+        let (own, row) = (self.config.own, self.config.table.scope(scope));
+        let holder = self.state(scope).record.holder;
+        let is_returning = row.writer == own && (Some(holder) == row.fallback || holder == own);
+        self.is_fallback(scope)
+            || is_returning
+            || (self.is_unscoped(scope) && duties.may_be_primary)
+    }
+
+    /// Whether this member takes the scope over if its copy is good enough.
+    pub(super) fn is_entitled(&self, scope: ScopeIndex) -> bool {
+        let state = self.state(scope);
+        let has_held = state.record.data.is_some() || state.record.holder == self.config.own;
+        let is_forced = state.copy.forced_in == Some(state.copy.state.newest);
+        // The source of a move makes no claim until the target has heard of the commit, so nobody may wait for one.
+        !state.record.leftover && (self.is_candidate(scope) || has_held || is_forced)
+    }
+
+    /// Whether the holder that this member upholds has said that it will never again use its lease.
+    pub(super) fn is_released(&self, scope: ScopeIndex) -> bool {
+        let record = &self.state(scope).record;
+        if record.holder == self.config.own {
+            return record.given.is_some();
+        }
+        let heard = self.heard(scope, &record.holder);
+        heard.is_some_and(|Heard { word, .. }| {
+            let has_left = word.holder != record.holder || word.given.is_some();
+            word.term > record.term || (word.term == record.term && has_left)
+        })
+    }
+
+    /// Whether this member would uphold any fit candidate now.
+    pub(super) fn is_unbound(&self, scope: ScopeIndex, now: Instant) -> bool {
+        self.is_released(scope) || self.is_free(scope, &self.config.own, now)
+    }
+
+    pub(super) fn tend_succession(&mut self, scope: ScopeIndex, now: Instant) {
+        let state = self.state(scope);
+        let record = &state.record;
+        let is_moving = self.source.as_ref().is_some_and(|of| of.scope() == scope);
+        if state.blank || state.busy || is_moving || record.leftover || record.staged.is_some() {
+            return;
+        }
+        if state.holds(&self.config.own) {
+            self.keep_or_give(scope, now);
+        }
+        if let Some(standing) = self.reason_to_succeed(scope, now) {
+            let has_keys = self.state(scope).record.data.is_some();
+            self.begin_claim(scope, standing, has_keys, now);
+        }
+    }
+
+    fn own_rank(&self, scope: ScopeIndex) -> Rank {
+        let state = self.state(scope);
+        let (complete, has_data) = (state.copy.state.complete, state.record.data.is_some());
+        (
+            complete,
+            has_data,
+            state.copy.offset,
+            Reverse(self.config.own),
+        )
+    }
+
+    /// The best of the other members that are up and could hold the scope, if it is better than this one.
+    fn better_candidate(&self, scope: ScopeIndex) -> Option<(NodeId, &Heard)> {
+        let state = self.state(scope);
+        let is_upgrading = self.predates_generations(scope);
+        let others = self.others().map(|index| self.config.members[index]);
+        let heard = others.filter_map(|id| Some((id, self.fresh(scope, &id)?)));
+        let fit = heard.filter(|(_, Heard { word, copy, .. })| {
+            let has_old_keys = word.data.is_some() && word.data >= state.record.over;
+            copy.is_candidate
+                && self.is_current(scope, copy.complete)
+                && (!is_upgrading || has_old_keys)
+        });
+        let rank = |(id, Heard { word, copy, .. }): &(NodeId, &Heard)| {
+            (
+                copy.complete,
+                word.data.is_some(),
+                copy.offset,
+                Reverse(*id),
+            )
+        };
+        fit.max_by_key(rank)
+            .filter(|best| rank(best) > self.own_rank(scope))
+    }
+
+    /// Whether nobody has opened a configured scope since format 1, so that only terms tell who has its keys.
+    fn predates_generations(&self, scope: ScopeIndex) -> bool {
+        self.copy(scope).newest.number == 0 && !self.is_unscoped(scope)
+    }
+
+    /// A holder that has not opened the scope gives its term to a better member, or decides to keep it.
+    fn keep_or_give(&mut self, scope: ScopeIndex, now: Instant) {
+        let (state, writer) = (self.state(scope), self.config.table.scope(scope).writer);
+        let (term, is_eligible) = (state.record.term, self.is_eligible(scope));
+        let is_leased = state.lease_end.is_some_and(|end| now < end);
+        let is_undecided = state.record.data.is_none();
+        if self.mutated(Mutation::GiveAfterWrites)
+            && state.record.over.is_some()
+            && self.fresh(scope, &writer).is_some()
+        {
+            return self.give_term(scope, writer, now);
+        }
+        if self.generation(scope).is_some() {
+            return;
+        }
+        if let Some((to, Heard { word, .. })) = self.better_candidate(scope) {
+            let is_rival = !state.won && (word.term, word.holder) == (term, to);
+            if is_undecided && is_eligible && is_leased && state.copy.is_lossless {
+                // The writer may have lost writes with its power. It gets them back by a move.
+                self.state_mut(scope).copy.returns_in = Some(term);
+                self.keep_term(scope, now);
+            } else if is_undecided || !is_eligible || is_rival {
+                self.give_term(scope, to, now);
+            }
+        } else if is_eligible {
+            let is_asked = self
+                .fresh(scope, &writer)
+                .is_some_and(|of| of.copy.wants_back);
+            // Only a fallback waits for its first write: the writer may still return.
+            if is_leased && (is_asked || !self.is_fallback(scope)) {
+                self.keep_term(scope, now);
+            }
+        } else if is_leased && self.has_only_keys(scope) {
+            self.trust_keys(scope, now);
+        }
+    }
+
+    /// Whether this member has lost its memory, and all others say that they have no copy.
+    fn has_only_keys(&self, scope: ScopeIndex) -> bool {
+        let has_none = |index| {
+            let heard = self.fresh(scope, &self.config.members[index]);
+            heard.is_some_and(|heard| heard.copy.complete.is_none() && !heard.copy.is_loading)
+        };
+        !self.copy(scope).is_copied_directory && self.others().all(has_none)
+    }
+
+    /// Declares the keys that are here to be the scope.
+    fn trust_keys(&mut self, scope: ScopeIndex, now: Instant) {
+        let copy = &mut self.state_mut(scope).copy;
+        copy.forced_in = Some(copy.state.newest);
+        (copy.state.complete, copy.state.is_loading) = (Some(copy.state.newest), false);
+        self.save(Mutation::None, now);
+        self.say_soon();
+    }
+
+    /// `SCOPE TAKEOVER`: this member is to write a scope with the keys that it has, although they may be old or incomplete.
+    ///
+    /// # Errors
+    /// If that is not necessary, or not possible yet.
+    pub fn force_takeover(
+        &mut self,
+        scope: ScopeIndex,
+        now: Instant,
+    ) -> Result<(), TakeoverRefusal> {
+        if self.state(scope).blank {
+            return Err(TakeoverRefusal::Blank);
+        }
+        let others = self.others().map(|index| self.config.members[index]);
+        let is_fit = |id: &NodeId| {
+            let copy = self.copy_of(scope, id);
+            copy.is_some_and(|copy| copy.is_candidate && self.is_current(scope, copy.complete))
+        };
+        let own = Some(self.config.own).filter(|_| self.is_serving(scope));
+        if let Some(id) = others.filter(is_fit).chain(own).next() {
+            return Err(TakeoverRefusal::NotNeeded(id));
+        }
+        // The target of a move may have failed for good before it heard of the commit.
+        self.state_mut(scope).record.leftover = false;
+        self.trust_keys(scope, now);
+        self.finish(now);
+        Ok(())
+    }
+
+    /// Why this member should ask for the next term, if it should.
+    fn reason_to_succeed(&mut self, scope: ScopeIndex, now: Instant) -> Option<Standing> {
+        let (own, newest) = (self.config.own, self.newest_term(scope));
+        let holder = self.newest_holder(scope);
+        let record = &self.state(scope).record;
+        let given = match record.given {
+            given if holder == own && record.term == newest => Some(given?),
+            _ => self.given_by(scope, &holder, newest),
+        };
+        let successor = given.map_or(holder, |given| given.to);
+        let is_absent = self.is_absent(scope, &successor, now);
+        let state = self.state(scope);
+        if !self.is_eligible(scope) || now < state.claim_from {
+            return None;
+        }
+        if successor == own {
+            return Some(Standing::Succeeds { given_up: newest });
+        }
+        let may_lack_keys = self.predates_generations(scope)
+            && self.is_down(&successor)
+            && !has_keys_of(&state.record, newest, &own)
+            && state.copy.forced_in.is_none()
+            && !self.mutated(Mutation::TakeOverEmpty);
+        if !is_absent || may_lack_keys || !self.is_entitled(scope) {
+            return None;
+        }
+        // The holder outbids a claim that came to nothing, so that its maker follows again.
+        if self.generation(scope).is_some() && state.lease_end.is_some_and(|end| now < end) {
+            return Some(Standing::Succeeds { given_up: newest });
+        }
+        // As a pre-vote: a claim that cannot win would only cost the holder a term.
+        let others = self.others().map(|index| self.config.members[index]);
+        let is_free = |id: &NodeId| self.copy_of(scope, id).is_some_and(|copy| copy.is_free);
+        let can_win = others.filter(is_free).count() + 1 >= self.quorum();
+        let is_best = self.better_candidate(scope).is_none();
+        (self.is_unbound(scope, now) && can_win && is_best).then_some(Standing::Claims)
+    }
+
+    /// Whether a member that should hold the scope is down, or has been without its keys for as long.
+    fn is_absent(&mut self, scope: ScopeIndex, id: &NodeId, now: Instant) -> bool {
+        let is_unfit = self
+            .heard(scope, id)
+            .is_some_and(|Heard { word, copy, .. }| {
+                word.moving.is_none() && !self.is_current(scope, copy.complete)
+            });
+        let down_after = self.config.timing.down_after;
+        let since = &mut self.state_mut(scope).copy.unfit_since;
+        *since = is_unfit.then(|| since.unwrap_or(now));
+        let is_long = since.is_some_and(|since| since + down_after <= now);
+        is_long || self.member(id).is_none() || self.is_down(id)
+    }
+}

@@ -1,0 +1,168 @@
+//! Which acknowledged writes a take-over may lose.
+//!
+//! Under `min_replicas_to_write` none. Without it, those that the new writer had not received; the audit then looks for them in
+//! a former writer's file. A power loss of the new writer counts as any other does: it may cost what was not synced.
+
+use crate::checks::durability::{Ack, Losses, PowerLosses};
+use kevy_proto::scope::StreamPosition;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The writers of one scope, and what its followers have received.
+#[derive(Debug, Default)]
+pub(super) struct Takeovers {
+    /// For each stream, the offsets at which it has ended, and the last time that it did.
+    streams: BTreeMap<u64, BTreeMap<u64, Duration>>,
+    /// Who has begun the last stream.
+    writer: Option<usize>,
+    /// When each stream began, and who began it.
+    starts: Vec<(Duration, usize)>,
+    /// To whom the scope was moved since.
+    moved_to: Option<usize>,
+    /// By member, what it has received since its last full sync.
+    received: BTreeMap<usize, Vec<Received>>,
+    history: Vec<Takeover>,
+    /// How often the writer has changed, for whatever reason.
+    changes: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Received {
+    at: Duration,
+    /// It had every write that was acknowledged up to this time.
+    up_to: Duration,
+}
+
+#[derive(Debug)]
+struct Takeover {
+    member: usize,
+    at: Duration,
+    received: Vec<Received>,
+}
+
+impl Takeovers {
+    /// The stream of a writer ends here. Returns whether that is the beginning of a take-over.
+    pub(super) fn wrote(&mut self, member: usize, end: StreamPosition, now: Duration) -> bool {
+        let is_new = !self.streams.contains_key(&end.stream);
+        self.streams
+            .entry(end.stream)
+            .or_default()
+            .insert(end.offset, now);
+        if !is_new {
+            return false;
+        }
+        self.starts.push((now, member));
+        let has_changed = self.writer.replace(member).is_some_and(|old| old != member);
+        self.changes += u64::from(has_changed);
+        let is_takeover = self.moved_to.take() != Some(member) && has_changed;
+        if is_takeover {
+            let received = self.received.get(&member).cloned().unwrap_or_default();
+            self.history.push(Takeover {
+                member,
+                at: now,
+                received,
+            });
+        }
+        is_takeover
+    }
+
+    pub(super) fn moved(&mut self, member: usize) {
+        self.moved_to = Some(member);
+    }
+
+    pub(super) fn began_full_sync(&mut self, member: usize) {
+        self.received.remove(&member);
+    }
+
+    pub(super) fn applied(&mut self, member: usize, position: StreamPosition, now: Duration) {
+        let ends = self.streams.get(&position.stream);
+        if let Some((_, up_to)) = ends.and_then(|ends| ends.range(..=position.offset).next_back()) {
+            let (at, up_to) = (now, *up_to);
+            self.received
+                .entry(member)
+                .or_default()
+                .push(Received { at, up_to });
+        }
+    }
+
+    pub(super) fn changes(&self) -> u64 {
+        self.changes
+    }
+
+    /// Whether the scope went on at another member, so that a power loss of the one that acknowledged a write is no reason to lose it.
+    pub(super) fn has_left_holder(&self, ack: Ack) -> bool {
+        let next = self.starts.iter().find(|(at, _)| *at >= ack.sent);
+        next.is_some_and(|(_, member)| Some(*member) != ack.holder)
+    }
+
+    /// Whether a take-over may have lost a write. Nothing is excused for a member that never synchronised.
+    pub(super) fn may_lose(&self, ack: Ack, is_synchronous: bool, power: &PowerLosses) -> bool {
+        let mut later = self
+            .history
+            .iter()
+            .filter(|takeover| ack.sent <= takeover.at);
+        later.any(
+            |Takeover {
+                 member, received, ..
+             }| {
+                let is_unsynced = |received: &Received| {
+                    power.may_lose(Ack {
+                        sent: received.at,
+                        received: received.at,
+                        holder: Some(*member),
+                    })
+                };
+                // A full sync ends with a sync of the log.
+                let kept = received
+                    .iter()
+                    .skip(1)
+                    .take_while(|of| !is_unsynced(of))
+                    .count();
+                let has_lost_power = kept + 1 < received.len();
+                let lacks = received
+                    .get(kept)
+                    .is_some_and(|last| last.up_to < ack.received);
+                lacks && (!is_synchronous || has_lost_power)
+            },
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn position(stream: u64, offset: u64) -> StreamPosition {
+        StreamPosition { stream, offset }
+    }
+
+    /// Member 0 writes a record a second up to second 5. Member 1 has received those up to `received`, and writes from second 9.
+    fn lost(received: Option<u64>, is_moved: bool, is_synchronous: bool) -> Vec<u64> {
+        let (mut takeovers, at) = (Takeovers::default(), Duration::from_secs);
+        (0..=5).for_each(|second| _ = takeovers.wrote(0, position(1, second), at(second)));
+        if let Some(offset) = received {
+            takeovers.applied(1, position(1, offset), at(6));
+        }
+        if is_moved {
+            takeovers.moved(1);
+        }
+        assert_eq!(takeovers.wrote(1, position(2, 0), at(9)), !is_moved);
+        let ack = |second| Ack {
+            sent: at(second),
+            received: at(second),
+            holder: Some(0),
+        };
+        let may_lose = |second: &u64| {
+            takeovers.may_lose(ack(*second), is_synchronous, &PowerLosses::default())
+        };
+        [1, 2, 3, 4, 5, 10].into_iter().filter(may_lose).collect()
+    }
+
+    #[test]
+    fn only_the_unreplicated_tail_of_a_takeover_may_be_lost() {
+        assert_eq!(lost(Some(3), false, false), [4, 5]);
+        assert_eq!(lost(Some(3), false, true), [], "min_replicas_to_write");
+        assert_eq!(lost(Some(3), true, false), [], "a move");
+        assert_eq!(lost(None, false, false), [], "it never synchronised");
+    }
+}

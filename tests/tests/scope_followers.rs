@@ -1,0 +1,310 @@
+//! The replication of scopes, as real processes: fallbacks and readers follow, and only a member with the keys takes over.
+#![forbid(unsafe_code)]
+
+use kevy_tests::connection::request;
+use kevy_tests::members::Members;
+use kevy_tests::process::{self, Signal};
+use kevy_tests::reply::Reply;
+use std::fs;
+
+const A: usize = 0;
+const B: usize = 1;
+const C: usize = 2;
+const D: usize = 3;
+
+const ONE_FOLLOWER: &str = "min_replicas_to_write = 1\n";
+const NO_REPLICAS: &str = "NOREPLICAS Not enough good replicas to write.";
+
+/// `a` writes `bill:`, `b` is its fallback, and `c` is a reader.
+fn start(cluster: &str, config: &str) -> Members {
+    let members = Members::start_with_scopes(3, 2, ("bill:=a|b", cluster), config);
+    members.write(A, "SET bill:first 1");
+    members.await_copy(B, "bill:", "standby");
+    members.await_copy(C, "bill:", "complete");
+    members
+}
+
+fn await_value(members: &Members, index: usize, key: &str, value: &str) {
+    members.await_reply(index, &format!("GET {key}"), |reply| {
+        *reply == Reply::bulk(value)
+    });
+}
+
+fn await_vacancy(members: &Members, index: usize, prefix: &str) {
+    members.await_reply(index, &format!("SET {prefix}never v"), |reply| {
+        assert_ne!(*reply, Reply::ok(), "it writes without the keys");
+        reply
+            .error()
+            .starts_with("NOREPLICAS this member lacks keys")
+    });
+}
+
+fn writer_is(members: &Members, index: usize) -> Reply {
+    Reply::Error(format!(
+        "MISDIRECTED writer is 127.0.0.1:{}",
+        members.port(index)
+    ))
+}
+
+#[test]
+fn members_follow_several_writers_whatever_their_shard_counts() {
+    let mut members = Members::new(4, 3, "");
+    members.set_scopes("bill:=a|b, auth:=c|b, x:=b", "");
+    for (index, threads) in [(A, 3), (B, 2), (C, 1), (D, 3)] {
+        members.set_threads(index, threads);
+    }
+    let members = members.start_all();
+    members.write(A, "MSET bill:1 a bill:2 b bill:3 c");
+    members.write(B, "SET x:1 own");
+    members.write(C, "SET auth:1 d PX 10000000");
+    let mut a = members.connect(A);
+    a.run("RPUSH bill:list 1 2 3");
+    a.run("RENAME bill:list bill:renamed");
+    assert_eq!(a.run("WAIT 2 0"), Reply::Integer(2));
+    assert_eq!(a.run("WAIT 3 1"), Reply::Integer(2));
+    assert_eq!(a.run("WAITAOF 1 2 0").items(), [1, 2].map(Reply::Integer));
+    for follower in [B, D] {
+        await_value(&members, follower, "auth:1", "d");
+        await_value(&members, follower, "x:1", "own");
+        let mut client = members.connect(follower);
+        assert_eq!(
+            client.run("MGET bill:1 bill:3 auth:1").items(),
+            ["a", "c", "d"].map(Reply::bulk)
+        );
+        assert_eq!(client.run("LLEN bill:renamed"), Reply::Integer(3));
+        assert_eq!(
+            client.run("PEXPIRETIME auth:1"),
+            members.connect(C).run("PEXPIRETIME auth:1")
+        );
+        assert_eq!(client.run("DEL bill:1"), writer_is(&members, A));
+    }
+    assert_eq!(members.connect(C).run("GET bill:1"), writer_is(&members, A));
+    // A flush concerns the scopes that a member writes, on their followers too.
+    members.write(B, "FLUSHALL");
+    members.await_reply(D, "EXISTS x:1", |reply| *reply == Reply::Integer(0));
+    assert_eq!(
+        members.connect(B).run("EXISTS bill:1 auth:1"),
+        Reply::Integer(2)
+    );
+    // Keys expire at their writer, which tells its followers.
+    a.run("PEXPIRE bill:1 1");
+    members.await_reply(D, "DBSIZE", |reply| *reply == Reply::Integer(4));
+}
+
+#[test]
+fn the_setting_follow_chooses_what_a_member_reads() {
+    let mut members = start("", "");
+    members.kill(C);
+    members.set_scopes("bill:=a|b", "follow = \"none\"");
+    members.start_again(C);
+    members.await_reply(C, "DBSIZE", |reply| *reply == Reply::Integer(0));
+    assert_eq!(
+        members.connect(C).run("GET bill:first"),
+        writer_is(&members, A)
+    );
+}
+
+#[test]
+fn a_fallback_that_missed_acknowledged_writes_does_not_take_over() {
+    let mut members = start("", ONE_FOLLOWER);
+    members.kill(B);
+    members.write(A, "SET bill:missed 1");
+    members.kill(A);
+    members.start_again(B);
+    await_vacancy(&members, B, "bill:");
+    // An operator may choose the reader, which has them.
+    members.write(C, "SCOPE TAKEOVER bill:");
+    members.write(C, "SET bill:after 1");
+    assert_eq!(
+        members.connect(B).run("SET bill:1 v"),
+        writer_is(&members, C)
+    );
+    await_value(&members, B, "bill:missed", "1");
+    let refused = members.connect(B).run("SCOPE TAKEOVER bill:");
+    assert!(
+        refused.error().contains("'c' is up and has all keys"),
+        "{refused:?}"
+    );
+}
+
+#[test]
+fn min_replicas_to_write_counts_the_followers_of_each_scope() {
+    let scopes = "bill:=a|b, alone:=a, x:=b, y:=c";
+    let mut members = Members::start_with_scopes(3, 2, (scopes, ""), ONE_FOLLOWER);
+    members.write(A, "SET bill:1 v");
+    assert_eq!(members.connect(B).run("GET bill:1"), Reply::bulk("v"));
+    members.await_reply(A, "SET alone:1 v", |reply| reply.error() == NO_REPLICAS);
+    members.kill(B);
+    members.await_reply(A, "DEL bill:none", |reply| {
+        *reply == Reply::Error(NO_REPLICAS.into())
+    });
+    assert_eq!(members.connect(A).run("GET bill:1"), Reply::bulk("v"));
+}
+
+#[test]
+fn a_returning_writer_saves_the_writes_that_were_not_replicated() {
+    let mut members = start("handback = \"auto\"", "");
+    members.write(A, "MSET bill:same 1 bill:changed old");
+    assert_eq!(members.connect(A).run("WAIT 2 0"), Reply::Integer(2));
+    members.kill(B);
+    members.write(A, "MSET bill:changed tail bill:new tail");
+    members.kill(A);
+    members.start_again(B);
+    // If the writer has noticed that its fallback was gone, that one needs an operator.
+    let mut b = members.connect(B);
+    let written = process::poll(|| {
+        let reply = b.run("SET bill:meanwhile 1");
+        if matches!(&reply, Reply::Error(text) if text.contains("lacks keys")) {
+            b.run("SCOPE TAKEOVER bill:");
+        }
+        (reply == Reply::ok()).then_some(())
+    });
+    assert!(written.is_some(), "{}", members.words(B));
+    members.start_again(A);
+    members.write(A, "SET bill:back 1");
+    let values = members
+        .connect(A)
+        .run("MGET bill:same bill:changed bill:meanwhile bill:new");
+    assert_eq!(
+        values.items(),
+        [
+            Reply::bulk("1"),
+            Reply::bulk("old"),
+            Reply::bulk("1"),
+            Reply::Null
+        ]
+    );
+    let saved = members.unreplicated(A);
+    assert!(
+        saved.contains("SET bill:changed tail") && saved.contains("SET bill:new tail"),
+        "{saved}"
+    );
+    assert_eq!(
+        members.info(A, "scope_unreplicated_keys").as_deref(),
+        Some("2")
+    );
+    assert!(
+        members
+            .words(A)
+            .contains("2 keys of scope 'bill:' differed"),
+        "{}",
+        members.words(A)
+    );
+}
+
+#[test]
+fn a_writer_that_lost_its_disk_gets_the_scope_from_its_fallback() {
+    let mut members = start("", "");
+    members.kill(A);
+    members.wipe(A);
+    members.start_again(A);
+    members.await_reply(A, "GET bill:first", |reply| {
+        assert_ne!(*reply, Reply::Null, "it serves the scope empty");
+        *reply == Reply::bulk("1")
+    });
+    members.write(A, "SET bill:back 1");
+    assert_eq!(members.connect(A).run("GET bill:first"), Reply::bulk("1"));
+}
+
+#[test]
+fn a_copied_directory_brings_one_scope_and_the_others_are_fetched_or_refused() {
+    let scopes = "bill:=a|b, auth:=a|c, alone:=a, x:=b, y:=c";
+    let mut members = Members::start_with_scopes(3, 2, (scopes, ""), "");
+    members.write(A, "MSET bill:1 v auth:1 v alone:1 v");
+    members.write(B, "SET x:1 v");
+    members.await_copy(B, "bill:", "standby");
+    members.await_copy(C, "auth:", "standby");
+    members.signal(A, Signal::TERM);
+    members.await_exit(A);
+    members.write(B, "SET bill:2 v");
+    members.wipe(A);
+    for file in fs::read_dir(members.directory(B))
+        .expect("a directory")
+        .flatten()
+    {
+        fs::copy(file.path(), members.directory(A).join(file.file_name())).expect("a copy");
+    }
+    members.start_again(A);
+    members.write(A, "MSET bill:3 v auth:3 v");
+    let mut a = members.connect(A);
+    assert_eq!(a.run("EXISTS bill:1 bill:2 auth:1"), Reply::Integer(3));
+    await_vacancy(&members, A, "alone:");
+    assert!(a.run("GET alone:1").error().starts_with("NOREPLICAS"));
+    members.await_reply(A, "KEYS x:*", |reply| reply.items().is_empty());
+    assert_eq!(members.connect(B).run("GET x:1"), Reply::bulk("v"));
+    assert_eq!(a.run("SCOPE TAKEOVER alone:"), Reply::ok());
+    members.write(A, "SET alone:2 v");
+}
+
+#[test]
+fn keys_under_no_scope_belong_to_an_elected_primary() {
+    let mut members = start("", ONE_FOLLOWER);
+    let first = members.writer_of("other");
+    let follower = (first + 1) % 3;
+    await_value(&members, follower, "other", "probe");
+    assert_eq!(
+        members.connect(follower).run("SET other v"),
+        writer_is(&members, first)
+    );
+    assert_eq!(
+        members.info(follower, "scopes_primary"),
+        Some(Members::name(first).into())
+    );
+    let failover = format!("FAILOVER TO 127.0.0.1 {}", members.port(follower));
+    members.write(first, &failover);
+    members.write(follower, "SET kept 1");
+    for index in (0..3).filter(|index| *index != follower) {
+        let is_standby = || {
+            members
+                .info(index, "scopes_primary_copy")
+                .filter(|copy| copy == "standby")
+        };
+        assert!(
+            process::poll(is_standby).is_some(),
+            "{}",
+            members.words(index)
+        );
+    }
+    members.kill(follower);
+    let elected = members.writer_of("other");
+    assert_eq!(members.connect(elected).run("GET kept"), Reply::bulk("1"));
+}
+
+#[test]
+fn writes_go_on_while_a_move_copies_and_an_abort_leaves_nothing() {
+    let members = Members::start_with_scopes(3, 2, ("bill:=a, x:=b", ""), "");
+    members.write(A, "SET bill:1 v");
+    members.write(B, "SET x:1 v");
+    members.signal(B, Signal::STOP);
+    let mut mover = members.connect(A);
+    mover
+        .send(&request(&["MOVE-SCOPE", "bill:", "a", "b"]))
+        .expect("a connection");
+    members.await_reply(A, "MOVE-SCOPE bill: STATUS", |reply| {
+        *reply.at("state") != Reply::bulk("none")
+    });
+    let mut a = members.connect(A);
+    assert_eq!(a.run("SET bill:2 v"), Reply::ok());
+    // On a slow machine the target is taken for down first, which ends the move as well.
+    a.run("MOVE-SCOPE bill: ABORT");
+    assert!(
+        mover
+            .read()
+            .expect("a reply")
+            .error()
+            .contains("was not moved")
+    );
+    assert_eq!(
+        a.run("MOVE-SCOPE bill: STATUS").at("quiesced_ms"),
+        &Reply::bulk("0")
+    );
+    members.signal(B, Signal::CONT);
+    members.write(B, "SET x:2 v");
+    members.await_reply(B, "KEYS bill:*", |reply| reply.items().is_empty());
+    members.write(A, "MOVE-SCOPE bill: a b");
+    assert_eq!(members.connect(B).run("INCR bill:n"), Reply::Integer(1));
+    assert_eq!(
+        a.run("MOVE-SCOPE bill: STATUS").at("keys"),
+        &Reply::bulk("2")
+    );
+}
