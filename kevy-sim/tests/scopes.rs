@@ -7,7 +7,7 @@ mod seeds;
 
 use kevy_sim::marks::Mark;
 use kevy_sim::scopes::mutations;
-use kevy_sim::simulation::Run;
+use kevy_sim::simulation::{Run, simulate};
 use kevy_sim::swarm::Options;
 
 /// The default sweep, which has to catch every mutant.
@@ -20,6 +20,12 @@ fn scopes(seed: u64) -> Options {
 #[test]
 fn one_writer_at_a_time_and_moves_lose_nothing() {
     seeds::hold(scopes, SEEDS, Mark::SCOPED);
+}
+
+#[test]
+fn a_member_that_stood_still_through_its_shutdown_retries_the_disk() {
+    let report = simulate(scopes(28_005_637), &Run::default());
+    assert!(report.violation.is_none(), "{:?}", report.violation);
 }
 
 #[test]

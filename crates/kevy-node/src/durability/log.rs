@@ -39,6 +39,8 @@ pub(crate) struct Log {
     pub(super) first_epoch: u64,
     /// All shards are loaded.
     pub(super) is_serving: bool,
+    /// When a shutdown stops waiting for a disk that fails.
+    pub(super) gives_up_at: Option<Instant>,
     /// Its entries are replicated.
     pub(super) is_streamed: bool,
     /// Entries that replication has not taken yet.
@@ -70,6 +72,7 @@ impl Log {
             commit_epoch: first_epoch,
             first_epoch,
             is_serving: false,
+            gives_up_at: None,
             is_streamed: false,
             appended: VecDeque::new(),
 

@@ -21,6 +21,8 @@ use std::time::Duration;
 const ENTRIES_PER_STEP: usize = 64;
 /// How much longer a shutdown waits for a disk that fails than for clients.
 const LOG_GRACE: Duration = Duration::from_secs(5);
+/// The end of that time, which is long enough for one more attempt.
+const LAST_RETRY: Duration = kevy_log::RETRY_AFTER.saturating_mul(2);
 /// How long a turn writes entries, unless turns are long anyway.
 const TIME_PER_TURN: Duration = Duration::from_micros(300);
 /// How many times as long it then leaves the shard to its clients.
@@ -409,12 +411,18 @@ impl Log {
         if self.journal.close(env.now().monotonic, self.commit_epoch) {
             return true;
         }
-        match self.journal.fault() {
-            Some(fault) if env.now().monotonic >= until + LOG_GRACE => {
-                env.fail(format!("the end of the log could not be written, so the latest writes may be lost: {fault}"));
-                true
-            }
-            Some(_) | None => false,
+        let now = env.now().monotonic;
+        let fault = self.journal.fault();
+        let Some(fault) = fault.filter(|_| now + LAST_RETRY >= until + LOG_GRACE) else {
+            return false;
+        };
+        // Counted from here, so that a process that stood still through its grace period tries once more.
+        if now < *self.gives_up_at.get_or_insert(now + LAST_RETRY) {
+            return false;
         }
+        env.fail(format!(
+            "the end of the log could not be written, so the latest writes may be lost: {fault}"
+        ));
+        true
     }
 }
