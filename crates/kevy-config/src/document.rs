@@ -153,6 +153,7 @@ fn example_value(row: &Directive) -> &'static str {
         "cluster-node-id" => "\"a\"",
         "cluster-scopes" => "\"app:billing:=a|b, app:auth:=c\"",
         "cluster-peers" => "\"a@10.0.0.1:6204:6004,b@10.0.0.2:6204:6004,c@10.0.0.3:6204:6004\"",
+        "cluster-follow" => "\"app:billing:\"",
         "accept-shards" => "1",
         _ => "6004",
     }

@@ -119,6 +119,7 @@ mod tests {
                     | "cluster-node-id"
                     | "cluster-peers"
                     | "cluster-scopes"
+                    | "cluster-follow"
             ) {
                 continue;
             }

@@ -143,7 +143,7 @@ pub(super) static ROWS: [Directive; 10] = [
         name: "cluster-follow",
         kind: Kind::Text {
             max_bytes: SCOPES_MAX_BYTES,
-            what: "prefixes of scopes with commas between, * or none",
+            what: "a list of prefixes (or * or none)",
             field: optional_text!(cluster.follow),
         },
         live: Live::Fixed(RESTART),
