@@ -112,6 +112,11 @@ fn a_fallback_that_missed_acknowledged_writes_does_not_take_over() {
     members.kill(A);
     members.start_again(B);
     await_vacancy(&members, B, "bill:");
+    let refused = members.connect(B).run("SCOPE TAKEOVER bill:");
+    assert!(
+        refused.error().contains("'c' has a more recent copy"),
+        "{refused:?}"
+    );
     // An operator may choose the reader, which has them.
     members.write(C, "SCOPE TAKEOVER bill:");
     members.write(C, "SET bill:after 1");
@@ -125,6 +130,23 @@ fn a_fallback_that_missed_acknowledged_writes_does_not_take_over() {
         refused.error().contains("'c' is up and has all keys"),
         "{refused:?}"
     );
+}
+
+#[test]
+fn a_writer_without_its_disk_cannot_be_made_to_erase_the_last_copy() {
+    let mut members = Members::start_with_scopes(3, 2, ("auth:=b, own:=a", ""), ONE_FOLLOWER);
+    members.write(B, "SET auth:1 v");
+    members.kill(B);
+    members.wipe(B);
+    members.start_again(B);
+    await_vacancy(&members, B, "auth:");
+    let refused = members.connect(B).run("SCOPE TAKEOVER auth:");
+    assert!(
+        refused.error().contains("'c' has a more recent copy"),
+        "{refused:?}"
+    );
+    members.write(C, "SCOPE TAKEOVER auth:");
+    await_value(&members, B, "auth:1", "v");
 }
 
 #[test]

@@ -95,7 +95,15 @@ impl View {
     /// # Errors
     /// No member has all of them.
     pub fn answer_all_reads(&self, touched: &Touched) -> Result<Answer, Split> {
-        combine(touched, |scope| self.answer_read(scope))
+        combine(touched, |scope| self.answer_read(scope)).map_err(|mut split| {
+            // A follower answers a read, but the error names writers.
+            for (scope, owner) in &mut split.owners {
+                if let Posture::Elsewhere(node) = self.posture(*scope) {
+                    *owner = Some(node);
+                }
+            }
+            split
+        })
     }
 
     /// What a write to several scopes is told: what each of them is told, if that is the same. Whoever writes keys of no scope is

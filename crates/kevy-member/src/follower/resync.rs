@@ -78,7 +78,7 @@ impl Resync {
         self.saved.inspect(|SavedKeys { file, keys, .. }| {
             tracing::warn!(
                 "{keys} keys of scope '{}' differed from the current writer's, and their values here are saved in {file}. \
-                 They include all writes that were not replicated. Review the file; `redis-cli --pipe` replays it",
+                 They include all writes that were not replicated, and old values of keys that changed since. Review the file; `redis-cli --pipe` replays it",
                 cx.prefix(self.scope)
             );
         })

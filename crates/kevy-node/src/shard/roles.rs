@@ -201,6 +201,11 @@ impl Shard {
         } else if let (true, RoleWish::FailOver { host, port, .. }) = (self.env.has_scopes(), wish)
         {
             self.with_scopes(|scoping, cx| scoping.fail_over(cx.env, caller, Some((host, *port))));
+        } else if self.env.has_scopes() && matches!(wish, RoleWish::Abort) {
+            self.refuse_caller(
+                caller,
+                "ERR on a member with [cluster] scopes, use MOVE-SCOPE * ABORT",
+            );
         } else if self.env.has_scopes() {
             self.refuse_caller(
                 caller,

@@ -51,4 +51,12 @@ pub enum TakeoverRefusal {
     /// This member is up, and has all keys.
     #[error("ERR '{0}' is up and has all keys of the scope; use MOVE-SCOPE on its writer")]
     NotNeeded(NodeId),
+    /// It is the writer.
+    #[error("ERR this server already writes the scope")]
+    AlreadyWriter,
+    /// This member is up, and its copy would be replaced by a worse one.
+    #[error(
+        "ERR '{0}' has a more recent copy of the scope, which would be lost; run SCOPE TAKEOVER there, or stop it first"
+    )]
+    BetterCopy(NodeId),
 }

@@ -6,9 +6,10 @@
 use super::claims::has_keys_of;
 use super::{Heard, Ownership, TakeoverRefusal};
 use crate::{Mutation, ScopeIndex};
+use alloc::vec::Vec;
 use core::cmp::Reverse;
 use kevy_proto::election::NodeId;
-use kevy_proto::scope::{Generation, Standing};
+use kevy_proto::scope::{CopyStatus, Generation, Standing};
 use kevy_proto::time::Instant;
 
 /// The greatest should hold the scope: the newest copy, a former writer before its followers, the furthest, the first name.
@@ -208,14 +209,25 @@ impl Ownership {
         if self.state(scope).blank {
             return Err(TakeoverRefusal::Blank);
         }
+        if self.is_serving(scope) {
+            return Err(TakeoverRefusal::AlreadyWriter);
+        }
         let others = self.others().map(|index| self.config.members[index]);
-        let is_fit = |id: &NodeId| {
-            let copy = self.copy_of(scope, id);
-            copy.is_some_and(|copy| copy.is_candidate && self.is_current(scope, copy.complete))
-        };
-        let own = Some(self.config.own).filter(|_| self.is_serving(scope));
-        if let Some(id) = others.filter(is_fit).chain(own).next() {
-            return Err(TakeoverRefusal::NotNeeded(id));
+        let copies: Vec<_> = others
+            .filter_map(|id| Some((id, self.copy_of(scope, &id)?)))
+            .collect();
+        let is_fit = |copy: &CopyStatus| copy.is_candidate && self.is_current(scope, copy.complete);
+        if let Some((id, _)) = copies.iter().find(|(_, copy)| is_fit(copy)) {
+            return Err(TakeoverRefusal::NotNeeded(*id));
+        }
+        // A reader's copy has no generation, so offsets decide. That of a member that has restarted is 0.
+        let own = &self.state(scope).copy;
+        let own = own.state.complete.map(|_| own.offset);
+        let offsets = copies
+            .iter()
+            .map(|(id, copy)| (copy.complete.map(|_| copy.offset), *id));
+        if let Some((_, id)) = offsets.max().filter(|(offset, _)| *offset > own) {
+            return Err(TakeoverRefusal::BetterCopy(id));
         }
         // The target of a move may have failed for good before it heard of the commit.
         self.state_mut(scope).record.leftover = false;
