@@ -290,9 +290,8 @@ impl Observer {
         else {
             return;
         };
-        // A fallback that has taken over meanwhile has newer data of its own.
-        let had_newer = before.data > Some(staged.term) && !seen.applied.contains(&staged.id);
-        let is_taken = record.data >= Some(staged.term) && !had_newer;
+        // Its data alone does not tell: it may have taken the scope over meanwhile, or in the same step.
+        let is_taken = seen.applied.contains(&staged.id) && record.data >= Some(staged.term);
         let is_committed = seen.committed.contains(&staged.id);
         drop(seen);
         if is_taken != is_committed {
