@@ -136,6 +136,7 @@ mod tests {
         all.cluster.node_id = Some("a".into());
         all.cluster.peers = Some("a@host:1:2,b@host:3:4".into());
         all.cluster.scopes = Some("p:=a, q:=b".into());
+        all.cluster.follow = Some("q:".into());
         let text = rewritten("", &all).unwrap();
         assert_eq!(resolved(&text, &all).unwrap(), all, "{text}");
         assert_eq!(
