@@ -29,6 +29,12 @@ fn a_member_that_stood_still_through_its_shutdown_retries_the_disk() {
 }
 
 #[test]
+fn a_split_vote_whose_candidates_step_aside_for_different_members_ends() {
+    let report = simulate(scopes(28_013_579), &Run::default());
+    assert!(report.violation.is_none(), "{:?}", report.violation);
+}
+
+#[test]
 fn a_seed_gives_the_same_trace_every_time() {
     seeds::repeat(scopes);
 }

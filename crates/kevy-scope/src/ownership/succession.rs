@@ -251,7 +251,11 @@ impl Ownership {
         if !self.is_eligible(scope) || now < state.claim_from {
             return None;
         }
-        if successor == own {
+        // After a split vote the term has several holders, and each may have given it to another member.
+        let others = self.others().map(|index| self.config.members[index]);
+        let mut gifts = others.filter_map(|id| self.given_by(scope, &id, newest));
+        let is_chosen = given.is_some() && gifts.any(|of| of.to == own && of.by_move.is_none());
+        if successor == own || is_chosen {
             return Some(Standing::Succeeds { given_up: newest });
         }
         let may_lack_keys = self.predates_generations(scope)
