@@ -49,8 +49,12 @@ fn give(record: &mut ScopeRecord) {
     });
 }
 
-fn take(record: &mut ScopeRecord) {
-    (record.staged, record.data) = (None, Some(Term(0)));
+fn take(observer: &Observer, member: usize) {
+    let scope = observer.table.find(b"a:").unwrap();
+    observer.see_effect(member, &Effect::ApplyStage { id: MOVE, scope });
+    record(observer, member, |record| {
+        (record.staged, record.data) = (None, Some(Term(0)));
+    });
 }
 
 #[test]
@@ -73,7 +77,7 @@ fn a_move_is_given_when_it_is_there_and_taken_when_it_is_given() {
     let observer = observer();
     record(&observer, 2, stage);
     record(&observer, 0, give);
-    record(&observer, 2, take);
+    take(&observer, 2);
     assert_eq!(check_name(&observer), None);
 }
 
@@ -88,7 +92,7 @@ fn what_was_given_before_it_was_there_is_found() {
 fn what_was_taken_and_not_given_is_found_and_the_other_way_round() {
     let taken = observer();
     record(&taken, 2, stage);
-    record(&taken, 2, take);
+    take(&taken, 2);
     assert_eq!(check_name(&taken), Some("ingest_all_or_nothing"));
     let forgotten = observer();
     record(&forgotten, 2, stage);
