@@ -4,7 +4,7 @@
 //! | check | what it looks at |
 //! | --- | --- |
 //! | `one_writer_per_prefix` | acknowledgements at the moment at which they are sent: nobody writes the scope in a higher term |
-//! | `ingest_all_or_nothing` | what is remembered durably: a source gives a scope away only when its target has all of it; a target takes it only then, and then always |
+//! | `ingest_all_or_nothing` | what is remembered durably: a source gives a scope away only when its target has all of it; a target takes it only then, and then always unless the scope was taken over |
 //! | `what members say` | files that are damaged or that nobody knows |
 
 use super::takeovers::Takeovers;
@@ -45,8 +45,20 @@ struct Seen {
     committed: BTreeSet<MoveId>,
     /// Moves whose keys the target has begun to put in place.
     applied: BTreeSet<MoveId>,
+    /// Scopes, with the terms in which a holder has remembered that it writes.
+    kept: BTreeSet<(usize, Term)>,
     /// By scope.
     takeovers: Vec<Takeovers>,
+}
+
+impl Seen {
+    /// Whether a majority has left a term, and a later holder has remembered that it writes.
+    fn is_taken_over(&self, scope: usize, term: Term) -> bool {
+        let terms = self.stands.iter().map(|of| of[scope].record.term);
+        let later = terms.filter(|of| *of > term).count();
+        let is_kept = self.kept.iter().any(|(of, at)| *of == scope && *at > term);
+        is_kept && later > self.stands.len() / 2
+    }
 }
 
 /// What one member is to one scope.
@@ -242,6 +254,9 @@ impl Observer {
         let mut seen = self.seen.borrow_mut();
         let stand = &mut seen.stands[member][scope];
         let before = std::mem::replace(&mut stand.record, record.clone());
+        if record.holder.as_str() == name_of(member) && record.data == Some(record.term) {
+            seen.kept.insert((scope, record.term));
+        }
         if wrote_after_taking_over(member, record) && !wrote_after_taking_over(member, &before) {
             self.marks.meet(Mark::FallbackWrote);
         }
@@ -293,8 +308,10 @@ impl Observer {
         // Its data alone does not tell: it may have taken the scope over meanwhile, or in the same step.
         let is_taken = seen.applied.contains(&staged.id) && record.data >= Some(staged.term);
         let is_committed = seen.committed.contains(&staged.id);
+        // After a take-over the audit of acknowledged writes answers for the keys, and the move has no term left to give.
+        let is_void = !is_taken && seen.is_taken_over(scope, staged.term);
         drop(seen);
-        if is_taken != is_committed {
+        if is_taken != is_committed && !is_void {
             let prefix = self.prefix(scope);
             let what = if is_taken {
                 format!("n{member} takes '{prefix}', which was not given away")

@@ -115,3 +115,24 @@ fn a_target_with_newer_data_may_drop_an_uncommitted_stage_but_not_apply_it() {
         assert_eq!(check_name(&observer), found);
     }
 }
+
+#[test]
+fn a_committed_move_may_be_dropped_only_after_a_takeover() {
+    let cases = [(true, true), (true, false), (false, true)];
+    for (has_majority, is_kept) in cases {
+        let observer = observer();
+        record(&observer, 2, stage);
+        record(&observer, 0, give);
+        record(&observer, 1, |record| {
+            (record.term, record.holder) = (Term(1), id("n1"));
+            record.data = is_kept.then_some(Term(1));
+        });
+        record(&observer, 2, |record| {
+            record.staged = None;
+            if has_majority {
+                (record.term, record.holder) = (Term(1), id("n1"));
+            }
+        });
+        assert_eq!(check_name(&observer).is_none(), has_majority && is_kept);
+    }
+}
