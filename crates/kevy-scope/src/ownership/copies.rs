@@ -226,11 +226,16 @@ impl Ownership {
 
     /// Whether that holder accepts followers. A copy that a move has sealed must not be replaced.
     pub fn may_subscribe(&self, scope: ScopeIndex) -> bool {
+        self.is_served_elsewhere(scope) && self.state(scope).record.staged.is_none()
+    }
+
+    /// Whether the member that this one upholds is up and records the writes of its term.
+    pub(super) fn is_served_elsewhere(&self, scope: ScopeIndex) -> bool {
         let record = &self.state(scope).record;
         let heard = self.heard(scope, &record.holder);
         let serves =
             heard.is_some_and(|heard| heard.copy.is_serving && heard.word.term == record.term);
-        serves && !self.is_down(&record.holder) && record.staged.is_none()
+        serves && !self.is_down(&record.holder)
     }
 
     /// Whether this member has a copy that it does not need, and a writer has opened the scope since it got it.

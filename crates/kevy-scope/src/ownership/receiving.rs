@@ -271,7 +271,26 @@ impl Ownership {
         if fresh.is_some_and(|heard| heard.word.moving != Some(id)) {
             self.state_mut(scope).record.staged = None;
             self.save(Mutation::None, now);
+        } else if self.is_served_after(scope, staged.term) {
+            self.abandon_staged(scope, staged, now);
         }
+    }
+
+    /// Whether this member, or the one that it upholds, writes the scope in a later term.
+    fn is_served_after(&self, scope: ScopeIndex, term: Term) -> bool {
+        let is_served = self.is_serving(scope) || self.is_served_elsewhere(scope);
+        is_served && self.state(scope).record.term > term
+    }
+
+    /// The scope was taken over, so it no longer matters what the source has decided.
+    fn abandon_staged(&mut self, scope: ScopeIndex, staged: Staged, now: Instant) {
+        let state = self.state_mut(scope);
+        state.record.staged = None;
+        // A source that has committed relies on this member to save the writes that the new writer lacks.
+        state.record.data = state.record.data.max(Some(staged.term));
+        state.copy.state.is_received = false;
+        self.save(Mutation::None, now);
+        self.say_soon();
     }
 
     /// What was staged is in its place.
@@ -285,11 +304,15 @@ impl Ownership {
         };
         state.busy = false;
         let term = state.record.staged.take().map(|staged| staged.term);
-        state.record.data = term;
         if let Some(term) = term.filter(|_| self.duties.is_some()) {
-            // Everything that the source ever acknowledged is here, and perhaps nowhere else.
+            // Everything that the source ever acknowledged is here, and perhaps nowhere else. This member may have taken
+            // the scope over meanwhile.
             let (copy, number) = (&mut state.copy.state, u64::MAX);
-            (copy.complete, copy.is_received) = (Some(Generation { term, number }), false);
+            copy.complete = copy.complete.max(Some(Generation { term, number }));
+            copy.is_received = false;
+            state.record.data = state.record.data.max(Some(term));
+        } else {
+            state.record.data = term;
         }
         self.save(Mutation::None, now);
         self.finish(now);

@@ -63,9 +63,10 @@ impl Ownership {
     pub(super) fn is_entitled(&self, scope: ScopeIndex) -> bool {
         let state = self.state(scope);
         let has_held = state.record.data.is_some() || state.record.holder == self.config.own;
+        let is_target = state.record.staged.is_some();
         let is_forced = state.copy.forced_in == Some(state.copy.state.newest);
         // The source of a move makes no claim until the target has heard of the commit, so nobody may wait for one.
-        !state.record.leftover && (self.is_candidate(scope) || has_held || is_forced)
+        !state.record.leftover && (self.is_candidate(scope) || has_held || is_target || is_forced)
     }
 
     /// Whether the holder that this member upholds has said that it will never again use its lease.
@@ -90,7 +91,9 @@ impl Ownership {
         let state = self.state(scope);
         let record = &state.record;
         let is_moving = self.source.as_ref().is_some_and(|of| of.scope() == scope);
-        if state.blank || state.busy || is_moving || record.leftover || record.staged.is_some() {
+        // The source decides a sealed move, unless it is down.
+        let awaits_source = record.staged.is_some_and(|of| !self.is_gone(&of.from));
+        if state.blank || state.busy || is_moving || record.leftover || awaits_source {
             return;
         }
         if state.holds(&self.config.own) {
@@ -280,15 +283,22 @@ impl Ownership {
 
     /// Whether a member that should hold the scope is down, or has been without its keys for as long.
     fn is_absent(&mut self, scope: ScopeIndex, id: &NodeId, now: Instant) -> bool {
+        // The target of a move becomes fit when it hears of the commit, which only the source can tell it.
+        let is_source_up = !self.is_gone(&self.newest_holder(scope));
         let is_unfit = self
             .heard(scope, id)
             .is_some_and(|Heard { word, copy, .. }| {
-                word.moving.is_none() && !self.is_current(scope, copy.complete)
+                let is_moving = word.moving.is_some() && is_source_up;
+                !is_moving && !self.is_current(scope, copy.complete)
             });
         let down_after = self.config.timing.down_after;
         let since = &mut self.state_mut(scope).copy.unfit_since;
         *since = is_unfit.then(|| since.unwrap_or(now));
         let is_long = since.is_some_and(|since| since + down_after <= now);
-        is_long || self.member(id).is_none() || self.is_down(id)
+        is_long || self.is_gone(id)
+    }
+
+    fn is_gone(&self, id: &NodeId) -> bool {
+        self.member(id).is_none() || self.is_down(id)
     }
 }
