@@ -11,7 +11,7 @@ mod pieces;
 use bytes::BytesMut;
 use kevy_elect::{Config, Election, Membership, Memory, Mutation, Timing};
 use kevy_proto::election::{
-    Ballot, Envelope, FrameFault, Message, NodeId, Positions, decode_frame, encode_frame,
+    Announcement, Ballot, Envelope, FrameFault, Message, NodeId, Positions, decode_frame, encode_frame,
 };
 use kevy_proto::replication::Epoch;
 use kevy_proto::time::Instant;
@@ -62,6 +62,11 @@ fn envelopes(input: &[u8], ends: &[usize]) -> (Vec<Envelope>, Option<FrameFault>
                     let mut out = BytesMut::new();
                     encode_frame(&envelope, &mut out);
                     assert_eq!(decode_frame(&out), Ok(Some((envelope.clone(), out.len()))));
+                    if let Some(announcement) = Announcement::decode(&buffer[..length]) {
+                        out.clear();
+                        announcement.encode(&envelope, &mut out);
+                        assert_eq!(Announcement::decode(&out), Some(announcement));
+                    }
                     found.push(envelope);
                     start += length;
                 }

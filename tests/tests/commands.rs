@@ -35,6 +35,22 @@ const LATER: &[(&[&str], &str)] = &[
     ),
     (
         &[
+            "sentinel",
+            "sentinel|ckquorum",
+            "sentinel|failover",
+            "sentinel|get-master-addr-by-name",
+            "sentinel|help",
+            "sentinel|master",
+            "sentinel|masters",
+            "sentinel|myid",
+            "sentinel|replicas",
+            "sentinel|sentinels",
+            "sentinel|slaves",
+        ],
+        "Redis has them only as a Sentinel",
+    ),
+    (
+        &[
             "hexpire",
             "hpexpire",
             "hexpireat",

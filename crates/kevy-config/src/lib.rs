@@ -47,6 +47,7 @@ macro_rules! named_choices {
 
 pub mod constants;
 pub mod directive;
+mod discovery;
 pub mod document;
 pub mod fault;
 mod file;
@@ -164,7 +165,7 @@ pub struct Encoding {
 }
 
 /// `[cluster]`: the shards as Redis Cluster nodes on ports of their own.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cluster {
     /// Whether shard `i` also listens on `port_base + 1 + i`.
     pub enabled: bool,
@@ -186,6 +187,35 @@ pub struct Cluster {
     pub handback: HandbackChoice,
     /// The scopes to follow as a reader, as they were given; see [`Settings::duties`].
     pub follow: Option<String>,
+    /// Whether commands on keys that another member writes are sent there.
+    pub forward: bool,
+    /// Whether `SCAN`, `KEYS` and `DBSIZE` on a shard's port cover that shard alone.
+    pub local_scan: bool,
+    /// The name by which Sentinel clients ask for the primary.
+    pub service_name: String,
+    /// A port where this member answers as a Sentinel only; 0: none.
+    pub sentinel_port: u16,
+}
+
+impl Default for Cluster {
+    fn default() -> Self {
+        Self {
+            enabled: false,
+            port_base: None,
+            announce_host: None,
+            announce_port_base: None,
+            node_id: None,
+            peers: None,
+            elect_port_base: 0,
+            scopes: None,
+            handback: HandbackChoice::default(),
+            follow: None,
+            forward: false,
+            local_scan: false,
+            service_name: "mymaster".into(),
+            sentinel_port: 0,
+        }
+    }
 }
 
 /// `[persistence]`.

@@ -12,6 +12,7 @@ impl Draft {
         self.check_cluster_ports();
         self.check_replication();
         self.check_membership();
+        self.check_discovery();
     }
 
     fn check_accept_shards(&mut self) {

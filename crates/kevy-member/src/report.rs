@@ -3,7 +3,7 @@
 use crate::Member;
 use crate::member::Scope;
 use kevy_proto::election::NodeId;
-use kevy_proto::scope::decode_ingest;
+use kevy_proto::scope::{Term, decode_ingest};
 use kevy_proto::time::Instant;
 use kevy_scope::moving::{Outcome, TargetRefusal};
 use kevy_scope::{Posture, ScopeIndex, View};
@@ -157,6 +157,25 @@ impl Member {
             .membership()
             .index_of(&holder)
             .map(|_| holder)
+    }
+
+    /// As [`Member::primary`], with its term, while it is up and accepts writes.
+    pub fn serving_primary(&self, now: Instant) -> Option<(NodeId, Term)> {
+        let (ownership, scope) = (&self.cx.ownership, self.cx.router.table().unscoped()?);
+        let holder = self.primary()?;
+        let serves = if holder == self.cx.own() {
+            ownership.is_serving(scope) && ownership.is_leased(scope, now)
+        } else {
+            ownership.copy_of(scope, &holder)?.is_serving
+        };
+        serves.then_some((holder, ownership.record(scope).term))
+    }
+
+    /// Whether another member is a server and not an embedded store; none unless it is heard.
+    pub fn is_server(&self, id: &NodeId) -> Option<bool> {
+        let scope = self.cx.router.table().unscoped()?;
+        // Only servers stand by for the keys under no scope.
+        Some(self.cx.ownership.copy_of(scope, id)?.is_follower)
     }
 
     /// A follower that could take a scope of this member over now.

@@ -17,6 +17,7 @@ mod clients;
 pub mod durability;
 pub mod election;
 mod exec;
+mod group;
 pub mod log;
 mod metrics;
 mod peers;

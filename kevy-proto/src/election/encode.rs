@@ -11,6 +11,8 @@ pub(super) mod kind {
     pub(crate) const ACCEPT: u8 = 3;
     pub(crate) const REFUSE: u8 = 4;
     pub(crate) const HANDOVER: u8 = 5;
+    /// No part of the election, and so apart from its kinds.
+    pub(crate) const ANNOUNCE: u8 = 32;
 }
 
 /// What fields are called.

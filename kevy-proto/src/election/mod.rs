@@ -9,6 +9,7 @@
 //! ACCEPT     voter -> candidate    you have my vote of this epoch, which is durable: my positions
 //! REFUSE     voter -> candidate    no, and why; with the voter's epoch
 //! HANDOVER   primary -> heir       I have given up my epoch for good: stand now
+//! ANNOUNCE   member -> all         with each heartbeat: where its clients connect; no part of the election
 //! ```
 //!
 //! Every frame names its sender, its receiver and a checksum of the table of members, so that nothing is believed that was
@@ -20,6 +21,7 @@
 //!
 //! What a member must not forget is its [`Ballot`]: the file `elect.meta`.
 
+mod announcement;
 mod ballot;
 mod decode;
 mod encode;
@@ -27,6 +29,7 @@ mod id;
 mod message;
 mod position;
 
+pub use announcement::Announcement;
 pub use ballot::{BALLOT_FILE, Ballot, BallotFault, MAX_BALLOT_BYTES, Vote};
 pub(crate) use decode::take_field;
 pub use decode::{FrameFault, decode_frame};

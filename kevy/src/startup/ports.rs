@@ -48,6 +48,10 @@ pub(crate) fn bind(settings: &Settings) -> Result<ListenersByShard, StartError> 
             election_fault,
         )?;
     }
+    if settings.cluster.sentinel_port != 0 {
+        let port = settings.cluster.sentinel_port;
+        bind_own(settings, port, Door::Main, &mut by_shard[0], sentinel_fault)?;
+    }
     if let Some(path) = &settings.server.unixsocket {
         by_shard[0].push(bind_unix(settings, Path::new(path))?);
     }
@@ -186,6 +190,14 @@ fn replication_fault(address: SocketAddr, error: io::Error) -> StartError {
         address: format!("{address} for replicas"),
         error,
         advice: "choose another [replication] listen_port_base",
+    }
+}
+
+fn sentinel_fault(address: SocketAddr, error: io::Error) -> StartError {
+    StartError::Listen {
+        address: format!("{address} for Sentinel clients"),
+        error,
+        advice: "choose another [cluster] sentinel_port, or free the port",
     }
 }
 

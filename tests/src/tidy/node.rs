@@ -8,7 +8,7 @@ const SOURCES: &str = "crates/kevy-node/src/";
 /// The table of docs/ARCHITECTURE.md, lowest layer first.
 const LAYERS: &[&[&str]] = &[
     &["base"],
-    &["metrics", "scripting", "store"],
+    &["group", "metrics", "scripting", "store"],
     &["clients"],
     &["durability"],
     &["peers", "replication"],

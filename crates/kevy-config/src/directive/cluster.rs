@@ -15,8 +15,11 @@ const PEERS_MAX_BYTES: usize = 16 * 1024;
 /// Longest table of scopes: 64 with long prefixes.
 const SCOPES_MAX_BYTES: usize = 16 * 1024;
 
+/// Longest name of a Sentinel service.
+const SERVICE_NAME_MAX_BYTES: usize = 255;
+
 /// The rows.
-pub(super) static ROWS: [Directive; 10] = [
+pub(super) static ROWS: [Directive; 14] = [
     Directive {
         section: "cluster",
         key: "enabled",
@@ -53,7 +56,7 @@ pub(super) static ROWS: [Directive; 10] = [
             field: optional_text!(cluster.announce_host),
         },
         live: Live::Fixed(RESTART),
-        about: "Host that cluster clients are told. Unset: the address that the client connected to.",
+        about: "Host that cluster and Sentinel clients are told. Unset: this server's host in peers; without peers, the address that the client connected to.",
         ..ROW
     },
     Directive {
@@ -148,6 +151,58 @@ pub(super) static ROWS: [Directive; 10] = [
         },
         live: Live::Fixed(RESTART),
         about: "The scopes that this member follows to answer reads, beside those that it is the fallback of. Unset: all, unless it is the writer of a scope.",
+        ..ROW
+    },
+    Directive {
+        section: "cluster",
+        key: "forward",
+        env: Some("KEVY_CLUSTER_FORWARD"),
+        name: "cluster-forward",
+        kind: Kind::Switch(plain!(cluster.forward)),
+        live: Live::Fixed(RESTART),
+        about: "With scopes: a command on keys that another member writes is sent there, in place of the reply MISDIRECTED.",
+        ..ROW
+    },
+    Directive {
+        section: "cluster",
+        key: "local_scan",
+        env: Some("KEVY_CLUSTER_LOCAL_SCAN"),
+        name: "cluster-local-scan",
+        kind: Kind::Switch(plain!(cluster.local_scan)),
+        live: Live::Yes,
+        about: "SCAN, KEYS and DBSIZE on a shard's port cover that shard alone, for cluster clients that visit every node. Off: they cover all shards on every port.",
+        ..ROW
+    },
+    Directive {
+        section: "cluster",
+        key: "service_name",
+        env: Some("KEVY_CLUSTER_SERVICE_NAME"),
+        name: "cluster-service-name",
+        kind: Kind::Text {
+            max_bytes: SERVICE_NAME_MAX_BYTES,
+            what: "a name without spaces",
+            field: Field {
+                read: |settings| Some(settings.cluster.service_name.clone()),
+                write: |settings, name| settings.cluster.service_name = name,
+            },
+        },
+        live: Live::Fixed(RESTART),
+        about: "The name by which Sentinel clients ask for the primary of peers, the same everywhere.",
+        ..ROW
+    },
+    Directive {
+        section: "cluster",
+        key: "sentinel_port",
+        env: Some("KEVY_CLUSTER_SENTINEL_PORT"),
+        name: "cluster-sentinel-port",
+        kind: Kind::Integer {
+            min: 0,
+            max: 65535,
+            unit: "",
+            field: number!(cluster.sentinel_port: u16),
+        },
+        live: Live::Fixed(RESTART),
+        about: "A port where this member of peers answers as a Sentinel only, for clients that check ROLE or INFO there. 0: none. The client port answers SENTINEL in any case.",
         ..ROW
     },
 ];

@@ -127,6 +127,13 @@ impl Session {
     }
 }
 
+/// To the host that port is one more main port.
+fn is_at_sentinel_port(env: &Env, peer: &Peer) -> bool {
+    let port = env.settings().cluster.sentinel_port;
+    let local = peer.local_address.rsplit_once(':');
+    port != 0 && peer.door == Door::Main && local.is_some_and(|(_, of)| of.parse() == Ok(port))
+}
+
 impl Clients {
     pub(crate) fn new() -> Self {
         Self {
@@ -176,6 +183,7 @@ impl Clients {
         let limits = Session::request_limits(env);
         let rejected = peer.connected_total > env.settings().server.maxclients as usize;
         let mut session = Box::new(Session::new(id, slot, peer, limits, env.now()));
+        session.is_sentinel = is_at_sentinel_port(env, &session.peer);
         if rejected {
             metrics.stats().rejected_connections += 1;
             session

@@ -36,6 +36,8 @@ pub struct Session {
     pub(crate) dependencies: Dependencies,
     /// The scopes that it has written before that output: `WAIT` counts their followers.
     pub(crate) written_scopes: ScopeSet,
+    /// It came through `[cluster] sentinel_port`.
+    pub(crate) is_sentinel: bool,
     /// It stands in for a session of another shard.
     pub(crate) is_proxy: bool,
     /// Nothing was dispatched since bytes last came.
@@ -155,6 +157,7 @@ impl Session {
             subscribed: Subscribed::default(),
             dependencies: Dependencies::default(),
             written_scopes: ScopeSet::default(),
+            is_sentinel: false,
             is_proxy: false,
             may_dispatch: false,
             has_failed_watch: false,

@@ -54,7 +54,7 @@ impl Elector {
             .filter(|member| member.id != membership.own().id)
     }
 
-    fn is_reachable(&self, peers: &Peers, id: &NodeId) -> bool {
+    pub(super) fn is_reachable(&self, peers: &Peers, id: &NodeId) -> bool {
         let index = self.election.config().membership.index_of(id);
         !self.election.is_down(id) && index.is_some_and(|index| peers.is_open(index))
     }
@@ -93,11 +93,11 @@ impl Elector {
         }
     }
 
-    fn is_changing_role(&self, replication: &Replication) -> bool {
+    pub(super) fn is_changing_role(&self, replication: &Replication) -> bool {
         replication.is_changing() || self.doing.is_some() || self.is_handing_over
     }
 
-    fn client_address(&self, id: NodeId) -> Option<(String, u16)> {
+    pub(super) fn client_address(&self, id: NodeId) -> Option<(String, u16)> {
         let member = self.other_members().find(|member| member.id == id)?;
         Some((member.host.clone(), member.client_port))
     }

@@ -12,6 +12,7 @@
 //! is sent to anybody before it is durable.
 
 mod ballot;
+mod discovery;
 mod handover;
 mod partial_sync;
 mod report;
@@ -21,15 +22,19 @@ mod steps;
 pub use crate::base::MemberConfig;
 pub use crate::peers::is_of_election;
 pub use ballot::{BallotError, read_ballot};
+pub(crate) use discovery::FAILOVER_TIMEOUT;
 pub(crate) use handover::Succession;
 pub(crate) use state::ElectionState;
 
 use crate::base::{Caller, Env, Slot};
 use crate::peers::Peers;
 use crate::replication::{Replication, ShardMessage};
+use discovery::Discovery;
 use kevy_config::Settings;
 use kevy_elect::{Config, Election, Memory, Missing, Timing};
-use kevy_proto::election::{Ballot, Positions, ShardPosition, decode_frame, encode_frame};
+use kevy_proto::election::{
+    Announcement, Ballot, Message, Positions, ShardPosition, decode_frame, encode_frame,
+};
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::Epoch;
 use kevy_proto::time::Instant;
@@ -87,6 +92,7 @@ pub(crate) struct Elector {
     caller: Option<Caller>,
     /// What the shards know of the lease.
     told_lease: Option<Instant>,
+    discovery: Discovery,
 }
 
 /// What becomes of a ballot.
@@ -128,7 +134,13 @@ impl Elector {
         self.tell_lease(cx.replication);
         while let Some(envelope) = self.election.poll_message(cx.env.clock()) {
             if let Some(index) = self.election.config().membership.index_of(&envelope.to) {
-                cx.peers.say(index, |out| encode_frame(&envelope, out));
+                cx.peers.say(index, |out| {
+                    // First, so that whoever learns of a primary knows its address.
+                    if matches!(envelope.message, Message::Heartbeat(_)) {
+                        self.discovery.announcement(now).encode(&envelope, out);
+                    }
+                    encode_frame(&envelope, out);
+                });
             }
         }
         cx.peers.announce_member_links(cx.env);
@@ -139,8 +151,15 @@ impl Elector {
 
     /// Takes what has come over a connection from another member.
     pub(crate) fn take_frames(&mut self, cx: &mut Context<'_>, slot: Slot) {
-        while let Some(envelope) = cx.peers.poll_frame(cx.env, slot, decode_frame) {
-            self.election.handle_message(&envelope, cx.env.clock());
+        let decode = |bytes: &[u8]| {
+            let frame = decode_frame(bytes)?;
+            Ok(frame.map(|(of, length)| ((of, Announcement::decode(&bytes[..length])), length)))
+        };
+        while let Some((envelope, announcement)) = cx.peers.poll_frame(cx.env, slot, decode) {
+            match announcement {
+                Some(announcement) => self.take_announcement(cx, &envelope, announcement),
+                None => self.election.handle_message(&envelope, cx.env.clock()),
+            }
         }
     }
 
@@ -201,6 +220,7 @@ impl Elector {
         }
         let known = Positions::new(positions.clone()).map_err(|fault| fault.to_string())?;
         Ok(Self {
+            discovery: Discovery::new(env, config.membership.members().len()),
             election: Election::new(config, memory, known, entropy, now),
             positions,
             steps: VecDeque::new(),

@@ -19,6 +19,8 @@ pub(crate) enum ControlMessage {
     ShutdownPrepared(TransactionId, bool),
     /// End that pause.
     ShutdownAborted,
+    /// Another member has become the primary in this one's place.
+    DisconnectClients,
 }
 
 /// What a client asks of shard 0.
@@ -28,6 +30,7 @@ pub(crate) enum ControlRequest {
     AbortShutdown,
     /// `FAILOVER` without a target, with its timeout.
     FailOver(Duration),
+    SentinelFailover,
 }
 
 impl Shard {

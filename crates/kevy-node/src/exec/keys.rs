@@ -12,7 +12,6 @@ use kevy_engine::{Command, Context, Wait};
 use kevy_proto::command::{Flags, Join, Keys, Placement};
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RequestBuffer, RespVersion, Span};
-use kevy_proto::slot::slot_of;
 
 /// The largest reply buffer that is kept for reuse.
 const KEPT_REPLY_BYTES: usize = 64 * 1024;
@@ -119,11 +118,7 @@ impl Shard {
 
     /// The reply to a command that [`Shard::is_redirected`].
     pub(super) fn redirection(&self, session: &Session, args: Args<'_>) -> ErrorReply {
-        let (position, owner) = self.exec.plan.keys[0];
-        ErrorReply::Moved {
-            slot: slot_of(args.at(position)),
-            address: self.shard_address(owner, session),
-        }
+        self.moved(session, args.at(self.exec.plan.keys[0].0))
     }
 
     /// Runs a command of an `EXEC`, a script or a waiter, and appends its reply. Returns what it would wait for.
@@ -166,6 +161,12 @@ impl Shard {
             return None;
         }
         let ran = match (self.exec.plan.reach, command.placement) {
+            (_, Placement::EveryShard(_))
+                if let Some(id) = self.exec.unit.scanned_store
+                    && matches!(command.name, "keys" | "dbsize") =>
+            {
+                self.run_on(id, call, out)
+            }
             (_, Placement::EveryShard(how)) => self.run_everywhere(call, how, out),
             (Reach::One(id), _) => self.run_on(id, call, out),
             (_, Placement::Cursor(_)) => self.run_scan(call, out),

@@ -26,6 +26,7 @@ mod prepare;
 pub mod query;
 mod questions;
 mod queue;
+mod redirect;
 mod reply_limit;
 mod request;
 pub mod restart;

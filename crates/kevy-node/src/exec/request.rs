@@ -4,6 +4,7 @@ use super::command_table::{Found, Handler};
 use super::commands::Outcome;
 use super::commands::monitor::refused_to_monitors;
 use super::commands::pubsub::{is_allowed_to_subscribers, refused_to_subscribers};
+use super::commands::sentinel::refused_by_sentinel;
 use super::keys::Call;
 use super::prepare::Next;
 use crate::clients::{ReplyMode, Session, State, WaitingRequest};
@@ -12,7 +13,6 @@ use crate::shard::Shard;
 use bytes::{Buf, BytesMut};
 use kevy_engine::{Command, may_block};
 use kevy_proto::command::Flags;
-use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Decoded, Encoder, ErrorReply, ProtocolError, is_cross_protocol};
 use std::time::Duration;
 
@@ -227,7 +227,7 @@ impl Shard {
             {
                 self.refuse(session, Some(found.index), &error);
             }
-            Ok(found) if let Some(error) = self.refusal(session, found) => {
+            Ok(found) if let Some(error) = self.refusal(session, found, args) => {
                 self.refuse(session, Some(found.index), &error);
             }
             Ok(found)
@@ -249,28 +249,41 @@ impl Shard {
 
     /// Why the session may not ask for `found` now, if it may not.
     #[inline]
-    fn refusal(&self, session: &Session, found: Found) -> Option<ErrorReply> {
+    fn refusal(&self, session: &Session, found: Found, args: Args<'_>) -> Option<ErrorReply> {
+        if session.is_sentinel {
+            // A Sentinel answers whatever state the data is in.
+            let name = self.commands.all()[found.index].full_name;
+            return refused_by_sentinel(name, args)
+                .or_else(|| self.refusal_of_subscriber(session, found));
+        }
         if self.durability.is_starting()
             && let Some(error) = self.refusal_while_loading(found)
         {
             return Some(error);
         }
         if self.replication.is_some()
-            && let Some(error) = self.refusal_by_role(found)
+            && let Some(error) = self
+                .redirection_to_primary(session, found, args)
+                .or_else(|| self.refusal_by_role(found))
         {
             return Some(error);
         }
-
-        if session.is_restricted() {
-            let name = self.commands.all()[found.index].full_name;
-            if !is_allowed_to_subscribers(name) {
-                return Some(refused_to_subscribers(name));
-            }
+        if let Some(error) = self.refusal_of_subscriber(session, found) {
+            return Some(error);
         }
         if session.is_monitor {
             return refused_to_monitors(found);
         }
         None
+    }
+
+    #[inline]
+    fn refusal_of_subscriber(&self, session: &Session, found: Found) -> Option<ErrorReply> {
+        if !session.is_restricted() {
+            return None;
+        }
+        let name = self.commands.all()[found.index].full_name;
+        (!is_allowed_to_subscribers(name)).then(|| refused_to_subscribers(name))
     }
 
     fn execute_found(&mut self, session: &mut Session, found: Found, args: Args<'_>) {
@@ -382,24 +395,5 @@ impl Shard {
         let mut reply = BytesMut::new();
         Encoder::new(&mut reply, session.client.version).error(error);
         session.finish_reply(reply);
-    }
-
-    /// The address at which clients reach the port of `shard` (spec C3): as announced, else where this client came in.
-    pub(super) fn shard_address(&self, shard: ShardId, session: &Session) -> String {
-        let (host, port) = self.shard_endpoint(shard, session);
-        format!("{host}:{port}")
-    }
-
-    /// Host and port at which clients reach the port of `shard`.
-    pub(super) fn shard_endpoint(&self, shard: ShardId, session: &Session) -> (String, u16) {
-        let cluster = &self.env.settings().cluster;
-        let seen = || {
-            session
-                .peer
-                .local_ip
-                .map_or_else(|| "127.0.0.1".to_owned(), |ip| ip.to_string())
-        };
-        let host = cluster.announce_host.clone().unwrap_or_else(seen);
-        (host, self.env.settings().announce_port_base() + 1 + shard.0)
     }
 }

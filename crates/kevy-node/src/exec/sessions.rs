@@ -44,6 +44,15 @@ impl Shard {
         self.close_if_overflowing(slot);
     }
 
+    /// A session runs nothing more, and is closed once it has the replies to what has run.
+    pub(crate) fn end_session(&mut self, slot: Slot) {
+        if let Some(mut session) = self.clients.take_session(slot) {
+            self.clients.abandon_waiting(&mut session);
+            session.drain();
+            self.return_session(session);
+        }
+    }
+
     /// Drops what is known of a session's output.
     pub(super) fn discard_output(&mut self, session: &mut Session) {
         session.replies = ReplyOrder::default();

@@ -7,6 +7,7 @@ use super::summary::Summary;
 use crate::base::ShardConfig;
 use crate::clients::SharedClients;
 use crate::durability::SharedLogs;
+use crate::group::Group;
 use crate::metrics::SlowLog;
 use crate::replication::SharedStreams;
 use crate::scripting::SharedScripts;
@@ -27,6 +28,8 @@ pub struct Shared {
     pub(crate) clients: Arc<SharedClients>,
     pub(crate) logs: Arc<SharedLogs>,
     pub(crate) streams: Arc<SharedStreams>,
+    /// Set on a member of `[cluster] peers`.
+    pub(crate) group: Option<Group>,
     /// `shutdown-timeout`, in seconds.
     pub(crate) shutdown_timeout: AtomicU64,
     /// Set if the shards stop in order to be started again.
@@ -44,6 +47,7 @@ impl Shared {
             clients: Arc::new(SharedClients::new(shards)),
             logs: Arc::new(SharedLogs::new(shards)),
             streams: Arc::new(SharedStreams::new(shards)),
+            group: Group::new(&config.settings),
             shutdown_timeout: AtomicU64::new(shutdown_timeout::DEFAULT_SECONDS),
             restart: OnceLock::new(),
             summaries: (0..shards).map(|_| CachePadded::default()).collect(),

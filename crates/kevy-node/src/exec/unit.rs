@@ -25,6 +25,8 @@ pub(super) struct Unit {
     pub(super) has_written: bool,
     /// `CLIENT NO-TOUCH`.
     pub(super) no_touch: bool,
+    /// The one store that `SCAN`, `KEYS` and `DBSIZE` cover, under `[cluster] local_scan`.
+    pub(super) scanned_store: Option<ShardId>,
     /// What `TIME` has told it. As in Redis, time stands still within a unit.
     pub(super) unix_micros: Option<i64>,
 }

@@ -2,9 +2,11 @@
 
 use super::{Event, STARTING, Scoping};
 use crate::base::{Caller, Env, Reply};
+use crate::group::Status;
 use bytes::Bytes;
 use kevy_proto::election::NodeId;
 use kevy_proto::resp::ErrorReply;
+use kevy_proto::time::Instant;
 use kevy_scope::UNSCOPED;
 
 /// What a client wants of scopes.
@@ -82,6 +84,23 @@ impl Scoping {
                 .events
                 .push(Event::Reply(caller, Reply::Failed(ErrorReply::text(text)))),
         }
+    }
+
+    /// The group as this member sees it, on shard 0 and once it has begun. The primary is that of the keys under no scope.
+    pub(crate) fn group_status(&self, now: Instant) -> Option<Status> {
+        let (member, membership) = (self.control()?.state(), self.router.membership());
+        let primary = member.serving_primary(now);
+        let mut status = Status {
+            epoch: primary.map_or(0, |(_, term)| term.0),
+            primary: primary.and_then(|(id, _)| membership.index_of(&id)),
+            ..Status::default()
+        };
+        for index in membership.others() {
+            let is_server = member.is_server(&membership.members()[index].id);
+            status.up |= u32::from(is_server.is_some()) << index;
+            status.embedded |= u32::from(is_server == Some(false)) << index;
+        }
+        Some(status)
     }
 
     /// `INFO replication` of a member with scopes.

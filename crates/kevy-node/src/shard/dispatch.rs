@@ -16,6 +16,7 @@ impl Shard {
                     ControlRequest::FailOver(timeout) => {
                         return self.fail_over_to_any((from, id), timeout);
                     }
+                    ControlRequest::SentinelFailover => return self.request_failover((from, id)),
                 };
                 self.reply((from, id), answer);
             }
@@ -24,6 +25,7 @@ impl Shard {
                 self.note_shutdown_prepared(id, is_behind);
             }
             ControlMessage::ShutdownAborted => self.pause_for_shutdown(false),
+            ControlMessage::DisconnectClients => self.disconnect_clients(),
         }
     }
 

@@ -12,6 +12,7 @@ mod claims;
 mod connections;
 mod cron;
 mod departure;
+mod discovery;
 mod disk;
 mod dispatch;
 pub mod drive;
@@ -25,6 +26,7 @@ use crate::clients::Clients;
 use crate::durability::Durability;
 use crate::election::ElectionState;
 use crate::exec::{CommandTable, Exec, Message, Outbox, Shared};
+use crate::group::Status;
 use crate::metrics::Metrics;
 use crate::peers::Peers;
 use crate::replication::Replication;
@@ -83,6 +85,8 @@ struct Lifecycle {
     shutdown: Shutdown,
     departure: Option<Departure>,
     stop_flags: StopFlags,
+    /// On shard 0: what the shared view of the group was made of.
+    group_status: Status,
 }
 
 impl Shard {

@@ -66,6 +66,7 @@ impl Shard {
         if let Some(Some(event)) = self.with_election(ElectionState::drive) {
             self.take_election_event(event);
         }
+        self.update_group();
         self.with_replication(|replication, cx| replication.publish_staleness(cx.env));
         self.handle_local();
         self.with_replication(|replication, cx| replication.announce_links(cx.env));

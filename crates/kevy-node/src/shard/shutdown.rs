@@ -59,12 +59,7 @@ impl Shard {
             said_goodbye: false,
         };
         for slot in self.clients.slots() {
-            let Some(mut session) = self.clients.take_session(slot) else {
-                continue;
-            };
-            self.clients.abandon_waiting(&mut session);
-            session.drain();
-            self.return_session(session);
+            self.end_session(slot);
         }
         self.lifecycle.next_cron = self.env.now().monotonic;
     }

@@ -141,6 +141,11 @@ impl Ownership {
         copy.complete.is_some() && is_copy && self.wants_copy(scope) && !state.copy.is_stale
     }
 
+    /// Whether this member has a lease on a scope at `now`.
+    pub fn is_leased(&self, scope: ScopeIndex, now: Instant) -> bool {
+        self.state(scope).lease_end.is_some_and(|end| now < end)
+    }
+
     /// Who writes a scope, as far as this member knows: for `SCOPE LIST`.
     pub fn owner(&self, scope: ScopeIndex, now: Instant) -> NodeId {
         match self.posture(scope, now) {

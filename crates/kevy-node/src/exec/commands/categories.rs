@@ -62,7 +62,7 @@ pub(super) fn categories(
 
 fn of_group(group: &str) -> Option<String> {
     let name = match group {
-        "server" | "cluster" => return None,
+        "server" | "cluster" | "sentinel" => return None,
         "generic" => "keyspace",
         "sorted-set" => "sortedset",
         "transactions" => "transaction",

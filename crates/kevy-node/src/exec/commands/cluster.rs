@@ -1,16 +1,16 @@
-//! `CLUSTER ...`: this process's shards as the nodes of a Redis cluster (spec C3, C7).
+//! `CLUSTER ...`: shards as the nodes of a Redis cluster.
+
+mod topology;
 
 use super::{ALWAYS, Answered, NodeCommand, Outcome, ROW, help, integer, ok, text};
-use crate::base::Door;
 use crate::clients::Session;
 use crate::exec::query::{Answer, Finish, Query};
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_proto::command::Flags;
-use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use kevy_proto::slot::{SLOTS, slot_of};
-use std::fmt::Write;
+use topology::{info, my_id, my_shard_id, nodes, replicas, shards, slots};
 
 const STALE: Flags = Flags::STALE;
 const ADMIN: Flags = Flags::STALE.with(Flags::ADMIN);
@@ -64,7 +64,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         flags: ALWAYS.with(Flags::FAST),
         group: "cluster",
         since: "3.0.0",
-        summary: "Enables reads from replicas; every shard is a primary.",
+        summary: "Lets the connection run scripts on a follower's shard port, and read local copies of scopes.",
         run: |shard, session, _, reply| set_read_only(shard, session, reply, true),
         ..ROW
     },
@@ -142,21 +142,11 @@ const SUBCOMMANDS: &[NodeCommand] = &[
     },
     NodeCommand {
         flags: ADMIN,
-        ..sub(
-            "replicas",
-            3,
-            replicas,
-            "Returns the replicas of a node: none.",
-        )
+        ..sub("replicas", 3, replicas, "Returns the replicas of a node.")
     },
     NodeCommand {
         flags: ADMIN,
-        ..sub(
-            "slaves",
-            3,
-            replicas,
-            "Returns the replicas of a node: none.",
-        )
+        ..sub("slaves", 3, replicas, "Returns the replicas of a node.")
     },
     NodeCommand {
         flags: ALWAYS,
@@ -200,7 +190,9 @@ fn fixed_by_design(
 }
 
 fn set_read_only(shard: &Shard, session: &mut Session, reply: &mut BytesMut, to: bool) -> Answered {
-    shard.require_cluster()?;
+    if !shard.env.settings().cluster.forward {
+        shard.require_cluster()?;
+    }
     session.client.readonly = to;
     ok(session, reply)
 }
@@ -219,149 +211,16 @@ impl Shard {
         }
     }
 
-    /// `cluster` or `standalone`, as `HELLO` and `INFO` say it.
-    pub(super) fn mode(&self) -> &'static str {
-        if self.env.settings().cluster.enabled {
+    /// The mode as `HELLO` and `INFO` say it.
+    pub(super) fn mode(&self, is_sentinel: bool) -> &'static str {
+        if is_sentinel {
+            "sentinel"
+        } else if self.env.settings().cluster.enabled {
             "cluster"
         } else {
             "standalone"
         }
     }
-
-    fn shard_ids(&self) -> impl Iterator<Item = ShardId> + use<> {
-        (0..self.shards()).map(ShardId)
-    }
-}
-
-/// A node's id: 40 hex digits that only depend on the shard's number, so that a restart changes nothing for clients.
-pub(crate) fn node_id(shard: ShardId) -> String {
-    format!(
-        "{:040x}",
-        0x6b65_7679_0000_0000_0000_0000_u128 + u128::from(shard.0)
-    )
-}
-
-fn shard_id_text(shard: ShardId) -> String {
-    format!(
-        "{:040x}",
-        0x7368_6172_6400_0000_0000_0000_u128 + u128::from(shard.0)
-    )
-}
-
-/// The shard whose node the client talks to: that of the port, or the one that accepted it.
-fn own(shard: &Shard, session: &Session) -> ShardId {
-    match session.peer.door {
-        Door::Shard(own) => own,
-        Door::Main | Door::Unix | Door::Replication | Door::Election | Door::Upstream(_) => {
-            shard.id()
-        }
-    }
-}
-
-fn slots(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMut) -> Answered {
-    shard.require_cluster()?;
-    let mut reply = Encoder::new(reply, session.client.version);
-    reply.array(usize::from(shard.shards()));
-    for id in shard.shard_ids() {
-        let range = shard.env.map().range(id);
-        let (host, port) = shard.shard_endpoint(id, session);
-        reply.array(3);
-        reply.integer(i64::from(*range.start()));
-        reply.integer(i64::from(*range.end()));
-        reply.array(4);
-        reply.bulk(host.as_bytes());
-        reply.integer(i64::from(port));
-        reply.bulk(node_id(id).as_bytes());
-        reply.array(0);
-    }
-    Ok(Outcome::Replied)
-}
-
-fn shards(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMut) -> Answered {
-    shard.require_cluster()?;
-    let mut reply = Encoder::new(reply, session.client.version);
-    reply.array(usize::from(shard.shards()));
-    for id in shard.shard_ids() {
-        let range = shard.env.map().range(id);
-        let (host, port) = shard.shard_endpoint(id, session);
-        reply.map(2);
-        reply.bulk(b"slots");
-        reply.array(2);
-        reply.integer(i64::from(*range.start()));
-        reply.integer(i64::from(*range.end()));
-        reply.bulk(b"nodes");
-        reply.array(1);
-        reply.map(7);
-        reply.bulk(b"id");
-        reply.bulk(node_id(id).as_bytes());
-        reply.bulk(b"port");
-        reply.integer(i64::from(port));
-        reply.bulk(b"ip");
-        reply.bulk(host.as_bytes());
-        reply.bulk(b"endpoint");
-        reply.bulk(host.as_bytes());
-        reply.bulk(b"role");
-        reply.bulk(b"master");
-        reply.bulk(b"replication-offset");
-        reply.integer(0);
-        reply.bulk(b"health");
-        reply.bulk(b"online");
-    }
-    Ok(Outcome::Replied)
-}
-
-/// `<id> <ip:port@cport> <flags> <primary> <ping-sent> <pong-recv> <config-epoch> <link-state> <slots>`, a line each.
-/// There is no bus; its port is given as 0.
-fn nodes(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMut) -> Answered {
-    shard.require_cluster()?;
-    let own = own(shard, session);
-    let mut lines = String::new();
-    for id in shard.shard_ids() {
-        let range = shard.env.map().range(id);
-        let address = shard.shard_address(id, session);
-        let flags = if id == own { "myself,master" } else { "master" };
-        let epoch = id.0 + 1;
-        let _ = writeln!(
-            lines,
-            "{} {address}@0 {flags} - 0 0 {epoch} connected {}-{}",
-            node_id(id),
-            range.start(),
-            range.end()
-        );
-    }
-    Encoder::new(reply, session.client.version).verbatim(b"txt", lines.as_bytes());
-    Ok(Outcome::Replied)
-}
-
-fn info(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMut) -> Answered {
-    shard.require_cluster()?;
-    let shards = shard.shards();
-    let epoch = own(shard, session).0 + 1;
-    let text = format!(
-        "cluster_enabled:1\r\ncluster_state:ok\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{SLOTS}\r\n\
-         cluster_slots_pfail:0\r\ncluster_slots_fail:0\r\ncluster_known_nodes:{shards}\r\ncluster_size:{shards}\r\n\
-         cluster_current_epoch:{shards}\r\ncluster_my_epoch:{epoch}\r\ncluster_stats_messages_sent:0\r\n\
-         cluster_stats_messages_received:0\r\ntotal_cluster_links_buffer_limit_exceeded:0\r\n"
-    );
-    Encoder::new(reply, session.client.version).verbatim(b"txt", text.as_bytes());
-    Ok(Outcome::Replied)
-}
-
-fn my_id(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMut) -> Answered {
-    shard.require_cluster()?;
-    Encoder::new(reply, session.client.version).bulk(node_id(own(shard, session)).as_bytes());
-    Ok(Outcome::Replied)
-}
-
-fn my_shard_id(
-    shard: &mut Shard,
-    session: &mut Session,
-    _: Args<'_>,
-    reply: &mut BytesMut,
-) -> Answered {
-    shard.require_cluster()?;
-    Encoder::new(reply, session.client.version).bulk(shard_id_text(own(shard, session)).as_bytes());
-    Ok(Outcome::Replied)
 }
 
 fn links(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMut) -> Answered {
@@ -429,21 +288,6 @@ fn count_failure_reports(
 ) -> Answered {
     shard.require_cluster()?;
     Encoder::new(reply, session.client.version).integer(0);
-    Ok(Outcome::Replied)
-}
-
-fn replicas(
-    shard: &mut Shard,
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut BytesMut,
-) -> Answered {
-    shard.require_cluster()?;
-    let id = args.at(2);
-    if !shard.shard_ids().any(|of| node_id(of).as_bytes() == id) {
-        return Err(ErrorReply::quoting("ERR Unknown node ", id, ""));
-    }
-    Encoder::new(reply, session.client.version).array(0);
     Ok(Outcome::Replied)
 }
 

@@ -154,9 +154,13 @@ fn introduce(shard: &Shard, session: &Session, reply: &mut BytesMut) {
     reply.bulk(b"id");
     reply.integer(session.id.0 as i64);
     reply.bulk(b"mode");
-    reply.bulk(shard.mode().as_bytes());
+    reply.bulk(shard.mode(session.is_sentinel).as_bytes());
     reply.bulk(b"role");
-    reply.bulk(b"master");
+    reply.bulk(if shard.is_replica() {
+        b"replica"
+    } else {
+        b"master"
+    });
     reply.bulk(b"modules");
     reply.array(0);
 }

@@ -40,8 +40,24 @@ const SECTIONS: [(&str, bool, Section); 13] = [
     ("keyspace", true, keyspace),
 ];
 
+/// Those of the Sentinel port.
+const SENTINEL_SECTIONS: [(&str, bool, Section); 5] = [
+    ("server", true, server),
+    ("clients", true, clients),
+    ("cpu", true, cpu),
+    ("stats", true, stats),
+    ("sentinel", true, |shard, _| {
+        section("Sentinel", &shard.sentinel_info())
+    }),
+];
+
 /// `INFO [section ...]`.
-pub(super) fn info(_: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
+pub(super) fn info(
+    _: &mut Shard,
+    session: &mut Session,
+    args: Args<'_>,
+    _: &mut BytesMut,
+) -> Answered {
     let asked: Vec<String> = args
         .skip(1)
         .iter()
@@ -49,8 +65,17 @@ pub(super) fn info(_: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut Bytes
         .collect();
     let asks = |name: &str| asked.iter().any(|asked| asked == name);
     let histograms = asks("latencystats") || asks("all") || asks("everything");
+    let is_for_sentinel = session.is_sentinel;
     let finish = Finish::new(move |shard, _, answers, reply| {
-        let total = Total::of(answers);
+        let total = Total {
+            is_for_sentinel,
+            ..Total::of(answers)
+        };
+        let known: &[_] = if is_for_sentinel {
+            &SENTINEL_SECTIONS
+        } else {
+            &SECTIONS
+        };
         let wanted = |(name, default, _): &&(&str, bool, Section)| {
             let plain = asked.is_empty() || asked.iter().any(|asked| asked == "default");
             let all = asked
@@ -58,7 +83,7 @@ pub(super) fn info(_: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut Bytes
                 .any(|asked| asked == "all" || asked == "everything");
             (plain && *default) || all || asked.iter().any(|asked| asked == name)
         };
-        let sections: Vec<String> = SECTIONS
+        let sections: Vec<String> = known
             .iter()
             .filter(wanted)
             .map(|(_, _, section)| section(shard, &total))
@@ -71,6 +96,8 @@ pub(super) fn info(_: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut Bytes
 /// The shards' summaries, added up where adding makes sense.
 pub(super) struct Total {
     summaries: Vec<Summary>,
+    /// The client came through the Sentinel port.
+    is_for_sentinel: bool,
 }
 
 impl Total {
@@ -88,6 +115,7 @@ impl Total {
         });
         Self {
             summaries: summaries.collect(),
+            is_for_sentinel: false,
         }
     }
 
@@ -130,7 +158,7 @@ fn lines(fields: &[(&str, String)]) -> String {
         })
 }
 
-fn server(shard: &Shard, _: &Total) -> String {
+fn server(shard: &Shard, total: &Total) -> String {
     let uptime = shard
         .env
         .now()
@@ -146,7 +174,7 @@ fn server(shard: &Shard, _: &Total) -> String {
             ("redis_git_dirty", "0".to_owned()),
             ("redis_build_id", "0".to_owned()),
             ("kevy_version", env!("CARGO_PKG_VERSION").to_owned()),
-            ("redis_mode", shard.mode().to_owned()),
+            ("redis_mode", shard.mode(total.is_for_sentinel).to_owned()),
             ("os", process.os.clone()),
             ("arch_bits", usize::BITS.to_string()),
             ("monotonic_clock", "POSIX clock_gettime".to_owned()),

@@ -24,6 +24,7 @@ mod persistence;
 pub(crate) mod pubsub;
 pub(crate) mod replication;
 mod scope;
+pub(crate) mod sentinel;
 mod server;
 mod slowlog;
 mod tracking;
@@ -77,6 +78,7 @@ pub fn families() -> impl Iterator<Item = &'static [NodeCommand]> {
         replication::COMMANDS,
         scope::COMMANDS,
         super::scripting::NODE_COMMANDS,
+        sentinel::COMMANDS,
         server::COMMANDS,
         slowlog::COMMANDS,
         transaction::COMMANDS,

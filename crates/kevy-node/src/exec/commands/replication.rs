@@ -1,6 +1,6 @@
 //! Commands about other nodes: roles, and waiting for replicas.
 
-mod roles;
+pub(super) mod roles;
 
 use super::{ALWAYS, Answered, NodeCommand, Outcome, ROW, integer, is};
 use crate::clients::{Session, State};
@@ -148,7 +148,15 @@ pub(super) fn replicas_together(reports: &[ReplicationReport]) -> BTreeMap<Strin
 }
 
 /// `ROLE`.
-fn role(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {
+fn role(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMut) -> Answered {
+    if session.is_sentinel {
+        let mut reply = Encoder::new(reply, session.client.version);
+        reply.array(2);
+        reply.bulk(b"sentinel");
+        reply.array(1);
+        reply.bulk(shard.service_name().as_bytes());
+        return Ok(Outcome::Replied);
+    }
     let finish = Finish::new(|_, _, answers, reply| {
         let reports = reports(answers);
         let offset: u64 = reports.iter().map(|report| report.offset).sum();

@@ -1,6 +1,7 @@
 //! `REPLICAOF` and `FAILOVER`.
 
 use crate::clients::{Session, State};
+use crate::election::FAILOVER_TIMEOUT;
 use crate::exec::commands::{Answered, Outcome, is};
 use crate::exec::control::ControlRequest;
 use crate::exec::query::{Answer, Finish, Query};
@@ -10,9 +11,6 @@ use bytes::BytesMut;
 use kevy_engine::number::integer;
 use kevy_proto::resp::{Args, ErrorReply};
 use std::time::Duration;
-
-/// How long a failover may take if it is not told.
-const DEFAULT_FAILOVER: Duration = Duration::from_secs(10);
 
 /// `REPLICAOF host port`, `REPLICAOF NO ONE`.
 pub(super) fn replica_of(
@@ -66,7 +64,7 @@ pub(super) fn fail_over(
             _ => return Err(ErrorReply::Syntax),
         };
     }
-    let timeout = timeout.unwrap_or(DEFAULT_FAILOVER);
+    let timeout = timeout.unwrap_or(FAILOVER_TIMEOUT);
     let Some((host, port)) = target else {
         shard.request_control(session, ControlRequest::FailOver(timeout), b"+OK\r\n");
         return Ok(Outcome::Later);
@@ -79,7 +77,9 @@ pub(super) fn fail_over(
 }
 
 /// A change of role waits for transactions to end.
-fn refuse_in_transaction(session: &Session) -> Result<(), ErrorReply> {
+pub(in crate::exec::commands) fn refuse_in_transaction(
+    session: &Session,
+) -> Result<(), ErrorReply> {
     if session.state == State::Blocked {
         return Err(ErrorReply::text(
             "ERR the role cannot be changed inside MULTI",

@@ -1,0 +1,58 @@
+//! What the settings for Sentinel clients and for forwarding demand.
+
+use super::sources::Draft;
+
+impl Draft {
+    pub(super) fn check_discovery(&mut self) {
+        let cluster = &self.settings.cluster;
+        if cluster.service_name.contains(char::is_whitespace) {
+            self.fault(
+                self.origin_of(&["cluster-service-name"]),
+                "[cluster] service_name has a space".into(),
+                "give a name without spaces",
+            );
+        }
+        let cluster = &self.settings.cluster;
+        if cluster.forward && cluster.scopes.is_none() && !self.any_faulty(&["cluster-scopes"]) {
+            self.fault(
+                self.origin_of(&["cluster-forward"]),
+                "[cluster] forward without scopes".into(),
+                "give scopes, or remove forward",
+            );
+        }
+        self.check_sentinel_port();
+    }
+
+    fn check_sentinel_port(&mut self) {
+        let names = ["cluster-sentinel-port", "cluster-peers", "port", "threads"];
+        let (settings, port) = (&self.settings, self.settings.cluster.sentinel_port);
+        if port == 0 || self.any_faulty(&names) {
+            return;
+        }
+        if settings.cluster.peers.is_none() {
+            return self.fault(
+                self.origin_of(&names),
+                "[cluster] sentinel_port without peers".into(),
+                "give node_id and peers, or remove sentinel_port",
+            );
+        }
+        let streams = self.ports_from(settings.replication_ports_from());
+        let shards = self.ports_from(u32::from(settings.port_base()) + 1);
+        let whose = if port == settings.server.port {
+            "port, where clients connect"
+        } else if Some(port) == settings.election_port() {
+            "the election"
+        } else if streams.contains(&port.into()) {
+            "[replication] listen_port_base"
+        } else if settings.cluster.enabled && shards.contains(&port.into()) {
+            "[cluster] port_base"
+        } else {
+            return;
+        };
+        self.fault(
+            self.origin_of(&names),
+            format!("[cluster] sentinel_port {port} is taken by {whose}"),
+            "give another sentinel_port",
+        );
+    }
+}

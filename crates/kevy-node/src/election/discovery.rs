@@ -1,0 +1,124 @@
+//! What members tell each other for Sentinel and cluster clients: their addresses, and requests for a failover.
+
+use super::{Context, Elector};
+use crate::base::Env;
+use crate::group::{Status, own_announcement};
+use kevy_proto::election::{Announcement, Envelope};
+use kevy_proto::replication::Epoch;
+use kevy_proto::resp::ErrorReply;
+use kevy_proto::time::Instant;
+use std::time::Duration;
+
+/// For how long a follower repeats a request for a failover, since any heartbeat may be lost.
+const REQUEST_FOR: Duration = Duration::from_secs(1);
+/// How long a requested handover may take.
+pub(crate) const FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
+
+const IN_PROGRESS: ErrorReply = ErrorReply::text("INPROG Failover already in progress");
+const NO_REPLICA: ErrorReply = ErrorReply::text("NOGOODSLAVE No suitable replica to promote");
+
+#[derive(Debug)]
+pub(super) struct Discovery {
+    own: Announcement,
+    /// By place in the table.
+    heard: Vec<Option<Announcement>>,
+    changes: u64,
+    /// The epoch whose primary is asked to hand over, and until when.
+    request: Option<(Epoch, Instant)>,
+}
+
+impl Discovery {
+    pub(super) fn new(env: &Env, members: usize) -> Self {
+        Self {
+            own: own_announcement(env.settings()),
+            heard: vec![None; members],
+            changes: 0,
+            request: None,
+        }
+    }
+
+    /// What goes with a heartbeat at `now`.
+    pub(super) fn announcement(&mut self, now: Instant) -> &Announcement {
+        self.request.take_if(|(_, until)| *until <= now);
+        self.own.failover = self.request.map(|(epoch, _)| epoch);
+        &self.own
+    }
+}
+
+impl Elector {
+    pub(super) fn take_announcement(
+        &mut self,
+        cx: &mut Context<'_>,
+        envelope: &Envelope,
+        mut announcement: Announcement,
+    ) {
+        let membership = &self.election.config().membership;
+        let is_ours = envelope.to == membership.own().id && envelope.table == membership.checksum();
+        let Some(from) = membership.index_of(&envelope.from).filter(|_| is_ours) else {
+            return;
+        };
+        if announcement.failover.take() == Some(self.election.epoch()) && self.leads() {
+            // The client was answered by the member that it asked.
+            _ = self.hand_over_to_best(cx);
+        }
+        if self.discovery.heard[from].as_ref() != Some(&announcement) {
+            self.discovery.heard[from] = Some(announcement);
+            self.discovery.changes += 1;
+        }
+    }
+
+    /// `SENTINEL FAILOVER`: begins a handover, or asks the primary to. It does not wait for the outcome.
+    pub(crate) fn request_failover(&mut self, cx: &mut Context<'_>) -> Result<(), ErrorReply> {
+        if self.leads() {
+            return self.hand_over_to_best(cx);
+        }
+        let (epoch, now) = (self.election.epoch(), cx.env.clock());
+        let is_requested = self.discovery.announcement(now).failover == Some(epoch);
+        if is_requested || self.election.primary().is_none() {
+            return Err(IN_PROGRESS);
+        }
+        self.discovery.request = Some((epoch, now + REQUEST_FOR));
+        Ok(())
+    }
+
+    fn hand_over_to_best(&mut self, cx: &mut Context<'_>) -> Result<(), ErrorReply> {
+        if self.is_changing_role(cx.replication) || cx.replication.is_replica() {
+            return Err(IN_PROGRESS);
+        }
+        let best = self
+            .election
+            .best_follower(|id| self.is_reachable(cx.peers, id));
+        let id = best.filter(|_| self.election.may_acknowledge(cx.env.clock()));
+        let id = id.ok_or(NO_REPLICA)?;
+        let (host, port) = self.client_address(id).ok_or(NO_REPLICA)?;
+        tracing::info!("Handing the primary role to {id} for SENTINEL FAILOVER");
+        let address = format!("{host}:{port}");
+        cx.replication
+            .begin_to_give(cx.env, None, id, address, FAILOVER_TIMEOUT);
+        Ok(())
+    }
+
+    /// The group as this member sees it. It is primary only while it can accept writes.
+    pub(crate) fn group_status(&self, is_replica: bool, now: Instant) -> Status {
+        let (election, membership) = (&self.election, &self.election.config().membership);
+        let writes = !is_replica && election.may_acknowledge(now);
+        let primary = election.primary().and_then(|id| membership.index_of(&id));
+        let is_up = |index: &usize| {
+            let id = &membership.members()[*index].id;
+            // A member that was never heard has announced no port, and is not down yet.
+            !election.is_down(id) && election.stream_port(id).is_some()
+        };
+        Status {
+            epoch: election.epoch().0,
+            primary: primary.filter(|index| writes || *index != membership.own_index()),
+            up: membership.others().filter(is_up).map(|at| 1 << at).sum(),
+            embedded: 0,
+            announcements: self.discovery.changes,
+        }
+    }
+
+    /// What each member has announced, by its place in the table.
+    pub(crate) fn announcements(&self) -> &[Option<Announcement>] {
+        &self.discovery.heard
+    }
+}

@@ -1,0 +1,389 @@
+//! `SENTINEL ...`: each member answers Sentinel's client protocol from its own view of the group.
+
+use super::replication::roles::refuse_in_transaction;
+use super::{ALWAYS, Answered, HELP, NodeCommand, Outcome, ROW, Run, help};
+use crate::clients::Session;
+use crate::election::FAILOVER_TIMEOUT;
+use crate::exec::control::ControlRequest;
+use crate::group::{Group, GroupView, MemberView};
+use crate::shard::Shard;
+use bytes::BytesMut;
+use kevy_lua::sha1_digits;
+use kevy_proto::command::Flags;
+use kevy_proto::resp::{Args, Encoder, ErrorReply};
+use std::sync::Arc;
+
+type Fields = Vec<(&'static str, String)>;
+
+const SENTINEL: NodeCommand = NodeCommand {
+    flags: ALWAYS.with(Flags::NOSCRIPT).with(Flags::ALLOW_BUSY),
+    group: "sentinel",
+    since: "2.8.4",
+    ..ROW
+};
+
+const fn sub(name: &'static str, arity: i32, run: Run, summary: &'static str) -> NodeCommand {
+    NodeCommand {
+        name,
+        arity,
+        run,
+        summary,
+        ..SENTINEL
+    }
+}
+
+/// The commands of this family.
+pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
+    name: "sentinel",
+    flags: Flags::NONE,
+    summary: "A container for commands with which clients find the elected primary.",
+    subcommands: &[
+        sub(
+            "get-master-addr-by-name",
+            3,
+            master_address,
+            "Returns the primary's address.",
+        ),
+        sub("master", 3, master, "Returns the state of the primary."),
+        sub(
+            "masters",
+            2,
+            masters,
+            "Returns a list with the state of the primary.",
+        ),
+        sub(
+            "replicas",
+            3,
+            replicas,
+            "Returns the members that follow the primary.",
+        ),
+        sub(
+            "slaves",
+            3,
+            replicas,
+            "Returns the members that follow the primary.",
+        ),
+        sub("sentinels", 3, sentinels, "Returns the other members."),
+        sub("myid", 2, my_id, "Returns the id of this member."),
+        sub(
+            "ckquorum",
+            3,
+            check_quorum,
+            "Checks that a majority of the members is up.",
+        ),
+        NodeCommand {
+            flags: super::ADMIN,
+            ..sub(
+                "failover",
+                3,
+                fail_over,
+                "Makes the primary hand over to a follower.",
+            )
+        },
+        NodeCommand {
+            group: "sentinel",
+            run: |_, session, _, reply| help(session, reply, SENTINEL_HELP),
+            ..HELP
+        },
+    ],
+    ..SENTINEL
+}];
+
+const NO_GROUP: ErrorReply = ErrorReply::text(
+    "ERR SENTINEL needs [cluster] peers: this server is not a member of a group that elects its primary",
+);
+const NO_SUCH_MASTER: ErrorReply = ErrorReply::text("ERR No such master with that name");
+
+/// The reply of the Sentinel port to a command that a Sentinel does not have.
+pub(crate) fn refused_by_sentinel(full_name: &str, args: Args<'_>) -> Option<ErrorReply> {
+    let name = full_name.split('|').next().unwrap_or_default();
+    let is_known = matches!(
+        name,
+        "sentinel"
+            | "ping"
+            | "echo"
+            | "hello"
+            | "auth"
+            | "quit"
+            | "reset"
+            | "client"
+            | "command"
+            | "info"
+            | "role"
+            | "subscribe"
+            | "unsubscribe"
+            | "psubscribe"
+            | "punsubscribe"
+    );
+    let after =
+        "': this is the Sentinel port; SENTINEL GET-MASTER-ADDR-BY-NAME tells where to send it";
+    (!is_known).then(|| ErrorReply::quoting("ERR unknown command '", args.at(0), after))
+}
+
+impl Shard {
+    fn group_view(&self) -> Result<Arc<GroupView>, ErrorReply> {
+        self.shared.group.as_ref().map(Group::view).ok_or(NO_GROUP)
+    }
+
+    pub(super) fn service_name(&self) -> &str {
+        &self.env.settings().cluster.service_name
+    }
+
+    /// The group, if a subcommand's argument is its name.
+    fn named_group(&self, args: Args<'_>) -> Result<Arc<GroupView>, ErrorReply> {
+        let view = self.group_view()?;
+        let is_named = args.at(2) == self.service_name().as_bytes();
+        is_named.then_some(view).ok_or(NO_SUCH_MASTER)
+    }
+
+    /// A member with scopes calls itself a master, which a client would not take for a replica.
+    fn sentinel_replicas<'a>(&self, view: &'a GroupView) -> Vec<&'a MemberView> {
+        view.replicas().filter(|_| self.env.elects()).collect()
+    }
+
+    fn down_after_millis(&self) -> String {
+        let config = self.env.config();
+        let of_scopes = || config.scopes.as_ref().map(|of| of.timing.down_after);
+        let down_after = config.election.map(|of| of.timing.down_after);
+        let down_after = down_after.or_else(of_scopes).unwrap_or_default();
+        down_after.as_millis().to_string()
+    }
+
+    /// The fields that masters, replicas and Sentinels all have.
+    fn instance_fields(&self, name: String, of: &MemberView, port: u16, flags: String) -> Fields {
+        vec![
+            ("name", name),
+            ("ip", of.host.clone()),
+            ("port", port.to_string()),
+            ("runid", run_id(of)),
+            ("flags", flags),
+            ("down-after-milliseconds", self.down_after_millis()),
+        ]
+    }
+
+    fn master_fields(&self, view: &GroupView) -> Fields {
+        let flags = match view.primary() {
+            Some(_) => "master",
+            None => "s_down,o_down,master,disconnected",
+        };
+        let (name, master) = (self.service_name().into(), view.master());
+        let mut fields = self.instance_fields(name, master, master.port, flags.into());
+        fields.extend([
+            ("role-reported", "master".into()),
+            ("config-epoch", view.epoch().to_string()),
+            ("num-slaves", self.sentinel_replicas(view).len().to_string()),
+            ("num-other-sentinels", others(view).count().to_string()),
+            ("quorum", view.quorum().to_string()),
+            ("failover-timeout", FAILOVER_TIMEOUT.as_millis().to_string()),
+        ]);
+        fields
+    }
+
+    /// The fields of the section `Sentinel` of `INFO`.
+    pub(super) fn sentinel_info(&self) -> Fields {
+        let Ok(view) = self.group_view() else {
+            return Vec::new();
+        };
+        let line = format!(
+            "name={},status={},address={},slaves={},sentinels={}",
+            self.service_name(),
+            view.primary().map_or("odown", |_| "ok"),
+            view.master().address(),
+            self.sentinel_replicas(&view).len(),
+            others(&view).count() + 1
+        );
+        vec![("sentinel_masters", "1".into()), ("master0", line)]
+    }
+}
+
+/// The other members that answer clients.
+fn others(view: &GroupView) -> impl Iterator<Item = &MemberView> {
+    let members = view.members().iter();
+    members.filter(|of| of.id != view.own().id && !of.is_embedded)
+}
+
+/// 40 hex digits that depend on the member's name alone, so that all members tell the same.
+fn run_id(member: &MemberView) -> String {
+    String::from_utf8_lossy(&sha1_digits(member.id.as_bytes())).into_owned()
+}
+
+fn flags(role: &str, member: &MemberView) -> String {
+    if member.is_up {
+        role.into()
+    } else {
+        format!("s_down,{role},disconnected")
+    }
+}
+
+fn write_fields(reply: &mut Encoder<'_>, fields: &Fields) {
+    reply.map(fields.len());
+    for (name, value) in fields {
+        reply.bulk(name.as_bytes());
+        reply.bulk(value.as_bytes());
+    }
+}
+
+fn write_list(session: &Session, reply: &mut BytesMut, instances: &[Fields]) -> Answered {
+    let mut reply = Encoder::new(reply, session.client.version);
+    reply.array(instances.len());
+    for fields in instances {
+        write_fields(&mut reply, fields);
+    }
+    Ok(Outcome::Replied)
+}
+
+/// While no primary is known the reply is null, so that the client asks another member.
+fn master_address(
+    shard: &mut Shard,
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
+    let (view, mut reply) = (
+        shard.group_view()?,
+        Encoder::new(reply, session.client.version),
+    );
+    match view.primary().filter(|_| shard.named_group(args).is_ok()) {
+        Some(primary) => {
+            reply.array(2);
+            reply.bulk(primary.host.as_bytes());
+            reply.bulk_integer(primary.port.into());
+        }
+        None => reply.null_array(),
+    }
+    Ok(Outcome::Replied)
+}
+
+fn master(
+    shard: &mut Shard,
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
+    let fields = shard.master_fields(&*shard.named_group(args)?);
+    write_fields(&mut Encoder::new(reply, session.client.version), &fields);
+    Ok(Outcome::Replied)
+}
+
+fn masters(
+    shard: &mut Shard,
+    session: &mut Session,
+    _: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
+    write_list(
+        session,
+        reply,
+        &[shard.master_fields(&*shard.group_view()?)],
+    )
+}
+
+fn replicas(
+    shard: &mut Shard,
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
+    let view = shard.named_group(args)?;
+    let describe = |of: &MemberView| {
+        let mut fields = shard.instance_fields(of.address(), of, of.port, flags("slave", of));
+        let is_linked = of.is_up && view.primary().is_some();
+        fields.extend([
+            ("role-reported", "slave".into()),
+            (
+                "master-link-status",
+                if is_linked { "ok" } else { "err" }.into(),
+            ),
+            ("master-host", view.master().host.clone()),
+            ("master-port", view.master().port.to_string()),
+        ]);
+        fields
+    };
+    let all: Vec<_> = shard
+        .sentinel_replicas(&view)
+        .into_iter()
+        .map(describe)
+        .collect();
+    write_list(session, reply, &all)
+}
+
+fn sentinels(
+    shard: &mut Shard,
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
+    let view = shard.named_group(args)?;
+    let describe = |of: &MemberView| {
+        // A client is kept to the kind of port that it has chosen.
+        let port = of.sentinel_port.filter(|_| session.is_sentinel);
+        shard.instance_fields(
+            run_id(of),
+            of,
+            port.unwrap_or(of.port),
+            flags("sentinel", of),
+        )
+    };
+    let all: Vec<_> = others(&view).map(describe).collect();
+    write_list(session, reply, &all)
+}
+
+fn my_id(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMut) -> Answered {
+    let id = run_id(shard.group_view()?.own());
+    Encoder::new(reply, session.client.version).bulk(id.as_bytes());
+    Ok(Outcome::Replied)
+}
+
+fn check_quorum(
+    shard: &mut Shard,
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
+    let view = shard.named_group(args)?;
+    let up = view.members().iter().filter(|of| of.is_up).count();
+    if up < view.quorum() {
+        let text = format!(
+            "NOQUORUM {up} usable Sentinels. Not enough available Sentinels to reach the majority and authorize a failover"
+        );
+        return Err(ErrorReply::Other(text.into()));
+    }
+    let text =
+        format!("OK {up} usable Sentinels. Quorum and failover authorization can be reached");
+    Encoder::new(reply, session.client.version).simple(&text);
+    Ok(Outcome::Replied)
+}
+
+fn fail_over(
+    shard: &mut Shard,
+    session: &mut Session,
+    args: Args<'_>,
+    _: &mut BytesMut,
+) -> Answered {
+    shard.named_group(args)?;
+    refuse_in_transaction(session)?;
+    shard.request_control(session, ControlRequest::SentinelFailover, b"+OK\r\n");
+    Ok(Outcome::Later)
+}
+
+const SENTINEL_HELP: &[&str] = &[
+    "SENTINEL <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+    "CKQUORUM <master-name>",
+    "    Check that enough members are up to elect a primary.",
+    "FAILOVER <master-name>",
+    "    Make the primary hand over to the most up-to-date follower.",
+    "GET-MASTER-ADDR-BY-NAME <master-name>",
+    "    Return the host and port of the primary.",
+    "MASTER <master-name>",
+    "    Show the state of the primary.",
+    "MASTERS",
+    "    Show a list with the state of the primary.",
+    "MYID",
+    "    Return the id of this member.",
+    "REPLICAS <master-name>",
+    "    Show the members that follow the primary.",
+    "SENTINELS <master-name>",
+    "    Show the other members.",
+    "HELP",
+    "    Print this help.",
+];

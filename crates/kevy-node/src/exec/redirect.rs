@@ -1,0 +1,81 @@
+//! Where a client of a shard's port is sent: to the shard that owns the key, on the member that writes.
+
+use super::command_table::{Found, Handler};
+use crate::base::Door;
+use crate::clients::Session;
+use crate::group::GroupView;
+use crate::shard::Shard;
+use kevy_proto::command::Flags;
+use kevy_proto::ids::ShardId;
+use kevy_proto::resp::{Args, ErrorReply};
+use kevy_proto::slot::slot_of;
+use std::sync::Arc;
+
+const CLUSTER_DOWN: ErrorReply = ErrorReply::text("CLUSTERDOWN The cluster is down");
+
+impl Shard {
+    /// The members, if one of them is elected to write all keys. Each member with scopes is a cluster of its own.
+    pub(super) fn electing_group(&self) -> Option<Arc<GroupView>> {
+        let group = self.shared.group.as_ref().filter(|_| self.env.elects());
+        group.map(crate::group::Group::view)
+    }
+
+    /// `-MOVED` to the port of the shard that owns `key`.
+    pub(super) fn moved(&self, session: &Session, key: &[u8]) -> ErrorReply {
+        let slot = slot_of(key);
+        let owner = self.env.map().owner(slot);
+        let (host, port) = match self.electing_group() {
+            Some(view) => {
+                let member = view.primary().unwrap_or(view.own());
+                (member.host.clone(), member.shard_port(owner))
+            }
+            None => self.own_endpoint(owner, session),
+        };
+        let address = format!("{host}:{port}");
+        ErrorReply::Moved { slot, address }
+    }
+
+    /// Host and port at which clients reach `shard` of this process: as announced, else where this client came in.
+    pub(super) fn own_endpoint(&self, shard: ShardId, session: &Session) -> (String, u16) {
+        let seen = || {
+            let ip = session.peer.local_ip;
+            ip.map_or_else(|| "127.0.0.1".to_owned(), |ip| ip.to_string())
+        };
+        let settings = self.env.settings();
+        let host = settings.cluster.announce_host.clone().unwrap_or_else(seen);
+        (host, settings.announce_port_base() + 1 + shard.0)
+    }
+
+    /// On a follower's shard port: the reply that sends a command to the primary, if it belongs there.
+    pub(super) fn redirection_to_primary(
+        &self,
+        session: &Session,
+        found: Found,
+        args: Args<'_>,
+    ) -> Option<ErrorReply> {
+        if !matches!(session.peer.door, Door::Shard(_)) || !self.is_replica() {
+            return None;
+        }
+        let key = key_for_primary(found, args, session.client.readonly)?;
+        let view = self.electing_group()?;
+        let primary = view.primary().filter(|of| of.id != view.own().id);
+        Some(primary.map_or(CLUSTER_DOWN, |_| self.moved(session, key)))
+    }
+}
+
+/// The key by which a command is routed, unless a follower may run it.
+fn key_for_primary<'a>(found: Found, args: Args<'a>, is_read_only: bool) -> Option<&'a [u8]> {
+    match found.handler {
+        // Only the primary reaches the subscribers of all members.
+        Handler::Node(row) if matches!(row.name, "publish" | "spublish") => args.get(1),
+        Handler::Node(_) => None,
+        Handler::Engine(row) => {
+            let is_script = row.flags.contains(Flags::RUNS_SCRIPT) && !row.name.ends_with("_ro");
+            let mut positions = Vec::new();
+            if row.is_write() || (is_script && !is_read_only) {
+                row.keys.positions(args, &mut positions);
+            }
+            positions.first().map(|at| args.at(*at))
+        }
+    }
+}

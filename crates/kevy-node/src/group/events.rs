@@ -1,0 +1,106 @@
+//! What follows from a change of the view: Sentinel's events, and the end of a deposed primary's connections.
+
+use super::{GroupView, MemberView};
+use std::sync::Arc;
+
+/// Two views, one after the other.
+#[derive(Debug)]
+pub(crate) struct Change {
+    before: Arc<GroupView>,
+    after: Arc<GroupView>,
+}
+
+impl Change {
+    pub(super) fn new(before: Arc<GroupView>, after: Arc<GroupView>) -> Self {
+        Self { before, after }
+    }
+
+    fn has_new_primary(&self) -> bool {
+        self.before.last_primary != self.after.last_primary
+    }
+
+    /// Whether this member was the primary, and now knows its successor.
+    pub(crate) fn is_deposition(&self) -> bool {
+        self.has_new_primary() && self.before.last_primary == Some(self.before.own)
+    }
+
+    /// The channels and messages that a Sentinel publishes for it.
+    pub(crate) fn events(&self, service: &str) -> Vec<(&'static str, String)> {
+        let (old, new) = (self.before.master(), self.after.master());
+        let instance = |of: &MemberView, master: &MemberView| {
+            let (host, port) = (&of.host, of.port);
+            if of.id == master.id {
+                format!("master {service} {host} {port}")
+            } else {
+                let master = format!("{service} {} {}", master.host, master.port);
+                format!("slave {} {host} {port} @ {master}", of.address())
+            }
+        };
+        let pairs = self.before.members.iter().zip(&self.after.members);
+        let changed = pairs.filter(|(was, is)| was.is_up != is.is_up && !is.is_embedded);
+        let mut events: Vec<_> = changed
+            .map(|(_, of)| {
+                (
+                    if of.is_up { "-sdown" } else { "+sdown" },
+                    instance(of, old),
+                )
+            })
+            .collect();
+        if self.has_new_primary() {
+            if self.before.last_primary.is_some() {
+                let (from, to) = ((&old.host, old.port), (&new.host, new.port));
+                let text = format!("{service} {} {} {} {}", from.0, from.1, to.0, to.1);
+                events.push(("+switch-master", text));
+            }
+            let replicas = self.after.replicas().filter(|of| !of.is_embedded);
+            events.extend(replicas.map(|of| ("+slave", instance(of, new))));
+        }
+        events
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Group, Status};
+    use kevy_config::Settings;
+
+    fn group() -> Group {
+        let mut settings = Settings::default();
+        settings.cluster.node_id = Some("a".into());
+        settings.cluster.peers = Some("a@h1:1:2,b@[::1]:3:4,c@h3:5:6".into());
+        Group::new(&settings).unwrap()
+    }
+
+    fn status(primary: Option<usize>, up: u32) -> Status {
+        Status {
+            primary,
+            up,
+            ..Status::default()
+        }
+    }
+
+    #[test]
+    fn a_failover_is_published_once_the_successor_is_known() {
+        let group = group();
+        group.update(&status(Some(2), 0b111), &[]);
+        let lost = group.update(&status(None, 0b011), &[]);
+        assert_eq!(lost.events("m"), [("+sdown", "master m h3 6".into())]);
+        assert_eq!(group.view().master().port, 6);
+        let elected = group.update(&status(Some(1), 0b011), &[]);
+        let expected = [
+            ("+switch-master", "m h3 6 ::1 4".into()),
+            ("+slave", "slave h1:2 h1 2 @ m ::1 4".into()),
+            ("+slave", "slave h3:6 h3 6 @ m ::1 4".into()),
+        ];
+        assert_eq!(elected.events("m"), expected);
+        assert!(!lost.is_deposition() && !elected.is_deposition());
+    }
+
+    #[test]
+    fn a_primary_is_deposed_by_a_successor_and_not_by_a_lost_lease() {
+        let group = group();
+        let deposes = |primary| group.update(&status(primary, 0b111), &[]).is_deposition();
+        let steps = [Some(0), None, Some(0), None, Some(1), Some(2)].map(deposes);
+        assert_eq!(steps, [false, false, false, false, true, false]);
+    }
+}

@@ -1,0 +1,185 @@
+//! The members of `[cluster] peers` as clients are told of them: who is primary, who is up, and where each is reached.
+//!
+//! Shard 0 writes the view from what the election or the scopes say; `SENTINEL`, `CLUSTER` and redirections read it on any shard.
+
+mod events;
+
+pub(crate) use events::Change;
+
+use kevy_config::Settings;
+use kevy_elect::Membership;
+use kevy_proto::election::{Announcement, NodeId};
+use kevy_proto::ids::ShardId;
+use parking_lot::RwLock;
+use std::sync::Arc;
+
+/// What shard 0 knows of the group. It is compared in every turn, so it is small.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Status {
+    pub(crate) epoch: u64,
+    /// The place in the table of the member that accepts writes.
+    pub(crate) primary: Option<usize>,
+    /// A bit for each member that is heard.
+    pub(crate) up: u32,
+    /// A bit for each member that is known to be an embedded store, which has no clients.
+    pub(crate) embedded: u32,
+    /// Counts the changes of announcements.
+    pub(crate) announcements: u64,
+}
+
+/// One member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct MemberView {
+    pub(crate) id: NodeId,
+    /// An IPv6 address has no brackets.
+    pub(crate) host: String,
+    pub(crate) port: u16,
+    pub(crate) sentinel_port: Option<u16>,
+    pub(crate) is_up: bool,
+    pub(crate) is_embedded: bool,
+    shard_port_base: u16,
+}
+
+impl MemberView {
+    /// `host:port` of its client port, as it can be connected to.
+    pub(crate) fn address(&self) -> String {
+        if self.host.contains(':') {
+            format!("[{}]:{}", self.host, self.port)
+        } else {
+            format!("{}:{}", self.host, self.port)
+        }
+    }
+
+    pub(crate) fn shard_port(&self, shard: ShardId) -> u16 {
+        self.shard_port_base.saturating_add(1 + shard.0)
+    }
+}
+
+/// The group at one moment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct GroupView {
+    /// In the order of the table.
+    members: Vec<MemberView>,
+    own: usize,
+    epoch: u64,
+    primary: Option<usize>,
+    /// The last primary that this run has known.
+    last_primary: Option<usize>,
+}
+
+impl GroupView {
+    pub(crate) fn members(&self) -> &[MemberView] {
+        &self.members
+    }
+
+    pub(crate) fn own(&self) -> &MemberView {
+        &self.members[self.own]
+    }
+
+    /// The epoch of [`GroupView::master`].
+    pub(crate) fn epoch(&self) -> u64 {
+        self.epoch
+    }
+
+    /// The member that accepts writes, if one is known.
+    pub(crate) fn primary(&self) -> Option<&MemberView> {
+        self.primary.map(|index| &self.members[index])
+    }
+
+    /// The member that replies show as the master, which they must have. As in Redis, a failed one stays until it is replaced.
+    pub(crate) fn master(&self) -> &MemberView {
+        &self.members[self.last_primary.unwrap_or(self.own)]
+    }
+
+    /// All members but the master.
+    pub(crate) fn replicas(&self) -> impl Iterator<Item = &MemberView> {
+        let master = self.master().id;
+        self.members.iter().filter(move |of| of.id != master)
+    }
+
+    pub(crate) fn quorum(&self) -> usize {
+        self.members.len() / 2 + 1
+    }
+}
+
+/// The view that all shards of a member share.
+#[derive(Debug)]
+pub(crate) struct Group {
+    membership: Membership,
+    own: Announcement,
+    /// For a member that announces nothing: how far the shards' ports are from the client port here.
+    shard_port_offset: u16,
+    view: RwLock<Arc<GroupView>>,
+}
+
+/// What this member announces.
+pub(crate) fn own_announcement(settings: &Settings) -> Announcement {
+    let (cluster, mut own) = (&settings.cluster, Announcement::default());
+    own.host.clone_from(&cluster.announce_host);
+    own.shard_port_base = cluster.enabled.then(|| settings.announce_port_base());
+    own.sentinel_port = Some(cluster.sentinel_port).filter(|port| *port != 0);
+    own
+}
+
+impl Group {
+    /// None unless the settings name members.
+    pub(crate) fn new(settings: &Settings) -> Option<Self> {
+        let membership = settings.membership().ok()??;
+        let view = GroupView {
+            members: Vec::new(),
+            own: membership.own_index(),
+            epoch: 0,
+            primary: None,
+            last_primary: None,
+        };
+        let group = Self {
+            own: own_announcement(settings),
+            shard_port_offset: settings.port_base().wrapping_sub(settings.server.port),
+            view: RwLock::new(Arc::new(view)),
+            membership,
+        };
+        let first = group.next_view(&Status::default(), &[]);
+        *group.view.write() = Arc::new(first);
+        Some(group)
+    }
+
+    pub(crate) fn view(&self) -> Arc<GroupView> {
+        Arc::clone(&self.view.read())
+    }
+
+    /// Takes a new status, with what each member has announced.
+    pub(crate) fn update(&self, status: &Status, announced: &[Option<Announcement>]) -> Change {
+        let after = Arc::new(self.next_view(status, announced));
+        let before = std::mem::replace(&mut *self.view.write(), Arc::clone(&after));
+        Change::new(before, after)
+    }
+
+    fn next_view(&self, status: &Status, announced: &[Option<Announcement>]) -> GroupView {
+        let before = self.view();
+        let members = self.membership.members().iter().enumerate();
+        let members = members.map(|(index, member)| {
+            let is_own = index == before.own;
+            let told = announced.get(index).and_then(Option::as_ref);
+            let told = if is_own { Some(&self.own) } else { told };
+            let host = told.and_then(|told| told.host.as_ref());
+            let base = told.and_then(|told| told.shard_port_base);
+            let usual_base = member.client_port.wrapping_add(self.shard_port_offset);
+            MemberView {
+                id: member.id,
+                host: host.unwrap_or(&member.host).trim_matches(['[', ']']).into(),
+                port: member.client_port,
+                sentinel_port: told.and_then(|told| told.sentinel_port),
+                is_up: is_own || status.up & (1 << index) != 0,
+                is_embedded: status.embedded & (1 << index) != 0,
+                shard_port_base: base.unwrap_or(usual_base),
+            }
+        });
+        GroupView {
+            members: members.collect(),
+            own: before.own,
+            epoch: status.primary.map_or(before.epoch, |_| status.epoch),
+            primary: status.primary,
+            last_primary: status.primary.or(before.last_primary),
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! Keeps the view of the group up to date, and tells clients when the primary changes.
+
+use super::Shard;
+use crate::base::Caller;
+use crate::clients::Session;
+use crate::election::{Elector, FAILOVER_TIMEOUT};
+use crate::exec::{Answer, ControlMessage};
+use kevy_proto::resp::ErrorReply;
+
+impl Shard {
+    /// On shard 0, after the election or the scopes have had their turn.
+    pub(super) fn update_group(&mut self) {
+        let now = self.env.now().monotonic;
+        let status = match (self.elector(), &self.scopes) {
+            (Some(elector), _) => Some(elector.group_status(self.is_replica(), now)),
+            (None, Some(scoping)) => scoping.group_status(now),
+            (None, None) => None,
+        };
+        let status = status.filter(|status| *status != self.lifecycle.group_status);
+        let (Some(status), Some(group)) = (status, &self.shared.group) else {
+            return;
+        };
+        let announced = self.elector().map_or(&[][..], Elector::announcements);
+        let change = group.update(&status, announced);
+        self.lifecycle.group_status = status;
+        for (channel, message) in change.events(&self.env.settings().cluster.service_name) {
+            self.clients
+                .publish(channel.as_bytes(), message.as_bytes(), false);
+        }
+        // Subscribers get the events before they are disconnected.
+        self.flush_mail();
+        // A member with scopes goes on writing its other scopes.
+        if change.is_deposition() && self.env.elects() {
+            tracing::info!("Closing client connections, so that clients look for the new primary");
+            self.broadcast_control(ControlMessage::DisconnectClients);
+        }
+    }
+
+    /// Ends this shard's sessions once they have the replies to what has run. Those that may be used to find the primary stay.
+    pub(super) fn disconnect_clients(&mut self) {
+        let is_spared = |session: &Session| {
+            session.is_sentinel || matches!(session.client.last_command, "failover" | "shutdown")
+        };
+        for slot in self.clients.slots() {
+            if self.clients.session(slot).is_some_and(|of| !is_spared(of)) {
+                self.end_session(slot);
+            }
+        }
+    }
+
+    /// `SENTINEL FAILOVER`, on shard 0.
+    pub(super) fn request_failover(&mut self, caller: Caller) {
+        if self.env.has_scopes() {
+            return self.fail_over_to_any(caller, FAILOVER_TIMEOUT);
+        }
+        let starting = Err(ErrorReply::text("LOADING this member is starting"));
+        let result = self.with_elector(Elector::request_failover);
+        let result = result.unwrap_or(starting);
+        self.reply(
+            caller,
+            result.map_or_else(Answer::Failed, |()| Answer::Done),
+        );
+    }
+}

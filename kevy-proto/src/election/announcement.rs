@@ -1,0 +1,132 @@
+//! What a member tells the others for the sake of clients. Its frame is of a kind that release 0.1.0 skips.
+
+use super::encode::kind;
+use super::{Envelope, field, frame, take_field};
+use crate::replication::Epoch;
+use alloc::string::String;
+use bytes::BytesMut;
+
+/// Length, version and kind.
+const HEADER_BYTES: usize = 6;
+/// Longest host name (RFC 1035).
+const MAX_HOST_BYTES: usize = 253;
+
+const HOST: u8 = 32;
+const SHARD_PORT_BASE: u8 = 33;
+const SENTINEL_PORT: u8 = 34;
+const FAILOVER: u8 = 35;
+
+/// Where a member's clients connect, beyond what the table of members says.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Announcement {
+    /// The host that clients are told, if it is not the table's.
+    pub host: Option<String>,
+    /// In cluster mode, clients reach shard `i` at this port + 1 + `i`.
+    pub shard_port_base: Option<u16>,
+    /// Where it answers as a Sentinel only.
+    pub sentinel_port: Option<u16>,
+    /// A client of the sender wants the primary of this epoch to hand over.
+    pub failover: Option<Epoch>,
+}
+
+impl Announcement {
+    /// Appends its frame, with the sender, the receiver and the table of `beside`.
+    pub fn encode(&self, beside: &Envelope, out: &mut BytesMut) {
+        let parties = (&beside.from, &beside.to, beside.table);
+        frame(out, kind::ANNOUNCE, parties, |out| {
+            if let Some(host) = &self.host {
+                field(out, HOST, host.as_bytes());
+            }
+            if let Some(port) = self.shard_port_base {
+                field(out, SHARD_PORT_BASE, &port.to_le_bytes());
+            }
+            if let Some(port) = self.sentinel_port {
+                field(out, SENTINEL_PORT, &port.to_le_bytes());
+            }
+            if let Some(epoch) = self.failover {
+                field(out, FAILOVER, &epoch.0.to_le_bytes());
+            }
+        });
+    }
+
+    /// Reads one whole frame, as [`decode_frame`](super::decode_frame) has measured it. None if it is of another kind, or has a
+    /// value that cannot be used.
+    pub fn decode(frame: &[u8]) -> Option<Self> {
+        let (header, mut rest) = frame.split_at_checked(HEADER_BYTES)?;
+        if header.last() != Some(&kind::ANNOUNCE) {
+            return None;
+        }
+        let mut found = Self::default();
+        while let Some(&tag) = rest.first() {
+            let bytes = take_field(&mut rest)?;
+            let port = || bytes.try_into().ok().map(u16::from_le_bytes);
+            match tag {
+                HOST => found.host = Some(host(bytes)?),
+                SHARD_PORT_BASE => found.shard_port_base = Some(port()?),
+                SENTINEL_PORT => found.sentinel_port = Some(port()?),
+                FAILOVER => {
+                    found.failover = Some(Epoch(u64::from_le_bytes(bytes.try_into().ok()?)));
+                }
+                _ => {}
+            }
+        }
+        Some(found)
+    }
+}
+
+/// A host goes into lines of words, so it has no spaces.
+fn host(bytes: &[u8]) -> Option<String> {
+    let is_name =
+        (1..=MAX_HOST_BYTES).contains(&bytes.len()) && bytes.iter().all(u8::is_ascii_graphic);
+    let text = core::str::from_utf8(bytes).ok().filter(|_| is_name);
+    text.map(String::from)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Message, NodeId, decode_frame, encode_frame};
+    use super::*;
+
+    fn envelope() -> Envelope {
+        Envelope {
+            from: NodeId::new("a").unwrap(),
+            to: NodeId::new("b").unwrap(),
+            table: 7,
+            message: Message::Unknown,
+        }
+    }
+
+    fn encoded(announcement: &Announcement) -> BytesMut {
+        let mut out = BytesMut::new();
+        announcement.encode(&envelope(), &mut out);
+        out
+    }
+
+    #[test]
+    fn it_comes_back_and_the_election_skips_it() {
+        let full = Announcement {
+            host: Some("kevy-0.example".into()),
+            shard_port_base: Some(7000),
+            sentinel_port: Some(26379),
+            failover: Some(Epoch(3)),
+        };
+        for announcement in [full, Announcement::default()] {
+            let out = encoded(&announcement);
+            assert_eq!(decode_frame(&out), Ok(Some((envelope(), out.len()))));
+            assert_eq!(Announcement::decode(&out), Some(announcement));
+        }
+    }
+
+    #[test]
+    fn other_kinds_and_unusable_hosts_are_not_read() {
+        let mut other = BytesMut::new();
+        encode_frame(&envelope(), &mut other);
+        assert_eq!(Announcement::decode(&other), None);
+        let spaced = Announcement {
+            host: Some("a b\r\n".into()),
+            ..Announcement::default()
+        };
+        assert_eq!(Announcement::decode(&encoded(&spaced)), None);
+    }
+}
