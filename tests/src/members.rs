@@ -24,6 +24,7 @@ pub struct Members {
     /// More of `[cluster]`.
     cluster: String,
     config: String,
+    has_all_ports: bool,
     /// At which address a member, the first, finds another, the second.
     host: fn(usize, usize) -> Ipv4Addr,
     all: Vec<Member>,
@@ -76,7 +77,7 @@ impl Members {
     /// Members that are not started yet, with ports for `shards` shards each.
     pub fn new(count: usize, shards: u16, config: &str) -> Self {
         let member = |_| Member {
-            ports: ports::free_ports(STREAMS + shards),
+            ports: ports::free_ports(STREAMS + 2 * shards + 1),
             directory: TempDir::new().expect("a temporary directory"),
             threads: shards,
             process: None,
@@ -85,6 +86,7 @@ impl Members {
             shards,
             cluster: String::new(),
             config: config.into(),
+            has_all_ports: false,
             host: |_, _| Ipv4Addr::LOCALHOST,
             all: (0..count).map(member).collect(),
         }
@@ -93,6 +95,26 @@ impl Members {
     /// Sets the table of `scopes` for the next start of each member; `cluster` is more of `[cluster]`.
     pub fn set_scopes(&mut self, scopes: &str, cluster: &str) {
         self.cluster = format!("scopes = \"{scopes}\"\n{cluster}");
+    }
+
+    /// Sets more of `[cluster]` for the next start of each member.
+    pub fn set_cluster(&mut self, cluster: &str) {
+        cluster.clone_into(&mut self.cluster);
+    }
+
+    /// Gives each member a port for each shard and a Sentinel port, from its next start.
+    pub fn open_all_ports(&mut self) {
+        self.has_all_ports = true;
+    }
+
+    /// A member's Sentinel port, after [`Members::open_all_ports`].
+    pub fn sentinel_port(&self, index: usize) -> u16 {
+        self.all[index].ports.at(STREAMS + self.shards)
+    }
+
+    /// The port of a member's shard, after [`Members::open_all_ports`].
+    pub fn shard_port(&self, index: usize, shard: u16) -> u16 {
+        self.sentinel_port(index) + 1 + shard
     }
 
     /// Sets where the first number's member finds the second one's.
@@ -149,7 +171,12 @@ impl Members {
     /// As [`Members::start_again`], without waiting for an answer.
     pub fn spawn(&mut self, index: usize) {
         let (shards, table) = (self.all[index].threads, self.table(index));
-        let (cluster, config) = (&self.cluster, &self.config);
+        let (mut cluster, config) = (self.cluster.clone(), &self.config);
+        if self.has_all_ports {
+            let port = self.sentinel_port(index);
+            cluster =
+                format!("enabled = true\nport_base = {port}\nsentinel_port = {port}\n{cluster}");
+        }
         let member = &mut self.all[index];
         let (port, streams) = (member.ports.at(CLIENTS), member.ports.at(STREAMS));
         let (directory, name) = (member.directory.path(), Self::name(index));

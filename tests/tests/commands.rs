@@ -29,6 +29,7 @@ const LATER: &[(&[&str], &str)] = &[
             "scope",
             "scope|help",
             "scope|list",
+            "scope|noforward",
             "scope|takeover",
         ],
         "kevy's own",

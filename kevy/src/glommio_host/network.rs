@@ -426,6 +426,13 @@ impl Network {
 
     /// A connection that the shard asked for; the poller knows it already.
     fn admit_made(&mut self, slot: Slot, made: Made, events: &mut Vec<Event>) {
+        // There may be one for each client, so they must leave the reserve alone as clients do.
+        if kevy_node::scopes::is_of_forwarding(made.number)
+            && made.socket.as_raw_fd() as u64 >= self.reserve.ceiling(Door::Main)
+        {
+            self.free.push(slot);
+            return self.connecting.refuse(made.number, "too many open files");
+        }
         self.connections[slot.index()] = Some(Connection {
             socket: made.socket.into(),
             is_unix: false,

@@ -44,6 +44,7 @@ impl Clients {
         );
         let is_idle = |session: &&Session| {
             session.state == State::Open
+                && session.forwarded.pending.is_none()
                 && !session.subscribed.any()
                 && now.saturating_since(session.client.last_request).as_secs() >= timeout
         };

@@ -3,6 +3,7 @@
 
 mod blocking;
 mod changes;
+mod forwarded;
 mod limits;
 mod mail;
 mod monitor;
@@ -21,6 +22,7 @@ use blocking::Blocking;
 use changes::Broadcasts;
 use crossbeam_utils::CachePadded;
 use foldhash::fast::FixedState;
+pub(crate) use forwarded::{Hop, WrittenAt};
 use hashbrown::HashMap;
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::{Limits, RespVersion};
@@ -102,7 +104,7 @@ pub(crate) struct Clients {
 impl Session {
     /// Ends its watches. Returns the stores that have to forget them.
     pub(crate) fn take_watched_stores(&mut self, env: &Env) -> BTreeSet<ShardId> {
-        self.has_failed_watch = false;
+        (self.has_failed_watch, self.forwarded.watch) = (false, None);
         let watched = std::mem::take(&mut self.watched);
         watched
             .iter()

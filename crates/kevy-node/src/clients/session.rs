@@ -2,6 +2,7 @@
 //! itself.
 
 use super::blocking::Blocked;
+use super::forwarded::Forwarded;
 use super::queue::Queue;
 use super::reply_order::ReplyOrder;
 use super::subscriptions::Subscribed;
@@ -36,6 +37,9 @@ pub struct Session {
     pub(crate) dependencies: Dependencies,
     /// The scopes that it has written before that output: `WAIT` counts their followers.
     pub(crate) written_scopes: ScopeSet,
+    pub(crate) forwarded: Forwarded,
+    /// Every shard has read its connections since this session's input came.
+    pub(crate) has_passed_barrier: bool,
     /// It came through `[cluster] sentinel_port`.
     pub(crate) is_sentinel: bool,
     /// It stands in for a session of another shard.
@@ -138,7 +142,7 @@ pub(crate) enum State {
     Blocked,
     /// Waits for the end of a `CLIENT PAUSE`.
     Paused,
-    /// Waits for a closed store to open, or for the next turn.
+    /// Waits for a closed store to open, for the next turn, for a barrier, or for the replies to what was forwarded.
     Parked,
     /// Executes nothing more; closed once its replies are sent (`QUIT`, a protocol error, the end of its stream).
     Draining,
@@ -157,6 +161,8 @@ impl Session {
             subscribed: Subscribed::default(),
             dependencies: Dependencies::default(),
             written_scopes: ScopeSet::default(),
+            forwarded: Forwarded::default(),
+            has_passed_barrier: false,
             is_sentinel: false,
             is_proxy: false,
             may_dispatch: false,

@@ -143,6 +143,15 @@ impl Shard {
         args: Args<'_>,
     ) -> Option<ErrorReply> {
         let is_exec = self.commands.all()[found.index].full_name == "exec";
+        if self.may_forward(session) {
+            // Where a transaction runs is decided at its end.
+            if session.queue.is_some() && !is_exec {
+                return None;
+            }
+            if let Some(error) = self.refusal_after_forwarding(session, found, args) {
+                return Some(error);
+            }
+        }
         let Some(queue) = session.queue.as_ref().filter(|_| is_exec) else {
             return self.refusal_by_scope(found, args);
         };

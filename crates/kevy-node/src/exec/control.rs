@@ -1,4 +1,4 @@
-//! Messages between shards about shutdowns and failovers. They are opaque, so new ones do not change a public enum.
+//! Messages between shards about shutdowns, failovers and barriers. They are opaque, so new ones do not change a public enum.
 
 use super::message::Message;
 use crate::shard::Shard;
@@ -21,6 +21,9 @@ pub(crate) enum ControlMessage {
     ShutdownAborted,
     /// Another member has become the primary in this one's place.
     DisconnectClients,
+    /// Read your connections once more; `BarrierPassed` answers.
+    Barrier,
+    BarrierPassed,
 }
 
 /// What a client asks of shard 0.

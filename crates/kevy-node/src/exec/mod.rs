@@ -5,6 +5,7 @@
 //! units run one after the other.
 
 mod admission;
+mod barrier;
 mod blocking;
 pub mod command_table;
 pub mod commands;
@@ -13,6 +14,7 @@ mod dispatch;
 mod eviction;
 mod expiry;
 mod following;
+mod forward;
 mod join;
 mod keys;
 pub mod message;
@@ -66,6 +68,7 @@ pub(crate) struct Exec {
     asker: Asker,
     parking: parking::Parking,
     dispatch: dispatch::Dispatch,
+    barrier: barrier::Barrier,
 
     prefetcher: prefetch::Prefetcher,
     questions: questions::Questions,
@@ -122,7 +125,7 @@ impl Shard {
         } else if let Some(slot) = self.clients.poll_resumed() {
             self.resume(slot);
         } else {
-            return self.serve_postponed();
+            return self.relay_reply() || self.serve_postponed();
         }
         true
     }

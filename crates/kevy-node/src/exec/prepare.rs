@@ -25,6 +25,8 @@ pub(super) enum Next {
     Wait,
     /// It goes to this shard, with the rest of the pipeline.
     Dispatch(ShardId),
+    /// It goes to the member at this place in the table.
+    Forward(usize),
 }
 
 impl Shard {
@@ -38,6 +40,15 @@ impl Shard {
         }
         if self.exec.is_attending || self.env.config().process.scripts.is_busy() {
             return Next::Busy;
+        }
+        if self.may_forward(session)
+            && let Some(next) = self.prepare_forwarding(session, found, args)
+        {
+            return next;
+        }
+        if matches!(found.handler, Handler::Node(_)) && self.wait_for_barrier(session, found, args)
+        {
+            return Next::Wait;
         }
         if self.clients.has_leftovers() {
             self.remove_leftovers();

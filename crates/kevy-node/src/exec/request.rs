@@ -106,7 +106,7 @@ impl Shard {
                                 prefetched = position + self.prefetch_pipeline(&input[position..]);
                             }
                         }
-                        Next::Unlatched | Next::Busy => position += consumed,
+                        Next::Unlatched | Next::Busy | Next::Forward(_) => position += consumed,
                         Next::Dispatch(to) => {
                             position += self.dispatch(session, to, rest, consumed);
                         }
@@ -229,6 +229,9 @@ impl Shard {
             }
             Ok(found) if let Some(error) = self.refusal(session, found, args) => {
                 self.refuse(session, Some(found.index), &error);
+            }
+            Ok(found) if let Next::Forward(member) = next => {
+                self.forward(session, member, found, args)
             }
             Ok(found)
                 if self.env.has_scopes()

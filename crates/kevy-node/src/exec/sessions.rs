@@ -23,6 +23,9 @@ impl Shard {
     /// Puts a session back and notices what has become of it.
     pub(crate) fn return_session(&mut self, mut session: Box<Session>) {
         let slot = session.slot;
+        if session.is_input_closed || session.state == State::Draining {
+            self.cancel_forwarded_wait(&mut session);
+        }
         if session.is_input_closed {
             // As in Redis, a client that has closed its side does not wait for keys or replicas.
             if session.state == State::Open || self.clients.abandon_waiting(&mut session) {
@@ -67,6 +70,8 @@ impl Shard {
                 .remove_session(&self.env, &mut self.metrics, &mut session);
             self.durability.forget_output(slot);
             self.stop_asking(&session);
+            self.cancel_forwarded_wait(&mut session);
+            self.close_links_of(session.id);
             self.env.sockets().close(slot);
         }
     }

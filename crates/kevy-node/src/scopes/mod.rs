@@ -9,11 +9,14 @@
 //! Each member is also the primary of a stream of all that it has, for replicas outside the cluster.
 
 mod control;
+mod forwarding;
 mod messages;
 mod requests;
 
 pub use crate::base::ScopesConfig;
 pub(crate) use control::{Control, is_of_member};
+pub use forwarding::is_of_forwarding;
+pub(crate) use forwarding::{Forwarding, Link};
 pub use kevy_member::{ScopesError, read_scopes};
 pub use messages::{ScopeMessage, ScopeStep, StepResult};
 pub use requests::ScopeRequest;
@@ -26,7 +29,7 @@ use kevy_member::{Durability, Refusal, Router};
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Instant;
-use kevy_scope::{Posture, Touched, View};
+use kevy_scope::{Answer, Posture, Touched, View};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -77,6 +80,7 @@ pub(crate) struct Scoping {
     control: Option<Box<Control>>,
     /// On shard 0, until then: how many shards have.
     started: u16,
+    forwarding: Forwarding,
     events: Vec<Event>,
 }
 
@@ -94,6 +98,7 @@ impl Scoping {
             flushing: Vec::new(),
             control: None,
             started: 0,
+            forwarding: Forwarding::default(),
             events: Vec::new(),
         }))
     }
@@ -107,6 +112,23 @@ impl Scoping {
     ) -> Result<Touched, Refusal> {
         let view = self.view.as_ref().ok_or(Refusal::Other(STARTING))?;
         self.router.check(view, command, args, now)
+    }
+
+    /// The place in the table of the other member that writes all of `keys`, if there is one.
+    pub(crate) fn foreign_writer(&self, keys: &[&[u8]], now: Instant) -> Option<usize> {
+        let touched = self.router.table().touched(keys.iter().copied());
+        let Ok(Answer::Misdirected(writer)) = self.view.as_ref()?.answer_all(&touched, now) else {
+            return None;
+        };
+        self.router.membership().index_of(&writer)
+    }
+
+    pub(crate) fn forwarding(&self) -> &Forwarding {
+        &self.forwarding
+    }
+
+    pub(crate) fn forwarding_mut(&mut self) -> &mut Forwarding {
+        &mut self.forwarding
     }
 
     /// Until when what was written may be acknowledged: the end of the earliest lease on a scope that is held.
@@ -145,6 +167,7 @@ impl Scoping {
             self.oldest_valid_view <= self.view_number
                 && self.closed_in.iter().all(|view| *view <= self.view_number)
         );
+        self.forwarding.check();
         assert_eq!(self.control.is_some(), self.started == env.shards());
         if let Some(control) = &self.control {
             control.check(env.shards());

@@ -15,6 +15,11 @@ impl Scripts {
         self.shared.cache.read().get(digest).is_some()
     }
 
+    pub(crate) fn script_source(&self, digest: &Digest) -> Option<Bytes> {
+        let cache = self.shared.cache.read();
+        cache.get(digest).map(|script| script.source.clone())
+    }
+
     /// `SCRIPT LOAD`, on the shard of the connection: the digest.
     pub(crate) fn load_script(&mut self, source: &[u8]) -> Result<String, ErrorReply> {
         let digest = self.learn_script(source)?;

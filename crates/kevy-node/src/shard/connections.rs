@@ -1,11 +1,11 @@
 //! Hands what happens on a connection to the part that owns it.
 
 use super::{BLOCKED_INPUT_BYTES, Shard};
-use crate::base::{Door, Peer, Slot};
+use crate::base::{Door, Env, Peer, Slot};
 use crate::clients::{Session, State};
 use crate::peers::is_of_election;
 use crate::replication::Replication;
-use crate::scopes::is_of_member;
+use crate::scopes::{Forwarding, is_of_forwarding, is_of_member};
 
 /// The part that a connection belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,6 +17,8 @@ pub(super) enum Owner {
     Peers,
     /// Another member of a cluster with scopes.
     Scopes,
+    /// The member to which a client's commands are forwarded.
+    Forwarding,
 }
 
 impl Owner {
@@ -26,6 +28,8 @@ impl Owner {
             Self::Peers
         } else if is_of_member(number) {
             Self::Scopes
+        } else if is_of_forwarding(number) {
+            Self::Forwarding
         } else {
             Self::Replication
         }
@@ -45,8 +49,16 @@ impl Shard {
             Owner::Peers
         } else if self.control().is_some_and(|control| control.is_link(slot)) {
             Owner::Scopes
+        } else if self.forwarding().is_some_and(|of| of.is_link(slot)) {
+            Owner::Forwarding
         } else {
             Owner::Clients
+        }
+    }
+
+    fn with_forwarding(&mut self, call: impl FnOnce(&mut Forwarding, &mut Env)) {
+        if let Some(scoping) = &mut self.scopes {
+            call(scoping.forwarding_mut(), &mut self.env);
         }
     }
 
@@ -56,6 +68,7 @@ impl Shard {
             .poll_member_connect()
             .or_else(|| self.scopes.as_mut()?.control_mut()?.poll_connect())
             .or_else(|| self.replication.as_mut()?.poll_connect())
+            .or_else(|| self.scopes.as_mut()?.forwarding_mut().poll_connect())
     }
 
     /// A connection that was asked for could not be made.
@@ -64,6 +77,9 @@ impl Shard {
             Owner::Peers => self.peers.member_not_connected(&self.env, number),
             Owner::Scopes => {
                 self.with_control(|control, _| control.not_connected(number, reason));
+            }
+            Owner::Forwarding => {
+                self.with_forwarding(|links, env| links.not_connected(env, number, reason));
             }
             Owner::Clients | Owner::Replication => {
                 self.with_replication(|replication, cx| {
@@ -92,6 +108,9 @@ impl Shard {
             }
             Door::Upstream(number) if is_of_member(number) => {
                 self.with_control(|control, env| control.connected(env, slot, Some(number)))
+            }
+            Door::Upstream(number) if is_of_forwarding(number) => {
+                return self.with_forwarding(|links, env| links.connected(env, slot, number));
             }
             Door::Upstream(_) | Door::Replication => self.with_replication(|replication, cx| {
                 replication.link_connected(cx.env, slot, &peer);
@@ -122,6 +141,10 @@ impl Shard {
             Owner::Scopes => {
                 self.with_control(|control, env| control.take_bytes(env, slot, bytes));
             }
+            Owner::Forwarding => {
+                self.with_forwarding(|links, env| links.take_bytes(env, slot, bytes));
+                self.handle_local();
+            }
         }
     }
 
@@ -131,6 +154,7 @@ impl Shard {
         };
         self.metrics.stats().input_bytes += bytes.len() as u64;
         session.may_dispatch = true;
+        session.has_passed_barrier = false;
         if session.input.is_empty() && session.state == State::Open {
             let consumed = self.execute_input(&mut session, bytes);
             if session.state != State::Draining {
@@ -155,6 +179,7 @@ impl Shard {
                 return;
             }
             Owner::Peers => return self.peers.member_sent(slot, count),
+            Owner::Forwarding => return self.with_forwarding(|links, _| links.sent(slot, count)),
             Owner::Scopes => {
                 self.with_control(|control, _| control.sent(slot, count));
                 return;
@@ -207,6 +232,7 @@ impl Shard {
                 self.with_replication(|replication, cx| replication.link_closed(cx.env, slot));
             }
             Owner::Peers => self.peers.member_closed(&mut self.env, slot),
+            Owner::Forwarding => self.with_forwarding(|links, env| links.closed(env, slot)),
             Owner::Scopes => {
                 self.with_control(|control, env| control.closed(env, slot));
             }
@@ -223,7 +249,7 @@ impl Shard {
                     self.with_replication(|replication, cx| replication.link_is_due(cx.env, slot))
                 }
                 Owner::Peers => Some(self.peers.member_is_due(slot)),
-                Owner::Scopes => Some(true),
+                Owner::Scopes | Owner::Forwarding => Some(true),
             };
             if is_due == Some(true) {
                 return Some(slot);
@@ -277,6 +303,7 @@ impl Shard {
                 .map(|replication| replication.link_output(slot)),
             Owner::Peers => Some(self.peers.member_output(slot)),
             Owner::Scopes => self.control().map(|control| control.output(slot)),
+            Owner::Forwarding => self.forwarding().map(|links| links.output(slot)),
         };
         output.unwrap_or_default()
     }
@@ -309,7 +336,7 @@ impl Shard {
                     replication.link_wants_bytes(cx.log, slot)
                 }) == Some(true);
             }
-            Owner::Peers | Owner::Scopes => return true,
+            Owner::Peers | Owner::Scopes | Owner::Forwarding => return true,
         }
         if self.is_congested() {
             self.env.sockets().read_again(slot);

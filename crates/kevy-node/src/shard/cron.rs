@@ -19,6 +19,7 @@ impl Shard {
         }
         self.with_log(|log, env, _, _| log.settle_if_due(env));
 
+        self.abandon_silent_writers();
         self.drive_departure();
         self.advance_shutdown();
     }

@@ -26,6 +26,8 @@ impl Shard {
             }
             ControlMessage::ShutdownAborted => self.pause_for_shutdown(false),
             ControlMessage::DisconnectClients => self.disconnect_clients(),
+            ControlMessage::Barrier => self.take_barrier(from),
+            ControlMessage::BarrierPassed => self.count_barrier_passed(),
         }
     }
 

@@ -201,6 +201,7 @@ impl Driver {
     fn turn<H: Host>(&mut self, shard: &mut Shard, host: &RefCell<H>) {
         // First of all: a slow script may begin, or be waited for, in any handler.
         self.pending.borrow_mut().extend(self.events.drain(..));
+        shard.note_polled();
         let now = host.borrow().now();
         shard.handle_time(now);
         for _ in 0..self.unread.len() {
@@ -216,6 +217,7 @@ impl Driver {
         while let Some(slot) = shard.poll_readable() {
             self.read(shard, host, slot);
         }
+        shard.note_read();
         shard.replicate();
         self.write_log(shard, host);
         while let Some((number, address)) = shard.poll_connect() {

@@ -30,7 +30,7 @@ use crate::group::Status;
 use crate::metrics::Metrics;
 use crate::peers::Peers;
 use crate::replication::Replication;
-use crate::scopes::Scoping;
+use crate::scopes::{Forwarding, Scoping};
 use crate::scripting::Scripts;
 use crate::store::Stores;
 use departure::{Departure, StopFlags};
@@ -214,6 +214,8 @@ impl Shard {
     pub fn deadline(&self) -> Instant {
         let log = self.durability.log();
         if self.has_yielded()
+            || self.has_due_barrier()
+            || self.forwarding().is_some_and(Forwarding::has_replies)
             || (self.stores.has_joined() && !self.lifecycle.deferred.is_empty())
             || self.has_expiry_backlog()
             || !self.stores.due_logs().is_empty()

@@ -83,6 +83,10 @@ impl Directory {
         (total, shards)
     }
 
+    pub(crate) fn has_receivers(&self, channel: &[u8], sharded: bool) -> bool {
+        self.receivers(channel, sharded).0 > 0
+    }
+
     /// What somebody listens to, sorted.
     pub(crate) fn names(&self, topic: Topic) -> Vec<Bytes> {
         self.by_topic.read()[topic as usize]

@@ -48,6 +48,20 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
                 ..SCOPES
             },
             NodeCommand {
+                name: "noforward",
+                arity: 2,
+                flags: ALWAYS
+                    .with(Flags::NOSCRIPT)
+                    .with(Flags::ALLOW_BUSY)
+                    .with(Flags::NO_MULTI),
+                summary: "Turns forwarding off for this connection: it gets MISDIRECTED.",
+                run: |_, session, _, reply| {
+                    session.forwarded.is_off = true;
+                    super::ok(session, reply)
+                },
+                ..SCOPES
+            },
+            NodeCommand {
                 name: "takeover",
                 arity: 3,
                 flags: CHANGES,
@@ -117,6 +131,8 @@ const SCOPE_HELP: &[&str] = &[
     "SCOPE <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "LIST",
     "    Return for each scope its prefix, its owner and its state.",
+    "NOFORWARD",
+    "    Do not forward this connection's commands to other members.",
     "TAKEOVER <prefix>",
     "    Write a scope that has no writer with the keys that are here. Writes may be lost.",
     "HELP",

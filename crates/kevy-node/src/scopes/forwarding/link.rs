@@ -1,0 +1,232 @@
+//! One client's connection to one other member: requests go out in order, and replies are matched to them by that order.
+
+use crate::base::Slot;
+use bytes::{Buf, BytesMut};
+use kevy_proto::ids::ConnectionId;
+use kevy_proto::resp::{ReplyDecoder, RespVersion, encode_request};
+use std::collections::{BTreeSet, VecDeque};
+
+/// How many scripts a link remembers having loaded at its member. Beyond that they are loaded again.
+const LOADED_SCRIPTS: usize = 1024;
+
+/// A reply for a client: the number of its request, and the bytes.
+pub(crate) type Relayed = (ConnectionId, u64, BytesMut);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Expected {
+    Greeting,
+    /// The reply to a request that the client did not make.
+    Discarded,
+    Reply(u64),
+}
+
+#[derive(Debug)]
+pub(crate) struct Link {
+    pub(super) client: ConnectionId,
+    /// The member's place in the table.
+    pub(super) member: usize,
+    pub(super) address: String,
+    pub(super) slot: Option<Slot>,
+    /// Its client is gone. It ends once the member has run what was sent.
+    pub(super) is_orphan: bool,
+    output: BytesMut,
+    /// Requests wait here until the member has answered the greeting, so that a failure before then has a known outcome.
+    held: Option<BytesMut>,
+    input: BytesMut,
+    decoder: ReplyDecoder,
+    expected: VecDeque<Expected>,
+    version: RespVersion,
+    scripts: BTreeSet<[u8; 40]>,
+    /// The member may still watch keys for this connection.
+    is_watching: bool,
+}
+
+impl Link {
+    pub(super) fn new(client: ConnectionId, member: usize, address: String) -> Self {
+        let mut output = BytesMut::new();
+        encode_request([&b"SCOPE"[..], b"NOFORWARD"], &mut output);
+        Self {
+            client,
+            member,
+            address,
+            slot: None,
+            is_orphan: false,
+            output,
+            held: Some(BytesMut::new()),
+            input: BytesMut::new(),
+            decoder: ReplyDecoder::new(),
+            expected: VecDeque::from([Expected::Greeting]),
+            version: RespVersion::V2,
+            scripts: BTreeSet::new(),
+            is_watching: false,
+        }
+    }
+
+    /// Queues a request. Its reply is the client's of that number, or is dropped.
+    pub(crate) fn send(&mut self, words: &[&[u8]], reply: Option<u64>) {
+        let out = self.held.as_mut().unwrap_or(&mut self.output);
+        encode_request(words.iter().copied(), out);
+        self.expected
+            .push_back(reply.map_or(Expected::Discarded, Expected::Reply));
+    }
+
+    /// Later replies come in this version of the protocol.
+    pub(crate) fn use_version(&mut self, version: RespVersion) {
+        if std::mem::replace(&mut self.version, version) != version {
+            let number = if version == RespVersion::V3 {
+                b"3"
+            } else {
+                b"2"
+            };
+            self.send(&[b"HELLO", number], None);
+        }
+    }
+
+    /// Makes sure that the member has a script, which the client may have loaded only here.
+    pub(crate) fn load_script(&mut self, digest: [u8; 40], source: &[u8]) {
+        if self.scripts.len() >= LOADED_SCRIPTS {
+            self.scripts.clear();
+        }
+        if self.scripts.insert(digest) {
+            self.send(&[b"SCRIPT", b"LOAD", source], None);
+        }
+    }
+
+    /// Before `WATCH` or `MULTI`: ends watches that the client has given up, unless it `keeps` them. `will_watch`: there are some
+    /// after the next request.
+    pub(crate) fn settle_watches(&mut self, keeps: bool, will_watch: bool) {
+        if std::mem::replace(&mut self.is_watching, will_watch) && !keeps {
+            self.send(&[b"UNWATCH"], None);
+        }
+    }
+
+    pub(super) fn output(&self) -> &[u8] {
+        &self.output
+    }
+
+    pub(super) fn unsent_bytes(&self) -> usize {
+        self.output.len() + self.held.as_ref().map_or(0, BytesMut::len)
+    }
+
+    pub(super) fn sent(&mut self, count: usize) {
+        self.output.advance(count);
+        if self.output.is_empty() {
+            self.output = BytesMut::new();
+        }
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.expected.is_empty()
+    }
+
+    /// Takes bytes of the member, and appends the replies that are whole.
+    ///
+    /// # Errors
+    /// Why the link cannot go on.
+    pub(super) fn take_bytes(
+        &mut self,
+        bytes: &[u8],
+        replies: &mut VecDeque<Relayed>,
+    ) -> Result<(), String> {
+        self.input.extend_from_slice(bytes);
+        while let Some((_, length)) = self
+            .decoder
+            .decode(&self.input)
+            .map_err(|fault| fault.to_string())?
+        {
+            let reply = self.input.split_to(length);
+            match self.expected.pop_front() {
+                Some(Expected::Greeting) if *reply == *b"+OK\r\n" => {
+                    self.output.unsplit(self.held.take().unwrap_or_default());
+                }
+                Some(Expected::Discarded) => {}
+                Some(Expected::Reply(number)) => {
+                    if reply.starts_with(b"-NOSCRIPT") {
+                        self.scripts.clear();
+                    }
+                    replies.push_back((self.client, number, reply));
+                }
+                Some(Expected::Greeting) | None => {
+                    let start = &reply[..reply.len().min(128)];
+                    return Err(format!("it said {}", start.escape_ascii()));
+                }
+            }
+        }
+        if self.input.is_empty() {
+            self.input = BytesMut::new();
+        }
+        Ok(())
+    }
+
+    /// The link is over: every request without a reply gets an error, and is never sent again.
+    pub(super) fn fail(self, replies: &mut VecDeque<Relayed>) {
+        let address = &self.address;
+        let error = if self.held.is_some() {
+            format!("-MISDIRECTED writer is {address}\r\n")
+        } else {
+            format!(
+                "-ERR the connection to the writer at {address} was lost; the command may or may not have run\r\n"
+            )
+        };
+        for expected in self.expected {
+            if let Expected::Reply(number) = expected {
+                replies.push_back((self.client, number, error.as_bytes().into()));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn link() -> Link {
+        let mut link = Link::new(ConnectionId(7), 1, "b:6004".into());
+        link.use_version(RespVersion::V3);
+        link.send(&[b"INCR", b"n"], Some(4));
+        link.send(&[b"GET", b"n"], Some(5));
+        link
+    }
+
+    fn texts(replies: VecDeque<Relayed>) -> Vec<(u64, String)> {
+        let text = |(_, number, bytes): Relayed| (number, String::from_utf8_lossy(&bytes).into());
+        replies.into_iter().map(text).collect()
+    }
+
+    #[test]
+    fn replies_are_matched_in_order_however_they_are_cut() {
+        let bytes = b"+OK\r\n%1\r\n+proto\r\n:3\r\n:1\r\n$1\r\n1\r\n";
+        for size in 1..bytes.len() {
+            let (mut link, mut replies) = (link(), VecDeque::new());
+            for piece in bytes.chunks(size) {
+                link.take_bytes(piece, &mut replies).unwrap();
+            }
+            assert_eq!(
+                texts(replies),
+                [(4, ":1\r\n".into()), (5, "$1\r\n1\r\n".into())]
+            );
+            assert!(link.is_idle());
+        }
+    }
+
+    #[test]
+    fn nothing_is_sent_to_a_member_that_refuses_the_greeting() {
+        let (mut link, mut replies) = (link(), VecDeque::new());
+        assert_eq!(link.output(), b"*2\r\n$5\r\nSCOPE\r\n$9\r\nNOFORWARD\r\n");
+        assert!(link.take_bytes(b"-ERR max\r\n", &mut replies).is_err());
+        link.fail(&mut replies);
+        let refusal = || String::from("-MISDIRECTED writer is b:6004\r\n");
+        assert_eq!(texts(replies), [(4, refusal()), (5, refusal())]);
+    }
+
+    #[test]
+    fn a_request_that_was_sent_has_an_unknown_outcome() {
+        let (mut link, mut replies) = (link(), VecDeque::new());
+        link.take_bytes(b"+OK\r\n%0\r\n:1\r\n", &mut replies)
+            .unwrap();
+        link.fail(&mut replies);
+        let replies = texts(replies);
+        assert_eq!((replies.len(), replies[0].1.as_str()), (2, ":1\r\n"));
+        assert!(replies[1].1.ends_with("may or may not have run\r\n"));
+    }
+}

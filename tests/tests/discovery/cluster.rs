@@ -1,0 +1,189 @@
+//! The group as a Redis cluster.
+
+use super::{SHARDS, connect, others, start};
+use kevy_tests::members::Members;
+use kevy_tests::reply::Reply;
+use kevy_tests::server::Spec;
+use std::collections::BTreeSet;
+
+/// `b` is in slot 3300, of shard 0; `a` is in slot 15495, of shard 1.
+const MOVED_B: &str = "MOVED 3300 127.0.0.1";
+
+/// For each range of slots, the ports of its master and its replicas.
+fn ports_of(slots: &Reply) -> Vec<Vec<u16>> {
+    let port = |node: &Reply| node.items()[1].integer() as u16;
+    let range = |range: &Reply| range.items()[2..].iter().map(port).collect();
+    slots.items().iter().map(range).collect()
+}
+
+fn await_slots(members: &Members, asked: usize, order: &[usize]) {
+    let range = |shard| {
+        order
+            .iter()
+            .map(|at| members.shard_port(*at, shard))
+            .collect()
+    };
+    let expected: Vec<Vec<u16>> = (0..SHARDS).map(range).collect();
+    members.await_reply(asked, "CLUSTER SLOTS", |reply| ports_of(reply) == expected);
+}
+
+#[test]
+fn every_member_shows_the_primary_as_master_and_the_followers_as_replicas() {
+    let (mut members, primary) = start("");
+    let [one, other] = others(primary);
+    let mut ids = BTreeSet::new();
+    for index in 0..3 {
+        await_slots(&members, index, &[primary, one, other]);
+        let mut client = connect(members.shard_port(index, 1));
+        let (id, nodes) = (
+            client.run("CLUSTER MYID").text(),
+            client.run("CLUSTER NODES").text(),
+        );
+        let role = if index == primary { "master" } else { "slave" };
+        let own = format!(
+            "{id} 127.0.0.1:{}@0 myself,{role} ",
+            members.shard_port(index, 1)
+        );
+        assert!(nodes.lines().any(|line| line.starts_with(&own)), "{nodes}");
+        ids.extend(nodes.lines().map(|line| line[..40].to_owned()));
+        let shards = client.run("CLUSTER SHARDS");
+        let nodes = shards.items()[1].at("nodes").items();
+        let roles: Vec<_> = nodes.iter().map(|node| node.at("role").text()).collect();
+        assert_eq!(roles, ["master", "replica", "replica"]);
+        let replicas = client.run(&format!("CLUSTER REPLICAS {}", nodes[0].at("id").text()));
+        let replicas: Vec<_> = replicas
+            .items()
+            .iter()
+            .map(|line| line.text()[..40].to_owned())
+            .collect();
+        assert_eq!(
+            replicas,
+            [nodes[1].at("id").text(), nodes[2].at("id").text()]
+        );
+        let refusal = client.run(&format!("CLUSTER REPLICAS {}", replicas[0]));
+        assert_eq!(refusal.error(), "ERR The specified node is not a master");
+        assert!(
+            client
+                .run("CLUSTER INFO")
+                .text()
+                .contains("cluster_known_nodes:6\r\ncluster_size:2\r\n")
+        );
+    }
+    assert_eq!(ids.len(), 6);
+
+    members.kill(primary);
+    let next = members.primary();
+    let last = one + other - next;
+    for index in [next, last] {
+        await_slots(&members, index, &[next, last]);
+    }
+    members.kill(next);
+    members.await_reply(last, "CLUSTER INFO", |reply| {
+        reply.text().contains("cluster_state:fail")
+    });
+    let reply = connect(members.shard_port(last, 0)).run("SET b 1");
+    assert_eq!(reply.error(), "CLUSTERDOWN The cluster is down");
+}
+
+#[test]
+fn a_follower_answers_reads_and_sends_writes_to_the_primary() {
+    let (members, primary) = start("");
+    members.write_everywhere("SET b 1");
+    let follower = others(primary)[0];
+    let moved = format!("{MOVED_B}:{}", members.shard_port(primary, 0));
+    let mut client = connect(members.shard_port(follower, 0));
+    let script = ["EVAL", "return redis.call('get', KEYS[1])", "1", "b"];
+    for line in [
+        "SET b 2",
+        "MSET b 2 a 2",
+        "BLPOP b 1",
+        "PUBLISH b text",
+        "SPUBLISH b text",
+    ] {
+        assert_eq!(client.run(line).error(), moved, "{line}");
+    }
+    assert_eq!(client.ask(&script).error(), moved);
+    client.run("MULTI");
+    assert_eq!(client.run("INCR b").error(), moved);
+    assert!(client.run("EXEC").error().starts_with("EXECABORT"));
+    assert!(client.run("FLUSHALL").error().starts_with("READONLY"));
+    assert_eq!(client.run("READONLY"), Reply::ok());
+    assert_eq!(client.run("GET b"), Reply::bulk("1"));
+    assert_eq!(client.ask(&script), Reply::bulk("1"));
+    assert_eq!(client.run("SET b 2").error(), moved);
+    assert_eq!(
+        connect(members.shard_port(follower, 1))
+            .run("GET b")
+            .error(),
+        moved
+    );
+    assert!(
+        members
+            .connect(follower)
+            .run("SET b 2")
+            .error()
+            .starts_with("READONLY")
+    );
+}
+
+#[test]
+fn with_local_scan_each_key_is_seen_on_one_shard_port() {
+    let server = Spec::threads(3).cluster().start();
+    let mut main = server.connect();
+    let all: BTreeSet<_> = (0..200).map(|number| format!("key:{number}")).collect();
+    for key in &all {
+        main.ask(&["SET", key, "v"]);
+    }
+    assert_eq!(server.connect_shard(1).run("DBSIZE").integer(), 200);
+    assert_eq!(main.run("CONFIG SET cluster-local-scan yes"), Reply::ok());
+    let mut seen = Vec::new();
+    for shard in 0..3 {
+        let (mut client, mut cursor, mut scanned) =
+            (server.connect_shard(shard), "0".to_owned(), Vec::new());
+        for _ in 0..all.len() {
+            let step = client.ask(&["SCAN", &cursor, "COUNT", "7"]);
+            scanned.extend(step.items()[1].items().iter().map(Reply::text));
+            cursor = step.items()[0].text();
+            if cursor == "0" {
+                break;
+            }
+        }
+        let mut keys: Vec<_> = client
+            .run("KEYS *")
+            .items()
+            .iter()
+            .map(Reply::text)
+            .collect();
+        keys.sort();
+        scanned.sort();
+        assert_eq!((cursor.as_str(), &scanned), ("0", &keys));
+        assert_eq!(client.run("DBSIZE").integer(), keys.len() as i64);
+        assert_eq!(client.run("SCAN x").error(), "ERR invalid cursor");
+        seen.extend(keys);
+    }
+    seen.sort();
+    assert_eq!(seen, Vec::from_iter(all));
+    assert_eq!(main.run("DBSIZE").integer(), 200);
+}
+
+#[test]
+fn a_publish_does_not_overtake_a_subscription_that_was_sent_before_it() {
+    let server = Spec::threads(4).cluster().start();
+    let (mut subscriber, mut publisher) = (server.connect_shard(0), server.connect_shard(3));
+    for number in 0..2000 {
+        let channel = format!("result:{number}");
+        let subscribe = kevy_tests::connection::request(&["SUBSCRIBE", &channel]);
+        subscriber.send(&subscribe).unwrap();
+        let count = if number % 2 == 0 {
+            publisher.ask(&["PUBLISH", &channel, "done"])
+        } else {
+            let transaction = format!("MULTI\r\nPUBLISH {channel} done\r\nEXEC\r\n");
+            publisher.send(transaction.as_bytes()).unwrap();
+            [(); 3].map(|()| publisher.read().unwrap())[2].items()[0].clone()
+        };
+        assert_eq!(count, Reply::Integer(1), "{channel}");
+        let kinds = [(); 2].map(|()| subscriber.read().unwrap().items()[0].text());
+        assert_eq!(kinds, ["subscribe", "message"]);
+    }
+    assert_eq!(publisher.run("PUBLISH nobody listens"), Reply::Integer(0));
+}

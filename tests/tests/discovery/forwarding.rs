@@ -1,0 +1,192 @@
+//! `[cluster] forward`: a client of any member uses all scopes.
+
+use super::bulks;
+use kevy_tests::connection::{Connection, request};
+use kevy_tests::members::Members;
+use kevy_tests::process::Signal;
+use kevy_tests::reply::Reply;
+
+const A: usize = 0;
+const B: usize = 1;
+const C: usize = 2;
+
+/// `a` writes `bill:` with `b` as its fallback, `b` writes `auth:`, and `c` writes `own:` and follows the others.
+fn start() -> Members {
+    let scopes = (
+        "bill:=a|b, auth:=b, own:=c",
+        "forward = true\nfollow = \"*\"",
+    );
+    let members = Members::start_with_scopes(3, 2, scopes, "");
+    for line in [
+        "SET bill:first 1",
+        "SET auth:first 1",
+        "SET own:first 1",
+        "SET first 1",
+    ] {
+        members.write(C, line);
+    }
+    members.await_copy(B, "bill:", "standby");
+    members.await_copy(C, "bill:", "complete");
+    members
+}
+
+fn pipeline(client: &mut Connection, lines: &[String]) -> Vec<Reply> {
+    client
+        .send((lines.join("\r\n") + "\r\n").as_bytes())
+        .unwrap();
+    lines.iter().map(|_| client.read().unwrap()).collect()
+}
+
+fn transaction(client: &mut Connection, lines: &[&str]) -> Reply {
+    assert_eq!(client.run("MULTI"), Reply::ok());
+    for line in lines {
+        assert_eq!(client.run(line).text(), "QUEUED", "{line}");
+    }
+    client.run("EXEC")
+}
+
+fn await_blocked(members: &Members, index: usize, count: usize) {
+    let line = format!("blocked_clients:{count}\r\n");
+    members.await_reply(index, "INFO clients", |reply| reply.text().contains(&line));
+}
+
+#[test]
+fn commands_run_at_their_writers_in_the_order_of_the_connection() {
+    let members = start();
+    let mut client = members.connect(C);
+    // Runs of one writer, longer than what may be under way, and changes of the writer.
+    let keys = ["bill:n"; 1500]
+        .into_iter()
+        .chain(["auth:n", "own:n", "n", "bill:m"].repeat(100));
+    let lines: Vec<_> = keys
+        .clone()
+        .flat_map(|key| [format!("INCR {key}"), format!("GET {key}")])
+        .collect();
+    let mut counts = std::collections::BTreeMap::new();
+    for (key, replies) in keys.zip(pipeline(&mut client, &lines).chunks(2)) {
+        let count = *counts
+            .entry(key)
+            .and_modify(|count| *count += 1)
+            .or_insert(1);
+        assert_eq!(
+            replies,
+            [Reply::Integer(count), Reply::bulk(&count.to_string())],
+            "{key}"
+        );
+    }
+    let large = "v".repeat(3 << 20);
+    assert_eq!(
+        client.ask(&["HSET", "bill:h", "f", &large]),
+        Reply::Integer(1)
+    );
+    assert_eq!(
+        client.run("HGETALL bill:h"),
+        Reply::Array(bulks(&["f", &large]))
+    );
+    client.run("HELLO 3");
+    assert!(matches!(client.run("HGETALL bill:h"), Reply::Map(_)));
+    assert!(
+        client
+            .run("MSET bill:x 1 auth:x 1")
+            .error()
+            .starts_with("CROSSSCOPE")
+    );
+
+    // A script that was loaded here runs there, also after the writer has forgotten it.
+    let digest = client
+        .ask(&["SCRIPT", "LOAD", "return redis.call('incr', KEYS[1])"])
+        .text();
+    let call = format!("EVALSHA {digest} 1 bill:calls");
+    assert_eq!(client.run(&call), Reply::Integer(1));
+    members.connect(A).run("SCRIPT FLUSH");
+    assert!(client.run(&call).error().starts_with("NOSCRIPT"));
+    assert_eq!(client.run(&call), Reply::Integer(2));
+
+    assert!(client.run("WAIT 1 0").error().starts_with("CROSSSCOPE"));
+    client.run("SET bill:awaited 1");
+    assert_eq!(client.run("WAIT 2 0"), Reply::Integer(2));
+    assert_eq!(client.run("SCOPE NOFORWARD"), Reply::ok());
+    assert_eq!(client.run("GET bill:awaited"), Reply::bulk("1"));
+    let misdirected = format!("MISDIRECTED writer is 127.0.0.1:{}", members.port(A));
+    assert_eq!(client.run("SET bill:x 1").error(), misdirected);
+
+    // What a client sends before it closes still runs.
+    members
+        .connect(C)
+        .send(&request(&["SET", "auth:last", "1"]))
+        .unwrap();
+    members.await_reply(B, "GET auth:last", |reply| *reply == Reply::bulk("1"));
+}
+
+#[test]
+fn transactions_watches_and_blocking_commands_work_at_the_writer() {
+    let members = start();
+    let (mut client, mut other) = (members.connect(C), members.connect(B));
+    let done = Reply::Array(vec![Reply::Integer(1), Reply::bulk("1")]);
+    assert_eq!(
+        transaction(&mut client, &["INCR bill:t", "GET bill:t"]),
+        done
+    );
+    assert!(
+        transaction(&mut client, &["INCR bill:t", "INCR own:t"])
+            .error()
+            .starts_with("MISDIRECTED")
+    );
+
+    client.run("WATCH bill:t");
+    other.run("INCR bill:t");
+    assert_eq!(transaction(&mut client, &["INCR bill:t"]), Reply::Null);
+    client.run("WATCH bill:t");
+    client.run("UNWATCH");
+    other.run("INCR bill:t");
+    assert_eq!(
+        transaction(&mut client, &["INCR bill:t"]).items(),
+        [Reply::Integer(4)]
+    );
+    for line in ["INCR own:t", "INCR auth:t"] {
+        client.run("WATCH bill:t");
+        assert!(
+            transaction(&mut client, &[line])
+                .error()
+                .contains("CROSSSCOPE")
+        );
+    }
+    assert_eq!(client.run("EXISTS own:t"), Reply::Integer(0));
+
+    // A client that has left takes no element.
+    let mut gone = members.connect(C);
+    gone.send(b"BLPOP bill:jobs 0\r\n").unwrap();
+    await_blocked(&members, A, 1);
+    drop(gone);
+    await_blocked(&members, A, 0);
+    client
+        .send(b"BLPOP bill:jobs 0\r\nSET own:after 1\r\n")
+        .unwrap();
+    await_blocked(&members, A, 1);
+    assert_eq!(other.run("EXISTS own:after"), Reply::Integer(0));
+    other.run("RPUSH bill:jobs one");
+    assert_eq!(client.read().unwrap().items(), bulks(&["bill:jobs", "one"]));
+    assert_eq!(client.read().unwrap(), Reply::ok());
+}
+
+#[test]
+fn a_write_with_an_unknown_outcome_is_not_sent_again() {
+    let members = start();
+    let (mut client, mut watcher) = (members.connect(C), members.connect(C));
+    assert_eq!(client.run("INCR bill:n"), Reply::Integer(1));
+    assert_eq!(client.run("WAIT 2 0"), Reply::Integer(2));
+    assert_eq!(watcher.run("WATCH bill:n"), Reply::ok());
+    members.signal(A, Signal::STOP);
+    assert!(
+        client
+            .run("INCR bill:n")
+            .error()
+            .ends_with("may or may not have run")
+    );
+    members.write(C, "SET bill:again 1");
+    assert_eq!(client.run("INCR bill:n"), Reply::Integer(2));
+    assert_eq!(transaction(&mut watcher, &["INCR bill:n"]), Reply::Null);
+    members.signal(A, Signal::CONT);
+    members.await_copy(A, "bill:", "standby");
+    assert_eq!(members.connect(A).run("GET bill:n"), Reply::bulk("2"));
+}

@@ -1,0 +1,193 @@
+//! Unchanged clients and job queues go on by themselves after a failover. Their programs are in `tests/clients/failover/`.
+
+use super::{SHARDS, start};
+use kevy_tests::clients::{node, python};
+use kevy_tests::members::Members;
+use kevy_tests::process::{Process, Signal, poll};
+use kevy_tests::reply::Reply;
+use redis::sentinel::{SentinelClient, SentinelServerType};
+use redis::{Commands, RedisResult};
+use std::process::Command;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tempfile::TempDir;
+
+/// Enough for keys of all shards.
+const WRITES_TO_RESUME: usize = 20;
+const MOST_WRITES: usize = 10_000;
+
+/// A client that writes new keys until it is dropped.
+enum Writer {
+    Process(Process),
+    Thread(Arc<Mutex<String>>),
+}
+
+impl Writer {
+    fn acknowledged(&self) -> Vec<String> {
+        let text = match self {
+            Self::Process(process) => process.stdout(),
+            Self::Thread(keys) => keys.lock().unwrap().clone(),
+        };
+        let lines = text.split_inclusive('\n');
+        lines
+            .filter_map(|line| Some(line.strip_suffix('\n')?.to_owned()))
+            .collect()
+    }
+
+    fn in_thread(
+        name: &'static str,
+        mut write: impl FnMut(&str) -> RedisResult<()> + Send + 'static,
+    ) -> Self {
+        let keys = Arc::new(Mutex::new(String::new()));
+        let shared = Arc::downgrade(&keys);
+        std::thread::spawn(move || {
+            for number in (0..MOST_WRITES).take_while(|_| shared.strong_count() > 0) {
+                let key = format!("{name}:{number}");
+                if let (Ok(()), Some(keys)) = (write(&key), shared.upgrade()) {
+                    keys.lock().unwrap().extend([&key, "\n"]);
+                }
+                std::thread::sleep(Duration::from_millis(20));
+            }
+        });
+        Self::Thread(keys)
+    }
+}
+
+fn urls(ports: &[u16]) -> Vec<String> {
+    ports
+        .iter()
+        .map(|port| format!("redis://127.0.0.1:{port}"))
+        .collect()
+}
+
+/// It checks that its Sentinels' role is `sentinel`, and leaves it to the program to ask for a new connection.
+fn redis_rs_sentinel(ports: &[u16]) -> Writer {
+    let mut client = SentinelClient::build(
+        urls(ports),
+        "mymaster".to_owned(),
+        None,
+        SentinelServerType::Master,
+    )
+    .unwrap();
+    let mut kept = None;
+    Writer::in_thread("redis-rs-sentinel", move |key| {
+        let mut connection = kept.take().map_or_else(|| client.get_connection(), Ok)?;
+        connection.set::<_, _, ()>(key, "v")?;
+        kept = Some(connection);
+        Ok(())
+    })
+}
+
+fn redis_rs_cluster(ports: &[u16]) -> Writer {
+    let client = redis::cluster::ClusterClient::new(urls(ports)).unwrap();
+    let mut connection = client.get_connection().unwrap();
+    Writer::in_thread("redis-rs-cluster", move |key| connection.set(key, "v"))
+}
+
+fn spawn(name: &str, mut command: Command, ports: &[u16], files: &TempDir) -> Process {
+    command
+        .args(ports.iter().map(u16::to_string))
+        .current_dir(files);
+    Process::spawn(name, command, files.path())
+}
+
+fn start_writers(members: &Members, files: &TempDir) -> Vec<(&'static str, Writer)> {
+    let ports = |port: &dyn Fn(usize) -> u16| [0, 1, 2].map(port);
+    let shard_ports = ports(&|index| members.shard_port(index, 0));
+    let sentinel_ports = ports(&|index| members.sentinel_port(index));
+    let mut writers = vec![
+        ("redis-rs-sentinel", redis_rs_sentinel(&sentinel_ports)),
+        ("redis-rs-cluster", redis_rs_cluster(&shard_ports)),
+    ];
+    for name in [
+        "redis-py-sentinel",
+        "redis-py-cluster",
+        "glide-cluster",
+        "ioredis-sentinel",
+        "ioredis-cluster",
+        "node-redis-sentinel",
+        "node-redis-cluster",
+    ] {
+        let is_python = name.starts_with("redis-py") || name.starts_with("glide");
+        let mut command = if is_python {
+            python("failover/writer.py")
+        } else {
+            node("failover/writer.mjs")
+        };
+        command.arg(name);
+        let ports = if name.ends_with("cluster") {
+            shard_ports.to_vec()
+        } else {
+            members.ports()
+        };
+        writers.push((name, Writer::Process(spawn(name, command, &ports, files))));
+    }
+    writers
+}
+
+fn await_progress(writers: &[(&str, Writer)], when: &str) {
+    let goal = |(_, writer): &(&str, Writer)| writer.acknowledged().len() + WRITES_TO_RESUME;
+    let goals: Vec<_> = writers.iter().map(goal).collect();
+    let stuck = || {
+        let behind = writers
+            .iter()
+            .zip(&goals)
+            .filter(|((_, of), goal)| of.acknowledged().len() < **goal);
+        behind.map(|((name, _), _)| *name).collect::<Vec<_>>()
+    };
+    let resumed = poll(|| stuck().is_empty().then_some(()));
+    assert!(resumed.is_some(), "{:?} do not write {when}", stuck());
+}
+
+#[test]
+fn sentinel_and_cluster_clients_resume_writing_and_lose_nothing() {
+    let (mut members, first) = start("");
+    let files = TempDir::new().unwrap();
+    let writers = start_writers(&members, &files);
+    await_progress(&writers, "at the start");
+
+    members.kill(first);
+    let second = members.primary();
+    await_progress(&writers, "after kill -9");
+
+    members.start_again(first);
+    members.write_everywhere("SET back 1");
+    members.signal(second, Signal::TERM);
+    members.await_exit(second);
+    let mut client = members.connect(members.primary());
+    await_progress(&writers, "after SIGTERM");
+
+    for key in writers.iter().flat_map(|(_, writer)| writer.acknowledged()) {
+        assert_eq!(client.ask(&["GET", &key]), Reply::bulk("v"), "{key}");
+    }
+}
+
+#[test]
+fn bullmq_and_celery_lose_no_job_when_the_primary_is_killed() {
+    let mut members = Members::start(3, SHARDS, "min_replicas_to_write = 1\n");
+    members.write_everywhere("SET first 1");
+    let files = TempDir::new().unwrap();
+    let mut queues = [
+        spawn(
+            "bullmq",
+            node("failover/bullmq.mjs"),
+            &members.ports(),
+            &files,
+        ),
+        spawn(
+            "celery",
+            python("failover/celery_app.py"),
+            &members.ports(),
+            &files,
+        ),
+    ];
+    let is_running = |queue: &Process| queue.stdout().contains("running");
+    assert!(poll(|| queues.iter().all(is_running).then_some(())).is_some());
+    members.kill(members.primary());
+    std::fs::write(files.path().join("killed"), "").unwrap();
+    members.primary();
+    for queue in &mut queues {
+        assert!(queue.wait().success());
+        assert!(queue.stdout().ends_with("passed\n"));
+    }
+}
