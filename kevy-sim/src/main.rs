@@ -89,7 +89,8 @@ struct Arguments {
     /// Write the trace of a single seed to this file.
     #[arg(long, requires = "seed")]
     trace: Option<PathBuf>,
-    /// Break the node on purpose (reordered-pipeline, half-run-script, ignored-ledger, unordered, lost-releases, lost-replies,
+    /// Break the node on purpose (stale-discovery, refused-unknown, overtaking-read,
+    /// reordered-pipeline, half-run-script, ignored-ledger, unordered, lost-releases, lost-replies,
     /// forged-grants, lost-entries, reply-before-write, no-checkpoint, shown-abandoned, rehomed-member or late-sync):
     /// then a violation is what should come.
     #[arg(long, value_parser = sabotage)]

@@ -51,3 +51,12 @@ fn members_that_mishandle_their_data_are_found() {
     });
     mutants::catch(cluster, SEEDS, &mutants);
 }
+
+#[test]
+fn a_member_that_names_a_former_primary_is_found() {
+    let run = Run {
+        sabotage: Sabotage::from_name("stale-discovery"),
+        ..Run::default()
+    };
+    mutants::catch(cluster, SEEDS, &[("stale-discovery", run)]);
+}

@@ -9,6 +9,7 @@ use kevy_sim::marks::Mark;
 use kevy_sim::scopes::mutations;
 use kevy_sim::simulation::{Run, simulate};
 use kevy_sim::swarm::Options;
+use kevy_sim::turmoil_host::Sabotage;
 
 /// The default sweep, which has to catch every mutant.
 const SEEDS: u64 = 400;
@@ -49,4 +50,17 @@ fn scopes_that_do_wrong_are_found() {
         (name, run)
     });
     mutants::catch(scopes, SEEDS, &mutants.collect::<Vec<_>>());
+}
+
+#[test]
+fn forwarding_that_does_wrong_is_found() {
+    let mutants = ["refused-unknown", "overtaking-read"].map(|name| {
+        let run = Run {
+            sabotage: Sabotage::from_name(name),
+            ..Run::default()
+        };
+        (name, run)
+    });
+    // Members forward in every eighth seed of the default sweep.
+    mutants::catch(|number| scopes(8 * number + 7), SEEDS / 8, &mutants);
 }

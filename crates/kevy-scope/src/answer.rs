@@ -46,6 +46,8 @@ pub struct View {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stance {
     pub(crate) posture: Posture,
+    /// Who holds the scope, or was given it. After a move, `posture` may still name the table's writer.
+    pub(crate) holder: NodeId,
     /// Until when a write that was accepted may be acknowledged.
     pub(crate) until: Option<Instant>,
     /// This member has a complete copy that may be read.
@@ -83,6 +85,16 @@ impl View {
             Posture::Moving(node) => Answer::Quiesced(node),
             Posture::Open | Posture::FirstWrite | Posture::Fenced => Answer::Fenced,
         }
+    }
+
+    /// The one other member that writes all of these scopes, if there is one. Unlike a redirection, it is never a step on the way.
+    pub fn foreign_writer(&self, touched: &Touched) -> Option<NodeId> {
+        let mut writers = touched.scopes.iter().map(|scope| {
+            let stance = self.stances[scope.index()];
+            matches!(stance.posture, Posture::Elsewhere(_)).then_some(stance.holder)
+        });
+        let first = writers.next()??;
+        writers.all(|writer| writer == Some(first)).then_some(first)
     }
 
     /// Whether a scope is [`Posture::Fenced`] for want of a member with its keys, and not of a majority.
@@ -221,6 +233,7 @@ mod tests {
     fn view() -> View {
         let stance = |posture, until: Option<u64>| Stance {
             posture,
+            holder: id("a"),
             until: until.map(at),
             has_keys: until.is_some(),
             is_vacant: false,

@@ -1,7 +1,7 @@
 //! After everything was healed: what clients were told last is there, and all members come to be the same.
 
 use super::clients::{Visitor, own_key};
-use super::{Play, bank, expiry, queue};
+use super::{Play, bank, discovery, expiry, queue};
 use crate::checks::Violation;
 use crate::members::Scene;
 use crate::reply::{Reply, elements, number, request};
@@ -51,6 +51,7 @@ struct Content {
 /// What all members have; or why it is not known that all have the same.
 async fn compare(play: &Rc<Play>, visitor: &mut Visitor) -> Result<Content, String> {
     let primary = play.observer.primary().ok_or("there is no primary")?;
+    discovery::check_all_name(play, visitor, primary).await?;
     visitor.go_to(primary);
     let before = offset(visitor).await?;
     let ours = content(visitor).await?;

@@ -221,6 +221,11 @@ pub(super) async fn administrate(play: Rc<Play>, number: u32) {
             continue;
         };
         if target == primary {
+            // The members choose the target, and a follower passes the request on.
+            visitor.go_elsewhere();
+            let _ = visitor
+                .ask(vec![request(["SENTINEL", "FAILOVER", "mymaster"])])
+                .await;
             continue;
         }
         visitor.go_to(primary);

@@ -15,6 +15,7 @@ mod bank;
 mod check;
 mod clients;
 mod crash_points;
+mod discovery;
 mod expiry;
 mod mutants;
 mod observer;

@@ -26,6 +26,8 @@ pub(crate) struct Visitor<P> {
     pub(crate) patience: Duration,
     /// When the last answered requests were sent and answered.
     pub(crate) ack: Ack,
+    /// What it says first on each connection.
+    pub(crate) greeting: Option<Request>,
     client: Option<Client>,
 }
 
@@ -40,6 +42,7 @@ impl<P: Scene> Visitor<P> {
             number,
             patience: PATIENCE,
             ack: Ack::default(),
+            greeting: None,
             client: None,
         }
     }
@@ -80,7 +83,11 @@ impl<P: Scene> Visitor<P> {
                 node: name_of(self.node),
                 ..self.play.context().clone()
             };
-            Client::connect(context, self.number, &mut self.rng).await?
+            let mut client = Client::connect(context, self.number, &mut self.rng).await?;
+            if let Some(greeting) = &self.greeting {
+                client.call_all(vec![greeting.clone()]).await?;
+            }
+            client
         };
         let replies = client.call_all(requests).await?;
         self.client = Some(client);

@@ -4,9 +4,9 @@
 //! so that what it reads is what the writer has. Groups of keys over several shards (`a:g1`, ...) are shared: whoever reads them
 //! anywhere sees them whole.
 
-use super::Play;
 use super::observer::COUNT_FROM;
 use super::values::{Kind, Known};
+use super::{Play, forwarding};
 use crate::checks::Violation;
 use crate::checks::durability::{Ack, Counter, Losses};
 use crate::marks::Mark;
@@ -76,7 +76,10 @@ struct Round {
 
 impl Worker {
     pub(super) fn new(play: &Rc<Play>, number: u32) -> Self {
-        let visitor = Visitor::new(play, number);
+        let mut visitor = Visitor::new(play, number);
+        // Its checks depend on which member has answered.
+        visitor.greeting =
+            forwarding::is_on(&play.context().options).then(|| request(["SCOPE", "NOFORWARD"]));
         Self {
             writers: vec![visitor.node; play.prefixes.len()],
             visitor,

@@ -11,6 +11,7 @@
 mod administrator;
 mod audit;
 mod clients;
+mod forwarding;
 mod mutants;
 mod observer;
 mod options;
@@ -27,7 +28,7 @@ use crate::members::{self, Findings, Scene, Shared, Stage};
 use crate::simulation::Run;
 use crate::swarm::Options;
 use crate::turmoil_host::{Hooks, SimulatedDisk};
-use crate::world::World;
+use crate::world::{World, spawn};
 use administrator::Order;
 use clients::Ledger;
 use kevy_node::events::NodeEvent;
@@ -39,6 +40,7 @@ use observer::Observer;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 use troubles::Troubles;
 
@@ -145,6 +147,9 @@ impl Scene for Play {
     }
 
     fn configure(&self, config: &mut ShardConfig, run: &Run) {
+        // By the seed of the simulation: each member has options with a seed of its own.
+        Arc::make_mut(&mut config.settings).cluster.forward =
+            forwarding::is_on(&self.context().options);
         if let Some(scopes) = &mut config.scopes {
             scopes.timing = options::timing(&self.options());
             scopes.mutation = run.scope_mutation;
@@ -174,6 +179,9 @@ impl Scene for Play {
     }
 
     async fn work(self: Rc<Self>, number: u32) {
+        if forwarding::is_on(&self.context().options) {
+            spawn(forwarding::work(Rc::clone(&self), number));
+        }
         clients::work(self, number).await;
     }
 
@@ -182,6 +190,9 @@ impl Scene for Play {
     }
 
     async fn audit(self: &Rc<Self>) -> Result<(), Violation> {
+        if forwarding::is_on(&self.context().options) {
+            forwarding::audit(self).await?;
+        }
         audit::audit(self, self.options().clients + 2).await
     }
 

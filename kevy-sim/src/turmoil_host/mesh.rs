@@ -39,6 +39,12 @@ pub enum Sabotage {
     NoCheckpoint,
     /// A primary shows writes that it gave up on, although no majority has them.
     ShownAbandoned,
+    /// A member tells clients of the first primary that it has known, whoever follows.
+    StaleDiscovery,
+    /// A forwarded request whose connection is lost is answered as if it had not been sent.
+    RefusedUnknown,
+    /// A member answers a read from its own copy while it has forwarded writes under way.
+    OvertakingRead,
     /// A member spreads its keys over a changed thread count.
     RehomedMember,
     /// A primary and its replicas treat `everysec` as `no`.
@@ -60,6 +66,9 @@ impl Sabotage {
             Self::LostEntries => Some(Mutation::LostEntries),
             Self::IgnoredLedger => Some(Mutation::IgnoredLedger),
             Self::ReplyBeforeWrite => Some(Mutation::ReplyBeforeWrite),
+            Self::StaleDiscovery => Some(Mutation::StaleDiscovery),
+            Self::RefusedUnknown => Some(Mutation::RefusedUnknown),
+            Self::OvertakingRead => Some(Mutation::OvertakingRead),
             Self::NoCheckpoint => Some(Mutation::NoCheckpoint),
             Self::ShownAbandoned => Some(Mutation::ShownAbandoned),
             Self::LostReleases | Self::LostReplies | Self::RehomedMember | Self::LateSync => None,

@@ -8,7 +8,7 @@ It makes one client and keeps it. A write that fails is not repeated.
 import asyncio
 import sys
 
-from glide import GlideClusterClient, GlideClusterClientConfiguration, NodeAddress
+from glide import GlideClusterClient, GlideClusterClientConfiguration, Logger, LogLevel, NodeAddress
 from redis.cluster import ClusterNode, RedisCluster
 from redis.sentinel import Sentinel
 
@@ -20,6 +20,8 @@ PAUSE_SECONDS = 0.02
 async def connect(name, ports):
     """Returns the function that sets a key."""
     if name == "glide-cluster":
+        # It would log to the standard output.
+        Logger.set_logger_config(LogLevel.OFF)
         config = GlideClusterClientConfiguration([NodeAddress(HOST, port) for port in ports])
         return (await GlideClusterClient.create(config)).set
     if name == "redis-py-cluster":

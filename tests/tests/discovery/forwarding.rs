@@ -167,6 +167,15 @@ fn transactions_watches_and_blocking_commands_work_at_the_writer() {
     other.run("RPUSH bill:jobs one");
     assert_eq!(client.read().unwrap().items(), bulks(&["bill:jobs", "one"]));
     assert_eq!(client.read().unwrap(), Reply::ok());
+
+    // A watch does not survive a move: the client tries again, at the new writer.
+    client.run("WATCH bill:t");
+    members.write(A, "MOVE-SCOPE bill: a b");
+    members.write(C, "SET bill:moved 1");
+    // The table still names `b`, which would be a second hop.
+    members.write(B, "MOVE-SCOPE auth: b a");
+    members.write(C, "SET auth:moved 1");
+    assert_eq!(transaction(&mut client, &["INCR bill:t"]), Reply::Null);
 }
 
 #[test]

@@ -78,10 +78,15 @@ fn redis_rs_sentinel(ports: &[u16]) -> Writer {
     })
 }
 
+/// On tokio. The blocking cluster connection asks for the slots only after a redirection, which a dead server cannot send.
 fn redis_rs_cluster(ports: &[u16]) -> Writer {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let runtime = runtime.enable_all().build().unwrap();
     let client = redis::cluster::ClusterClient::new(urls(ports)).unwrap();
-    let mut connection = client.get_connection().unwrap();
-    Writer::in_thread("redis-rs-cluster", move |key| connection.set(key, "v"))
+    let mut connection = runtime.block_on(client.get_async_connection()).unwrap();
+    Writer::in_thread("redis-rs-cluster", move |key| {
+        runtime.block_on(redis::AsyncCommands::set(&mut connection, key, "v"))
+    })
 }
 
 fn spawn(name: &str, mut command: Command, ports: &[u16], files: &TempDir) -> Process {

@@ -26,6 +26,12 @@ pub enum Mutation {
     NoCheckpoint,
     /// A primary shows writes that it gave up on, although no majority has them.
     ShownAbandoned,
+    /// A member tells clients of the first primary that it has known, whoever follows.
+    StaleDiscovery,
+    /// A forwarded request whose connection is lost is answered as if it had not been sent.
+    RefusedUnknown,
+    /// A member answers a read from its own copy while it has forwarded writes under way.
+    OvertakingRead,
 }
 
 type IsContended = dyn FnMut(&[ShardId]) -> bool;

@@ -28,6 +28,8 @@ pub(crate) struct Forwarded {
     pub(crate) is_blocking: bool,
     /// Where it watches keys.
     pub(crate) watch: Option<Hop>,
+    /// The first of them, which tells whether their scope has gone elsewhere.
+    pub(crate) watched_key: Vec<u8>,
     written: WrittenAt,
     /// A `WAIT` has covered `written`.
     is_awaited: bool,

@@ -5,6 +5,7 @@
 use super::command_table::{Found, Handler};
 use super::prepare::Next;
 use super::queue::aborted_because;
+use crate::base::Mutation;
 use crate::clients::{Hop, Queue, Session, State, WrittenAt};
 use crate::scopes::{Forwarding, Link, Scoping};
 use crate::scripting::digest_of;
@@ -70,13 +71,25 @@ impl Shard {
         self.scopes.as_deref().map(Scoping::forwarding)
     }
 
+    /// A proxy stands in only for a session that does not forward.
     #[inline]
     pub(super) fn may_forward(&self, session: &Session) -> bool {
-        self.env.settings().cluster.forward && !session.forwarded.is_off && !session.is_sentinel
+        self.env.settings().cluster.forward
+            && !session.forwarded.is_off
+            && !session.is_proxy
+            && !session.is_sentinel
     }
 
     fn is_alive(&self, hop: Hop) -> bool {
         self.forwarding().is_some_and(|of| of.is_alive(hop.link))
+    }
+
+    /// Whether keys that the session watches at another member may have changed unnoticed.
+    fn is_watch_lost(&self, session: &Session) -> bool {
+        session.forwarded.watch.is_some_and(|hop| {
+            let writer = self.reachable_writer(&[&session.forwarded.watched_key]);
+            !self.is_alive(hop) || writer != Some(hop.member)
+        })
     }
 
     fn kind_of(&self, session: &Session, found: Found, args: Args<'_>) -> Kind {
@@ -112,6 +125,9 @@ impl Shard {
         // A proxy would not know what the session has forwarded.
         session.may_dispatch = false;
         let kind = self.kind_of(session, found, args);
+        if kind == Kind::Read && self.env.is_mutant(Mutation::OvertakingRead) {
+            return None;
+        }
         let member = self.destination(session, kind, found, args);
         if let Some((hop, count)) = session.forwarded.pending {
             let forwarding = self.forwarding()?;
@@ -162,7 +178,7 @@ impl Shard {
     /// A transaction goes where all of its keys are written, the watched ones included.
     fn destination_of_exec(&self, session: &Session, queue: &Queue) -> Option<usize> {
         let (watch, mut keys) = (session.forwarded.watch, Vec::new());
-        if let Some(hop) = watch.filter(|hop| !self.is_alive(*hop)) {
+        if let Some(hop) = watch.filter(|_| self.is_watch_lost(session)) {
             return Some(hop.member);
         }
         for queued in queue.iter() {
@@ -185,10 +201,7 @@ impl Shard {
 
     /// The other member that writes all of `keys`, if it is up and has a client port.
     fn reachable_writer(&self, keys: &[&[u8]]) -> Option<usize> {
-        let writer = self
-            .scopes
-            .as_ref()?
-            .foreign_writer(keys, self.env.now().monotonic)?;
+        let writer = self.scopes.as_ref()?.foreign_writer(keys)?;
         let view = self.shared.group.as_ref()?.view();
         let member = &view.members()[writer];
         (member.is_up && !member.is_embedded).then_some(writer)
@@ -238,12 +251,11 @@ impl Shard {
         self.metrics.stats().count_call(found.index);
         session.client.last_command = self.commands.all()[found.index].full_name;
         let (kind, watch) = (self.kind_of(session, found, args), session.forwarded.watch);
-        let is_watch_lost = watch.is_some_and(|hop| !self.is_alive(hop));
+        let is_watch_lost = self.is_watch_lost(session);
         let queue = session.queue.take();
         if queue.is_some() {
             self.clients.unwatch_all(&self.env, session);
             if is_watch_lost {
-                // The keys may have changed unnoticed.
                 let mut reply = BytesMut::new();
                 Encoder::new(&mut reply, session.client.version).null_array();
                 return session.finish_reply(reply);
@@ -284,7 +296,7 @@ impl Shard {
             scoping
                 .forwarding_mut()
                 .send(&mut self.env, (session.id, member), address, write);
-        note_forwarded(session, kind, Hop { member, link });
+        note_forwarded(session, kind, args, Hop { member, link });
     }
 
     /// The script that an `EVALSHA` names, if it is known here.
@@ -348,7 +360,7 @@ impl Shard {
     }
 }
 
-fn note_forwarded(session: &mut Session, kind: Kind, hop: Hop) {
+fn note_forwarded(session: &mut Session, kind: Kind, args: Args<'_>, hop: Hop) {
     let forwarded = &mut session.forwarded;
     let count = forwarded.pending.map_or(0, |(_, count)| count);
     (forwarded.pending, forwarded.is_blocking) = (Some((hop, count + 1)), kind.blocks());
@@ -356,7 +368,9 @@ fn note_forwarded(session: &mut Session, kind: Kind, hop: Hop) {
         Kind::Write | Kind::BlockingWrite => forwarded.note_write(WrittenAt::There(hop)),
         Kind::Wait => forwarded.note_wait(),
         // A watch over a link that was lost stays, so that the transaction fails.
-        Kind::Watch => forwarded.watch = forwarded.watch.or(Some(hop)),
-        Kind::Read | Kind::BlockingRead | Kind::Other => {}
+        Kind::Watch if forwarded.watch.is_none() => {
+            (forwarded.watch, forwarded.watched_key) = (Some(hop), args.at(1).to_vec());
+        }
+        Kind::Watch | Kind::Read | Kind::BlockingRead | Kind::Other => {}
     }
 }

@@ -29,7 +29,7 @@ use kevy_member::{Durability, Refusal, Router};
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Instant;
-use kevy_scope::{Answer, Posture, Touched, View};
+use kevy_scope::{Posture, Touched, View};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -115,11 +115,9 @@ impl Scoping {
     }
 
     /// The place in the table of the other member that writes all of `keys`, if there is one.
-    pub(crate) fn foreign_writer(&self, keys: &[&[u8]], now: Instant) -> Option<usize> {
+    pub(crate) fn foreign_writer(&self, keys: &[&[u8]]) -> Option<usize> {
         let touched = self.router.table().touched(keys.iter().copied());
-        let Ok(Answer::Misdirected(writer)) = self.view.as_ref()?.answer_all(&touched, now) else {
-            return None;
-        };
+        let writer = self.view.as_ref()?.foreign_writer(&touched)?;
         self.router.membership().index_of(&writer)
     }
 

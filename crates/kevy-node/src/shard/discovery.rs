@@ -1,7 +1,7 @@
 //! Keeps the view of the group up to date, and tells clients when the primary changes.
 
 use super::Shard;
-use crate::base::Caller;
+use crate::base::{Caller, Mutation};
 use crate::clients::Session;
 use crate::election::{Elector, FAILOVER_TIMEOUT};
 use crate::exec::{Answer, ControlMessage};
@@ -20,6 +20,9 @@ impl Shard {
         let (Some(status), Some(group)) = (status, &self.shared.group) else {
             return;
         };
+        if self.env.is_mutant(Mutation::StaleDiscovery) && group.view().primary().is_some() {
+            return;
+        }
         let announced = self.elector().map_or(&[][..], Elector::announcements);
         let change = group.update(&status, announced);
         self.lifecycle.group_status = status;

@@ -20,6 +20,7 @@ impl Ownership {
             let state = self.state(scope);
             Stance {
                 posture: self.posture(scope, now),
+                holder: self.present_holder(scope),
                 until: state.lease_end,
                 has_keys: self.is_readable(scope),
                 is_vacant: self.is_vacant(scope),
@@ -79,6 +80,17 @@ impl Ownership {
         }
     }
 
+    /// The member that this one upholds, or the one to which that has given the scope.
+    fn present_holder(&self, scope: ScopeIndex) -> NodeId {
+        let record = &self.state(scope).record;
+        let given = if record.holder == self.config.own {
+            record.given.filter(|_| !self.state(scope).blank)
+        } else {
+            self.given_by(scope, &record.holder, record.term)
+        };
+        given.map_or(record.holder, |given| given.to)
+    }
+
     /// Where writes go that are not for this member. Those who have no part in the scope follow their table as long as that leads
     /// anywhere, also after a move: they are told of it with the next table.
     fn redirect(&self, scope: ScopeIndex) -> Posture {
@@ -86,9 +98,7 @@ impl Ownership {
         let scope_row = self.config.table.scope(scope);
         let (writer, fallback) = (scope_row.writer, scope_row.fallback);
         let record = &self.state(scope).record;
-        let holder = record.holder;
-        let given = self.given_by(scope, &holder, record.term);
-        let owner = given.map_or(holder, |given| given.to);
+        let owner = self.present_holder(scope);
         if owner == own {
             return if self.state(scope).blank {
                 Posture::Fenced

@@ -115,6 +115,11 @@ impl Link {
         }
     }
 
+    /// Whether the member may have got a request of the client.
+    pub(super) fn has_sent(&self) -> bool {
+        self.held.is_none()
+    }
+
     pub(super) fn is_idle(&self) -> bool {
         self.expected.is_empty()
     }
@@ -159,14 +164,14 @@ impl Link {
     }
 
     /// The link is over: every request without a reply gets an error, and is never sent again.
-    pub(super) fn fail(self, replies: &mut VecDeque<Relayed>) {
+    pub(super) fn fail(self, was_sent: bool, replies: &mut VecDeque<Relayed>) {
         let address = &self.address;
-        let error = if self.held.is_some() {
-            format!("-MISDIRECTED writer is {address}\r\n")
-        } else {
+        let error = if was_sent {
             format!(
                 "-ERR the connection to the writer at {address} was lost; the command may or may not have run\r\n"
             )
+        } else {
+            format!("-MISDIRECTED writer is {address}\r\n")
         };
         for expected in self.expected {
             if let Expected::Reply(number) = expected {
@@ -214,7 +219,8 @@ mod tests {
         let (mut link, mut replies) = (link(), VecDeque::new());
         assert_eq!(link.output(), b"*2\r\n$5\r\nSCOPE\r\n$9\r\nNOFORWARD\r\n");
         assert!(link.take_bytes(b"-ERR max\r\n", &mut replies).is_err());
-        link.fail(&mut replies);
+        let was_sent = link.has_sent();
+        link.fail(was_sent, &mut replies);
         let refusal = || String::from("-MISDIRECTED writer is b:6004\r\n");
         assert_eq!(texts(replies), [(4, refusal()), (5, refusal())]);
     }
@@ -224,7 +230,8 @@ mod tests {
         let (mut link, mut replies) = (link(), VecDeque::new());
         link.take_bytes(b"+OK\r\n%0\r\n:1\r\n", &mut replies)
             .unwrap();
-        link.fail(&mut replies);
+        let was_sent = link.has_sent();
+        link.fail(was_sent, &mut replies);
         let replies = texts(replies);
         assert_eq!((replies.len(), replies[0].1.as_str()), (2, ":1\r\n"));
         assert!(replies[1].1.ends_with("may or may not have run\r\n"));

@@ -7,7 +7,7 @@ mod link;
 
 pub(crate) use link::{Link, Relayed};
 
-use crate::base::{Env, Slot};
+use crate::base::{Env, Mutation, Slot};
 use kevy_proto::ids::ConnectionId;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -100,7 +100,8 @@ impl Forwarding {
         if !link.is_idle() {
             tracing::debug!("Forwarding to {} has failed: {reason}", link.address);
         }
-        link.fail(&mut self.replies);
+        let was_sent = link.has_sent() && !env.is_mutant(Mutation::RefusedUnknown);
+        link.fail(was_sent, &mut self.replies);
     }
 
     /// Ends the links to members that are not up: nothing else may ever end them.
