@@ -1,7 +1,8 @@
 //! Connections that a shard asks for ([`Transport::connect`](kevy_node::host::Transport::connect)), until they are made.
 //!
 //! The system's lookup of names blocks, so each has a thread of its own for as long as it lasts. Addresses are tried one
-//! after the other, without blocking; the shard's poller says when one has an end.
+//! after the other, without blocking; the shard's poller says when one has an end. One that is silent makes way for the others, and
+//! is tried again after them with twice the patience.
 
 use super::listener::set_tcp_options;
 use super::mesh::Bell;
@@ -11,14 +12,18 @@ use mio::{Interest, Registry, Token};
 use rustix::fd::AsRawFd;
 use rustix::io::Errno;
 use socket2::{Domain, Protocol, Socket, Type};
+use std::collections::VecDeque;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Threads that look up names for one shard, those included that nobody waits for any more.
 const MAX_LOOKUPS: usize = MAX_CONNECTS;
+
+/// How long an address may be silent at first while others wait. Short, because a member gives a link up after 2 s.
+const FIRST_PATIENCE: Duration = Duration::from_millis(300);
 
 /// A connection that is being made.
 #[derive(Debug)]
@@ -27,12 +32,32 @@ struct Attempt {
     /// Where it will be, should it be made.
     slot: Slot,
     until: Instant,
+    /// When the address that is tried makes way for the next; `until` at the latest.
+    due: Instant,
+    /// How long that address was given.
+    patience: Duration,
     /// What is tried at the moment; none: the name is being looked up.
     trying: Option<(SocketAddr, Socket)>,
-    /// Addresses that are still to be tried, the next one last.
-    untried: Vec<SocketAddr>,
+    /// Addresses that are still to be tried, each with its patience.
+    untried: VecDeque<(SocketAddr, Duration)>,
     /// How the last one that was tried ended, or what it is that takes so long.
     reason: String,
+}
+
+impl Attempt {
+    fn new(number: u64, address: &str, slot: Slot) -> Self {
+        let until = Instant::now() + CONNECT_TIMEOUT;
+        Self {
+            number,
+            slot,
+            until,
+            due: until,
+            patience: FIRST_PATIENCE,
+            trying: None,
+            untried: VecDeque::new(),
+            reason: format!("{address}: the DNS lookup timed out"),
+        }
+    }
 }
 
 /// A connection that was made. Its socket is registered with the poller as its slot.
@@ -98,7 +123,7 @@ impl Connecting {
 
     /// When [`Connecting::advance`] is due at the latest.
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.attempts.iter().map(|attempt| attempt.until).min()
+        self.attempts.iter().map(|attempt| attempt.due).min()
     }
 
     /// Notes that the connection `number` is not even tried.
@@ -112,16 +137,9 @@ impl Connecting {
 
     /// Begins to connect to `address`, to be at `slot`.
     pub(crate) fn begin(&mut self, number: u64, address: &str, slot: Slot, registry: &Registry) {
-        let mut attempt = Attempt {
-            number,
-            slot,
-            until: Instant::now() + CONNECT_TIMEOUT,
-            trying: None,
-            untried: Vec::new(),
-            reason: format!("{address}: the DNS lookup timed out"),
-        };
+        let mut attempt = Attempt::new(number, address, slot);
         if let Ok(address) = address.parse() {
-            attempt.untried.push(address);
+            attempt.untried.push_back((address, FIRST_PATIENCE));
             return self.try_next(attempt, registry);
         }
         match self.look_up(address, slot, number) {
@@ -142,8 +160,15 @@ impl Connecting {
             }
         }
         let now = Instant::now();
-        while let Some(attempt) = self.take(|attempt| attempt.until <= now) {
-            self.give_up(attempt);
+        while let Some(mut attempt) = self.take(|attempt| attempt.due <= now) {
+            match attempt.trying.take() {
+                Some((address, socket)) if now < attempt.until => {
+                    drop(socket);
+                    attempt.untried.push_back((address, attempt.patience * 2));
+                    self.try_next(attempt, registry);
+                }
+                Some(_) | None => self.give_up(attempt),
+            }
         }
         self.failed.drain(..)
     }
@@ -186,9 +211,9 @@ impl Connecting {
         registry: &Registry,
     ) {
         match found {
-            Ok(mut addresses) => {
-                addresses.reverse();
-                attempt.untried = addresses;
+            Ok(addresses) => {
+                let addresses = addresses.into_iter();
+                attempt.untried = addresses.map(|at| (at, FIRST_PATIENCE)).collect();
                 "the name has no address".clone_into(&mut attempt.reason);
                 self.try_next(attempt, registry);
             }
@@ -201,10 +226,15 @@ impl Connecting {
 
     /// Tries the next address; without any it has failed.
     fn try_next(&mut self, mut attempt: Attempt, registry: &Registry) {
-        while let Some(address) = attempt.untried.pop() {
+        while let Some((address, patience)) = attempt.untried.pop_front() {
             attempt.reason = format!("{address}: connection timed out");
             match open(address, attempt.slot, registry, self.keepalive_seconds) {
                 Ok(socket) => {
+                    attempt.patience = patience;
+                    attempt.due = attempt.until;
+                    if !attempt.untried.is_empty() {
+                        attempt.due = attempt.until.min(Instant::now() + patience);
+                    }
                     attempt.trying = Some((address, socket));
                     return self.attempts.push(attempt);
                 }
@@ -297,7 +327,62 @@ fn ends(socket: &Socket) -> io::Result<Option<(SocketAddr, SocketAddr)>> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::mesh::{Doorbell, mesh};
+    use super::super::network::DOORBELL;
     use super::*;
+    use mio::{Events, Poll, Waker};
+    use std::net::{TcpListener, TcpStream};
+
+    fn refusing() -> (SocketAddr, Socket) {
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+        let any: SocketAddr = "127.0.0.1:0".parse().unwrap();
+        socket.bind(&any.into()).unwrap();
+        (socket.local_addr().unwrap().as_socket().unwrap(), socket)
+    }
+
+    /// An address that answers no connect: its backlog is full.
+    fn silent() -> (SocketAddr, (Socket, TcpStream)) {
+        let (address, socket) = refusing();
+        socket.listen(0).unwrap();
+        (address, (socket, TcpStream::connect(address).unwrap()))
+    }
+
+    /// Connects to a name that has these addresses; gives the peer, or the reason.
+    fn connect(addresses: Vec<SocketAddr>) -> Result<SocketAddr, String> {
+        let (mut poll, mut events) = (Poll::new().unwrap(), Events::with_capacity(4));
+        let waker = Waker::new(poll.registry(), DOORBELL).unwrap();
+        let doorbells: Arc<[Doorbell]> = Arc::new([Doorbell::new(waker)]);
+        let mut connecting = Connecting::new(mesh::<()>(&doorbells)[0].bell(), 0);
+        let attempt = Attempt::new(1, "name:1", Slot(0));
+        connecting.take_addresses(attempt, Ok(addresses), poll.registry());
+        for _ in 0..100 {
+            if let Some(failed) = connecting.advance(poll.registry()).next() {
+                return Err(failed.reason);
+            }
+            let due = connecting.deadline().unwrap();
+            let wait = due.saturating_duration_since(Instant::now());
+            poll.poll(&mut events, Some(wait)).unwrap();
+            if let Some(made) = connecting.handle_ready(Slot(0), poll.registry()) {
+                return Ok(made.peer);
+            }
+        }
+        panic!("the attempt has no end");
+    }
+
+    #[test]
+    fn a_silent_address_leaves_time_for_the_next() {
+        let (silent, _kept) = silent();
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let answering = listener.local_addr().unwrap();
+        assert_eq!(connect(vec![silent, silent, answering]), Ok(answering));
+    }
+
+    #[test]
+    fn a_silent_address_is_tried_again_when_the_others_refuse() {
+        let ((silent, _kept), (refusing, _bound)) = (silent(), refusing());
+        let reason = format!("{silent}: connection timed out");
+        assert_eq!(connect(vec![silent, refusing]), Err(reason));
+    }
 
     #[test]
     fn an_address_is_a_host_and_a_port() {
