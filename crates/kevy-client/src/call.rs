@@ -46,6 +46,8 @@ pub(crate) enum Wait {
     Longer(Duration),
     /// As long as it takes.
     Forever,
+    /// As the options say, and no longer than this.
+    AtMost(Duration),
 }
 
 /// A command with its arguments, for clients that know where its key is and whether it writes.
@@ -256,6 +258,18 @@ assert_eq!(call.words().at(0), b\"GET\");")]
     #[doc = run_example!("assert_eq!(Call::read(\"GET\").access(), Access::Read);")]
     pub fn access(&self) -> Access {
         self.access
+    }
+
+    /// Whether this is its name, in any case.
+    pub(crate) fn is(&self, name: &str) -> bool {
+        self.words().at(0).eq_ignore_ascii_case(name.as_bytes())
+    }
+
+    /// Shortens the wait for its answer to `limit`, if there is one.
+    #[must_use]
+    pub(crate) fn within(mut self, limit: Option<Duration>) -> Self {
+        self.wait = limit.map_or(self.wait, Wait::AtMost);
+        self
     }
 
     /// Whether it may be sent at all.

@@ -66,7 +66,7 @@ impl Client {
         wait!(self.link.run(&Pipeline::filled(fill)?))
     }
 
-    /// Begins a transaction.
+    /// Begins a transaction. However it ends, also by an error here, no key is watched afterwards.
     ///
     /// # Errors
     ///
@@ -75,7 +75,10 @@ impl Client {
 transaction.incr(b\"n\").get(b\"n\");
 let replies = transaction.exec()?;")]
     pub fn multi(&mut self) -> KevyResult<Transaction<'_>> {
-        self.call::<()>(&Call::write("MULTI"))?;
+        let begun = self.call::<()>(&Call::write("MULTI"));
+        // Until the transaction is ended in good order: it may not even be dropped.
+        self.link.set_transaction_abandoned(true);
+        begun?;
         Ok(Transaction::new(self))
     }
 

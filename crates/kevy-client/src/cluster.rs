@@ -1,11 +1,13 @@
 //! A client of a whole cluster: one connection to each shard, and each command to the shard that owns its key.
 //!
-//! Four machines decide, and do no I/O: [`topology`] (who owns a slot), [`writers`] (who writes a prefix), [`redirect`] (what an
-//! error reply tells a router) and [`router`] (where a command goes next). [`driver`] sends commands where they say.
+//! Five machines decide, and do no I/O: [`topology`] (who owns a slot), [`informants`] (whom to ask for it), [`writers`] (who writes a
+//! prefix), [`redirect`] (what an error reply tells a router) and [`router`] (where a command goes next). [`driver`] sends commands
+//! where they say.
 
 pub(crate) mod backoff;
 mod client;
 pub(crate) mod driver;
+mod informants;
 mod options;
 pub(crate) mod redirect;
 mod router;

@@ -27,6 +27,7 @@
 //! ```
 #![forbid(unsafe_code)]
 
+mod bracket;
 mod call;
 mod client;
 mod cluster;
@@ -39,9 +40,11 @@ mod options;
 mod pipeline;
 pub mod protocol;
 mod read_write;
+mod script;
 mod stream;
 mod subscriber;
 mod subscription;
+mod tcp;
 #[cfg(feature = "tokio")]
 mod tokio_host;
 mod transaction;

@@ -8,11 +8,13 @@ use std::time::Duration;
 
 use kevy_proto::resp::Reply;
 
+use crate::bracket::{Bracket, Open};
 use crate::call::Wait;
+use crate::cluster::redirect::is_redirect;
 use crate::examples::run_example;
 use crate::pipeline::window;
 use crate::protocol::{Conversation, Event};
-use crate::{Access, Call, FromReply, KevyError, KevyResult, Options};
+use crate::{Access, Call, FromReply, KevyError, KevyResult, Options, script};
 use kevy_proto::resp::values::no_error;
 
 /// Bytes read from a socket at once.
@@ -33,6 +35,8 @@ pub(crate) trait Socket: Debug + Sized {
     async fn tcp(host: &str, port: u16, options: &Options) -> KevyResult<Self>;
     fn unix(path: &Path, options: &Options) -> KevyResult<Self>;
     fn set_read_timeout(&mut self, timeout: Option<Duration>) -> io::Result<()>;
+    /// Whether the server has closed the connection and left nothing to read. Does not wait.
+    fn has_ended(&self) -> bool;
     async fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize>;
     async fn write(&mut self, bytes: &[u8]) -> io::Result<usize>;
     async fn sleep(pause: Duration);
@@ -87,6 +91,9 @@ pub(crate) struct Link<S> {
     /// What the socket's read timeout is now.
     read_timeout: Option<Duration>,
     closed: bool,
+    bracket: Bracket,
+    /// A command has failed or was redirected since [`take_doubt`](Self::take_doubt).
+    is_doubted: bool,
     pushes: VecDeque<Vec<Reply>>,
 }
 
@@ -94,6 +101,22 @@ impl<S: Socket> Link<S> {
     pub(crate) async fn tcp(host: &str, port: u16, options: &Options) -> KevyResult<Self> {
         let stream = S::tcp(host, port, options).await?;
         Self::open(stream, Conversation::new(), options).await
+    }
+
+    /// As [`tcp`](Self::tcp), and waits no longer than `limit` for each step.
+    pub(crate) async fn tcp_within(
+        host: &str,
+        port: u16,
+        options: &Options,
+        limit: Duration,
+    ) -> KevyResult<Self> {
+        let mut brief = options.clone();
+        (brief.connect_timeout, brief.resp3) = (options.connect_timeout.min(limit), false);
+        let mut link = Self::tcp(host, port, &brief).await?;
+        if options.resp3 {
+            no_error(link.send(&hello3_call().within(Some(limit))).await?)?;
+        }
+        Ok(link)
     }
 
     /// Takes over a fresh socket, and says `HELLO 3` on it if the options want RESP3.
@@ -110,6 +133,8 @@ impl<S: Socket> Link<S> {
             timeout: options.timeout,
             read_timeout: options.timeout,
             closed: false,
+            bracket: Bracket::default(),
+            is_doubted: false,
             pushes: VecDeque::new(),
         };
         if options.resp3 {
@@ -119,8 +144,7 @@ impl<S: Socket> Link<S> {
     }
 
     pub(crate) async fn hello3(&mut self) -> KevyResult<()> {
-        let hello = Call::read("HELLO").arg("3");
-        no_error(self.send(&hello).await?)?;
+        no_error(self.send(&hello3_call()).await?)?;
         Ok(())
     }
 
@@ -129,12 +153,22 @@ impl<S: Socket> Link<S> {
     }
 
     pub(crate) async fn send(&mut self, call: &Call) -> KevyResult<Reply> {
-        self.exchange(call).await.map_err(|failure| failure.error)
+        let outcome = self.exchange(call).await;
+        outcome.map_err(|failure| self.reported(failure.error))
+    }
+
+    /// Whether `reply` may be acted on as a redirect. It may not if it is the error of a script that ran.
+    pub(crate) async fn vouches_for(&mut self, call: &Call, reply: &Reply) -> bool {
+        let Some(probe) = script::probe(call, reply) else {
+            return true;
+        };
+        let probed = self.exchange(&probe).await;
+        probed.is_ok_and(|probed| script::is_same_refusal(reply, &probed))
     }
 
     /// Sends one command and waits for its reply.
     pub(crate) async fn exchange(&mut self, call: &Call) -> Result<Reply, Failure> {
-        let ready = call.check().and_then(|()| self.reset(call.wait()));
+        let ready = call.check().and_then(|()| self.begin([call], call.wait()));
         ready.map_err(Failure::unsent)?;
         self.queue(call);
         self.flush().await.map_err(Failure::sent)?;
@@ -143,7 +177,12 @@ impl<S: Socket> Link<S> {
 
     /// Runs a pipeline, window by window.
     pub(crate) async fn run(&mut self, calls: &[Call]) -> KevyResult<Vec<Reply>> {
-        self.reset(Wait::Usual)?;
+        let replies = self.run_windows(calls).await;
+        replies.map_err(|error| self.reported(error))
+    }
+
+    async fn run_windows(&mut self, calls: &[Call]) -> KevyResult<Vec<Reply>> {
+        self.begin(calls, Wait::Usual)?;
         let mut replies = Vec::with_capacity(calls.len());
         let mut rest = calls;
         while !rest.is_empty() {
@@ -158,21 +197,37 @@ impl<S: Socket> Link<S> {
         Ok(replies)
     }
 
+    /// Resets the connection for a caller who will [`queue`](Self::queue) these commands and [`receive`](Self::receive) their replies.
+    pub(crate) fn begin<'a>(
+        &mut self,
+        calls: impl IntoIterator<Item = &'a Call>,
+        wait: Wait,
+    ) -> KevyResult<()> {
+        self.reset(wait)?;
+        self.bracket.begin(calls.into_iter());
+        Ok(())
+    }
+
     /// Adds a request. [`reset`](Self::reset) comes before the first.
     pub(crate) fn queue(&mut self, call: &Call) {
         self.conversation.request(call.words().iter());
     }
 
-    /// Abandons earlier requests, whose callers timed out or were dropped, and sets the read timeout for the next ones.
+    /// Abandons earlier requests, whose callers timed out or were dropped, with the transaction that they left open, and sets the
+    /// read timeout for the next ones.
     pub(crate) fn reset(&mut self, wait: Wait) -> KevyResult<()> {
         if self.closed {
             return Err(KevyError::Closed);
+        }
+        for name in self.bracket.settle() {
+            self.conversation.request([name.as_bytes()].into_iter());
         }
         self.conversation.abandon();
         let timeout = match wait {
             Wait::Usual => self.timeout,
             Wait::Longer(more) => self.timeout.map(|usual| usual.saturating_add(more)),
             Wait::Forever => None,
+            Wait::AtMost(limit) => Some(self.timeout.map_or(limit, |usual| usual.min(limit))),
         };
         self.set_read_timeout(timeout)
     }
@@ -189,7 +244,7 @@ impl<S: Socket> Link<S> {
     pub(crate) async fn flush(&mut self) -> KevyResult<()> {
         while !self.conversation.transmit().is_empty() {
             let written = self.stream.write(self.conversation.transmit()).await;
-            let count = written.map_err(|error| self.failed(error.into()))?;
+            let count = written.map_err(|error| self.failed(socket_error(error)))?;
             if count == 0 {
                 return Err(self.failed(KevyError::Closed));
             }
@@ -202,7 +257,11 @@ impl<S: Socket> Link<S> {
     pub(crate) async fn receive(&mut self) -> KevyResult<Reply> {
         loop {
             match self.event().await? {
-                Event::Reply(reply) => return Ok(reply),
+                Event::Reply(reply) => {
+                    self.bracket.handle_reply(&reply);
+                    self.is_doubted |= is_redirect(&reply);
+                    return Ok(reply);
+                }
                 Event::Push(items) if S::KEEPS_PUSHES => self.keep(items),
                 Event::Push(_) => {}
             }
@@ -217,7 +276,7 @@ impl<S: Socket> Link<S> {
                 return Ok(event);
             }
             let read = self.stream.read(&mut self.chunk).await;
-            let count = read.map_err(|error| self.failed(error.into()))?;
+            let count = read.map_err(|error| self.failed(socket_error(error)))?;
             if count == 0 {
                 return Err(self.failed(KevyError::Closed));
             }
@@ -239,10 +298,64 @@ impl<S: Socket> Link<S> {
     /// Marks the connection as closed if the error ends it. A timeout does not: the late reply is dropped when it comes.
     fn failed(&mut self, error: KevyError) -> KevyError {
         self.closed |= error.ends_connection();
+        self.is_doubted = true;
         error
+    }
+
+    /// The user learns of the error, and so that a closed connection's transaction is gone.
+    fn reported(&mut self, error: KevyError) -> KevyError {
+        if self.closed {
+            self.bracket = Bracket::default();
+        }
+        error
+    }
+
+    /// What the next command will find open; on a closed connection, what the user takes to be open.
+    pub(crate) fn transaction(&self) -> Open {
+        self.bracket.open()
+    }
+
+    /// Whether `MULTI` and `WATCH` are to be ended before the next command.
+    pub(crate) fn set_transaction_abandoned(&mut self, is_abandoned: bool) {
+        self.bracket.set_abandoned(is_abandoned);
+    }
+
+    /// Whether a command has failed or was redirected since the last time.
+    pub(crate) fn take_doubt(&mut self) -> bool {
+        std::mem::take(&mut self.is_doubted)
+    }
+
+    /// Whether it is closed, as far as can be seen without sending.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.closed || self.stream.has_ended()
     }
 
     pub(crate) fn is_closed(&self) -> bool {
         self.closed
+    }
+}
+
+fn hello3_call() -> Call {
+    Call::read("HELLO").arg("3")
+}
+
+/// `ETIMEDOUT` is not the timeout of the options: the system has given the connection up, as after unanswered keepalive probes.
+fn socket_error(error: io::Error) -> KevyError {
+    if error.raw_os_error() == Some(libc::ETIMEDOUT) {
+        return KevyError::Io(error);
+    }
+    error.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unanswered_keepalive_probes_end_the_connection_and_a_timeout_does_not() {
+        let ends = |error| socket_error(error).ends_connection();
+        assert!(ends(io::Error::from_raw_os_error(libc::ETIMEDOUT)));
+        assert!(!ends(io::Error::from_raw_os_error(libc::EAGAIN)));
+        assert!(!ends(io::ErrorKind::TimedOut.into()));
     }
 }

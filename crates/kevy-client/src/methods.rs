@@ -90,7 +90,7 @@ macro_rules! cluster_methods {
             ///
             /// # Errors
             ///
-            /// When the node or a shard cannot be reached, or the server is not in cluster mode.
+            /// When the node cannot be reached, or a shard that has no replica, or the server is not in cluster mode.
             #[doc = example!(cc: stringify!($Type), "cc = kevy_client::", stringify!($Type), "::connect(\"127.0.0.1\", 6005)", await_text!(), "?;")]
             pub $($async)? fn connect(host: &str, port: u16) -> KevyResult<Self> {
                 let driver = wait!(Driver::connect(host, port, ClusterOptions::default()))?;
@@ -124,11 +124,12 @@ cc = kevy_client::", stringify!($Type), "::connect_with(\"127.0.0.1\", 6005, opt
             }
 
             /// The connection to the shard that owns `key`: for transactions, whose keys share a hash tag on a Redis Cluster (on
-            /// kevy they need not). Nothing is followed on it.
+            /// kevy they need not). Nothing is followed on it, so take it anew for each transaction: this call follows a failover.
             ///
             /// # Errors
             ///
-            /// When the shard cannot be reached.
+            /// When the shard cannot be reached. [`crate::KevyError::Closed`], once, when a connection that watched keys has been
+            /// lost unnoticed: watch them again.
             #[doc = example!(cc: stringify!($Type), "let shard = cc.shard_of(b\"{order:1}\")", await_text!(), "?;
 shard.watch(&[b\"{order:1}:state\"])", await_text!(), "?;")]
             pub $($async)? fn shard_of(&mut self, key: &[u8]) -> KevyResult<&mut $Shard> {

@@ -22,6 +22,9 @@ pub struct Options {
     pub timeout: Option<Duration>,
     /// Whether to speak RESP3 (`HELLO 3` after connecting).
     pub resp3: bool,
+    /// How long a TCP connection is idle before the system sends keepalive probes, in whole seconds from 1 to 32767; `None` for
+    /// never. A server that answers none is given up after about twice this time. 15 s.
+    pub keepalive: Option<Duration>,
 }
 
 impl Default for Options {
@@ -30,6 +33,7 @@ impl Default for Options {
             connect_timeout: Duration::from_secs(5),
             timeout: Some(Duration::from_secs(30)),
             resp3: false,
+            keepalive: Some(Duration::from_secs(15)),
         }
     }
 }
@@ -49,6 +53,14 @@ assert_eq!(options.connect_timeout, Duration::from_secs(1));")]
     #[must_use]
     pub fn with_connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_timeout = timeout;
+        self
+    }
+
+    /// Changes after how long an idle connection is probed; `None` for never.
+    #[doc = run_example!("assert_eq!(Options::default().with_keepalive(None).keepalive, None);")]
+    #[must_use]
+    pub fn with_keepalive(mut self, idle: Option<Duration>) -> Self {
+        self.keepalive = idle;
         self
     }
 

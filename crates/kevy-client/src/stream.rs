@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use crate::link::Socket;
-use crate::{KevyError, KevyResult, Options};
+use crate::{KevyError, KevyResult, Options, tcp};
 
 /// A connected socket.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ impl Socket for Stream {
         for address in (host, port).to_socket_addrs()? {
             match TcpStream::connect_timeout(&address, options.connect_timeout) {
                 Ok(stream) => {
-                    stream.set_nodelay(true)?;
+                    tcp::configure(&stream, options)?;
                     stream.set_write_timeout(options.timeout)?;
                     return Ok(Self::Tcp(stream));
                 }
@@ -47,6 +47,13 @@ impl Socket for Stream {
         match self {
             Self::Tcp(stream) => stream.set_read_timeout(timeout),
             Self::Unix(stream) => stream.set_read_timeout(timeout),
+        }
+    }
+
+    fn has_ended(&self) -> bool {
+        match self {
+            Self::Tcp(stream) => tcp::has_ended(stream),
+            Self::Unix(stream) => tcp::has_ended(stream),
         }
     }
 

@@ -144,7 +144,7 @@ if transaction.exec_watched()?.is_none() {
 }")]
     pub fn exec_watched(mut self) -> KevyResult<Option<Vec<Reply>>> {
         self.calls.iter().try_for_each(Call::check)?;
-        self.ended = true;
+        self.end();
         self.calls.push(Call::write("EXEC"));
         outcome(block_on(self.client.link().run(&self.calls))?)
     }
@@ -170,8 +170,14 @@ if let Some(mut replies) = transaction.exec_watched_typed()? {
     #[doc = example!(transaction: "Transaction<'_>", "transaction.incr(b\"n\");
 transaction.discard()?;")]
     pub fn discard(mut self) -> KevyResult<()> {
-        self.ended = true;
+        self.end();
         self.client.call(&Call::write("DISCARD"))
+    }
+
+    /// What is sent next ends the transaction, and belongs to it.
+    fn end(&mut self) {
+        self.ended = true;
+        self.client.link().set_transaction_abandoned(false);
     }
 }
 
@@ -194,6 +200,7 @@ pub(crate) fn outcome(mut replies: Vec<Reply>) -> KevyResult<Option<Vec<Reply>>>
 impl Drop for Transaction<'_> {
     fn drop(&mut self) {
         if !self.ended && !self.client.is_closed() {
+            self.end();
             // Nobody is left to tell: a connection that fails here says so at its next use.
             let _: KevyResult<()> = self.client.call(&Call::write("DISCARD"));
         }

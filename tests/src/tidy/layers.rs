@@ -256,13 +256,16 @@ const IMPURE_FILES: &[&str] = &[
 
 /// What decides in a crate that otherwise does I/O: it must be given bytes and time, too.
 const PURE_FILES: &[&str] = &[
+    "crates/kevy-client/src/bracket.rs",
     "crates/kevy-client/src/call.rs",
     "crates/kevy-client/src/cluster/backoff.rs",
+    "crates/kevy-client/src/cluster/informants.rs",
     "crates/kevy-client/src/cluster/redirect.rs",
     "crates/kevy-client/src/cluster/router.rs",
     "crates/kevy-client/src/cluster/topology.rs",
     "crates/kevy-client/src/from_reply.rs",
     "crates/kevy-client/src/protocol.rs",
+    "crates/kevy-client/src/script.rs",
     "crates/kevy-client/src/subscription.rs",
 ];
 

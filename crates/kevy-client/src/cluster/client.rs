@@ -10,7 +10,8 @@ use crate::{Client, Pipeline, Subscriber};
 /// Each command goes to the shard that owns its first key, so that no shard has to forward it; where servers share out writing by
 /// prefix, to the one that writes the key. The client follows `MOVED`, `ASK` and `MISDIRECTED` (and remembers who writes a prefix),
 /// waits when it is told `QUIESCED`, `TRYAGAIN`, `LOADING` or `CLUSTERDOWN`, and connects anew when a connection fails. A write that
-/// may have been carried out is not sent again: its error is the caller's. All of that is bounded by [`ClusterOptions`].
+/// may have been carried out is not sent again: its error is the caller's. It remembers every primary and replica that it has been
+/// told of, so a call waits for a failover and goes on at the new primary, also when the seed is gone. All of that is bounded by [`ClusterOptions`].
 ///
 /// ```no_run
 /// use kevy_client::ClusterClient;

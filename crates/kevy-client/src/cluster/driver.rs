@@ -1,21 +1,29 @@
 //! Sends commands to the nodes that the router chooses, on any host.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use super::redirect::is_cross_slot;
-use super::router::{Journey, Outcomes, Router, by_target, note_failure, topology_call};
+use super::router::{Journey, Router, topology_call};
 use super::writers::scopes_call;
-use crate::call::Wait;
+use crate::bracket::Open;
 use crate::link::{Failure, Link, LinkOwner, Socket};
-use crate::pipeline::window;
 use crate::subscriber::driver as subscriber;
 use crate::verbs::with_keys;
-use crate::{Address, Call, ClusterOptions, FromReply, KevyError, KevyResult, Reply};
+use crate::{Address, Call, ClusterOptions, FromReply, KevyError, KevyResult, Options, Reply};
+
+mod pipeline;
+
+/// Nodes that one refresh asks in vain, and silent ones among them. The next refresh goes on with others.
+const MAX_ASKED: usize = 16;
+const MAX_SILENT: usize = 3;
 
 #[derive(Debug)]
 pub(crate) struct Driver<C> {
     router: Router,
     clients: HashMap<Address, C>,
+    /// A connection on which the user watched keys is gone, and the user does not know.
+    has_lost_watch: bool,
 }
 
 impl<C: LinkOwner> Driver<C> {
@@ -28,10 +36,20 @@ impl<C: LinkOwner> Driver<C> {
         let mut driver = Self {
             router: Router::new(seed.clone(), options),
             clients: HashMap::new(),
+            has_lost_watch: false,
         };
-        driver.learn_from(&seed).await?;
+        let link = driver.client(&seed, None).await?.link();
+        let (slots, scopes) = ask_topology(link, None).await?;
+        driver.router.learn(slots, scopes, &seed)?;
         for node in driver.router.nodes().to_vec() {
-            driver.client(&node).await?;
+            if let Err(error) = driver.client(&node, None).await {
+                if !driver.router.has_replicas() {
+                    return Err(error);
+                }
+                // A failover may be under way: the first command waits for it.
+                driver.router.suspect(&node);
+                break;
+            }
         }
         driver.drop_strangers();
         Ok(driver)
@@ -44,13 +62,31 @@ impl<C: LinkOwner> Driver<C> {
     pub(crate) async fn shard_of(&mut self, key: &[u8]) -> KevyResult<&mut C> {
         let call = Call::read("GET").key(key);
         let target = self.router.depart(&call).target().clone();
-        self.client(&target).await
+        // What the user met on it was not seen by the router.
+        let client = self.clients.get_mut(&target);
+        if client.is_some_and(|client| client.link().take_doubt()) {
+            self.router.suspect(&target);
+        }
+        let mut journey = self.depart(&call).await;
+        while let Err(error) = self.reach(journey.target()).await {
+            let failure = Err(Failure::unsent(error));
+            if let Some(Err(error)) = self.router.arrive(&mut journey, failure) {
+                return Err(error);
+            }
+            self.prepare(&mut journey).await;
+        }
+        // A transaction on a new connection would run unguarded.
+        if std::mem::take(&mut self.has_lost_watch) {
+            return Err(KevyError::Closed);
+        }
+        let client = self.clients.get_mut(journey.target());
+        client.ok_or(KevyError::Closed)
     }
 
     pub(crate) async fn subscriber(&self) -> KevyResult<subscriber::Driver<C::Socket>> {
         let options = &self.router.options().connection;
         let mut last = KevyError::Closed;
-        for node in self.router.informants() {
+        for node in self.router.publishers() {
             match subscriber::Driver::tcp(node.host(), node.port(), options).await {
                 Ok(subscriber) => return Ok(subscriber),
                 Err(error) => last = error,
@@ -95,153 +131,181 @@ impl<C: LinkOwner> Driver<C> {
     }
 
     pub(crate) async fn send(&mut self, call: &Call) -> KevyResult<Reply> {
-        self.refresh_if_stale().await;
-        let journey = self.router.depart(call);
-        self.carry(journey).await
+        let mut journey = self.depart(call).await;
+        let outcome = self.attempt(&mut journey).await;
+        self.carry(journey, outcome).await
     }
 
-    /// Carries a command until it arrives.
-    async fn carry(&mut self, mut journey: Journey<'_>) -> KevyResult<Reply> {
+    async fn depart<'a>(&mut self, call: &'a Call) -> Journey<'a> {
+        let journey = self.router.depart(call);
+        self.drop_if_ended(journey.target());
+        if !self.router.is_stale() {
+            return journey;
+        }
+        self.refresh().await;
+        let journey = self.router.depart(call);
+        self.drop_if_ended(journey.target());
+        journey
+    }
+
+    /// Carries a command on from the outcome of its first attempt, until it arrives.
+    async fn carry(
+        &mut self,
+        mut journey: Journey<'_>,
+        mut outcome: Result<Reply, Failure>,
+    ) -> KevyResult<Reply> {
         loop {
-            if let Some(pause) = journey.take_pause() {
-                C::Socket::sleep(pause).await;
-            }
-            if journey.take_refresh() {
-                self.refresh().await;
-            }
-            self.router.reroute(&mut journey);
-            let outcome = self.attempt(&journey).await;
             if let Some(end) = self.router.arrive(&mut journey, outcome) {
-                return end;
+                if !journey.may_move() {
+                    return end;
+                }
+                self.refresh().await;
+                if !self.router.resume(&mut journey) {
+                    return end;
+                }
             }
+            self.prepare(&mut journey).await;
+            outcome = self.attempt(&mut journey).await;
         }
     }
 
-    async fn attempt(&mut self, journey: &Journey<'_>) -> Result<Reply, Failure> {
-        let target = journey.target();
-        let link = self.client(target).await.map_err(Failure::unsent)?.link();
+    /// Does what the journey asks for before its next attempt.
+    async fn prepare(&mut self, journey: &mut Journey<'_>) {
+        if let Some(pause) = journey.take_pause() {
+            C::Socket::sleep(pause).await;
+        }
+        if journey.take_refresh() {
+            let answered = self.refresh().await;
+            journey.note_witnesses(&answered);
+        }
+        self.router.reroute(journey);
+        self.drop_if_ended(journey.target());
+    }
+
+    async fn attempt(&mut self, journey: &mut Journey<'_>) -> Result<Reply, Failure> {
+        if self.transaction(journey.target()).multi {
+            journey.make_last();
+        }
+        let reached = self.reach(journey.target()).await;
+        let (link, call) = (reached.map_err(Failure::unsent)?, journey.call());
         if journey.is_asking() {
             link.exchange(&Call::read("ASKING")).await?;
         }
-        link.exchange(journey.call()).await
+        let reply = link.exchange(call).await?;
+        if !journey.is_last() && !link.vouches_for(call, &reply).await {
+            journey.make_last();
+        }
+        Ok(reply)
     }
 
-    async fn client(&mut self, address: &Address) -> KevyResult<&mut C> {
-        if self
-            .clients
-            .get_mut(address)
-            .is_none_or(|client| client.link().is_closed())
-        {
-            let options = &self.router.options().connection;
-            let link = Link::tcp(address.host(), address.port(), options).await?;
-            self.clients.insert(address.clone(), C::new(link));
+    /// The connection to a node that is to be given a command.
+    async fn reach(&mut self, node: &Address) -> KevyResult<&mut Link<C::Socket>> {
+        if self.router.is_doubtful(node) && !self.transaction(node).multi {
+            let limit = Some(self.router.options().probe_timeout);
+            let link = self.client(node, limit).await?.link();
+            let pong = link.exchange(&Call::read("PING").within(limit)).await;
+            pong.map_err(|failure| failure.error)?;
+            self.router.trust(node);
         }
-        self.clients.get_mut(address).ok_or(KevyError::Closed)
+        Ok(self.client(node, None).await?.link())
     }
 
-    async fn refresh_if_stale(&mut self) {
-        if self.router.is_stale() {
-            self.refresh().await;
+    /// The connection to a node; a new one, made within `limit`, if need be.
+    async fn client(&mut self, node: &Address, limit: Option<Duration>) -> KevyResult<&mut C> {
+        let client = self.clients.get_mut(node);
+        if client.is_none_or(|client| client.link().is_closed()) {
+            self.disconnect(node);
+            let link = open(node, &self.router.options().connection, limit).await?;
+            self.clients.insert(node.clone(), C::new(link));
+        }
+        self.clients.get_mut(node).ok_or(KevyError::Closed)
+    }
+
+    /// What the user has opened on the connection to `node`.
+    fn transaction(&mut self, node: &Address) -> Open {
+        let client = self.clients.get_mut(node);
+        client.map_or_else(Open::default, |client| client.link().transaction())
+    }
+
+    /// Notices that the server has closed a connection before a write is sent on it, whose outcome would then be unknown. A
+    /// connection in `MULTI` is left to fail: the rest of the transaction must not run on another.
+    fn drop_if_ended(&mut self, node: &Address) {
+        let link = self.clients.get_mut(node).map(C::link);
+        let has_ended = |link: &mut Link<_>| {
+            link.is_closed() || (!link.transaction().multi && link.has_ended())
+        };
+        if link.is_some_and(has_ended) {
+            self.disconnect(node);
+            self.router.suspect(node);
         }
     }
 
-    /// Asks one node after the other who owns which slots, until one knows. If none does, all stays as it was.
-    async fn refresh(&mut self) {
-        for node in self.router.informants() {
-            if self.learn_from(&node).await.is_ok() {
-                break;
-            }
-        }
-        self.drop_strangers();
+    fn disconnect(&mut self, node: &Address) {
+        self.has_lost_watch |= self.transaction(node).watch;
+        self.clients.remove(node);
     }
 
     /// Closes connections that no command will take any more.
     fn drop_strangers(&mut self) {
-        let router = &self.router;
-        self.clients.retain(|address, _| router.knows(address));
+        let strangers = self.clients.keys().filter(|node| !self.router.knows(node));
+        for node in strangers.cloned().collect::<Vec<_>>() {
+            self.disconnect(&node);
+        }
     }
 
-    async fn learn_from(&mut self, node: &Address) -> KevyResult<()> {
-        let link = self.client(node).await?.link();
-        let slots = link.send(&topology_call()).await?;
-        let scopes = link.send(&scopes_call()).await?;
-        self.router.learn(slots, scopes, node)
-    }
-
-    /// Carries out a pipeline: window by window at all shards, then what has to be sent again one by one, in order.
-    pub(crate) async fn run(&mut self, calls: &[Call]) -> KevyResult<Vec<Reply>> {
-        self.refresh_if_stale().await;
-        let journeys: Vec<_> = calls.iter().map(|call| self.router.depart(call)).collect();
-        let mut outcomes: Outcomes = calls.iter().map(|_| None).collect();
-        let groups = by_target(&journeys);
-        let mut rest: Vec<&[usize]> = groups.iter().map(|(_, all)| &all[..]).collect();
-        while rest.iter().any(|positions| !positions.is_empty()) {
-            let mut windows = Vec::with_capacity(groups.len());
-            for ((target, _), positions) in groups.iter().zip(&mut rest) {
-                let waiting: Vec<_> = positions.iter().map(|at| &calls[*at]).collect();
-                let (now, later) = positions.split_at(window(&waiting));
-                *positions = later;
-                let begun = self.transmit(target, &waiting[..now.len()]).await;
-                windows.push((now, begun));
-            }
-            for (index, (now, begun)) in windows.into_iter().enumerate() {
-                let target = &groups[index].0;
-                let collected = self.collect(target, now, begun, &mut outcomes).await;
-                if let Err((at, failure)) = collected {
-                    note_failure(&journeys, &now[at..], failure, &mut outcomes);
-                    // What comes later must not overtake what failed.
-                    rest[index] = &[];
+    /// Asks one node after the other who owns which slots, until one knows. If none does, all stays as it was. Gives those who
+    /// answered.
+    async fn refresh(&mut self) -> Vec<Address> {
+        let (mut answered, mut silent) = (Vec::new(), 0);
+        for node in self.router.informants().into_iter().take(MAX_ASKED) {
+            let answer = self.ask(&node).await;
+            let is_silent = matches!(answer, Err(KevyError::TimedOut));
+            self.router.note_asked(&node, is_silent);
+            silent += usize::from(is_silent);
+            if let Ok((slots, scopes)) = answer {
+                answered.push(node.clone());
+                if self.router.learn(slots, scopes, &node).is_ok() {
+                    break;
                 }
+            } else if silent == MAX_SILENT {
+                break;
             }
         }
-        let mut replies = Vec::with_capacity(calls.len());
-        for (journey, outcome) in journeys.into_iter().zip(outcomes) {
-            replies.push(self.finish(journey, outcome).await?);
-        }
-        Ok(replies)
+        self.drop_strangers();
+        answered
     }
 
-    /// Sends a window of a pipeline to one shard.
-    async fn transmit(&mut self, target: &Address, calls: &[&Call]) -> Result<(), Failure> {
-        if calls.is_empty() {
-            return Ok(());
+    async fn ask(&mut self, node: &Address) -> KevyResult<(Reply, Reply)> {
+        let limit = Some(self.router.options().probe_timeout);
+        if self.transaction(node).multi {
+            // The questions would be queued.
+            let options = &self.router.options().connection;
+            return ask_topology(&mut open::<C::Socket>(node, options, limit).await?, limit).await;
         }
-        let link = self.client(target).await.map_err(Failure::unsent)?.link();
-        link.reset(Wait::Usual).map_err(Failure::unsent)?;
-        calls.iter().for_each(|call| link.queue(call));
-        link.flush().await.map_err(Failure::sent)
+        self.drop_if_ended(node);
+        ask_topology(self.client(node, limit).await?.link(), limit).await
     }
+}
 
-    /// Reads the replies of a window from one shard; gives the failure and how many were read before it.
-    async fn collect(
-        &mut self,
-        target: &Address,
-        positions: &[usize],
-        begun: Result<(), Failure>,
-        outcomes: &mut Outcomes,
-    ) -> Result<(), (usize, Failure)> {
-        if let Err(failure) = begun {
-            return Err((0, failure));
-        }
-        for (count, at) in positions.iter().enumerate() {
-            let received = match self.clients.get_mut(target) {
-                Some(client) => client.link().receive().await,
-                None => Err(KevyError::Closed),
-            };
-            outcomes[*at] = Some(Ok(received.map_err(|error| (count, Failure::sent(error)))?));
-        }
-        Ok(())
+async fn open<S: Socket>(
+    node: &Address,
+    options: &Options,
+    limit: Option<Duration>,
+) -> KevyResult<Link<S>> {
+    match limit {
+        Some(limit) => Link::tcp_within(node.host(), node.port(), options, limit).await,
+        None => Link::tcp(node.host(), node.port(), options).await,
     }
+}
 
-    async fn finish(
-        &mut self,
-        mut journey: Journey<'_>,
-        outcome: Option<Result<Reply, Failure>>,
-    ) -> KevyResult<Reply> {
-        let end = outcome.and_then(|outcome| self.router.arrive(&mut journey, outcome));
-        match end {
-            Some(end) => end,
-            None => self.carry(journey).await,
-        }
-    }
+/// The replies that [`Router::learn`] reads.
+async fn ask_topology<S: Socket>(
+    link: &mut Link<S>,
+    limit: Option<Duration>,
+) -> KevyResult<(Reply, Reply)> {
+    let error = |failure: Failure| failure.error;
+    let slots = link.exchange(&topology_call().within(limit)).await;
+    let slots = slots.map_err(error)?;
+    let scopes = link.exchange(&scopes_call().within(limit)).await;
+    Ok((slots, scopes.map_err(error)?))
 }

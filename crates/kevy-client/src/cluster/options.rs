@@ -26,16 +26,20 @@ pub struct ClusterOptions {
     /// reply. 16.
     pub max_redirects: u32,
     /// How many times one command waits (`QUIESCED`, `TRYAGAIN`, `CLUSTERDOWN`, `LOADING`) before the client gives the
-    /// error reply. 50.
+    /// error reply; also for another primary, while other members answer. 100, which outlasts an election.
     pub max_pauses: u32,
     /// How long each of these waits is, about: between a half and the whole of it, by chance. 200 ms.
     pub pause: Duration,
-    /// How many times one command tries a connection that fails before the client gives the error. 8.
+    /// How many times one command tries a connection that fails before the client gives the error, or, if other members answer,
+    /// waits for one of them to take over. 8.
     pub max_failures: u32,
     /// How long to wait after the first failure, about; twice as long after each further one. 10 ms.
     pub min_backoff: Duration,
     /// The longest such wait. 1 s.
     pub max_backoff: Duration,
+    /// How long a node may take to accept a connection, and to answer, when it is asked for the topology or whether it is alive;
+    /// shorter timeouts of the connection hold. 1 s.
+    pub probe_timeout: Duration,
 }
 
 impl Default for ClusterOptions {
@@ -43,11 +47,12 @@ impl Default for ClusterOptions {
         Self {
             connection: Options::default(),
             max_redirects: 16,
-            max_pauses: 50,
+            max_pauses: 100,
             pause: Duration::from_millis(200),
             max_failures: 8,
             min_backoff: Duration::from_millis(10),
             max_backoff: Duration::from_secs(1),
+            probe_timeout: Duration::from_secs(1),
         }
     }
 }
@@ -68,6 +73,15 @@ assert!(options.connection.resp3);")]
     pub fn with_pauses(mut self, pause: Duration, max_pauses: u32) -> Self {
         self.pause = pause;
         self.max_pauses = max_pauses;
+        self
+    }
+
+    /// Changes how long a node that is asked for the topology may be silent before another one is asked.
+    #[doc = run_example!("let options = ClusterOptions::default().with_probe_timeout(Duration::from_secs(3));
+assert_eq!(options.probe_timeout, Duration::from_secs(3));")]
+    #[must_use]
+    pub fn with_probe_timeout(mut self, timeout: Duration) -> Self {
+        self.probe_timeout = timeout;
         self
     }
 

@@ -13,8 +13,10 @@ pub(crate) enum Redirect {
     Ask { to: Address },
     /// `MISDIRECTED writer is <host:port>`: writes of this key's scope go there.
     Misdirected { to: Address },
-    /// `QUIESCED`, `TRYAGAIN`, `LOADING`: the same again, later.
+    /// `TRYAGAIN`, `LOADING`: the same again, later.
     Later,
+    /// `QUIESCED`: later, when the right to write has arrived somewhere.
+    Quiesced,
     /// `CLUSTERDOWN`: later, and perhaps elsewhere.
     Down,
     /// `READONLY`, `NOREPLICAS primary lost quorum`: it writes nothing now, and somebody else may.
@@ -23,10 +25,7 @@ pub(crate) enum Redirect {
 
 /// Reads an error reply; `None` for what is the caller's to judge. A host that is left out is `from`'s.
 pub(crate) fn redirect(reply: &Reply, from: &Address) -> Option<Redirect> {
-    let Reply::Error(text) = reply else {
-        return None;
-    };
-    let text = str::from_utf8(text).ok()?;
+    let text = refusal(reply)?;
     let mut words = text.split(' ');
     match words.next()? {
         "MOVED" => {
@@ -42,14 +41,36 @@ pub(crate) fn redirect(reply: &Reply, from: &Address) -> Option<Redirect> {
             let to = address(text.strip_prefix("MISDIRECTED writer is ")?, from)?;
             Some(Redirect::Misdirected { to })
         }
-        "QUIESCED" | "TRYAGAIN" | "LOADING" => Some(Redirect::Later),
+        "QUIESCED" => Some(Redirect::Quiesced),
+        "TRYAGAIN" | "LOADING" => Some(Redirect::Later),
         "CLUSTERDOWN" => Some(Redirect::Down),
         "READONLY" => Some(Redirect::Deposed),
-        "NOREPLICAS" if text.starts_with("NOREPLICAS primary lost quorum") => {
-            Some(Redirect::Deposed)
-        }
+        "NOREPLICAS" if is_fenced(reply) => Some(Redirect::Deposed),
         _ => None,
     }
+}
+
+/// Whether [`redirect`] reads something in it.
+pub(crate) fn is_redirect(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(_)) && redirect(reply, &Address::new("", 0)).is_some()
+}
+
+/// The text of an error reply, without the place in a script that the server adds to the refusal of a `redis.call`.
+pub(crate) fn refusal(reply: &Reply) -> Option<&str> {
+    let Reply::Error(text) = reply else {
+        return None;
+    };
+    str::from_utf8(text).ok()?.split(" script: ").next()
+}
+
+/// Whether a writer says that it hears no majority.
+pub(crate) fn is_fenced(reply: &Reply) -> bool {
+    refusal(reply).is_some_and(|text| text.starts_with("NOREPLICAS primary lost quorum"))
+}
+
+/// Whether a primary says that fewer replicas follow it than `min_replicas_to_write`.
+pub(crate) fn lacks_replicas(reply: &Reply) -> bool {
+    refusal(reply).is_some_and(|text| text.starts_with("NOREPLICAS Not enough good replicas"))
 }
 
 /// Reads `host:port`; a host that is left out is `from`'s.
@@ -88,7 +109,7 @@ mod tests {
         );
         assert_eq!(
             read("QUIESCED migrating to 10.0.0.2:6005"),
-            Some(Redirect::Later)
+            Some(Redirect::Quiesced)
         );
         assert_eq!(read("TRYAGAIN x"), Some(Redirect::Later));
         assert_eq!(read("LOADING x"), Some(Redirect::Later));

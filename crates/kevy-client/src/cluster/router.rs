@@ -4,27 +4,38 @@
 //! the outcome to [`Router::arrive`], until that gives the end of it. Redirects, pauses and failures are counted on the
 //! journey, and each has its bound.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kevy_proto::resp::Reply;
 use kevy_proto::slot::slot_of;
 
 use super::backoff::{backoff, jittered};
-use super::redirect::{Redirect, redirect};
+use super::informants::Informants;
+use super::redirect::{Redirect, lacks_replicas, redirect};
 use super::writers::Writers;
 use super::{Address, ClusterOptions, Topology};
 use crate::link::Failure;
-use crate::{Access, Call, KevyError, KevyResult};
+use crate::{Access, Call, KevyError, KevyResult, script};
+
+/// Redirects of one command that are followed without a wait. More mean that nodes disagree, as in the middle of a failover.
+const PROMPT_REDIRECTS: u32 = 3;
 
 /// What a cluster's client knows.
 #[derive(Debug)]
 pub(crate) struct Router {
     seed: Address,
     topology: Topology,
+    informants: Informants,
     writers: Writers,
-    /// A writer was forgotten, and nobody was asked yet who writes instead.
+    /// A command has ended in a way that suggests another writer, and nobody has told the topology since.
     is_stale: bool,
+    /// Whether any topology has named a replica.
+    has_replicas: bool,
+    /// The primary has changed and has not taken a write yet: its replicas may still be on their way to it.
+    is_primary_new: bool,
+    /// Nodes that have not answered since one of them timed out. They may all be the same silent member.
+    doubtful: BTreeSet<Address>,
     options: ClusterOptions,
     rng: fastrand::Rng,
 }
@@ -33,6 +44,7 @@ pub(crate) struct Router {
 ///
 /// In a pipeline many journeys begin at once, and end one after the other.
 #[derive(Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(crate) struct Journey<'a> {
     call: &'a Call,
     target: Address,
@@ -41,6 +53,14 @@ pub(crate) struct Journey<'a> {
     refresh: bool,
     /// Whether the target is to be looked up again.
     reroute: bool,
+    /// The outcome of this attempt is the caller's, whatever it is.
+    is_last: bool,
+    /// Another node than the target has answered, so somebody may take over.
+    has_witness: bool,
+    /// It has ended without an effect, and could succeed at another owner.
+    may_move: bool,
+    has_moved: bool,
+    is_late: bool,
     redirects: u32,
     pauses: u32,
     failures: u32,
@@ -71,6 +91,30 @@ impl<'a> Journey<'a> {
     pub(crate) fn take_refresh(&mut self) -> bool {
         std::mem::take(&mut self.refresh)
     }
+
+    /// The command must not be sent again: it is part of a transaction, or a script that may have run.
+    pub(crate) fn make_last(&mut self) {
+        self.is_last = true;
+    }
+
+    /// An earlier command of its pipeline has waited and refreshed since its first attempt, so it need not.
+    pub(crate) fn make_late(&mut self) {
+        self.is_late = true;
+    }
+
+    pub(crate) fn is_last(&self) -> bool {
+        self.is_last
+    }
+
+    /// These nodes have answered a refresh, with a topology or without.
+    pub(crate) fn note_witnesses(&mut self, nodes: &[Address]) {
+        self.has_witness |= nodes.iter().any(|node| *node != self.target);
+    }
+
+    /// After its end: whether to ask for the topology and try [`Router::resume`].
+    pub(crate) fn may_move(&self) -> bool {
+        self.may_move && !self.has_moved && !self.is_last
+    }
 }
 
 /// The command whose reply [`Router::learn`] reads first.
@@ -83,9 +127,13 @@ impl Router {
     pub(crate) fn new(seed: Address, options: ClusterOptions) -> Self {
         Self {
             topology: Topology::of_one(seed.clone()),
+            informants: Informants::new(seed.clone()),
             seed,
             writers: Writers::default(),
             is_stale: false,
+            has_replicas: false,
+            is_primary_new: false,
+            doubtful: BTreeSet::new(),
             options,
             rng: fastrand::Rng::new(),
         }
@@ -107,11 +155,39 @@ impl Router {
 
     /// Whom to ask for the topology, in order.
     pub(crate) fn informants(&self) -> Vec<Address> {
-        let mut informants = self.topology.nodes().to_vec();
-        if !informants.contains(&self.seed) {
-            informants.push(self.seed.clone());
-        }
-        informants
+        self.informants.in_order()
+    }
+
+    /// Where to subscribe, in order: what is published reaches the owners for certain.
+    pub(crate) fn publishers(&self) -> Vec<Address> {
+        let mut others = self.informants();
+        others.retain(|node| !self.nodes().contains(node));
+        [self.nodes(), &others].concat()
+    }
+
+    /// `node` was asked for the topology.
+    pub(crate) fn note_asked(&mut self, node: &Address, was_silent: bool) {
+        self.informants.note_asked(node, was_silent);
+    }
+
+    pub(crate) fn has_replicas(&self) -> bool {
+        self.has_replicas
+    }
+
+    /// Whether `node` has to answer a `PING` before it is given a command. A write to a silent node could not be sent again.
+    pub(crate) fn is_doubtful(&self, node: &Address) -> bool {
+        self.doubtful.contains(node)
+    }
+
+    /// `node` has answered a `PING`.
+    pub(crate) fn trust(&mut self, node: &Address) {
+        self.doubtful.remove(node);
+    }
+
+    /// The connection to `node` has ended, or its user was refused on it: another member may be the primary.
+    pub(crate) fn suspect(&mut self, node: &Address) {
+        self.is_stale = true;
+        self.informants.note_asked(node, false);
     }
 
     /// Whether to ask for the topology before the next command departs.
@@ -125,7 +201,11 @@ impl Router {
     ///
     /// When the first is no topology; all stays as it was.
     pub(crate) fn learn(&mut self, slots: Reply, scopes: Reply, from: &Address) -> KevyResult<()> {
-        self.topology = Topology::read(slots, from)?;
+        let topology = Topology::read(slots, from)?;
+        self.is_primary_new |= self.has_replicas && topology.nodes() != self.nodes();
+        self.has_replicas |= topology.has_replicas();
+        self.informants.learn(topology.listed());
+        self.topology = topology;
         self.writers.learn(scopes, from);
         self.is_stale = false;
         Ok(())
@@ -140,6 +220,11 @@ impl Router {
             pause: None,
             refresh: false,
             reroute: false,
+            is_last: false,
+            has_witness: false,
+            may_move: false,
+            has_moved: false,
+            is_late: false,
             redirects: 0,
             pauses: 0,
             failures: 0,
@@ -151,6 +236,13 @@ impl Router {
         if std::mem::take(&mut journey.reroute) {
             journey.target = self.target(journey.call, journey.failures);
         }
+    }
+
+    /// Takes up a journey that [may move](Journey::may_move), after a refresh; whether its target has been replaced.
+    pub(crate) fn resume(&self, journey: &mut Journey<'_>) -> bool {
+        journey.has_moved = true;
+        journey.reroute = !self.knows(&journey.target) && !self.is_stale;
+        journey.reroute
     }
 
     /// Commands without key go to the first node; if nodes fail, to the next.
@@ -179,14 +271,29 @@ impl Router {
             Ok(reply) => reply,
             Err(failure) => return self.failed(journey, failure).map(Err),
         };
-        let Some(redirect) = redirect(&reply, &journey.target) else {
-            return Some(Ok(reply));
-        };
-        if self.follow(journey, redirect) {
-            None
+        let redirect = redirect(&reply, &journey.target);
+        let goes_on = if journey.is_last || self.writers.may_have_written(journey.call, &reply) {
+            self.is_stale |= redirect.is_some();
+            false
+        } else if let Some(redirect) = redirect {
+            self.follow(journey, redirect)
         } else {
-            Some(Ok(reply))
+            self.waits_for_replicas(journey, &reply)
+        };
+        if std::mem::take(&mut journey.is_late) {
+            (journey.pause, journey.refresh) = (None, false);
         }
+        (!goes_on).then_some(Ok(reply))
+    }
+
+    /// Whether the journey goes on. An established primary's lack of replicas is the caller's to judge.
+    fn waits_for_replicas(&mut self, journey: &mut Journey<'_>, reply: &Reply) -> bool {
+        if !self.is_primary_new || journey.call.access() == Access::Read {
+            return false;
+        }
+        let may_have_written = !self.writers.is_empty() && script::may_write(journey.call);
+        self.is_primary_new = lacks_replicas(reply) && !may_have_written && self.pause(journey);
+        self.is_primary_new
     }
 
     /// Whether the journey goes on.
@@ -197,6 +304,9 @@ impl Router {
                 let news = self.topology.owner(slot) != Some(&to);
                 if news && self.topology.nodes().contains(&journey.target) {
                     self.topology.assign(slot, to.clone());
+                    self.is_primary_new |= self.has_replicas;
+                    self.informants.learn(std::slice::from_ref(&to));
+                    self.informants.prefer(&journey.target);
                     journey.refresh = true;
                 }
                 self.send_on(journey, to)
@@ -209,53 +319,96 @@ impl Router {
                 self.writers.remember(journey.call, &to);
                 self.send_on(journey, to)
             }
-            Redirect::Later => self.pause(journey),
-            Redirect::Down => {
-                journey.refresh = true;
-                journey.reroute = true;
-                self.pause(journey)
+            Redirect::Quiesced if self.nodes().contains(&journey.target) => {
+                self.look_again(journey)
             }
+            // The writer of a scope says `MISDIRECTED` once it has moved.
+            Redirect::Later | Redirect::Quiesced => self.pause(journey),
+            Redirect::Down => self.look_again(journey),
             Redirect::Deposed => {
-                // The cluster's own nodes know who writes instead; what they say of themselves is the caller's.
-                let was_writer = self.writers.forget(&journey.target);
-                journey.refresh = was_writer;
-                journey.reroute = was_writer;
-                was_writer && self.pause(journey)
+                if self.writers.forget(&journey.target) || self.has_replicas {
+                    return self.look_again(journey);
+                }
+                // Nobody is known who could be elected, so there is nothing to wait for.
+                journey.may_move = true;
+                false
             }
         }
     }
 
-    fn send_on(&self, journey: &mut Journey<'_>, to: Address) -> bool {
+    /// Waits, and asks another node who owns the key then.
+    fn look_again(&mut self, journey: &mut Journey<'_>) -> bool {
+        self.informants.note_asked(&journey.target, false);
+        (journey.refresh, journey.reroute) = (true, true);
+        self.pause(journey)
+    }
+
+    fn backoff(&mut self, count: u32) -> Duration {
+        let (min, max) = (self.options.min_backoff, self.options.max_backoff);
+        backoff(count, min, max, &mut self.rng)
+    }
+
+    fn send_on(&mut self, journey: &mut Journey<'_>, to: Address) -> bool {
         journey.target = to;
         journey.redirects += 1;
+        if journey.redirects > PROMPT_REDIRECTS {
+            journey.pause = Some(self.backoff(journey.redirects - PROMPT_REDIRECTS));
+        }
         journey.redirects <= self.options.max_redirects
     }
 
     fn pause(&mut self, journey: &mut Journey<'_>) -> bool {
         journey.pause = Some(jittered(self.options.pause, &mut self.rng));
-        journey.pauses += 1;
+        journey.pauses = journey.pauses.saturating_add(1);
         journey.pauses <= self.options.max_pauses
     }
 
     /// Gives the error if it ends the journey: a write that may have arrived is never sent again.
     fn failed(&mut self, journey: &mut Journey<'_>, failure: Failure) -> Option<KevyError> {
-        let is_passing = failure.is_passing(journey.call.access());
-        if !failure.sent || matches!(failure.error, KevyError::TimedOut) {
-            self.is_stale |= self.writers.forget(&journey.target);
+        let access = journey.call.access();
+        let is_silent = matches!(failure.error, KevyError::TimedOut);
+        if is_silent || failure.error.ends_connection() {
+            self.note_lost(&journey.target, failure.sent, is_silent);
         }
         journey.failures += 1;
-        if !is_passing || journey.failures > self.options.max_failures {
+        if journey.is_last || !failure.is_passing(access) {
+            journey.may_move = is_silent && access == Access::Read;
             return Some(failure.error);
         }
-        journey.pause = Some(backoff(
-            journey.failures,
-            self.options.min_backoff,
-            self.options.max_backoff,
-            &mut self.rng,
-        ));
-        journey.refresh = true;
-        journey.reroute = true;
+        if journey.failures <= self.options.max_failures {
+            journey.pause = Some(self.backoff(journey.failures));
+        } else if !self.waits_for_successor(journey, is_silent) {
+            return Some(failure.error);
+        }
+        (journey.refresh, journey.reroute) = (true, true);
         None
+    }
+
+    /// A connection to `node` has failed or timed out.
+    fn note_lost(&mut self, node: &Address, sent: bool, is_silent: bool) {
+        self.informants.note_asked(node, is_silent);
+        if !sent || is_silent {
+            self.is_stale |= self.writers.forget(node);
+        }
+        if self.nodes().contains(node) {
+            self.is_stale = true;
+            if is_silent && self.has_replicas {
+                self.doubtful = self.nodes().iter().cloned().collect();
+            }
+        }
+    }
+
+    /// Whether the journey goes on after its failures are used up: while other members answer, they may be electing.
+    fn waits_for_successor(&mut self, journey: &mut Journey<'_>, is_silent: bool) -> bool {
+        if is_silent {
+            // The silence was a wait, too.
+            let connection = &self.options.connection;
+            let limit = self.options.probe_timeout.min(connection.connect_timeout);
+            let silence = connection.timeout.map_or(limit, |usual| usual.min(limit));
+            let pauses = silence.div_duration_f64(self.options.pause) as u32;
+            journey.pauses = journey.pauses.saturating_add(pauses);
+        }
+        self.has_replicas && journey.has_witness && self.pause(journey)
     }
 }
 

@@ -79,12 +79,17 @@ pub(crate) struct Topology {
     nodes: Vec<Address>,
     /// Index into `nodes` for each slot, or [`NOBODY`].
     owners: Vec<u16>,
+    /// Owners and replicas, range by range, so that neighbours are of different members. May name one twice.
+    listed: Vec<Address>,
+    has_replicas: bool,
 }
 
 impl Topology {
     /// Knows one node, to which everything goes.
     pub(crate) fn of_one(node: Address) -> Self {
         Self {
+            listed: vec![node.clone()],
+            has_replicas: false,
             nodes: vec![node],
             owners: vec![0; usize::from(SLOTS)],
         }
@@ -97,6 +102,8 @@ impl Topology {
     /// When it is no such reply, or names no node.
     pub(crate) fn read(reply: Reply, from: &Address) -> KevyResult<Self> {
         let mut topology = Self {
+            listed: Vec::new(),
+            has_replicas: false,
             nodes: Vec::new(),
             owners: vec![NOBODY; usize::from(SLOTS)],
         };
@@ -107,7 +114,14 @@ impl Topology {
                 return Err(malformed("a slot range has no owner"));
             };
             let (first, last) = (slot(first)?, slot(last)?);
-            let owner = topology.index(node(owner, from)?)?;
+            let owner = node(owner, from)?;
+            topology.listed.push(owner.clone());
+            // The slots are served without a replica whose entry makes no sense.
+            for replica in parts.filter_map(|replica| node(replica, from).ok()) {
+                topology.listed.push(replica);
+                topology.has_replicas = true;
+            }
+            let owner = topology.index(owner)?;
             if let Some(owners) = topology.owners.get_mut(first..=last) {
                 owners.fill(owner);
             }
@@ -121,6 +135,16 @@ impl Topology {
     /// The nodes that own slots, in the order they were named in.
     pub(crate) fn nodes(&self) -> &[Address] {
         &self.nodes
+    }
+
+    /// Every node that was named, owner or replica.
+    pub(crate) fn listed(&self) -> &[Address] {
+        &self.listed
+    }
+
+    /// Whether some node could take over from an owner.
+    pub(crate) fn has_replicas(&self) -> bool {
+        self.has_replicas
     }
 
     /// The owner of a slot.

@@ -9,8 +9,8 @@ use kevy_proto::resp::Reply;
 use kevy_proto::scope::MAX_SCOPES;
 
 use super::Address;
-use super::redirect::address;
-use crate::{Call, FromReply};
+use super::redirect::{address, is_fenced};
+use crate::{Call, FromReply, script};
 
 /// Prefixes whose writer is remembered; beyond it all are forgotten, and learned again as they are met.
 const MAX_WRITERS: usize = 4096;
@@ -79,6 +79,11 @@ impl Writers {
     /// Whether there is one writer, as far as is known.
     pub(crate) fn is_empty(&self) -> bool {
         self.scopes.is_empty() && self.by_prefix.is_empty()
+    }
+
+    /// Whether a script that met a fenced scope may have written in another one before. The server says so of its other refusals.
+    pub(crate) fn may_have_written(&self, call: &Call, reply: &Reply) -> bool {
+        !self.is_empty() && is_fenced(reply) && script::may_write(call)
     }
 
     /// What keys with the same writer as this one begin with.

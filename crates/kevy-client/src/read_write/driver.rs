@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use super::router::Router;
+use super::router::{Journey, Router};
 use crate::cluster::writers::scopes_call;
 use crate::link::{Failure, Link, Socket};
 use crate::{Access, Address, Call, KevyError, KevyResult, Options, Reply};
@@ -46,7 +46,7 @@ impl<S: Socket> Driver<S> {
                 S::sleep(pause).await;
             }
             let outcome = match self.link(journey.target()).await {
-                Ok(link) => link.exchange(&journey.call()).await,
+                Ok(link) => attempt(link, &mut journey).await,
                 Err(error) => Err(Failure::unsent(error)),
             };
             if let Some(end) = self.router.arrive(&mut journey, outcome) {
@@ -63,4 +63,21 @@ impl<S: Socket> Driver<S> {
         }
         self.links.get_mut(address).ok_or(KevyError::Closed)
     }
+}
+
+async fn attempt<S: Socket>(
+    link: &mut Link<S>,
+    journey: &mut Journey<'_>,
+) -> Result<Reply, Failure> {
+    let (call, is_queued) = (journey.call(), link.transaction().multi);
+    let outcome = link.exchange(&call).await;
+    let is_last = match &outcome {
+        _ if !journey.is_writing() => false,
+        Ok(reply) if !is_queued => !link.vouches_for(&call, reply).await,
+        Ok(_) | Err(_) => is_queued,
+    };
+    if is_last {
+        journey.make_last();
+    }
+    outcome
 }

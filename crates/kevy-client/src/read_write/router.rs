@@ -48,6 +48,8 @@ pub(crate) struct Journey<'a> {
     stage: Stage,
     pause: Option<Duration>,
     attempts: u32,
+    /// The outcome of this attempt is the caller's, whatever it is.
+    is_last: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -80,6 +82,16 @@ impl Journey<'_> {
     /// How long to wait before sending it.
     pub(crate) fn take_pause(&mut self) -> Option<Duration> {
         self.pause.take()
+    }
+
+    /// Whether the command itself is on its way to one who may write.
+    pub(crate) fn is_writing(&self) -> bool {
+        matches!(self.stage, Stage::Writing)
+    }
+
+    /// The command must not be sent again: it is part of a transaction, or a script that may have run.
+    pub(crate) fn make_last(&mut self) {
+        self.is_last = true;
     }
 
     fn go_to(&mut self, target: &Address, stage: Stage) {
@@ -145,6 +157,7 @@ impl Router {
             stage: Stage::Writing,
             pause: None,
             attempts: 0,
+            is_last: false,
         };
         if access == Access::Read && self.writers.is_empty() {
             self.read(&mut journey, self.replicas.len());
@@ -203,11 +216,14 @@ impl Router {
     ) -> Option<KevyResult<Reply>> {
         journey.attempts += 1;
         let goes_on = match &outcome {
+            Ok(reply) if journey.is_last || self.writers.may_have_written(journey.call, reply) => {
+                false
+            }
             Ok(reply) => redirect(reply, &journey.target)
                 .is_some_and(|redirect| self.follow(journey, redirect)),
             Err(failure) => self.failed(journey, failure),
         };
-        if goes_on && journey.attempts < MAX_ATTEMPTS {
+        if goes_on && !journey.is_last && journey.attempts < MAX_ATTEMPTS {
             return None;
         }
         Some(outcome.map_err(|failure| failure.error))
@@ -220,7 +236,7 @@ impl Router {
                 self.writers.remember(journey.call, &to);
                 journey.target = to;
             }
-            Redirect::Later => self.pause(journey),
+            Redirect::Later | Redirect::Quiesced => self.pause(journey),
             Redirect::Deposed => self.turn_away(journey),
             Redirect::Moved { .. } | Redirect::Ask { .. } | Redirect::Down => return false,
         }

@@ -35,7 +35,8 @@ impl AsyncClient {
         AsyncPipeline::of_client(self)
     }
 
-    /// Carries out commands between `MULTI` and `EXEC`, all or none; `None` if a watched key has changed.
+    /// Carries out commands between `MULTI` and `EXEC`, all or none; `None` if a watched key has changed. However it ends, also
+    /// by an error or by being cancelled, no key is watched afterwards.
     ///
     /// # Errors
     ///
@@ -48,9 +49,13 @@ impl AsyncClient {
         fill: impl FnOnce(&mut Pipeline),
     ) -> KevyResult<Option<TransactionReplies>> {
         let mut calls = vec![Call::write("MULTI")];
-        calls.extend(Pipeline::filled(fill)?);
+        let filled = Pipeline::filled(fill);
+        calls.extend(filled.inspect_err(|_| self.link.set_transaction_abandoned(true))?);
         calls.push(Call::write("EXEC"));
-        let replies = outcome(self.link.run(&calls).await?)?;
+        let replies = self.link.run(&calls).await?;
+        // Something is still open only if `MULTI` was refused.
+        self.link.set_transaction_abandoned(true);
+        let replies = outcome(replies)?;
         Ok(replies.map(TransactionReplies::new))
     }
 }

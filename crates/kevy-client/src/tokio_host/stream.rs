@@ -1,14 +1,15 @@
 //! The tokio host's sockets.
 
 use std::io;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
 
 use crate::link::Socket;
-use crate::{KevyError, KevyResult, Options};
+use crate::{KevyError, KevyResult, Options, tcp};
 
 /// A connected socket.
 #[derive(Debug)]
@@ -22,9 +23,9 @@ impl Socket for Stream {
     const KEEPS_PUSHES: bool = false;
 
     async fn tcp(host: &str, port: u16, options: &Options) -> KevyResult<Self> {
-        let connecting = TcpStream::connect((host, port));
-        let tcp = within(Some(options.connect_timeout), connecting).await?;
-        tcp.set_nodelay(true)?;
+        let addresses = within(Some(options.connect_timeout), lookup_host((host, port))).await?;
+        let tcp = connect(addresses.collect(), options.connect_timeout).await?;
+        tcp::configure(&tcp, options)?;
         Ok(Self {
             tcp,
             read_timeout: None,
@@ -43,6 +44,10 @@ impl Socket for Stream {
         Ok(())
     }
 
+    fn has_ended(&self) -> bool {
+        tcp::has_ended(&self.tcp)
+    }
+
     async fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         within(self.read_timeout, self.tcp.read(buffer)).await
     }
@@ -56,6 +61,18 @@ impl Socket for Stream {
     }
 }
 
+/// Tries each address, for `limit` each, until one answers.
+async fn connect(addresses: Vec<SocketAddr>, limit: Duration) -> io::Result<TcpStream> {
+    let mut last = io::Error::from(io::ErrorKind::NotFound);
+    for address in addresses {
+        match within(Some(limit), TcpStream::connect(address)).await {
+            Ok(stream) => return Ok(stream),
+            Err(error) => last = error,
+        }
+    }
+    Err(last)
+}
+
 async fn within<T>(
     limit: Option<Duration>,
     future: impl Future<Output = io::Result<T>>,
@@ -63,5 +80,44 @@ async fn within<T>(
     match limit {
         Some(limit) => tokio::time::timeout(limit, future).await?,
         None => future.await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use socket2::{Domain, SockRef, Type};
+
+    use super::*;
+
+    fn run<T>(future: impl Future<Output = T>) -> T {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        runtime.enable_all().build().unwrap().block_on(future)
+    }
+
+    #[test]
+    fn a_silent_address_leaves_time_for_the_next() {
+        // With its backlog full it answers no connect.
+        let full = socket2::Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+        let any: SocketAddr = "127.0.0.1:0".parse().unwrap();
+        full.bind(&any.into()).unwrap();
+        full.listen(0).unwrap();
+        let silent = full.local_addr().unwrap().as_socket().unwrap();
+        let _waiting = std::net::TcpStream::connect(silent).unwrap();
+        let listener = std::net::TcpListener::bind(any).unwrap();
+        let answering = listener.local_addr().unwrap();
+        run(async {
+            let stream = connect(vec![silent, answering], Duration::from_millis(300)).await;
+            assert_eq!(stream.unwrap().peer_addr().unwrap(), answering);
+        });
+    }
+
+    #[test]
+    fn keepalive_is_on_by_default() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = listener.local_addr().unwrap().port();
+        run(async {
+            let stream = Stream::tcp("127.0.0.1", port, &Options::default()).await;
+            assert!(SockRef::from(&stream.unwrap().tcp).keepalive().unwrap());
+        });
     }
 }

@@ -1,13 +1,14 @@
 //! A server that answers as a test's script says.
 
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
-use std::sync::{Arc, Mutex};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::{Arc, Mutex, Weak};
 use std::thread;
 
 use bytes::BytesMut;
 use kevy_client::protocol::{Conversation, Event};
 use kevy_client::{Address, Reply};
+use socket2::SockRef;
 
 /// What the server does about a request.
 pub(crate) enum Step {
@@ -29,6 +30,8 @@ pub(crate) struct Fake {
     port: u16,
     seen: Arc<Mutex<Vec<String>>>,
     scopes: Arc<Mutex<String>>,
+    listener: TcpListener,
+    streams: Arc<Mutex<Vec<Weak<TcpStream>>>>,
 }
 
 impl Fake {
@@ -41,14 +44,45 @@ impl Fake {
         let scopes = Arc::new(Mutex::new(scopes));
         let script = Arc::new(Mutex::new(script));
         let (log, told) = (Arc::clone(&seen), Arc::clone(&scopes));
+        let streams = Arc::new(Mutex::new(Vec::new()));
+        let (accepting, open) = (listener.try_clone().unwrap(), Arc::clone(&streams));
         thread::spawn(move || {
-            for stream in listener.incoming() {
+            for stream in accepting.incoming().map_while(Result::ok).map(Arc::new) {
+                open.lock().unwrap().push(Arc::downgrade(&stream));
                 let (script, log, told) =
                     (Arc::clone(&script), Arc::clone(&log), Arc::clone(&told));
-                thread::spawn(move || serve(stream.unwrap(), &script, &log, &told));
+                thread::spawn(move || serve(&stream, &script, &log, &told));
             }
         });
-        Self { port, seen, scopes }
+        Self {
+            port,
+            seen,
+            scopes,
+            listener,
+            streams,
+        }
+    }
+
+    /// Closes the connections that it has.
+    pub(crate) fn hang_up(&self) {
+        for stream in self
+            .streams
+            .lock()
+            .unwrap()
+            .iter()
+            .filter_map(Weak::upgrade)
+        {
+            // The client may have closed it first.
+            let _ = stream.shutdown(Shutdown::Both);
+        }
+    }
+
+    /// Closes its connections, and refuses new ones.
+    pub(crate) fn kill(&self) {
+        SockRef::from(&self.listener)
+            .shutdown(Shutdown::Both)
+            .unwrap();
+        self.hang_up();
     }
 
     /// From now on it tells these scopes, and where else each is written.
@@ -88,7 +122,7 @@ impl Fake {
 }
 
 fn serve(
-    mut stream: TcpStream,
+    mut stream: &TcpStream,
     script: &Mutex<impl FnMut(&str) -> Step>,
     log: &Mutex<Vec<String>>,
     scopes: &Mutex<String>,
@@ -134,6 +168,21 @@ pub(crate) fn slots(ranges: &[(i64, i64, &Address)]) -> Step {
         Reply::Array(vec![Reply::Integer(*first), Reply::Integer(*last), node])
     };
     Step::Send(text(&Reply::Array(ranges.iter().map(range).collect())))
+}
+
+/// The reply of `CLUSTER SLOTS` where shard `n` of every member has the `n`-th share of the slots. The primary is the first member.
+pub(crate) fn replicated_slots(members: &[Vec<Address>]) -> Step {
+    let shards = members[0].len();
+    let range = |shard: usize| {
+        let bounds = [shard * 16384 / shards, (shard + 1) * 16384 / shards - 1];
+        let nodes = members.iter().map(|member| {
+            let host = Reply::Bulk(member[shard].host().to_owned().into());
+            Reply::Array(vec![host, Reply::Integer(member[shard].port().into())])
+        });
+        let bounds = bounds.map(|slot| Reply::Integer(slot as i64));
+        Reply::Array(bounds.into_iter().chain(nodes).collect())
+    };
+    Step::Send(text(&Reply::Array((0..shards).map(range).collect())))
 }
 
 fn text(reply: &Reply) -> String {

@@ -10,7 +10,7 @@ use kevy_client::{
 use crate::cluster::{alone, quick};
 use crate::fake::{Fake, Step, line};
 
-fn run<T>(future: impl Future<Output = T>) -> T {
+pub(crate) fn run<T>(future: impl Future<Output = T>) -> T {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     runtime.enable_all().build().unwrap().block_on(future)
 }

@@ -249,7 +249,7 @@ fn a_cluster_that_is_down_is_looked_at_again() {
     router.learn(reply, no_scopes(), &address(9)).unwrap();
     router.reroute(&mut journey);
     assert_eq!(journey.target(), &address(5));
-    assert_eq!(router.informants(), [address(5), address(9)]);
+    assert_eq!(router.informants(), [9, 1, 2, 5].map(address));
 }
 
 #[test]

@@ -1,0 +1,191 @@
+//! Whether a connection is in `MULTI` or watches keys, and what ends that when a caller gives up halfway. No I/O.
+//!
+//! A caller who times out or is cancelled does not know how far the server got. Whatever its commands would have opened, or were
+//! to close, is closed before the next command. What an earlier call opened and these commands leave alone stays open.
+
+use std::collections::VecDeque;
+
+use kevy_proto::resp::Reply;
+
+use crate::Call;
+
+/// What a command does to a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Verb {
+    Multi,
+    Exec,
+    Discard,
+    Watch,
+    Unwatch,
+    Reset,
+    Other,
+}
+
+const VERBS: [(&str, Verb); 6] = [
+    ("MULTI", Verb::Multi),
+    ("EXEC", Verb::Exec),
+    ("DISCARD", Verb::Discard),
+    ("WATCH", Verb::Watch),
+    ("UNWATCH", Verb::Unwatch),
+    ("RESET", Verb::Reset),
+];
+
+impl Verb {
+    fn of(call: &Call) -> Self {
+        let named = VERBS.iter().find(|(name, _)| call.is(name));
+        named.map_or(Self::Other, |(_, verb)| *verb)
+    }
+}
+
+/// What is open on a connection.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Open {
+    pub(crate) multi: bool,
+    pub(crate) watch: bool,
+}
+
+impl Open {
+    /// What is open once the server has accepted `call`.
+    pub(crate) fn after(self, call: &Call) -> Self {
+        self.apply(Verb::of(call))
+    }
+
+    fn apply(mut self, verb: Verb) -> Self {
+        match (verb, self.multi) {
+            (Verb::Multi, _) => self.multi = true,
+            (Verb::Watch, false) => self.watch = true,
+            (Verb::Unwatch, false) => self.watch = false,
+            (Verb::Exec | Verb::Discard, true) | (Verb::Reset, _) => return Self::default(),
+            _ => {}
+        }
+        self
+    }
+}
+
+/// The transaction of one connection.
+#[derive(Debug, Default)]
+pub(crate) struct Bracket {
+    /// As the replies so far say.
+    open: Open,
+    /// What was open before the commands that are under way.
+    before: Open,
+    /// Those of them that have no reply yet, sent or not.
+    unanswered: VecDeque<Verb>,
+    is_abandoned: bool,
+}
+
+impl Bracket {
+    /// A caller is about to send these commands, after those of [`settle`](Self::settle).
+    pub(crate) fn begin<'a>(&mut self, calls: impl Iterator<Item = &'a Call>) {
+        self.before = self.open;
+        self.unanswered.extend(calls.map(Verb::of));
+    }
+
+    /// Takes the reply to the oldest unanswered command.
+    pub(crate) fn handle_reply(&mut self, reply: &Reply) {
+        let Some(verb) = self.unanswered.pop_front() else {
+            return;
+        };
+        // Of all errors only `EXECABORT` says that the server has left `MULTI`.
+        if matches!(reply, Reply::Error(text) if !text.starts_with(b"EXECABORT")) {
+            self.is_abandoned |= self.open.multi && matches!(verb, Verb::Exec | Verb::Discard);
+        } else {
+            self.open = self.open.apply(verb);
+        }
+    }
+
+    /// Whether all that is open is to be closed before the next command.
+    pub(crate) fn set_abandoned(&mut self, is_abandoned: bool) {
+        self.is_abandoned = is_abandoned;
+    }
+
+    /// What the next command will find open.
+    pub(crate) fn open(&self) -> Open {
+        if self.is_abandoned {
+            return Open::default();
+        }
+        if self.unanswered.is_empty() {
+            return self.open;
+        }
+        let verbs = self.unanswered.iter();
+        let intended = verbs.fold(self.open, |open, verb| open.apply(*verb));
+        let multi = self.before.multi && intended.multi;
+        // `DISCARD` ends the watch, too.
+        let is_discarded = self.at_most().multi && !multi;
+        let watch = self.before.watch && intended.watch && !is_discarded;
+        Open { multi, watch }
+    }
+
+    /// What may be open if no further reply is read.
+    fn at_most(&self) -> Open {
+        Open {
+            multi: self.open.multi || self.unanswered.contains(&Verb::Multi),
+            watch: self.open.watch || self.unanswered.contains(&Verb::Watch),
+        }
+    }
+
+    /// Gives up the unanswered commands; gives the commands that close what they may have left open. Their replies mean nothing.
+    pub(crate) fn settle(&mut self) -> impl Iterator<Item = &'static str> + use<> {
+        let (at_most, kept) = (self.at_most(), self.open());
+        (self.open, self.is_abandoned) = (kept, false);
+        self.unanswered.clear();
+        let discard = (at_most.multi && !kept.multi).then_some("DISCARD");
+        // Also after `DISCARD`, which does nothing if `MULTI` was refused.
+        let unwatch = (at_most.watch && !kept.watch && !kept.multi).then_some("UNWATCH");
+        discard.into_iter().chain(unwatch)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each turn is a caller's commands and the replies that it read. Gives what is sent before the next command.
+    fn closing(turns: &[(&str, &[&'static str])]) -> String {
+        let mut bracket = Bracket::default();
+        for (names, replies) in turns {
+            assert_eq!(bracket.settle().count(), 0);
+            let calls: Vec<_> = names.split(' ').map(Call::write).collect();
+            bracket.begin(calls.iter());
+            for text in *replies {
+                bracket.handle_reply(&match text.strip_prefix('-') {
+                    Some(error) => Reply::Error(error.into()),
+                    None if *text == "nil" => Reply::Null,
+                    None => Reply::Simple((*text).into()),
+                });
+            }
+        }
+        let closing = bracket.settle().collect::<Vec<_>>().join(" ");
+        assert_eq!(bracket.settle().count(), 0);
+        closing
+    }
+
+    const WATCH: (&str, &[&str]) = ("WATCH", &["OK"]);
+    const MULTI: (&str, &[&str]) = ("multi", &["OK"]);
+
+    #[test]
+    fn what_unanswered_commands_open_or_were_to_close_is_closed() {
+        assert_eq!(closing(&[("MULTI", &[])]), "DISCARD");
+        assert_eq!(closing(&[("MULTI SET", &["OK"])]), "DISCARD");
+        assert_eq!(closing(&[("WATCH GET", &["OK"])]), "UNWATCH");
+        assert_eq!(closing(&[WATCH, ("MULTI", &[])]), "DISCARD UNWATCH");
+        assert_eq!(closing(&[WATCH, ("UNWATCH", &[])]), "UNWATCH");
+        assert_eq!(closing(&[MULTI, ("SET EXEC", &[])]), "DISCARD");
+    }
+
+    #[test]
+    fn what_an_earlier_call_opened_stays_open() {
+        assert_eq!(closing(&[WATCH, ("WATCH", &[])]), "");
+        assert_eq!(closing(&[WATCH, MULTI, ("SET UNWATCH", &[])]), "");
+    }
+
+    #[test]
+    fn a_refused_exec_is_followed_by_discard_unless_it_aborted() {
+        assert_eq!(closing(&[MULTI, ("EXEC", &["-LOADING x"])]), "DISCARD");
+        for end in ["-EXECABORT x", "nil"] {
+            assert_eq!(closing(&[WATCH, MULTI, ("EXEC GET", &[end])]), "");
+        }
+        assert_eq!(closing(&[("MULTI GET", &["-BUSY x"])]), "");
+        assert_eq!(closing(&[WATCH, MULTI, ("RESET GET", &["RESET"])]), "");
+    }
+}

@@ -1,0 +1,160 @@
+//! Sends the commands of a pipeline to all their shards at once.
+
+use super::Driver;
+use crate::call::Wait;
+use crate::cluster::redirect::{is_redirect, lacks_replicas};
+use crate::cluster::router::{Journey, Outcomes, by_target, note_failure};
+use crate::link::{Failure, LinkOwner};
+use crate::pipeline::window;
+use crate::{Address, Call, KevyError, KevyResult, Reply};
+
+/// A node, and the positions of the commands that go to it.
+type Group = (Address, Vec<usize>);
+
+impl<C: LinkOwner> Driver<C> {
+    /// Carries out a pipeline: window by window at all shards, then what has to be sent again one by one, in order.
+    pub(crate) async fn run(&mut self, calls: &[Call]) -> KevyResult<Vec<Reply>> {
+        let (mut journeys, mut groups) = self.deal(calls);
+        if self.router.is_stale() {
+            self.refresh().await;
+            (journeys, groups) = self.deal(calls);
+        }
+        let mut outcomes: Outcomes = calls.iter().map(|_| None).collect();
+        let mut rest: Vec<&[usize]> = Vec::with_capacity(groups.len());
+        for (target, all) in &groups {
+            self.note_transactions(target, all, &mut journeys);
+            if let Err(error) = self.begin(target, all, calls).await {
+                note_failure(&journeys, all, Failure::unsent(error), &mut outcomes);
+                rest.push(&[]);
+            } else {
+                rest.push(all);
+            }
+        }
+        while rest.iter().any(|positions| !positions.is_empty()) {
+            let mut windows = Vec::with_capacity(groups.len());
+            for ((target, _), positions) in groups.iter().zip(&mut rest) {
+                let waiting: Vec<_> = positions.iter().map(|at| &calls[*at]).collect();
+                let (now, later) = positions.split_at(window(&waiting));
+                *positions = later;
+                let begun = self.transmit(target, &waiting[..now.len()]).await;
+                windows.push((now, begun));
+            }
+            for (index, (now, begun)) in windows.into_iter().enumerate() {
+                let target = &groups[index].0;
+                let collected = self.collect(target, now, begun, &mut outcomes).await;
+                if let Err((at, failure)) = collected {
+                    note_failure(&journeys, &now[at..], failure, &mut outcomes);
+                    // What comes later must not overtake what failed.
+                    rest[index] = &[];
+                }
+            }
+        }
+        self.vet(&mut journeys, &outcomes).await;
+        let mut replies = Vec::with_capacity(calls.len());
+        let mut has_waited = false;
+        for (mut journey, outcome) in journeys.into_iter().zip(outcomes) {
+            if has_waited {
+                journey.make_late();
+            }
+            has_waited |=
+                matches!(&outcome, Some(Ok(reply)) if is_redirect(reply) || lacks_replicas(reply));
+            replies.push(self.finish(journey, outcome).await?);
+        }
+        Ok(replies)
+    }
+
+    fn deal<'a>(&mut self, calls: &'a [Call]) -> (Vec<Journey<'a>>, Vec<Group>) {
+        let journeys: Vec<_> = calls.iter().map(|call| self.router.depart(call)).collect();
+        let groups = by_target(&journeys);
+        for (target, _) in &groups {
+            self.drop_if_ended(target);
+        }
+        (journeys, groups)
+    }
+
+    /// A command from `MULTI` to `EXEC` that was sent again by itself would run outside its transaction.
+    fn note_transactions(&mut self, target: &Address, all: &[usize], journeys: &mut [Journey<'_>]) {
+        let mut open = self.transaction(target);
+        for at in all {
+            let before = open;
+            open = open.after(journeys[*at].call());
+            if before.multi || open.multi {
+                journeys[*at].make_last();
+            }
+        }
+    }
+
+    async fn begin(&mut self, target: &Address, all: &[usize], calls: &[Call]) -> KevyResult<()> {
+        let link = self.reach(target).await?;
+        link.begin(all.iter().map(|at| &calls[*at]), Wait::Usual)
+    }
+
+    /// Sends a window of a pipeline to one shard.
+    async fn transmit(&mut self, target: &Address, calls: &[&Call]) -> Result<(), Failure> {
+        if calls.is_empty() {
+            return Ok(());
+        }
+        let client = self.clients.get_mut(target);
+        let link = client.ok_or(Failure::unsent(KevyError::Closed))?.link();
+        calls.iter().for_each(|call| link.queue(call));
+        link.flush().await.map_err(Failure::sent)
+    }
+
+    /// Reads the replies of a window from one shard; gives the failure and how many were read before it.
+    async fn collect(
+        &mut self,
+        target: &Address,
+        positions: &[usize],
+        begun: Result<(), Failure>,
+        outcomes: &mut Outcomes,
+    ) -> Result<(), (usize, Failure)> {
+        if let Err(failure) = begun {
+            return Err((0, failure));
+        }
+        for (count, at) in positions.iter().enumerate() {
+            let received = match self.clients.get_mut(target) {
+                Some(client) => client.link().receive().await,
+                None => Err(KevyError::Closed),
+            };
+            outcomes[*at] = Some(Ok(received.map_err(|error| (count, Failure::sent(error)))?));
+        }
+        Ok(())
+    }
+
+    /// Tells the errors of scripts from refusals, before any wait lets a refusal pass.
+    async fn vet(&mut self, journeys: &mut [Journey<'_>], outcomes: &Outcomes) {
+        for (journey, outcome) in journeys.iter_mut().zip(outcomes) {
+            let Some(Ok(reply @ Reply::Error(_))) = outcome else {
+                continue;
+            };
+            // On a connection that is left in `MULTI` the question would be queued.
+            let is_queued = journey.is_last() || self.transaction(journey.target()).multi;
+            let is_vouched = match self.clients.get_mut(journey.target()) {
+                Some(client) if !is_queued => {
+                    client.link().vouches_for(journey.call(), reply).await
+                }
+                Some(_) | None => false,
+            };
+            if !is_vouched {
+                journey.make_last();
+            }
+        }
+    }
+
+    async fn finish(
+        &mut self,
+        mut journey: Journey<'_>,
+        outcome: Option<Result<Reply, Failure>>,
+    ) -> KevyResult<Reply> {
+        let outcome = match outcome {
+            Some(outcome) => outcome,
+            None if journey.is_last() => return Err(KevyError::Closed),
+            None => {
+                // An earlier command may have found the new owner.
+                journey = self.depart(journey.call()).await;
+                self.attempt(&mut journey).await
+            }
+        };
+        self.carry(journey, outcome).await
+    }
+}

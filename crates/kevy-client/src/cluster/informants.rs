@@ -1,0 +1,120 @@
+//! Every address that a cluster's client has learned, and whom of them to ask for the topology next.
+//!
+//! They take turns, because the one that answered last may be cut off from the others and repeat an old view for ever.
+
+use std::collections::BTreeMap;
+
+use super::Address;
+
+/// Addresses that are remembered beside the seed; beyond it those are forgotten that were named longest ago.
+const MAX_INFORMANTS: usize = 4096;
+
+/// For so many events for each known address, a silent one is asked only when the others fail. A refresh is about four events.
+const SILENT_EVENTS: u64 = 16;
+
+#[derive(Clone, Copy, Debug)]
+struct Entry {
+    /// The lowest is asked first.
+    turn: u64,
+    /// When it was last named.
+    named: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct Informants {
+    seed: Address,
+    all: BTreeMap<Address, Entry>,
+    /// Counts events, to order them.
+    count: u64,
+}
+
+impl Informants {
+    pub(crate) fn new(seed: Address) -> Self {
+        let entry = Entry { turn: 1, named: 1 };
+        Self {
+            all: BTreeMap::from([(seed.clone(), entry)]),
+            seed,
+            count: 1,
+        }
+    }
+
+    /// Remembers addresses; new ones get their turns in this order.
+    pub(crate) fn learn(&mut self, addresses: &[Address]) {
+        let named = self.count + 1;
+        for address in addresses {
+            let entry = self.all.entry(address.clone()).or_insert_with(|| {
+                self.count += 1;
+                let turn = self.count;
+                Entry { turn, named }
+            });
+            entry.named = named;
+        }
+        self.count += 1;
+        if self.all.len() > MAX_INFORMANTS + 1 {
+            let mut all: Vec<_> = std::mem::take(&mut self.all).into_iter().collect();
+            all.sort_by_key(|(address, entry)| (*address == self.seed, entry.named));
+            self.all = all.into_iter().rev().take(MAX_INFORMANTS + 1).collect();
+        }
+    }
+
+    pub(crate) fn in_order(&self) -> Vec<Address> {
+        let mut all: Vec<_> = self.all.iter().collect();
+        all.sort_by_key(|(_, entry)| entry.turn);
+        all.into_iter().map(|(node, _)| node.clone()).collect()
+    }
+
+    /// It has had its turn.
+    pub(crate) fn note_asked(&mut self, address: &Address, was_silent: bool) {
+        self.count += 1;
+        let rest = u64::from(was_silent) * SILENT_EVENTS * self.all.len() as u64;
+        if let Some(entry) = self.all.get_mut(address) {
+            entry.turn = self.count + rest;
+        }
+    }
+
+    /// It knows of a change, so it is asked first.
+    pub(crate) fn prefer(&mut self, address: &Address) {
+        if let Some(entry) = self.all.get_mut(address) {
+            entry.turn = 0;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node(port: u16) -> Address {
+        Address::new("h", port)
+    }
+
+    /// Whom so many refreshes ask first, if `silent` does not answer.
+    fn asked(informants: &mut Informants, refreshes: usize, silent: u16) -> Vec<u16> {
+        let ask = |_| {
+            let first = informants.in_order().remove(0);
+            informants.note_asked(&first, first.port() == silent);
+            first.port()
+        };
+        (0..refreshes).map(ask).collect()
+    }
+
+    #[test]
+    fn all_take_turns_and_a_silent_one_rests() {
+        let mut informants = Informants::new(node(9));
+        informants.learn(&[2, 1, 2].map(node));
+        assert_eq!(asked(&mut informants, 4, 0), [9, 2, 1, 9]);
+        let ports = asked(&mut informants, 52, 2);
+        assert_eq!(ports, [&[2], &[1, 9].repeat(24)[..], &[1, 2, 9]].concat());
+        informants.prefer(&node(2));
+        assert_eq!(asked(&mut informants, 2, 0), [2, 1]);
+    }
+
+    #[test]
+    fn the_seed_and_the_latest_addresses_are_kept_at_the_bound() {
+        let mut informants = Informants::new(node(0));
+        informants.learn(&[node(1)]);
+        let latest: Vec<_> = (2..).take(MAX_INFORMANTS).map(node).collect();
+        informants.learn(&latest);
+        assert_eq!(informants.in_order(), [&[node(0)], &latest[..]].concat());
+    }
+}

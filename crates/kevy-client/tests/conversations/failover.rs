@@ -1,0 +1,317 @@
+//! A cluster's client follows a failover among three members of two shards. It starts from the first primary, member 0.
+
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use kevy_client::{Address, ClusterClient, ClusterOptions, KevyError, Options, Reply};
+
+use crate::fake::{Fake, Step, line, replicated_slots};
+
+/// A key of each shard.
+const KEYS: [&[u8]; 2] = [b"bar", b"foo"];
+
+#[derive(Default)]
+struct World {
+    addresses: Vec<Vec<Address>>,
+    /// Whom each member takes for the primary.
+    views: [usize; 3],
+    /// After so many more `CLUSTER SLOTS` to members 1 and 2, they take member 1 for the primary.
+    election: Option<usize>,
+    /// What a member answers to commands, and how many more times, instead of carrying them out.
+    refusals: [Option<(&'static str, usize)>; 3],
+    silent: Option<usize>,
+    /// It cuts the connection after it has carried out a write.
+    cutting: Option<usize>,
+    /// The writes that were carried out, each after its member's number.
+    writes: Vec<String>,
+}
+
+impl World {
+    fn answer(&mut self, member: usize, shard: usize, request: &str) -> Step {
+        if self.silent == Some(member) {
+            return Step::Silence;
+        }
+        if request == "CLUSTER SLOTS" {
+            return self.topology(member);
+        }
+        if let Some((refusal, left @ 1..)) = &mut self.refusals[member] {
+            *left -= 1;
+            return line(format!("-{refusal}"));
+        }
+        let primary = self.views[member];
+        match request.split(' ').next() {
+            Some("GET") => line(format!("+{member}")),
+            Some("SET") if primary != member => {
+                let slot = [5061, 12182][shard];
+                line(format!("-MOVED {slot} {}", self.addresses[primary][shard]))
+            }
+            Some("SET") => {
+                self.writes.push(format!("{member} {request}"));
+                if self.cutting == Some(member) {
+                    Step::Cut
+                } else {
+                    line("+OK")
+                }
+            }
+            _ => line("+OK"),
+        }
+    }
+
+    fn topology(&mut self, member: usize) -> Step {
+        match &mut self.election {
+            Some(0) => (self.views[1], self.views[2], self.election) = (1, 1, None),
+            Some(left) if member != 0 => *left -= 1,
+            Some(_) | None => {}
+        }
+        let mut members = self.addresses.clone();
+        members.swap(0, self.views[member]);
+        replicated_slots(&members)
+    }
+}
+
+struct Cluster {
+    world: Arc<Mutex<World>>,
+    members: Vec<[Fake; 2]>,
+}
+
+/// The default counts, with waits that a test does not feel.
+fn options() -> ClusterOptions {
+    let mut options = ClusterOptions::default();
+    options.pause = Duration::from_millis(1);
+    options.max_backoff = Duration::from_millis(1);
+    options
+}
+
+impl Cluster {
+    fn start() -> Self {
+        let world = Arc::new(Mutex::new(World::default()));
+        let node = |member, shard| {
+            let world = Arc::clone(&world);
+            Fake::start(move |request| world.lock().unwrap().answer(member, shard, request))
+        };
+        let members: Vec<_> = (0..3).map(|m| [node(m, 0), node(m, 1)]).collect();
+        let addresses = |member: &[Fake; 2]| member.iter().map(Fake::address).collect();
+        world.lock().unwrap().addresses = members.iter().map(addresses).collect();
+        Self { world, members }
+    }
+
+    fn world(&self) -> MutexGuard<'_, World> {
+        self.world.lock().unwrap()
+    }
+
+    fn seed(&self) -> u16 {
+        self.members[0][0].port()
+    }
+
+    fn connect(&self) -> ClusterClient {
+        ClusterClient::connect_with("127.0.0.1", self.seed(), options()).unwrap()
+    }
+
+    /// A client that takes half a second of silence for a timeout.
+    fn connect_impatient(&self) -> ClusterClient {
+        let connection = Options::default().with_timeout(Some(Duration::from_millis(500)));
+        let options = options().with_connection(connection);
+        ClusterClient::connect_with("127.0.0.1", self.seed(), options).unwrap()
+    }
+
+    fn kill(&self, member: usize) {
+        self.members[member].iter().for_each(Fake::kill);
+    }
+
+    fn commands(&self, member: usize) -> Vec<String> {
+        self.members[member].iter().flat_map(Fake::seen).collect()
+    }
+}
+
+#[test]
+fn a_write_waits_for_the_election_after_the_death_of_the_seed() {
+    let cluster = Cluster::start();
+    let mut client = cluster.connect();
+    client.set(b"foo", b"1").unwrap();
+    cluster.kill(0);
+    cluster.world().election = Some(60);
+    KEYS.iter().for_each(|key| client.set(key, b"2").unwrap());
+    let world = cluster.world();
+    assert_eq!(world.writes, ["0 SET foo 1", "1 SET bar 2", "1 SET foo 2"]);
+    assert_eq!(client.nodes(), world.addresses[1]);
+}
+
+#[test]
+fn the_wait_ends_without_an_election_and_soon_without_any_member() {
+    let cluster = Cluster::start();
+    let mut client = cluster.connect();
+    cluster.kill(0);
+    assert!(matches!(client.set(b"foo", b"1"), Err(KevyError::Io(_))));
+    let asked: usize = cluster.members[1..]
+        .iter()
+        .flatten()
+        .map(Fake::topologies)
+        .sum();
+    assert_eq!(
+        asked,
+        1 + 8 + 100,
+        "at the start, after failures, after pauses"
+    );
+    (1..3).for_each(|member| cluster.kill(member));
+    assert!(matches!(client.set(b"foo", b"1"), Err(KevyError::Io(_))));
+}
+
+#[test]
+fn a_write_whose_outcome_is_unknown_fails_and_the_next_one_works() {
+    let cluster = Cluster::start();
+    let mut client = cluster.connect();
+    cluster.world().cutting = Some(0);
+    assert!(matches!(client.set(b"foo", b"1"), Err(KevyError::Closed)));
+    cluster.kill(0);
+    cluster.world().election = Some(3);
+    KEYS.iter().for_each(|key| client.set(key, b"2").unwrap());
+    let writes = ["0 SET foo 1", "1 SET bar 2", "1 SET foo 2"];
+    assert_eq!(cluster.world().writes, writes);
+}
+
+#[test]
+fn every_refusal_of_an_old_primary_leads_to_the_new_one_though_it_still_names_itself() {
+    for refusal in [
+        "READONLY You can't write against a read only replica.",
+        "NOREPLICAS primary lost quorum; writes fenced",
+        "CLUSTERDOWN The cluster is down",
+        "QUIESCED migrating to 127.0.0.1:1",
+    ] {
+        let cluster = Cluster::start();
+        let mut client = cluster.connect();
+        cluster.world().refusals[0] = Some((refusal, usize::MAX));
+        cluster.world().election = Some(20);
+        client.set(b"foo", b"1").unwrap();
+        assert_eq!(cluster.world().writes, ["1 SET foo 1"], "{refusal}");
+    }
+}
+
+#[test]
+fn one_moved_takes_all_slots_to_the_new_primary() {
+    let cluster = Cluster::start();
+    let mut client = cluster.connect();
+    cluster.world().views = [2; 3];
+    KEYS.iter().for_each(|key| client.set(key, b"1").unwrap());
+    assert_eq!(cluster.commands(0), ["SET bar 1"]);
+    assert_eq!(cluster.world().writes, ["2 SET bar 1", "2 SET foo 1"]);
+}
+
+#[test]
+fn reads_leave_a_deposed_primary_that_has_closed_its_connections() {
+    let cluster = Cluster::start();
+    let mut client = cluster.connect();
+    KEYS.iter().for_each(|key| _ = client.get(key).unwrap());
+    cluster.world().views = [1; 3];
+    cluster.members[0].iter().for_each(Fake::hang_up);
+    assert_eq!(client.get(b"foo").unwrap(), Some(b"1".to_vec()));
+}
+
+#[test]
+fn a_silent_primary_costs_one_write_and_gets_no_other() {
+    let cluster = Cluster::start();
+    let mut client = cluster.connect_impatient();
+    cluster.world().silent = Some(0);
+    assert!(matches!(client.set(b"foo", b"1"), Err(KevyError::TimedOut)));
+    cluster.world().election = Some(2);
+    client.set(b"bar", b"2").unwrap();
+    assert_eq!(cluster.commands(0), ["PING", "PING", "SET foo 1"]);
+    assert_eq!(cluster.world().writes, ["1 SET bar 2"]);
+}
+
+#[test]
+fn a_read_that_timed_out_is_asked_of_the_new_primary() {
+    let cluster = Cluster::start();
+    let mut client = cluster.connect_impatient();
+    cluster.world().silent = Some(0);
+    cluster.world().election = Some(0);
+    assert_eq!(client.get(b"foo").unwrap(), Some(b"1".to_vec()));
+}
+
+#[test]
+fn a_silent_follower_is_passed_over_even_by_a_client_without_timeout() {
+    let cluster = Cluster::start();
+    let connection = Options::default().with_timeout(None).with_resp3();
+    let options = options().with_connection(connection);
+    let mut client = ClusterClient::connect_with("127.0.0.1", cluster.seed(), options).unwrap();
+    cluster.kill(0);
+    cluster.world().silent = Some(2);
+    cluster.world().election = Some(12);
+    client.set(b"foo", b"1").unwrap();
+    assert_eq!(cluster.commands(2), ["HELLO 3"; 2], "each shard once");
+    assert_eq!(cluster.world().writes, ["1 SET foo 1"]);
+}
+
+#[test]
+fn a_lack_of_replicas_is_waited_out_at_a_new_primary_only() {
+    let lack = "NOREPLICAS Not enough good replicas to write.";
+    let cluster = Cluster::start();
+    let mut client = cluster.connect();
+    cluster.world().views = [1; 3];
+    cluster.world().refusals[1] = Some((lack, 3));
+    client.set(b"foo", b"1").unwrap();
+    cluster.world().refusals[1] = Some((lack, 1));
+    assert_eq!(client.set(b"foo", b"2").unwrap_err().to_string(), lack);
+    assert_eq!(cluster.world().writes, ["1 SET foo 1"]);
+}
+
+#[test]
+fn a_refused_pipeline_waits_once_and_arrives_in_order() {
+    let cluster = Cluster::start();
+    let mut client = cluster.connect();
+    cluster.world().refusals[0] = Some(("CLUSTERDOWN The cluster is down", 3));
+    cluster.world().views = [1; 3];
+    let replies = client.pipeline(|p| {
+        ["1", "2", "3"]
+            .iter()
+            .for_each(|n| _ = p.cmd(&["SET", "foo", n]));
+    });
+    assert_eq!(replies.unwrap(), [Reply::OK; 3]);
+    let writes = ["1 SET foo 1", "1 SET foo 2", "1 SET foo 3"];
+    assert_eq!(cluster.world().writes, writes);
+    let asked: usize = cluster.members.iter().flatten().map(Fake::topologies).sum();
+    assert_eq!(asked, 2, "at the start, and once for all three");
+}
+
+#[test]
+fn a_client_that_starts_during_the_election_waits_for_it() {
+    let cluster = Cluster::start();
+    cluster.kill(0);
+    cluster.world().election = Some(20);
+    let seed = cluster.members[2][0].port();
+    let mut client = ClusterClient::connect_with("127.0.0.1", seed, options()).unwrap();
+    let replies = client.pipeline(|p| _ = p.cmd(&["SET", "foo", "1"]).cmd(&["SET", "bar", "1"]));
+    assert_eq!(replies.unwrap(), [Reply::OK; 2]);
+    assert_eq!(cluster.world().writes, ["1 SET foo 1", "1 SET bar 1"]);
+}
+
+#[test]
+fn the_connection_for_transactions_follows_and_a_lost_watch_is_told() {
+    let cluster = Cluster::start();
+    let mut client = cluster.connect();
+    client.shard_of(b"foo").unwrap().watch(&[b"foo"]).unwrap();
+    cluster.kill(0);
+    cluster.world().election = Some(20);
+    assert!(matches!(client.shard_of(b"foo"), Err(KevyError::Closed)));
+    client.shard_of(b"foo").unwrap().set(b"foo", b"1").unwrap();
+    cluster.world().views = [2; 3];
+    let moved = client.shard_of(b"foo").unwrap().set(b"foo", b"2");
+    assert!(matches!(moved, Err(KevyError::Protocol(text)) if text.starts_with("MOVED")));
+    client.shard_of(b"foo").unwrap().set(b"foo", b"3").unwrap();
+    assert_eq!(cluster.world().writes, ["1 SET foo 1", "2 SET foo 3"]);
+}
+
+#[cfg(feature = "tokio")]
+#[test]
+fn the_twin_on_tokio_survives_the_death_of_the_seed() {
+    let cluster = Cluster::start();
+    crate::tokio_twins::run(async {
+        let connecting =
+            kevy_client::AsyncClusterClient::connect_with("127.0.0.1", cluster.seed(), options());
+        let mut client = connecting.await.unwrap();
+        client.set(b"foo", b"1").await.unwrap();
+        cluster.kill(0);
+        cluster.world().election = Some(60);
+        client.set(b"foo", b"2").await.unwrap();
+    });
+    assert_eq!(cluster.world().writes, ["0 SET foo 1", "1 SET foo 2"]);
+}

@@ -1,0 +1,143 @@
+//! A script may fail in any words after it has written: it is sent again only if the server itself refuses it.
+
+use kevy_client::{ClusterClient, ReadWriteClient, Reply};
+
+use crate::cluster::{alone, quick};
+use crate::fake::{Fake, Step, line};
+
+const SCRIPTS: [[&str; 4]; 3] = [
+    ["EVAL", "mine", "1", "k"],
+    ["evalsha", "mine", "1", "k"],
+    ["FCALL", "mine", "1", "k"],
+];
+
+/// Sends a command to a node with a client of its own.
+type Request = fn(&Fake, &[&str]) -> Reply;
+
+const KINDS: [Request; 3] = [
+    |node, words| cluster(node).request_keyed(b"k", words).unwrap(),
+    |node, words| {
+        let replies = cluster(node).pipeline(|p| _ = p.cmd(words));
+        replies.unwrap().remove(0)
+    },
+    |node, words| {
+        let client = ReadWriteClient::connect(("127.0.0.1", node.port()), &[]);
+        client.unwrap().request(words).unwrap()
+    },
+];
+
+fn cluster(node: &Fake) -> ClusterClient {
+    ClusterClient::connect_with("127.0.0.1", node.port(), quick()).unwrap()
+}
+
+/// A node that answers the test's scripts with `mine`, and the client's own script with `probe`. `{own}` is its address.
+fn node(mine: &'static str, probe: &'static str) -> Fake {
+    alone(move |request, own| -> Step {
+        let reply = match request {
+            "COMMAND" => "*0",
+            _ if request.contains(" mine ") => mine,
+            _ => probe,
+        };
+        line(reply.replace("{own}", &own.to_string()))
+    })
+}
+
+fn runs(node: &Fake) -> usize {
+    let seen = node.seen();
+    seen.iter().filter(|r| r.contains(" mine ")).count()
+}
+
+const NOT_REFUSED: &str = "-ERR value is not an integer or out of range";
+
+#[test]
+fn a_script_s_own_error_is_the_caller_s_whatever_it_begins_with() {
+    for error in [
+        "-TRYAGAIN the lock is taken",
+        "-LOADING Redis is loading the dataset in memory",
+        "-QUIESCED migrating to {own}",
+        "-CLUSTERDOWN The cluster is down",
+        "-MOVED 1 {own}",
+        "-ASK 1 {own}",
+        "-MISDIRECTED writer is {own}",
+        "-READONLY You can't write against a read only replica.",
+        "-NOREPLICAS primary lost quorum; writes fenced",
+    ] {
+        for (request, script) in KINDS.iter().flat_map(|kind| SCRIPTS.map(|s| (kind, s))) {
+            let node = node(error, NOT_REFUSED);
+            let reply = request(&node, &script);
+            let text = error[1..].replace("{own}", &node.address().to_string());
+            assert_eq!(reply, Reply::Error(text.into()));
+            assert_eq!(runs(&node), 1, "{script:?}: {error}");
+        }
+    }
+}
+
+#[test]
+fn a_refusal_in_other_words_does_not_confirm_a_script_s_error() {
+    for request in KINDS {
+        let node = node("-LOADING my cache", "-LOADING Redis is loading");
+        let reply = request(&node, &SCRIPTS[0]);
+        assert_eq!(reply, Reply::Error("LOADING my cache".into()));
+        assert_eq!(runs(&node), 1);
+    }
+}
+
+#[test]
+fn a_script_that_the_server_refuses_is_sent_where_it_says() {
+    for place in ["", " script: 1f, on @user_script:1."] {
+        for request in KINDS {
+            let writer = node(":7", NOT_REFUSED);
+            let refusal = format!("-MISDIRECTED writer is {}", writer.address());
+            let other = alone(move |request, _| match request {
+                "COMMAND" => line("*0"),
+                _ if request.contains(" mine ") => line(format!("{refusal}{place}")),
+                _ => line(&refusal),
+            });
+            assert_eq!(request(&other, &SCRIPTS[0]), Reply::Integer(7));
+            assert_eq!((runs(&other), runs(&writer)), (1, 1));
+        }
+    }
+}
+
+#[test]
+fn a_read_only_script_is_sent_again_without_a_question() {
+    let node = node("-TRYAGAIN later", NOT_REFUSED);
+    let reply = KINDS[0](&node, &["EVAL_RO", "mine", "1", "k"]);
+    assert_eq!(reply, Reply::Error("TRYAGAIN later".into()));
+    assert_eq!(node.seen(), ["EVAL_RO mine 1 k"; 4]);
+}
+
+/// It may have written in another scope before it met the fenced one.
+#[test]
+fn a_script_that_meets_a_fenced_scope_is_not_sent_again() {
+    let fenced = "-NOREPLICAS primary lost quorum; writes fenced";
+    for request in KINDS {
+        let (node, elsewhere) = (node(fenced, fenced), node(":7", NOT_REFUSED));
+        node.tell_scopes(&[("k", None), ("other", Some(&elsewhere))]);
+        assert_eq!(
+            request(&node, &SCRIPTS[0]),
+            Reply::Error(fenced[1..].into())
+        );
+        assert_eq!(runs(&node), 1);
+    }
+}
+
+#[test]
+fn an_exec_is_sent_once_whatever_its_script_says() {
+    for exec in ["*1\r\n-TRYAGAIN later", "-TRYAGAIN later"] {
+        let node = alone(move |request, _| match request {
+            "COMMAND" => line("*0"),
+            "EXEC" => line(exec),
+            _ => line("+OK"),
+        });
+        let transaction = [&["MULTI"][..], &SCRIPTS[0], &["EXEC"]];
+        let fill = |p: &mut kevy_client::Pipeline| transaction.iter().for_each(|w| _ = p.cmd(w));
+        cluster(&node).pipeline(fill).unwrap();
+        let mut client = ReadWriteClient::connect(("127.0.0.1", node.port()), &[]).unwrap();
+        for words in transaction {
+            client.request(words).unwrap();
+        }
+        let once = "MULTI,EVAL mine 1 k,EXEC";
+        assert_eq!(node.seen().join(","), format!("{once},COMMAND,{once}"));
+    }
+}
