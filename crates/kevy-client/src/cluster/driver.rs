@@ -1,7 +1,7 @@
 //! Sends commands to the nodes that the router chooses, on any host.
 
 use std::collections::HashMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::redirect::is_cross_slot;
 use super::router::{Journey, Router, topology_call};
@@ -24,6 +24,7 @@ pub(crate) struct Driver<C> {
     clients: HashMap<Address, C>,
     /// A connection on which the user watched keys is gone, and the user does not know.
     has_lost_watch: bool,
+    refreshed_at: Instant,
 }
 
 impl<C: LinkOwner> Driver<C> {
@@ -37,6 +38,7 @@ impl<C: LinkOwner> Driver<C> {
             router: Router::new(seed.clone(), options),
             clients: HashMap::new(),
             has_lost_watch: false,
+            refreshed_at: Instant::now(),
         };
         let link = driver.client(&seed, None).await?.link();
         let (slots, scopes) = ask_topology(link, None).await?;
@@ -139,7 +141,7 @@ impl<C: LinkOwner> Driver<C> {
     async fn depart<'a>(&mut self, call: &'a Call) -> Journey<'a> {
         let journey = self.router.depart(call);
         self.drop_if_ended(journey.target());
-        if !self.router.is_stale() {
+        if !self.router.wants_refresh(self.refreshed_at.elapsed()) {
             return journey;
         }
         self.refresh().await;
@@ -271,6 +273,7 @@ impl<C: LinkOwner> Driver<C> {
                 break;
             }
         }
+        self.refreshed_at = Instant::now();
         self.drop_strangers();
         answered
     }

@@ -40,6 +40,9 @@ pub struct ClusterOptions {
     /// How long a node may take to accept a connection, and to answer, when it is asked for the topology or whether it is alive;
     /// shorter timeouts of the connection hold. 1 s.
     pub probe_timeout: Duration,
+    /// How old the topology may be before a command asks for it first; `None` for any age. This is how the client learns of replicas
+    /// that were down when it last asked. 30 s.
+    pub refresh_interval: Option<Duration>,
 }
 
 impl Default for ClusterOptions {
@@ -53,6 +56,7 @@ impl Default for ClusterOptions {
             min_backoff: Duration::from_millis(10),
             max_backoff: Duration::from_secs(1),
             probe_timeout: Duration::from_secs(1),
+            refresh_interval: Some(Duration::from_secs(30)),
         }
     }
 }
@@ -82,6 +86,14 @@ assert_eq!(options.probe_timeout, Duration::from_secs(3));")]
     #[must_use]
     pub fn with_probe_timeout(mut self, timeout: Duration) -> Self {
         self.probe_timeout = timeout;
+        self
+    }
+
+    /// Changes how old the topology may be; `None` asks for it only after a failure or a redirect.
+    #[doc = run_example!("assert_eq!(ClusterOptions::default().with_refresh_interval(None).refresh_interval, None);")]
+    #[must_use]
+    pub fn with_refresh_interval(mut self, interval: Option<Duration>) -> Self {
+        self.refresh_interval = interval;
         self
     }
 

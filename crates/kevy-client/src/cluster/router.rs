@@ -190,9 +190,20 @@ impl Router {
         self.informants.note_asked(node, false);
     }
 
-    /// Whether to ask for the topology before the next command departs.
+    /// Whether a failure or a refusal has put the topology in doubt.
     pub(crate) fn is_stale(&self) -> bool {
         self.is_stale
+    }
+
+    /// Whether to ask for the topology before the next command departs, `age` after the last time.
+    pub(crate) fn wants_refresh(&mut self, age: Duration) -> bool {
+        let interval = self.options.refresh_interval;
+        let is_routine = !self.is_stale() && interval.is_some_and(|interval| age >= interval);
+        if let Some(owner) = self.topology.nodes().first().filter(|_| is_routine) {
+            // It has a connection already, and nothing speaks against it.
+            self.informants.prefer(owner);
+        }
+        is_routine || self.is_stale()
     }
 
     /// Takes the replies to [`topology_call`] and [`scopes_call`](super::writers::scopes_call) that `from` gave.

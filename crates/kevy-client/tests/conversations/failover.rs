@@ -20,6 +20,8 @@ struct World {
     /// What a member answers to commands, and how many more times, instead of carrying them out.
     refusals: [Option<(&'static str, usize)>; 3],
     silent: Option<usize>,
+    /// The followers are down, so the topology does not name them.
+    is_alone: bool,
     /// It cuts the connection after it has carried out a write.
     cutting: Option<usize>,
     /// The writes that were carried out, each after its member's number.
@@ -65,7 +67,7 @@ impl World {
         }
         let mut members = self.addresses.clone();
         members.swap(0, self.views[member]);
-        replicated_slots(&members)
+        replicated_slots(&members[..if self.is_alone { 1 } else { 3 }])
     }
 }
 
@@ -134,6 +136,23 @@ fn a_write_waits_for_the_election_after_the_death_of_the_seed() {
     let world = cluster.world();
     assert_eq!(world.writes, ["0 SET foo 1", "1 SET bar 2", "1 SET foo 2"]);
     assert_eq!(client.nodes(), world.addresses[1]);
+}
+
+#[test]
+fn replicas_that_were_down_at_the_start_are_learned_in_time_and_never_forgotten() {
+    let cluster = Cluster::start();
+    cluster.world().is_alone = true;
+    let options = options().with_refresh_interval(Some(Duration::ZERO));
+    let mut client = ClusterClient::connect_with("127.0.0.1", cluster.seed(), options).unwrap();
+    for is_alone in [false, true] {
+        cluster.world().is_alone = is_alone;
+        client.get(b"foo").unwrap();
+    }
+    assert_eq!(cluster.members[0][0].topologies(), 3);
+    cluster.kill(0);
+    cluster.world().election = Some(20);
+    client.set(b"foo", b"1").unwrap();
+    assert_eq!(cluster.world().writes, ["1 SET foo 1"]);
 }
 
 #[test]

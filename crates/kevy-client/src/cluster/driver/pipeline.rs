@@ -15,7 +15,7 @@ impl<C: LinkOwner> Driver<C> {
     /// Carries out a pipeline: window by window at all shards, then what has to be sent again one by one, in order.
     pub(crate) async fn run(&mut self, calls: &[Call]) -> KevyResult<Vec<Reply>> {
         let (mut journeys, mut groups) = self.deal(calls);
-        if self.router.is_stale() {
+        if self.router.wants_refresh(self.refreshed_at.elapsed()) {
             self.refresh().await;
             (journeys, groups) = self.deal(calls);
         }
