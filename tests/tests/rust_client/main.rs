@@ -4,9 +4,11 @@
 
 mod cluster;
 mod endings;
+mod failover;
 mod on_tokio;
 mod pipelines;
 mod plain;
+mod scripts;
 mod verbs;
 
 use kevy_tests::server::{Server, Spec};

@@ -1,6 +1,8 @@
 //! One connection: transactions over shards, RESP3, timeouts.
 
-use kevy_client::{Client, KevyError, Reply, StoreError, Subscriber};
+use std::time::Duration;
+
+use kevy_client::{Client, KevyError, Options, Reply, StoreError, Subscriber};
 use kevy_tests::slots::key_on_each_shard;
 
 use crate::{SHARDS, server, some};
@@ -58,6 +60,21 @@ fn a_transaction_may_be_dropped_discarded_or_hold_errors() {
     let error = replies.next_int().unwrap_err();
     assert!(matches!(error, KevyError::Store(StoreError::NotInteger)));
     assert_eq!(replies.next_bulk().unwrap(), some("text"));
+}
+
+#[test]
+fn a_multi_that_timed_out_does_not_swallow_later_writes() {
+    let server = server();
+    let options = Options::default().with_timeout(Some(Duration::from_millis(500)));
+    let mut client = Client::connect_with("127.0.0.1", server.port(), &options).unwrap();
+    // MULTI waits behind a pop that outlasts the timeout.
+    let pop = client.request(&["BLPOP", "gate", "0"]);
+    assert!(matches!(pop, Err(KevyError::TimedOut)));
+    assert!(matches!(client.multi(), Err(KevyError::TimedOut)));
+    let mut other = connect(&server);
+    other.rpush(b"gate", &[b"open"]).unwrap();
+    client.set(b"k", b"v").unwrap();
+    assert_eq!(other.get(b"k").unwrap(), some("v"));
 }
 
 #[test]
