@@ -56,3 +56,41 @@ impl Draft {
         );
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::{ConfigFile, Inputs, Settings};
+
+    const MEMBER: &str = "node_id = 'a'\npeers = 'a@h:6204:6004,b@i:6204:6004'\nenabled = true";
+
+    fn faults(cluster: &str) -> Vec<String> {
+        let (name, text) = ("kevy.toml".into(), format!("[cluster]\n{cluster}"));
+        let inputs = Inputs {
+            file: Some(ConfigFile { name, text }),
+            ..Inputs::default()
+        };
+        let faults = Settings::resolve(&inputs, 2).err().into_iter().flatten();
+        faults.map(|fault| fault.to_string()).collect()
+    }
+
+    #[test]
+    fn settings_that_cannot_work_are_refused() {
+        assert!(faults(&format!("{MEMBER}\nsentinel_port = 26379")).is_empty());
+        for (member, line, words) in [
+            ("", "sentinel_port = 26379", "sentinel_port without peers"),
+            (MEMBER, "sentinel_port = 6004", "taken by port"),
+            (MEMBER, "sentinel_port = 6204", "taken by the election"),
+            (
+                MEMBER,
+                "sentinel_port = 6006",
+                "taken by [cluster] port_base",
+            ),
+            (MEMBER, "sentinel_port = 16005", "taken by [replication]"),
+            (MEMBER, "service_name = 'a b'", "service_name has a space"),
+            (MEMBER, "forward = true", "forward without scopes"),
+        ] {
+            let faults = faults(&format!("{member}\n{line}"));
+            assert!(faults.len() == 1 && faults[0].contains(words), "{faults:?}");
+        }
+    }
+}

@@ -1,4 +1,5 @@
 //! Replicating machines whose writer dies for good at the last step of a move.
+#![allow(clippy::unwrap_used, reason = "a test reports by panicking")]
 
 use core::time::Duration;
 use kevy_proto::election::NodeId;

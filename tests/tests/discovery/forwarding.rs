@@ -55,9 +55,8 @@ fn commands_run_at_their_writers_in_the_order_of_the_connection() {
     let members = start();
     let mut client = members.connect(C);
     // Runs of one writer, longer than what may be under way, and changes of the writer.
-    let keys = ["bill:n"; 1500]
-        .into_iter()
-        .chain(["auth:n", "own:n", "n", "bill:m"].repeat(100));
+    let keys =
+        std::iter::repeat_n("bill:n", 1500).chain(["auth:n", "own:n", "n", "bill:m"].repeat(100));
     let lines: Vec<_> = keys
         .clone()
         .flat_map(|key| [format!("INCR {key}"), format!("GET {key}")])

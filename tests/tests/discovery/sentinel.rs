@@ -83,7 +83,10 @@ fn every_member_names_the_primary_and_the_others() {
             Reply::Map(_)
         ));
     }
+    check_sentinel_port(&members, primary);
+}
 
+fn check_sentinel_port(members: &Members, primary: usize) {
     let mut sentinel = connect(members.sentinel_port(0));
     let role = vec![Reply::bulk("sentinel"), Reply::Array(bulks(&["orders"]))];
     assert_eq!(sentinel.run("ROLE"), Reply::Array(role));

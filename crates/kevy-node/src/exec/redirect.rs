@@ -64,7 +64,7 @@ impl Shard {
 }
 
 /// The key by which a command is routed, unless a follower may run it.
-fn key_for_primary<'a>(found: Found, args: Args<'a>, is_read_only: bool) -> Option<&'a [u8]> {
+fn key_for_primary(found: Found, args: Args<'_>, is_read_only: bool) -> Option<&[u8]> {
     match found.handler {
         // Only the primary reaches the subscribers of all members.
         Handler::Node(row) if matches!(row.name, "publish" | "spublish") => args.get(1),

@@ -231,7 +231,7 @@ impl Shard {
                 self.refuse(session, Some(found.index), &error);
             }
             Ok(found) if let Next::Forward(member) = next => {
-                self.forward(session, member, found, args)
+                self.forward(session, member, found, args);
             }
             Ok(found)
                 if self.env.has_scopes()

@@ -183,7 +183,7 @@ impl Forwarding {
         match link.take_bytes(bytes, &mut self.replies) {
             Err(reason) => self.abandon(env, number, &reason),
             Ok(()) if link.is_orphan && link.is_idle() => {
-                self.abandon(env, number, "the client has left")
+                self.abandon(env, number, "the client has left");
             }
             Ok(()) if was_empty && !link.output().is_empty() => env.sockets().announce(slot),
             Ok(()) => {}
