@@ -34,3 +34,7 @@ pub use source::{
 };
 pub use together::Together;
 pub use wire::DecodedFrame;
+
+/// How many bytes of publications wait for one replica: on the primary to be sent, on the replica for the writes before them.
+/// Further ones are dropped; a single larger one is not, if nothing else waits.
+pub const PUBLICATION_BYTES: usize = 32 << 20;

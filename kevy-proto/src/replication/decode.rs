@@ -2,8 +2,8 @@
 
 use super::handshake::Answer;
 use super::{
-    EntryFrame, Epoch, LINE_END, MAX_CHUNK_BYTES, MAX_ENTRY_BYTES, MAX_LINE_BYTES, SnapshotTotals,
-    StreamMessage,
+    EntryFrame, Epoch, LINE_END, MAX_CHUNK_BYTES, MAX_ENTRY_BYTES, MAX_LINE_BYTES, PUSH_PREFIX,
+    SnapshotTotals, StreamMessage,
 };
 use crate::number::parse_digits;
 use alloc::vec::Vec;
@@ -13,6 +13,8 @@ use core::ops::Range;
 const MAX_ENTRY_ELEMENTS: u64 = 16;
 /// The most words of a line that are looked at.
 const MAX_WORDS: usize = 64;
+/// The longest name of a kind of push.
+const MAX_KIND_BYTES: usize = 64;
 
 /// What is refused before it has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,6 +82,31 @@ pub fn decode_message(
         Some(_) => return Err(StreamFault::Envelope),
     };
     Ok(message.map(|message| (message, reader.at)))
+}
+
+/// Where the kind and the payload of a push stand.
+type PushParts = [Range<usize>; 2];
+
+/// As [`decode_message`], for a message that begins with [`PUSH_PREFIX`]: where its kind and its payload stand, for
+/// [`Push::parse`](super::Push::parse).
+///
+/// # Errors
+/// Why there is none and never will be.
+pub fn decode_push(
+    buffer: &[u8],
+    limits: &StreamLimits,
+) -> Result<Option<(PushParts, usize)>, StreamFault> {
+    let mut reader = Reader { buffer, at: 0 };
+    match reader.prefixed(PUSH_PREFIX)? {
+        None => return Ok(None),
+        Some(2) => {}
+        Some(_) => return Err(StreamFault::Envelope),
+    }
+    let Some(kind) = reader.bytes(MAX_KIND_BYTES)? else {
+        return Ok(None);
+    };
+    let payload = reader.bytes(limits.entry_bytes)?;
+    Ok(payload.map(|payload| ([kind, payload], reader.at)))
 }
 
 struct Reader<'a> {

@@ -2,7 +2,7 @@
 
 use super::decode::{StreamFault, word};
 use super::message::push_line;
-use super::{Epoch, History, HistoryId, VERSION};
+use super::{Capabilities, Epoch, History, HistoryId, VERSION};
 use crate::number::parse_digits;
 use crate::resp::{Args, encode_request};
 use alloc::format;
@@ -119,6 +119,11 @@ impl Handshake {
 
     /// Appends the request.
     pub fn encode(&self, out: &mut BytesMut) {
+        self.encode_with(Capabilities::default(), out);
+    }
+
+    /// Appends the request of a replica that wants more than the stream.
+    pub fn encode_with(&self, capabilities: Capabilities, out: &mut BytesMut) {
         let mut words = alloc::vec![
             String::from("REPLICATE"),
             String::from("FROM"),
@@ -138,6 +143,7 @@ impl Handshake {
         pair("SYNC", self.full.then(|| "full".into()));
         pair("PORT", self.port.map(|port| format!("{port}")));
         pair("CATCHUP", self.catch_up.map(|epoch| format!("{epoch}")));
+        pair("CAPA", capabilities.names());
         let words: Vec<_> = words.iter().map(String::as_bytes).collect();
         encode_request(words, out);
     }

@@ -11,6 +11,7 @@
 //!                      $length bytes                                     chunks, each of bounded length
 //!                      +SNAPSHOT END offset chunks bytes crc32c          the checksum of all bytes, in hexadecimal
 //! replica -> primary   REPLCONF ACK offset [FACK durable_offset]         once a second at least
+//! push                 >2 $length kind $length bytes                     outside the offsets, only if asked for
 //! ```
 //!
 //! Offsets count entries: the first has offset 1, and 0 is the empty key space. Which line of entries an offset counts is said
@@ -20,19 +21,26 @@
 //! [`VERSION`]. Within a version only fields that may be ignored are added: pairs behind the fixed words of a request or a
 //! line, words at its end, elements of an entry's array before its bytes. Readers skip those that they do not know, and take
 //! what older peers leave out (`*2` without an epoch, `+PING` with less) as unknown. A changed meaning needs a new version.
+//! A [`Push`] is sent only to a replica that has named its kind among its [`Capabilities`].
 
+mod capabilities;
 mod decode;
 mod handshake;
 mod history;
 mod message;
+mod publications;
+mod push;
 
-pub use decode::{StreamFault, StreamLimits, decode_message};
+pub use capabilities::Capabilities;
+pub use decode::{StreamFault, StreamLimits, decode_message, decode_push};
 pub use handshake::{Answer, Handshake, MAX_REPLICA_ID_BYTES, PeerRequest, RequestFault, Terms};
 pub use history::{Branch, Continuity, History, HistoryId, MAX_BRANCHES, Position};
 pub use message::{
     EntryFrame, SnapshotDigest, SnapshotTotals, StreamMessage, push_ack, push_entry,
     push_entry_header, push_ping, push_snapshot_begin, push_snapshot_chunk, push_snapshot_end,
 };
+pub use publications::{Publications, Published, push_publications};
+pub use push::{PUSH_PREFIX, Push};
 
 use core::fmt;
 

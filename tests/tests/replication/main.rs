@@ -6,6 +6,7 @@ mod bug_classes;
 mod commands;
 mod failures;
 mod links;
+mod publications;
 mod refusals;
 mod resync;
 mod waiting;

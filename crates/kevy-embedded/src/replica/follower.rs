@@ -7,6 +7,7 @@ use crate::core::{Core, lock, random};
 use kevy_log::IncomingSnapshot;
 use kevy_proto::election::MAX_SHARDS;
 use kevy_proto::ids::ShardId;
+use kevy_proto::replication::Capabilities;
 use kevy_proto::rng::Rng;
 use kevy_proto::time::{Instant, Now};
 use kevy_replicate::{
@@ -61,8 +62,12 @@ impl<'a> Follower<'a> {
             };
             // Keys that came by another shard count have no position in these streams.
             let position = self.shards.is_none().then(Position::empty);
+            let mut sink = Sink::new(config, position, Rng::from_seed(random()), now);
+            let mut capabilities = Capabilities::default();
+            capabilities.publications = index == 0;
+            sink.set_capabilities(capabilities);
             self.streams.push(Stream {
-                sink: Sink::new(config, position, Rng::from_seed(random()), now),
+                sink,
                 link: None,
                 snapshot: None,
                 since: now,
@@ -109,9 +114,32 @@ impl<'a> Follower<'a> {
         }
         if self.is_consistent() {
             self.applier.publish()?;
+            self.deliver_publications();
         }
         self.report(now.monotonic);
         Ok(())
+    }
+
+    /// Hands the store's subscribers what was published after writes that readers see now. A store has no shard channels.
+    fn deliver_publications(&mut self) {
+        let sinks = self.streams.iter().map(|stream| &stream.sink);
+        let shown: Vec<_> = sinks.map(Sink::applied_in_branch).collect();
+        let is_shown = |branch, after: &[u64]| {
+            let mut pairs = shown.iter().zip(after);
+            pairs.all(|(shown, wanted)| shown.is_some_and(|(of, at)| of == branch && at >= *wanted))
+        };
+        let sink = &mut self.streams[0].sink;
+        while let Some(publications) = sink.poll_publications(is_shown) {
+            for one in publications.iter().filter(|one| !one.sharded) {
+                self.core.pubsub.publish(one.channel, one.message);
+            }
+        }
+        let dropped = sink.take_dropped_publications();
+        if dropped > 0 {
+            self.replica.note_error(format!(
+                "Dropped {dropped} published messages: the writes before them lag too far behind"
+            ));
+        }
     }
 
     /// Whether readers may see the state after all entries that the sinks have handed out.

@@ -22,6 +22,8 @@ use std::time::Duration;
 pub(crate) enum Mail {
     /// For the subscribers of the shard, perhaps but for one.
     Publication(Publication, Option<Slot>),
+    /// For shard 0, which sends it to the replicas.
+    Relay(Publication),
     /// Encoded messages for one connection.
     Push(ConnectionId, BytesMut),
     Invalidation(Invalidation),
@@ -34,7 +36,7 @@ impl Mail {
     /// By estimate.
     fn len_bytes(&self) -> usize {
         let payload = match self {
-            Self::Publication(publication, _) => {
+            Self::Publication(publication, _) | Self::Relay(publication) => {
                 publication.channel.len() + publication.message.len()
             }
             Self::Invalidation(_) => 0,
@@ -185,6 +187,7 @@ impl Clients {
             self.post.delivering = dependencies;
             match mail {
                 Mail::Publication(publication, except) => self.deliver(env, &publication, except),
+                Mail::Relay(publication) => self.relay.add(stores, publication),
                 Mail::Push(connection, messages) => {
                     self.push_message(env, connection, |_, out| *out = messages);
                 }

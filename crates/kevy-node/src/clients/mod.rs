@@ -10,6 +10,7 @@ mod monitor;
 mod notifications;
 pub mod pause;
 mod queue;
+mod relay;
 pub mod reply_order;
 pub mod session;
 pub mod subscriptions;
@@ -32,10 +33,12 @@ use monitor::Monitors;
 pub(crate) use pause::PauseMode;
 use pause::Pausing;
 pub(crate) use queue::{Queue, Queued};
+use relay::Relay;
 pub(crate) use reply_order::ReplyOrder;
 pub(crate) use session::{AskingRequest, Client, ReplyMode, Session, State, WaitingRequest};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use subscriptions::Subscriptions;
 use subscriptions::directory::Directory;
 pub(crate) use subscriptions::{Publication, Topic};
@@ -68,6 +71,8 @@ pub(crate) struct SharedClients {
     mailboxes: Mailboxes,
     directory: CachePadded<Directory>,
     redirects: CachePadded<Redirects>,
+    /// Whether replicas want what is published.
+    is_relaying: CachePadded<AtomicBool>,
 }
 
 impl SharedClients {
@@ -76,6 +81,7 @@ impl SharedClients {
             mailboxes: Mailboxes::new(shards),
             directory: CachePadded::default(),
             redirects: CachePadded::default(),
+            is_relaying: CachePadded::default(),
         }
     }
 }
@@ -94,6 +100,7 @@ pub(crate) struct Clients {
     blocking: Blocking,
     broadcasts: Broadcasts,
     post: Post,
+    relay: Relay,
     /// Sessions that waited and may have more requests.
     resumed: VecDeque<Slot>,
     /// A session may end where no latch can be taken, so these are removed before the next unit.
@@ -149,6 +156,7 @@ impl Clients {
             blocking: Blocking::default(),
             broadcasts: Broadcasts::default(),
             post: Post::default(),
+            relay: Relay::default(),
             resumed: VecDeque::new(),
             leftovers: Vec::new(),
             events: Vec::new(),

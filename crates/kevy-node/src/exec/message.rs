@@ -70,7 +70,7 @@ pub enum Message {
     /// Nobody waits for the answer to a question any more that replicas are to answer.
     StopAsking(TransactionId),
 
-    /// How far is your stream? For this shard's snapshot of this number; `SoFar` answers it.
+    /// How far is your stream? For this shard's snapshot, or publications, of this number; `SoFar` answers it.
     HowFar(ShardId, u64),
     /// So far.
     SoFar(u64, u64),

@@ -2,7 +2,9 @@
 
 use crate::base::Env;
 use kevy_proto::ids::ShardId;
-use kevy_replicate::{Share, SinkConfig, SourceConfig};
+use kevy_proto::replication::{Capabilities, Position};
+use kevy_proto::rng::Rng;
+use kevy_replicate::{Share, Sink, SinkConfig, SourceConfig};
 use std::time::Duration;
 
 /// How this shard's source is set up.
@@ -16,6 +18,16 @@ pub(super) fn source_config(env: &Env) -> SourceConfig {
         ignores_epochs: ignores_epochs(env),
         ..SourceConfig::new(env.id(), shards)
     }
+}
+
+/// A sink for this shard, whose state is at `position`.
+pub(super) fn new_sink(env: &mut Env, position: Option<Position>) -> Sink {
+    let rng = Rng::from_seed(env.rng().next_u64());
+    let mut sink = Sink::new(sink_config(env), position, rng, env.now().monotonic);
+    let mut capabilities = Capabilities::default();
+    capabilities.publications = env.id() == ShardId(0);
+    sink.set_capabilities(capabilities);
+    sink
 }
 
 /// How this shard's sink is set up.

@@ -20,6 +20,8 @@ pub(crate) enum Event {
     ToAllShards(ShardMessage),
     /// Ask the other shards how far their streams are, for the snapshot of this number.
     AskForOffsets(u64),
+    /// Ask all shards, this one included, for the publications of this round.
+    AskAllForOffsets(u64),
     Reply(Caller, Reply),
     /// Queue a claim on this shard's store.
     Claim(Waiting),

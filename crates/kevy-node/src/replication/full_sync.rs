@@ -103,6 +103,7 @@ impl Replication {
 
     /// Another shard says how far its stream is.
     pub(crate) fn take_so_far(&mut self, from: ShardId, number: u64, offset: u64) {
+        self.note_offset_for_publications(from, number, offset);
         if let Some(full_sync) = &mut self.full_sync
             && full_sync.number == number
         {

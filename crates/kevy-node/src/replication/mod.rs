@@ -22,6 +22,7 @@ mod install;
 mod links;
 mod logging;
 mod node;
+mod publications;
 mod refusal;
 mod release;
 mod report;
@@ -68,6 +69,7 @@ use links::Links;
 use logging::Marks;
 use node::Node;
 use parking_lot::Mutex;
+use publications::{Relaying, Shown};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -121,6 +123,8 @@ pub(crate) struct Replication {
     question: Option<Question>,
     /// Something was logged for the stream in this turn.
     has_marked: bool,
+    /// What is published, between a primary and its replicas.
+    relaying: Relaying,
     events: Vec<Event>,
 }
 
@@ -134,6 +138,7 @@ struct StreamStatus {
     current_at: AtomicU64,
     /// The files that it has pinned last for a checkpoint.
     image: Mutex<Option<ShardImage>>,
+    shown: Mutex<Shown>,
 }
 
 impl SharedStreams {
@@ -196,6 +201,7 @@ impl Replication {
         Self {
             shared,
             has_marked: false,
+            relaying: Relaying::default(),
             events: Vec::new(),
             source: Source::new(config, history, offset),
             role: Role::Primary,

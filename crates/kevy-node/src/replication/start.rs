@@ -1,14 +1,12 @@
 //! The role with which a shard begins.
 
-use super::config::sink_config;
+use super::config::new_sink;
 use super::events::Event;
 use super::upstream::Upstream;
 use super::{Context, Following, Replication, Role, SharedStreams};
 use kevy_config::ReplicationRole;
 use kevy_proto::log::push_position;
 use kevy_proto::replication::{Epoch, History, HistoryId, Position};
-use kevy_proto::rng::Rng;
-use kevy_replicate::Sink;
 use std::sync::Arc;
 
 impl Replication {
@@ -113,8 +111,7 @@ impl Replication {
         let mut replica = Self::new(cx, shared, history, offset);
         let address = upstream.as_ref().map(Upstream::to_string);
         replica.source.follow(address);
-        let rng = Rng::from_seed(cx.env.rng().next_u64());
-        let mut sink = Sink::new(sink_config(cx.env), position, rng, cx.env.now().monotonic);
+        let mut sink = new_sink(cx.env, position);
         if upstream.is_none() {
             sink.stop();
         }

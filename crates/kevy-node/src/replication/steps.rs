@@ -1,7 +1,7 @@
 //! A shard's steps in a change of role ([`change`](super::change) decides which).
 
 use super::change::Fence;
-use super::config::sink_config;
+use super::config::new_sink;
 use super::events::{Event, Notice};
 use super::node::NodeMessage;
 use super::target::Target;
@@ -13,8 +13,7 @@ use crate::store::Waiting;
 use kevy_log::OpenParts;
 use kevy_proto::replication::{Epoch, HistoryId};
 use kevy_proto::resp::ErrorReply;
-use kevy_proto::rng::Rng;
-use kevy_replicate::{Aim, Sink};
+use kevy_replicate::Aim;
 
 impl Replication {
     /// Refuses writes from now on, and says when none is under way.
@@ -82,8 +81,6 @@ impl Replication {
     }
 
     fn become_replica_of(&mut self, env: &mut Env, upstream: Upstream, anew: bool, aim: Aim) {
-        let config = sink_config(env);
-        let rng = Rng::from_seed(env.rng().next_u64());
         let now = env.now().monotonic;
         self.fence = None;
         self.source.follow(Some(upstream.to_string()));
@@ -96,8 +93,7 @@ impl Replication {
             following.upstream = Some(upstream);
             return;
         }
-        let position = self.position();
-        let mut sink = Sink::new(config, position, rng, now);
+        let mut sink = new_sink(env, self.position());
         sink.set_aim(aim);
         let upstream = Some(upstream);
         self.role = Role::Replica(Box::new(Following { sink, upstream }));
@@ -107,11 +103,8 @@ impl Replication {
     pub(super) fn seal(&mut self, cx: &mut Context<'_>, epoch: Epoch) {
         self.abandon_full_sync(cx.stores);
         self.tell_election(Notice::CatchingUp(false));
-        let config = sink_config(cx.env);
-        let rng = Rng::from_seed(cx.env.rng().next_u64());
-        let now = cx.env.now().monotonic;
         if matches!(self.role, Role::Primary) {
-            let mut sink = Sink::new(config, self.position(), rng, now);
+            let mut sink = new_sink(cx.env, self.position());
             sink.stop();
             let upstream = None;
             self.role = Role::Replica(Box::new(Following { sink, upstream }));

@@ -174,6 +174,7 @@ impl Shard {
                 self.broadcast(|| Message::FromNode(Box::new(message.clone())));
             }
             Event::AskForOffsets(number) => self.tell_others(|| Message::HowFar(own, number)),
+            Event::AskAllForOffsets(number) => self.broadcast(|| Message::HowFar(own, number)),
             Event::Reply(caller, reply) => self.reply(caller, reply),
             Event::Claim(waiting) => self.claim(waiting),
             Event::ReleaseClaim(id) => self.release_claim(id),

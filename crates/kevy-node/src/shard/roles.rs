@@ -68,6 +68,7 @@ impl Shard {
         }
         self.update_group();
         self.with_replication(|replication, cx| replication.publish_staleness(cx.env));
+        self.with_replication(Replication::drive_publications);
         self.handle_local();
         self.with_replication(|replication, cx| replication.announce_links(cx.env));
     }
@@ -90,7 +91,7 @@ impl Shard {
             self.peers.deadline(),
             self.election.as_deref().and_then(ElectionState::deadline),
             self.control().map(|control| control.deadline(&self.env)),
-            self.has_work_for_member()
+            (self.has_work_for_member() || replication.has_publications_to_send(&self.clients))
                 .then_some(self.env.now().monotonic),
         ])
     }

@@ -8,8 +8,8 @@ use bytes::{Buf, Bytes};
 use kevy_proto::ids::TransactionId;
 use kevy_proto::log::EntryFault;
 use kevy_proto::replication::{
-    Answer, Continuity, EntryFrame, Epoch, History, HistoryId, SnapshotDigest, SnapshotTotals,
-    StreamMessage, Terms, decode_message,
+    Answer, Continuity, EntryFrame, Epoch, History, HistoryId, PUSH_PREFIX, SnapshotDigest,
+    SnapshotTotals, StreamFault, StreamMessage, Terms, decode_message,
 };
 use kevy_proto::time::Instant;
 
@@ -30,16 +30,27 @@ impl Sink {
         self.heard_at = now;
         self.input.extend_from_slice(bytes);
         while self.is_open() {
-            match decode_message(&self.input, &self.config.limits) {
-                Ok(None) => break,
-                Ok(Some((message, length))) => {
-                    let bytes = self.input.split_to(length).freeze();
-                    self.handle_message(message, &bytes, now);
-                }
+            let taken = match self.input.first() {
+                Some(&PUSH_PREFIX) => self.take_push(),
+                Some(_) | None => self.take_message(now),
+            };
+            match taken {
+                Ok(true) => {}
+                Ok(false) => break,
                 Err(fault) => self.lose(SinkReport::Protocol(fault), now),
             }
         }
         self.report_full();
+    }
+
+    /// Handles the message at the start of the input; false if it is not all there.
+    fn take_message(&mut self, now: Instant) -> Result<bool, StreamFault> {
+        let Some((message, length)) = decode_message(&self.input, &self.config.limits)? else {
+            return Ok(false);
+        };
+        let bytes = self.input.split_to(length).freeze();
+        self.handle_message(message, &bytes, now);
+        Ok(true)
     }
 
     fn is_open(&self) -> bool {
@@ -229,7 +240,7 @@ impl Sink {
     }
 
     /// The history of what comes: that of a snapshot which is being put in place, if there is one.
-    fn stream_history(&self) -> Option<&History> {
+    pub(super) fn stream_history(&self) -> Option<&History> {
         let position = self.installing.as_ref().or(self.position.as_ref());
         position.map(|position| &position.history)
     }

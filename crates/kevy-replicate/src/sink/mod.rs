@@ -15,6 +15,7 @@ mod config;
 mod effect;
 mod held;
 mod message;
+mod pushes;
 mod status;
 
 pub use config::SinkConfig;
@@ -31,6 +32,7 @@ use kevy_proto::replication::{Epoch, Handshake, Terms, push_ack};
 use kevy_proto::rng::Rng;
 use kevy_proto::time::Instant;
 use message::Loading;
+use pushes::Pushes;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -97,6 +99,7 @@ pub struct Sink {
     mark: Option<(u64, Instant)>,
     epoch: Option<Epoch>,
     duplicates: u64,
+    pushes: Pushes,
 }
 
 impl Sink {
@@ -134,6 +137,7 @@ impl Sink {
             mark: None,
             epoch: None,
             duplicates: 0,
+            pushes: Pushes::default(),
         }
     }
 
@@ -271,7 +275,7 @@ impl Sink {
         }
         self.state = State::Greeting { since: now };
         let mut out = BytesMut::new();
-        self.handshake().encode(&mut out);
+        self.handshake().encode_with(self.pushes.wanted, &mut out);
         self.greeting = Some(out.freeze());
     }
 

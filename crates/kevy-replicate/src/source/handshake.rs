@@ -3,7 +3,9 @@
 use super::link::{CloseReason, Link, LinkId, LinkState};
 use super::{Role, Source, SourceEvent};
 use bytes::{Buf, BytesMut};
-use kevy_proto::replication::{Answer, Continuity, Handshake, PeerRequest, Terms, VERSION};
+use kevy_proto::replication::{
+    Answer, Capabilities, Continuity, Handshake, PeerRequest, Terms, VERSION,
+};
 use kevy_proto::resp::Decoded;
 use kevy_proto::time::Instant;
 
@@ -73,7 +75,11 @@ impl Source {
                 Ok(Some(PeerRequest::Ignored))
             }
             Ok(Decoded::Request { consumed }) => {
-                let request = PeerRequest::parse(open.decoder.args(&open.input));
+                let args = open.decoder.args(&open.input);
+                let request = PeerRequest::parse(args);
+                if let Ok(PeerRequest::Replicate(_)) = request {
+                    open.capabilities = Capabilities::of_handshake(args);
+                }
                 open.input.advance(consumed);
                 request.map(Some).map_err(|fault| format!("ERR {fault}"))
             }

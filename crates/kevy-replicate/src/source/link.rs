@@ -1,8 +1,9 @@
 //! One connection of a replica.
 
+use super::publications::Unsent;
 use super::{HANDSHAKE_TIMEOUT, HEARTBEAT, SourceConfig};
 use bytes::{Bytes, BytesMut};
-use kevy_proto::replication::SnapshotDigest;
+use kevy_proto::replication::{Capabilities, SnapshotDigest};
 use kevy_proto::resp::{Decoder, Limits};
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
@@ -101,6 +102,8 @@ pub(super) struct Link {
     /// A heartbeat is due; on a connection that takes nothing they do not pile up.
     pub(super) beat_due: bool,
     pub(super) snapshot_attempts: u32,
+    pub(super) capabilities: Capabilities,
+    pub(super) publications: Unsent,
 }
 
 impl Link {
@@ -118,6 +121,8 @@ impl Link {
             beat_at: now + HEARTBEAT,
             beat_due: false,
             snapshot_attempts: 0,
+            capabilities: Capabilities::default(),
+            publications: Unsent::default(),
         }
     }
 

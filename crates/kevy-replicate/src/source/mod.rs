@@ -13,6 +13,7 @@
 
 mod handshake;
 mod link;
+mod publications;
 mod slot;
 mod snapshot;
 mod transfer;

@@ -36,7 +36,11 @@ impl Source {
                 || match link.state {
                     LinkState::Waiting { announced } => !announced || link.beat_due,
                     LinkState::Loading { .. } => link.beat_due,
-                    LinkState::Live => link.beat_due || link.next <= self.sendable_offset(),
+                    LinkState::Live => {
+                        link.beat_due
+                            || link.next <= self.sendable_offset()
+                            || link.publications.is_due(link.next)
+                    }
                     LinkState::Greeting | LinkState::Closing => false,
                 }
         })
@@ -68,7 +72,11 @@ impl Source {
             push_ping(&mut out, epoch, next_offset);
             link.queue(out.freeze());
         } else if matches!(link.state, LinkState::Live) {
-            self.refill_entries(id, room.min(BATCH_BYTES));
+            let room = room.min(BATCH_BYTES);
+            match link.publications.take_due(link.next, room) {
+                Some(pushes) => link.queue(pushes),
+                None => self.refill_entries(id, room),
+            }
         }
     }
 

@@ -2,6 +2,7 @@
 //! numbers are those of the list of bug classes.
 
 mod primary;
+mod publications;
 mod replica;
 #[path = "../world/mod.rs"]
 mod world;

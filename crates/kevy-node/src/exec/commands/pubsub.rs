@@ -252,7 +252,8 @@ fn confirmed(session: &mut Session, reply: &mut BytesMut) -> Outcome {
     Outcome::Silent
 }
 
-/// `PUBLISH channel message`, `SPUBLISH channel message`: replies how many got it, in the whole process.
+/// `PUBLISH channel message`, `SPUBLISH channel message`: replies how many got it, in the whole process. Subscribers of
+/// replicas get it too, and are not counted.
 fn publish(
     shard: &mut Shard,
     session: &mut Session,
@@ -261,6 +262,7 @@ fn publish(
     sharded: bool,
 ) -> Answered {
     let count = shard.clients.publish(args.at(1), args.at(2), sharded);
+    shard.clients.relay(args.at(1), args.at(2), sharded);
     Encoder::new(reply, session.client.version).length(count);
     Ok(Outcome::Replied)
 }

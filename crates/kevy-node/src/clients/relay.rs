@@ -1,0 +1,64 @@
+//! Publications on their way to replicas. They go to shard 0 as mail, and so reach it in the order of their units, after these
+//! have committed their writes.
+
+use super::Clients;
+use super::mail::Mail;
+use super::subscriptions::Publication;
+use crate::store::Stores;
+use bytes::Bytes;
+use kevy_proto::ids::ShardId;
+use std::sync::atomic::Ordering;
+
+/// On shard 0: what replication has not taken yet. Backpressure bounds it, as it does a mailbox.
+#[derive(Debug, Default)]
+pub(super) struct Relay {
+    publications: Vec<Publication>,
+    bytes: usize,
+}
+
+impl Relay {
+    pub(super) fn add(&mut self, stores: &Stores, publication: Publication) {
+        let before = self.bytes;
+        self.bytes +=
+            publication.channel.len() + publication.message.len() + size_of::<Publication>();
+        stores.backpressure().note(before, self.bytes);
+        self.publications.push(publication);
+    }
+}
+
+impl Clients {
+    /// Mails a message for the replicas, if there are any that want it.
+    #[inline]
+    pub(crate) fn relay(&mut self, channel: &[u8], message: &[u8], sharded: bool) {
+        if self.shared.is_relaying.load(Ordering::Acquire) {
+            let publication = Publication {
+                channel: Bytes::copy_from_slice(channel),
+                message: Bytes::copy_from_slice(message),
+                sharded,
+            };
+            self.mail(ShardId(0), Mail::Relay(publication));
+        }
+    }
+
+    /// On shard 0: says whether replicas want what is published.
+    pub(crate) fn set_relaying(&self, is_relaying: bool) {
+        // Written only when it changes: every publisher reads this cache line.
+        if self.shared.is_relaying.load(Ordering::Relaxed) != is_relaying {
+            self.shared
+                .is_relaying
+                .store(is_relaying, Ordering::Release);
+        }
+    }
+
+    /// On shard 0: whether publications wait for replication.
+    pub(crate) fn has_relayed(&self) -> bool {
+        !self.relay.publications.is_empty()
+    }
+
+    /// On shard 0: hands them over.
+    pub(crate) fn take_relayed(&mut self, stores: &Stores) -> Vec<Publication> {
+        let relay = std::mem::take(&mut self.relay);
+        stores.backpressure().note(relay.bytes, 0);
+        relay.publications
+    }
+}

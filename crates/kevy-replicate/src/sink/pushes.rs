@@ -1,0 +1,97 @@
+//! What comes beside the stream. Publications wait here until readers see the writes that preceded them, on all shards.
+
+use super::{Sink, State};
+use crate::PUBLICATION_BYTES;
+use bytes::{Buf, Bytes};
+use kevy_proto::replication::{
+    Capabilities, History, HistoryId, Publications, Push, StreamFault, decode_push,
+};
+use std::collections::VecDeque;
+
+#[derive(Debug, Default)]
+pub(super) struct Pushes {
+    pub(super) wanted: Capabilities,
+    /// Each with the branch that its offsets count.
+    publications: VecDeque<(HistoryId, Publications)>,
+    bytes: usize,
+    dropped: usize,
+}
+
+impl Pushes {
+    fn hold(&mut self, branch: HistoryId, publications: Publications) {
+        let bytes = self.bytes + publications.len_bytes();
+        // Not reading would be no remedy: the writes that they wait for may come behind them.
+        if bytes > PUBLICATION_BYTES && !self.publications.is_empty() {
+            self.dropped += publications.iter().count();
+        } else {
+            self.bytes = bytes;
+            self.publications.push_back((branch, publications));
+        }
+    }
+
+    fn pop(&mut self) -> Option<Publications> {
+        let (_, publications) = self.publications.pop_front()?;
+        self.bytes -= publications.len_bytes();
+        Some(publications)
+    }
+}
+
+impl Sink {
+    /// Asks for more than the stream, from the next handshake on.
+    pub fn set_capabilities(&mut self, capabilities: Capabilities) {
+        self.pushes.wanted = capabilities;
+    }
+
+    /// Handles the push at the start of the input; false if it is not all there.
+    pub(super) fn take_push(&mut self) -> Result<bool, StreamFault> {
+        let Some(([kind, payload], length)) = decode_push(&self.input, &self.config.limits)? else {
+            return Ok(false);
+        };
+        // A copy, so that a small push that waits does not keep a whole read buffer.
+        let payload = Bytes::copy_from_slice(&self.input[payload]);
+        let push = Push::parse(&self.input[kind], payload)?;
+        self.input.advance(length);
+        if let Push::Publications(publications) = push
+            && self.pushes.wanted.publications
+            && matches!(self.state, State::Streaming)
+            && let Some(branch) = self.stream_branch()
+        {
+            self.pushes.hold(branch, publications);
+        }
+        Ok(true)
+    }
+
+    fn stream_branch(&self) -> Option<HistoryId> {
+        let tip = self.stream_history().and_then(History::tip);
+        tip.map(|tip| tip.id)
+    }
+
+    /// The next publications, once `is_shown` says that readers see these offsets of this branch, one for each of the primary's
+    /// streams. Those of a branch that was left are dropped: the writes before them may never come.
+    pub fn poll_publications(
+        &mut self,
+        mut is_shown: impl FnMut(HistoryId, &[u64]) -> bool,
+    ) -> Option<Publications> {
+        loop {
+            let (branch, first) = self.pushes.publications.front()?;
+            if is_shown(*branch, first.after()) {
+                return self.pushes.pop();
+            }
+            if self.stream_branch()? == *branch {
+                return None;
+            }
+            self.pushes.pop();
+        }
+    }
+
+    /// How many messages were dropped since the last call, because [`PUBLICATION_BYTES`] waited already.
+    pub fn take_dropped_publications(&mut self) -> usize {
+        std::mem::take(&mut self.pushes.dropped)
+    }
+
+    /// The newest branch that is followed, and the last entry that is applied.
+    pub fn applied_in_branch(&self) -> Option<(HistoryId, u64)> {
+        let position = self.position.as_ref()?;
+        Some((position.history.tip()?.id, position.offset))
+    }
+}

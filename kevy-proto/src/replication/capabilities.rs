@@ -1,0 +1,52 @@
+//! What a replica asks for beyond the stream: the pair `CAPA name,name` of its handshake.
+
+use crate::resp::Args;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+/// The optional parts of the protocol that a replica understands and wants. A primary skips those that it does not know.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Capabilities {
+    /// `publish`: what the primary's clients publish.
+    pub publications: bool,
+}
+
+impl Capabilities {
+    /// Those that a `REPLICATE` request names.
+    pub fn of_handshake(request: Args<'_>) -> Self {
+        let is_key = |at: &usize| request.at(*at - 1).eq_ignore_ascii_case(b"CAPA");
+        let values = (2..request.len()).step_by(2).filter(is_key);
+        let mut capabilities = Self::default();
+        for name in values.flat_map(|at| request.at(at).split(|byte| *byte == b',')) {
+            capabilities.publications |= name == b"publish";
+        }
+        capabilities
+    }
+
+    /// The value of `CAPA`, unless it would be empty.
+    pub(super) fn names(self) -> Option<String> {
+        let all = [(self.publications, "publish")];
+        let names: Vec<_> = all.iter().filter(|(is, _)| *is).map(|of| of.1).collect();
+        (!names.is_empty()).then(|| names.join(","))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::resp::RequestBuffer;
+
+    fn of(line: &str) -> Capabilities {
+        let request = RequestBuffer::from_slices(line.split(' ').map(str::as_bytes));
+        Capabilities::of_handshake(request.args())
+    }
+
+    #[test]
+    fn unknown_names_and_other_pairs_are_skipped() {
+        assert!(of("REPLICATE FROM 0 ID r capa later,publish").publications);
+        for line in ["REPLICATE FROM 0 ID CAPA publish x", "REPLICATE CAPA"] {
+            assert_eq!(of(line), Capabilities::default());
+        }
+    }
+}

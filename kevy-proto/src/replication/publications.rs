@@ -1,0 +1,150 @@
+//! The payload of a `publish` push, in little-endian numbers:
+//!
+//! ```text
+//! u16 streams, u64 offset for each    what a replica must show before it delivers the messages
+//! u8 sharded, u32 channel length, u32 message length, channel, message    for each message
+//! ```
+
+use super::MAX_ENTRY_BYTES;
+use super::push::{PUBLISH, push_frame};
+use alloc::vec::Vec;
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+
+/// What stands before a message's channel.
+const HEADER_BYTES: usize = 9;
+
+/// A message that was published.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Published<'a> {
+    /// Where.
+    pub channel: &'a [u8],
+    /// What.
+    pub message: &'a [u8],
+    /// Whether by `SPUBLISH`.
+    pub sharded: bool,
+}
+
+/// Messages in the order in which they were published, and the writes that came before them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Publications {
+    after: Vec<u64>,
+    messages: Bytes,
+}
+
+impl Published<'_> {
+    /// How much it takes in a push.
+    pub fn len_bytes(&self) -> usize {
+        HEADER_BYTES + self.channel.len() + self.message.len()
+    }
+}
+
+impl Publications {
+    pub(super) fn parse(mut payload: Bytes) -> Option<Self> {
+        let streams = payload.try_get_u16_le().ok()?;
+        let after = (0..streams).map(|_| payload.try_get_u64_le().ok());
+        let after = after.collect::<Option<_>>()?;
+        let mut rest = &payload[..];
+        while !rest.is_empty() {
+            take_message(&mut rest)?;
+        }
+        let messages = payload;
+        Some(Self { after, messages })
+    }
+
+    /// For each of the primary's streams, an offset that includes every write before these messages.
+    pub fn after(&self) -> &[u64] {
+        &self.after
+    }
+
+    /// The messages.
+    pub fn iter(&self) -> impl Iterator<Item = Published<'_>> {
+        let mut rest = &self.messages[..];
+        core::iter::from_fn(move || take_message(&mut rest))
+    }
+
+    /// How much memory they take, by estimate.
+    pub fn len_bytes(&self) -> usize {
+        size_of::<Self>() + size_of_val(self.after()) + self.messages.len()
+    }
+}
+
+fn take_message<'a>(rest: &mut &'a [u8]) -> Option<Published<'a>> {
+    let sharded = rest.try_get_u8().ok()? != 0;
+    let channel = rest.try_get_u32_le().ok()? as usize;
+    let message = rest.try_get_u32_le().ok()? as usize;
+    Some(Published {
+        channel: rest.split_off(..channel)?,
+        message: rest.split_off(..message)?,
+        sharded,
+    })
+}
+
+/// Appends a push of `messages`, to be delivered `after` these offsets. Returns false, and appends nothing, if it would be larger
+/// than [`MAX_ENTRY_BYTES`].
+pub fn push_publications(out: &mut BytesMut, after: &[u64], messages: &[Published<'_>]) -> bool {
+    let length = 2 + size_of_val(after) + messages.iter().map(Published::len_bytes).sum::<usize>();
+    if length > MAX_ENTRY_BYTES {
+        return false;
+    }
+    push_frame(out, PUBLISH, length, |out| {
+        out.put_u16_le(after.len() as u16);
+        after.iter().for_each(|offset| out.put_u64_le(*offset));
+        for published in messages {
+            out.put_u8(published.sharded.into());
+            out.put_u32_le(published.channel.len() as u32);
+            out.put_u32_le(published.message.len() as u32);
+            out.put_slice(published.channel);
+            out.put_slice(published.message);
+        }
+    });
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Push, StreamFault, StreamLimits, decode_push};
+    use super::*;
+
+    const MESSAGES: [Published<'_>; 2] = [
+        Published {
+            channel: b"news",
+            message: b"a\r\nb",
+            sharded: false,
+        },
+        Published {
+            channel: b"",
+            message: b"",
+            sharded: true,
+        },
+    ];
+
+    #[test]
+    fn messages_come_back_once_their_last_byte_is_there() {
+        let (mut out, limits) = (BytesMut::new(), StreamLimits::default());
+        assert!(push_publications(&mut out, &[7, 0], &MESSAGES));
+        let out = out.freeze();
+        for length in 0..out.len() {
+            assert_eq!(decode_push(&out[..length], &limits), Ok(None));
+        }
+        let ([kind, payload], length) = decode_push(&out, &limits).expect("sound").expect("whole");
+        assert_eq!(length, out.len());
+        let Ok(Push::Publications(read)) = Push::parse(&out[kind], out.slice(payload)) else {
+            panic!("{out:?}");
+        };
+        assert_eq!(read.after(), [7, 0]);
+        assert_eq!(read.iter().collect::<Vec<_>>(), MESSAGES);
+    }
+
+    #[test]
+    fn a_payload_that_announces_more_than_it_has_is_refused() {
+        for payload in [
+            &b"\x01"[..],
+            b"\xff\xff12345678",
+            b"\0\0\0\xff\xff\xff\xff\0\0\0\0x",
+        ] {
+            let payload = Bytes::from_static(payload);
+            assert_eq!(Push::parse(b"later", payload.clone()), Ok(Push::Unknown));
+            assert_eq!(Push::parse(b"publish", payload), Err(StreamFault::Envelope));
+        }
+    }
+}

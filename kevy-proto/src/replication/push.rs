@@ -1,0 +1,51 @@
+//! What a primary sends beside the stream: it has no offset, is not acknowledged, and is never sent again.
+
+use super::message::push_line;
+use super::{LINE_END, Publications, StreamFault};
+use bytes::{Bytes, BytesMut};
+
+/// The first byte of a push. No other message begins with it.
+pub const PUSH_PREFIX: u8 = b'>';
+
+pub(super) const PUBLISH: &str = "publish";
+
+/// A message outside the offsets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Push {
+    /// What the primary's clients have published.
+    Publications(Publications),
+    /// A kind that this version does not know.
+    Unknown,
+}
+
+impl Push {
+    /// Reads the two parts that [`decode_push`](super::decode_push) has found.
+    ///
+    /// # Errors
+    /// If the payload is not one of its kind.
+    pub fn parse(kind: &[u8], payload: Bytes) -> Result<Self, StreamFault> {
+        let push = match core::str::from_utf8(kind) {
+            Ok(PUBLISH) => Publications::parse(payload).map(Self::Publications),
+            Ok(_) | Err(_) => Some(Self::Unknown),
+        };
+        push.ok_or(StreamFault::Envelope)
+    }
+}
+
+/// Appends a push, whose payload of `length` bytes `write` appends.
+pub(super) fn push_frame(
+    out: &mut BytesMut,
+    kind: &str,
+    length: usize,
+    write: impl FnOnce(&mut BytesMut),
+) {
+    let kind_length = kind.len();
+    push_line(
+        out,
+        format_args!(">2\r\n${kind_length}\r\n{kind}\r\n${length}"),
+    );
+    out.reserve(length + LINE_END.len());
+    write(out);
+    out.extend_from_slice(LINE_END);
+}
