@@ -173,3 +173,43 @@ fn nobody_sees_half_of_a_transaction_while_links_are_cut() {
     assert!(reader.join().expect("a reader that sees no half") > 0);
     linked.end();
 }
+
+#[test]
+fn client_kill_cuts_the_links_of_replicas_which_resync_partially() {
+    let primary = Node::primary(2, "");
+    let replicas = [(); 2].map(|()| Node::replica_of(&primary, ""));
+    let mut client = primary.connect();
+    for (round, name) in (1..).zip(["replica", "SLAVE"]) {
+        primary.await_info("sync_partial_ok", &(4 * round).to_string());
+        for other in ["master", "replica ID 1000", "replica TYPE pubsub"] {
+            assert_eq!(
+                client.run(&format!("CLIENT KILL TYPE {other}")).integer(),
+                0
+            );
+        }
+        assert_eq!(client.run(&format!("CLIENT KILL TYPE {name}")).integer(), 2);
+        run(&mut client, &format!("MSET a {round} b {round} c {round}"));
+    }
+    replicas
+        .iter()
+        .for_each(|replica| await_same_size(&primary, replica));
+    primary.await_info("sync_partial_ok", "12");
+    assert_eq!(primary.count("sync_full"), 0);
+}
+
+#[test]
+fn client_kill_on_a_replica_cuts_the_link_to_its_primary_also_within_exec() {
+    let primary = Node::primary(2, "");
+    let replica = Node::replica_of(&primary, "");
+    replica.await_info("master_link_status", "up");
+    let mut client = replica.connect();
+    assert_eq!(client.run("CLIENT KILL TYPE replica").integer(), 0);
+    assert_eq!(client.run("CLIENT KILL TYPE master").integer(), 1);
+    primary.await_info("sync_partial_ok", "4");
+    replica.await_info("master_link_status", "up");
+    run(&mut client, "MULTI");
+    run(&mut client, "CLIENT KILL TYPE master");
+    assert_eq!(client.run("EXEC").items()[0].integer(), 1);
+    primary.await_info("sync_partial_ok", "6");
+    assert_eq!(primary.count("sync_full"), 0);
+}

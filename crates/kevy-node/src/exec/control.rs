@@ -1,6 +1,7 @@
-//! Messages between shards about shutdowns, failovers and barriers. They are opaque, so new ones do not change a public enum.
+//! Messages between shards about shutdowns, failovers, links and barriers. They are opaque, so new ones do not change a public enum.
 
 use super::message::Message;
+use crate::replication::Side;
 use crate::shard::Shard;
 use kevy_proto::ids::{ShardId, TransactionId};
 use std::time::Duration;
@@ -24,6 +25,8 @@ pub(crate) enum ControlMessage {
     /// Read your connections once more; `BarrierPassed` answers.
     Barrier,
     BarrierPassed,
+    /// Close the replication links to this side.
+    CutLinks(Side),
 }
 
 /// What a client asks of shard 0.

@@ -51,6 +51,13 @@ enum End {
     Question(u64),
 }
 
+/// The other side of replication links, as `CLIENT KILL TYPE` names it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Side {
+    Replicas,
+    Primary,
+}
+
 impl Links {
     /// The number of a sink's connection, different from those of sinks before it.
     fn number_of(&self, link: LinkId) -> u64 {
@@ -294,6 +301,18 @@ impl Replication {
         {
             link.is_closing = true;
             link.awaits_writable = false;
+        }
+    }
+
+    /// Closes the links to one side as if they had failed: replicas connect again, and continue where they were.
+    pub(crate) fn cut_links(&mut self, env: &mut Env, side: Side) {
+        let is_meant = |link: &Link| match side {
+            Side::Replicas => matches!(link.end, End::Replica(_)),
+            Side::Primary => matches!(link.end, End::Primary(_)),
+        };
+        let meant = self.links.by_slot.iter().filter(|(_, link)| is_meant(link));
+        for slot in meant.map(|(slot, _)| *slot).collect::<Vec<_>>() {
+            self.link_closed(env, slot);
         }
     }
 

@@ -38,6 +38,7 @@ pub use crate::base::ReplicationConfig;
 pub use change::Fence;
 pub(crate) use change::Next;
 pub(crate) use events::Notice;
+pub(crate) use links::Side;
 pub use node::{NodeMessage, ShardMessage};
 pub(crate) use refusal::{LOADING, NOREPLICAS};
 pub use report::{ReplicationReport, Standing};

@@ -28,6 +28,9 @@ impl Shard {
             ControlMessage::DisconnectClients => self.disconnect_clients(),
             ControlMessage::Barrier => self.take_barrier(from),
             ControlMessage::BarrierPassed => self.count_barrier_passed(),
+            ControlMessage::CutLinks(side) => {
+                self.with_replication(|replication, cx| replication.cut_links(cx.env, side));
+            }
         }
     }
 

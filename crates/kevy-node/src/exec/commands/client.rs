@@ -1,11 +1,13 @@
 //! `CLIENT ...`: what a client says about itself, and asks about others.
 
+use super::replication::cut_links;
 use super::{
     ALWAYS, Answered, HELP, NodeCommand, Outcome, ROW, help, integer, is, monitor, ok, text,
     tracking,
 };
 use crate::clients::{AskingRequest, ReplyMode, Session};
 use crate::exec::query::{Answer, ClientFilter, Finish, Query};
+use crate::replication::Side;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_proto::command::Flags;
@@ -251,6 +253,9 @@ fn kill(_: &mut Shard, session: &mut Session, args: Args<'_>, _: &mut BytesMut) 
         for at in (2..args.len()).step_by(2) {
             kill_option(&mut filter, session, args.at(at), args.at(at + 1))?;
         }
+        if let Some(side) = links_to_kill(&filter, args) {
+            return Ok(cut_links(side));
+        }
     }
     let finish = Finish::new(move |_, _, answers, reply| {
         let killed = Answer::total(&answers);
@@ -261,6 +266,20 @@ fn kill(_: &mut Shard, session: &mut Session, args: Args<'_>, _: &mut BytesMut) 
         }
     });
     Ok(Outcome::Ask(Query::Kill(filter), finish))
+}
+
+/// The replication links that the last `TYPE` names. They are no sessions, so no id or address selects them.
+fn links_to_kill(filter: &ClientFilter, args: Args<'_>) -> Option<Side> {
+    if !filter.ids.is_empty() || filter.address.is_some() || filter.local_address.is_some() {
+        return None;
+    }
+    let mut options = (2..args.len()).step_by(2);
+    let name = args.at(options.rfind(|at| is(args.at(*at), "type"))? + 1);
+    if is(name, "master") {
+        Some(Side::Primary)
+    } else {
+        (is(name, "replica") || is(name, "slave")).then_some(Side::Replicas)
+    }
 }
 
 fn kill_option(

@@ -4,8 +4,9 @@ pub(super) mod roles;
 
 use super::{ALWAYS, Answered, NodeCommand, Outcome, ROW, integer, is};
 use crate::clients::{Session, State};
+use crate::exec::ControlMessage;
 use crate::exec::query::{Answer, Finish, Query};
-use crate::replication::{ReplicaQuestion, ReplicationReport, Standing, Token, address_of};
+use crate::replication::{ReplicaQuestion, ReplicationReport, Side, Standing, Token, address_of};
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_member::Written;
@@ -145,6 +146,24 @@ pub(super) fn replicas_together(reports: &[ReplicationReport]) -> BTreeMap<Strin
         }
     }
     together
+}
+
+/// `CLIENT KILL TYPE replica | master`. Nodes are counted, not their connections, of which each shard has one.
+pub(super) fn cut_links(side: Side) -> Outcome {
+    let finish = Finish::new(move |shard, _, answers, reply| {
+        let reports = reports(answers);
+        let is_linked = |report: &ReplicationReport| matches!(&report.standing, Standing::Replica { link, .. } if link.up || link.syncing);
+        let count = match side {
+            Side::Replicas => replicas_together(&reports).len(),
+            Side::Primary => reports.iter().any(is_linked).into(),
+        };
+        if count > 0 {
+            // Every shard gets this before the client's next question.
+            shard.broadcast_control(ControlMessage::CutLinks(side));
+        }
+        reply.length(count);
+    });
+    Outcome::Ask(Query::Summary { histograms: false }, finish)
 }
 
 /// `ROLE`.
