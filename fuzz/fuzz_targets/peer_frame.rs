@@ -1,4 +1,5 @@
-//! Bytes from a stranger on a replication link, in pieces of any size: as what a primary sends, and as what a replica sends.
+//! Bytes from a stranger on a replication link, in pieces of any size: as what a primary sends, as what a replica sends, and as
+//! a member's answer to a probe.
 //! Never a panic, never more memory than the bytes account for, the same messages whatever the cuts, and a sink that applies
 //! only what follows.
 //!
@@ -11,12 +12,14 @@ mod pieces;
 use bytes::{Buf, BytesMut};
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::{
-    Epoch, History, HistoryId, StreamFault, StreamLimits, StreamMessage, decode_message, push_entry,
+    Address, Capabilities, Epoch, History, HistoryId, Members, StreamFault, StreamLimits,
+    StreamMessage, decode_message, push_entry,
 };
 use kevy_proto::rng::Rng;
 use kevy_proto::time::Instant;
 use kevy_replicate::{
-    LinkId, Position, Sink, SinkConfig, SinkEffect, Source, SourceConfig, SourceEvent,
+    Finder, FinderEffect, LinkId, Position, Sink, SinkConfig, SinkEffect, Source, SourceConfig,
+    SourceEvent,
 };
 use libfuzzer_sys::fuzz_target;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
@@ -40,6 +43,7 @@ fuzz_target!(|data: &[u8]| {
     assert_eq!(messages(input, &ends), whole);
     assert_eq!(sink(input, &ends), sink(input, &[input.len()]));
     assert_eq!(source(input, &ends), source(input, &[input.len()]));
+    assert_eq!(finder(input, &ends), finder(input, &[input.len()]));
 });
 
 /// What is read, with each message's bytes; entries come back as they were.
@@ -94,6 +98,9 @@ fn sink(input: &[u8], ends: &[usize]) -> Vec<SinkEffect> {
     let position = Position { history, offset: 5 };
     let config = SinkConfig::new("r1", Some((ShardId(0), 2)));
     let mut sink = Sink::new(config, Some(position), Rng::from_seed(1), now);
+    let mut capabilities = Capabilities::default();
+    (capabilities.publications, capabilities.members) = (true, true);
+    sink.set_capabilities(capabilities);
     sink.handle_timeout(now);
     sink.handle_connected(LINK, now);
     let (mut start, mut applied, mut effects) = (0, 5, Vec::new());
@@ -118,6 +125,10 @@ fn sink(input: &[u8], ends: &[usize]) -> Vec<SinkEffect> {
             }
             effects.push(effect);
         }
+        while let Some(publications) = sink.poll_publications(|_, _| true) {
+            let bytes: usize = publications.iter().map(|one| one.len_bytes()).sum();
+            assert!(bytes <= *end);
+        }
     }
     // Entries are given out when they may be, the rest when it came: the order between the two depends on the cuts.
     effects.retain(|effect| matches!(effect, SinkEffect::Apply(_)));
@@ -132,6 +143,7 @@ fn source(input: &[u8], ends: &[usize]) -> (Vec<u8>, Vec<SourceEvent>) {
     (0..5).for_each(|_| {
         source.append(bytes::Bytes::from_static(&[1, 0]));
     });
+    source.set_members(Members::default());
     source.handle_open(LINK, "127.0.0.1:1", now);
     let mut start = 0;
     for end in ends {
@@ -148,4 +160,32 @@ fn source(input: &[u8], ends: &[usize]) -> (Vec<u8>, Vec<SourceEvent>) {
     }
     let events = std::iter::from_fn(|| source.poll_event()).collect();
     (said, events)
+}
+
+/// What a replica that has lost its primary makes of it, as the answer of a member.
+fn finder(input: &[u8], ends: &[usize]) -> Vec<FinderEffect> {
+    let now = Instant::from_nanos(1);
+    let upstream = Address::parse("a:1").expect("an address");
+    let mut sink = Sink::new(SinkConfig::new("r1", None), None, Rng::from_seed(1), now);
+    sink.handle_timeout(now);
+    sink.handle_connected(LINK, now);
+    let (mut members, mut push) = (Members::default(), BytesMut::new());
+    members
+        .addresses
+        .push(Address::parse("b:1").expect("an address"));
+    members.encode(&mut push);
+    sink.handle_bytes(LINK, &push, now);
+    let mut finder = Finder::new(upstream);
+    finder.advance(&mut sink, now);
+    let (probe, mut start) = (LinkId(2), 0);
+    assert!(finder.handle_connected(probe, now).is_some());
+    for end in ends {
+        let region = Region::new(ALLOCATOR);
+        finder.handle_bytes(probe, &input[start..*end], now);
+        let allocated = region.change().bytes_allocated;
+        assert!(allocated <= MACHINE_GROWTH * *end + CONSTANT_BYTES);
+        start = *end;
+    }
+    finder.advance(&mut sink, now + std::time::Duration::from_secs(1));
+    std::iter::from_fn(|| finder.poll_effect()).collect()
 }

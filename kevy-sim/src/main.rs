@@ -89,7 +89,7 @@ struct Arguments {
     /// Write the trace of a single seed to this file.
     #[arg(long, requires = "seed")]
     trace: Option<PathBuf>,
-    /// Break the node on purpose (stale-discovery, refused-unknown, overtaking-read,
+    /// Break the node on purpose (stale-discovery, refused-unknown, overtaking-read, fixed-upstream, counted-outsider,
     /// reordered-pipeline, half-run-script, ignored-ledger, unordered, lost-releases, lost-replies,
     /// forged-grants, lost-entries, reply-before-write, no-checkpoint, shown-abandoned, rehomed-member or late-sync):
     /// then a violation is what should come.

@@ -42,7 +42,13 @@ fn elections_that_do_wrong_are_found() {
 
 #[test]
 fn members_that_mishandle_their_data_are_found() {
-    let mutants = ["no-checkpoint", "rehomed-member", "shown-abandoned"].map(|name| {
+    let mutants = [
+        "no-checkpoint",
+        "rehomed-member",
+        "shown-abandoned",
+        "fixed-upstream",
+    ]
+    .map(|name| {
         let run = Run {
             sabotage: Sabotage::from_name(name),
             ..Run::default()

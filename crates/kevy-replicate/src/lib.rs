@@ -4,6 +4,7 @@
 //!   which is also the send buffer of every replica.
 //! * [`Sink`]: the replica's side of one shard's stream: when to connect, what to say, what to apply, and when to begin anew.
 //! * [`Together`]: on a replica, the shards' streams side by side: transactions over several shards become visible at once.
+//! * [`Finder`]: on a replica outside of a cluster that elects, asks the members for the primary when its own is gone.
 //! * [`client`]: a blocking reader of a stream for other people's programs; the only file here that does I/O.
 //!
 //! Who calls what, and what is promised, is drawn in docs/REPLICATION.md; the bytes in [`kevy_proto::replication`].
@@ -13,6 +14,7 @@
 mod backlog;
 mod backoff;
 pub mod client;
+mod finder;
 mod release;
 mod share;
 mod sink;
@@ -22,6 +24,7 @@ pub mod wire;
 
 pub use backlog::{Backlog, ENTRY_OVERHEAD_BYTES, Missing, StoredEntry};
 pub use client::{ConnectOptions, ReplicaClient, ReplicaError, ReplicaEvent};
+pub use finder::{Finder, FinderEffect};
 pub use release::{Contained, Release, ReleasedPart};
 pub use share::{OwnRequests, Share};
 pub use sink::{

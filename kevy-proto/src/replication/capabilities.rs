@@ -10,6 +10,8 @@ use alloc::vec::Vec;
 pub struct Capabilities {
     /// `publish`: what the primary's clients publish.
     pub publications: bool,
+    /// `members`: it is no member of a cluster that elects, and wants to hear of the members.
+    pub members: bool,
 }
 
 impl Capabilities {
@@ -20,13 +22,14 @@ impl Capabilities {
         let mut capabilities = Self::default();
         for name in values.flat_map(|at| request.at(at).split(|byte| *byte == b',')) {
             capabilities.publications |= name == b"publish";
+            capabilities.members |= name == b"members";
         }
         capabilities
     }
 
     /// The value of `CAPA`, unless it would be empty.
     pub(super) fn names(self) -> Option<String> {
-        let all = [(self.publications, "publish")];
+        let all = [(self.publications, "publish"), (self.members, "members")];
         let names: Vec<_> = all.iter().filter(|(is, _)| *is).map(|of| of.1).collect();
         (!names.is_empty()).then(|| names.join(","))
     }

@@ -12,6 +12,7 @@
 //!                      +SNAPSHOT END offset chunks bytes crc32c          the checksum of all bytes, in hexadecimal
 //! replica -> primary   REPLCONF ACK offset [FACK durable_offset]         once a second at least
 //! push                 >2 $length kind $length bytes                     outside the offsets, only if asked for
+//! anybody -> member    REPLCONF MEMBERS                                  in place of a handshake; a push answers it
 //! ```
 //!
 //! Offsets count entries: the first has offset 1, and 0 is the empty key space. Which line of entries an offset counts is said
@@ -27,6 +28,7 @@ mod capabilities;
 mod decode;
 mod handshake;
 mod history;
+mod members;
 mod message;
 mod publications;
 mod push;
@@ -35,6 +37,7 @@ pub use capabilities::Capabilities;
 pub use decode::{StreamFault, StreamLimits, decode_message, decode_push};
 pub use handshake::{Answer, Handshake, MAX_REPLICA_ID_BYTES, PeerRequest, RequestFault, Terms};
 pub use history::{Branch, Continuity, History, HistoryId, MAX_BRANCHES, Position};
+pub use members::{Address, MAX_ADDRESSES, MEMBERS_REQUEST, Members};
 pub use message::{
     EntryFrame, SnapshotDigest, SnapshotTotals, StreamMessage, push_ack, push_entry,
     push_entry_header, push_ping, push_snapshot_begin, push_snapshot_chunk, push_snapshot_end,

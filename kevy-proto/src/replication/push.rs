@@ -1,13 +1,14 @@
 //! What a primary sends beside the stream: it has no offset, is not acknowledged, and is never sent again.
 
 use super::message::push_line;
-use super::{LINE_END, Publications, StreamFault};
+use super::{LINE_END, Members, Publications, StreamFault};
 use bytes::{Bytes, BytesMut};
 
 /// The first byte of a push. No other message begins with it.
 pub const PUSH_PREFIX: u8 = b'>';
 
 pub(super) const PUBLISH: &str = "publish";
+pub(super) const MEMBERS: &str = "members";
 
 /// A message outside the offsets.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,6 +16,8 @@ pub(super) const PUBLISH: &str = "publish";
 pub enum Push {
     /// What the primary's clients have published.
     Publications(Publications),
+    /// What a member knows of its cluster.
+    Members(Members),
     /// A kind that this version does not know.
     Unknown,
 }
@@ -27,6 +30,7 @@ impl Push {
     pub fn parse(kind: &[u8], payload: Bytes) -> Result<Self, StreamFault> {
         let push = match core::str::from_utf8(kind) {
             Ok(PUBLISH) => Publications::parse(payload).map(Self::Publications),
+            Ok(MEMBERS) => Members::parse(&payload).map(Self::Members),
             Ok(_) | Err(_) => Some(Self::Unknown),
         };
         push.ok_or(StreamFault::Envelope)

@@ -1,9 +1,9 @@
 //! After everything was healed: what clients were told last is there, and all members come to be the same.
 
 use super::clients::{Visitor, own_key};
-use super::{Play, bank, discovery, expiry, queue};
+use super::{Play, bank, discovery, expiry, outsider, queue};
 use crate::checks::Violation;
-use crate::members::Scene;
+use crate::members::{OUTSIDER, Scene, name_of};
 use crate::reply::{Reply, elements, number, request};
 use crate::world::sleep;
 use std::collections::BTreeMap;
@@ -55,20 +55,23 @@ async fn compare(play: &Rc<Play>, visitor: &mut Visitor) -> Result<Content, Stri
     visitor.go_to(primary);
     let before = offset(visitor).await?;
     let ours = content(visitor).await?;
-    for node in (0..play.options().members).filter(|node| *node != primary) {
+    let followers = (0..play.options().members).filter(|node| *node != primary);
+    let outsider = outsider::is_present(&play.context().options).then_some(OUTSIDER);
+    for node in followers.chain(outsider) {
         visitor.go_to(node);
+        let node = name_of(node);
         let fields = info(visitor).await?;
         let field = |name: &str| fields.get(name).map(String::as_str);
         if field("role") != Some("slave") || field("master_link_status") != Some("up") {
-            return Err(format!("n{node} does not follow: {fields:?}"));
+            return Err(format!("{node} does not follow: {fields:?}"));
         }
         if field("master_repl_offset") != Some(&before) {
             let theirs = field("master_repl_offset");
-            return Err(format!("n{node} has {theirs:?} of {before} entries"));
+            return Err(format!("{node} has {theirs:?} of {before} entries"));
         }
         let theirs = content(visitor).await?;
         if theirs != ours {
-            return Err(format!("n{node} has {theirs:?}, n{primary} has {ours:?}"));
+            return Err(format!("{node} has {theirs:?}, n{primary} has {ours:?}"));
         }
     }
     visitor.go_to(primary);
@@ -109,9 +112,9 @@ async fn info(visitor: &mut Visitor) -> Result<BTreeMap<String, String>, String>
 async fn ask(visitor: &mut Visitor, words: &[&str]) -> Result<Reply, String> {
     let replies = visitor.ask(vec![request(words)]).await;
     match replies.and_then(|mut replies| replies.pop()) {
-        Some(Reply::Error(text)) => Err(format!("n{} says {text:?}", visitor.node)),
+        Some(Reply::Error(text)) => Err(format!("{} says {text:?}", name_of(visitor.node))),
         Some(reply) => Ok(reply),
-        None => Err(format!("n{} does not answer", visitor.node)),
+        None => Err(format!("{} does not answer", name_of(visitor.node))),
     }
 }
 

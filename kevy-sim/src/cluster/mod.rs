@@ -20,6 +20,7 @@ mod expiry;
 mod mutants;
 mod observer;
 mod options;
+mod outsider;
 mod queue;
 mod troubles;
 mod words;
@@ -34,7 +35,7 @@ use crate::history::History;
 use crate::members::{Findings, Scene, Shared, Stage, What, number_of};
 use crate::simulation::Run;
 use crate::swarm::Options;
-use crate::turmoil_host::{Hooks, OnElection};
+use crate::turmoil_host::{Hooks, Node, OnElection};
 use crate::world::{Bell, World, simulated_time};
 use crash_points::CrashPoints;
 use kevy_node::events::NodeEvent;
@@ -179,6 +180,10 @@ impl Scene for Play {
                 stage.play.findings().note_at(Duration::ZERO, member, what);
             }
         }
+    }
+
+    fn outsider(&self, run: &Run) -> Option<Node> {
+        outsider::node(self.context(), run)
     }
 
     fn see_event(&self, name: &str, event: NodeEvent<'_>) {

@@ -121,13 +121,14 @@ impl Observer {
     // ---- what members say --------------------------------------------------------------------------------------------
 
     pub(super) fn see_event(&self, name: &str, event: NodeEvent<'_>) {
-        let Some(member) = number_of(name) else {
-            return;
-        };
         if is_bug(event) {
             self.findings
                 .accuse("what members say", &format!("{name}: {event:?}"));
-        } else if let NodeEvent::Election(effect) = event {
+        }
+        let Some(member) = number_of(name) else {
+            return;
+        };
+        if let NodeEvent::Election(effect) = event {
             self.see_effect(member, effect);
         } else if let NodeEvent::Source(SourceEvent::Forked { .. }) = event {
             self.marks.meet(Mark::SuffixDiscarded);

@@ -8,7 +8,8 @@
 //! ```
 
 use super::{
-    NAMES, PROGRESS, Scene, Shared, Timeline, Troubles, name_of, settings, unix_offset_millis,
+    NAMES, OUTSIDER, PROGRESS, Scene, Shared, Timeline, Troubles, name_of, settings,
+    unix_offset_millis,
 };
 use crate::checks::Violation;
 use crate::checks::durability::PowerLosses;
@@ -44,7 +45,7 @@ pub(crate) fn simulate<P: Scene>(options: Options, run: &Run) -> Report {
         play.see_event(name, event);
     });
     let _log = run.keep_text.then(|| node_log::capture(&context.trace));
-    let mut sim = stage.network();
+    let mut sim = stage.network(run);
     let outcome = stage.perform(&mut sim);
     let violation = outcome.and_then(|()| stage.play.check_history()).err();
     let simulated = sim.elapsed();
@@ -102,7 +103,7 @@ impl<P: Scene> Stage<P> {
     }
 
     /// A network with the members and their clients.
-    fn network(&self) -> World {
+    fn network(&self, run: &Run) -> World {
         let config = WorldConfig {
             tick: self.play.options().tick,
             duration_max: DURATION_MAX,
@@ -111,6 +112,9 @@ impl<P: Scene> Stage<P> {
         let mut sim = World::new(&self.play.context().options, config);
         for ((node, threads), name) in self.nodes.iter().zip(&self.threads).zip(NAMES) {
             threads.host(&mut sim, name, node);
+        }
+        if let Some(node) = self.play.outsider(run) {
+            sim.host(name_of(OUTSIDER), move || node.clone().run());
         }
         sim.client("clients", run_clients(Rc::clone(&self.play)));
         sim

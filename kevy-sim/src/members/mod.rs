@@ -20,7 +20,7 @@ use crate::client::Context;
 use crate::cluster::{ClusterOptions, MEMBERS_MAX};
 use crate::simulation::Run;
 use crate::swarm::Options;
-use crate::turmoil_host::{ELECTION_PORT, Hooks, MAIN_PORT, NodeClock};
+use crate::turmoil_host::{ELECTION_PORT, Hooks, MAIN_PORT, Node, NodeClock};
 use crate::world::World;
 use kevy_node::events::NodeEvent;
 use kevy_node::settings::Settings;
@@ -36,7 +36,13 @@ const NAMES: [&str; MEMBERS_MAX] = ["n0", "n1", "n2", "n3", "n4", "n5", "n6"];
 /// The check that something comes in time.
 pub(crate) const PROGRESS: &str = "progress";
 
+/// The number of a replica that is not in the table.
+pub(crate) const OUTSIDER: usize = MEMBERS_MAX + 1;
+
 pub(crate) fn name_of(member: usize) -> &'static str {
+    if member == OUTSIDER {
+        return "outsider";
+    }
     NAMES.get(member).copied().unwrap_or("nobody")
 }
 
@@ -84,6 +90,11 @@ pub(crate) trait Scene: Sized + 'static {
 
     /// Called once, before the members start.
     fn prepare(stage: &Stage<Self>);
+
+    /// A replica that is not in the table, if the scenario has one.
+    fn outsider(&self, _: &Run) -> Option<Node> {
+        None
+    }
 
     fn see_event(&self, name: &str, event: NodeEvent<'_>);
 

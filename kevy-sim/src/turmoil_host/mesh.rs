@@ -45,6 +45,8 @@ pub enum Sabotage {
     RefusedUnknown,
     /// A member answers a read from its own copy while it has forwarded writes under way.
     OvertakingRead,
+    /// A replica outside of a cluster never looks for another primary.
+    FixedUpstream,
     /// A member spreads its keys over a changed thread count.
     RehomedMember,
     /// A primary and its replicas treat `everysec` as `no`.
@@ -71,6 +73,7 @@ impl Sabotage {
             Self::OvertakingRead => Some(Mutation::OvertakingRead),
             Self::NoCheckpoint => Some(Mutation::NoCheckpoint),
             Self::ShownAbandoned => Some(Mutation::ShownAbandoned),
+            Self::FixedUpstream => Some(Mutation::FixedUpstream),
             Self::LostReleases | Self::LostReplies | Self::RehomedMember | Self::LateSync => None,
         }
     }

@@ -4,6 +4,7 @@
 mod basics;
 mod bug_classes;
 mod commands;
+mod discovery;
 mod failures;
 mod links;
 mod publications;

@@ -65,6 +65,7 @@ impl<'a> Follower<'a> {
             let mut sink = Sink::new(config, position, Rng::from_seed(random()), now);
             let mut capabilities = Capabilities::default();
             capabilities.publications = index == 0;
+            capabilities.members = true;
             sink.set_capabilities(capabilities);
             self.streams.push(Stream {
                 sink,
@@ -118,6 +119,23 @@ impl<'a> Follower<'a> {
         }
         self.report(now.monotonic);
         Ok(())
+    }
+
+    /// All streams connect anew, to another primary. That can continue only from a state that the last one had.
+    ///
+    /// # Errors
+    /// As [`Follower::advance`].
+    pub(super) fn retarget(&mut self, now: Now) -> KevyResult<()> {
+        let is_consistent = self.is_consistent();
+        for Stream { sink, .. } in &mut self.streams {
+            if !is_consistent {
+                sink.doubt(now.monotonic);
+            }
+            sink.forget_upstream();
+            sink.retarget(now.monotonic);
+        }
+        self.together = Together::new(self.streams.len() as u16);
+        self.advance(now)
     }
 
     /// Hands the store's subscribers what was published after writes that readers see now. A store has no shard channels.

@@ -2,11 +2,13 @@
 
 use super::Replica;
 use super::follower::{Follower, Stream};
+use super::probes::Probes;
 use crate::core::{Core, lock};
 use crate::socket::{self, CLOSE_TIMEOUT, EVENTS, Socket};
 use crate::{KevyError, KevyResult};
-use kevy_proto::time::Instant;
-use kevy_replicate::{LinkId, Sink};
+use kevy_proto::replication::Address;
+use kevy_proto::time::{Instant, Now};
+use kevy_replicate::{Finder, LinkId, Sink};
 use mio::net::TcpStream;
 use mio::{Events, Poll, Token};
 use std::io::{self, ErrorKind};
@@ -25,6 +27,8 @@ struct Host<'a> {
     events: Events,
     links: Vec<Option<Link>>,
     buffer: Vec<u8>,
+    finder: Finder,
+    probes: Probes,
 }
 
 struct Link {
@@ -43,6 +47,11 @@ pub(super) fn run(replica: &Replica, core: &Core, poll: Poll) {
         events: Events::with_capacity(EVENTS),
         links: Vec::new(),
         buffer: vec![0; READ_BYTES],
+        finder: Finder::new(Address {
+            host: replica.host.clone(),
+            port: replica.port,
+        }),
+        probes: Probes::default(),
     };
     match host.follow() {
         Ok(()) | Err(KevyError::Closed) => {}
@@ -66,6 +75,7 @@ impl Host<'_> {
                 Ok(())
             });
             follower.advance(now)?;
+            self.find_primary(&mut follower, now)?;
             let has_failed = self.for_each_stream(&mut follower, Self::send);
             let streams = follower.streams.iter().zip(&self.links);
             let deadlines = streams.filter_map(|(Stream { sink, .. }, link)| {
@@ -73,9 +83,25 @@ impl Host<'_> {
                 let is_due = has_failed || (is_readable && sink.wants_bytes());
                 is_due.then_some(now.monotonic).or(sink.deadline())
             });
+            let probes = self.probes.is_readable().then_some(now.monotonic);
+            let deadlines = deadlines.chain(probes).chain(self.finder.deadline());
             let (deadline, now) = (deadlines.min(), self.core.clock.monotonic());
             self.wait(deadline.map(|at| at.saturating_since(now)))?;
         }
+        Ok(())
+    }
+
+    /// Moves all streams to another member of the upstream's cluster, if that is the primary now.
+    fn find_primary(&mut self, follower: &mut Follower<'_>, now: Now) -> KevyResult<()> {
+        let finder = &mut self.finder;
+        self.probes.exchange(finder, &self.poll, now.monotonic);
+        finder.advance(&mut follower.streams[0].sink, now.monotonic);
+        if !self.probes.take_effects(finder, &self.poll) {
+            return Ok(());
+        }
+        tracing::info!("The cluster's primary is at {}", finder.upstream());
+        follower.retarget(now)?;
+        lock(&self.replica.state).found = Some(finder.upstream().clone());
         Ok(())
     }
 
@@ -125,8 +151,9 @@ impl Host<'_> {
             (Some(link), _) => link.socket.send(|| stream.sink.poll_transmit()).map(drop),
             (None, None) => Ok(()),
             (None, Some(id)) => {
-                let port = self.replica.port.saturating_add(index as u16);
-                let addresses = (&*self.replica.host, port).to_socket_addrs()?;
+                let upstream = self.finder.upstream();
+                let port = upstream.port.saturating_add(index as u16);
+                let addresses = (&*upstream.host, port).to_socket_addrs()?;
                 let mut addresses: Vec<_> = addresses.collect();
                 // Each attempt starts at another address, in case one of them never answers.
                 let first = (id.0 as usize - 1).checked_rem(addresses.len());
@@ -165,6 +192,7 @@ impl Host<'_> {
     fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()> {
         socket::wait(&mut self.poll, &mut self.events, timeout)?;
         for event in &self.events {
+            self.probes.note(event);
             if let Some(Some(link)) = self.links.get_mut(event.token().0) {
                 link.socket.note(event);
             }

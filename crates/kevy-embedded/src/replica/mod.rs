@@ -4,10 +4,12 @@
 mod apply;
 mod follower;
 mod host;
+mod probes;
 
 use crate::config::Config;
 use crate::core::{Core, lock, random};
 use crate::{KevyError, KevyResult};
+use kevy_proto::replication::Address;
 use kevy_replicate::SinkConfig;
 use mio::{Poll, Waker};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
@@ -37,6 +39,8 @@ struct State {
     info: ReplicaInfo,
     /// Readers see everything that the primary is known to have.
     has_caught_up: bool,
+    /// The primary, if it was found through the upstream's cluster.
+    found: Option<Address>,
     is_stopping: bool,
     waker: Option<Waker>,
 }
@@ -56,6 +60,8 @@ struct State {
 pub struct ReplicaInfo {
     /// The primary's address, as it was given.
     pub upstream: String,
+    /// The address that is followed now: `upstream`, or that of the primary which its cluster has elected.
+    pub primary: String,
     /// How many streams the primary has; 0 before it was reached.
     pub streams: usize,
     /// How many of them are connected.
@@ -133,9 +139,15 @@ impl Replica {
     }
 
     pub(crate) fn info(&self) -> ReplicaInfo {
+        let state = lock(&self.state);
+        let upstream = format!("{}:{}", self.host, self.port);
         ReplicaInfo {
-            upstream: format!("{}:{}", self.host, self.port),
-            ..lock(&self.state).info.clone()
+            primary: state
+                .found
+                .as_ref()
+                .map_or_else(|| upstream.clone(), Address::to_string),
+            upstream,
+            ..state.info.clone()
         }
     }
 

@@ -32,6 +32,8 @@ pub enum Mutation {
     RefusedUnknown,
     /// A member answers a read from its own copy while it has forwarded writes under way.
     OvertakingRead,
+    /// A replica outside of a cluster never looks for another primary.
+    FixedUpstream,
 }
 
 type IsContended = dyn FnMut(&[ShardId]) -> bool;

@@ -172,6 +172,10 @@ impl Elector {
         })
     }
 
+    pub(crate) fn election(&self) -> &Election {
+        &self.election
+    }
+
     /// Whether this member is primary, or elected.
     pub(crate) fn leads(&self) -> bool {
         self.election.role().leads()

@@ -97,7 +97,7 @@ impl Replication {
         }
     }
 
-    /// The election lets the shards stop what they do, and go on with `next`.
+    /// The election, or the finder, lets the shards stop what they do, and go on with `next`.
     pub(crate) fn begin_decided_change(&mut self, env: &Env, next: Next) {
         let shards = env.shards();
         let is_replica = self.is_replica();

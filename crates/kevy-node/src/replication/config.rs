@@ -26,6 +26,7 @@ pub(super) fn new_sink(env: &mut Env, position: Option<Position>) -> Sink {
     let mut sink = Sink::new(sink_config(env), position, rng, env.now().monotonic);
     let mut capabilities = Capabilities::default();
     capabilities.publications = env.id() == ShardId(0);
+    capabilities.members = !env.elects();
     sink.set_capabilities(capabilities);
     sink
 }

@@ -1,6 +1,7 @@
 //! Connections of replication: which socket belongs to which machine, and what waits to be sent.
 
 use super::asking::QUESTION;
+use super::discovery::is_probe;
 use super::{Replication, Role};
 use crate::base::{Door, Env, Peer, Slot};
 use crate::durability::Log;
@@ -49,6 +50,8 @@ enum End {
     Primary(LinkId),
     /// A question to another node.
     Question(u64),
+    /// A member that is asked for the primary.
+    Probe(u64),
 }
 
 /// The other side of replication links, as `CLIENT KILL TYPE` names it.
@@ -77,7 +80,7 @@ impl Link {
             let next = match (self.end, &mut *role) {
                 (End::Replica(id), _) => source.poll_transmit(id, ROOM_BYTES),
                 (End::Primary(_), Role::Replica(following)) => following.sink.poll_transmit(),
-                (End::Primary(_), Role::Primary) | (End::Question(_), _) => None,
+                (End::Primary(_), Role::Primary) | (End::Question(_) | End::Probe(_), _) => None,
             };
             match next {
                 Some(bytes) => self.output = bytes,
@@ -122,6 +125,9 @@ impl Replication {
         if number & QUESTION != 0 {
             return self.question_failed(env, number, reason);
         }
+        if is_probe(number) {
+            return self.discovery.probe_closed(number);
+        }
         if !std::mem::replace(&mut self.links.is_unreachable, true) {
             let shard = env.id().0;
             tracing::warn!(shard, "Cannot connect to the primary, retrying: {reason}");
@@ -149,6 +155,13 @@ impl Replication {
             output = request;
         }
         let end = match peer.door {
+            Door::Upstream(number) if is_probe(number) => {
+                let Some(request) = self.discovery.probe_connected(number, now) else {
+                    return env.sockets().close(slot);
+                };
+                output = request;
+                End::Probe(number)
+            }
             Door::Upstream(number) if !output.is_empty() => End::Question(number),
             Door::Upstream(number) => {
                 let link = self.links.link_of(number);
@@ -165,7 +178,7 @@ impl Replication {
                 self.links.is_unreachable = false;
                 following.sink.handle_connected(id, now);
             }
-            (End::Question(_), _) => {}
+            (End::Question(_) | End::Probe(_), _) => {}
             (End::Primary(_), _) => return env.sockets().close(slot),
         }
         let link = Link {
@@ -191,6 +204,7 @@ impl Replication {
                 following.sink.handle_bytes(id, bytes, now);
             }
             (End::Primary(_), Role::Primary) => {}
+            (End::Probe(number), _) => self.discovery.probe_bytes(number, bytes, now),
             (End::Question(number), _) => {
                 if self.answer_bytes(env, number, bytes) {
                     self.link_closed(env, slot);
@@ -227,6 +241,7 @@ impl Replication {
                     sink.handle_closed(id, now);
                 }
             }
+            Some(End::Probe(number)) => self.discovery.probe_closed(number),
             Some(End::Question(number)) => {
                 self.question_failed(env, number, "it closed the connection");
             }
@@ -288,7 +303,7 @@ impl Replication {
         self.links.by_slot.values().any(|link| {
             let has_more = match link.end {
                 End::Replica(id) => self.source.has_output(id),
-                End::Primary(_) | End::Question(_) => false,
+                End::Primary(_) | End::Question(_) | End::Probe(_) => false,
             };
             !link.awaits_writable && (has_more || !link.output.is_empty())
         })
@@ -313,6 +328,15 @@ impl Replication {
         let meant = self.links.by_slot.iter().filter(|(_, link)| is_meant(link));
         for slot in meant.map(|(slot, _)| *slot).collect::<Vec<_>>() {
             self.link_closed(env, slot);
+        }
+    }
+
+    /// Closes the finder's connections whose numbers are meant.
+    pub(super) fn close_probes(&mut self, env: &mut Env, is_meant: impl Fn(u64) -> bool) {
+        let closes =
+            |_: &Slot, link: &mut Link| matches!(link.end, End::Probe(number) if is_meant(number));
+        for (slot, _) in self.links.by_slot.extract_if(.., closes) {
+            env.sockets().close(slot);
         }
     }
 

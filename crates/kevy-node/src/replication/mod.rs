@@ -16,6 +16,7 @@ mod apply;
 mod asking;
 mod change;
 mod config;
+mod discovery;
 mod events;
 mod full_sync;
 mod install;
@@ -56,6 +57,7 @@ use crate::store::Stores;
 use asking::Question;
 use config::source_config;
 use crossbeam_utils::CachePadded;
+use discovery::Discovery;
 pub(crate) use events::Event;
 use full_sync::FullSync;
 use install::Install;
@@ -126,6 +128,8 @@ pub(crate) struct Replication {
     has_marked: bool,
     /// What is published, between a primary and its replicas.
     relaying: Relaying,
+    /// How replicas outside of a cluster find its primary.
+    discovery: Discovery,
     events: Vec<Event>,
 }
 
@@ -203,6 +207,7 @@ impl Replication {
             shared,
             has_marked: false,
             relaying: Relaying::default(),
+            discovery: Discovery::default(),
             events: Vec::new(),
             source: Source::new(config, history, offset),
             role: Role::Primary,
@@ -345,6 +350,7 @@ impl Replication {
             self.full_sync_deadline(env),
             wait,
             self.change_deadline(),
+            self.finder_deadline(),
             self.source.deadline(),
             self.sink().and_then(Sink::deadline),
         ])

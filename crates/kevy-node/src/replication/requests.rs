@@ -35,7 +35,7 @@ pub enum RoleWish {
     },
     /// Give a `FailOver` under way up.
     Abort,
-    /// What the election has decided, step by step. Nobody else can wish for it.
+    /// What the election has decided, step by step, or what a replica outside of it has found. Nobody else can wish for it.
     Decided,
 }
 

@@ -115,6 +115,7 @@ impl Replication {
         if upstream.is_none() {
             sink.stop();
         }
+        replica.restart_discovery(cx.env, upstream.as_ref());
         replica.role = Role::Replica(Box::new(Following { sink, upstream }));
         replica.is_shown = is_known;
         replica.is_diverged = is_doubtful;

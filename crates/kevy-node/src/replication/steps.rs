@@ -4,6 +4,7 @@ use super::change::Fence;
 use super::config::new_sink;
 use super::events::{Event, Notice};
 use super::node::NodeMessage;
+use super::requests::RoleWish;
 use super::target::Target;
 use super::upstream::Upstream;
 use super::{Context, Following, Replication, Role};
@@ -71,6 +72,12 @@ impl Replication {
             floor,
             catch_up: None,
         };
+        if self
+            .change()
+            .is_some_and(|change| change.wish != RoleWish::Decided)
+        {
+            self.restart_discovery(cx.env, Some(&upstream));
+        }
         self.become_replica_of(cx.env, upstream, anew, aim);
         if anew {
             self.hide_partial_sync();
@@ -87,6 +94,9 @@ impl Replication {
         if let Role::Replica(following) = &mut self.role {
             if anew {
                 following.sink.doubt(now);
+            }
+            if !env.elects() {
+                following.sink.forget_upstream();
             }
             following.sink.set_aim(aim);
             following.sink.retarget(now);
@@ -164,6 +174,7 @@ impl Replication {
         opening: Option<Commit>,
     ) {
         self.drop_upstream_links(cx.env);
+        self.restart_discovery(cx.env, None);
         self.tell_election(Notice::CatchingUp(false));
         self.role = Role::Primary;
         self.fence = None;

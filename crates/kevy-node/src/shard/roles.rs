@@ -67,6 +67,10 @@ impl Shard {
             self.take_election_event(event);
         }
         self.update_group();
+        self.with_elector(|elector, cx| {
+            cx.replication.describe_members(cx.env, elector.election());
+        });
+        self.with_replication(|replication, cx| replication.drive_finder(cx.env));
         self.with_replication(|replication, cx| replication.publish_staleness(cx.env));
         self.with_replication(Replication::drive_publications);
         self.handle_local();

@@ -4,9 +4,14 @@ use super::{Sink, State};
 use crate::PUBLICATION_BYTES;
 use bytes::{Buf, Bytes};
 use kevy_proto::replication::{
-    Capabilities, History, HistoryId, Publications, Push, StreamFault, decode_push,
+    Capabilities, History, HistoryId, Members, Publications, Push, StreamFault, decode_push,
 };
+use kevy_proto::time::Instant;
 use std::collections::VecDeque;
+use std::time::Duration;
+
+/// After how much silence another primary is looked for. The connection is given up later.
+const SUSPECT_AFTER: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
 pub(super) struct Pushes {
@@ -15,6 +20,10 @@ pub(super) struct Pushes {
     publications: VecDeque<(HistoryId, Publications)>,
     bytes: usize,
     dropped: usize,
+    /// What the upstream has said last of its cluster, until it is taken.
+    members: Option<Members>,
+    /// It has said on this connection that it is not the primary, or has no lease.
+    pub(super) is_fenced: bool,
 }
 
 impl Pushes {
@@ -51,7 +60,10 @@ impl Sink {
         let payload = Bytes::copy_from_slice(&self.input[payload]);
         let push = Push::parse(&self.input[kind], payload)?;
         self.input.advance(length);
-        if let Push::Publications(publications) = push
+        if let Push::Members(members) = push {
+            self.pushes.is_fenced = !members.leads;
+            self.pushes.members = Some(members);
+        } else if let Push::Publications(publications) = push
             && self.pushes.wanted.publications
             && matches!(self.state, State::Streaming)
             && let Some(branch) = self.stream_branch()
@@ -59,6 +71,22 @@ impl Sink {
             self.pushes.hold(branch, publications);
         }
         Ok(true)
+    }
+
+    /// What the upstream has said of its cluster since the last call.
+    pub(crate) fn take_members(&mut self) -> Option<Members> {
+        self.pushes.members.take()
+    }
+
+    /// Whether the upstream has accepted this replica, is heard, and may write.
+    pub(crate) fn has_primary(&self, now: Instant) -> bool {
+        let status = self.status(now);
+        (status.up || status.syncing) && !self.pushes.is_fenced && status.last_io < SUSPECT_AFTER
+    }
+
+    /// The upstream is another node from now on: what the last one has said of itself is void.
+    pub fn forget_upstream(&mut self) {
+        (self.pushes.members, self.primary_port) = (None, None);
     }
 
     fn stream_branch(&self) -> Option<HistoryId> {

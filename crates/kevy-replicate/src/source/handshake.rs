@@ -4,7 +4,7 @@ use super::link::{CloseReason, Link, LinkId, LinkState};
 use super::{Role, Source, SourceEvent};
 use bytes::{Buf, BytesMut};
 use kevy_proto::replication::{
-    Answer, Capabilities, Continuity, Handshake, PeerRequest, Terms, VERSION,
+    Answer, Capabilities, Continuity, Handshake, Members, PeerRequest, Terms, VERSION,
 };
 use kevy_proto::resp::Decoded;
 use kevy_proto::time::Instant;
@@ -80,6 +80,7 @@ impl Source {
                 if let Ok(PeerRequest::Replicate(_)) = request {
                     open.capabilities = Capabilities::of_handshake(args);
                 }
+                open.members_due |= self.members.is_some() && Members::are_asked_by(args);
                 open.input.advance(consumed);
                 request.map(Some).map_err(|fault| format!("ERR {fault}"))
             }
@@ -111,6 +112,14 @@ impl Source {
         if !self.links.get(&link).is_some_and(greets) {
             let text = "ERR REPLICATE was already sent on this connection";
             return self.refuse(link, text, CloseReason::Protocol);
+        }
+        // Before the answer: a refusal ends the connection.
+        if self
+            .links
+            .get(&link)
+            .is_some_and(|open| open.capabilities.members)
+        {
+            self.tell_members(link);
         }
         if let Err(text) = self.admit(handshake) {
             return self.refuse(link, &text, CloseReason::Refused);

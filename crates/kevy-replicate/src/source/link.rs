@@ -104,6 +104,8 @@ pub(super) struct Link {
     pub(super) snapshot_attempts: u32,
     pub(super) capabilities: Capabilities,
     pub(super) publications: Unsent,
+    /// It is to hear of the members; as with heartbeats, that does not pile up.
+    pub(super) members_due: bool,
 }
 
 impl Link {
@@ -123,6 +125,7 @@ impl Link {
             snapshot_attempts: 0,
             capabilities: Capabilities::default(),
             publications: Unsent::default(),
+            members_due: false,
         }
     }
 

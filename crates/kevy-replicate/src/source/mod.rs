@@ -13,6 +13,7 @@
 
 mod handshake;
 mod link;
+mod members;
 mod publications;
 mod slot;
 mod snapshot;
@@ -27,7 +28,7 @@ pub use transfer::SnapshotTransfer;
 use crate::Backlog;
 use bytes::Bytes;
 use kevy_proto::ids::ShardId;
-use kevy_proto::replication::{Epoch, History, HistoryId};
+use kevy_proto::replication::{Epoch, History, HistoryId, Members};
 use kevy_proto::time::Instant;
 use link::{Link, LinkState};
 use slot::Slot;
@@ -204,6 +205,8 @@ pub struct Source {
     slots: BTreeMap<String, Slot>,
     /// Bounded by the number of links: the owner drains it after each call.
     events: VecDeque<SourceEvent>,
+    /// What replicas outside of the cluster are told, if this node is a member of one.
+    members: Option<Members>,
 }
 
 #[derive(Debug)]
@@ -229,6 +232,7 @@ impl Source {
             links: BTreeMap::new(),
             slots: BTreeMap::new(),
             events: VecDeque::new(),
+            members: None,
         }
     }
 

@@ -33,6 +33,7 @@ impl Source {
     pub fn has_output(&self, id: LinkId) -> bool {
         self.links.get(&id).is_some_and(|link| {
             !link.outgoing.is_empty()
+                || link.members_due
                 || match link.state {
                     LinkState::Waiting { announced } => !announced || link.beat_due,
                     LinkState::Loading { .. } => link.beat_due,
@@ -52,6 +53,9 @@ impl Source {
     }
 
     fn refill(&mut self, id: LinkId, room: usize) {
+        if self.links.get(&id).is_some_and(|link| link.members_due) {
+            return self.tell_members(id);
+        }
         let unannounced = self
             .links
             .get(&id)

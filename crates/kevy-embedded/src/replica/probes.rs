@@ -1,0 +1,109 @@
+//! The connections over which a [`Finder`] asks the members of a cluster for their primary.
+
+use crate::socket::Socket;
+use kevy_proto::replication::Address;
+use kevy_proto::time::Instant;
+use kevy_replicate::{Finder, FinderEffect, LinkId};
+use mio::event::Event;
+use mio::net::TcpStream;
+use mio::{Poll, Token};
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::net::{SocketAddr, ToSocketAddrs};
+
+/// Tokens of probes begin here, above those of streams.
+const FIRST_TOKEN: usize = 1 << 20;
+/// How much of an answer a turn reads.
+const READ_BYTES: usize = 1024;
+
+/// The finder bounds their number.
+#[derive(Default)]
+pub(super) struct Probes(BTreeMap<LinkId, Probe>);
+
+struct Probe {
+    socket: Socket,
+    /// While it connects: the member's other addresses, the next one last.
+    untried: Option<Vec<SocketAddr>>,
+}
+
+impl Probes {
+    pub(super) fn note(&mut self, event: &Event) {
+        let link = event.token().0.checked_sub(FIRST_TOKEN);
+        if let Some(probe) = link.and_then(|link| self.0.get_mut(&LinkId(link as u64))) {
+            probe.socket.note(event);
+        }
+    }
+
+    /// Whether more of an answer may have come than was read.
+    pub(super) fn is_readable(&self) -> bool {
+        let is_open = |probe: &Probe| probe.untried.is_none() && probe.socket.is_readable;
+        self.0.values().any(is_open)
+    }
+
+    /// Carries the bytes of all probes.
+    pub(super) fn exchange(&mut self, finder: &mut Finder, poll: &Poll, now: Instant) {
+        self.0.retain(|link, probe| {
+            let outcome = probe.exchange(*link, finder, poll, now);
+            outcome.inspect_err(|_| finder.handle_closed(*link)).is_ok()
+        });
+    }
+
+    /// Does what the finder wants done. Returns whether it has found another primary.
+    pub(super) fn take_effects(&mut self, finder: &mut Finder, poll: &Poll) -> bool {
+        let mut has_found = false;
+        while let Some(effect) = finder.poll_effect() {
+            match effect {
+                FinderEffect::Connect(link, address) => match Probe::open(link, &address, poll) {
+                    Ok(probe) => _ = self.0.insert(link, probe),
+                    Err(_) => finder.handle_closed(link),
+                },
+                FinderEffect::Disconnect(link) => _ = self.0.remove(&link),
+                FinderEffect::Follow(_) => has_found = true,
+            }
+        }
+        has_found
+    }
+}
+
+impl Probe {
+    fn open(link: LinkId, address: &Address, poll: &Poll) -> io::Result<Self> {
+        let mut untried: Vec<_> = (&*address.host, address.port).to_socket_addrs()?.collect();
+        untried.reverse();
+        Self::connect(link, untried, poll)
+    }
+
+    fn connect(link: LinkId, mut untried: Vec<SocketAddr>, poll: &Poll) -> io::Result<Self> {
+        while let Some(address) = untried.pop() {
+            if let Ok(stream) = TcpStream::connect(address) {
+                return Ok(Self {
+                    socket: Socket::register(stream, poll, Token(FIRST_TOKEN + link.0 as usize))?,
+                    untried: Some(untried),
+                });
+            }
+        }
+        Err(ErrorKind::AddrNotAvailable.into())
+    }
+
+    fn exchange(
+        &mut self,
+        link: LinkId,
+        finder: &mut Finder,
+        poll: &Poll,
+        now: Instant,
+    ) -> io::Result<()> {
+        if let Some(untried) = self.untried.take() {
+            if self.socket.stream.take_error()?.is_some() {
+                return Self::connect(link, untried, poll).map(|next| *self = next);
+            }
+            if !self.socket.is_writable {
+                self.untried = Some(untried);
+                return Ok(());
+            }
+            let request = finder.handle_connected(link, now);
+            self.socket.output = request.ok_or(ErrorKind::TimedOut)?;
+        }
+        self.socket.send(|| None)?;
+        finder.handle_bytes(link, self.socket.read(&mut [0; READ_BYTES])?, now);
+        Ok(())
+    }
+}

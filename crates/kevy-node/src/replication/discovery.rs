@@ -1,0 +1,144 @@
+//! Replicas outside of a cluster that elects follow its primary from one member to the next. Both sides are on shard 0: a member
+//! tells whoever asks what it knows, and a replica's [`Finder`] moves all of its shards at once, as `REPLICAOF` does.
+
+use super::change::Next;
+use super::upstream::Upstream;
+use super::{Replication, Role};
+use crate::base::{Env, Mutation};
+use bytes::Bytes;
+use kevy_elect::{Election, Member};
+use kevy_proto::ids::ShardId;
+use kevy_proto::replication::{Address, Epoch, Members};
+use kevy_proto::time::Instant;
+use kevy_replicate::{Finder, FinderEffect, LinkId};
+use std::time::Duration;
+
+/// Numbers of the finder's connections have this bit and none above it.
+const PROBE: u64 = 1 << 59;
+/// How old what a member tells may be. Whether it has the lease is always current.
+const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Default)]
+pub(super) struct Discovery {
+    /// On a replica outside of the table.
+    finder: Option<Finder>,
+    /// Which finder the connections belong to: each numbers its own from 1.
+    generation: u64,
+    /// On a member: when it looks at the election again, and whether it had the lease when it last did.
+    refresh_at: Instant,
+    leads: bool,
+}
+
+/// Whether a connection that was asked for with this number is a finder's.
+pub(super) fn is_probe(number: u64) -> bool {
+    number >> 59 == 1
+}
+
+impl Discovery {
+    fn number_of(&self, link: LinkId) -> u64 {
+        PROBE | self.generation << 32 | link.0
+    }
+
+    fn probe(&mut self, number: u64) -> Option<(&mut Finder, LinkId)> {
+        let link = LinkId(number & u64::from(u32::MAX));
+        let is_current = self.number_of(link) == number;
+        Some((self.finder.as_mut().filter(|_| is_current)?, link))
+    }
+
+    /// What is to be sent over a connection that was made; nothing if it is not wanted any more.
+    pub(super) fn probe_connected(&mut self, number: u64, now: Instant) -> Option<Bytes> {
+        let (finder, link) = self.probe(number)?;
+        finder.handle_connected(link, now)
+    }
+
+    pub(super) fn probe_bytes(&mut self, number: u64, bytes: &[u8], now: Instant) {
+        if let Some((finder, link)) = self.probe(number) {
+            finder.handle_bytes(link, bytes, now);
+        }
+    }
+
+    pub(super) fn probe_closed(&mut self, number: u64) {
+        if let Some((finder, link)) = self.probe(number) {
+            finder.handle_closed(link);
+        }
+    }
+}
+
+impl Replication {
+    /// On a member: keeps what outside replicas are told up to date. Once a turn, before anything is sent.
+    pub(crate) fn describe_members(&mut self, env: &Env, election: &Election) {
+        let now = env.now().monotonic;
+        let leads = election.may_acknowledge(now) && !self.is_replica();
+        let discovery = &mut self.discovery;
+        if now < discovery.refresh_at && leads == discovery.leads {
+            return;
+        }
+        (discovery.refresh_at, discovery.leads) = (now + REFRESH_INTERVAL, leads);
+        let config = election.config();
+        let table = config.membership.members();
+        let address_of = |member: &Member| {
+            let is_own = member.id == config.membership.own().id;
+            let own_port = config.stream_port.filter(|_| is_own);
+            Some(Address {
+                host: member.host.trim_matches(['[', ']']).into(),
+                port: own_port.or_else(|| election.stream_port(&member.id))?,
+            })
+        };
+        let primary = election.primary();
+        let primary = table.iter().find(|member| Some(member.id) == primary);
+        let mut members = Members::default();
+        (members.epoch, members.leads) = (election.epoch(), leads);
+        members.primary = primary.and_then(address_of);
+        members.addresses = table.iter().filter_map(address_of).collect();
+        self.source.set_members(members);
+    }
+
+    /// Forgets the members that were learned of: this node was told to follow `upstream`, or to lead.
+    pub(super) fn restart_discovery(&mut self, env: &mut Env, upstream: Option<&Upstream>) {
+        self.close_probes(env, |_| true);
+        let looks =
+            env.id() == ShardId(0) && !env.elects() && !env.is_mutant(Mutation::FixedUpstream);
+        self.discovery.generation += 1;
+        self.discovery.finder = upstream.filter(|_| looks).map(|upstream| {
+            Finder::new(Address {
+                host: upstream.host.clone(),
+                port: upstream.port_base,
+            })
+        });
+    }
+
+    /// On an outside replica: looks for the primary while the upstream is none. A change of role goes first. Once a turn.
+    pub(crate) fn drive_finder(&mut self, env: &mut Env) {
+        if self.is_changing() {
+            return;
+        }
+        let (Some(finder), Role::Replica(following)) = (&mut self.discovery.finder, &mut self.role)
+        else {
+            return;
+        };
+        finder.advance(&mut following.sink, env.now().monotonic);
+        while let Some(effect) = self.discovery.finder.as_mut().and_then(Finder::poll_effect) {
+            match effect {
+                FinderEffect::Connect(link, address) => {
+                    self.ask_to_connect(self.discovery.number_of(link), address.to_string());
+                }
+                FinderEffect::Disconnect(link) => {
+                    let meant = self.discovery.number_of(link);
+                    self.close_probes(env, |number| number == meant);
+                }
+                FinderEffect::Follow(Address { host, port }) => {
+                    let port_base = port;
+                    let upstream = Upstream { host, port_base };
+                    tracing::info!("The cluster's primary is at {upstream}");
+                    self.begin_decided_change(env, Next::Follow(upstream, Epoch(0)));
+                }
+            }
+        }
+    }
+
+    /// When [`Replication::drive_finder`] is due.
+    pub(super) fn finder_deadline(&self) -> Option<Instant> {
+        let finder = self.discovery.finder.as_ref();
+        finder.filter(|_| !self.is_changing())?.deadline()
+    }
+}

@@ -1,0 +1,243 @@
+//! How a replica outside of a cluster that elects finds the primary.
+//!
+//! It learns the members' addresses from its upstream. While that is no primary, it asks all of them, each over a connection of its
+//! own (a *probe*), so that one that does not answer delays nothing. The sinks keep trying the upstream meanwhile.
+
+use crate::{LinkId, Sink};
+use bytes::{Bytes, BytesMut};
+use core::net::IpAddr;
+use kevy_proto::replication::{
+    Address, Epoch, MAX_ADDRESSES, MEMBERS_REQUEST, Members, Push, StreamFault, StreamLimits,
+    decode_push,
+};
+use kevy_proto::time::Instant;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+/// How often the members are asked.
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+/// How long connecting may take: longer than a server's host tries, so that its attempts do not pile up.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(6);
+/// How long an answer may take. Release 0.1.0 gives none.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long better answers are waited for, after one that does not settle the question.
+const DECISION_DELAY: Duration = Duration::from_secs(1);
+/// How many probes are under way at most.
+const MAX_PROBES: usize = 12;
+/// The largest answer.
+const ANSWER_LIMITS: StreamLimits = StreamLimits {
+    entry_bytes: 32 * 1024,
+    chunk_bytes: 0,
+};
+
+/// What is to be done.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FinderEffect {
+    /// Connect; then [`Finder::handle_connected`] or [`Finder::handle_closed`].
+    Connect(LinkId, Address),
+    /// Close the connection.
+    Disconnect(LinkId),
+    /// Let all shards follow this node.
+    Follow(Address),
+}
+
+/// Looks for the primary, for all shards of one replica.
+#[derive(Debug)]
+pub struct Finder {
+    /// The upstream that was given. It is always asked: it may be the only address that can be reached from here.
+    given: Address,
+    upstream: Address,
+    /// The epoch in which `upstream` is known to have been the primary.
+    epoch: Epoch,
+    members: Vec<Address>,
+    /// While the primary is looked for: when the members are asked next.
+    ask_at: Option<Instant>,
+    probes: BTreeMap<LinkId, Probe>,
+    last_link: u64,
+    /// The best answer so far, and when it is acted on.
+    best: Option<(Candidate, Instant)>,
+    effects: VecDeque<FinderEffect>,
+}
+
+#[derive(Debug)]
+struct Probe {
+    address: Address,
+    until: Instant,
+    input: BytesMut,
+}
+
+#[derive(Debug)]
+struct Candidate {
+    address: Address,
+    epoch: Epoch,
+    /// It has said itself that it has the lease; else another member has named it.
+    leads: bool,
+}
+
+impl Finder {
+    /// For a replica that was told to follow `upstream`. It does nothing until that has named members.
+    pub fn new(upstream: Address) -> Self {
+        Self {
+            given: upstream.clone(),
+            upstream,
+            epoch: Epoch(0),
+            members: Vec::new(),
+            ask_at: None,
+            probes: BTreeMap::new(),
+            last_link: 0,
+            best: None,
+            effects: VecDeque::new(),
+        }
+    }
+
+    /// Whom the replica is to follow.
+    pub fn upstream(&self) -> &Address {
+        &self.upstream
+    }
+
+    /// What is to be done next, in order.
+    pub fn poll_effect(&mut self) -> Option<FinderEffect> {
+        self.effects.pop_front()
+    }
+
+    /// Looks at the sink of the first stream, and does what is due. Once a turn, while that sink follows [`Finder::upstream`].
+    pub fn advance(&mut self, sink: &mut Sink, now: Instant) {
+        if let Some(mut members) = sink.take_members() {
+            self.learn(&self.upstream.clone(), &mut members);
+            if members.leads {
+                self.epoch = members.epoch;
+            }
+        }
+        let overdue = self.probes.extract_if(.., |_, probe| probe.until <= now);
+        self.effects
+            .extend(overdue.map(|(link, _)| FinderEffect::Disconnect(link)));
+        if self.members.is_empty() || sink.has_primary(now) {
+            (self.ask_at, self.best) = (None, None);
+        } else if let Some((best, _)) = self.best.take_if(|(_, at)| *at <= now) {
+            self.epoch = best.epoch;
+            if best.address != self.upstream {
+                self.upstream = best.address.clone();
+                self.effects.push_back(FinderEffect::Follow(best.address));
+                self.ask_at = Some(now + PROBE_INTERVAL);
+            }
+        } else if self.ask_at.is_none_or(|at| at <= now) {
+            self.ask_at = Some(now + PROBE_INTERVAL);
+            self.ask_all(now);
+        }
+    }
+
+    /// When [`Finder::advance`] is due at the latest.
+    pub fn deadline(&self) -> Option<Instant> {
+        let probes = self.probes.values().map(|probe| probe.until);
+        let decision = self.best.as_ref().map(|(_, at)| *at);
+        probes.chain(self.ask_at).chain(decision).min()
+    }
+
+    fn ask_all(&mut self, now: Instant) {
+        // In a large table each member has its turn at the front.
+        self.members.rotate_left(1);
+        for address in [&self.upstream, &self.given]
+            .into_iter()
+            .chain(&self.members)
+        {
+            let is_asked = self.probes.values().any(|probe| probe.address == *address);
+            if is_asked || self.probes.len() >= MAX_PROBES {
+                continue;
+            }
+            self.last_link += 1;
+            let (link, address) = (LinkId(self.last_link), address.clone());
+            self.effects
+                .push_back(FinderEffect::Connect(link, address.clone()));
+            let probe = Probe {
+                address,
+                until: now + CONNECT_TIMEOUT,
+                input: BytesMut::new(),
+            };
+            self.probes.insert(link, probe);
+        }
+    }
+
+    /// A connection is made. Returns what is to be sent; nothing if it is to be closed.
+    pub fn handle_connected(&mut self, link: LinkId, now: Instant) -> Option<Bytes> {
+        self.probes.get_mut(&link)?.until = now + ANSWER_TIMEOUT;
+        Some(Bytes::from_static(MEMBERS_REQUEST))
+    }
+
+    /// A connection could not be made, or is gone.
+    pub fn handle_closed(&mut self, link: LinkId) {
+        self.probes.remove(&link);
+    }
+
+    /// Bytes have come over a connection.
+    pub fn handle_bytes(&mut self, link: LinkId, bytes: &[u8], now: Instant) {
+        let Some(probe) = self.probes.get_mut(&link) else {
+            return;
+        };
+        probe.input.extend_from_slice(bytes);
+        let Some(answer) = read_answer(&probe.input).transpose() else {
+            return;
+        };
+        self.effects.push_back(FinderEffect::Disconnect(link));
+        if let (Some(probe), Ok(Push::Members(mut members))) = (self.probes.remove(&link), answer) {
+            self.learn(&probe.address, &mut members);
+            self.consider(probe.address, members, now);
+        }
+    }
+
+    /// A primary with its lease knows a majority, so its list replaces the old one. The lists of others only add to it.
+    fn learn(&mut self, from: &Address, members: &mut Members) {
+        // A table of loopback addresses means the member's machine, not this one.
+        for address in members.addresses.iter_mut().chain(&mut members.primary) {
+            if is_loopback(&address.host) && !is_loopback(&from.host) {
+                address.host.clone_from(&from.host);
+            }
+        }
+        if members.leads {
+            self.members
+                .retain(|known| members.addresses.contains(known));
+        }
+        for address in &members.addresses {
+            if self.members.len() < MAX_ADDRESSES && !self.members.contains(address) {
+                self.members.push(address.clone());
+            }
+        }
+    }
+
+    fn consider(&mut self, from: Address, members: Members, now: Instant) {
+        let (epoch, leads) = (members.epoch, members.leads);
+        let is_newer = epoch > self.epoch;
+        let named = members.primary.filter(|_| is_newer);
+        let Some(address) = leads.then_some(from).or(named) else {
+            return;
+        };
+        // Only one member has the lease. In the same epoch it may be the upstream under another name, which has yet to answer.
+        let is_settled = leads && (is_newer || address == self.upstream);
+        let at = if is_settled {
+            now
+        } else {
+            now + DECISION_DELAY
+        };
+        let new = Candidate {
+            address,
+            epoch,
+            leads,
+        };
+        let rank = |of: &Candidate| (of.epoch, of.leads, of.address == self.upstream);
+        self.best = Some(match self.best.take() {
+            Some((best, due)) if rank(&best) >= rank(&new) => (best, due),
+            Some((_, due)) => (new, due.min(at)),
+            None => (new, at),
+        });
+    }
+}
+
+fn read_answer(input: &[u8]) -> Result<Option<Push>, StreamFault> {
+    let Some(([kind, payload], _)) = decode_push(input, &ANSWER_LIMITS)? else {
+        return Ok(None);
+    };
+    Push::parse(&input[kind], Bytes::copy_from_slice(&input[payload])).map(Some)
+}
+
+fn is_loopback(host: &str) -> bool {
+    host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+}

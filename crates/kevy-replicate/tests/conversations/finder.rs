@@ -1,0 +1,183 @@
+//! A replica outside of a cluster looks for the primary: what members tell it, and whom it follows then.
+
+use crate::{A, NOW, at, greet, said, seconds, source, streaming};
+use bytes::BytesMut;
+use kevy_proto::replication::{Address, Capabilities, Epoch, MEMBERS_REQUEST, Members};
+use kevy_proto::time::Instant;
+use kevy_replicate::{Finder, FinderEffect, LinkId, Sink};
+use std::collections::BTreeMap;
+
+fn address(host: &str) -> Address {
+    let host = host.into();
+    Address { host, port: 1 }
+}
+
+/// What a member of `a`, `b` and `c` says.
+fn view(epoch: u64, leads: bool, primary: &str) -> Members {
+    let mut members = Members::default();
+    (members.epoch, members.leads) = (Epoch(epoch), leads);
+    members.primary = Some(address(primary));
+    members.addresses = ["a", "b", "c"].map(address).into();
+    members
+}
+
+fn encoded(members: &Members) -> BytesMut {
+    let mut out = BytesMut::new();
+    members.encode(&mut out);
+    out
+}
+
+struct Replica {
+    sink: Sink,
+    finder: Finder,
+    /// The probes that are open, by host.
+    probes: BTreeMap<String, LinkId>,
+}
+
+impl Replica {
+    /// It streams from `upstream`, which has said `members`.
+    fn following(upstream: &str, members: &Members) -> Self {
+        let mut replica = Self {
+            sink: streaming(0),
+            finder: Finder::new(address(upstream)),
+            probes: BTreeMap::new(),
+        };
+        replica.sink.handle_bytes(LinkId(1), &encoded(members), NOW);
+        assert_eq!(replica.advance(NOW), None);
+        replica
+    }
+
+    /// It has followed `upstream` in epoch 5, and lost the connection.
+    fn orphaned(upstream: &str) -> Self {
+        let mut replica = Self::following(upstream, &view(5, true, "a"));
+        replica.sink.handle_closed(LinkId(1), NOW);
+        assert_eq!(replica.advance(NOW), None);
+        replica
+    }
+
+    /// Returns the host that is to be followed from now on.
+    fn advance(&mut self, now: Instant) -> Option<String> {
+        self.finder.advance(&mut self.sink, now);
+        let mut found = None;
+        while let Some(effect) = self.finder.poll_effect() {
+            match effect {
+                FinderEffect::Connect(link, to) => {
+                    assert!(self.probes.insert(to.host, link).is_none());
+                }
+                FinderEffect::Disconnect(link) => self.probes.retain(|_, open| *open != link),
+                FinderEffect::Follow(to) => found = Some(to.host),
+            }
+        }
+        found
+    }
+
+    fn hear(&mut self, host: &str, members: &Members) -> Option<String> {
+        let link = self.probes[host];
+        assert_eq!(
+            self.finder.handle_connected(link, NOW).expect("a probe"),
+            MEMBERS_REQUEST
+        );
+        for byte in encoded(members) {
+            self.finder.handle_bytes(link, &[byte], NOW);
+        }
+        self.advance(NOW)
+    }
+
+    fn asked(&self) -> Vec<&str> {
+        self.probes.keys().map(String::as_str).collect()
+    }
+}
+
+#[test]
+fn nobody_is_asked_until_the_primary_is_silent_and_nobody_twice_at_a_time() {
+    let mut replica = Replica::following("a", &view(5, true, "a"));
+    replica.advance(seconds(2));
+    assert_eq!(
+        (replica.asked().len(), replica.finder.deadline()),
+        (0, None)
+    );
+    for second in 3..20 {
+        replica.advance(seconds(second));
+        assert_eq!(replica.asked(), ["a", "b", "c"]);
+    }
+}
+
+#[test]
+fn a_member_with_the_lease_in_a_newer_epoch_is_followed_at_once() {
+    let mut replica = Replica::orphaned("a");
+    assert_eq!(replica.hear("b", &view(5, false, "a")), None);
+    assert_eq!(replica.hear("c", &view(6, true, "c")).unwrap(), "c");
+}
+
+#[test]
+fn a_primary_without_its_lease_is_left_although_its_stream_is_up() {
+    let mut replica = Replica::following("a", &view(5, false, "a"));
+    assert_eq!(replica.hear("b", &view(6, true, "b")).unwrap(), "b");
+}
+
+#[test]
+fn of_primaries_that_others_name_the_one_of_the_highest_epoch_is_followed() {
+    let mut replica = Replica::orphaned("a");
+    assert_eq!(replica.hear("b", &view(7, false, "d")), None);
+    assert_eq!(replica.hear("c", &view(6, false, "b")), None);
+    assert_eq!(replica.advance(seconds(1)).unwrap(), "d");
+}
+
+#[test]
+fn another_name_of_the_same_primary_is_taken_only_if_the_given_one_does_not_answer() {
+    let mut replica = Replica::orphaned("proxy");
+    assert_eq!(replica.hear("a", &view(5, true, "a")), None);
+    assert_eq!(replica.hear("proxy", &view(5, true, "a")), None);
+    assert_eq!(replica.advance(seconds(1)), None);
+
+    let mut replica = Replica::orphaned("proxy");
+    assert_eq!(replica.hear("a", &view(5, true, "a")), None);
+    assert_eq!(replica.advance(seconds(1)).unwrap(), "a");
+}
+
+#[test]
+fn a_cluster_that_was_set_up_anew_is_followed_in_its_lower_epoch() {
+    let mut replica = Replica::orphaned("a");
+    assert_eq!(replica.hear("b", &view(1, true, "b")), None);
+    assert_eq!(replica.advance(seconds(1)).unwrap(), "b");
+}
+
+#[test]
+fn loopback_addresses_of_a_remote_cluster_mean_its_machine() {
+    let mut members = view(5, false, "a");
+    members.addresses = vec![address("127.0.0.1"), address("::1"), address("localhost")];
+    assert_eq!(Replica::following("far", &members).asked(), ["far"]);
+}
+
+#[test]
+fn a_member_tells_the_members_to_those_who_ask_and_to_nobody_else() {
+    let (mut source, members) = (source(1 << 20, 0), view(1, true, "a"));
+    let push = |members: &Members| String::from_utf8(encoded(members).to_vec()).unwrap();
+    source.set_members(members.clone());
+    assert!(greet(&mut source, 1, &at(A, 1, 0)).starts_with("+ACK"));
+
+    source.handle_open(LinkId(2), "127.0.0.1:9", NOW);
+    source.handle_bytes(LinkId(2), &MEMBERS_REQUEST.repeat(3), NOW);
+    assert_eq!(said(&mut source, 2), push(&members));
+
+    let (mut request, mut capabilities) = (BytesMut::new(), Capabilities::default());
+    capabilities.members = true;
+    let mut handshake = at(A, 1, 0);
+    handshake.id = "outsider".into();
+    handshake.encode_with(capabilities, &mut request);
+    source.handle_open(LinkId(3), "127.0.0.1:9", NOW);
+    source.handle_bytes(LinkId(3), &request, NOW);
+    assert!(said(&mut source, 3).starts_with(&(push(&members) + "+ACK")));
+
+    let fenced = view(1, false, "a");
+    source.set_members(fenced.clone());
+    assert_eq!(
+        [1, 2, 3].map(|link| said(&mut source, link)),
+        [String::new(), String::new(), push(&fenced)]
+    );
+
+    source.follow(None);
+    source.handle_open(LinkId(4), "127.0.0.1:9", NOW);
+    source.handle_bytes(LinkId(4), &request, NOW);
+    assert!(said(&mut source, 4).starts_with(&(push(&fenced) + "-ERR")));
+}
