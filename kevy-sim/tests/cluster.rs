@@ -47,6 +47,7 @@ fn members_that_mishandle_their_data_are_found() {
         "rehomed-member",
         "shown-abandoned",
         "fixed-upstream",
+        "counted-outsider",
     ]
     .map(|name| {
         let run = Run {

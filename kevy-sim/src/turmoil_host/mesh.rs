@@ -47,6 +47,8 @@ pub enum Sabotage {
     OvertakingRead,
     /// A replica outside of a cluster never looks for another primary.
     FixedUpstream,
+    /// A replica outside of a cluster counts as a member for `min_replicas_to_write`.
+    CountedOutsider,
     /// A member spreads its keys over a changed thread count.
     RehomedMember,
     /// A primary and its replicas treat `everysec` as `no`.
@@ -73,6 +75,7 @@ impl Sabotage {
             Self::OvertakingRead => Some(Mutation::OvertakingRead),
             Self::NoCheckpoint => Some(Mutation::NoCheckpoint),
             Self::ShownAbandoned => Some(Mutation::ShownAbandoned),
+            Self::CountedOutsider => Some(Mutation::CountedOutsider),
             Self::FixedUpstream => Some(Mutation::FixedUpstream),
             Self::LostReleases | Self::LostReplies | Self::RehomedMember | Self::LateSync => None,
         }

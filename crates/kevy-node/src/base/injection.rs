@@ -34,6 +34,8 @@ pub enum Mutation {
     OvertakingRead,
     /// A replica outside of a cluster never looks for another primary.
     FixedUpstream,
+    /// A replica outside of a cluster counts as a member for `min_replicas_to_write`.
+    CountedOutsider,
 }
 
 type IsContended = dyn FnMut(&[ShardId]) -> bool;

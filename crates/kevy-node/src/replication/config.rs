@@ -1,11 +1,23 @@
 //! How a shard's source and sink are set up.
 
-use crate::base::Env;
+use crate::base::{Env, Mutation};
 use kevy_proto::ids::ShardId;
-use kevy_proto::replication::{Capabilities, Position};
+use kevy_proto::replication::{Capabilities, History, Position};
 use kevy_proto::rng::Rng;
-use kevy_replicate::{Share, Sink, SinkConfig, SourceConfig};
+use kevy_replicate::{Share, Sink, SinkConfig, Source, SourceConfig};
 use std::time::Duration;
+
+/// A source for this shard, whose state is of this history.
+pub(super) fn new_source(env: &Env, history: History, offset: u64) -> Source {
+    let mut source = Source::new(source_config(env), history, offset);
+    if env.elects()
+        && !env.is_mutant(Mutation::CountedOutsider)
+        && let Ok(Some(membership)) = env.settings().membership()
+    {
+        source.set_members_needed(membership.members().len() / 2);
+    }
+    source
+}
 
 /// How this shard's source is set up.
 pub(super) fn source_config(env: &Env) -> SourceConfig {

@@ -55,7 +55,7 @@ use crate::metrics::Metrics;
 use crate::scripting::Scripts;
 use crate::store::Stores;
 use asking::Question;
-use config::source_config;
+use config::{new_source, source_config};
 use crossbeam_utils::CachePadded;
 use discovery::Discovery;
 pub(crate) use events::Event;
@@ -197,11 +197,7 @@ impl Replication {
         history: History,
         offset: u64,
     ) -> Self {
-        let (config, shards, is_first) = (
-            source_config(cx.env),
-            cx.env.shards(),
-            cx.env.id() == ShardId(0),
-        );
+        let (shards, is_first) = (cx.env.shards(), cx.env.id() == ShardId(0));
         cx.log.begin_streaming();
         Self {
             shared,
@@ -209,7 +205,7 @@ impl Replication {
             relaying: Relaying::default(),
             discovery: Discovery::default(),
             events: Vec::new(),
-            source: Source::new(config, history, offset),
+            source: new_source(cx.env, history, offset),
             role: Role::Primary,
             links: Links::default(),
             marks: Marks::default(),

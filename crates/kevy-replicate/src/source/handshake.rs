@@ -219,6 +219,10 @@ impl Source {
         let slot = self.slots.entry(handshake.id.clone()).or_default();
         let before = slot.link.filter(|before| *before != link);
         slot.attach(link, continues, handshake.port);
+        slot.is_outside = self
+            .links
+            .get(&link)
+            .is_some_and(|open| open.capabilities.members);
         if let Some(before) = before {
             self.close(before, CloseReason::Replaced);
         }

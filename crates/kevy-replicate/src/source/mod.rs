@@ -207,6 +207,8 @@ pub struct Source {
     events: VecDeque<SourceEvent>,
     /// What replicas outside of the cluster are told, if this node is a member of one.
     members: Option<Members>,
+    /// How many members must have a write before other replicas count.
+    members_needed: usize,
 }
 
 #[derive(Debug)]
@@ -233,6 +235,7 @@ impl Source {
             slots: BTreeMap::new(),
             events: VecDeque::new(),
             members: None,
+            members_needed: 0,
         }
     }
 

@@ -20,6 +20,8 @@ pub(super) struct Slot {
     mark: Option<(u64, Instant)>,
     pub(super) gone_at: Option<Instant>,
     port: Option<u16>,
+    /// It has said that it is no member of a cluster.
+    pub(super) is_outside: bool,
     full_syncs: u64,
     partial_syncs: u64,
 }
@@ -143,10 +145,23 @@ impl Source {
     /// How many replicas had, at most `max_lag` ago, everything that there was then (`min_replicas_max_lag_ms`). A replica
     /// that only says that it is there and does not advance is not among them.
     pub fn good_replicas(&self, now: Instant, max_lag: Duration) -> usize {
-        let fresh = self.live().filter_map(|slot| slot.fresh_at);
-        fresh
-            .filter(|at| now.saturating_since(*at) <= max_lag)
-            .count()
+        let is_good = |slot: &&Slot| {
+            slot.fresh_at
+                .is_some_and(|at| now.saturating_since(at) <= max_lag)
+        };
+        let good = || self.live().filter(is_good);
+        let members = good().filter(|slot| !slot.is_outside).count();
+        if members < self.members_needed {
+            members
+        } else {
+            good().count()
+        }
+    }
+
+    /// Of the replicas that count for `min_replicas_to_write`, the first `count` must be members of the cluster: an election
+    /// does not see what only a replica outside of it has.
+    pub fn set_members_needed(&mut self, count: usize) {
+        self.members_needed = count;
     }
 
     /// How many replicas have applied everything up to `offset` (`WAIT`).
@@ -162,15 +177,24 @@ impl Source {
     /// Up to where at least `replicas` replicas have applied everything (`min_replicas_to_write`), and, if `durably`, would have it
     /// after a crash: what waits for them may go up to here. No limit if `replicas` is 0.
     pub fn acknowledged_offset(&self, replicas: usize, durably: bool) -> u64 {
-        let Some(at) = replicas.checked_sub(1) else {
-            return u64::MAX;
-        };
-        let live = self.live();
-        let acked = live.map(|slot| if durably { slot.durable } else { slot.acked });
-        let mut acked: Vec<_> = acked.collect();
-        acked.sort_unstable_by(|a, b| b.cmp(a));
-        acked.get(at).copied().unwrap_or(0)
+        let members = self.live().filter(|slot| !slot.is_outside);
+        let on_members = offset_on(members, replicas.min(self.members_needed), durably);
+        if replicas <= self.members_needed {
+            return on_members;
+        }
+        on_members.min(offset_on(self.live(), replicas, durably))
     }
+}
+
+/// Up to where `count` of these replicas have everything.
+fn offset_on<'a>(slots: impl Iterator<Item = &'a Slot>, count: usize, durably: bool) -> u64 {
+    let Some(at) = count.checked_sub(1) else {
+        return u64::MAX;
+    };
+    let acked = slots.map(|slot| if durably { slot.durable } else { slot.acked });
+    let mut acked: Vec<_> = acked.collect();
+    acked.sort_unstable_by(|a, b| b.cmp(a));
+    acked.get(at).copied().unwrap_or(0)
 }
 
 fn state_name(state: &LinkState) -> &'static str {

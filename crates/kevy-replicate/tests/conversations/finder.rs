@@ -1,11 +1,12 @@
 //! A replica outside of a cluster looks for the primary: what members tell it, and whom it follows then.
 
-use crate::{A, NOW, at, greet, said, seconds, source, streaming};
+use crate::{A, NOW, ack, at, greet, said, seconds, source, streaming};
 use bytes::BytesMut;
 use kevy_proto::replication::{Address, Capabilities, Epoch, MEMBERS_REQUEST, Members};
 use kevy_proto::time::Instant;
 use kevy_replicate::{Finder, FinderEffect, LinkId, Sink};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 fn address(host: &str) -> Address {
     let host = host.into();
@@ -180,4 +181,30 @@ fn a_member_tells_the_members_to_those_who_ask_and_to_nobody_else() {
     source.handle_open(LinkId(4), "127.0.0.1:9", NOW);
     source.handle_bytes(LinkId(4), &request, NOW);
     assert!(said(&mut source, 4).starts_with(&(push(&fenced) + "-ERR")));
+}
+
+#[test]
+fn an_outside_replica_counts_only_beyond_the_members_that_a_failover_needs() {
+    let mut source = source(1 << 20, 3);
+    source.set_members_needed(1);
+    let (mut request, mut capabilities) = (BytesMut::new(), Capabilities::default());
+    capabilities.members = true;
+    let mut handshake = at(A, 1, 3);
+    handshake.id = "outsider".into();
+    handshake.encode_with(capabilities, &mut request);
+    source.handle_open(LinkId(1), "127.0.0.1:9", NOW);
+    source.handle_bytes(LinkId(1), &request, NOW);
+    ack(&mut source, 1, 3, NOW);
+    assert_eq!(source.acknowledged_by(3), 1);
+    assert_eq!(source.acknowledged_offset(1, false), 0);
+    assert_eq!(source.good_replicas(NOW, Duration::ZERO), 0);
+
+    greet(&mut source, 2, &at(A, 1, 3));
+    ack(&mut source, 2, 2, NOW);
+    assert_eq!(
+        [1, 2, 3].map(|count| source.acknowledged_offset(count, false)),
+        [2, 2, 0]
+    );
+    ack(&mut source, 2, 3, NOW);
+    assert_eq!(source.good_replicas(NOW, Duration::ZERO), 2);
 }
