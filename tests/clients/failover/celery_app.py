@@ -13,6 +13,8 @@ from pathlib import Path
 
 from celery import Celery
 from celery.contrib.testing.worker import start_worker
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
 TASKS_BEFORE = 50
 TASKS_AFTER = 50
@@ -22,8 +24,10 @@ URL = ";".join(f"sentinel://127.0.0.1:{int(port)}" for port in sys.argv[1:])
 KILLED = Path("killed")
 
 app = Celery("tasks", broker=URL, backend=URL)
-app.conf.broker_transport_options = {"master_name": "mymaster"}
-app.conf.result_backend_transport_options = {"master_name": "mymaster"}
+# redis-py spends seconds on retries at a dead Sentinel, for each of Celery's connections, before it asks the next.
+options = {"master_name": "mymaster", "sentinel_kwargs": {"retry": Retry(NoBackoff(), 0)}}
+app.conf.broker_transport_options = options
+app.conf.result_backend_transport_options = options
 processed = set()
 
 

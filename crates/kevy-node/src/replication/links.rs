@@ -303,7 +303,8 @@ impl Replication {
         self.links.by_slot.values().any(|link| {
             let has_more = match link.end {
                 End::Replica(id) => self.source.has_output(id),
-                End::Primary(_) | End::Question(_) | End::Probe(_) => false,
+                End::Primary(_) => self.sink().is_some_and(Sink::has_output),
+                End::Question(_) | End::Probe(_) => false,
             };
             !link.awaits_writable && (has_more || !link.output.is_empty())
         })

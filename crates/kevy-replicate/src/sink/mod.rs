@@ -155,6 +155,11 @@ impl Sink {
         Some(SinkEffect::Apply(entry))
     }
 
+    /// Whether [`Sink::poll_transmit`] has something.
+    pub fn has_output(&self) -> bool {
+        self.greeting.is_some() || self.ack_due
+    }
+
     /// The next bytes for the primary; to be asked when effects are drained.
     pub fn poll_transmit(&mut self) -> Option<Bytes> {
         if let Some(greeting) = self.greeting.take() {
@@ -377,11 +382,12 @@ impl Sink {
         let Some(position) = &mut self.position else {
             return;
         };
-        position.offset = offset;
+        // Beyond the limit an acknowledgement would repeat the last one; it is due when the limit moves.
+        let is_news = std::mem::replace(&mut position.offset, offset) < self.ack_limit;
         if let Some((_, at)) = self.mark.take_if(|(mark, _)| *mark <= offset) {
             self.fresh_at = self.fresh_at.max(Some(at));
         }
-        self.ack_due |= matches!(self.state, State::Streaming);
+        self.ack_due |= is_news && matches!(self.state, State::Streaming);
     }
 
     /// Everything up to `offset` is durable here.

@@ -445,3 +445,18 @@ fn what_a_primary_skips_after_a_crash_asks_for_a_snapshot() {
     assert_eq!(seen, [SinkReport::AppliedIsSkipped]);
     assert_eq!(sink.position(), None);
 }
+
+#[test]
+fn an_entry_is_acknowledged_once_and_as_soon_as_it_is_logged() {
+    let mut sink = streaming(5);
+    sink.limit_acks(5);
+    while sink.poll_transmit().is_some() {}
+    sink.handle_bytes(LinkId(1), &entry(6, 1, &effects(1, 0)), NOW);
+    effects_of(&mut sink);
+    assert!(!sink.has_output(), "it is applied, and not logged yet");
+    sink.limit_acks(6);
+    assert!(sink.has_output());
+    let told = sink.poll_transmit().expect("an acknowledgement");
+    assert!(told.ends_with(b"$1\r\n6\r\n"), "{}", told.escape_ascii());
+    assert!(!sink.has_output());
+}
