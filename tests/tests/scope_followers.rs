@@ -330,3 +330,21 @@ fn writes_go_on_while_a_move_copies_and_an_abort_leaves_nothing() {
         &Reply::bulk("2")
     );
 }
+
+#[test]
+fn a_sort_does_not_take_the_keys_of_another_member_for_missing() {
+    let members = Members::start_with_scopes(3, 2, ("bill:=a, auth:=b", ""), "");
+    members.write(A, "SET bill:1 own");
+    members.write(B, "SET auth:1 foreign");
+    let mut client = members.connect(A);
+    client.run("RPUSH bill:list 1");
+    assert_eq!(
+        client.run("SORT bill:list GET bill:*").items(),
+        [Reply::bulk("own")]
+    );
+    for line in ["SORT bill:list GET auth:*", "SORT_RO bill:list BY au*"] {
+        let refusal =
+            "CROSSSCOPE a pattern leads to keys of scope 'auth:', of which this member has no copy";
+        assert_eq!(client.run(line).error(), refusal);
+    }
+}

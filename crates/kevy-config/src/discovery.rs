@@ -20,7 +20,27 @@ impl Draft {
                 "give scopes, or remove forward",
             );
         }
+        self.check_announce_host();
         self.check_sentinel_port();
+    }
+
+    /// Other members take no host that would break a line of `CLUSTER NODES`.
+    fn check_announce_host(&mut self) {
+        let cluster = &self.settings.cluster;
+        let Some(host) = cluster
+            .announce_host
+            .as_ref()
+            .filter(|_| cluster.peers.is_some())
+        else {
+            return;
+        };
+        if !host.bytes().all(|byte| byte.is_ascii_graphic()) || host.matches(':').count() == 1 {
+            self.fault(
+                self.origin_of(&["cluster-announce-host"]),
+                format!("[cluster] announce_host '{host}' is not a host name or an address"),
+                "give the host alone, without spaces or a port",
+            );
+        }
     }
 
     fn check_sentinel_port(&mut self) {
@@ -87,6 +107,8 @@ mod tests {
             ),
             (MEMBER, "sentinel_port = 16005", "taken by [replication]"),
             (MEMBER, "service_name = 'a b'", "service_name has a space"),
+            (MEMBER, "announce_host = 'a b'", "is not a host name"),
+            (MEMBER, "announce_host = 'h:6004'", "is not a host name"),
             (MEMBER, "forward = true", "forward without scopes"),
         ] {
             let faults = faults(&format!("{member}\n{line}"));

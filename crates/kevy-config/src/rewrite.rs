@@ -120,6 +120,9 @@ mod tests {
                     | "cluster-peers"
                     | "cluster-scopes"
                     | "cluster-follow"
+                    | "cluster-forward"
+                    | "cluster-service-name"
+                    | "cluster-sentinel-port"
             ) {
                 continue;
             }
@@ -137,6 +140,9 @@ mod tests {
         all.cluster.peers = Some("a@host:1:2,b@host:3:4".into());
         all.cluster.scopes = Some("p:=a, q:=b".into());
         all.cluster.follow = Some("q:".into());
+        (all.cluster.forward, all.cluster.sentinel_port) = (true, 7200);
+        all.cluster.service_name = "orders".into();
+        all.cluster.announce_host = Some("host".into());
         let text = rewritten("", &all).unwrap();
         assert_eq!(resolved(&text, &all).unwrap(), all, "{text}");
         assert_eq!(

@@ -2,6 +2,7 @@
 
 use kevy_elect::Membership;
 use kevy_engine::Command;
+use kevy_engine::commands::sort_prefixes;
 use kevy_engine::keyspace::ForeignKeys;
 use kevy_proto::election::NodeId;
 use kevy_proto::resp::{Args, ErrorReply};
@@ -103,7 +104,10 @@ impl Router {
         let other = |text: String| Refusal::Other(ErrorReply::Other(text.into()));
         let mut scopes = touched.scopes.iter().copied();
         Err(match answer {
-            Ok(Answer::Here) => return Ok(touched),
+            Ok(Answer::Here) => match self.unreadable_by_pattern(view, args) {
+                Some(text) => other(text),
+                None => return Ok(touched),
+            },
             Err(split) => other(split.text(&self.table, own)),
             Ok(Answer::Misdirected(writer)) => Refusal::Misdirected(self.address(&writer)),
             Ok(Answer::Fenced) => match scopes.find(|scope| view.is_vacant(*scope)) {
@@ -119,6 +123,25 @@ impl Router {
                 }
             }
         })
+    }
+
+    /// The error of a `SORT` whose patterns may lead to keys that this member has no copy of, and would take for missing.
+    fn unreadable_by_pattern(&self, view: &View, args: Args<'_>) -> Option<String> {
+        let prefixes = sort_prefixes(args);
+        let mut reached = prefixes.iter().flat_map(|prefix| {
+            let within = self
+                .table
+                .iter()
+                .filter(|(_, row)| row.prefix.as_bytes().starts_with(prefix));
+            within
+                .map(|(scope, _)| scope)
+                .chain(self.table.lookup(prefix))
+        });
+        let scope = reached.find(|scope| view.answer_read(*scope) != Answer::Here)?;
+        Some(format!(
+            "CROSSSCOPE a pattern leads to keys of scope '{}', of which this member has no copy",
+            self.table.scope(scope).prefix
+        ))
     }
 
     /// `FLUSHALL` concerns the scopes that this member holds, and needs all of them open.

@@ -110,6 +110,9 @@ fn a_follower_answers_reads_and_sends_writes_to_the_primary() {
     assert_eq!(client.run("READONLY"), Reply::ok());
     assert_eq!(client.run("GET b"), Reply::bulk("1"));
     assert_eq!(client.ask(&script), Reply::bulk("1"));
+    for source in ["return redis.call('incr', KEYS[1])", "#!lua\nreturn 1"] {
+        assert_eq!(client.ask(&["EVAL", source, "1", "b"]).error(), moved);
+    }
     assert_eq!(client.run("SET b 2").error(), moved);
     assert_eq!(
         connect(members.shard_port(follower, 1))

@@ -100,6 +100,11 @@ fn commands_run_at_their_writers_in_the_order_of_the_connection() {
     members.connect(A).run("SCRIPT FLUSH");
     assert!(client.run(&call).error().starts_with("NOSCRIPT"));
     assert_eq!(client.run(&call), Reply::Integer(2));
+    members.connect(A).run("SCRIPT FLUSH");
+    assert_eq!(
+        transaction(&mut client, &[&call]).items(),
+        [Reply::Integer(3)]
+    );
 
     assert!(client.run("WAIT 1 0").error().starts_with("CROSSSCOPE"));
     client.run("SET bill:awaited 1");
@@ -126,11 +131,16 @@ fn transactions_watches_and_blocking_commands_work_at_the_writer() {
         transaction(&mut client, &["INCR bill:t", "GET bill:t"]),
         done
     );
-    assert!(
-        transaction(&mut client, &["INCR bill:t", "INCR own:t"])
-            .error()
-            .starts_with("MISDIRECTED")
-    );
+    for other in [
+        "INCR own:t",
+        "GET auth:t",
+        "FLUSHALL",
+        "DBSIZE",
+        "CLIENT ID",
+    ] {
+        let reply = transaction(&mut client, &["INCR bill:t", other]);
+        assert!(reply.error().contains("CROSSSCOPE"), "{other}");
+    }
 
     client.run("WATCH bill:t");
     other.run("INCR bill:t");
@@ -150,6 +160,10 @@ fn transactions_watches_and_blocking_commands_work_at_the_writer() {
                 .contains("CROSSSCOPE")
         );
     }
+    let mut direct = members.connect(C);
+    direct.run("WATCH bill:t");
+    direct.run("SCOPE NOFORWARD");
+    assert_eq!(transaction(&mut direct, &["INCR own:t"]), Reply::Null);
     assert_eq!(client.run("EXISTS own:t"), Reply::Integer(0));
 
     // A client that has left takes no element.
@@ -175,6 +189,16 @@ fn transactions_watches_and_blocking_commands_work_at_the_writer() {
     members.write(B, "MOVE-SCOPE auth: b a");
     members.write(C, "SET auth:moved 1");
     assert_eq!(transaction(&mut client, &["INCR bill:t"]), Reply::Null);
+}
+
+#[test]
+fn a_read_of_two_writers_keys_is_refused_unless_stale_copies_are_asked_for() {
+    let members = start();
+    let mut client = members.connect(C);
+    let read = "MGET bill:first own:first";
+    assert!(client.run(read).error().starts_with("CROSSSCOPE"));
+    assert_eq!(client.run("READONLY"), Reply::ok());
+    assert_eq!(client.run(read).items(), bulks(&["1", "1"]));
 }
 
 #[test]

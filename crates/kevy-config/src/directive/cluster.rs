@@ -95,7 +95,7 @@ pub(super) static ROWS: [Directive; 14] = [
         name: "cluster-peers",
         kind: Kind::Text {
             max_bytes: PEERS_MAX_BYTES,
-            what: "id@host:elect_port:client_port for each member, with commas between",
+            what: "id@host:elect_port:client_port for each member, with commas between,",
             field: optional_text!(cluster.peers),
         },
         live: Live::Fixed(RESTART),

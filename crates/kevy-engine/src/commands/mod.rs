@@ -30,7 +30,7 @@ mod string;
 
 pub use index::CommandIndex;
 pub use keys::scan_count;
-pub use sort::{sort_follows_patterns, sort_reach};
+pub use sort::{sort_follows_patterns, sort_prefixes, sort_reach};
 pub use stream::request_for_stream;
 pub(crate) use stream::{group_has_news, stream_blocks};
 

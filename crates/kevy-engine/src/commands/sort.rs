@@ -9,7 +9,7 @@ mod order;
 mod pattern;
 mod reach;
 
-pub use reach::{sort_follows_patterns, sort_reach};
+pub use reach::{sort_follows_patterns, sort_prefixes, sort_reach};
 
 use super::columns::in_group;
 use super::is_option;

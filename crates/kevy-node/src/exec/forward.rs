@@ -21,10 +21,22 @@ const FORWARDED_REQUESTS: usize = 1024;
 const FORWARDED_BYTES: usize = 1024 * 1024;
 
 const WAIT_IS_SPLIT: ErrorReply = ErrorReply::text(
-    "CROSSSCOPE this connection's last writes went to different members, or over a lost connection: send WAIT after the writes to each scope",
+    "CROSSSCOPE this connection's last writes went to different members, or over a lost connection: write again, and send WAIT after the writes to each scope",
 );
 
-/// The commands of the node that leave nothing behind in a link's session, and so may be part of a forwarded transaction.
+const READ_IS_SPLIT: ErrorReply = ErrorReply::text(
+    "CROSSSCOPE Keys in request are written by different members: split the command, or send READONLY to read this member's copies",
+);
+const TRANSACTION_IS_SPLIT: &str = "CROSSSCOPE its keys and watched keys are written by different members, or it also has a command without keys that would act on another member";
+
+/// Whether the session wants a read answered here. Only such reads are tracked.
+fn reads_own_copy(session: &Session, kind: Kind) -> bool {
+    matches!(kind, Kind::Read | Kind::BlockingRead)
+        && (session.client.readonly || session.tracking.is_some())
+        && session.forwarded.watch.is_none()
+}
+
+/// The commands without keys that may be part of a forwarded transaction: they neither change a link's session nor concern the member.
 fn is_stateless(name: &str) -> bool {
     matches!(
         name,
@@ -155,8 +167,6 @@ impl Shard {
         args: Args<'_>,
     ) -> Option<usize> {
         let (watch, mut keys) = (session.forwarded.watch, Vec::new());
-        // Only reads that are answered here are tracked.
-        let reads_here = session.client.readonly || session.tracking.is_some();
         match (kind, found.handler, &session.queue) {
             (Kind::Other, ..) => return None,
             (Kind::Wait, ..) => {
@@ -165,7 +175,7 @@ impl Shard {
                 };
                 return self.is_alive(hop).then_some(hop.member);
             }
-            (Kind::Read | Kind::BlockingRead, ..) if reads_here && watch.is_none() => return None,
+            _ if reads_own_copy(session, kind) => return None,
             (_, Handler::Engine(command), _) => push_keys(command, args, &mut keys),
             (_, Handler::Node(_), Some(queue)) => return self.destination_of_exec(session, queue),
             (_, Handler::Node(_), None) => keys.extend(args.skip(1).iter()),
@@ -177,25 +187,39 @@ impl Shard {
 
     /// A transaction goes where all of its keys are written, the watched ones included.
     fn destination_of_exec(&self, session: &Session, queue: &Queue) -> Option<usize> {
-        let (watch, mut keys) = (session.forwarded.watch, Vec::new());
+        let watch = session.forwarded.watch;
         if let Some(hop) = watch.filter(|_| self.is_watch_lost(session)) {
             return Some(hop.member);
         }
-        for queued in queue.iter() {
-            match self.commands.found(queued.index).handler {
-                Handler::Engine(command) => push_keys(command, queued.request.args(), &mut keys),
-                Handler::Node(_) if is_stateless(self.commands.all()[queued.index].full_name) => {}
-                Handler::Node(_) => return None,
-            }
-        }
+        let (keys, is_tied_here) = self.keys_of_queue(session, queue);
         let watched_at = watch.map(|hop| hop.member);
         let member = if keys.is_empty() {
             watched_at
         } else {
             self.reachable_writer(&keys)
         };
-        member.filter(|member| {
-            session.watched.is_empty() && watched_at.is_none_or(|of| of == *member)
+        member.filter(|member| !is_tied_here && watched_at.is_none_or(|of| of == *member))
+    }
+
+    /// The keys of a transaction, and whether it has something that must happen on this member, such as `FLUSHALL`.
+    fn keys_of_queue<'a>(&self, session: &Session, queue: &'a Queue) -> (Vec<&'a [u8]>, bool) {
+        let (mut keys, mut is_tied_here) = (Vec::new(), !session.watched.is_empty());
+        for queued in queue.iter() {
+            let before = keys.len();
+            if let Handler::Engine(command) = self.commands.found(queued.index).handler {
+                push_keys(command, queued.request.args(), &mut keys);
+            }
+            is_tied_here |=
+                keys.len() == before && !is_stateless(self.commands.all()[queued.index].full_name);
+        }
+        (keys, is_tied_here)
+    }
+
+    /// Whether another member writes some of `keys`, and the request cannot go there whole.
+    fn is_split(&self, keys: &[&[u8]], is_tied_here: bool) -> bool {
+        self.scopes.as_ref().is_some_and(|scoping| {
+            let is_foreign = |key: &&[u8]| scoping.foreign_writer(&[key]).is_some();
+            keys.iter().any(is_foreign) && (is_tied_here || scoping.foreign_writer(keys).is_none())
         })
     }
 
@@ -207,15 +231,16 @@ impl Shard {
         (member.is_up && !member.is_embedded).then_some(writer)
     }
 
-    /// Why a request that was not forwarded cannot run here either, because of what was.
+    /// Why a request that was not forwarded cannot run here either. A copy here may lack what the client has just written.
     pub(super) fn refusal_after_forwarding(
         &mut self,
         session: &mut Session,
         found: Found,
         args: Args<'_>,
     ) -> Option<ErrorReply> {
-        match self.kind_of(session, found, args) {
-            Kind::Wait => {
+        let kind = self.kind_of(session, found, args);
+        match (kind, found.handler, &session.queue) {
+            (Kind::Wait, ..) => {
                 session.forwarded.note_wait();
                 let is_here = matches!(
                     session.forwarded.written(),
@@ -223,20 +248,24 @@ impl Shard {
                 );
                 (!is_here).then_some(WAIT_IS_SPLIT)
             }
-            Kind::Read | Kind::Write
-                if session.queue.is_some() && session.forwarded.watch.is_some() =>
-            {
-                self.discard(session);
-                Some(aborted_because(
-                    "CROSSSCOPE the watched keys and those of the transaction are written by different members",
-                ))
+            (Kind::Watch | Kind::Other, ..) => None,
+            _ if reads_own_copy(session, kind) => None,
+            // The scopes refuse a write themselves, and name the writers.
+            (_, Handler::Engine(command), _) if !command.is_write() => {
+                let mut keys = Vec::new();
+                push_keys(command, args, &mut keys);
+                self.is_split(&keys, false).then_some(READ_IS_SPLIT)
             }
-            Kind::Read
-            | Kind::Write
-            | Kind::Watch
-            | Kind::BlockingRead
-            | Kind::BlockingWrite
-            | Kind::Other => None,
+            (_, Handler::Node(_), Some(queue)) => {
+                let (keys, is_tied_here) = self.keys_of_queue(session, queue);
+                let is_split =
+                    session.forwarded.watch.is_some() || self.is_split(&keys, is_tied_here);
+                is_split.then(|| {
+                    self.discard(session);
+                    aborted_because(TRANSACTION_IS_SPLIT)
+                })
+            }
+            (_, Handler::Engine(_) | Handler::Node(_), _) => None,
         }
     }
 
@@ -275,7 +304,8 @@ impl Shard {
         let write = |link: &mut Link| {
             link.use_version(version);
             for (digest, source) in &scripts {
-                link.load_script(*digest, source);
+                // A script that fails for want of it would leave half of a transaction.
+                link.load_script(*digest, source, queue.is_some());
             }
             if queue.is_some() || kind == Kind::Watch {
                 link.settle_watches(watch.is_some(), kind == Kind::Watch);

@@ -1,10 +1,12 @@
 //! Where a client of a shard's port is sent: to the shard that owns the key, on the member that writes.
 
 use super::command_table::{Found, Handler};
+use super::keys::Call;
 use crate::base::Door;
 use crate::clients::Session;
 use crate::group::GroupView;
 use crate::shard::Shard;
+use bytes::BytesMut;
 use kevy_proto::command::Flags;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, ErrorReply};
@@ -53,10 +55,35 @@ impl Shard {
         found: Found,
         args: Args<'_>,
     ) -> Option<ErrorReply> {
-        if !matches!(session.peer.door, Door::Shard(_)) || !self.is_replica() {
+        if !self.is_follower_port(session) {
             return None;
         }
-        let key = key_for_primary(found, args, session.client.readonly)?;
+        self.redirect_key(
+            session,
+            key_for_primary(found.handler, args, session.client.readonly)?,
+        )
+    }
+
+    /// Runs a script of a `READONLY` connection. On a follower, one that turns out to write is sent to the primary.
+    pub(super) fn run_script_or_redirect(&mut self, session: &mut Session, call: Call<'_>) {
+        let mut reply = BytesMut::new();
+        self.run_planned(call, &mut reply);
+        let is_refused = self.is_follower_port(session) && reply.starts_with(b"-READONLY ");
+        let key = key_for_primary(Handler::Engine(call.command), call.args, false);
+        match key
+            .filter(|_| is_refused)
+            .and_then(|key| self.redirect_key(session, key))
+        {
+            Some(error) => self.reply_error(session, &error),
+            None => session.finish_reply(reply),
+        }
+    }
+
+    fn is_follower_port(&self, session: &Session) -> bool {
+        matches!(session.peer.door, Door::Shard(_)) && self.is_replica()
+    }
+
+    fn redirect_key(&self, session: &Session, key: &[u8]) -> Option<ErrorReply> {
         let view = self.electing_group()?;
         let primary = view.primary().filter(|of| of.id != view.own().id);
         Some(primary.map_or(CLUSTER_DOWN, |_| self.moved(session, key)))
@@ -64,8 +91,8 @@ impl Shard {
 }
 
 /// The key by which a command is routed, unless a follower may run it.
-fn key_for_primary(found: Found, args: Args<'_>, is_read_only: bool) -> Option<&[u8]> {
-    match found.handler {
+fn key_for_primary(handler: Handler, args: Args<'_>, is_read_only: bool) -> Option<&[u8]> {
+    match handler {
         // Only the primary reaches the subscribers of all members.
         Handler::Node(row) if matches!(row.name, "publish" | "spublish") => args.get(1),
         Handler::Node(_) => None,

@@ -343,6 +343,8 @@ impl Shard {
         };
         if may_block(command, args) {
             self.run_or_block(session, call);
+        } else if session.client.readonly && command.flags.contains(Flags::RUNS_SCRIPT) {
+            self.run_script_or_redirect(session, call);
         } else if session.replies.is_direct() && session.client.reply_mode == ReplyMode::On {
             self.run_planned(call, session.replies.output_mut());
             session.replies.count_direct();

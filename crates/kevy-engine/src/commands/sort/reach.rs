@@ -15,6 +15,16 @@ pub fn sort_follows_patterns(args: Args<'_>) -> bool {
     patterns.any(|pattern| pattern.contains(&b'*'))
 }
 
+/// What the keys begin with that the patterns of a `SORT` or `SORT_RO` lead to. Empty for other commands.
+pub fn sort_prefixes(args: Args<'_>) -> Vec<&[u8]> {
+    let patterns = sort_options(args)
+        .into_iter()
+        .flat_map(|options| options.patterns().collect::<Vec<_>>());
+    let prefixes = patterns
+        .filter_map(|pattern| Some(&pattern[..pattern.iter().position(|byte| *byte == b'*')?]));
+    prefixes.collect()
+}
+
 /// Every key that a `SORT` or `SORT_RO` with `args` would look at now, each once: those that it names, and those that its
 /// patterns lead to from the elements of its collection, which has to be in the keyspace. If that cannot be sorted, only the
 /// named ones: the command then says why.

@@ -183,8 +183,13 @@ fn fixed_by_design(
 ) -> Answered {
     shard.require_cluster()?;
     let name = text(args.at(1)).to_ascii_uppercase();
+    let advice = if name == "FAILOVER" && shard.env.elects() {
+        ". Send FAILOVER to the primary"
+    } else {
+        ""
+    };
     let error = format!(
-        "ERR CLUSTER {name} is not supported: the shards of this process are its cluster, and their slots are fixed"
+        "ERR CLUSTER {name} is not supported: the shards of this process are its cluster, and their slots are fixed{advice}"
     );
     Err(ErrorReply::Other(error.into()))
 }

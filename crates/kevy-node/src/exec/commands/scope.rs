@@ -57,6 +57,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
                 summary: "Turns forwarding off for this connection: it gets MISDIRECTED.",
                 run: |_, session, _, reply| {
                     session.forwarded.is_off = true;
+                    session.has_failed_watch |= session.forwarded.watch.take().is_some();
                     super::ok(session, reply)
                 },
                 ..SCOPES

@@ -82,12 +82,12 @@ impl Link {
         }
     }
 
-    /// Makes sure that the member has a script, which the client may have loaded only here.
-    pub(crate) fn load_script(&mut self, digest: [u8; 40], source: &[u8]) {
+    /// Makes sure that the member has a script, which the client may have loaded only here. Unless it `is_forced`, once is taken to be enough.
+    pub(crate) fn load_script(&mut self, digest: [u8; 40], source: &[u8], is_forced: bool) {
         if self.scripts.len() >= LOADED_SCRIPTS {
             self.scripts.clear();
         }
-        if self.scripts.insert(digest) {
+        if self.scripts.insert(digest) || is_forced {
             self.send(&[b"SCRIPT", b"LOAD", source], None);
         }
     }
