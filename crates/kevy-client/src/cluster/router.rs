@@ -34,7 +34,7 @@ pub(crate) struct Router {
     has_replicas: bool,
     /// The primary has changed and has not taken a write yet: its replicas may still be on their way to it.
     is_primary_new: bool,
-    /// Nodes that have not answered since one of them timed out. They may all be the same silent member.
+    /// Nodes that have not answered since one of them timed out or lost a command. They may all be the same failing member.
     doubtful: BTreeSet<Address>,
     options: ClusterOptions,
     rng: fastrand::Rng,
@@ -403,7 +403,8 @@ impl Router {
         }
         if self.nodes().contains(node) {
             self.is_stale = true;
-            if is_silent && self.has_replicas {
+            // A process that dies closes its connections one after the other.
+            if (is_silent || sent) && self.has_replicas {
                 self.doubtful = self.nodes().iter().cloned().collect();
             }
         }
