@@ -19,7 +19,7 @@ use kevy_proto::ids::ShardId;
 use kevy_proto::rng::Rng;
 use kevy_proto::time::Now;
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
@@ -44,6 +44,8 @@ pub struct ShardHost {
     was_refused: bool,
     /// What was said over connections of elections and is no whole message yet.
     said: BTreeMap<Slot, BytesMut>,
+    /// Clients that have subscribed. They write nothing, but a piece of a confirmation looks like an acknowledgement.
+    subscribers: BTreeSet<Slot>,
     /// Connections that are being made.
     connecting: Rc<Cell<usize>>,
 }
@@ -68,6 +70,7 @@ impl ShardHost {
             turns_in_a_row: 0,
             was_refused: false,
             said: BTreeMap::new(),
+            subscribers: BTreeSet::new(),
             connecting: Rc::default(),
         }
     }
@@ -329,7 +332,10 @@ impl Transport for ShardHost {
             return Sent::Closed;
         };
         let moved = connection.send(bytes, &mut rng);
-        let is_for_clients = door.is_for_clients();
+        if bytes.starts_with(b"*3\r\n$9\r\nsubscribe\r\n") {
+            self.subscribers.insert(slot);
+        }
+        let may_write = door.is_for_clients() && !self.subscribers.contains(&slot);
         let is_of_election = matches!(door, Door::Upstream(number) if is_of_election(*number));
         self.rng = rng;
         if moved.was_cut {
@@ -341,7 +347,7 @@ impl Transport for ShardHost {
                 slot: slot.0,
                 bytes: &bytes[..count],
             });
-            if let (true, Some(look)) = (is_for_clients, &self.process.hooks.on_reply) {
+            if let (true, Some(look)) = (may_write, &self.process.hooks.on_reply) {
                 look(&bytes[..count]);
             }
             if is_of_election {
@@ -358,6 +364,7 @@ impl Transport for ShardHost {
         };
         connection.close();
         self.said.remove(&slot);
+        self.subscribers.remove(&slot);
         self.leaving.push(slot);
         if door.is_for_clients() {
             let connected = self.process.connected.get();
