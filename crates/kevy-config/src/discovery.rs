@@ -56,17 +56,8 @@ impl Draft {
                 "give node_id and peers, or remove sentinel_port",
             );
         }
-        let streams = self.ports_from(settings.replication_ports_from());
-        let shards = self.ports_from(u32::from(settings.port_base()) + 1);
-        let whose = if port == settings.server.port {
-            "port, where clients connect"
-        } else if Some(port) == settings.election_port() {
-            "the election"
-        } else if streams.contains(&port.into()) {
-            "[replication] listen_port_base"
-        } else if settings.cluster.enabled && shards.contains(&port.into()) {
-            "[cluster] port_base"
-        } else {
+        let election = (Some(port) == settings.election_port()).then_some("the election");
+        let Some(whose) = self.user_of_port(port).or(election) else {
             return;
         };
         self.fault(

@@ -194,19 +194,7 @@ impl Draft {
         if self.any_faulty(&names) {
             return;
         }
-        let election = u32::from(election);
-        let settings = &self.settings;
-        let cluster = self.ports_from(u32::from(settings.port_base()) + 1);
-        let whose = if election == u32::from(settings.server.port) {
-            "port, where clients connect"
-        } else if self
-            .ports_from(settings.replication_ports_from())
-            .contains(&election)
-        {
-            "[replication] listen_port_base"
-        } else if settings.cluster.enabled && cluster.contains(&election) {
-            "[cluster] port_base"
-        } else {
+        let Some(whose) = self.user_of_port(election) else {
             return;
         };
         self.fault(
@@ -214,6 +202,21 @@ impl Draft {
             format!("[cluster] the election's port {election} is taken by {whose}"),
             "give another elect_port in this server's entry of peers, or another elect_port_base",
         );
+    }
+
+    /// The setting that gives `port` to clients or replicas, if one does.
+    pub(super) fn user_of_port(&self, port: u16) -> Option<&'static str> {
+        let settings = &self.settings;
+        let streams = self.ports_from(settings.replication_ports_from());
+        let shards = self.ports_from(u32::from(settings.port_base()) + 1);
+        if port == settings.server.port {
+            Some("port, where clients connect")
+        } else if streams.contains(&port.into()) {
+            Some("[replication] listen_port_base")
+        } else {
+            (settings.cluster.enabled && shards.contains(&port.into()))
+                .then_some("[cluster] port_base")
+        }
     }
 }
 

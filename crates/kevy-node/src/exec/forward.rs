@@ -44,12 +44,12 @@ fn is_stateless(name: &str) -> bool {
     )
 }
 
-fn may_write(command: &Command) -> bool {
+pub(super) fn may_write(command: &Command) -> bool {
     command.is_write()
         || (command.flags.contains(Flags::RUNS_SCRIPT) && !command.name.ends_with("_ro"))
 }
 
-fn push_keys<'a>(command: &Command, args: Args<'a>, keys: &mut Vec<&'a [u8]>) {
+pub(super) fn push_keys<'a>(command: &Command, args: Args<'a>, keys: &mut Vec<&'a [u8]>) {
     let mut positions = Vec::new();
     command.keys.positions(args, &mut positions);
     keys.extend(positions.into_iter().map(|at| args.at(at)));

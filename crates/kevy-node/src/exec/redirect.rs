@@ -1,13 +1,13 @@
 //! Where a client of a shard's port is sent: to the shard that owns the key, on the member that writes.
 
 use super::command_table::{Found, Handler};
+use super::forward::{may_write, push_keys};
 use super::keys::Call;
 use crate::base::Door;
 use crate::clients::Session;
 use crate::group::GroupView;
 use crate::shard::Shard;
 use bytes::BytesMut;
-use kevy_proto::command::Flags;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::slot::slot_of;
@@ -24,9 +24,13 @@ impl Shard {
 
     /// `-MOVED` to the port of the shard that owns `key`.
     pub(super) fn moved(&self, session: &Session, key: &[u8]) -> ErrorReply {
+        self.moved_within(self.electing_group().as_deref(), session, key)
+    }
+
+    fn moved_within(&self, view: Option<&GroupView>, session: &Session, key: &[u8]) -> ErrorReply {
         let slot = slot_of(key);
         let owner = self.env.map().owner(slot);
-        let (host, port) = match self.electing_group() {
+        let (host, port) = match view {
             Some(view) => {
                 let member = view.primary().unwrap_or(view.own());
                 (member.host.clone(), member.shard_port(owner))
@@ -86,7 +90,9 @@ impl Shard {
     fn redirect_key(&self, session: &Session, key: &[u8]) -> Option<ErrorReply> {
         let view = self.electing_group()?;
         let primary = view.primary().filter(|of| of.id != view.own().id);
-        Some(primary.map_or(CLUSTER_DOWN, |_| self.moved(session, key)))
+        Some(primary.map_or(CLUSTER_DOWN, |_| {
+            self.moved_within(Some(&view), session, key)
+        }))
     }
 }
 
@@ -97,12 +103,11 @@ fn key_for_primary(handler: Handler, args: Args<'_>, is_read_only: bool) -> Opti
         Handler::Node(row) if matches!(row.name, "publish" | "spublish") => args.get(1),
         Handler::Node(_) => None,
         Handler::Engine(row) => {
-            let is_script = row.flags.contains(Flags::RUNS_SCRIPT) && !row.name.ends_with("_ro");
-            let mut positions = Vec::new();
-            if row.is_write() || (is_script && !is_read_only) {
-                row.keys.positions(args, &mut positions);
+            let mut keys = Vec::new();
+            if row.is_write() || (may_write(row) && !is_read_only) {
+                push_keys(row, args, &mut keys);
             }
-            positions.first().map(|at| args.at(*at))
+            keys.first().copied()
         }
     }
 }
