@@ -1,4 +1,4 @@
-//! Layouts, manifests and checkpoints: no text panics, and what is accepted is written back to the same value.
+//! Layouts, manifests, checkpoints and `upstream.meta`: no text panics, and what is accepted is written back to the same value.
 #![no_main]
 
 // By path: `sealed` is private.
@@ -9,6 +9,7 @@ mod checkpoint;
 #[path = "../../crates/kevy-log/src/manifest.rs"]
 mod manifest;
 
+use kevy_proto::replication::KnownMembers;
 use manifest::sealed;
 use std::fmt::{Debug, Display};
 use std::str::FromStr;
@@ -25,5 +26,9 @@ libfuzzer_sys::fuzz_target!(|text: &str| {
         round_trip::<manifest::Layout>(&text);
         round_trip::<manifest::Manifest>(&text);
         round_trip::<checkpoint::Checkpoint>(&text);
+    }
+    let checksum = kevy_proto::log::checksum(text.as_bytes());
+    if let Some(known) = KnownMembers::decode(format!("{text}crc32c {checksum:08x}\n").as_bytes()) {
+        assert_eq!(KnownMembers::decode(known.encode().as_bytes()), Some(known));
     }
 });

@@ -181,6 +181,16 @@ impl Client {
         Ok(())
     }
 
+    /// Waits for the next published message, for as long as it takes.
+    pub(crate) async fn receive_message(&mut self) -> Result<Reply, Failure> {
+        let frame = self.read_reply().await?;
+        if is_message(&frame) {
+            Ok(frame)
+        } else {
+            Err(Failure::Malformed(format!("{frame:?} is no message")))
+        }
+    }
+
     /// Closes the sending side once everything is written. Replies can still be read.
     pub(crate) fn half_close(&mut self) {
         // Without its sender the writer ends, and drops its half of the stream.

@@ -90,6 +90,7 @@ struct Arguments {
     #[arg(long, requires = "seed")]
     trace: Option<PathBuf>,
     /// Break the node on purpose (stale-discovery, refused-unknown, overtaking-read, fixed-upstream, counted-outsider,
+    /// forgotten-members, early-publication, repeated-publication, lost-publication,
     /// reordered-pipeline, half-run-script, ignored-ledger, unordered, lost-releases, lost-replies,
     /// forged-grants, lost-entries, reply-before-write, no-checkpoint, shown-abandoned, rehomed-member or late-sync):
     /// then a violation is what should come.

@@ -48,6 +48,10 @@ fn members_that_mishandle_their_data_are_found() {
         "shown-abandoned",
         "fixed-upstream",
         "counted-outsider",
+        "forgotten-members",
+        "early-publication",
+        "repeated-publication",
+        "lost-publication",
     ]
     .map(|name| {
         let run = Run {

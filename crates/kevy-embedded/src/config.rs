@@ -67,6 +67,7 @@ pub struct Config {
     pub(crate) rewrite_percentage: u64,
     pub(crate) rewrite_min_bytes: u64,
     pub(crate) replica_upstream: Option<String>,
+    pub(crate) replica_members: Vec<String>,
     pub(crate) replica_id: Option<String>,
     pub(crate) replica_reconnect: (Duration, Duration),
     pub(crate) embed_writer: Option<String>,
@@ -94,6 +95,7 @@ impl Default for Config {
             rewrite_percentage: 100,
             rewrite_min_bytes: 64 << 20,
             replica_upstream: None,
+            replica_members: Vec::new(),
             replica_id: None,
             replica_reconnect: RECONNECT,
             embed_writer: None,
@@ -297,6 +299,23 @@ impl Config {
     #[must_use]
     pub fn with_replica_upstream(mut self, upstream: &str) -> Self {
         self.replica_upstream = Some(upstream.to_owned());
+        self
+    }
+
+    /// Other members of the upstream's cluster, each as `host:port` with its `listen_port_base`. A replica asks them for the primary
+    /// if the upstream is down when the store is opened. Otherwise it learns the members from the upstream.
+    ///
+    /// ```
+    /// use kevy_embedded::{Config, Store};
+    ///
+    /// let config = Config::default().with_replica_upstream("127.0.0.1:16004");
+    /// let replica = Store::open(config.clone().with_replica_members(&["127.0.0.1:16104", "127.0.0.1:16204"]))?;
+    /// assert!(Store::open(config.with_replica_members(&["no-port"])).is_err());
+    /// # Ok::<(), kevy_embedded::KevyError>(())
+    /// ```
+    #[must_use]
+    pub fn with_replica_members(mut self, members: &[&str]) -> Self {
+        self.replica_members = members.iter().map(|&member| member.to_owned()).collect();
         self
     }
 

@@ -33,7 +33,7 @@ pub enum DiskTask {
     Remove,
     /// A piece of a file that is being loaded.
     Load,
-    /// What this node must not forget of elections.
+    /// What this node must not forget of elections: its ballot, or outside of the cluster the members' addresses.
     Ballot,
     /// The same of scopes, or keys of one that is on its way here.
     Scopes,

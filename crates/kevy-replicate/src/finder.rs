@@ -7,8 +7,8 @@ use crate::{LinkId, Sink};
 use bytes::{Bytes, BytesMut};
 use core::net::IpAddr;
 use kevy_proto::replication::{
-    Address, Epoch, MAX_ADDRESSES, MEMBERS_REQUEST, Members, Push, StreamFault, StreamLimits,
-    decode_push,
+    Address, Epoch, KnownMembers, MAX_ADDRESSES, MEMBERS_REQUEST, Members, Push, StreamFault,
+    StreamLimits, decode_push,
 };
 use kevy_proto::time::Instant;
 use std::collections::{BTreeMap, VecDeque};
@@ -22,6 +22,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(6);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long better answers are waited for, after one that does not settle the question.
 const DECISION_DELAY: Duration = Duration::from_secs(1);
+/// How long the upstream has to answer before members that it has not named itself are asked. It may have left their cluster.
+const UPSTREAM_GRACE: Duration = Duration::from_secs(1);
 /// How many probes are under way at most.
 const MAX_PROBES: usize = 12;
 /// The largest answer.
@@ -50,6 +52,10 @@ pub struct Finder {
     /// The epoch in which `upstream` is known to have been the primary.
     epoch: Epoch,
     members: Vec<Address>,
+    /// `members` are of an earlier run or of the settings, and no member has been heard yet.
+    is_hearsay: bool,
+    /// `members` have changed since [`Finder::take_changed_members`].
+    has_changed: bool,
     /// While the primary is looked for: when the members are asked next.
     ask_at: Option<Instant>,
     probes: BTreeMap<LinkId, Probe>,
@@ -82,6 +88,8 @@ impl Finder {
             upstream,
             epoch: Epoch(0),
             members: Vec::new(),
+            is_hearsay: false,
+            has_changed: false,
             ask_at: None,
             probes: BTreeMap::new(),
             last_link: 0,
@@ -93,6 +101,28 @@ impl Finder {
     /// Whom the replica is to follow.
     pub fn upstream(&self) -> &Address {
         &self.upstream
+    }
+
+    /// Gives it members to ask if the upstream is down from the start. No effect once members were named.
+    pub fn suggest(&mut self, mut members: Vec<Address>, now: Instant) {
+        if self.members.is_empty() && !members.is_empty() {
+            members.truncate(MAX_ADDRESSES);
+            (self.members, self.is_hearsay) = (members, true);
+            self.ask_at = Some(now + UPSTREAM_GRACE);
+        }
+    }
+
+    /// The upstream that was given.
+    pub fn given(&self) -> &Address {
+        &self.given
+    }
+
+    /// What is to be stored for [`Finder::suggest`] in the next run, if that has changed.
+    pub fn take_changed_members(&mut self) -> Option<KnownMembers> {
+        std::mem::take(&mut self.has_changed).then(|| KnownMembers {
+            upstream: self.given.clone(),
+            members: self.members.clone(),
+        })
     }
 
     /// What is to be done next, in order.
@@ -107,6 +137,11 @@ impl Finder {
             if members.leads {
                 self.epoch = members.epoch;
             }
+        }
+        if self.is_hearsay && sink.has_primary(now) {
+            // A primary that names no members is in no cluster.
+            self.members.clear();
+            (self.is_hearsay, self.has_changed) = (false, true);
         }
         let overdue = self.probes.extract_if(.., |_, probe| probe.until <= now);
         self.effects
@@ -192,13 +227,17 @@ impl Finder {
                 address.host.clone_from(&from.host);
             }
         }
+        self.is_hearsay = false;
         if members.leads {
+            let count = self.members.len();
             self.members
                 .retain(|known| members.addresses.contains(known));
+            self.has_changed |= self.members.len() < count;
         }
         for address in &members.addresses {
             if self.members.len() < MAX_ADDRESSES && !self.members.contains(address) {
                 self.members.push(address.clone());
+                self.has_changed = true;
             }
         }
     }

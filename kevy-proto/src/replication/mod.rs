@@ -28,6 +28,7 @@ mod capabilities;
 mod decode;
 mod handshake;
 mod history;
+mod known_members;
 mod members;
 mod message;
 mod publications;
@@ -37,6 +38,7 @@ pub use capabilities::Capabilities;
 pub use decode::{StreamFault, StreamLimits, decode_message, decode_push};
 pub use handshake::{Answer, Handshake, MAX_REPLICA_ID_BYTES, PeerRequest, RequestFault, Terms};
 pub use history::{Branch, Continuity, History, HistoryId, MAX_BRANCHES, Position};
+pub use known_members::{KnownMembers, MAX_UPSTREAM_FILE_BYTES, UPSTREAM_FILE};
 pub use members::{Address, MAX_ADDRESSES, MEMBERS_REQUEST, Members};
 pub use message::{
     EntryFrame, SnapshotDigest, SnapshotTotals, StreamMessage, push_ack, push_entry,

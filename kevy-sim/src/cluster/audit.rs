@@ -1,7 +1,7 @@
 //! After everything was healed: what clients were told last is there, and all members come to be the same.
 
 use super::clients::{Visitor, own_key};
-use super::{Play, bank, discovery, expiry, outsider, queue};
+use super::{Play, bank, discovery, expiry, outsider, publications, queue};
 use crate::checks::Violation;
 use crate::members::{OUTSIDER, Scene, name_of};
 use crate::reply::{Reply, elements, number, request};
@@ -18,25 +18,37 @@ const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(250);
 /// Waits until all members are the same, and looks at what is there.
 pub(super) async fn audit(play: &Rc<Play>, client: u32) -> Result<(), Violation> {
     let mut visitor = Visitor::new(play, client);
+    let (primary, content) = converge(play, &mut visitor).await?;
+    bank::balance(&mut visitor).await;
+    look_for_counts(play, &content)?;
+    look_for_jobs(play, &content)?;
+    publications::check_all_get_one(play, &mut visitor, primary).await?;
+    if play.outsider.lose_upstream(primary).await {
+        converge(play, &mut visitor).await?;
+    }
+    Ok(())
+}
+
+/// The primary, and what all members have once they are the same.
+async fn converge(play: &Rc<Play>, visitor: &mut Visitor) -> Result<(usize, Content), Violation> {
     let mut waited = Duration::ZERO;
     let mut why = String::new();
     while waited < CONVERGE_WITHIN {
-        match compare(play, &mut visitor).await {
-            Ok(content) => {
-                bank::balance(&mut visitor).await;
-                look_for_counts(play, &content)?;
-                let [waiting, taken] = &content.lists;
-                let is_lossless = play.options().keeps_what_it_acknowledged();
-                let mut jobs = play.jobs.borrow_mut();
-                jobs.allow_for(play.power_losses());
-                return jobs.check(waiting, taken, is_lossless);
-            }
+        match compare(play, visitor).await {
+            Ok(same) => return Ok(same),
             Err(reason) => why = reason,
         }
         sleep(LOOK_AGAIN_AFTER).await;
         waited += LOOK_AGAIN_AFTER;
     }
     Err(Violation::new("converges", why))
+}
+
+fn look_for_jobs(play: &Play, content: &Content) -> Result<(), Violation> {
+    let [waiting, taken] = &content.lists;
+    let mut jobs = play.jobs.borrow_mut();
+    jobs.allow_for(play.power_losses());
+    jobs.check(waiting, taken, play.options().keeps_what_it_acknowledged())
 }
 
 /// What a member has, but for keys with deadlines: it shows those by its own clock.
@@ -48,8 +60,8 @@ struct Content {
     lists: [Vec<i64>; 2],
 }
 
-/// What all members have; or why it is not known that all have the same.
-async fn compare(play: &Rc<Play>, visitor: &mut Visitor) -> Result<Content, String> {
+/// The primary and what all members have; or why it is not known that all have the same.
+async fn compare(play: &Rc<Play>, visitor: &mut Visitor) -> Result<(usize, Content), String> {
     let primary = play.observer.primary().ok_or("there is no primary")?;
     discovery::check_all_name(play, visitor, primary).await?;
     visitor.go_to(primary);
@@ -78,7 +90,7 @@ async fn compare(play: &Rc<Play>, visitor: &mut Visitor) -> Result<Content, Stri
     if offset(visitor).await? != before || play.observer.primary() != Some(primary) {
         return Err("the primary still writes".into());
     }
-    Ok(ours)
+    Ok((primary, ours))
 }
 
 /// What was acknowledged last to each client, and no less.

@@ -7,7 +7,7 @@ use crate::members::other_than;
 use crate::reply::{Reply, elements, number, request};
 
 /// With any number of shards each has some of them.
-const ACCOUNTS: [&str; 4] = ["account0", "account1", "account2", "account3"];
+pub(super) const ACCOUNTS: [&str; 4] = ["account0", "account1", "account2", "account3"];
 
 /// Moves some amount from one account to another.
 pub(super) async fn transfer(visitor: &mut Visitor) {

@@ -21,6 +21,7 @@ mod mutants;
 mod observer;
 mod options;
 mod outsider;
+mod publications;
 mod queue;
 mod troubles;
 mod words;
@@ -67,6 +68,8 @@ pub(crate) struct Play {
     /// What each client was told of its own key.
     counted: RefCell<BTreeMap<u32, Counter>>,
     jobs: RefCell<queue::Jobs>,
+    published: RefCell<publications::Published>,
+    outsider: outsider::Outsider,
     /// Keys with deadlines.
     timed: RefCell<Vec<expiry::Timed>>,
     values: Cell<u64>,
@@ -120,6 +123,8 @@ impl Scene for Play {
             facts: History::default(),
             counted: RefCell::default(),
             jobs: RefCell::default(),
+            published: RefCell::default(),
+            outsider: outsider::Outsider::default(),
             timed: RefCell::default(),
             crash_points: CrashPoints::default(),
             values: Cell::new(0),
@@ -183,7 +188,11 @@ impl Scene for Play {
     }
 
     fn outsider(&self, run: &Run) -> Option<Node> {
-        outsider::node(self.context(), run)
+        self.outsider.node(self.context(), run)
+    }
+
+    fn assist_audit(&self, sim: &mut World) {
+        self.outsider.restart_if_asked(sim);
     }
 
     fn see_event(&self, name: &str, event: NodeEvent<'_>) {
@@ -199,6 +208,7 @@ impl Scene for Play {
     }
 
     async fn administrate(self: Rc<Self>, number: u32) {
+        publications::start(&self);
         clients::administrate(self, number).await;
     }
 

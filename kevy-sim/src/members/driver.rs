@@ -142,7 +142,9 @@ impl<P: Scene> Stage<P> {
             shared.finished.get() == clients
         })?;
         shared.quiet.set(true);
-        while !self.step(sim)? {}
+        while !self.step(sim)? {
+            play.assist_audit(sim);
+        }
         self.violation().map_or(Ok(()), Err)
     }
 

@@ -110,6 +110,9 @@ pub(crate) trait Scene: Sized + 'static {
     /// Checks the members after all clients have ended.
     async fn audit(self: &Rc<Self>) -> Result<(), Violation>;
 
+    /// Injects the faults that the audit asks for. Called after each of its steps.
+    fn assist_audit(&self, _: &mut World) {}
+
     /// Checks the history of a run that had no other violation.
     fn check_history(&self) -> Result<(), Violation> {
         Ok(())

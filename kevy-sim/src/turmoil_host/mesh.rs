@@ -49,6 +49,14 @@ pub enum Sabotage {
     FixedUpstream,
     /// A replica outside of a cluster counts as a member for `min_replicas_to_write`.
     CountedOutsider,
+    /// A replica outside of a cluster does not store the members' addresses.
+    ForgottenMembers,
+    /// A replica delivers a message without waiting for the writes before it.
+    EarlyPublication,
+    /// A primary sends each message to its replicas twice.
+    RepeatedPublication,
+    /// A primary does not send the last message of a batch to its replicas.
+    LostPublication,
     /// A member spreads its keys over a changed thread count.
     RehomedMember,
     /// A primary and its replicas treat `everysec` as `no`.
@@ -76,6 +84,10 @@ impl Sabotage {
             Self::NoCheckpoint => Some(Mutation::NoCheckpoint),
             Self::ShownAbandoned => Some(Mutation::ShownAbandoned),
             Self::CountedOutsider => Some(Mutation::CountedOutsider),
+            Self::ForgottenMembers => Some(Mutation::ForgottenMembers),
+            Self::EarlyPublication => Some(Mutation::EarlyPublication),
+            Self::RepeatedPublication => Some(Mutation::RepeatedPublication),
+            Self::LostPublication => Some(Mutation::LostPublication),
             Self::FixedUpstream => Some(Mutation::FixedUpstream),
             Self::LostReleases | Self::LostReplies | Self::RehomedMember | Self::LateSync => None,
         }

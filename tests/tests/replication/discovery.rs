@@ -1,6 +1,6 @@
 //! Replicas outside of a cluster that elects, servers and embedded stores, follow its primary from one member to the next.
 
-use kevy_embedded::Store;
+use kevy_embedded::{Config, Store};
 use kevy_tests::members::{Members, Writers, assert_kept};
 use kevy_tests::process::{LIMIT, Signal, poll};
 use kevy_tests::replicas::Node;
@@ -109,10 +109,11 @@ fn outside_replicas_follow_the_primary_through_failover_sigterm_kill_and_a_stand
 }
 
 #[test]
-fn outside_replicas_end_with_the_primarys_data_after_a_kill_under_cross_shard_load() {
+fn outside_replicas_end_with_the_primarys_data_after_a_kill_under_load_and_after_their_own_restart()
+{
     let mut members = Members::start(3, SHARDS, "min_replicas_to_write = 1");
     let first = members.primary();
-    let outsiders = Outsiders::of(&members, first);
+    let mut outsiders = Outsiders::of(&members, first);
     outsiders.await_following(&members, first, "at-first");
     let writers = Writers::start(&members, 2);
     writers.await_more(200);
@@ -128,6 +129,15 @@ fn outside_replicas_end_with_the_primarys_data_after_a_kill_under_cross_shard_lo
     assert_eq!(server.run("DEBUG DIGEST"), digest);
     let in_store = outsiders.store.command(&["DEBUG", "DIGEST"]).unwrap();
     assert_eq!(in_store, kevy_embedded::Reply::Simple(digest.text().into()));
+
+    // Their upstream is still down.
+    outsiders.server.kill();
+    outsiders.server.start_again();
+    let address = |index| format!("127.0.0.1:{}", stream_port(&members, index));
+    let follower = 3 - first - second;
+    let config = Config::default().with_replica_upstream(&address(first));
+    outsiders.store = Store::open(config.with_replica_members(&[&address(follower)])).unwrap();
+    outsiders.await_following(&members, second, "after-restart");
 }
 
 #[test]

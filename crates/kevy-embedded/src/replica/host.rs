@@ -53,6 +53,8 @@ pub(super) fn run(replica: &Replica, core: &Core, poll: Poll) {
         }),
         probes: Probes::default(),
     };
+    host.finder
+        .suggest(replica.members.clone(), core.clock.monotonic());
     match host.follow() {
         Ok(()) | Err(KevyError::Closed) => {}
         Err(error) => replica.note_error(format!(

@@ -28,6 +28,8 @@ pub(crate) struct Replica {
     /// Host and port of the primary's first shard, for replicas.
     host: String,
     port: u16,
+    /// Whom to ask if that is down from the start.
+    members: Vec<Address>,
     sink_config: SinkConfig,
     state: Mutex<State>,
     /// The replica has caught up, or is stopping.
@@ -84,7 +86,12 @@ impl Replica {
     pub(crate) fn of(config: &Config) -> KevyResult<Option<Self>> {
         let upstream = config.replica_upstream.as_deref();
         let replica = upstream.map(|upstream| {
-            let replica = Self::new(config, upstream);
+            let members = config.replica_members.iter().map(|member| {
+                Address::parse(member).ok_or_else(|| {
+                    KevyError::InvalidInput(format!("the member '{member}' must be host:port"))
+                })
+            });
+            let replica = Self::new(config, upstream, members.collect::<KevyResult<_>>()?);
             replica.ok_or_else(|| {
                 KevyError::InvalidInput(format!("the upstream '{upstream}' must be host:port"))
             })
@@ -92,13 +99,14 @@ impl Replica {
         replica.transpose()
     }
 
-    fn new(config: &Config, upstream: &str) -> Option<Self> {
+    fn new(config: &Config, upstream: &str, members: Vec<Address>) -> Option<Self> {
         let (host, port) = upstream.rsplit_once(':')?;
         let name = || format!("{ID}-{:08x}", random() as u32);
         let id = config.replica_id.clone().unwrap_or_else(name);
         Some(Self {
             host: host.trim_matches(['[', ']']).to_owned(),
             port: port.parse().ok().filter(|port| *port > 0)?,
+            members,
             sink_config: SinkConfig {
                 reconnect_min: config.replica_reconnect.0,
                 reconnect_max: config.replica_reconnect.1,

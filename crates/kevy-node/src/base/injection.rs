@@ -36,6 +36,14 @@ pub enum Mutation {
     FixedUpstream,
     /// A replica outside of a cluster counts as a member for `min_replicas_to_write`.
     CountedOutsider,
+    /// A replica outside of a cluster does not store the members' addresses.
+    ForgottenMembers,
+    /// A replica delivers a message without waiting for the writes before it.
+    EarlyPublication,
+    /// A primary sends each message to its replicas twice.
+    RepeatedPublication,
+    /// A primary does not send the last message of a batch to its replicas.
+    LostPublication,
 }
 
 type IsContended = dyn FnMut(&[ShardId]) -> bool;

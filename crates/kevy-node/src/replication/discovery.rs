@@ -3,10 +3,12 @@
 
 use super::change::Next;
 use super::upstream::Upstream;
+use super::upstream_file::UpstreamFile;
 use super::{Replication, Role};
 use crate::base::{Env, Mutation};
 use bytes::Bytes;
 use kevy_elect::{Election, Member};
+use kevy_log::{DiskOperation, DiskResult};
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::{Address, Epoch, Members};
 use kevy_proto::time::Instant;
@@ -24,6 +26,7 @@ pub(super) struct Discovery {
     finder: Option<Finder>,
     /// Which finder the connections belong to: each numbers its own from 1.
     generation: u64,
+    file: UpstreamFile,
     /// On a member: when it looks at the election again, and whether it had the lease when it last did.
     refresh_at: Instant,
     leads: bool,
@@ -32,6 +35,11 @@ pub(super) struct Discovery {
 /// Whether a connection that was asked for with this number is a finder's.
 pub(super) fn is_probe(number: u64) -> bool {
     number >> 59 == 1
+}
+
+/// Without a log nothing is written.
+fn stores_members(env: &Env) -> bool {
+    env.config().journal.is_some() && !env.is_mutant(Mutation::ForgottenMembers)
 }
 
 impl Discovery {
@@ -107,6 +115,27 @@ impl Replication {
         });
     }
 
+    /// At the start of an outside replica: its upstream may be down, and its members are in the data directory.
+    pub(super) fn recall_members(&mut self, env: &Env) {
+        if self.discovery.finder.is_some() && stores_members(env) {
+            self.discovery.file.read();
+        }
+    }
+
+    /// What is to be done with `upstream.meta` now.
+    pub(crate) fn poll_upstream_file(&mut self, env: &Env) -> Option<DiskOperation> {
+        self.discovery.file.poll(env.now().monotonic)
+    }
+
+    /// An operation on `upstream.meta` has ended.
+    pub(crate) fn handle_upstream_file(&mut self, env: &Env, result: &DiskResult) {
+        let now = env.now().monotonic;
+        let known = self.discovery.file.handle(result, now);
+        if let (Some(known), Some(finder)) = (known, &mut self.discovery.finder) {
+            finder.suggest(known.members_for(finder.given()), now);
+        }
+    }
+
     /// On an outside replica: looks for the primary while the upstream is none. A change of role goes first. Once a turn.
     pub(crate) fn drive_finder(&mut self, env: &mut Env) {
         if self.is_changing() {
@@ -117,6 +146,11 @@ impl Replication {
             return;
         };
         finder.advance(&mut following.sink, env.now().monotonic);
+        if let Some(known) = finder.take_changed_members()
+            && stores_members(env)
+        {
+            self.discovery.file.write(&known);
+        }
         while let Some(effect) = self.discovery.finder.as_mut().and_then(Finder::poll_effect) {
             match effect {
                 FinderEffect::Connect(link, address) => {

@@ -32,6 +32,7 @@ mod start;
 mod steps;
 mod target;
 mod upstream;
+mod upstream_file;
 mod visibility;
 mod waits;
 

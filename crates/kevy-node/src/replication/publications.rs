@@ -8,7 +8,7 @@
 use super::config::share;
 use super::events::Event;
 use super::{Context, Replication, Role};
-use crate::base::Env;
+use crate::base::{Env, Mutation};
 use crate::clients::{Clients, Publication};
 use crate::store::Dependencies;
 use kevy_proto::ids::ShardId;
@@ -59,8 +59,14 @@ impl Replication {
         cx.clients.set_relaying(self.source.relays_publications());
         if self.has_publications_to_send(cx.clients) {
             self.relaying.rounds += 1;
+            let mut publications = cx.clients.take_relayed(cx.stores);
+            if cx.env.is_mutant(Mutation::RepeatedPublication) {
+                publications.extend_from_within(..);
+            } else if cx.env.is_mutant(Mutation::LostPublication) {
+                publications.pop();
+            }
             self.relaying.round = Some(Round {
-                publications: cx.clients.take_relayed(cx.stores),
+                publications,
                 after: vec![0; usize::from(cx.env.shards())],
                 unheard: cx.env.shards(),
             });
@@ -115,9 +121,11 @@ impl Replication {
             return;
         };
         let (streams, is_single) = (&self.shared, share(cx.env).is_some());
+        let is_early = cx.env.is_mutant(Mutation::EarlyPublication);
         let is_shown = |branch, after: &[u64]| {
             streams.0.iter().enumerate().all(|(index, stream)| {
                 let wanted = after.get(if is_single { 0 } else { index });
+                let wanted = wanted.filter(|_| !is_early);
                 let mut shown = stream.shown.lock();
                 shown.is_awaited = !shown.up_to.is_some_and(|(of, offset)| {
                     of == branch && wanted.is_none_or(|wanted| offset >= *wanted)

@@ -116,6 +116,7 @@ impl Replication {
             sink.stop();
         }
         replica.restart_discovery(cx.env, upstream.as_ref());
+        replica.recall_members(cx.env);
         replica.role = Role::Replica(Box::new(Following { sink, upstream }));
         replica.is_shown = is_known;
         replica.is_diverged = is_doubtful;

@@ -24,6 +24,7 @@ impl Shard {
             .and_then(|elector| elector.poll_ballot(&self.env))
             .or_else(|| control.and_then(|control| control.poll_disk(&self.env)))
             .or_else(|| self.durability.poll_journal(&self.env))
+            .or_else(|| self.replication.as_mut()?.poll_upstream_file(&self.env))
     }
 
     /// An operation on a file has ended.
@@ -33,6 +34,8 @@ impl Shard {
         }
         if task == DiskTask::Load {
             self.handle_read(&result);
+        } else if task == DiskTask::Ballot && !self.env.elects() {
+            self.with_replication(|of, cx| of.handle_upstream_file(cx.env, &result));
         } else if task == DiskTask::Ballot {
             self.with_elector(|elector, cx| elector.handle_ballot(cx.env, &result));
         } else if task == DiskTask::Scopes {

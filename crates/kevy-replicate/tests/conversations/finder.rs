@@ -208,3 +208,52 @@ fn an_outside_replica_counts_only_beyond_the_members_that_a_failover_needs() {
     ack(&mut source, 2, 3, NOW);
     assert_eq!(source.good_replicas(NOW, Duration::ZERO), 2);
 }
+
+/// It has just started, with the members of its last run.
+fn restarted() -> Replica {
+    let mut replica = Replica {
+        sink: streaming(0),
+        finder: Finder::new(address("a")),
+        probes: BTreeMap::new(),
+    };
+    replica.finder.suggest(view(5, true, "a").addresses, NOW);
+    replica
+}
+
+#[test]
+fn stored_members_are_asked_once_the_upstream_has_had_its_time() {
+    let mut replica = restarted();
+    replica.sink.handle_closed(LinkId(1), NOW);
+    assert_eq!((replica.advance(NOW), replica.asked().len()), (None, 0));
+    assert_eq!(replica.advance(NOW + Duration::from_secs(1)), None);
+    assert_eq!(replica.asked(), ["a", "b", "c"]);
+    assert_eq!(replica.hear("b", &view(6, true, "b")), Some("b".into()));
+    assert_eq!(replica.finder.take_changed_members(), None);
+}
+
+#[test]
+fn stored_members_are_forgotten_when_the_upstream_is_in_no_cluster() {
+    let mut replica = restarted();
+    assert_eq!(replica.advance(NOW), None);
+    let stored = replica.finder.take_changed_members().expect("a change");
+    assert_eq!(stored.members, []);
+    replica.sink.handle_closed(LinkId(1), NOW);
+    replica.advance(NOW + Duration::from_secs(10));
+    assert_eq!(replica.asked().len(), 0);
+}
+
+#[test]
+fn members_are_stored_once_for_each_change() {
+    let mut members = view(5, true, "a");
+    let mut replica = Replica::following("a", &members);
+    for _ in 0..2 {
+        let stored = replica.finder.take_changed_members().expect("a change");
+        assert_eq!(stored.members, members.addresses);
+        assert_eq!(replica.finder.take_changed_members(), None);
+        members.addresses.pop();
+        replica
+            .sink
+            .handle_bytes(LinkId(1), &encoded(&members), NOW);
+        replica.advance(NOW);
+    }
+}

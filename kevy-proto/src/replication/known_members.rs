@@ -1,0 +1,102 @@
+//! The file in which a replica outside of a cluster keeps the members' addresses, to find the primary after a restart.
+//!
+//! ```text
+//! kevy upstream 1
+//! upstream 10.0.0.1:16004       the upstream that led to them
+//! member 10.0.0.1:16004
+//! member 10.0.0.2:16004
+//! crc32c 1b2c3d4e               of all lines before
+//! ```
+
+use super::{Address, MAX_ADDRESSES};
+use crate::sealed::{seal, unseal};
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+/// The name of the file, in the data directory.
+pub const UPSTREAM_FILE: &str = "upstream.meta";
+/// The file is never longer.
+pub const MAX_UPSTREAM_FILE_BYTES: usize = 16 * 1024;
+
+const TITLE: &str = "kevy upstream 1";
+
+/// The content of [`UPSTREAM_FILE`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KnownMembers {
+    /// The upstream that the replica was given.
+    pub upstream: Address,
+    /// The members of its cluster; none if it is in no cluster.
+    pub members: Vec<Address>,
+}
+
+impl KnownMembers {
+    /// The file's text.
+    pub fn encode(&self) -> String {
+        let mut lines = format!("{TITLE}\nupstream {}\n", self.upstream);
+        lines.extend(self.members.iter().map(|at| format!("member {at}\n")));
+        seal(&lines)
+    }
+
+    /// Reads the file's text; none if it is damaged or of another format.
+    pub fn decode(file: &[u8]) -> Option<Self> {
+        let mut lines = unseal(file, MAX_UPSTREAM_FILE_BYTES)?.lines();
+        lines.next().filter(|title| *title == TITLE)?;
+        let upstream = Address::parse(lines.next()?.strip_prefix("upstream ")?)?;
+        let members = lines.map(|line| Address::parse(line.strip_prefix("member ")?));
+        let members: Vec<_> = members.collect::<Option<_>>()?;
+        (members.len() <= MAX_ADDRESSES).then_some(Self { upstream, members })
+    }
+
+    /// The members, if `upstream` belongs to the same cluster as far as the file tells.
+    pub fn members_for(self, upstream: &Address) -> Vec<Address> {
+        let is_same = self.upstream == *upstream || self.members.contains(upstream);
+        if is_same { self.members } else { Vec::new() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FORMAT_1: &[u8] = include_bytes!("../../../tests/data/upstream-1/upstream.meta");
+
+    fn address(text: &str) -> Address {
+        Address::parse(text).expect("an address")
+    }
+
+    #[test]
+    fn format_1_is_read_and_written() {
+        let known = KnownMembers::decode(FORMAT_1).expect("a sound file");
+        assert_eq!(known.upstream, address("db.example:16004"));
+        assert_eq!(known.members, ["10.0.0.1:16004", "[::1]:7"].map(address));
+        assert_eq!(known.encode().as_bytes(), FORMAT_1);
+    }
+
+    #[test]
+    fn a_truncated_or_newer_file_is_not_read() {
+        for length in 0..FORMAT_1.len() {
+            assert_eq!(KnownMembers::decode(&FORMAT_1[..length]), None);
+        }
+        let newer = seal("kevy upstream 2\nupstream a:1\n");
+        assert_eq!(KnownMembers::decode(newer.as_bytes()), None);
+    }
+
+    #[test]
+    fn the_members_of_another_upstream_are_not_used() {
+        let count = |upstream| {
+            let known = KnownMembers::decode(FORMAT_1).expect("a sound file");
+            known.members_for(&address(upstream)).len()
+        };
+        let upstreams = ["db.example:16004", "[::1]:7", "db.example:16005"];
+        assert_eq!(upstreams.map(count), [2, 2, 0]);
+    }
+
+    #[test]
+    fn the_largest_file_is_within_the_limit() {
+        let upstream = address(&format!("{}:65535", ":".repeat(255)));
+        let members = alloc::vec![upstream.clone(); MAX_ADDRESSES];
+        let known = KnownMembers { upstream, members };
+        assert_eq!(KnownMembers::decode(known.encode().as_bytes()), Some(known));
+    }
+}
