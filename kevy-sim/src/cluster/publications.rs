@@ -98,10 +98,10 @@ async fn connect(play: &Play, node: usize) -> Result<Client, Failure> {
 
 async fn subscribe(play: &Play, node: usize, channel: &str) -> Result<Client, Failure> {
     let mut subscriber = connect(play, node).await?;
-    match subscriber.call(request(["SUBSCRIBE", channel])).await? {
-        Reply::Error(_) => Err(Failure::Refused),
-        _ => Ok(subscriber),
+    if let Reply::Error(_) = subscriber.call(request(["SUBSCRIBE", channel])).await? {
+        return Err(Failure::Refused);
     }
+    Ok(subscriber)
 }
 
 async fn next_message(subscriber: &mut Client) -> Result<i64, Failure> {
