@@ -8,7 +8,7 @@ mod pieces;
 
 use bytes::BytesMut;
 use kevy_proto::resp::{
-    Decoded, Decoder, ProtocolError, Reply, ReplyDecoder, encode_request, reply_length,
+    Args, Decoded, Decoder, ProtocolError, Reply, ReplyDecoder, encode_request, reply_length,
 };
 use libfuzzer_sys::fuzz_target;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
@@ -51,6 +51,16 @@ fn requests(input: &[u8], ends: &[usize]) -> (Vec<Request>, Option<ProtocolError
             let outcome = decoder.decode(buffer);
             let allocated = region.change().bytes_allocated;
             assert!(allocated <= REQUEST_GROWTH * buffer.len() + CONSTANT_BYTES);
+            let mut spans = Vec::new();
+            if let Some(whole_end) = decoder.decode_whole(&input[..*end], start, 64, &mut spans) {
+                let consumed = whole_end - start;
+                assert_eq!(outcome, Ok(Decoded::Request { consumed }));
+                assert!(
+                    Args::new(input, &spans)
+                        .iter()
+                        .eq(decoder.args(buffer).iter())
+                );
+            }
             start += match outcome {
                 Err(error) => return (found, Some(error)),
                 Ok(Decoded::Incomplete) => break,

@@ -10,7 +10,7 @@
 //!   engine (an absolute expiry instead of a relative one, the resulting number instead of a float increment).
 
 #![no_std]
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 
 extern crate alloc;
 
@@ -25,6 +25,7 @@ pub mod hyperloglog;
 pub mod keyspace;
 pub mod long_double;
 pub mod number;
+mod raw;
 pub mod rdb;
 pub mod redis_aof;
 mod segmented;

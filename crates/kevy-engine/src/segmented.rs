@@ -47,6 +47,14 @@ pub(crate) struct Place {
     position: u32,
 }
 
+impl Place {
+    /// No entry is there.
+    pub(crate) const NOWHERE: Self = Self {
+        segment: 0,
+        position: u32::MAX,
+    };
+}
+
 /// What a table finds its entries by.
 pub(crate) trait Keyed {
     /// The key.
@@ -122,10 +130,16 @@ impl<E: Keyed> SegmentedTable<E> {
         })
     }
 
-    /// The slot of the index at which the search for `hash` begins.
+    /// Prefetches the header of the segment of `hash`.
     #[inline]
-    pub(crate) fn home_slot(&self, hash: u64) -> u16 {
-        self.segments[self.segment_of(hash) as usize].home_slot(hash)
+    pub(crate) fn prefetch_segment(&self, hash: u64) {
+        self.segments[self.segment_of(hash) as usize].prefetch();
+    }
+
+    /// Prefetches the slot of the index at which the search for `hash` begins.
+    #[inline]
+    pub(crate) fn prefetch_slot(&self, hash: u64) {
+        self.segments[self.segment_of(hash) as usize].prefetch_slot(hash);
     }
 
     /// The entry at `place`.

@@ -136,6 +136,41 @@ impl Decoder {
         outcome
     }
 
+    /// For reading ahead in a pipeline: if `buffer` has a whole, ordinary request of at most `most_arguments` at `start`, appends
+    /// its arguments to `spans` and returns its end. Otherwise [`Decoder::decode`] has to look at it, and `spans` is as before.
+    #[doc(hidden)]
+    #[inline]
+    pub fn decode_whole(
+        &self,
+        buffer: &[u8],
+        start: usize,
+        most_arguments: usize,
+        spans: &mut Vec<Span>,
+    ) -> Option<usize> {
+        let count = usual_header(buffer.get(start..)?, b'*')?;
+        if !(1..=most_arguments.min(self.limits.arguments)).contains(&count.number) {
+            return None;
+        }
+        let (before, mut position) = (spans.len(), start + count.length_bytes);
+        for _ in 0..count.number {
+            let header = buffer
+                .get(position..)
+                .and_then(|line| usual_header(line, b'$'));
+            let Some(header) = header.filter(|of| of.number <= self.limits.bulk_bytes) else {
+                position = usize::MAX;
+                break;
+            };
+            let (start, length) = (position + header.length_bytes, header.number);
+            spans.push(Span { start, length });
+            position = start + length + LINE_END_BYTES;
+        }
+        if position > buffer.len() {
+            spans.truncate(before);
+            return None;
+        }
+        Some(position)
+    }
+
     /// The arguments of the request that the last decode found in `buffer`; none if it found none.
     pub fn args<'a>(&'a self, buffer: &'a [u8]) -> Args<'a> {
         match (self.complete, self.unescaped) {
@@ -313,7 +348,16 @@ mod tests {
         for cut in cuts.iter().copied().chain([input.len()]) {
             loop {
                 let buffer = &input[start..cut.max(start)];
-                match decoder.decode(buffer) {
+                let mut spans = Vec::new();
+                let end = decoder.decode_whole(buffer, 0, 8, &mut spans);
+                let decoded = decoder.decode(buffer);
+                if let Some(consumed) = end {
+                    assert_eq!(decoded, Ok(Decoded::Request { consumed }));
+                    assert_eq!(spans, decoder.spans);
+                } else {
+                    assert_eq!(spans, []);
+                }
+                match decoded {
                     Err(error) => return (found, Some(error)),
                     Ok(Decoded::Incomplete) => break,
                     Ok(Decoded::Nothing { consumed }) => start += consumed,

@@ -3,30 +3,32 @@
 //! Most keys hold such a string, so every byte and every pointer counts:
 //!
 //! ```text
-//! [flags: 1][access clock: 3][key length: varint][deadline: 8, if flagged][key][value]
+//! tag:   [access clock: 24 bits][key length: 5][encoding: 2][has a deadline: 1]
+//! bytes: [key length: varint, if the tag cannot hold it][deadline: 8, if flagged][key][value]
 //! ```
 
 use super::Encoding;
+use crate::raw::{TaggedBox, prefetch};
 use crate::varint::{push_varint, read_varint, varint_len};
-use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-/// Flag: the eight bytes of a deadline follow the key length.
-const HAS_DEADLINE: u8 = 1;
-/// Where the encoding stands in the flags.
+/// Flag: the eight bytes of a deadline precede the key.
+const HAS_DEADLINE: u32 = 1;
+/// Where the parts of the tag begin.
 const ENCODING_SHIFT: u32 = 1;
-/// Offset of the access clock.
-const CLOCK_AT: usize = 1;
-/// Offset of the key length.
-const LENGTH_AT: usize = 4;
+const KEY_LENGTH_SHIFT: u32 = 3;
+const CLOCK_SHIFT: u32 = 8;
+/// The key length in the tag of a key that is this long or longer.
+const LONG_KEY_BYTES: usize = 31;
 /// Bytes of a deadline.
 const DEADLINE_BYTES: usize = 8;
+const CACHE_LINE_BYTES: usize = 64;
 
 /// A string value, its key and what belongs to both.
 #[derive(Clone, Debug)]
 pub struct Blob(
     /// Invariant: laid out as the module describes; written only by [`Blob::new`] and the setters below.
-    Box<[u8]>,
+    TaggedBox,
 );
 
 /// What a blob is made of.
@@ -42,17 +44,26 @@ pub(super) struct Parts<'a> {
 }
 
 impl Parts<'_> {
-    fn flags(&self) -> u8 {
-        u8::from(self.deadline.is_some()) | ((self.encoding as u8) << ENCODING_SHIFT)
+    #[inline]
+    fn tag(&self) -> u32 {
+        u32::from(self.deadline.is_some())
+            | (self.encoding as u32) << ENCODING_SHIFT
+            | (self.key.len().min(LONG_KEY_BYTES) as u32) << KEY_LENGTH_SHIFT
+            | self.clock << CLOCK_SHIFT
     }
 
+    /// Whether a blob can hold them, also with a deadline.
+    #[inline]
+    pub(super) fn fit_blob(&self) -> bool {
+        self.key.len() + self.value.len() <= TaggedBox::MAX_BYTES - 4 * DEADLINE_BYTES
+    }
+
+    #[inline]
     fn len_bytes(&self) -> usize {
-        let deadline = if self.deadline.is_some() {
-            DEADLINE_BYTES
-        } else {
-            0
-        };
-        LENGTH_AT + varint_len(self.key.len()) + deadline + self.key.len() + self.value.len()
+        let key_bytes = self.key.len();
+        let length = usize::from(key_bytes >= LONG_KEY_BYTES) * varint_len(key_bytes);
+        let deadline = usize::from(self.deadline.is_some()) * DEADLINE_BYTES;
+        length + deadline + key_bytes + self.value.len()
     }
 }
 
@@ -64,21 +75,22 @@ struct Layout {
 }
 
 impl Blob {
-    /// Allocates exactly what `parts` need.
+    /// Allocates exactly what `parts` need. They must [fit](Parts::fit_blob).
     pub(super) fn new(parts: Parts<'_>) -> Self {
         let mut bytes = Vec::with_capacity(parts.len_bytes());
-        bytes.push(parts.flags());
-        bytes.extend_from_slice(&parts.clock.to_le_bytes()[..LENGTH_AT - CLOCK_AT]);
-        push_varint(&mut bytes, parts.key.len());
+        if parts.key.len() >= LONG_KEY_BYTES {
+            push_varint(&mut bytes, parts.key.len());
+        }
         if let Some(deadline) = parts.deadline {
             bytes.extend_from_slice(&deadline.to_le_bytes());
         }
         bytes.extend_from_slice(parts.key);
         bytes.extend_from_slice(parts.value);
-        Self(bytes.into_boxed_slice())
+        Self(TaggedBox::new(bytes.into_boxed_slice(), parts.tag()))
     }
 
     /// Replaces everything but the key, in place if the size stays the same.
+    #[inline]
     pub(super) fn overwrite(&mut self, parts: Parts<'_>) {
         let layout = self.layout();
         let same_layout = parts.deadline.is_some() == self.has_deadline()
@@ -87,8 +99,7 @@ impl Blob {
             *self = Self::new(parts);
             return;
         }
-        self.0[0] = parts.flags();
-        self.set_clock(parts.clock);
+        self.0.tag = parts.tag();
         if let Some(deadline) = parts.deadline {
             self.write_deadline(layout, deadline);
         }
@@ -102,11 +113,15 @@ impl Blob {
         &self.0[layout.key_start..layout.value_start]
     }
 
-    /// Reads a byte of each of the first three cache lines, without decoding anything.
+    /// Prefetches the first three cache lines, or as many as there are.
     #[inline]
-    pub(super) fn leading_lines(&self) -> u8 {
-        let last = self.0.len() - 1;
-        self.0[0] ^ self.0[last.min(64)] ^ self.0[last.min(128)]
+    pub(super) fn prefetch(&self) {
+        let last = self.0.len().saturating_sub(1);
+        for offset in [0, CACHE_LINE_BYTES, 2 * CACHE_LINE_BYTES] {
+            if let Some(byte) = self.0.get(offset.min(last)) {
+                prefetch(byte);
+            }
+        }
     }
 
     /// The string.
@@ -142,7 +157,7 @@ impl Blob {
 
     /// How the value was set.
     pub(super) fn encoding(&self) -> Encoding {
-        match self.0[0] >> ENCODING_SHIFT {
+        match (self.0.tag >> ENCODING_SHIFT) & 3 {
             0 => Encoding::Int,
             1 => Encoding::Embstr,
             _ => Encoding::Raw,
@@ -152,14 +167,13 @@ impl Blob {
     /// The access clock: 24 bits.
     #[inline]
     pub(super) fn clock(&self) -> u32 {
-        let [low, middle, high] = [self.0[CLOCK_AT], self.0[CLOCK_AT + 1], self.0[CLOCK_AT + 2]];
-        u32::from_le_bytes([low, middle, high, 0])
+        self.0.tag >> CLOCK_SHIFT
     }
 
     /// Sets the access clock: 24 bits.
     #[inline]
     pub(super) fn set_clock(&mut self, clock: u32) {
-        self.0[CLOCK_AT..LENGTH_AT].copy_from_slice(&clock.to_le_bytes()[..LENGTH_AT - CLOCK_AT]);
+        self.0.tag = u32::from(self.0.tag as u8) | clock << CLOCK_SHIFT;
     }
 
     /// Everything, to build another blob from.
@@ -180,7 +194,7 @@ impl Blob {
 
     #[inline]
     fn has_deadline(&self) -> bool {
-        self.0[0] & HAS_DEADLINE != 0
+        self.0.tag & HAS_DEADLINE != 0
     }
 
     fn write_deadline(&mut self, layout: Layout, deadline: i64) {
@@ -190,14 +204,13 @@ impl Blob {
 
     #[inline]
     fn layout(&self) -> Layout {
-        let first = usize::from(self.0[LENGTH_AT]);
-        let (key_len, varint) = if first < 0x80 {
-            (first, 1)
+        let short = usize::from(self.0.tag as u8 >> KEY_LENGTH_SHIFT);
+        let (key_len, varint) = if short < LONG_KEY_BYTES {
+            (short, 0)
         } else {
-            read_varint(&self.0[LENGTH_AT..])
+            read_varint(&self.0)
         };
-        let deadline = usize::from(self.0[0] & HAS_DEADLINE) * DEADLINE_BYTES;
-        let key_start = LENGTH_AT + varint + deadline;
+        let key_start = varint + usize::from(self.has_deadline()) * DEADLINE_BYTES;
         Layout {
             key_start,
             value_start: key_start + key_len,
@@ -222,7 +235,7 @@ mod tests {
 
     #[test]
     fn what_goes_in_comes_out_for_every_key_length() {
-        for key_len in [0, 1, 127, 128, 16_383, 16_384, 3_000_000] {
+        for key_len in [0, 1, 30, 31, 32, 127, 128, 16_383, 16_384, 3_000_000] {
             for deadline in [None, Some(i64::MAX), Some(-1)] {
                 let key = vec![b'k'; key_len];
                 let blob = Blob::new(parts(&key, b"value", deadline));
@@ -231,11 +244,8 @@ mod tests {
                 assert_eq!(blob.deadline(), deadline);
                 assert_eq!(blob.encoding(), Encoding::Raw);
                 assert_eq!(blob.clock(), 0x00ab_cdef);
-                let expected = LENGTH_AT
-                    + varint_len(key_len)
-                    + key_len
-                    + 5
-                    + usize::from(deadline.is_some()) * 8;
+                let varint = if key_len > 30 { varint_len(key_len) } else { 0 };
+                let expected = varint + key_len + 5 + usize::from(deadline.is_some()) * 8;
                 assert_eq!(blob.len_bytes(), expected);
             }
         }

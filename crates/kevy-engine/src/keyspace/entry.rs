@@ -1,4 +1,4 @@
-//! One key and what it holds, in as few bytes as safe code allows.
+//! One key and what it holds, in few bytes.
 
 use super::access;
 use super::blob::{Blob, Parts};
@@ -132,7 +132,11 @@ impl Value {
 impl Entry {
     /// An entry for a string that is set whole.
     pub(super) fn string_from(parts: Parts<'_>) -> Self {
-        Self::String(Blob::new(parts))
+        if parts.fit_blob() {
+            return Self::String(Blob::new(parts));
+        }
+        let value = Value::String(parts.value.to_vec());
+        Self::of_value(parts.key, value, parts.deadline, parts.clock)
     }
 
     /// An entry for a value that grows in place.
@@ -199,6 +203,7 @@ impl Entry {
     }
 
     /// An estimate of the memory that the key takes, its share of the table included.
+    #[inline]
     pub fn memory_bytes(&self) -> usize {
         /// An entry, some slack and its share of a segment's index.
         const TABLE_SHARE_BYTES: usize = 21;
@@ -267,7 +272,7 @@ impl Entry {
     pub(super) fn clock(&self) -> u32 {
         match self {
             Self::String(blob) => blob.clock(),
-            Self::Object(object) => object.clock,
+            Self::Object(object) => object.clock(),
         }
     }
 
@@ -275,15 +280,15 @@ impl Entry {
     pub(super) fn set_clock(&mut self, clock: u32) {
         match self {
             Self::String(blob) => blob.set_clock(clock),
-            Self::Object(object) => object.clock = clock,
+            Self::Object(object) => object.set_clock(clock),
         }
     }
 
     /// Replaces the value by a string; the key stays.
     pub(super) fn overwrite_string(&mut self, parts: Parts<'_>) {
         match self {
-            Self::String(blob) => blob.overwrite(parts),
-            Self::Object(_) => *self = Self::string_from(parts),
+            Self::String(blob) if parts.fit_blob() => blob.overwrite(parts),
+            Self::String(_) | Self::Object(_) => *self = Self::string_from(parts),
         }
     }
 

@@ -1,7 +1,7 @@
 //! A key whose value grows in place.
 //!
-//! Memory comes in steps of 16 bytes, so the struct is kept at 48: a deadline, which few such keys have, stands before the
-//! key in the key's own allocation.
+//! Memory comes in steps of 16 bytes, so the struct is kept at 48. A short key lies inside of it. A longer one has an allocation
+//! of its own, as has one with a deadline, which few such keys have.
 
 use super::entry::Value;
 use alloc::boxed::Box;
@@ -9,34 +9,50 @@ use alloc::vec::Vec;
 
 /// Bytes of a deadline.
 const DEADLINE_BYTES: usize = 8;
+/// The longest key that lies inside of its object.
+const INLINE_KEY_BYTES: usize = 19;
 
 /// A key with a value that grows in place.
 #[derive(Clone, Debug)]
 pub struct Object {
-    /// `[deadline: 8, Unix milliseconds, if there is one][key]`
-    head: Box<[u8]>,
-    has_deadline: bool,
-    /// 24 bits.
-    pub(super) clock: u32,
+    head: Head,
     pub(super) value: Value,
+}
+
+/// The key, its deadline and the 24 bits of its access clock.
+#[derive(Clone, Debug)]
+enum Head {
+    Inline {
+        clock: [u8; 3],
+        length: u8,
+        key: [u8; INLINE_KEY_BYTES],
+    },
+    Allocated {
+        clock: [u8; 3],
+        has_deadline: bool,
+        /// `[deadline: 8, Unix milliseconds, if there is one][key]`
+        bytes: Box<[u8]>,
+    },
 }
 
 impl Object {
     /// A key with its value; `deadline` in Unix milliseconds.
     pub(super) fn new(key: &[u8], value: Value, deadline: Option<i64>, clock: u32) -> Self {
-        Self {
-            head: head(key, deadline),
-            has_deadline: deadline.is_some(),
-            clock,
-            value,
-        }
+        let head = Head::new(key, deadline, clock);
+        Self { head, value }
     }
 
     /// The key.
     #[inline]
     pub fn key(&self) -> &[u8] {
-        let start = usize::from(self.has_deadline) * DEADLINE_BYTES;
-        &self.head[start..]
+        match &self.head {
+            Head::Inline { length, key, .. } => &key[..usize::from(*length)],
+            Head::Allocated {
+                has_deadline,
+                bytes,
+                ..
+            } => &bytes[usize::from(*has_deadline) * DEADLINE_BYTES..],
+        }
     }
 
     /// The value.
@@ -47,43 +63,80 @@ impl Object {
     /// When the key goes, in Unix milliseconds.
     #[inline]
     pub(super) fn deadline(&self) -> Option<i64> {
-        if !self.has_deadline {
+        let Head::Allocated {
+            has_deadline: true,
+            bytes,
+            ..
+        } = &self.head
+        else {
             return None;
-        }
-        self.head.first_chunk().map(|at| i64::from_le_bytes(*at))
+        };
+        bytes.first_chunk().map(|at| i64::from_le_bytes(*at))
     }
 
     /// Changes the deadline; allocates only if there was none before or shall be none.
     pub(super) fn set_deadline(&mut self, deadline: Option<i64>) {
-        match (deadline, self.head.first_chunk_mut()) {
-            (Some(at), Some(place)) if self.has_deadline => *place = at.to_le_bytes(),
-            _ if deadline.is_none() && !self.has_deadline => {}
-            _ => {
-                self.head = head(self.key(), deadline);
-                self.has_deadline = deadline.is_some();
+        match (deadline, self.deadline(), &mut self.head) {
+            (None, None, _) => {}
+            (Some(at), Some(_), Head::Allocated { bytes, .. }) => {
+                bytes[..DEADLINE_BYTES].copy_from_slice(&at.to_le_bytes());
             }
+            _ => self.head = Head::new(self.key(), deadline, self.clock()),
         }
     }
 
     /// The same value under another key.
     pub(super) fn set_key(&mut self, key: &[u8]) {
-        self.head = head(key, self.deadline());
+        self.head = Head::new(key, self.deadline(), self.clock());
+    }
+
+    #[inline]
+    pub(super) fn clock(&self) -> u32 {
+        let (Head::Inline { clock, .. } | Head::Allocated { clock, .. }) = &self.head;
+        u32::from_le_bytes([clock[0], clock[1], clock[2], 0])
+    }
+
+    #[inline]
+    pub(super) fn set_clock(&mut self, new: u32) {
+        let (Head::Inline { clock, .. } | Head::Allocated { clock, .. }) = &mut self.head;
+        *clock = three_bytes(new);
     }
 
     /// Bytes of the key's allocation.
     pub(super) fn head_bytes(&self) -> usize {
-        self.head.len()
+        match &self.head {
+            Head::Inline { .. } => 0,
+            Head::Allocated { bytes, .. } => bytes.len(),
+        }
     }
 }
 
-fn head(key: &[u8], deadline: Option<i64>) -> Box<[u8]> {
-    let Some(at) = deadline else {
-        return Box::from(key);
-    };
-    let mut bytes = Vec::with_capacity(DEADLINE_BYTES + key.len());
-    bytes.extend_from_slice(&at.to_le_bytes());
-    bytes.extend_from_slice(key);
-    bytes.into_boxed_slice()
+impl Head {
+    fn new(name: &[u8], deadline: Option<i64>, clock: u32) -> Self {
+        let clock = three_bytes(clock);
+        if deadline.is_none() && name.len() <= INLINE_KEY_BYTES {
+            let (length, mut key) = (name.len() as u8, [0; INLINE_KEY_BYTES]);
+            key[..name.len()].copy_from_slice(name);
+            return Self::Inline { clock, length, key };
+        }
+        let has_deadline = deadline.is_some();
+        let mut bytes = Vec::with_capacity(usize::from(has_deadline) * DEADLINE_BYTES + name.len());
+        if let Some(at) = deadline {
+            bytes.extend_from_slice(&at.to_le_bytes());
+        }
+        bytes.extend_from_slice(name);
+        Self::Allocated {
+            clock,
+            has_deadline,
+            bytes: bytes.into_boxed_slice(),
+        }
+    }
+}
+
+#[inline]
+fn three_bytes(clock: u32) -> [u8; 3] {
+    let [low, middle, high, _] = clock.to_le_bytes();
+    [low, middle, high]
 }
 
 #[cfg(test)]
@@ -97,7 +150,7 @@ mod tests {
 
     #[test]
     fn deadlines_come_and_go() {
-        for key in [&b""[..], b"key", b"a longer key"] {
+        for key in [&b""[..], b"key", &[b'k'; 19], &[b'k'; 20]] {
             let mut object = Object::new(key, Value::String(Vec::new()), None, 7);
             for deadline in [None, Some(1), Some(i64::MIN), None, Some(i64::MAX)] {
                 object.set_deadline(deadline);
@@ -106,6 +159,7 @@ mod tests {
             object.set_key(b"other");
             let found = (object.key(), object.deadline());
             assert_eq!(found, (&b"other"[..], Some(i64::MAX)));
+            assert_eq!(object.clock(), 7);
         }
     }
 }

@@ -1,49 +1,57 @@
 //! Loads what a lookup will read into the processor's cache.
 //!
-//! A lookup is three dependent loads: a slot of the index, the entry, and its bytes. A caller that takes each step for many keys
-//! before the next lets their cache misses overlap. Plain loads do that without unsafe code, as long as no branch awaits them.
+//! A lookup is four dependent loads: the segment, a slot of its index, the entry, and its bytes. A caller that takes each step for
+//! many keys before the next lets their cache misses overlap.
 
 use super::{Entry, Keyspace};
-use core::hint::black_box;
+use crate::raw::prefetch;
+use crate::segmented::Place;
 
-/// A key on its way into the cache. It is only a hint: the keyspace may change between the steps.
+/// A key on its way into the cache. It is only a hint, and the keyspace must not change between the steps.
 #[doc(hidden)]
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 pub struct Prefetch {
     hash: u64,
+    place: Place,
 }
 
 #[doc(hidden)]
 impl Keyspace {
     /// The first step.
     #[inline]
-    pub fn prefetch_slot(&self, key: &[u8]) -> Prefetch {
+    pub fn prefetch_segment(&self, key: &[u8]) -> Prefetch {
         let hash = self.table.hash(key);
-        black_box(self.table.home_slot(hash));
-        Prefetch { hash }
+        self.table.prefetch_segment(hash);
+        let place = Place::NOWHERE;
+        Prefetch { hash, place }
     }
 
     /// The second step.
     #[inline]
-    pub fn prefetch_entry(&self, key: Prefetch) {
-        if let Some(entry) = self.likely_entry(key) {
-            black_box(matches!(entry, Entry::String(_)));
-        }
+    pub fn prefetch_slot(&self, key: &Prefetch) {
+        self.table.prefetch_slot(key.hash);
+    }
+
+    /// The third step: the first entry whose tag fits. Comparing its key would wait for the bytes.
+    #[inline]
+    pub fn prefetch_entry(&self, key: &mut Prefetch) {
+        let place = self.table.find(key.hash, |entry| {
+            prefetch(entry);
+            true
+        });
+        key.place = place.unwrap_or(Place::NOWHERE);
     }
 
     /// The last step.
     #[inline]
-    pub fn prefetch_bytes(&self, key: Prefetch) {
-        match self.likely_entry(key) {
-            Some(Entry::String(blob)) => _ = black_box(blob.leading_lines()),
-            Some(Entry::Object(object)) => _ = black_box(object.clock),
+    pub fn prefetch_bytes(&self, key: &Prefetch) {
+        match self.table.get(key.place) {
+            Some(Entry::String(blob)) => blob.prefetch(),
+            Some(Entry::Object(object)) => {
+                prefetch(&**object);
+                prefetch(&object.value);
+            }
             None => {}
         }
-    }
-
-    /// The first entry whose tag fits. Comparing its key would wait for the bytes.
-    #[inline]
-    fn likely_entry(&self, key: Prefetch) -> Option<&Entry> {
-        self.table.get(self.table.find(key.hash, |_| true)?)
     }
 }

@@ -10,6 +10,7 @@
 
 use super::Keyed;
 use crate::keyspace::allocated;
+use crate::raw::prefetch;
 use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -107,10 +108,17 @@ impl<E: Keyed> Segment<E> {
         Some(SEGMENT_ENTRIES + rest.iter().position(is_it)?)
     }
 
-    /// The slot at which the search for `hash` begins.
+    /// Prefetches the fields that a search reads. They may lie in two cache lines.
     #[inline]
-    pub(super) fn home_slot(&self, hash: u64) -> u16 {
-        self.index[home(hash) & (self.index.len() - 1)]
+    pub(super) fn prefetch(&self) {
+        prefetch(&self.entries);
+        prefetch(&self.depth);
+    }
+
+    /// Prefetches the slot at which the search for `hash` begins.
+    #[inline]
+    pub(super) fn prefetch_slot(&self, hash: u64) {
+        prefetch(&self.index[home(hash) & (self.index.len() - 1)]);
     }
 
     /// The entry at `position`.

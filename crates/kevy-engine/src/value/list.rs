@@ -1,6 +1,6 @@
 //! Lists: elements in order, cheap at both ends.
 //!
-//! A small list is one [`Packed`]; beyond `list-max-listpack-size` it becomes [`Chunks`], a deque of such pieces. As in
+//! A list begins [`Tiny`]. A small list is one [`Packed`]; beyond `list-max-listpack-size` it becomes [`Chunks`], a deque of such pieces. As in
 //! Redis 7.2 a list that has shrunk to half of the limit, and to one piece, becomes small again: the distance keeps a list
 //! at the limit from changing back and forth.
 
@@ -8,6 +8,7 @@ mod chunks;
 pub(in crate::value) mod packed;
 #[cfg(test)]
 mod tests;
+mod tiny;
 
 use super::batch::emit_in_batches;
 use super::{Collection, EncodingLimits};
@@ -16,7 +17,8 @@ use crate::keyspace::{Encoding, Value};
 use alloc::boxed::Box;
 use chunks::Chunks;
 use core::ops::Range;
-use packed::Packed;
+use packed::{Iter, Packed};
+use tiny::Tiny;
 
 /// One of the ends of a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,6 +37,12 @@ pub struct List {
 
 #[derive(Clone, Debug)]
 enum Form {
+    Tiny(Tiny),
+    Pieces(Box<Pieces>),
+}
+
+#[derive(Clone, Debug)]
+enum Pieces {
     Small(Packed),
     Large(Box<Chunks>),
 }
@@ -42,7 +50,7 @@ enum Form {
 impl Default for List {
     fn default() -> Self {
         Self {
-            form: Form::Small(Packed::default()),
+            form: Form::Tiny(Tiny::default()),
         }
     }
 }
@@ -51,8 +59,11 @@ impl List {
     /// Number of elements.
     pub fn len(&self) -> usize {
         match &self.form {
-            Form::Small(packed) => packed.len(),
-            Form::Large(chunks) => chunks.len(),
+            Form::Tiny(tiny) => tiny.len(),
+            Form::Pieces(pieces) => match &**pieces {
+                Pieces::Small(packed) => packed.len(),
+                Pieces::Large(chunks) => chunks.len(),
+            },
         }
     }
 
@@ -63,7 +74,7 @@ impl List {
 
     /// The elements from left to right.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &[u8]> {
-        self.pieces().flat_map(Packed::iter)
+        self.runs_from(0).flatten()
     }
 
     /// The elements from one end to the other.
@@ -78,7 +89,7 @@ impl List {
     /// The elements of `range`, which must lie within the list.
     pub fn range(&self, range: Range<usize>) -> impl Iterator<Item = &[u8]> {
         let (piece, index) = self.locate(range.start);
-        let elements = self.pieces().skip(piece).flat_map(Packed::iter);
+        let elements = self.runs_from(piece).flatten();
         elements.skip(index).take(range.len())
     }
 
@@ -86,6 +97,9 @@ impl List {
     pub fn get(&self, index: usize) -> Option<&[u8]> {
         if index >= self.len() {
             return None;
+        }
+        if let Form::Tiny(tiny) = &self.form {
+            return tiny.iter().nth(index);
         }
         let (piece, index) = self.locate(index);
         self.pieces().nth(piece)?.get(index)
@@ -99,12 +113,18 @@ impl List {
         limits: &EncodingLimits,
     ) {
         let limit = Limit::of(limits);
+        if let Form::Tiny(tiny) = &mut self.form
+            && tiny.push(end, elements.clone(), limit.most_elements())
+        {
+            return;
+        }
         self.grow(elements.clone(), limit);
+        let pieces = self.pieces_mut();
         for element in elements {
-            match (&mut self.form, end) {
-                (Form::Small(packed), End::Left) => packed.push_front(element),
-                (Form::Small(packed), End::Right) => packed.push_back(element),
-                (Form::Large(chunks), end) => chunks.push(end, element, limit),
+            match (&mut *pieces, end) {
+                (Pieces::Small(packed), End::Left) => packed.push_front(element),
+                (Pieces::Small(packed), End::Right) => packed.push_back(element),
+                (Pieces::Large(chunks), end) => chunks.push(end, element, limit),
             }
         }
     }
@@ -136,9 +156,9 @@ impl List {
         }
         let limit = Limit::of(limits);
         self.grow(core::iter::once(element), limit);
-        match &mut self.form {
-            Form::Small(packed) => packed.replace(index, element),
-            Form::Large(chunks) => chunks.replace(index, element, limit),
+        match self.pieces_mut() {
+            Pieces::Small(packed) => packed.replace(index, element),
+            Pieces::Large(chunks) => chunks.replace(index, element, limit),
         }
         self.shrink(limits);
         true
@@ -153,8 +173,8 @@ impl List {
         element: &[u8],
         limits: &EncodingLimits,
     ) -> bool {
-        let found = self.pieces().enumerate().find_map(|(number, piece)| {
-            let index = piece.iter().position(|e| e == pivot)?;
+        let found = self.runs().enumerate().find_map(|(number, mut run)| {
+            let index = run.position(|e| e == pivot)?;
             Some((number, index))
         });
         let Some((number, index)) = found else {
@@ -167,9 +187,9 @@ impl List {
         let limit = Limit::of(limits);
         // What becomes large is one piece first: the place stays.
         self.grow(core::iter::once(element), limit);
-        match &mut self.form {
-            Form::Small(packed) => packed.insert(index, element),
-            Form::Large(chunks) => chunks.insert(number, index, element, limit),
+        match self.pieces_mut() {
+            Pieces::Small(packed) => packed.insert(index, element),
+            Pieces::Large(chunks) => chunks.insert(number, index, element, limit),
         }
         true
     }
@@ -182,9 +202,9 @@ impl List {
         most: usize,
         limits: &EncodingLimits,
     ) -> usize {
-        let removed = match &mut self.form {
-            Form::Small(packed) => remove_equal(packed, from, element, most),
-            Form::Large(chunks) => chunks.remove_equal(from, element, most),
+        let removed = match self.pieces_mut() {
+            Pieces::Small(packed) => remove_equal(packed, from, element, most),
+            Pieces::Large(chunks) => chunks.remove_equal(from, element, most),
         };
         self.shrink(limits);
         removed
@@ -203,35 +223,87 @@ impl List {
             End::Left => 0,
             End::Right => self.len() - count,
         };
-        match &mut self.form {
-            Form::Small(packed) => packed.remove(first, count),
-            Form::Large(chunks) => chunks.remove(first..first + count),
+        if let Form::Tiny(tiny) = &mut self.form {
+            let kept = tiny.iter().skip(if first == 0 { count } else { 0 });
+            *tiny = Tiny::of(kept.take(tiny.len() - count));
+            return;
+        }
+        match self.pieces_mut() {
+            Pieces::Small(packed) => packed.remove(first, count),
+            Pieces::Large(chunks) => chunks.remove(first..first + count),
         }
     }
 
     /// The elements from left to right, in the runs that lie together.
     pub(crate) fn runs(&self) -> impl Iterator<Item = impl Iterator<Item = &[u8]>> {
-        self.pieces().map(Packed::iter)
+        self.runs_from(0)
     }
 
-    fn pieces(&self) -> impl DoubleEndedIterator<Item = &Packed> {
-        let (first, second) = match &self.form {
-            Form::Small(packed) => (core::slice::from_ref(packed), [].as_slice()),
-            Form::Large(chunks) => chunks.pieces(),
+    fn runs_from(&self, piece: usize) -> impl DoubleEndedIterator<Item = Iter<'_>> {
+        let tiny = match &self.form {
+            Form::Tiny(tiny) => Some(tiny.iter()),
+            Form::Pieces(_) => None,
         };
+        let (first, second) = self.piece_slices();
+        let skipped = piece.min(first.len());
+        let pieces = first[skipped..].iter().chain(&second[piece - skipped..]);
+        tiny.into_iter().chain(pieces.map(Packed::iter))
+    }
+
+    fn pieces(&self) -> impl Iterator<Item = &Packed> {
+        let (first, second) = self.piece_slices();
         first.iter().chain(second)
     }
 
-    fn locate(&self, index: usize) -> (usize, usize) {
+    fn piece_slices(&self) -> (&[Packed], &[Packed]) {
         match &self.form {
-            Form::Small(_) => (0, index),
-            Form::Large(chunks) => chunks.locate(index),
+            Form::Tiny(_) => (&[], &[]),
+            Form::Pieces(pieces) => match &**pieces {
+                Pieces::Small(packed) => (core::slice::from_ref(packed), &[]),
+                Pieces::Large(chunks) => chunks.pieces(),
+            },
         }
+    }
+
+    /// A tiny list stops being one.
+    #[inline]
+    fn pieces_mut(&mut self) -> &mut Pieces {
+        if let Form::Tiny(tiny) = &self.form {
+            let mut packed = Packed::default();
+            tiny.iter().for_each(|element| packed.push_back(element));
+            self.form = Form::Pieces(Box::new(Pieces::Small(packed)));
+        }
+        match &mut self.form {
+            Form::Pieces(pieces) => pieces,
+            Form::Tiny(_) => unreachable!("it was just converted"),
+        }
+    }
+
+    fn chunks(&self) -> Option<&Chunks> {
+        match &self.form {
+            Form::Pieces(pieces) if let Pieces::Large(chunks) = &**pieces => Some(chunks),
+            Form::Pieces(_) | Form::Tiny(_) => None,
+        }
+    }
+
+    fn chunks_mut(&mut self) -> Option<&mut Chunks> {
+        let Form::Pieces(pieces) = &mut self.form else {
+            return None;
+        };
+        match &mut **pieces {
+            Pieces::Large(chunks) => Some(chunks),
+            Pieces::Small(_) => None,
+        }
+    }
+
+    fn locate(&self, index: usize) -> (usize, usize) {
+        self.chunks()
+            .map_or((0, index), |chunks| chunks.locate(index))
     }
 
     /// Becomes large if `more` may not fit: by Redis's estimate, which adds up bare lengths.
     fn grow<'a>(&mut self, more: impl Iterator<Item = &'a [u8]>, limit: Limit) {
-        let Form::Small(packed) = &mut self.form else {
+        let Pieces::Small(packed) = self.pieces_mut() else {
             return;
         };
         let (mut bytes, mut count) = (packed.listpack_bytes(), packed.len());
@@ -241,13 +313,13 @@ impl List {
         }
         if limit.is_exceeded_by(bytes, count) {
             let chunks = Chunks::of(core::mem::take(packed));
-            self.form = Form::Large(Box::new(chunks));
+            *self.pieces_mut() = Pieces::Large(Box::new(chunks));
         }
     }
 
     /// Becomes small if it is far enough below the limit.
     fn shrink(&mut self, limits: &EncodingLimits) {
-        let Form::Large(chunks) = &mut self.form else {
+        let Some(chunks) = self.chunks_mut() else {
             return;
         };
         let limit = Limit::of(limits);
@@ -255,7 +327,7 @@ impl List {
             .only()
             .is_some_and(|piece| limit.has_half_left(piece.listpack_bytes(), piece.len()));
         if is_small {
-            self.form = Form::Small(chunks.take_first());
+            *self.pieces_mut() = Pieces::Small(chunks.take_first());
         }
     }
 }
@@ -300,16 +372,20 @@ impl Collection for List {
     }
 
     fn encoding(&self) -> Encoding {
-        match self.form {
-            Form::Small(_) => Encoding::Listpack,
-            Form::Large(_) => Encoding::Quicklist,
-        }
+        self.chunks()
+            .map_or(Encoding::Listpack, |_| Encoding::Quicklist)
     }
 
     fn heap_bytes(&self) -> usize {
         let form = match &self.form {
-            Form::Small(packed) => packed.heap_bytes(),
-            Form::Large(chunks) => size_of::<Chunks>() + chunks.heap_bytes(),
+            Form::Tiny(tiny) => tiny.heap_bytes(),
+            Form::Pieces(pieces) => {
+                size_of::<Pieces>()
+                    + match &**pieces {
+                        Pieces::Small(packed) => packed.heap_bytes(),
+                        Pieces::Large(chunks) => size_of::<Chunks>() + chunks.heap_bytes(),
+                    }
+            }
         };
         size_of::<Self>() + form
     }
@@ -340,6 +416,13 @@ impl Limit {
             -3 => Self::Bytes(16 << 10),
             -4 => Self::Bytes(32 << 10),
             ..=-5 => Self::Bytes(64 << 10),
+        }
+    }
+
+    fn most_elements(self) -> usize {
+        match self {
+            Self::Bytes(_) => usize::MAX,
+            Self::Count(limit) => limit,
         }
     }
 

@@ -65,8 +65,11 @@ impl Remembered {
         Some(remembered)
     }
 
-    fn recall(self, name: &[u8]) -> Option<Found> {
-        (self.name[..self.length] == *name).then_some(self.found)
+    #[inline]
+    fn recall(&self, name: &[u8]) -> Option<Found> {
+        // Names are too short to pay for a call of `memcmp`.
+        let is_same = self.length == name.len() && self.name.iter().zip(name).all(|(a, b)| a == b);
+        is_same.then_some(self.found)
     }
 }
 
@@ -189,13 +192,19 @@ impl CommandTable {
     ///
     /// # Errors
     /// Unknown command or subcommand, wrong number of arguments, worded as Redis does.
+    #[inline]
     pub fn find(&mut self, args: Args<'_>) -> Result<Found, ErrorReply> {
-        let name = args.at(0);
-        if let Some(found) = self.last.and_then(|last| last.recall(name))
+        if let Some(found) = self.last.as_ref().and_then(|last| last.recall(args.at(0)))
             && found.accepts(args.len())
         {
             return Ok(found);
         }
+        self.look_up(args)
+    }
+
+    #[inline(never)]
+    fn look_up(&mut self, args: Args<'_>) -> Result<Found, ErrorReply> {
+        let name = args.at(0);
         let top_level = self
             .position(name)
             .ok_or_else(|| ErrorReply::unknown_command(args))?;

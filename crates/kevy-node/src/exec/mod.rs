@@ -17,6 +17,7 @@ mod following;
 mod forward;
 mod join;
 mod keys;
+mod lookahead;
 pub mod message;
 mod multi;
 pub mod observation;
@@ -71,6 +72,8 @@ pub(crate) struct Exec {
     barrier: barrier::Barrier,
 
     prefetcher: prefetch::Prefetcher,
+    /// Kept for its memory.
+    batch: lookahead::Batch,
     questions: questions::Questions,
 
     /// Sessions that have used up their time slice, and go on in the next turn.

@@ -85,7 +85,7 @@ impl Shard {
             self.stores.release();
         }
         let mut decoder = std::mem::take(&mut session.decoder);
-        let (mut position, mut prefetched) = (0, 0);
+        let (mut batch, mut position) = (std::mem::take(&mut self.exec.batch), 0);
         self.metrics.start_stopwatch(&self.env);
         let slice_end = self.metrics.last_reading() + TIME_SLICE;
         let output_end = session.replies.len_bytes() + SLICE_BYTES;
@@ -96,29 +96,37 @@ impl Shard {
                 self.end_slice(session);
                 break;
             }
+            if batch.is_empty() && decoder.is_idle() {
+                self.look_ahead(&mut batch, (session, &decoder), input, position);
+            }
             let rest = &input[position..];
-            match decoder.decode(rest) {
-                Ok(Decoded::Request { consumed }) => {
-                    match self.take_request(session, decoder.args(rest), consumed == rest.len()) {
-                        Next::Unit => {
-                            position += consumed;
-                            if (prefetched..input.len()).contains(&position) {
-                                prefetched = position + self.prefetch_pipeline(&input[position..]);
-                            }
-                        }
-                        Next::Unlatched | Next::Busy | Next::Forward(_) => position += consumed,
-                        Next::Dispatch(to) => {
-                            position += self.dispatch(session, to, rest, consumed);
-                        }
-                        // It is decoded again once it may run.
-                        Next::Wait => break,
+            let (found, args, end) = match batch.take(input) {
+                Some((found, args, end)) => (Ok(found), args, end),
+                None => match decoder.decode(rest) {
+                    Ok(Decoded::Request { consumed }) => {
+                        let args = decoder.args(rest);
+                        (self.commands.find(args), args, position + consumed)
                     }
-                }
-                Ok(Decoded::Nothing { consumed }) => position += consumed,
-                Err(error) if !session.is_proxy => self.protocol_error(session, error),
-                Ok(Decoded::Incomplete) | Err(_) => break,
+                    Ok(Decoded::Nothing { consumed }) => {
+                        position += consumed;
+                        continue;
+                    }
+                    Err(error) if !session.is_proxy => {
+                        self.protocol_error(session, error);
+                        break;
+                    }
+                    Ok(Decoded::Incomplete) | Err(_) => break,
+                },
+            };
+            match self.take_request(session, found, args, end == input.len()) {
+                Next::Unit | Next::Unlatched | Next::Busy | Next::Forward(_) => position = end,
+                Next::Dispatch(to) => position += self.dispatch(session, to, rest, end - position),
+                // It is decoded again once it may run.
+                Next::Wait => break,
             }
         }
+        batch.clear();
+        self.exec.batch = batch;
         if !self.exec.is_attending {
             self.stores.release();
         }
@@ -137,8 +145,13 @@ impl Shard {
 
     /// Runs a request if it can run here and now.
     #[inline]
-    fn take_request(&mut self, session: &mut Session, args: Args<'_>, is_last: bool) -> Next {
-        let found = self.commands.find(args);
+    fn take_request(
+        &mut self,
+        session: &mut Session,
+        found: Result<Found, ErrorReply>,
+        args: Args<'_>,
+        is_last: bool,
+    ) -> Next {
         let next = match found {
             Ok(found) => self.prepare(session, found, args),
             Err(_) if session.is_proxy => Next::Wait,

@@ -59,10 +59,7 @@ impl Packed {
     /// The elements in order.
     #[inline]
     pub(in crate::value) fn iter(&self) -> Iter<'_> {
-        Iter {
-            bytes: self.data(),
-            left: self.len(),
-        }
+        Iter::new(self.data(), self.len(), 0)
     }
 
     /// The element at `index`, sought from the nearer end.
@@ -185,11 +182,7 @@ impl Packed {
     fn insert_at(&mut self, offset: usize, element: &[u8]) {
         let head = varint_len(element.len());
         let place = self.open(offset, element.len() + 2 * head);
-        let (front, rest) = place.split_at_mut(head);
-        let (middle, back) = rest.split_at_mut(element.len());
-        middle.copy_from_slice(element);
-        write_length(front.iter_mut(), element.len());
-        write_length(back.iter_mut().rev(), element.len());
+        write_element(place, element, head);
         self.count += 1;
         self.listpack_bytes += listpack_entry_bytes(element);
     }
@@ -211,10 +204,7 @@ impl Packed {
     /// Removes `count` elements from `offset` of the data on; leaves the room.
     fn remove_at(&mut self, offset: usize, count: usize) {
         let data = &self.data()[offset..];
-        let mut elements = Iter {
-            bytes: data,
-            left: count,
-        };
+        let mut elements = Iter::new(data, count, 0);
         let mut listpack_bytes = 0;
         for element in elements.by_ref() {
             listpack_bytes += listpack_entry_bytes(element);
@@ -294,6 +284,24 @@ impl Packed {
 pub(in crate::value) struct Iter<'a> {
     bytes: &'a [u8],
     left: usize,
+    /// The length of all elements, if they are stored without it; else 0.
+    width: usize,
+}
+
+impl<'a> Iter<'a> {
+    #[inline]
+    pub(super) fn new(bytes: &'a [u8], left: usize, width: usize) -> Self {
+        Self { bytes, left, width }
+    }
+
+    /// The length of the element that `bytes` begin with, and how many of them say it.
+    #[inline]
+    fn length<'b>(&self, bytes: impl Iterator<Item = &'b u8>) -> (usize, usize) {
+        if self.width > 0 {
+            return (self.width, 0);
+        }
+        read_length(bytes)
+    }
 }
 
 impl<'a> Iterator for Iter<'a> {
@@ -302,7 +310,7 @@ impl<'a> Iterator for Iter<'a> {
     #[inline]
     fn next(&mut self) -> Option<&'a [u8]> {
         self.left = self.left.checked_sub(1)?;
-        let (length, head) = read_length(self.bytes.iter());
+        let (length, head) = self.length(self.bytes.iter());
         let element = &self.bytes[head..head + length];
         self.bytes = &self.bytes[2 * head + length..];
         Some(element)
@@ -317,7 +325,7 @@ impl DoubleEndedIterator for Iter<'_> {
     #[inline]
     fn next_back(&mut self) -> Option<Self::Item> {
         self.left = self.left.checked_sub(1)?;
-        let (length, head) = read_length(self.bytes.iter().rev());
+        let (length, head) = self.length(self.bytes.iter().rev());
         let end = self.bytes.len() - head;
         let element = &self.bytes[end - length..end];
         self.bytes = &self.bytes[..end - length - head];
@@ -326,6 +334,22 @@ impl DoubleEndedIterator for Iter<'_> {
 }
 
 impl ExactSizeIterator for Iter<'_> {}
+
+/// Appends `element` with its lengths.
+pub(super) fn push_element(bytes: &mut Vec<u8>, element: &[u8]) {
+    let (start, head) = (bytes.len(), varint_len(element.len()));
+    bytes.resize(start + element.len() + 2 * head, 0);
+    write_element(&mut bytes[start..], element, head);
+}
+
+#[inline]
+fn write_element(place: &mut [u8], element: &[u8], head: usize) {
+    let (front, rest) = place.split_at_mut(head);
+    let (middle, back) = rest.split_at_mut(element.len());
+    middle.copy_from_slice(element);
+    write_length(front.iter_mut(), element.len());
+    write_length(back.iter_mut().rev(), element.len());
+}
 
 fn write_length<'a>(places: impl Iterator<Item = &'a mut u8>, length: usize) {
     let mut left = length;

@@ -139,7 +139,7 @@ fn check(list: &List, model: &VecDeque<Bytes>, limits: &EncodingLimits) {
             assert!(list.range(middle).eq(expected));
         }
     }
-    if let Form::Large(chunks) = &list.form {
+    if let Some(chunks) = list.chunks() {
         let pieces = || chunks.pieces().0.iter().chain(chunks.pieces().1);
         let limit = Limit::of(limits);
         for piece in pieces() {

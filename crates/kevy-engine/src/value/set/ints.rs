@@ -23,7 +23,7 @@ impl<'a> Ints<'a> {
     /// Whether `bytes` hold integers.
     #[inline]
     pub(super) fn are_in(bytes: &[u8]) -> bool {
-        bytes.first().is_none_or(|&width| width > 0)
+        bytes.first().is_none_or(|&width| width > 1)
     }
 
     /// The integers in `bytes`; empty bytes hold none.

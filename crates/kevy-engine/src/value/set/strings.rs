@@ -2,14 +2,18 @@
 //!
 //! ```text
 //! [0][number of strings: 2 bytes, little-endian][length: varint][string] ..in the order of insertion
+//! [1][number of strings: 2 bytes, little-endian][length: varint][string][string] ..while all have one length, as ids often do
 //! ```
 //!
 //! The first byte tells them from [`Ints`](super::ints::Ints), where it is the width.
 
 use crate::varint::{push_varint, read_varint, varint_len};
 use alloc::boxed::Box;
+use alloc::vec::Vec;
 use core::ops::Range;
 
+/// The first byte of strings that have one length.
+const ONE_LENGTH: u8 = 1;
 /// Bytes before the first string.
 const HEAD_BYTES: usize = 3;
 
@@ -21,6 +25,8 @@ pub(super) const MOST: usize = u16::MAX as usize;
 pub(super) struct Strings<'a> {
     count: u16,
     data: &'a [u8],
+    /// The length of all, and how many bytes of the data say it.
+    one_length: Option<(usize, usize)>,
 }
 
 impl<'a> Strings<'a> {
@@ -28,13 +34,15 @@ impl<'a> Strings<'a> {
     #[inline]
     pub(super) fn of(bytes: &'a [u8]) -> Self {
         match bytes {
-            [_, low, high, data @ ..] => Self {
+            [kind, low, high, data @ ..] => Self {
                 count: u16::from_le_bytes([*low, *high]),
                 data,
+                one_length: (*kind == ONE_LENGTH).then(|| read_varint(data)),
             },
             _ => Self {
                 count: 0,
                 data: &[],
+                one_length: None,
             },
         }
     }
@@ -60,9 +68,12 @@ impl<'a> Strings<'a> {
 
     fn places(self) -> impl Iterator<Item = Place> + use<'a> {
         let data = self.data;
-        let mut start = 0;
+        let mut start = self.one_length.map_or(0, |(_, head)| head);
         (0..self.count).map(move |_| {
-            let (length, head) = read_varint(&data[start..]);
+            let (length, head) = match self.one_length {
+                Some((length, _)) => (length, 0),
+                None => read_varint(&data[start..]),
+            };
             let place = Place {
                 start,
                 string: start + head..start + head + length,
@@ -82,15 +93,31 @@ pub(super) struct Place {
 
 /// Adds `string`, which is not in `bytes`.
 pub(super) fn push(bytes: &mut Box<[u8]>, string: &[u8]) {
-    let count = Strings::of(bytes).count + 1;
-    let mut changed = core::mem::take(bytes).into_vec();
-    let head = if changed.is_empty() { HEAD_BYTES } else { 0 };
-    changed.reserve_exact(head + varint_len(string.len()) + string.len());
-    changed.resize(changed.len() + head, 0);
-    push_varint(&mut changed, string.len());
+    let strings = Strings::of(bytes);
+    let count = strings.count + 1;
+    let (mut changed, has_length) = match strings.one_length {
+        Some((length, _)) if length == string.len() => (core::mem::take(bytes).into_vec(), false),
+        Some(_) => (with_lengths(strings), true),
+        None if strings.count == 0 => (alloc::vec![ONE_LENGTH, 0, 0], true),
+        None => (core::mem::take(bytes).into_vec(), true),
+    };
+    changed.reserve_exact(usize::from(has_length) * varint_len(string.len()) + string.len());
+    if has_length {
+        push_varint(&mut changed, string.len());
+    }
     changed.extend_from_slice(string);
     changed[1..HEAD_BYTES].copy_from_slice(&count.to_le_bytes());
     *bytes = changed.into_boxed_slice();
+}
+
+/// The bytes of `strings`, each with its length.
+fn with_lengths(strings: Strings<'_>) -> Vec<u8> {
+    let mut bytes = alloc::vec![0; HEAD_BYTES];
+    for string in strings.iter() {
+        push_varint(&mut bytes, string.len());
+        bytes.extend_from_slice(string);
+    }
+    bytes
 }
 
 /// Removes `string` from `bytes`; says whether it was there.
@@ -113,6 +140,18 @@ pub(super) fn remove(bytes: &mut Box<[u8]>, string: &[u8]) -> bool {
 mod tests {
     use super::*;
     use alloc::vec;
+
+    #[test]
+    fn one_length_is_stored_once() {
+        let mut bytes = Box::default();
+        for string in [b"aa", b"bb", b"cc"] {
+            push(&mut bytes, string);
+        }
+        assert!(remove(&mut bytes, b"aa"));
+        assert_eq!(*bytes, *b"\x01\x02\x00\x02bbcc");
+        push(&mut bytes, b"d");
+        assert!(Strings::of(&bytes).iter().eq([&b"bb"[..], b"cc", b"d"]));
+    }
 
     #[test]
     fn strings_come_and_go() {
