@@ -11,6 +11,7 @@ use crate::clients::{ReplyMode, Session, State};
 use crate::shard::Shard;
 use kevy_proto::command::Flags;
 use kevy_proto::ids::ShardId;
+use kevy_proto::resp::Args;
 
 /// The pipelines that one shard sends to another in one turn, and later what came of them.
 #[derive(Debug, Default)]
@@ -33,6 +34,13 @@ pub(super) struct Dispatch {
 #[inline]
 pub(super) fn can_dispatch(handler: Handler) -> bool {
     matches!(handler, Handler::Engine(command) if !command.flags.contains(Flags::BLOCKING))
+}
+
+/// A request with a large value runs where it has arrived: copying it for a proxy costs as much as running it.
+#[inline]
+pub(super) fn is_cheap_to_copy(args: Args<'_>) -> bool {
+    const LARGE_VALUE_BYTES: usize = 16 * 1024;
+    args.iter().all(|arg| arg.len() < LARGE_VALUE_BYTES)
 }
 
 impl Session {

@@ -2,7 +2,7 @@
 
 use super::command_table::{Found, Handler};
 use super::commands::NodeCommand;
-use super::dispatch::can_dispatch;
+use super::dispatch::{can_dispatch, is_cheap_to_copy};
 use super::keys::Reach;
 use super::unit::Busy;
 use crate::clients::Session;
@@ -107,14 +107,18 @@ impl Shard {
             return self.acquire_with_permit().map(|()| Next::Unit);
         }
         let owner = self.exec.unit.wanted[0];
-        let may_dispatch = owner != self.env.id()
-            && session.can_dispatch()
-            && can_dispatch(Handler::Engine(command));
-        if may_dispatch && owner.0 >= self.env.settings().accepting_shards() {
+        let is_foreign = owner != self.env.id();
+        let may_dispatch = || {
+            is_foreign
+                && session.can_dispatch()
+                && can_dispatch(Handler::Engine(command))
+                && is_cheap_to_copy(args)
+        };
+        if owner.0 >= self.env.settings().accepting_shards() && may_dispatch() {
             return Ok(Next::Dispatch(owner));
         }
         if !self.try_acquire() {
-            if may_dispatch {
+            if may_dispatch() {
                 return Ok(Next::Dispatch(owner));
             }
             self.acquire()?;

@@ -7,6 +7,9 @@ use crate::peers::is_of_election;
 use crate::replication::Replication;
 use crate::scopes::{Forwarding, is_of_forwarding, is_of_member};
 
+/// From this size on output does not wait for the other connections of its turn.
+const EARLY_OUTPUT_BYTES: usize = 16 * 1024;
+
 /// The part that a connection belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Owner {
@@ -260,6 +263,20 @@ impl Shard {
 
     /// Takes a session out of the list of those with output; whether it has some that may leave.
     fn is_session_due(&mut self, slot: Slot) -> bool {
+        let is_due = self.may_send(slot);
+        if let Some(session) = self.clients.session_mut(slot) {
+            session.in_output_list = false;
+        }
+        is_due
+    }
+
+    /// Whether a client's output is to be sent before the end of the turn, while it is in the processor's cache.
+    pub(super) fn has_large_output(&mut self, slot: Slot) -> bool {
+        let is_large = |session: &Session| session.replies.output().len() >= EARLY_OUTPUT_BYTES;
+        self.clients.session(slot).is_some_and(is_large) && self.may_send(slot)
+    }
+
+    fn may_send(&mut self, slot: Slot) -> bool {
         let authority = self.authority();
         if !self.durability.gate_output(
             &mut self.env,
@@ -273,7 +290,6 @@ impl Shard {
         let Some(session) = self.clients.session_mut(slot) else {
             return false;
         };
-        session.in_output_list = false;
         let is_due = !session.awaits_writable && !session.replies.sendable().is_empty();
         if session.is_drained() {
             self.close(slot);

@@ -13,10 +13,10 @@ use std::collections::VecDeque;
 use std::io;
 use std::rc::Rc;
 
-/// Size of the buffer that bytes are read into, one per shard.
-pub const READ_BUFFER_BYTES: usize = 64 * 1024;
+/// Size of the buffer that bytes are read into, one per shard. A request that arrives whole is executed from there.
+pub const READ_BUFFER_BYTES: usize = 256 * 1024;
 /// How many buffers are read from one connection before the others get their turn.
-pub const READS_PER_TURN: usize = 8;
+pub const READS_PER_TURN: usize = 2;
 /// How many messages are handled before connections get their turn again.
 pub const MESSAGES_PER_TURN: usize = 1024;
 
@@ -198,6 +198,8 @@ impl Driver {
         }
     }
 
+    // `perfgate --instructions` counts what runs below this name.
+    #[inline(never)]
     fn turn<H: Host>(&mut self, shard: &mut Shard, host: &RefCell<H>) {
         // First of all: a slow script may begin, or be waited for, in any handler.
         self.pending.borrow_mut().extend(self.events.drain(..));
@@ -319,6 +321,9 @@ impl Driver {
             match received {
                 Received::Bytes(count) => {
                     shard.handle_bytes(slot, &self.buffer[..count]);
+                    if shard.has_large_output(slot) {
+                        send(shard, host, slot);
+                    }
                     if count < self.buffer.len() {
                         return;
                     }
