@@ -1,8 +1,9 @@
 //! A running server: one glommio executor with one shard per core, from the first check to the last exit code.
 
+use crate::glommio_host::balance::Balancer;
 use crate::glommio_host::clock::HostClock;
 use crate::glommio_host::entropy::HostEntropy;
-use crate::glommio_host::mesh::{Doorbell, mesh};
+use crate::glommio_host::mesh::{Doorbell, MeshPort, mesh};
 use crate::glommio_host::network::{ConnectionCount, DOORBELL};
 use crate::glommio_host::{GlommioHost, HostParts, probe};
 use crate::startup::cores::Plan;
@@ -298,6 +299,9 @@ fn seats(
     let clock = HostClock::start();
     let count = ConnectionCount::default();
     let ports = mesh::<Message>(doorbells);
+    let accepting = usize::from(settings.accepting_shards());
+    let bells = ports.iter().take(accepting).map(MeshPort::bell);
+    let mut balancers = Balancer::for_shards(bells).into_iter();
     let segments: Arc<[_]> = ports.iter().map(|_| Arc::default()).collect();
     let mut seats = Vec::with_capacity(ports.len());
     let replication = ReplicationConfig {
@@ -311,6 +315,7 @@ fn seats(
                 poll,
                 listeners,
                 count: count.clone(),
+                balancer: balancers.next().filter(|_| accepting > 1),
                 tcp_keepalive: settings.server.tcp_keepalive,
                 mesh,
                 clock,

@@ -8,9 +8,11 @@
 //!
 //! [`GlommioHost`] joins them for one shard, and decides how to wait.
 
+pub(crate) mod balance;
 pub(crate) mod clock;
 pub(crate) mod connecting;
 pub(crate) mod contention;
+mod count;
 mod descriptors;
 pub(crate) mod disk;
 pub(crate) mod entropy;
@@ -25,6 +27,7 @@ pub(crate) mod segment;
 pub(crate) mod spin;
 mod syncer;
 
+use balance::Balancer;
 use clock::HostClock;
 use connecting::Connecting;
 use contention::Contention;
@@ -42,7 +45,7 @@ use listener::Listener;
 use mesh::MeshPort;
 use mio::Poll;
 use moderation::Moderation;
-use network::{ConnectionCount, Network};
+use network::{Arrival, ConnectionCount, Network};
 use rustix::process::{Resource, getrlimit};
 use segment::OpenSegment;
 use spin::Spin;
@@ -71,6 +74,8 @@ pub(crate) struct HostParts {
     pub(crate) listeners: Vec<Listener>,
     /// The connections of the process's clients.
     pub(crate) count: ConnectionCount,
+    /// Set if it is one of several shards that accept.
+    pub(crate) balancer: Option<Balancer<Arrival>>,
     /// After how much silence a connection that the shard asks for is probed, in seconds; 0: never.
     pub(crate) tcp_keepalive: u32,
     /// The shard's end of the mesh.
@@ -130,7 +135,7 @@ impl GlommioHost {
             network: Network::new(
                 parts.poll,
                 parts.listeners,
-                parts.count,
+                (parts.count, parts.balancer),
                 connecting,
                 parts.mesh.shards(),
             )?,

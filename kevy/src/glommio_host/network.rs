@@ -5,7 +5,10 @@
 //! an `epoll_wait`. Edges that the caller cannot see twice are kept here: a peer that sent its last bytes and the end of
 //! its stream together, listeners that stopped at a limit.
 
+use super::balance::{Assigned, Balancer};
 use super::connecting::{Connecting, Made};
+pub(crate) use super::count::ConnectionCount;
+use super::count::Counted;
 use super::descriptors::Reserve;
 use super::listener::{Accepted, Listener};
 use kevy_node::host::{Door, Event, Peer, Received, Sent, Slot};
@@ -15,8 +18,6 @@ use rustix::fd::{AsFd, AsRawFd, OwnedFd};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags, Shutdown, recv, send, shutdown};
 use std::io;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 /// The token of a shard's doorbell.
@@ -33,31 +34,11 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// reply, and not a reset in place of it.
 const DISCARDED_AT_CLOSE_BYTES: usize = 256 * 1024;
 
-/// The connections of clients of the whole process, counted.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct ConnectionCount(Arc<AtomicUsize>);
-
-impl ConnectionCount {
-    /// How many there are now.
-    #[cfg(test)]
-    pub(crate) fn get(&self) -> usize {
-        self.0.load(Ordering::Relaxed)
-    }
-
-    fn enter(&self) -> (Counted, usize) {
-        let total = self.0.fetch_add(1, Ordering::Relaxed) + 1;
-        (Counted(Arc::clone(&self.0)), total)
-    }
-}
-
-/// One connection's place in the [`ConnectionCount`].
-#[derive(Debug)]
-struct Counted(Arc<AtomicUsize>);
-
-impl Drop for Counted {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
-    }
+/// A connection that was accepted, and is in no poller yet.
+pub(crate) struct Arrival {
+    socket: OwnedFd,
+    peer: Peer,
+    counted: Option<Counted>,
 }
 
 #[derive(Debug)]
@@ -70,6 +51,7 @@ struct Connection {
     has_ended: bool,
     /// None if it is no client's.
     _counted: Option<Counted>,
+    _assigned: Option<Assigned>,
 }
 
 impl Connection {
@@ -101,6 +83,7 @@ pub(crate) struct Network {
     /// Read short although the stream has ended.
     unread_ends: Vec<Slot>,
     count: ConnectionCount,
+    balancer: Option<Balancer<Arrival>>,
     connecting: Connecting,
     reserve: Reserve,
 }
@@ -113,7 +96,7 @@ impl Network {
     pub(crate) fn new(
         poll: Poll,
         listeners: Vec<Listener>,
-        count: ConnectionCount,
+        (count, balancer): (ConnectionCount, Option<Balancer<Arrival>>),
         connecting: Connecting,
         shards: usize,
     ) -> io::Result<Self> {
@@ -139,6 +122,7 @@ impl Network {
             closed: Vec::new(),
             unread_ends: Vec::new(),
             count,
+            balancer,
             connecting,
             reserve: Reserve::new(shards, has_peers),
         })
@@ -167,6 +151,9 @@ impl Network {
             Ok(()) => self.report_ready(events),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(error),
+        }
+        for (arrival, assigned) in self.balancer.as_ref().map_or(Vec::new(), Balancer::take) {
+            self.register(arrival, Some(assigned), events);
         }
         Ok(())
     }
@@ -391,12 +378,41 @@ impl Network {
     fn admit(&mut self, accepted: Accepted, door: Door, is_surplus: bool, events: &mut Vec<Event>) {
         let counted = door.is_for_clients().then(|| self.count.enter());
         let (counted, connected_total) = counted.unzip();
-        let connection = Connection {
+        let peer = Peer {
+            door,
+            address: accepted.address,
+            local_address: accepted.local_address,
+            local_ip: accepted.local_ip,
+            connected_total: if is_surplus {
+                usize::MAX
+            } else {
+                connected_total.unwrap_or_default()
+            },
+        };
+        let arrival = Arrival {
             socket: accepted.socket,
-            is_unix: door == Door::Unix,
+            peer,
+            counted,
+        };
+        let may_move = matches!(door, Door::Main | Door::Unix) && !is_surplus;
+        match self.balancer.as_ref().filter(|_| may_move) {
+            None => self.register(arrival, None, events),
+            Some(balancer) => {
+                if let Some((arrival, assigned)) = balancer.place(arrival) {
+                    self.register(arrival, Some(assigned), events);
+                }
+            }
+        }
+    }
+
+    fn register(&mut self, arrival: Arrival, assigned: Option<Assigned>, events: &mut Vec<Event>) {
+        let connection = Connection {
+            socket: arrival.socket,
+            is_unix: arrival.peer.door == Door::Unix,
             is_blocked: false,
             has_ended: false,
-            _counted: counted,
+            _counted: arrival.counted,
+            _assigned: assigned,
         };
         let slot = self.free_slot();
         let registered = self.poll.registry().register(
@@ -410,17 +426,7 @@ impl Network {
             return;
         }
         self.connections[slot.index()] = Some(connection);
-        let peer = Peer {
-            door,
-            address: accepted.address,
-            local_address: accepted.local_address,
-            local_ip: accepted.local_ip,
-            connected_total: if is_surplus {
-                usize::MAX
-            } else {
-                connected_total.unwrap_or_default()
-            },
-        };
+        let peer = arrival.peer;
         events.push(Event::Connected { slot, peer });
     }
 
@@ -439,6 +445,7 @@ impl Network {
             is_blocked: false,
             has_ended: false,
             _counted: None,
+            _assigned: None,
         });
         let peer = Peer {
             door: Door::Upstream(made.number),

@@ -37,6 +37,7 @@ fn parts(listeners: Vec<Vec<Listener>>) -> (Vec<HostParts>, Arc<[Doorbell]>, Con
             poll,
             listeners,
             count: count.clone(),
+            balancer: None,
             tcp_keepalive: 300,
             mesh,
             clock: HostClock::start(),

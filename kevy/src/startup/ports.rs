@@ -1,7 +1,7 @@
 //! Binds every socket before any shard starts, so that a taken port is one clear message.
 //!
-//! Shards that accept on the main port each have a socket of their own there (`SO_REUSEPORT`): the kernel spreads
-//! connections. The option is set only *after* the first socket is bound, since sockets that all have it would silently
+//! Shards that accept on the main port each have a socket of their own there (`SO_REUSEPORT`): any of them may
+//! accept a connection. The option is set only *after* the first socket is bound, since sockets that all have it would silently
 //! share the port with another server of the same user. A shard's cluster port is bound by the shard itself, also when
 //! it does not accept on the main port.
 
