@@ -257,6 +257,10 @@ impl Running {
         self.process.pid()
     }
 
+    pub(crate) fn directory(&self) -> &Path {
+        self.scratch.path()
+    }
+
     /// Says whether the process has ended, with the tail of its log.
     pub fn death(&mut self) -> Option<String> {
         let status = self.process.ended()?;
@@ -332,8 +336,29 @@ pub(crate) fn start_at(
     scratch: &Arc<TempDir>,
     port: u16,
 ) -> Result<Running, Error> {
+    run_words(target, &target.words(port), cores, scratch, port)
+}
+
+/// Starts kevy as the argument of `tool`, which must become the server's process.
+pub(crate) fn start_under(tool: &[&str], target: &Target) -> Result<Running, Error> {
+    let scratch = tempfile::tempdir().doing(|| "make a scratch directory".to_owned())?;
+    let port = free_ports(target.port_count())?;
+    let mut words = target.words(port);
+    let program = fs::canonicalize(&words[0]).doing(|| words[0].display().to_string())?;
+    words[0] = program.into();
+    words.splice(..0, tool.iter().map(OsString::from));
+    run_words(target, &words, None, &Arc::new(scratch), port)
+}
+
+fn run_words(
+    target: &Target,
+    words: &[OsString],
+    cores: Option<&Cores>,
+    scratch: &Arc<TempDir>,
+    port: u16,
+) -> Result<Running, Error> {
     target.prepare(scratch.path(), port)?;
-    let mut command = command(&target.words(port), scratch)?;
+    let mut command = command(words, scratch)?;
     let begun = Instant::now();
     let mut running = Running {
         process: Process::spawn(&mut command, cores)?,

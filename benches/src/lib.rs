@@ -14,6 +14,7 @@ pub mod error;
 mod expiry;
 pub mod gate;
 pub mod idle;
+mod instructions;
 pub mod interrupt;
 pub mod launch;
 pub mod load;

@@ -133,13 +133,7 @@ fn measure_running(
 ) -> Result<Sample, Error> {
     let mut control = Control::connect(running.addr)?;
     let keys = key_space(target, cell, setup.keys, &mut control)?;
-    match cell.command {
-        Command::Ping => {}
-        Command::Application(workload) => workload.prepare(running.addr, cell, &keys)?,
-        Command::Set | Command::Get | Command::Mixed(_) => {
-            preload(running.addr, &keys, cell.value_bytes)?;
-        }
-    }
+    prepare(running.addr, cell, &keys)?;
     let count_at = if let Command::Application(workload) = cell.command
         && workload.is_compound()
     {
@@ -158,6 +152,15 @@ fn measure_running(
     let tally = work.finish()?;
     let span = Span::between(&begin, &end, threads);
     Ok(sample(&span, tally, resident_bytes, cell))
+}
+
+/// Writes the data that the cell's requests read.
+pub(crate) fn prepare(addr: SocketAddr, cell: &Cell, keys: &KeySpace) -> Result<(), Error> {
+    match cell.command {
+        Command::Ping => Ok(()),
+        Command::Application(workload) => workload.prepare(addr, cell, keys),
+        Command::Set | Command::Get | Command::Mixed(_) => preload(addr, keys, cell.value_bytes),
+    }
 }
 
 /// Keys parted by slot for a hopping cell of kevy, even otherwise.

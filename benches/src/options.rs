@@ -190,6 +190,9 @@ pub(crate) struct CommandLine {
     /// Sweep get and every application workload, by default at pipelines 1 and 16
     #[arg(long, conflicts_with_all = ["commands", "idle", "memory"])]
     pub(crate) workloads: bool,
+    /// Measure instead: kevy's instructions per request in each cell, with valgrind; --gate compares them
+    #[arg(long, conflicts_with_all = ["idle", "memory", "persistence", "replication", "expiry", "no_kevy", "hop"])]
+    pub(crate) instructions: bool,
     #[command(flatten)]
     pub(crate) expiry: ExpiryOptions,
     #[command(flatten)]

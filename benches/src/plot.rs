@@ -1,7 +1,7 @@
 //! The plot: throughput by pipelining, one line per server, one panel per load.
 //!
-//! Where only one pipeline depth was measured, the panel shows the servers side by side instead:
-//! that is the picture of an accept-shards sweep.
+//! Where only one pipeline depth was measured, the x axis is the number of connections, else the size of values. If neither
+//! varies, the panel shows the servers side by side: that is the picture of an accept-shards sweep.
 
 use std::fs;
 use std::ops::Range;
@@ -75,38 +75,70 @@ pub fn svg(report: &Report) -> Result<String, std::io::Error> {
     Ok(text)
 }
 
-fn panels(report: &Report) -> Vec<Panel> {
-    let mut loads: Vec<Cell> = Vec::new();
-    for cell in &report.cells {
-        let load = Cell {
-            pipeline: 0,
-            ..cell.cell
+/// What a panel has along x.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Axis {
+    Pipeline,
+    Connections,
+    ValueBytes,
+}
+
+impl Axis {
+    /// The first that varies.
+    fn of(report: &Report) -> Self {
+        let varies = |axis: &Self| {
+            let mut places = report.cells.iter().map(|cell| axis.split(cell.cell).0);
+            places
+                .next()
+                .is_some_and(|first| places.any(|of| of != first))
         };
+        let all = [Self::Pipeline, Self::Connections, Self::ValueBytes];
+        all.into_iter().find(varies).unwrap_or(Self::Pipeline)
+    }
+
+    /// The cell's place on the axis, and the cell without it.
+    fn split(self, mut cell: Cell) -> (usize, Cell) {
+        let place = std::mem::take(match self {
+            Self::Pipeline => &mut cell.pipeline,
+            Self::Connections => &mut cell.connections,
+            Self::ValueBytes => &mut cell.value_bytes,
+        });
+        (place, cell)
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Pipeline => "pipelining",
+            Self::Connections => "connections",
+            Self::ValueBytes => "bytes per value",
+        }
+    }
+}
+
+fn panels(report: &Report) -> Vec<Panel> {
+    let (axis, mut loads) = (Axis::of(report), Vec::new());
+    for cell in &report.cells {
+        let (_, load) = axis.split(cell.cell);
         if !loads.contains(&load) {
             loads.push(load);
         }
     }
-    loads.into_iter().map(|load| panel(report, load)).collect()
+    let panel = |load| panel(report, axis, load);
+    loads.into_iter().map(panel).collect()
 }
 
-fn panel(report: &Report, load: Cell) -> Panel {
+fn panel(report: &Report, axis: Axis, load: Cell) -> Panel {
     let rows: Vec<(usize, &str, f64)> = report
         .rows()
-        .filter(|(cell, _)| {
-            let same = Cell {
-                pipeline: 0,
-                ..**cell
-            };
-            same == load
-        })
+        .filter(|(cell, _)| axis.split(**cell).1 == load)
         .map(|(cell, server)| {
             let kops = server.median.ops_per_s / 1000.0;
-            (cell.pipeline, server.name.as_str(), kops)
+            (axis.split(*cell).0, server.name.as_str(), kops)
         })
         .collect();
-    let mut depths: Vec<usize> = rows.iter().map(|row| row.0).collect();
-    depths.sort_unstable();
-    depths.dedup();
+    let mut places: Vec<usize> = rows.iter().map(|row| row.0).collect();
+    places.sort_unstable();
+    places.dedup();
     let hop = load
         .hop_percent
         .map_or_else(String::new, |hop| format!(", {hop} % hops"));
@@ -116,15 +148,17 @@ fn panel(report: &Report, load: Cell) -> Panel {
     let replicas = load
         .replicas
         .map_or_else(String::new, |replicas| format!(", {replicas} replicas"));
-    let title = format!(
-        "{} of {} bytes, {} connections{hop}{log}{replicas}",
-        load.command.to_string().to_uppercase(),
-        load.value_bytes,
-        load.connections
-    );
-    match depths[..] {
-        [depth] => by_server(format!("{title}, pipelining {depth}"), &rows),
-        _ => by_depth(title, &depths, &rows),
+    let (bytes, connections, depth) = (load.value_bytes, load.connections, load.pipeline);
+    let rest = match axis {
+        Axis::Pipeline => format!(" of {bytes} bytes, {connections} connections"),
+        Axis::Connections => format!(" of {bytes} bytes, pipelining {depth}"),
+        Axis::ValueBytes => format!(", {connections} connections, pipelining {depth}"),
+    };
+    let command = load.command.to_string().to_uppercase();
+    let title = format!("{command}{rest}{hop}{log}{replicas}");
+    match places[..] {
+        [place] => by_server(format!("{title}, {} {place}", axis.name()), &rows),
+        _ => along(axis, title, &places, &rows),
     }
 }
 
@@ -138,10 +172,10 @@ fn by_server(title: String, rows: &[(usize, &str, f64)]) -> Panel {
     }
 }
 
-fn by_depth(title: String, depths: &[usize], rows: &[(usize, &str, f64)]) -> Panel {
+fn along(axis: Axis, title: String, places: &[usize], rows: &[(usize, &str, f64)]) -> Panel {
     let mut lines: Vec<(String, Vec<(usize, f64)>)> = Vec::new();
-    for (depth, name, kops) in rows {
-        let at = depths.partition_point(|other| other < depth);
+    for (place, name, kops) in rows {
+        let at = places.partition_point(|other| other < place);
         match lines.iter_mut().find(|line| line.0 == *name) {
             Some(line) => line.1.push((at, *kops)),
             None => lines.push(((*name).to_owned(), vec![(at, *kops)])),
@@ -152,8 +186,8 @@ fn by_depth(title: String, depths: &[usize], rows: &[(usize, &str, f64)]) -> Pan
     }
     Panel {
         title,
-        x_name: "pipelining",
-        categories: depths.iter().map(ToString::to_string).collect(),
+        x_name: axis.name(),
+        categories: places.iter().map(ToString::to_string).collect(),
         lines,
     }
 }
@@ -323,6 +357,16 @@ mod tests {
         assert!(panels[0].lines.iter().all(|line| line.1[0].0 == 0));
         let highest: Vec<(usize, f64)> = highest(&panels[0]).collect();
         assert_eq!(highest, [(0, 0.15), (1, 0.15)]);
+    }
+
+    #[test]
+    fn connections_are_along_x_if_only_they_vary() {
+        let mut report = report(&[1, 1]);
+        report.cells[0].cell.connections = 500;
+        report.cells[1].cell.connections = 5;
+        let panels = panels(&report);
+        assert_eq!((panels.len(), panels[0].x_name), (1, "connections"));
+        assert_eq!(panels[0].categories, ["5", "500"]);
     }
 
     #[test]

@@ -12,7 +12,7 @@ use crate::options::{CommandLine, Options};
 use crate::plan::{Plan, PlannedCell};
 use crate::report::{CellResult, Report};
 use crate::scope_move::{self, ScopeMoveOptions};
-use crate::{gate, idle, interrupt, memory, persistence, plot, process, table};
+use crate::{gate, idle, instructions, interrupt, memory, persistence, plot, process, table};
 
 /// Runs what the whole command line asks for.
 pub(crate) fn dispatch(mut line: CommandLine) -> Result<Vec<String>, Error> {
@@ -24,6 +24,9 @@ pub(crate) fn dispatch(mut line: CommandLine) -> Result<Vec<String>, Error> {
     }
     if line.workloads {
         line.options.select_workloads();
+    }
+    if line.instructions {
+        return run_instructions(&line.options);
     }
     run(&line.options)
 }
@@ -194,6 +197,21 @@ fn run_memory(options: &Options, plan: &Plan, setup: &Setup) -> Result<Vec<Strin
     println!("{}", memory::table(&results));
     write_json(options.json.as_deref(), &results)?;
     Ok(memory::findings(&results, options.max_memory_ratio))
+}
+
+fn run_instructions(options: &Options) -> Result<Vec<String>, Error> {
+    let (plan, setup) = prepare(options)?;
+    let stored = options
+        .gate
+        .as_deref()
+        .map(instructions::read)
+        .transpose()?;
+    let counts = instructions::measure(&plan, setup.keys)?;
+    let compared = stored.clone().unwrap_or_default();
+    println!("{}", instructions::table(&counts, &compared));
+    write_json(options.json.as_deref(), &counts)?;
+    let findings = stored.map(|stored| instructions::findings(&counts, &stored, options.tolerance));
+    Ok(findings.unwrap_or_default())
 }
 
 fn run_expiry(options: &Options, expiry: &ExpiryOptions) -> Result<Vec<String>, Error> {

@@ -5,6 +5,7 @@
 
 mod batch;
 mod connection;
+mod lockstep;
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};
@@ -19,6 +20,7 @@ use self::batch::Batch;
 pub(crate) use self::batch::Kind;
 use self::connection::Connection;
 pub use self::connection::{Faults, Tally};
+pub(crate) use self::lockstep::Lockstep;
 use crate::cores::{self, Cores};
 use crate::error::{Doing, Error};
 use crate::workload::{Cell, Tape};
