@@ -55,6 +55,27 @@ fn shard_ports_are_reached_when_their_shards_do_not_accept() {
 }
 
 #[test]
+fn clients_are_spread_evenly_over_the_shards_that_accept() {
+    let directory = tempfile::TempDir::new().expect("a temporary directory");
+    let path = directory.path().join("kevy.sock");
+    let spec = Spec::threads(6).accept_shards(4);
+    let server = spec.arg("--unixsocket").arg(&path).start();
+    let (mut open, mut by_shard) = (Vec::new(), [0; 6]);
+    for number in 0..40 {
+        let mut connection = if number < 20 {
+            Connection::connect_unix(&path).expect("the socket is served")
+        } else {
+            server.connect()
+        };
+        by_shard[(connection.run("CLIENT ID").integer() - 1) as usize % 6] += 1;
+        open.push(connection);
+    }
+    // The connection that saw the server start may have been counted still.
+    let is_even = by_shard[..4].iter().all(|count| (9..=11).contains(count));
+    assert!(is_even && by_shard[4..] == [0, 0], "{by_shard:?}");
+}
+
+#[test]
 fn a_unix_socket_serves() {
     let directory = tempfile::TempDir::new().expect("a temporary directory");
     let path = directory.path().join("kevy.sock");
