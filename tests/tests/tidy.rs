@@ -98,6 +98,11 @@ fn unsafe_code_says_why_it_is_sound() {
 }
 
 #[test]
+fn unsafe_code_is_only_in_listed_modules() {
+    hold(layers::unsafe_outside_leaves, is_source);
+}
+
+#[test]
 fn required_files_are_there() {
     let files = tracked_files(repository());
     for path in REQUIRED {
@@ -363,6 +368,26 @@ mod bites {
                 &["docs/home/x", "https://x.example/work", "~/x"],
             );
         }
+    }
+
+    #[test]
+    fn leaves() {
+        let (block, rule) = ("unsafe { g() }", layers::unsafe_outside_leaves);
+        check(rule, "crates/kevy-lua/src/run.rs", &[block], &["// unsafe"]);
+        check(rule, "crates/kevy-lua/src/ffi/mod.rs", &[], &[block]);
+        let deny = "#![deny(unsafe_code)]";
+        check(
+            layers::missing_headers,
+            "crates/kevy-lua/src/lib.rs",
+            &[""],
+            &[deny],
+        );
+        check(
+            layers::missing_headers,
+            "crates/kevy-log/src/lib.rs",
+            &[deny],
+            &[],
+        );
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Who may import whom, and who may know of sockets, files, clocks, threads and chance.
 
-use super::source::{paths, without_tests};
+use super::source::{code_only, paths, without_tests};
 use super::{SourceFile, manifest};
 
 /// What one crate may know.
@@ -357,6 +357,22 @@ fn mentions(path: &str, item: &str) -> bool {
     around || path.windows(item.len()).any(|window| window == item)
 }
 
+/// The modules that may have unsafe code.
+const UNSAFE_LEAVES: &[&str] = &["crates/kevy-lua/src/ffi/"];
+
+/// Unsafe code outside of [`UNSAFE_LEAVES`].
+pub fn unsafe_outside_leaves(file: &SourceFile) -> Vec<String> {
+    if UNSAFE_LEAVES.iter().any(|leaf| file.path.starts_with(leaf)) {
+        return Vec::new();
+    }
+    let code = code_only(&file.text);
+    let words = code.split(|c: char| !c.is_alphanumeric() && c != '_');
+    let found = words.filter(|word| *word == "unsafe");
+    found
+        .map(|_| format!("{}: unsafe outside of a listed module", file.path))
+        .collect()
+}
+
 /// What the root of a crate must begin with and does not.
 pub fn missing_headers(file: &SourceFile) -> Vec<String> {
     let Some(layer) = layer_of(&file.path) else {
@@ -367,7 +383,15 @@ pub fn missing_headers(file: &SourceFile) -> Vec<String> {
         return Vec::new();
     }
     let no_std = layer.no_std.then_some("#![no_std]");
-    let headers = no_std.into_iter().chain(["#![forbid(unsafe_code)]"]);
+    let has_leaf = UNSAFE_LEAVES
+        .iter()
+        .any(|leaf| leaf.starts_with(&format!("{}/", layer.directory)));
+    let unsafe_code = if has_leaf {
+        "#![deny(unsafe_code)]"
+    } else {
+        "#![forbid(unsafe_code)]"
+    };
+    let headers = no_std.into_iter().chain([unsafe_code]);
     headers
         .filter(|header| !file.text.lines().any(|line| line.trim() == *header))
         .map(|header| format!("{}: {header} is missing", file.path))
