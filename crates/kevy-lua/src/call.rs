@@ -1,16 +1,20 @@
 //! What a running script asks of the server: `redis.call` and its kin.
 
-use super::conversion::{general, value_of_reply};
-use super::raised::{Raised, error_table, raised};
+use super::conversion::push_reply;
+use super::fault::place;
+use super::ffi::Stack;
+use super::functions::Registered;
+use super::libraries::JsonOptions;
+use super::limit::{INSTRUCTIONS_PER_LOOK, Limit};
+use super::raised::{Raised, check_size};
+use super::sandbox::{Lasting, pace_collector};
+use super::value::{Frame, Value, with_general};
 use bytes::BytesMut;
 use kevy_proto::resp::{Args, RequestBuffer, RespVersion};
-use mlua::{Lua, MultiValue, Value};
 use std::time::Duration;
 
-/// Room for most requests and replies of scripts.
-const USUAL_BYTES: usize = 256;
-/// From here on a number shows an exponent.
-const LARGEST_PLAIN: u64 = 100_000_000_000_000_000;
+/// How many digits of a number a command gets.
+const ARGUMENT_DIGITS: usize = 17;
 
 /// The server, as a running script sees it.
 pub trait Host {
@@ -24,88 +28,131 @@ pub trait Host {
     fn attend(&mut self, elapsed: Duration) -> bool;
 }
 
-/// `redis.call`.
-pub(crate) fn call(
-    host: &mut impl Host,
-    lua: &Lua,
-    values: &MultiValue,
-    version: RespVersion,
-) -> mlua::Result<Value> {
-    let reply = reply_to(host, values, version)?;
-    match error_text(&reply) {
-        Some(text) => Err(mlua::Error::external(Raised::Reply {
-            text: text.to_vec(),
-            is_counted: true,
-        })),
-        None => value_of_reply(lua, &reply),
+/// What the functions of the host work with.
+pub(crate) struct Context<'a> {
+    /// None while a library is loaded.
+    pub(crate) host: Option<&'a mut dyn Host>,
+    pub(crate) lasting: &'a mut Lasting,
+    pub(crate) run: &'a mut Run,
+}
+
+/// What lasts for one run.
+pub(crate) struct Run {
+    pub(crate) limit: Limit,
+    /// What replies the script gets, as it asked with `redis.setresp`.
+    pub(crate) version: RespVersion,
+    pub(crate) json: JsonOptions,
+    /// Where it has failed or was ended.
+    pub(crate) place: Option<Frame>,
+    /// What the code of a library has registered so far.
+    pub(crate) registered: Vec<Registered>,
+    /// Their names and descriptions.
+    pub(crate) registered_bytes: usize,
+}
+
+impl Run {
+    pub(crate) fn new(limit: Limit) -> Self {
+        Self {
+            limit,
+            version: RespVersion::V2,
+            json: JsonOptions::default(),
+            place: None,
+            registered: Vec::new(),
+            registered_bytes: 0,
+        }
     }
+}
+
+impl Context<'_> {
+    /// Looks at a script that has run for a while. Returns the instructions until the next look, or 0 to end it.
+    pub(crate) fn watch(&mut self, stack: &Stack<'_>) -> i32 {
+        let Self { host, run, .. } = self;
+        if run.limit.ended().is_some() {
+            return 0;
+        }
+        pace_collector(stack);
+        run.limit
+            .look(|elapsed| host.as_mut().is_some_and(|host| host.attend(elapsed)));
+        if run.limit.ended().is_some() {
+            run.place = place(stack, 0);
+            return 0;
+        }
+        INSTRUCTIONS_PER_LOOK.into()
+    }
+
+    /// Has the host carry out the command on the stack; its reply.
+    fn carry_out(&mut self, stack: &Stack<'_>) -> Result<&[u8], Raised> {
+        // A script can catch its end, and run on to its next loop or call of Lua.
+        if let Some(end) = self.run.limit.ended() {
+            return Err(Raised::reply(end.text()));
+        }
+        let Lasting { request, reply, .. } = self.lasting;
+        read_request(stack, request)?;
+        reply.clear();
+        if let Some(host) = &mut self.host {
+            host.call(request.args(), self.run.version, reply);
+        }
+        Ok(reply)
+    }
+}
+
+/// `redis.call`.
+pub(crate) fn call(stack: &mut Stack<'_>, context: &mut Context<'_>) -> Result<i32, Raised> {
+    let reply = context.carry_out(stack)?;
+    if let Some(text) = reply.strip_prefix(b"-") {
+        return Err(Raised::Reply {
+            text: text.strip_suffix(b"\r\n").unwrap_or(text).to_vec(),
+            is_counted: true,
+        });
+    }
+    push_reply(stack, reply).map(|_| 1)
 }
 
 /// `redis.pcall`.
-pub(crate) fn pcall(
-    host: &mut impl Host,
-    lua: &Lua,
-    values: &MultiValue,
-    version: RespVersion,
-) -> mlua::Result<Value> {
-    match reply_to(host, values, version) {
-        Ok(reply) => value_of_reply(lua, &reply),
-        Err(error) => match raised(&error) {
-            Some(Raised::Reply { text, is_counted }) => {
-                error_table(lua, text, *is_counted).map(Value::Table)
-            }
-            Some(Raised::Text(_)) | None => Err(error),
-        },
-    }
+pub(crate) fn pcall(stack: &mut Stack<'_>, context: &mut Context<'_>) -> Result<i32, Raised> {
+    match context.carry_out(stack) {
+        Ok(reply) => push_reply(stack, reply)?,
+        Err(raised) => raised.push(stack)?,
+    };
+    Ok(1)
 }
 
 /// `redis.acl_check_cmd`: everybody may do everything there is.
-pub(crate) fn check(host: &mut impl Host, values: &MultiValue) -> mlua::Result<bool> {
-    let is_known = host.has_command(request_of(values)?.args());
-    is_known
-        .then_some(true)
-        .ok_or_else(|| Raised::reply("ERR Invalid command passed to redis.acl_check_cmd()"))
+pub(crate) fn check(stack: &mut Stack<'_>, context: &mut Context<'_>) -> Result<i32, Raised> {
+    let Context { host, lasting, .. } = context;
+    read_request(stack, &mut lasting.request)?;
+    if !host
+        .as_mut()
+        .is_some_and(|host| host.has_command(lasting.request.args()))
+    {
+        return Err(Raised::reply(
+            "ERR Invalid command passed to redis.acl_check_cmd()",
+        ));
+    }
+    stack.result(Value::Boolean(true))
 }
 
-fn reply_to(
-    host: &mut impl Host,
-    values: &MultiValue,
-    version: RespVersion,
-) -> mlua::Result<BytesMut> {
-    let request = request_of(values)?;
-    let mut reply = BytesMut::with_capacity(USUAL_BYTES);
-    host.call(request.args(), version, &mut reply);
-    Ok(reply)
-}
-
-/// The text of an encoded error.
-fn error_text(reply: &[u8]) -> Option<&[u8]> {
-    let text = reply.strip_prefix(b"-")?;
-    Some(text.strip_suffix(b"\r\n").unwrap_or(text))
-}
-
-/// The request that a script's arguments make.
-fn request_of(values: &MultiValue) -> mlua::Result<RequestBuffer> {
-    if values.is_empty() {
+/// Makes a request of a script's arguments.
+fn read_request(stack: &Stack<'_>, request: &mut RequestBuffer) -> Result<(), Raised> {
+    if stack.arguments() == 0 {
         return Err(Raised::reply(
             "ERR Please specify at least one argument for this redis lib call",
         ));
     }
-    let mut request = RequestBuffer::with_capacity(values.len(), USUAL_BYTES);
-    for value in values {
-        match value {
-            Value::String(text) => request.push(&text.as_bytes()),
-            Value::Integer(number) if number.unsigned_abs() < LARGEST_PLAIN => {
-                request.push(itoa::Buffer::new().format(*number).as_bytes());
+    request.clear();
+    for slot in 1..=stack.arguments() {
+        match stack.argument(slot) {
+            Value::String(text) => request.push(text),
+            Value::Number(number) => {
+                with_general(number, ARGUMENT_DIGITS, |text| request.push(text));
             }
-            Value::Integer(number) => request.push(general(*number as f64, 17).as_bytes()),
-            Value::Number(number) => request.push(general(*number, 17).as_bytes()),
             _ => {
                 return Err(Raised::reply(
                     "ERR Lua redis lib command arguments must be strings or integers",
                 ));
             }
         }
+        check_size(request.len_bytes())?;
     }
-    Ok(request)
+    Ok(())
 }

@@ -1,88 +1,49 @@
 //! Turns the errors of scripts into replies.
 
-use super::raised::{Raised, first_line, raised};
-use super::sandbox::Vm;
+use super::call::Context;
+use super::ffi::Stack;
+use super::raised::{Raised, is_counted_error};
+use super::value::{Frame, Value};
 use kevy_proto::resp::ErrorReply;
-use mlua::{Table, Value};
+use std::borrow::Cow;
 
 /// Why a script failed.
 pub(super) struct Fault {
     /// Code and text.
     pub(super) text: Vec<u8>,
-    /// Where, as Lua names the place.
-    place: Option<(Vec<u8>, i64)>,
     /// Statistics know it already.
     pub(super) is_counted: bool,
 }
 
 impl Fault {
-    /// What `handle` in `sandbox.lua` made of an error, or what Lua says where it had no memory to call it.
-    pub(super) fn new(vm: &Vm, handled: &Value) -> Self {
-        let Value::Table(parts) = handled else {
-            return Self::of_value(vm, handled, None);
-        };
-        let value = parts.raw_get(1).unwrap_or(Value::Nil);
-        let source = match parts.raw_get(2) {
-            Ok(Value::String(source)) => Some(source.as_bytes().to_vec()),
-            _ => None,
-        };
-        let line = match parts.raw_get(3) {
-            Ok(Value::Integer(line)) => line,
-            Ok(Value::Number(line)) => line as i64,
-            _ => -1,
-        };
-        Self::of_value(vm, &value, source.map(|source| (source, line)))
+    /// Of the error on top of the stack.
+    pub(super) fn of_top(stack: &mut Stack<'_>) -> Self {
+        let error = stack.top();
+        let value = stack.get(error);
+        if value != Value::Table {
+            let text = value.text().unwrap_or(value.type_name().as_bytes().into());
+            return Self::uncounted([b"ERR ", &text[..]].concat());
+        }
+        let text = stack.read_field(error, "err", |text| text.text().map(Cow::into_owned));
+        Self {
+            text: text
+                .ok()
+                .flatten()
+                .unwrap_or_else(|| b"ERR unknown error".to_vec()),
+            is_counted: is_counted_error(stack, error),
+        }
     }
 
-    pub(super) fn of_error(error: &mlua::Error) -> Self {
+    pub(super) fn uncounted(text: impl Into<Vec<u8>>) -> Self {
         Self {
-            text: format!("ERR {}", first_line(error)).into_bytes(),
-            place: None,
+            text: text.into(),
             is_counted: false,
         }
     }
 
-    fn of_value(vm: &Vm, value: &Value, place: Option<(Vec<u8>, i64)>) -> Self {
-        let mut is_counted = false;
-        let text = match value {
-            Value::Error(error) => match raised(error) {
-                Some(Raised::Reply {
-                    text,
-                    is_counted: known,
-                }) => {
-                    is_counted = *known;
-                    text.clone()
-                }
-                Some(Raised::Text(text)) => [b"ERR ", &text[..]].concat(),
-                None => format!("ERR {}", first_line(error)).into_bytes(),
-            },
-            Value::Table(table) => {
-                is_counted = is_counted_error(table);
-                let text = table.raw_get("err").unwrap_or(Value::Nil);
-                let text = vm.lua.coerce_string(text).ok().flatten();
-                text.map_or_else(
-                    || b"ERR unknown error".to_vec(),
-                    |text| text.as_bytes().to_vec(),
-                )
-            }
-            other => {
-                let text = vm.lua.coerce_string(other.clone()).ok().flatten();
-                match text {
-                    Some(text) => [b"ERR ", &text.as_bytes()[..]].concat(),
-                    None => format!("ERR {}", other.type_name()).into_bytes(),
-                }
-            }
-        };
-        Self {
-            text,
-            place,
-            is_counted,
-        }
-    }
-
     /// What the client is told that ran `name`.
-    pub(super) fn reply(mut self, name: &str) -> ErrorReply {
-        if let Some((source, line)) = self.place {
+    pub(super) fn reply(mut self, name: &str, place: Option<Frame>) -> ErrorReply {
+        if let Some(Frame { source, line, .. }) = place {
             let line = format!(":{line}.");
             let place = [
                 b" script: ",
@@ -97,19 +58,22 @@ impl Fault {
     }
 }
 
-/// Whether statistics know an error that a script has as a table.
-pub(super) fn is_counted_error(table: &Table) -> bool {
-    matches!(
-        table.raw_get("ignore_error_stats_update"),
-        Ok(Value::Boolean(true))
-    )
+impl From<Raised> for Fault {
+    fn from(raised: Raised) -> Self {
+        Self::uncounted(raised.into_reply_text())
+    }
 }
 
-/// What a client is told of code that does not compile.
-pub(super) fn compile_error(before: &str, error: &mlua::Error) -> ErrorReply {
-    let text = match error {
-        mlua::Error::SyntaxError { message, .. } => message.clone(),
-        other => first_line(other),
-    };
-    ErrorReply::quoting(before, text.as_bytes(), "")
+/// The function at `level`, or its caller if it is not written in Lua.
+pub(super) fn place(stack: &Stack<'_>, level: i32) -> Option<Frame> {
+    let frame = stack.frame(level).filter(|frame| !frame.is_native);
+    frame.or_else(|| stack.frame(level + 1))
+}
+
+/// The error handler of a run: notes where the error was raised, and returns it as it is.
+pub(super) fn note_place(stack: &mut Stack<'_>, context: &mut Context<'_>) -> Result<i32, Raised> {
+    if context.run.limit.ended().is_none() {
+        context.run.place = place(stack, 1);
+    }
+    Ok(1)
 }

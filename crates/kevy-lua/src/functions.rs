@@ -2,15 +2,19 @@
 //!
 //! Every shard holds all of them and logs each change to them, as part of one transaction over all shards.
 
-use super::fault::{Fault, compile_error};
+use super::call::{Context, Run};
+use super::fault::Fault;
+use super::ffi::{Slot, Stack};
 use super::flags::{self, INVALID_NAME, ScriptFlags, valid_name};
-use super::raised::Raised;
+use super::limit::Limit;
+use super::raised::{Raised, check_size};
+use super::run::Code;
+use super::sandbox::{ERROR_HANDLER, FUNCTION_GLOBALS, FUNCTION_METATABLE, LOADING_GLOBALS, Vm};
+use super::value::Value;
 use bytes::Bytes;
 use kevy_proto::resp::ErrorReply;
-use mlua::{Lua, MultiValue, RegistryKey, Table, Value};
-use parking_lot::Mutex;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 /// How many functions a library has at most.
 const FUNCTIONS_PER_LIBRARY: usize = 65_536;
@@ -26,8 +30,7 @@ pub struct Registered {
     pub description: Option<String>,
     /// What it says of itself.
     pub flags: ScriptFlags,
-    /// Lua's registry has it: values of Lua in hand are few.
-    pub(crate) callback: Arc<RegistryKey>,
+    pub(crate) code: Code,
 }
 
 /// A library.
@@ -154,176 +157,191 @@ impl Libraries {
     }
 }
 
-/// What the code that is being loaded has registered so far.
-#[derive(Debug, Default)]
-pub(super) struct Registering(Mutex<Vec<Registered>>);
-
-impl super::sandbox::Vm {
+impl Vm {
     /// Runs the code of a library; its name and what it has registered.
     ///
     /// # Errors
     /// The code is wrong, or registers nothing.
-    pub fn load_library(&self, source: &[u8]) -> Result<(String, Library), ErrorReply> {
+    pub fn load_library(&mut self, source: &[u8]) -> Result<(String, Library), ErrorReply> {
         let (name, code) = flags::of_library(source)?;
-        let environment = &self.function_environment;
-        let chunk = self
-            .compile(code, "@user_function", environment)
-            .map_err(|error| compile_error("ERR Error compiling function: ", &error))?;
-        self.lua.set_app_data(Registering::default());
-        self.begin();
-        self.limit.be_quick();
-        let ran = self.while_loading(|| self.run.call::<(bool, Value)>(chunk));
-        let ended = self.limit.ended();
-        let failed = match ran {
-            _ if ended.is_some() => ended.map(|end| end.text().as_bytes().to_vec()),
-            Ok(Ok((true, _))) => None,
-            Ok(Ok((false, fault))) => Some(Fault::new(self, &fault).text),
-            Ok(Err(error)) | Err(error) => Some(format!("ERR {error}").into_bytes()),
-        };
-        self.end();
-        // Callbacks of libraries that are gone.
-        self.lua.expire_registry_values();
-        let registered = self.lua.remove_app_data::<Registering>();
-        if let Some(text) = failed {
+        let before = "ERR Error compiling function: ";
+        let compiled = self.compile(code, c"@user_function", FUNCTION_GLOBALS, before);
+        let functions = compiled.and_then(|()| {
             let before = "ERR Error registering functions: ";
-            return Err(ErrorReply::quoting(before, &text, ""));
-        }
-        let functions = registered.unwrap_or_default().0.into_inner();
+            self.run_library()
+                .map_err(|fault| ErrorReply::quoting(before, &fault.text, ""))
+        });
+        self.clean_up();
+        let functions = functions?;
         if functions.is_empty() {
             return Err(ErrorReply::text("ERR No functions registered"));
         }
         let code = Bytes::copy_from_slice(source);
         Ok((name, Library { code, functions }))
     }
+
+    /// Runs the chunk on top of the stack; what it has registered.
+    fn run_library(&mut self) -> Result<Vec<Registered>, Fault> {
+        let mut run = Run::new(Limit::begin(self.clock, None));
+        self.show_to_functions(LOADING_GLOBALS)?;
+        let mut context = Context {
+            host: None,
+            lasting: &mut self.lasting,
+            run: &mut run,
+        };
+        let has_returned = self.state.call(0, ERROR_HANDLER, &mut context);
+        match run.limit.ended() {
+            Some(end) => Err(Fault::uncounted(end.text())),
+            None if has_returned => Ok(run.registered),
+            None => Err(Fault::of_top(&mut self.state.stack())),
+        }
+    }
+
+    /// Chooses the globals of functions: those of scripts while they run, few while their library is loaded.
+    pub(crate) fn show_to_functions(&mut self, globals: Slot) -> Result<(), Raised> {
+        let stack = &mut self.state.stack();
+        stack.set_field_with(FUNCTION_METATABLE, "__index", |stack| {
+            stack.push_copy(globals)
+        })
+    }
 }
 
-fn fault(text: &str) -> mlua::Error {
+fn fault(text: &str) -> Raised {
     Raised::reply(format!("ERR {text}"))
 }
 
+/// What a call of `redis.register_function` says.
+#[derive(Default)]
+struct Registration {
+    name: Option<Vec<u8>>,
+    description: Option<String>,
+    flags: ScriptFlags,
+}
+
 /// `redis.register_function`.
-pub(super) fn register(lua: &Lua, values: MultiValue) -> mlua::Result<()> {
-    let function = match values.len() {
-        1 => match values.front() {
-            Some(Value::Table(named)) => of_table(lua, named)?,
-            _ => {
-                return Err(fault(
-                    "calling redis.register_function with a single argument is only applicable to Lua table (representing named arguments).",
-                ));
-            }
-        },
-        2 => {
-            let name = text_of(lua, values.front().cloned().unwrap_or(Value::Nil))?;
-            let name = name.ok_or_else(|| {
-                fault("first argument to redis.register_function must be a string")
-            })?;
-            let Some(Value::Function(callback)) = values.get(1) else {
-                return Err(fault(
-                    "second argument to redis.register_function must be a function",
-                ));
-            };
-            Registered {
-                name: checked_name(&name)?,
-                description: None,
-                flags: ScriptFlags::default(),
-                callback: Arc::new(lua.create_registry_value(callback)?),
-            }
-        }
+pub(super) fn register(stack: &mut Stack<'_>, context: &mut Context<'_>) -> Result<i32, Raised> {
+    let Registration {
+        name,
+        description,
+        flags,
+    } = match stack.arguments() {
+        1 => of_table(stack)?,
+        2 => of_pair(stack)?,
         _ => {
             return Err(fault(
                 "wrong number of arguments to redis.register_function",
             ));
         }
     };
-    let Some(registering) = lua.app_data_ref::<Registering>() else {
+    let name =
+        name.ok_or_else(|| fault("redis.register_function must get a function name argument"))?;
+    if stack.get(stack.top()) != Value::Function {
+        return Err(fault(
+            "redis.register_function must get a callback argument",
+        ));
+    }
+    let name = valid_name(&name).ok_or_else(|| Raised::reply(INVALID_NAME))?;
+    if context.host.is_some() {
         return Err(fault(
             "redis.register_function can only be called on FUNCTION LOAD command",
         ));
-    };
-    let mut functions = registering.0.lock();
-    let same = |known: &Registered| known.name.eq_ignore_ascii_case(&function.name);
-    if functions.iter().any(same) {
+    }
+    let functions = &mut context.run.registered;
+    if functions
+        .iter()
+        .any(|known| known.name.eq_ignore_ascii_case(&name))
+    {
         return Err(fault("Function already exists in the library"));
     }
     if functions.len() >= FUNCTIONS_PER_LIBRARY {
         return Err(fault("too many functions in one library"));
     }
-    functions.push(function);
-    Ok(())
-}
-
-fn checked_name(name: &[u8]) -> mlua::Result<String> {
-    valid_name(name).ok_or_else(|| Raised::reply(INVALID_NAME))
-}
-
-/// A string, or a number as text.
-fn text_of(lua: &Lua, value: Value) -> mlua::Result<Option<Vec<u8>>> {
-    let text = lua.coerce_string(value)?;
-    Ok(text.map(|text| text.as_bytes().to_vec()))
-}
-
-fn of_table(lua: &Lua, named: &Table) -> mlua::Result<Registered> {
-    let (mut name, mut description, mut callback) = (None, None, None);
-    let mut flags = ScriptFlags::default();
-    for pair in named.pairs::<Value, Value>() {
-        let (key, value) = pair?;
-        let Value::String(key) = key else {
-            return Err(fault("unknown argument given to redis.register_function"));
-        };
-        match &*key.as_bytes() {
-            b"function_name" => {
-                let given = text_of(lua, value)?;
-                name = Some(given.ok_or_else(|| {
-                    fault(
-                        "function_name argument given to redis.register_function must be a string",
-                    )
-                })?);
-            }
-            b"description" => {
-                let given = text_of(lua, value)?;
-                let given = given.ok_or_else(|| {
-                    fault("description argument given to redis.register_function must be a string")
-                })?;
-                description = Some(String::from_utf8_lossy(&given).into_owned());
-            }
-            b"callback" => {
-                let Value::Function(function) = value else {
-                    return Err(fault(
-                        "callback argument given to redis.register_function must be a function",
-                    ));
-                };
-                callback = Some(Arc::new(lua.create_registry_value(function)?));
-            }
-            b"flags" => flags = flags_of(&value)?,
-            _ => return Err(fault("unknown argument given to redis.register_function")),
-        }
-    }
-    let name =
-        name.ok_or_else(|| fault("redis.register_function must get a function name argument"))?;
-    let callback =
-        callback.ok_or_else(|| fault("redis.register_function must get a callback argument"))?;
-    Ok(Registered {
-        name: checked_name(&name)?,
+    // One large string could describe every function.
+    context.run.registered_bytes += name.len() + description.as_ref().map_or(0, String::len);
+    check_size(context.run.registered_bytes)?;
+    let code = Code::of_function(name.clone(), context.lasting.keeper.keep(stack)?, flags);
+    functions.push(Registered {
+        name,
         description,
         flags,
-        callback,
+        code,
+    });
+    Ok(0)
+}
+
+/// Of a name and a callback, which it pushes.
+fn of_pair(stack: &mut Stack<'_>) -> Result<Registration, Raised> {
+    let Some(name) = stack.argument(1).text() else {
+        return Err(fault(
+            "first argument to redis.register_function must be a string",
+        ));
+    };
+    if stack.argument(2) != Value::Function {
+        return Err(fault(
+            "second argument to redis.register_function must be a function",
+        ));
+    }
+    stack.push_copy(2)?;
+    Ok(Registration {
+        name: Some(name.into_owned()),
+        ..Registration::default()
     })
 }
 
-fn flags_of(value: &Value) -> mlua::Result<ScriptFlags> {
-    let Value::Table(list) = value else {
+/// Of named arguments; pushes the callback or nil.
+fn of_table(stack: &mut Stack<'_>) -> Result<Registration, Raised> {
+    if stack.argument(1) != Value::Table {
+        return Err(fault(
+            "calling redis.register_function with a single argument is only applicable to Lua table (representing named arguments).",
+        ));
+    }
+    let mut given = Registration::default();
+    stack.for_each_pair(1, |stack, key| {
+        let value = stack.get(key + 1);
+        let wrong = |name: &str, kind: &str| {
+            fault(&format!(
+                "{name} argument given to redis.register_function must be a {kind}"
+            ))
+        };
+        let text = |name| {
+            value
+                .text()
+                .map(Cow::into_owned)
+                .ok_or_else(|| wrong(name, "string"))
+        };
+        match stack.get(key) {
+            Value::String(b"function_name") => given.name = Some(text("function_name")?),
+            Value::String(b"description") => {
+                given.description =
+                    Some(String::from_utf8_lossy(&text("description")?).into_owned());
+            }
+            Value::String(b"callback") if value == Value::Function => {}
+            Value::String(b"callback") => return Err(wrong("callback", "function")),
+            Value::String(b"flags") => given.flags = flags_of(stack, key + 1)?,
+            _ => return Err(fault("unknown argument given to redis.register_function")),
+        }
+        Ok(true)
+    })?;
+    stack.push_field(1, "callback")?;
+    Ok(given)
+}
+
+fn flags_of(stack: &mut Stack<'_>, list: Slot) -> Result<ScriptFlags, Raised> {
+    if stack.get(list) != Value::Table {
         return Err(fault(
             "flags argument to redis.register_function must be a table representing function flags",
         ));
-    };
+    }
     let mut flags = ScriptFlags::default();
-    for index in 1usize.. {
-        let flag = match list.raw_get(index)? {
+    for index in 1.. {
+        let element = stack.push_element(list, index)?;
+        let flag = match stack.get(element) {
             Value::Nil => break,
-            Value::String(name) => ScriptFlags::named(&name.as_bytes()),
+            Value::String(name) => ScriptFlags::named(name),
             _ => None,
         };
         flags = flags.with(flag.ok_or_else(|| fault("unknown flag given"))?);
+        stack.pop();
     }
     Ok(flags)
 }

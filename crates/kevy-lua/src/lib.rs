@@ -3,14 +3,12 @@
 //! A [`Vm`] compiles and runs scripts and functions. What they ask of the server goes to a [`Host`], as requests and replies in
 //! RESP. No type of the Lua binding is part of this interface.
 
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 #![allow(
     clippy::wildcard_enum_match_arm,
-    clippy::match_wildcard_for_single_variants,
-    reason = "mlua's values and errors may become more: whatever is not named is handled as one kind"
+    reason = "of Lua's values, whatever is not named is handled as one kind"
 )]
 #![allow(
-    clippy::needless_pass_by_value,
     clippy::unnecessary_wraps,
     reason = "functions that Lua calls have one signature"
 )]
@@ -18,14 +16,18 @@
 mod call;
 mod conversion;
 mod fault;
+mod ffi;
 mod flags;
 mod functions;
+mod kept;
 mod libraries;
 mod limit;
 mod raised;
 mod run;
 mod sandbox;
-mod walk;
+#[cfg(test)]
+mod tests;
+mod value;
 
 pub use call::Host;
 pub use flags::ScriptFlags;

@@ -1,13 +1,20 @@
 //! Errors that functions of the host raise in scripts.
 
-use mlua::{Error, Lua, Table, Value};
-use std::fmt;
+use super::ffi::{MEMORY_BYTES, Slot, Stack};
+use super::value::Value;
+
+/// The field by which an error says that statistics know it.
+const IS_COUNTED: &str = "ignore_error_stats_update";
 
 /// An error of a function of the host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Raised {
-    /// As a library of Lua says it: a text.
+    /// As a library of Lua says it: a text, behind the place of the caller.
     Text(Vec<u8>),
+    /// A text without a place.
+    Bare(&'static str),
+    /// The argument of this number is not what the function takes.
+    Argument(Slot, String),
     /// As a reply of the server: with its code, and for scripts a table.
     Reply {
         /// Code and text.
@@ -15,92 +22,82 @@ pub(crate) enum Raised {
         /// Statistics know it already.
         is_counted: bool,
     },
+    OutOfMemory,
 }
 
 impl Raised {
     /// An error of a reply that nobody has counted yet.
-    pub(crate) fn reply(text: impl Into<Vec<u8>>) -> Error {
-        Error::external(Self::Reply {
+    #[cold]
+    pub(crate) fn reply(text: impl Into<Vec<u8>>) -> Self {
+        Self::Reply {
             text: text.into(),
             is_counted: false,
-        })
-    }
-
-    /// A text with the place of the function that called the host's, as `luaL_error` gives it.
-    pub(crate) fn located(lua: &Lua, text: impl AsRef<[u8]>) -> Error {
-        let place = lua.inspect_stack(1, |debug| {
-            let line = debug.current_line().filter(|line| *line > 0)?;
-            let source = debug.source().short_src?.into_owned();
-            Some(format!("{source}:{line}: "))
-        });
-        let mut located = place.flatten().unwrap_or_default().into_bytes();
-        located.extend_from_slice(text.as_ref());
-        Error::external(Self::Text(located))
-    }
-
-    /// An argument of a function of a library is not what it takes.
-    pub(crate) fn argument(lua: &Lua, number: usize, function: &str, fault: &str) -> Error {
-        let text = format!("bad argument #{number} to '{function}' ({fault})");
-        Self::located(lua, text)
-    }
-}
-
-impl fmt::Display for Raised {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Self::Text(text) | Self::Reply { text, .. }) = self;
-        f.write_str(&String::from_utf8_lossy(text))
-    }
-}
-
-impl std::error::Error for Raised {}
-
-/// The name of a value's type as Lua's own messages say it.
-pub(crate) fn type_name(value: &Value) -> &'static str {
-    match value {
-        Value::Integer(_) => "number",
-        Value::Error(_) => "userdata",
-        value => value.type_name(),
-    }
-}
-
-/// What a function of the host raised, if that is what an error is.
-pub(crate) fn raised(error: &Error) -> Option<&Raised> {
-    match error {
-        Error::CallbackError { cause, .. } | Error::WithContext { cause, .. } => raised(cause),
-        other => other.downcast_ref::<Raised>(),
-    }
-}
-
-/// What scripts see of an error of the host: a table for a reply, else a text.
-pub(crate) fn fault_value(lua: &Lua, error: &Error) -> mlua::Result<Value> {
-    match raised(error) {
-        Some(Raised::Reply { text, is_counted }) => {
-            error_table(lua, text, *is_counted).map(Value::Table)
         }
-        Some(Raised::Text(text)) => lua.create_string(text).map(Value::String),
-        None => lua.create_string(first_line(error)).map(Value::String),
+    }
+
+    #[cold]
+    pub(crate) fn text(text: impl Into<Vec<u8>>) -> Self {
+        Self::Text(text.into())
+    }
+
+    /// Pushes what scripts see of it.
+    #[cold]
+    pub(crate) fn push(self, stack: &mut Stack<'_>) -> Result<Slot, Self> {
+        let text = match self {
+            Self::Text(text) => text,
+            Self::Bare(text) => return stack.push(Value::String(text.as_bytes())),
+            Self::Argument(number, fault) => {
+                let frame = stack.frame(0);
+                let number = number - Slot::from(frame.as_ref().is_some_and(|at| at.is_method));
+                let name = frame.and_then(|frame| frame.name);
+                let name = String::from_utf8_lossy(name.as_deref().unwrap_or(b"?"));
+                format!("bad argument #{number} to '{name}' ({fault})").into_bytes()
+            }
+            Self::Reply { text, is_counted } => return push_error(stack, &text, is_counted),
+            Self::OutOfMemory => return Err(self),
+        };
+        let caller = stack.frame(1).filter(|frame| frame.line > 0);
+        let place = caller.map(|at| [at.short_source, format!(":{}: ", at.line).into()].concat());
+        stack.push(Value::String(&[place.unwrap_or_default(), text].concat()))
+    }
+
+    /// Code and text of the reply, where no script is left to see it.
+    pub(crate) fn into_reply_text(self) -> Vec<u8> {
+        let text = match &self {
+            Self::Text(text) => text,
+            Self::Bare(text) => text.as_bytes(),
+            Self::Argument(_, text) => text.as_bytes(),
+            Self::Reply { text, .. } => return text.clone(),
+            Self::OutOfMemory => b"not enough memory",
+        };
+        [b"ERR ", text].concat()
     }
 }
 
-/// An error as scripts have it.
-pub(crate) fn error_table(lua: &Lua, text: &[u8], is_counted: bool) -> mlua::Result<Table> {
-    let table = lua.create_table_with_capacity(0, 2)?;
-    table.raw_set("err", lua.create_string(text)?)?;
+/// Limits what is built of a script's values outside of Lua: they can name one large value any number of times.
+#[inline]
+pub(crate) fn check_size(bytes: usize) -> Result<(), Raised> {
+    if bytes > MEMORY_BYTES {
+        return Err(Raised::OutOfMemory);
+    }
+    Ok(())
+}
+
+/// Pushes an error as scripts have it.
+pub(crate) fn push_error(
+    stack: &mut Stack<'_>,
+    text: &[u8],
+    is_counted: bool,
+) -> Result<Slot, Raised> {
+    let table = stack.push(Value::Table)?;
+    stack.set_field(table, "err", Value::String(text))?;
     if is_counted {
-        table.raw_set("ignore_error_stats_update", true)?;
+        stack.set_field(table, IS_COUNTED, Value::Boolean(true))?;
     }
     Ok(table)
 }
 
-/// The message of an error of Lua itself, without the traceback that may follow it.
-pub(crate) fn first_line(error: &Error) -> String {
-    let text = match error {
-        Error::CallbackError { cause, .. } => return first_line(cause),
-        Error::RuntimeError(text) | Error::MemoryError(text) => text.clone(),
-        other => other.to_string(),
-    };
-    text.split("\nstack traceback:")
-        .next()
-        .unwrap_or_default()
-        .to_owned()
+/// Whether statistics know an error that a script has as a table.
+pub(crate) fn is_counted_error(stack: &mut Stack<'_>, table: Slot) -> bool {
+    stack.read_field(table, IS_COUNTED, |value| value == Value::Boolean(true)) == Ok(true)
 }

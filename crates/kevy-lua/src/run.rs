@@ -1,23 +1,28 @@
 //! Compiles scripts, and runs a script or a function in one go.
 
-use super::call::{self, Host};
+use super::call::{Context, Host, Run};
 use super::conversion::Writer;
-use super::fault::{Fault, compile_error, is_counted_error};
+use super::fault::Fault;
+use super::ffi::{Slot, Stack};
 use super::flags::{self, ScriptFlags};
 use super::functions::Registered;
-use super::limit::{End, WHILE_BUSY};
-use super::raised::Raised;
-use super::sandbox::{Vm, unmetered};
+use super::kept::Kept;
+use super::limit::{End, Limit};
+use super::raised::{Raised, is_counted_error};
+use super::sandbox::{ARGV_NAME, ERROR_HANDLER, GLOBALS, KEYS_NAME, Vm};
+use super::value::Value;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
-use mlua::{Function, MultiValue, Table, Value};
-use std::cell::RefCell;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A script or a function that can be run on the [`Vm`] it came from.
+#[derive(Clone, Debug)]
+pub struct Code(Arc<Compiled>);
+
 #[derive(Debug)]
-pub struct Code {
+struct Compiled {
     name: String,
-    function: Function,
+    function: Kept,
     flags: Option<ScriptFlags>,
     is_function: bool,
 }
@@ -48,172 +53,178 @@ pub enum Outcome {
 }
 
 impl Code {
+    pub(crate) fn of_function(name: String, function: Kept, flags: ScriptFlags) -> Self {
+        Self(Arc::new(Compiled {
+            name,
+            function,
+            flags: Some(flags),
+            is_function: true,
+        }))
+    }
+
     /// Its name in messages: a digest, or a function's name.
     pub fn name(&self) -> &str {
-        &self.name
+        &self.0.name
     }
 
     /// Its flags; `None` for a script without a `#!` line.
     pub fn flags(&self) -> Option<ScriptFlags> {
-        self.flags
+        self.0.flags
     }
 
     /// Whether it is a function of a library.
     pub fn is_function(&self) -> bool {
-        self.is_function
+        self.0.is_function
     }
 }
 
 impl Vm {
-    /// The script `source`, which is compiled once and then kept under `digest`. `flags` are those of its first line.
+    /// The compiled script of this digest, if it is kept.
+    pub fn kept_script(&self, digest: &[u8; 40]) -> Option<Code> {
+        self.scripts.get(digest).cloned()
+    }
+
+    /// The script `source`, which is compiled once and then kept under `digest`.
     ///
     /// # Errors
     /// It does not compile, or there is no memory to keep it.
-    pub fn script(
-        &self,
-        digest: &[u8],
-        source: &[u8],
-        flags: Option<ScriptFlags>,
-    ) -> Result<Code, ErrorReply> {
-        let function = match self.kept_script(digest) {
-            Some(function) => function,
-            None => self.compile_script(digest, source)?,
-        };
-        Ok(Code {
+    pub fn script(&mut self, digest: &[u8; 40], source: &[u8]) -> Result<Code, ErrorReply> {
+        if let Some(code) = self.kept_script(digest) {
+            return Ok(code);
+        }
+        let (flags, code) = flags::of_script(source)?;
+        let before = "ERR Error compiling script (new function): ";
+        let kept = self
+            .compile(code, c"@user_script", GLOBALS, before)
+            .and_then(|()| {
+                let kept = self.lasting.keeper.keep(&mut self.state.stack());
+                kept.map_err(|raised| ErrorReply::Quoting(raised.into_reply_text()))
+            });
+        self.clean_up();
+        let code = Code(Arc::new(Compiled {
             name: String::from_utf8_lossy(digest).into_owned(),
-            function,
+            function: kept?,
             flags,
             is_function: false,
-        })
-    }
-
-    fn compile_script(&self, digest: &[u8], source: &[u8]) -> Result<Function, ErrorReply> {
-        let (_, code) = flags::of_script(source)?;
-        let function = self
-            .compile(code, "@user_script", &self.environment)
-            .map_err(|error| {
-                compile_error("ERR Error compiling script (new function): ", &error)
-            })?;
-        self.keep_script(digest, &function)
-            .map_err(|error| compile_error("ERR ", &error))?;
-        Ok(function)
+        }));
+        self.scripts.insert(*digest, code.clone());
+        Ok(code)
     }
 
     /// A function of a library; `None` if another `Vm` has loaded it.
     pub fn function(&self, function: &Registered) -> Option<Code> {
-        Some(Code {
-            name: function.name.clone(),
-            function: self.lua.registry_value(&function.callback).ok()?,
-            flags: Some(function.flags),
-            is_function: true,
-        })
+        let is_ours = self.lasting.keeper.has(&function.code.0.function);
+        is_ours.then(|| function.code.clone())
     }
 
     /// Runs `code` with these keys and other arguments. After `patience`, [`Host::attend`] is called every few milliseconds.
     pub fn execute(
-        &self,
+        &mut self,
         code: &Code,
         arguments: (Args<'_>, Args<'_>),
         patience: Duration,
         host: &mut impl Host,
         reply: &mut Encoder<'_>,
     ) -> Ending {
-        self.begin();
-        self.limit.be_busy_after(patience);
-        let returned = self.enter(code, arguments, &RefCell::new(host));
-        let was_killed = self.limit.ended() == Some(End::Killed);
-        let outcome = match returned {
-            Ok((true, value)) => self.write_result(&value, reply),
-            Ok((false, fault)) => Err(Fault::new(self, &fault)),
-            Err(error) => Err(Fault::of_error(&error)),
+        let mut run = Run::new(Limit::begin(self.clock, Some(patience)));
+        let returned = self.enter(&code.0, arguments, host, &mut run);
+        let outcome = match (run.limit.ended(), returned) {
+            (Some(end), _) => Err(Fault::uncounted(end.text())),
+            (None, Ok(())) => {
+                write_result(&mut self.state.stack(), &run, reply).map_err(Fault::from)
+            }
+            (None, Err(fault)) => Err(fault),
         };
-        let outcome = outcome.unwrap_or_else(|mut fault| {
-            if let Some(end) = self.limit.ended() {
-                fault.text = end.text().as_bytes().to_vec();
-            }
-            Outcome::Failed {
-                is_counted: fault.is_counted,
-                error: fault.reply(&code.name),
-            }
+        let outcome = outcome.unwrap_or_else(|fault| Outcome::Failed {
+            is_counted: fault.is_counted,
+            error: fault.reply(code.name(), run.place.take()),
         });
-        self.end();
+        self.clean_up();
         Ending {
             outcome,
-            was_killed,
+            was_killed: run.limit.ended() == Some(End::Killed),
         }
     }
 
-    /// Whether the code has returned, and its result or its error.
+    /// Leaves the result of the code on the stack.
     fn enter(
-        &self,
-        code: &Code,
+        &mut self,
+        code: &Compiled,
         (keys, values): (Args<'_>, Args<'_>),
-        host: &RefCell<&mut impl Host>,
-    ) -> mlua::Result<(bool, Value)> {
-        let borrow = || {
-            host.try_borrow_mut()
-                .map_err(|_| Raised::reply("ERR redis.call within redis.call"))
+        host: &mut dyn Host,
+        run: &mut Run,
+    ) -> Result<(), Fault> {
+        if code.is_function {
+            self.show_to_functions(GLOBALS)?;
+        }
+        let stack = &mut self.state.stack();
+        let function = self.lasting.keeper.push(stack, &code.function)?;
+        if code.is_function {
+            set_arguments(stack, None, None)?;
+            push_strings(stack, keys)?;
+            push_strings(stack, values)?;
+        } else {
+            set_arguments(stack, Some(keys), Some(values))?;
+        }
+        let count = stack.top() - function;
+        let mut context = Context {
+            host: Some(host),
+            lasting: &mut self.lasting,
+            run,
         };
-        self.lua.scope(|scope| {
-            let arguments = keys.iter().chain(values.iter());
-            let bytes = arguments.map(|arg| arg.len() + 1).sum();
-            let (keys, values) = unmetered(&self.lua, bytes, || {
-                let (keys, values) = (self.table_of(keys)?, self.table_of(values)?);
-                self.set_arguments((!code.is_function).then_some((&keys, &values)))?;
-                let call = scope.create_function(|lua, values: MultiValue| {
-                    call::call(*borrow()?, lua, &values, self.version.load())
-                })?;
-                let pcall = scope.create_function(|lua, values: MultiValue| {
-                    call::pcall(*borrow()?, lua, &values, self.version.load())
-                })?;
-                let check = scope
-                    .create_function(|_, values: MultiValue| call::check(*borrow()?, &values))?;
-                let busy = scope.create_function(|_, ()| {
-                    if borrow().is_ok_and(|mut host| host.attend(self.limit.elapsed())) {
-                        self.limit.kill();
-                    }
-                    Ok(())
-                })?;
-                self.redis.raw_set("call", call)?;
-                self.redis.raw_set("pcall", pcall)?;
-                self.redis.raw_set("acl_check_cmd", check)?;
-                self.lua.set_named_registry_value(WHILE_BUSY, busy)?;
-                Ok((keys, values))
-            })?;
-            if code.is_function {
-                self.call.call((&code.function, keys, values))
-            } else {
-                self.run.call(&code.function)
-            }
-        })
+        if self.state.call(count, ERROR_HANDLER, &mut context) {
+            return Ok(());
+        }
+        Err(Fault::of_top(&mut self.state.stack()))
     }
+}
 
-    fn write_result(&self, value: &Value, reply: &mut Encoder<'_>) -> Result<Outcome, Fault> {
-        let mark = reply.mark();
-        let mut writer = Writer {
-            reply,
-            script_version: self.version.load(),
+/// Sets `KEYS` and `ARGV`, which functions do not have.
+fn set_arguments(
+    stack: &mut Stack<'_>,
+    keys: Option<Args<'_>>,
+    values: Option<Args<'_>>,
+) -> Result<(), Raised> {
+    stack.set_read_only(GLOBALS, false);
+    let mut set = |name, strings| {
+        stack.push_copy(name)?;
+        match strings {
+            Some(strings) => push_strings(stack, strings)?,
+            None => stack.push(Value::Nil)?,
         };
-        if let Err(error) = unmetered(&self.lua, 0, || writer.value(&self.lua, value)) {
-            reply.truncate(mark);
-            return Err(Fault::of_error(&error));
-        }
-        if let Value::Table(table) = value
-            && let Ok(Value::String(text)) = table.raw_get("err")
-        {
-            let error = || ErrorReply::Quoting(text.as_bytes().to_vec());
-            return Ok(Outcome::RepliedError(
-                (!is_counted_error(table)).then(error),
-            ));
-        }
-        Ok(Outcome::Replied)
-    }
+        stack.set_pair(GLOBALS)
+    };
+    let result = set(KEYS_NAME, keys).and_then(|()| set(ARGV_NAME, values));
+    stack.set_read_only(GLOBALS, true);
+    result
+}
 
-    fn table_of(&self, args: Args<'_>) -> mlua::Result<Table> {
-        let table = self.lua.create_table_with_capacity(args.len(), 0)?;
-        for (index, arg) in args.iter().enumerate() {
-            table.raw_set(index + 1, self.lua.create_string(arg)?)?;
-        }
-        Ok(table)
+fn push_strings(stack: &mut Stack<'_>, strings: Args<'_>) -> Result<Slot, Raised> {
+    let table = stack.push_array(strings.len())?;
+    for (index, text) in (1..).zip(strings.iter()) {
+        stack.push(Value::String(text))?;
+        stack.set_element(table, index)?;
     }
+    Ok(table)
+}
+
+/// Writes the value on top of the stack.
+fn write_result(
+    stack: &mut Stack<'_>,
+    run: &Run,
+    reply: &mut Encoder<'_>,
+) -> Result<Outcome, Raised> {
+    let result = stack.top();
+    let mut outcome = Outcome::Replied;
+    if stack.may_have_fields(result) {
+        let error = stack.read_field(result, "err", |text| match text {
+            Value::String(text) => Some(ErrorReply::Quoting(text.to_vec())),
+            _ => None,
+        })?;
+        if error.is_some() {
+            outcome = Outcome::RepliedError(error.filter(|_| !is_counted_error(stack, result)));
+        }
+    }
+    Writer::write(stack, result, run.version, reply)?;
+    Ok(outcome)
 }

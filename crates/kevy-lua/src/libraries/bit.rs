@@ -1,32 +1,30 @@
 //! `bit`: operations on 32 bits, as Lua `BitOp` documents them (<https://bitop.luajit.org/api.html>).
 
 use super::Arguments;
-use mlua::{Lua, MultiValue, Table};
+use crate::ffi::{Callback, Slot, Stack};
+use crate::raised::Raised;
+use crate::value::Value;
 
-/// The table of the library.
-pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
-    let library = lua.create_table()?;
-    unary(lua, &library, "tobit", |bits| bits)?;
-    unary(lua, &library, "bnot", |bits| !bits)?;
-    unary(lua, &library, "bswap", u32::swap_bytes)?;
-    folding(lua, &library, "band", |left, right| left & right)?;
-    folding(lua, &library, "bor", |left, right| left | right)?;
-    folding(lua, &library, "bxor", |left, right| left ^ right)?;
-    shifting(lua, &library, "lshift", |bits, by| bits << by)?;
-    shifting(lua, &library, "rshift", |bits, by| bits >> by)?;
-    shifting(lua, &library, "arshift", |bits, by| {
-        (bits.cast_signed() >> by).cast_unsigned()
-    })?;
-    shifting(lua, &library, "rol", u32::rotate_left)?;
-    shifting(lua, &library, "ror", u32::rotate_right)?;
-    let to_hex = lua.create_function(|lua, values: MultiValue| {
-        let mut arguments = Arguments::new(lua, "tohex", values);
-        let bits = bits_of(arguments.number()?);
-        let digits = bits_of(arguments.number_or(8.0)?).cast_signed();
-        Ok(hexadecimal(bits, digits))
-    })?;
-    library.raw_set("tohex", to_hex)?;
-    Ok(library)
+const FUNCTIONS: &[(&str, Callback)] = &[
+    ("tobit", |stack, _| unary(stack, |bits| bits)),
+    ("bnot", |stack, _| unary(stack, |bits| !bits)),
+    ("bswap", |stack, _| unary(stack, u32::swap_bytes)),
+    ("band", |stack, _| fold(stack, |left, right| left & right)),
+    ("bor", |stack, _| fold(stack, |left, right| left | right)),
+    ("bxor", |stack, _| fold(stack, |left, right| left ^ right)),
+    ("lshift", |stack, _| shift(stack, |bits, by| bits << by)),
+    ("rshift", |stack, _| shift(stack, |bits, by| bits >> by)),
+    ("arshift", |stack, _| {
+        shift(stack, |bits, by| (bits.cast_signed() >> by).cast_unsigned())
+    }),
+    ("rol", |stack, _| shift(stack, u32::rotate_left)),
+    ("ror", |stack, _| shift(stack, u32::rotate_right)),
+    ("tohex", |stack, _| tohex(stack)),
+];
+
+/// Pushes the table of the library.
+pub(super) fn push(stack: &mut Stack<'_>) -> Result<Slot, Raised> {
+    stack.push_library(FUNCTIONS, &[])
 }
 
 /// A number modulo 2^32, rounded to the nearest integer, halves to even, as the library does it by adding 2^52 + 2^51.
@@ -34,8 +32,8 @@ fn bits_of(number: f64) -> u32 {
     (number + 6_755_399_441_055_744.0).to_bits() as u32
 }
 
-fn signed(bits: u32) -> f64 {
-    f64::from(bits.cast_signed())
+fn signed(bits: u32) -> Value<'static> {
+    Value::Number(bits.cast_signed().into())
 }
 
 fn hexadecimal(bits: u32, digits: i32) -> String {
@@ -48,45 +46,32 @@ fn hexadecimal(bits: u32, digits: i32) -> String {
     all[8 - count..].to_owned()
 }
 
-fn unary(lua: &Lua, library: &Table, name: &'static str, run: fn(u32) -> u32) -> mlua::Result<()> {
-    let function = lua.create_function(move |lua, values: MultiValue| {
-        let bits = bits_of(Arguments::new(lua, name, values).number()?);
-        Ok(signed(run(bits)))
-    })?;
-    library.raw_set(name, function)
+fn tohex(stack: &mut Stack<'_>) -> Result<i32, Raised> {
+    let mut arguments = Arguments::new(stack);
+    let bits = bits_of(arguments.number()?);
+    let digits = bits_of(arguments.number_or(8.0)?).cast_signed();
+    stack.result(Value::String(hexadecimal(bits, digits).as_bytes()))
 }
 
-fn folding(
-    lua: &Lua,
-    library: &Table,
-    name: &'static str,
-    run: fn(u32, u32) -> u32,
-) -> mlua::Result<()> {
-    let function = lua.create_function(move |lua, values: MultiValue| {
-        let count = values.len();
-        let mut arguments = Arguments::new(lua, name, values);
-        let mut bits = bits_of(arguments.number()?);
-        for _ in 1..count {
-            bits = run(bits, bits_of(arguments.number()?));
-        }
-        Ok(signed(bits))
-    })?;
-    library.raw_set(name, function)
+fn unary(stack: &mut Stack<'_>, run: fn(u32) -> u32) -> Result<i32, Raised> {
+    let bits = bits_of(Arguments::new(stack).number()?);
+    stack.result(signed(run(bits)))
 }
 
-fn shifting(
-    lua: &Lua,
-    library: &Table,
-    name: &'static str,
-    run: fn(u32, u32) -> u32,
-) -> mlua::Result<()> {
-    let function = lua.create_function(move |lua, values: MultiValue| {
-        let mut arguments = Arguments::new(lua, name, values);
-        let bits = bits_of(arguments.number()?);
-        let by = bits_of(arguments.number()?) & 31;
-        Ok(signed(run(bits, by)))
-    })?;
-    library.raw_set(name, function)
+fn fold(stack: &mut Stack<'_>, run: fn(u32, u32) -> u32) -> Result<i32, Raised> {
+    let mut arguments = Arguments::new(stack);
+    let mut bits = bits_of(arguments.number()?);
+    for _ in 1..stack.arguments() {
+        bits = run(bits, bits_of(arguments.number()?));
+    }
+    stack.result(signed(bits))
+}
+
+fn shift(stack: &mut Stack<'_>, run: fn(u32, u32) -> u32) -> Result<i32, Raised> {
+    let mut arguments = Arguments::new(stack);
+    let bits = bits_of(arguments.number()?);
+    let by = bits_of(arguments.number()?) & 31;
+    stack.result(signed(run(bits, by)))
 }
 
 #[cfg(test)]

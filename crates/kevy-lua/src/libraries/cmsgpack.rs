@@ -1,71 +1,76 @@
 //! `cmsgpack`: `MessagePack` (<https://github.com/msgpack/msgpack/blob/master/spec.md>), with the functions of lua-cmsgpack.
 
-use super::super::raised::Raised;
-use super::Arguments;
-use crate::sandbox::unmetered;
-use mlua::{Lua, MultiValue, Table, Value};
+use super::{Arguments, index_of};
+use crate::call::Context;
+use crate::ffi::{Callback, Slot, Stack};
+use crate::raised::{Raised, check_size};
+use crate::value::Value;
 
 /// How deep tables are packed; what is deeper becomes nil.
 const MAX_PACKED_DEPTH: usize = 16;
-/// How many values are returned at most.
-const MAX_RESULTS: usize = 4000;
 /// How deep what is unpacked may be nested.
 const MAX_UNPACKED_DEPTH: usize = 200;
 
-/// The table of the library.
-pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
-    let library = lua.create_table()?;
-    library.raw_set("pack", lua.create_function(pack)?)?;
-    let unpack_all = |lua: &Lua, values: MultiValue| {
-        let mut arguments = Arguments::new(lua, "unpack", values);
-        let data = arguments.bytes()?;
-        unpack(lua, &data, None, 0)
-    };
-    library.raw_set("unpack", lua.create_function(unpack_all)?)?;
-    let unpack_one = |lua: &Lua, values: MultiValue| {
-        let mut arguments = Arguments::new(lua, "unpack_one", values);
+const FUNCTIONS: &[(&str, Callback)] = &[
+    ("pack", pack),
+    ("unpack", |stack, _| {
+        let data = Arguments::new(stack).bytes()?;
+        unpack(stack, &data, None, 0)
+    }),
+    ("unpack_one", |stack, _| {
+        let mut arguments = Arguments::new(stack);
         let data = arguments.bytes()?;
         let offset = arguments.number_or(0.0)? as i64;
-        unpack(lua, &data, Some(1), offset)
-    };
-    library.raw_set("unpack_one", lua.create_function(unpack_one)?)?;
-    let unpack_limit = |lua: &Lua, values: MultiValue| {
-        let mut arguments = Arguments::new(lua, "unpack_limit", values);
+        unpack(stack, &data, Some(1), offset)
+    }),
+    ("unpack_limit", |stack, _| {
+        let mut arguments = Arguments::new(stack);
         let data = arguments.bytes()?;
         let limit = arguments.number()? as i64;
         let offset = arguments.number_or(0.0)? as i64;
-        unpack(lua, &data, Some(limit), offset)
-    };
-    library.raw_set("unpack_limit", lua.create_function(unpack_limit)?)?;
-    library.raw_set("_NAME", "cmsgpack")?;
-    library.raw_set("_VERSION", "lua-cmsgpack 0.4.0")?;
-    library.raw_set("_COPYRIGHT", "Copyright (C) 2012, Salvatore Sanfilippo")?;
-    library.raw_set("_DESCRIPTION", "MessagePack C implementation for Lua")?;
-    Ok(library)
+        unpack(stack, &data, Some(limit), offset)
+    }),
+];
+
+const CONSTANTS: &[(&str, Value<'_>)] = &[
+    ("_NAME", Value::String(b"cmsgpack")),
+    ("_VERSION", Value::String(b"lua-cmsgpack 0.4.0")),
+    (
+        "_COPYRIGHT",
+        Value::String(b"Copyright (C) 2012, Salvatore Sanfilippo"),
+    ),
+    (
+        "_DESCRIPTION",
+        Value::String(b"MessagePack C implementation for Lua"),
+    ),
+];
+
+/// Pushes the table of the library.
+pub(super) fn push(stack: &mut Stack<'_>) -> Result<Slot, Raised> {
+    stack.push_library(FUNCTIONS, CONSTANTS)
 }
 
-fn pack(lua: &Lua, values: MultiValue) -> mlua::Result<mlua::String> {
-    if values.is_empty() {
-        let fault = "MessagePack pack needs input.";
-        return Err(Raised::argument(lua, 0, "pack", fault));
+fn pack(stack: &mut Stack<'_>, context: &mut Context<'_>) -> Result<i32, Raised> {
+    if stack.arguments() == 0 {
+        return Err(Raised::Argument(0, "MessagePack pack needs input.".into()));
     }
-    let mut out = Vec::new();
-    for value in &values {
-        put(&mut out, value, 0)?;
+    let out = &mut context.lasting.text;
+    out.clear();
+    for slot in 1..=stack.arguments() {
+        put(out, stack, slot, 0)?;
     }
-    lua.create_string(&out)
+    stack.result(Value::String(out))
 }
 
-fn put(out: &mut Vec<u8>, value: &Value, depth: usize) -> mlua::Result<()> {
-    match value {
-        Value::String(text) => put_string(out, &text.as_bytes()),
-        Value::Boolean(value) => out.push(if *value { 0xc3 } else { 0xc2 }),
-        Value::Integer(number) => put_integer(out, *number),
-        Value::Number(number) => put_number(out, *number),
-        Value::Table(table) if depth < MAX_PACKED_DEPTH => put_table(out, table, depth)?,
+fn put(out: &mut Vec<u8>, stack: &mut Stack<'_>, slot: Slot, depth: usize) -> Result<(), Raised> {
+    match stack.get(slot) {
+        Value::String(text) => put_string(out, text),
+        Value::Boolean(value) => out.push(if value { 0xc3 } else { 0xc2 }),
+        Value::Number(number) => put_number(out, number),
+        Value::Table if depth < MAX_PACKED_DEPTH => put_table(out, stack, slot, depth + 1)?,
         _ => out.push(0xc0),
     }
-    Ok(())
+    check_size(out.len())
 }
 
 /// A head of one of three sizes: the small one with the length in it, else a byte and 16 or 32 bits.
@@ -121,99 +126,106 @@ fn put_integer(out: &mut Vec<u8>, number: i64) {
     out.extend_from_slice(&bytes[8 - size..]);
 }
 
-fn put_table(out: &mut Vec<u8>, table: &Table, depth: usize) -> mlua::Result<()> {
-    let (mut count, mut largest, mut is_array) = (0usize, 0usize, true);
-    for pair in table.pairs::<Value, Value>() {
-        match pair?.0 {
-            Value::Integer(number) if number > 0 => largest = largest.max(number as usize),
-            Value::Number(number) if number > 0.0 && number.fract() == 0.0 => {
-                largest = largest.max(number as usize);
-            }
-            _ => is_array = false,
-        }
+fn put_table(
+    out: &mut Vec<u8>,
+    stack: &mut Stack<'_>,
+    table: Slot,
+    depth: usize,
+) -> Result<(), Raised> {
+    let (mut count, mut largest) = (0, 0);
+    stack.for_each_pair(table, |stack, key| {
+        largest = index_of(stack.get(key)).unwrap_or(usize::MAX).max(largest);
         count += 1;
-    }
-    if is_array && largest == count {
-        put_head(out, largest, (0x90, 16), 0xdc, 0xdd);
-        for index in 1..=largest {
-            let element: Value = table.raw_get(index)?;
-            put(out, &element, depth + 1)?;
-        }
-    } else {
+        Ok(true)
+    })?;
+    if largest != count {
         put_head(out, count, (0x80, 16), 0xde, 0xdf);
-        for pair in table.pairs::<Value, Value>() {
-            let (key, value) = pair?;
-            put(out, &key, depth + 1)?;
-            put(out, &value, depth + 1)?;
-        }
+        return stack.for_each_pair(table, |stack, key| {
+            put(out, stack, key, depth)?;
+            put(out, stack, key + 1, depth).map(|()| true)
+        });
+    }
+    put_head(out, count, (0x90, 16), 0xdc, 0xdd);
+    for index in 1..=count {
+        let element = stack.push_element(table, index as i32)?;
+        put(out, stack, element, depth)?;
+        stack.pop();
     }
     Ok(())
 }
 
 /// Unpacks all values, or at most `limit` of them from `offset` on; then the offset behind them comes first, -1 at the end.
-fn unpack(lua: &Lua, data: &[u8], limit: Option<i64>, offset: i64) -> mlua::Result<MultiValue> {
+fn unpack(
+    stack: &mut Stack<'_>,
+    data: &[u8],
+    limit: Option<i64>,
+    offset: i64,
+) -> Result<i32, Raised> {
     if offset < 0 || limit.is_some_and(|limit| limit < 0) {
         let limit = data.len();
         let text =
             format!("Invalid request to unpack with offset of {offset} and limit of {limit}.");
-        return Err(Raised::located(lua, text));
+        return Err(Raised::text(text));
     }
     if offset as usize > data.len() {
         let length = data.len();
         let text = format!("Start offset {offset} greater than input length {length}.");
-        return Err(Raised::located(lua, text));
+        return Err(Raised::text(text));
     }
     let limit = limit.filter(|limit| *limit > 0 || offset > 0);
     let mut reader = Reader {
-        lua,
+        stack,
         data,
         at: offset as usize,
     };
-    let mut values = Vec::new();
-    while reader.at < data.len() && limit.is_none_or(|limit| (values.len() as i64) < limit) {
-        if values.len() >= MAX_RESULTS {
-            return Err(Raised::located(lua, "too many results to unpack"));
-        }
-        values.push(unmetered(lua, data.len(), || reader.value(0))?);
+    let mut count = 0;
+    while reader.at < data.len() && limit.is_none_or(|limit| i64::from(count) < limit) {
+        reader.value(0)?;
+        count += 1;
     }
-    if limit.is_some() {
-        let next = if reader.at < data.len() {
-            reader.at as f64
-        } else {
-            -1.0
-        };
-        values.insert(0, Value::Number(next));
+    if limit.is_none() {
+        return Ok(count);
     }
-    Ok(values.into_iter().collect())
+    let next = if reader.at < data.len() {
+        reader.at as f64
+    } else {
+        -1.0
+    };
+    // The next offset comes first but is known last, so the values are pushed again behind it.
+    let first = stack.push(Value::Number(next))? - count;
+    for slot in first..first + count {
+        stack.push_copy(slot)?;
+    }
+    Ok(count + 1)
 }
 
-struct Reader<'a> {
-    lua: &'a Lua,
+struct Reader<'a, 'b> {
+    stack: &'a mut Stack<'b>,
     data: &'a [u8],
     at: usize,
 }
 
-impl<'a> Reader<'a> {
-    fn take(&mut self, count: usize) -> mlua::Result<&'a [u8]> {
+impl<'a> Reader<'a, '_> {
+    fn take(&mut self, count: usize) -> Result<&'a [u8], Raised> {
         let rest = self.data.get(self.at..).unwrap_or_default();
         let Some(taken) = rest.get(..count) else {
-            return Err(Raised::located(self.lua, "Missing bytes in input."));
+            return Err(Raised::text("Missing bytes in input."));
         };
         self.at += count;
         Ok(taken)
     }
 
-    fn unsigned(&mut self, size: usize) -> mlua::Result<u64> {
+    fn unsigned(&mut self, size: usize) -> Result<u64, Raised> {
         let bytes = self.take(size)?.iter();
         Ok(bytes.fold(0, |value, byte| value << 8 | u64::from(*byte)))
     }
 
-    fn signed(&mut self, size: usize) -> mlua::Result<i64> {
+    fn signed(&mut self, size: usize) -> Result<i64, Raised> {
         let unused = 64 - 8 * size as u32;
         Ok((self.unsigned(size)? << unused).cast_signed() >> unused)
     }
 
-    fn value(&mut self, depth: usize) -> mlua::Result<Value> {
+    fn value(&mut self, depth: usize) -> Result<Slot, Raised> {
         let kind = self.take(1)?[0];
         let number = match kind {
             0..0x80 => f64::from(kind),
@@ -230,14 +242,14 @@ impl<'a> Reader<'a> {
             0xcb => f64::from_bits(self.unsigned(8)?),
             _ => return self.composite(kind, depth),
         };
-        Ok(Value::Number(number))
+        self.stack.push(Value::Number(number))
     }
 
-    fn composite(&mut self, kind: u8, depth: usize) -> mlua::Result<Value> {
+    fn composite(&mut self, kind: u8, depth: usize) -> Result<Slot, Raised> {
         match kind {
-            0xc0 => Ok(Value::Nil),
-            0xc2 => Ok(Value::Boolean(false)),
-            0xc3 => Ok(Value::Boolean(true)),
+            0xc0 => self.stack.push(Value::Nil),
+            0xc2 => self.stack.push(Value::Boolean(false)),
+            0xc3 => self.stack.push(Value::Boolean(true)),
             0xa0..0xc0 => self.string(u64::from(kind & 31)),
             0xc4 | 0xd9 => self.sized_string(1),
             0xc5 | 0xda => self.sized_string(2),
@@ -260,50 +272,45 @@ impl<'a> Reader<'a> {
                 let count = self.unsigned(4)?;
                 self.map(count, depth)
             }
-            _ => Err(Raised::located(self.lua, "Bad data format in input.")),
+            _ => Err(Raised::text("Bad data format in input.")),
         }
     }
 
-    fn sized_string(&mut self, size: usize) -> mlua::Result<Value> {
+    fn sized_string(&mut self, size: usize) -> Result<Slot, Raised> {
         let length = self.unsigned(size)?;
         self.string(length)
     }
 
-    fn string(&mut self, length: u64) -> mlua::Result<Value> {
+    fn string(&mut self, length: u64) -> Result<Slot, Raised> {
         let text = self.take(length as usize)?;
-        self.lua.create_string(text).map(Value::String)
+        self.stack.push(Value::String(text))
     }
 
-    fn deeper(&self, depth: usize) -> mlua::Result<usize> {
+    fn deeper(depth: usize) -> Result<usize, Raised> {
         if depth >= MAX_UNPACKED_DEPTH {
-            return Err(Raised::located(self.lua, "Bad data format in input."));
+            return Err(Raised::text("Bad data format in input."));
         }
         Ok(depth + 1)
     }
 
-    fn array(&mut self, count: u64, depth: usize) -> mlua::Result<Value> {
-        let depth = self.deeper(depth)?;
-        let table = self.lua.create_table()?;
+    fn array(&mut self, count: u64, depth: usize) -> Result<Slot, Raised> {
+        let depth = Self::deeper(depth)?;
+        let table = self.stack.push(Value::Table)?;
         for index in 1..=count {
-            let element = self.value(depth)?;
-            table.raw_set(index as f64, element)?;
+            self.value(depth)?;
+            self.stack.set_element(table, index as i32)?;
         }
-        Ok(Value::Table(table))
+        Ok(table)
     }
 
-    fn map(&mut self, count: u64, depth: usize) -> mlua::Result<Value> {
-        let depth = self.deeper(depth)?;
-        let table = self.lua.create_table()?;
+    fn map(&mut self, count: u64, depth: usize) -> Result<Slot, Raised> {
+        let depth = Self::deeper(depth)?;
+        let table = self.stack.push(Value::Table)?;
         for _ in 0..count {
-            let key = self.value(depth)?;
-            let value = self.value(depth)?;
-            let is_key =
-                !matches!(&key, Value::Nil) && !matches!(&key, Value::Number(n) if n.is_nan());
-            if !is_key {
-                return Err(Raised::located(self.lua, "Bad data format in input."));
-            }
-            table.raw_set(key, value)?;
+            self.value(depth)?;
+            self.value(depth)?;
+            self.stack.set_pair(table)?;
         }
-        Ok(Value::Table(table))
+        Ok(table)
     }
 }

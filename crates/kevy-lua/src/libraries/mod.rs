@@ -4,100 +4,93 @@ mod bit;
 mod cjson;
 mod cmsgpack;
 mod random;
+mod redis;
 mod sha1;
 mod struct_;
 
-pub(crate) use cjson::JsonOptions;
-pub(crate) use random::Random;
+pub(crate) use cjson::Options as JsonOptions;
+pub(crate) use random::{Random, random, randomseed};
+pub(crate) use redis::push_while_loading as push_redis_while_loading;
 pub use sha1::sha1_digits;
-pub(crate) use sha1::sha1_hex;
 
-use super::raised::{Raised, type_name};
-use mlua::{Lua, MultiValue, Table, Value};
+use crate::ffi::{Slot, Stack};
+use crate::raised::Raised;
+use crate::value::Value;
+use std::borrow::Cow;
 
-/// All libraries, by their names, and what scripts may configure of one.
-pub(crate) fn all(lua: &Lua) -> mlua::Result<(Table, JsonOptions)> {
-    let libraries = lua.create_table()?;
-    libraries.raw_set("bit", bit::library(lua)?)?;
-    let (json, options) = cjson::library(lua)?;
-    libraries.raw_set("cjson", json)?;
-    libraries.raw_set("cmsgpack", cmsgpack::library(lua)?)?;
-    libraries.raw_set("struct", struct_::library(lua)?)?;
-    Ok((libraries, options))
+/// Pushes a table of all libraries, by their names.
+pub(crate) fn push_all(stack: &mut Stack<'_>) -> Result<Slot, Raised> {
+    let table = stack.push(Value::Table)?;
+    stack.set_field_with(table, "bit", bit::push)?;
+    stack.set_field_with(table, "cjson", cjson::push)?;
+    stack.set_field_with(table, "cmsgpack", cmsgpack::push)?;
+    stack.set_field_with(table, "redis", redis::push)?;
+    stack.set_field_with(table, "struct", struct_::push)?;
+    Ok(table)
 }
 
 /// Reads the arguments of a function of a library as Lua's own libraries do.
-struct Arguments<'a> {
-    lua: &'a Lua,
-    function: &'static str,
-    values: MultiValue,
-    position: usize,
+struct Arguments<'a, 'b> {
+    stack: &'b Stack<'a>,
+    /// The last one that was read.
+    position: Slot,
     /// What an argument that is missing is called.
     missing: &'static str,
 }
 
-impl<'a> Arguments<'a> {
-    fn new(lua: &'a Lua, function: &'static str, values: MultiValue) -> Self {
+impl<'a, 'b> Arguments<'a, 'b> {
+    fn new(stack: &'b Stack<'a>) -> Self {
         Self {
-            lua,
-            function,
-            values,
+            stack,
             position: 0,
             missing: "no value",
         }
     }
 
-    fn next(&mut self) -> Option<Value> {
-        let value = self.values.get(self.position).cloned();
+    fn next(&mut self) -> Value<'a> {
         self.position += 1;
-        value
+        self.stack.argument(self.position)
     }
 
-    fn fault(&self, fault: &str) -> mlua::Error {
-        Raised::argument(self.lua, self.position, self.function, fault)
+    fn fault(&self, fault: &str) -> Raised {
+        Raised::Argument(self.position, fault.to_owned())
     }
 
-    fn expected(&self, expected: &str, value: Option<&Value>) -> mlua::Error {
-        let got = value.map_or(self.missing, type_name);
+    fn expected(&self, expected: &str) -> Raised {
+        let got = if self.position > self.stack.arguments() {
+            self.missing
+        } else {
+            self.stack.argument(self.position).type_name()
+        };
         self.fault(&format!("{expected} expected, got {got}"))
     }
 
-    fn number(&mut self) -> mlua::Result<f64> {
-        let value = self.next();
-        let number = value.as_ref().and_then(number_of);
-        number.ok_or_else(|| self.expected("number", value.as_ref()))
+    fn number(&mut self) -> Result<f64, Raised> {
+        let number = match self.next() {
+            Value::Number(number) => Some(number),
+            Value::String(_) => self.stack.number(self.position),
+            _ => None,
+        };
+        number.ok_or_else(|| self.expected("number"))
     }
 
-    fn number_or(&mut self, default: f64) -> mlua::Result<f64> {
-        match self.values.get(self.position) {
-            None | Some(Value::Nil) => {
-                self.position += 1;
-                Ok(default)
-            }
-            Some(_) => self.number(),
+    fn number_or(&mut self, default: f64) -> Result<f64, Raised> {
+        if self.stack.argument(self.position + 1) == Value::Nil {
+            self.position += 1;
+            return Ok(default);
         }
+        self.number()
     }
 
-    fn bytes(&mut self) -> mlua::Result<Vec<u8>> {
-        match self.next() {
-            Some(Value::String(text)) => Ok(text.as_bytes().to_vec()),
-            Some(value @ (Value::Integer(_) | Value::Number(_))) => {
-                let text = self.lua.coerce_string(value)?;
-                Ok(text
-                    .map(|text| text.as_bytes().to_vec())
-                    .unwrap_or_default())
-            }
-            other => Err(self.expected("string", other.as_ref())),
-        }
+    fn bytes(&mut self) -> Result<Cow<'a, [u8]>, Raised> {
+        self.next().text().ok_or_else(|| self.expected("string"))
     }
 }
 
-/// The number that a value is or, as text, shows.
-fn number_of(value: &Value) -> Option<f64> {
-    match value {
-        Value::Integer(number) => Some(*number as f64),
-        Value::Number(number) => Some(*number),
-        Value::String(text) => text.to_str().ok()?.trim().parse().ok(),
+/// The index that a key is, if it is whole and positive.
+fn index_of(key: Value<'_>) -> Option<usize> {
+    match key {
+        Value::Number(number) if number >= 1.0 && number.fract() == 0.0 => Some(number as usize),
         _ => None,
     }
 }

@@ -11,14 +11,13 @@ pub fn sha1_digits(bytes: &[u8]) -> [u8; 40] {
     })
 }
 
-/// As [`sha1_digits`], as text.
-pub(crate) fn sha1_hex(bytes: &[u8]) -> String {
-    sha1_digits(bytes).into_iter().map(char::from).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn sha1_hex(bytes: &[u8]) -> String {
+        sha1_digits(bytes).into_iter().map(char::from).collect()
+    }
 
     #[test]
     fn known_digests() {

@@ -1,23 +1,19 @@
 //! `struct`: numbers and strings in binary form (<http://www.inf.puc-rio.br/~roberto/struct/>).
 
-use super::super::raised::Raised;
 use super::Arguments;
-use mlua::{Lua, MultiValue, Table, Value};
+use crate::call::Context;
+use crate::ffi::{Slot, Stack};
+use crate::raised::{Raised, check_size};
+use crate::value::{Value, truncated};
 
 /// Largest alignment, in bytes.
 const MAX_ALIGNMENT: usize = 16;
-/// How many values are unpacked at most.
-const MAX_RESULTS: usize = 4000;
 /// Largest integer, in bytes.
 const MAX_INTEGER_BYTES: usize = 32;
 
-/// The table of the library.
-pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
-    let library = lua.create_table()?;
-    library.raw_set("pack", lua.create_function(pack)?)?;
-    library.raw_set("unpack", lua.create_function(unpack)?)?;
-    library.raw_set("size", lua.create_function(size)?)?;
-    Ok(library)
+/// Pushes the table of the library.
+pub(super) fn push(stack: &mut Stack<'_>) -> Result<Slot, Raised> {
+    stack.push_library(&[("pack", pack), ("unpack", unpack), ("size", size)], &[])
 }
 
 /// A piece of a format.
@@ -31,8 +27,6 @@ struct Item {
 
 /// Goes through a format.
 struct Format<'a> {
-    lua: &'a Lua,
-    function: &'static str,
     text: &'a [u8],
     at: usize,
     is_little: bool,
@@ -40,10 +34,8 @@ struct Format<'a> {
 }
 
 impl<'a> Format<'a> {
-    fn new(lua: &'a Lua, function: &'static str, text: &'a [u8]) -> Self {
+    fn new(text: &'a [u8]) -> Self {
         Self {
-            lua,
-            function,
             text,
             at: 0,
             is_little: cfg!(target_endian = "little"),
@@ -51,7 +43,7 @@ impl<'a> Format<'a> {
         }
     }
 
-    fn number(&mut self) -> mlua::Result<Option<usize>> {
+    fn number(&mut self) -> Result<Option<usize>, Raised> {
         let mut number = None;
         while let Some(digit) = self.text.get(self.at).filter(|byte| byte.is_ascii_digit()) {
             let value = number.unwrap_or(0usize);
@@ -59,24 +51,24 @@ impl<'a> Format<'a> {
                 .checked_mul(10)
                 .and_then(|value| value.checked_add(usize::from(digit - b'0')))
                 .filter(|value| *value < i32::MAX as usize);
-            let fault = || Raised::located(self.lua, "integral size overflow");
+            let fault = || Raised::text("integral size overflow");
             number = Some(grown.ok_or_else(fault)?);
             self.at += 1;
         }
         Ok(number)
     }
 
-    fn integer_size(&mut self, default: usize) -> mlua::Result<usize> {
+    fn integer_size(&mut self, default: usize) -> Result<usize, Raised> {
         let size = self.number()?.unwrap_or(default);
         if size > MAX_INTEGER_BYTES {
             let text = format!("integral size {size} is larger than limit of {MAX_INTEGER_BYTES}");
-            return Err(Raised::located(self.lua, text));
+            return Err(Raised::text(text));
         }
         Ok(size)
     }
 
     /// The next piece with content; `position` is how many bytes come before it.
-    fn next(&mut self, position: usize) -> mlua::Result<Option<Item>> {
+    fn next(&mut self, position: usize) -> Result<Option<Item>, Raised> {
         while let Some(&option) = self.text.get(self.at) {
             self.at += 1;
             let size = match option {
@@ -93,7 +85,7 @@ impl<'a> Format<'a> {
                     let alignment = self.number()?.unwrap_or(8);
                     if !alignment.is_power_of_two() {
                         let text = format!("alignment {alignment} is not a power of 2");
-                        return Err(Raised::located(self.lua, text));
+                        return Err(Raised::text(text));
                     }
                     self.alignment = alignment.min(MAX_ALIGNMENT);
                     continue;
@@ -107,7 +99,7 @@ impl<'a> Format<'a> {
                 b's' => 0,
                 other => {
                     let fault = format!("invalid format option '{}'", char::from(other));
-                    return Err(Raised::argument(self.lua, 1, self.function, &fault));
+                    return Err(Raised::Argument(1, fault));
                 }
             };
             let padding = self.padding(option, size, position);
@@ -141,14 +133,15 @@ fn put_integer(out: &mut Vec<u8>, value: u64, item: &Item) {
     out.extend_from_slice(&bytes);
 }
 
-fn pack(lua: &Lua, values: MultiValue) -> mlua::Result<Value> {
-    let mut arguments = Arguments::new(lua, "pack", values);
+fn pack(stack: &mut Stack<'_>, _: &mut Context<'_>) -> Result<i32, Raised> {
+    let mut arguments = Arguments::new(stack);
     // What is missing counts as nil.
     arguments.missing = "nil";
     let text = arguments.bytes()?;
-    let mut format = Format::new(lua, "pack", &text);
+    let mut format = Format::new(&text);
     let mut out = Vec::new();
     while let Some(item) = format.next(out.len())? {
+        check_size(out.len())?;
         out.resize(out.len() + item.padding, 0);
         match item.option {
             b'x' => out.push(0),
@@ -186,13 +179,13 @@ fn pack(lua: &Lua, values: MultiValue) -> mlua::Result<Value> {
             }
         }
     }
-    lua.create_string(&out).map(Value::String)
+    stack.result(Value::String(&out))
 }
 
 /// A number as C converts it to 64 bits, signed or not.
 fn integer_of(number: f64) -> u64 {
     if number < 0.0 {
-        super::super::conversion::truncated(number).cast_unsigned()
+        truncated(number).cast_unsigned()
     } else if number < 18_446_744_073_709_551_616.0 {
         number as u64
     } else {
@@ -219,8 +212,8 @@ fn get_integer(bytes: &[u8], item: &Item) -> f64 {
     ((unsigned << unused).cast_signed() >> unused) as f64
 }
 
-fn unpack(lua: &Lua, values: MultiValue) -> mlua::Result<MultiValue> {
-    let mut arguments = Arguments::new(lua, "unpack", values);
+fn unpack(stack: &mut Stack<'_>, _: &mut Context<'_>) -> Result<i32, Raised> {
+    let mut arguments = Arguments::new(stack);
     let text = arguments.bytes()?;
     let data = arguments.bytes()?;
     let start = arguments.number_or(1.0)?;
@@ -228,14 +221,10 @@ fn unpack(lua: &Lua, values: MultiValue) -> mlua::Result<MultiValue> {
         return Err(arguments.fault("offset must be 1 or greater"));
     }
     let mut position = (start - 1.0) as usize;
-    let mut format = Format::new(lua, "unpack", &text);
-    let mut results: Vec<Value> = Vec::new();
-    let too_short = || Raised::argument(lua, 2, "unpack", "data string too short");
+    let mut format = Format::new(&text);
+    let too_short = || Raised::Argument(2, "data string too short".into());
     while let Some(item) = format.next(position)? {
-        if results.len() >= MAX_RESULTS {
-            return Err(Raised::located(lua, "too many results"));
-        }
-        position += item.padding;
+        position = position.saturating_add(item.padding);
         let mut size = item.size;
         let available = data.len().checked_sub(position).ok_or_else(too_short)?;
         if size > available {
@@ -248,41 +237,41 @@ fn unpack(lua: &Lua, values: MultiValue) -> mlua::Result<MultiValue> {
                 if !item.is_little {
                     bytes.reverse();
                 }
-                results.push(Value::Number(float_of(&bytes)));
+                stack.push(Value::Number(float_of(&bytes)))?;
             }
             b'c' => {
                 if size == 0 {
-                    let counted = results.pop().as_ref().and_then(super::number_of);
+                    let has_result = stack.top() > stack.arguments();
+                    let counted = stack.number(stack.top()).filter(|_| has_result);
                     let Some(counted) = counted.filter(|count| *count >= 0.0) else {
                         let text = "format 'c0' needs a previous size";
-                        return Err(Raised::located(lua, text));
+                        return Err(Raised::text(text));
                     };
+                    stack.pop();
                     size = counted as usize;
                     if size > available {
                         return Err(too_short());
                     }
                 }
-                results.push(Value::String(
-                    lua.create_string(&data[position..position + size])?,
-                ));
+                stack.push(Value::String(&data[position..position + size]))?;
             }
             b's' => {
                 let rest = &data[position..];
                 let Some(end) = rest.iter().position(|byte| *byte == 0) else {
-                    return Err(Raised::located(lua, "unfinished string in data"));
+                    return Err(Raised::text("unfinished string in data"));
                 };
                 size = end + 1;
-                results.push(Value::String(lua.create_string(&rest[..end])?));
+                stack.push(Value::String(&rest[..end]))?;
             }
             _ => {
                 let number = get_integer(&data[position..position + size], &item);
-                results.push(Value::Number(number));
+                stack.push(Value::Number(number))?;
             }
         }
         position += size;
     }
-    results.push(Value::Number((position + 1) as f64));
-    Ok(results.into_iter().collect())
+    stack.push(Value::Number((position + 1) as f64))?;
+    Ok(stack.top() - stack.arguments())
 }
 
 fn float_of(little: &[u8]) -> f64 {
@@ -292,10 +281,10 @@ fn float_of(little: &[u8]) -> f64 {
     <[u8; 4]>::try_from(little).map_or(0.0, |bytes| f64::from(f32::from_le_bytes(bytes)))
 }
 
-fn size(lua: &Lua, values: MultiValue) -> mlua::Result<f64> {
-    let mut arguments = Arguments::new(lua, "size", values);
+fn size(stack: &mut Stack<'_>, _: &mut Context<'_>) -> Result<i32, Raised> {
+    let mut arguments = Arguments::new(stack);
     let text = arguments.bytes()?;
-    let mut format = Format::new(lua, "size", &text);
+    let mut format = Format::new(&text);
     let mut position = 0usize;
     while let Some(item) = format.next(position)? {
         position += item.padding;
@@ -307,5 +296,5 @@ fn size(lua: &Lua, values: MultiValue) -> mlua::Result<f64> {
         }
         position = position.saturating_add(item.size);
     }
-    Ok(position as f64)
+    stack.result(Value::Number(position as f64))
 }

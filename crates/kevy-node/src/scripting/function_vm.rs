@@ -22,7 +22,7 @@ impl FunctionVm {
         &mut self,
         scripts: &mut Scripts,
         args: Args<'_>,
-    ) -> Result<(&Vm, kevy_lua::Code), ErrorReply> {
+    ) -> Result<(&mut Vm, kevy_lua::Code), ErrorReply> {
         scripts.sync_libraries();
         let libraries = &scripts.libraries;
         let (name, library) = libraries.library_of(args.at(1)).ok_or(NOT_FOUND)?;

@@ -95,7 +95,7 @@ impl Scripts {
             replace = true;
         }
         let code = args.at(args.len() - 1);
-        let vm = self.take_vm()?;
+        let mut vm = self.take_vm()?;
         let loaded = vm.load_library(code);
         self.vm = Some(vm);
         let (name, library) = loaded?;
@@ -171,7 +171,7 @@ impl Scripts {
         if flush {
             self.libraries.clear();
         }
-        let vm = self.take_vm()?;
+        let mut vm = self.take_vm()?;
         let mut restored = Ok(());
         for code in &codes {
             restored = vm
@@ -218,7 +218,7 @@ impl Scripts {
         match effect.get(1) {
             Some(b"LOAD") => {
                 let vm = self.take_vm();
-                let Ok(vm) = vm else {
+                let Ok(mut vm) = vm else {
                     return false;
                 };
                 let loaded = vm.load_library(effect.at(3));

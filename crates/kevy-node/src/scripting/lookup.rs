@@ -22,61 +22,56 @@ impl Scripts {
 
     /// `SCRIPT LOAD`, on the shard of the connection: the digest.
     pub(crate) fn load_script(&mut self, source: &[u8]) -> Result<String, ErrorReply> {
-        let digest = self.learn_script(source)?;
-        Ok(String::from_utf8_lossy(&digest).into_owned())
+        Ok(self.learn_script(source)?.name().to_owned())
     }
 
     /// Keeps a script that may be new, if it compiles.
-    pub(crate) fn learn_script(&mut self, source: &[u8]) -> Result<Digest, ErrorReply> {
+    pub(crate) fn learn_script(&mut self, source: &[u8]) -> Result<Code, ErrorReply> {
         let digest = sha1_digits(source);
-        if !self.knows_script(&digest) {
-            let flags = ScriptFlags::of_script(source)?;
-            self.compiled(&digest, source, flags)?;
-            let source = Bytes::copy_from_slice(source);
-            self.shared.cache.write().add(digest, source, flags);
+        if let Some(code) = self.cached_code(&digest).transpose() {
+            return code;
         }
-        Ok(digest)
+        let code = self.compiled(&digest, source)?;
+        let source = Bytes::copy_from_slice(source);
+        self.shared.cache.write().add(digest, source, code.flags());
+        Ok(code)
     }
 
-    pub(crate) fn cached_code(&mut self, digest: &Digest) -> Result<Code, ErrorReply> {
+    /// The script of this digest, if the cache has it.
+    pub(crate) fn cached_code(&mut self, digest: &Digest) -> Result<Option<Code>, ErrorReply> {
         let cache = self.shared.cache.read();
-        let script = cache.get(digest).ok_or(NO_SCRIPT)?;
-        let (source, flags, flushes) = (script.source.clone(), script.flags, cache.flushes());
-        drop(cache);
-        if std::mem::replace(&mut self.flushes, flushes) != flushes
-            && let Some(vm) = &self.vm
-        {
+        let is_flushed = std::mem::replace(&mut self.flushes, cache.flushes()) != self.flushes;
+        if is_flushed && let Some(vm) = &mut self.vm {
             vm.forget_scripts();
         }
-        self.compiled(digest, &source, flags)
+        let Some(script) = cache.get(digest) else {
+            return Ok(None);
+        };
+        if let Some(code) = self.vm.as_ref().and_then(|vm| vm.kept_script(digest)) {
+            return Ok(Some(code));
+        }
+        let source = script.source.clone();
+        drop(cache);
+        self.compiled(digest, &source).map(Some)
     }
 
-    fn compiled(
-        &mut self,
-        digest: &Digest,
-        source: &[u8],
-        flags: Option<ScriptFlags>,
-    ) -> Result<Code, ErrorReply> {
+    fn compiled(&mut self, digest: &Digest, source: &[u8]) -> Result<Code, ErrorReply> {
         let vm = self.take_vm()?;
-        self.vm.insert(vm).script(digest, source, flags)
+        self.vm.insert(vm).script(digest, source)
     }
 
     /// Whether the script that a request runs may write, as far as its command and its flags tell.
     pub(crate) fn may_script_write(&self, args: Args<'_>) -> bool {
-        let name = args.at(0).to_ascii_lowercase();
-        if name.ends_with(b"_ro") {
+        if is_read_only_command(args) {
             return false;
         }
-        let cache = self.shared.cache.read();
-        let flags = match &name[..] {
-            b"eval" => ScriptFlags::of_script(args.at(1)).ok().flatten(),
-            b"evalsha" => digest_of(args.at(1))
-                .and_then(|digest| cache.get(&digest))
-                .and_then(|script| script.flags),
-            _ => {
-                let function = self.libraries.function(args.at(1));
-                function.map(|function| function.flags)
-            }
+        let flags = if args.at(0).eq_ignore_ascii_case(b"eval") {
+            ScriptFlags::of_script(args.at(1)).ok().flatten()
+        } else if args.at(0).eq_ignore_ascii_case(b"evalsha") {
+            digest_of(args.at(1)).and_then(|digest| self.shared.cache.read().get(&digest)?.flags)
+        } else {
+            let function = self.libraries.function(args.at(1));
+            function.map(|function| function.flags)
         };
         !flags.is_some_and(|flags| flags.contains(ScriptFlags::NO_WRITES))
     }
@@ -85,6 +80,12 @@ impl Scripts {
     pub(crate) fn flush_scripts(&self) {
         self.shared.cache.write().clear();
     }
+}
+
+/// Whether a request that runs a script is one of the `_RO` forms.
+pub(crate) fn is_read_only_command(args: Args<'_>) -> bool {
+    let suffix = args.at(0).last_chunk::<3>();
+    suffix.is_some_and(|suffix| suffix.eq_ignore_ascii_case(b"_ro"))
 }
 
 /// Whether the number of keys is one, and so many arguments follow it.

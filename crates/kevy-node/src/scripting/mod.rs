@@ -11,7 +11,7 @@ mod payload;
 
 pub use crate::base::{ScriptSignals, SlowScript};
 pub(crate) use cache::digest_of;
-pub(crate) use lookup::{NO_SCRIPT, check_keys};
+pub(crate) use lookup::{NO_SCRIPT, check_keys, is_read_only_command};
 
 use crate::base::ShardConfig;
 use bytes::Bytes;

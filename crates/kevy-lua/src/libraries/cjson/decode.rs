@@ -1,39 +1,43 @@
 //! From JSON to values of Lua.
 
-use super::super::super::raised::Raised;
-use super::{Options, null};
-use mlua::{Lua, Table, Value};
+use super::Options;
+use crate::ffi::{Slot, Stack};
+use crate::raised::Raised;
+use crate::value::Value;
 
 /// The most values of Lua that are nested while they are read, whatever is configured.
 const MAX_DEPTH: usize = 2000;
 
-/// The value that `json` shows.
-pub(super) fn decode(lua: &Lua, options: &Options, json: &[u8]) -> mlua::Result<Value> {
+/// Pushes the value that `json` shows.
+pub(super) fn decode(stack: &mut Stack<'_>, options: &Options, json: &[u8]) -> Result<(), Raised> {
     if json.len() >= 2 && (json[0] == 0 || json[1] == 0) {
         let text = "JSON parser does not support UTF-16 or UTF-32";
-        return Err(Raised::located(lua, text));
+        return Err(Raised::text(text));
     }
     let mut decoder = Decoder {
-        lua,
         options,
         json,
         at: 0,
-        open: Vec::new(),
+        unescaped: Vec::new(),
     };
-    let value = decoder.whole()?;
+    let first = decoder.token();
+    decoder.value(stack, first, 0)?;
     match decoder.token() {
-        (Token::End, _) => Ok(value),
-        other => Err(decoder.unexpected("the end", &other)),
+        (Token::End, _) => Ok(()),
+        other => Err(unexpected("the end", other)),
     }
 }
 
-/// A piece of JSON; with it comes the place where it begins.
-enum Token {
+/// A piece of JSON.
+#[derive(Clone, Copy)]
+enum Token<'a> {
     ObjectBegin,
     ObjectEnd,
     ArrayBegin,
     ArrayEnd,
-    String(Vec<u8>),
+    String(&'a [u8]),
+    /// A string with escapes: the decoder has its bytes, until the next token.
+    Unescaped,
     Number(f64),
     Boolean(bool),
     Null,
@@ -43,14 +47,14 @@ enum Token {
     Fault(&'static str),
 }
 
-impl Token {
-    fn name(&self) -> &'static str {
+impl Token<'_> {
+    fn name(self) -> &'static str {
         match self {
             Self::ObjectBegin => "T_OBJ_BEGIN",
             Self::ObjectEnd => "T_OBJ_END",
             Self::ArrayBegin => "T_ARR_BEGIN",
             Self::ArrayEnd => "T_ARR_END",
-            Self::String(_) => "T_STRING",
+            Self::String(_) | Self::Unescaped => "T_STRING",
             Self::Number(_) => "T_NUMBER",
             Self::Boolean(_) => "T_BOOLEAN",
             Self::Null => "T_NULL",
@@ -62,40 +66,37 @@ impl Token {
     }
 }
 
+/// A token, and the place where it begins.
+type Placed<'a> = (Token<'a>, usize);
+
+#[cold]
+fn unexpected(expected: &str, (token, place): Placed<'_>) -> Raised {
+    let (found, place) = (token.name(), place + 1);
+    Raised::text(format!(
+        "Expected {expected} but found {found} at character {place}"
+    ))
+}
+
+#[cold]
+fn too_deep(depth: usize, at: usize) -> Raised {
+    Raised::text(format!(
+        "Found too many nested data structures ({depth}) at character {at}"
+    ))
+}
+
 struct Decoder<'a> {
-    lua: &'a Lua,
     options: &'a Options,
     json: &'a [u8],
     at: usize,
-    /// Arrays and objects that have begun: they are on a list instead of the stack, which is not without end.
-    open: Vec<Open>,
+    unescaped: Vec<u8>,
 }
 
-/// An array or object that has begun.
-struct Open {
-    table: Table,
-    at: Place,
-}
-
-/// Where the next value of an array or object goes.
-enum Place {
-    Element(usize),
-    Field(mlua::String),
-}
-
-impl Decoder<'_> {
-    fn unexpected(&self, expected: &str, (token, place): &(Token, usize)) -> mlua::Error {
-        let found = token.name();
-        let place = place + 1;
-        let text = format!("Expected {expected} but found {found} at character {place}");
-        Raised::located(self.lua, text)
-    }
-
+impl<'a> Decoder<'a> {
     fn peek(&self) -> u8 {
         self.json.get(self.at).copied().unwrap_or_default()
     }
 
-    fn token(&mut self) -> (Token, usize) {
+    fn token(&mut self) -> Placed<'a> {
         while matches!(self.peek(), b' ' | b'\t' | b'\n' | b'\r') {
             self.at += 1;
         }
@@ -116,7 +117,7 @@ impl Decoder<'_> {
     }
 
     /// A number or a name.
-    fn word(&mut self) -> (Token, usize) {
+    fn word(&mut self) -> Placed<'a> {
         let start = self.at;
         let rest = &self.json[start..];
         for (name, token) in [
@@ -147,31 +148,32 @@ impl Decoder<'_> {
         (Token::Fault("invalid token"), start)
     }
 
-    fn string(&mut self) -> (Token, usize) {
+    fn string(&mut self) -> Placed<'a> {
         let start = self.at;
         self.at += 1;
-        let mut text = Vec::new();
+        self.unescaped.clear();
         loop {
-            match self.json.get(self.at) {
-                None => return (Token::Fault("unexpected end of string"), self.at),
-                Some(b'"') => {
-                    self.at += 1;
-                    return (Token::String(text), start);
-                }
-                Some(b'\\') => {
-                    if let Err(fault) = self.escape(&mut text) {
-                        return (Token::Fault(fault), self.at);
-                    }
-                }
-                Some(byte) => {
-                    text.push(*byte);
-                    self.at += 1;
-                }
+            let rest = &self.json[self.at..];
+            let Some(length) = rest.iter().position(|byte| matches!(byte, b'"' | b'\\')) else {
+                return (Token::Fault("unexpected end of string"), self.json.len());
+            };
+            self.at += length;
+            let is_end = rest[length] == b'"';
+            self.at += usize::from(is_end);
+            if is_end && self.unescaped.is_empty() {
+                return (Token::String(&rest[..length]), start);
+            }
+            self.unescaped.extend_from_slice(&rest[..length]);
+            if is_end {
+                return (Token::Unescaped, start);
+            }
+            if let Err(fault) = self.escape() {
+                return (Token::Fault(fault), self.at);
             }
         }
     }
 
-    fn escape(&mut self, text: &mut Vec<u8>) -> Result<(), &'static str> {
+    fn escape(&mut self) -> Result<(), &'static str> {
         let byte = match self.json.get(self.at + 1) {
             Some(byte @ (b'"' | b'\\' | b'/')) => *byte,
             Some(b'b') => 8,
@@ -179,15 +181,15 @@ impl Decoder<'_> {
             Some(b'n') => b'\n',
             Some(b'r') => b'\r',
             Some(b't') => b'\t',
-            Some(b'u') => return self.unicode(text),
+            Some(b'u') => return self.unicode(),
             _ => return Err("invalid escape code"),
         };
-        text.push(byte);
+        self.unescaped.push(byte);
         self.at += 2;
         Ok(())
     }
 
-    fn unicode(&mut self, text: &mut Vec<u8>) -> Result<(), &'static str> {
+    fn unicode(&mut self) -> Result<(), &'static str> {
         const FAULT: &str = "invalid unicode escape code";
         let first = self.hexadecimal(self.at + 2).ok_or(FAULT)?;
         let mut length = 6;
@@ -202,7 +204,8 @@ impl Decoder<'_> {
             first
         };
         let character = char::from_u32(point).ok_or(FAULT)?;
-        text.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
+        self.unescaped
+            .extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
         self.at += length;
         Ok(())
     }
@@ -214,95 +217,71 @@ impl Decoder<'_> {
         })
     }
 
-    /// Reads a value with everything in it.
-    fn whole(&mut self) -> mlua::Result<Value> {
-        let mut token = self.token();
-        loop {
-            let mut value = match self.scalar_or_begin(token)? {
-                Ok(value) => value,
-                Err(first) => {
-                    token = first;
-                    continue;
-                }
-            };
-            // A value ends; perhaps what it is in does, too.
-            loop {
-                let Some(mut open) = self.open.pop() else {
-                    return Ok(value);
-                };
-                match &mut open.at {
-                    Place::Element(index) => {
-                        open.table.raw_set(*index, value)?;
-                        *index += 1;
-                    }
-                    Place::Field(key) => open.table.raw_set(&*key, value)?,
-                }
-                let is_array = matches!(open.at, Place::Element(_));
-                let next = self.token();
-                match (&next.0, is_array) {
-                    (Token::ArrayEnd, true) | (Token::ObjectEnd, false) => {
-                        value = Value::Table(open.table);
-                        continue;
-                    }
-                    (Token::Comma, true) => token = self.token(),
-                    (Token::Comma, false) => {
-                        let key = self.token();
-                        open.at = Place::Field(self.key(key)?);
-                        token = self.token();
-                    }
-                    (_, true) => return Err(self.unexpected("comma or array end", &next)),
-                    (_, false) => return Err(self.unexpected("comma or object end", &next)),
-                }
-                self.open.push(open);
-                break;
-            }
-        }
-    }
-
-    /// A value that is whole, or the first token of the first value in one that begins.
-    fn scalar_or_begin(
+    /// Pushes the value that begins with `first`, with everything in it.
+    fn value(
         &mut self,
-        token: (Token, usize),
-    ) -> mlua::Result<Result<Value, (Token, usize)>> {
-        let is_array = match token.0 {
-            Token::String(text) => return Ok(Ok(Value::String(self.lua.create_string(&text)?))),
-            Token::Number(number) => return Ok(Ok(Value::Number(number))),
-            Token::Boolean(value) => return Ok(Ok(Value::Boolean(value))),
-            Token::Null => return Ok(Ok(null())),
-            Token::ArrayBegin => true,
-            Token::ObjectBegin => false,
-            _ => return Err(self.unexpected("value", &token)),
-        };
-        let depth = self.open.len() + 1;
-        if depth > self.options.decode_depth.min(MAX_DEPTH) {
-            let at = self.at;
-            let text = format!("Found too many nested data structures ({depth}) at character {at}");
-            return Err(Raised::located(self.lua, text));
-        }
-        let table = self.lua.create_table()?;
-        let first = self.token();
-        let (first, at) = match (&first.0, is_array) {
-            (Token::ArrayEnd, true) | (Token::ObjectEnd, false) => {
-                return Ok(Ok(Value::Table(table)));
+        stack: &mut Stack<'_>,
+        first: Placed<'_>,
+        depth: usize,
+    ) -> Result<Slot, Raised> {
+        let value = match first.0 {
+            Token::String(text) => Value::String(text),
+            Token::Unescaped => Value::String(&self.unescaped),
+            Token::Number(number) => Value::Number(number),
+            Token::Boolean(value) => Value::Boolean(value),
+            Token::Null => Value::Null,
+            Token::ArrayBegin | Token::ObjectBegin
+                if depth >= self.options.decode_depth.min(MAX_DEPTH) =>
+            {
+                return Err(too_deep(depth + 1, self.at));
             }
-            (_, true) => (first, Place::Element(1)),
-            (_, false) => {
-                let key = self.key(first)?;
-                (self.token(), Place::Field(key))
-            }
+            Token::ArrayBegin => return self.array(stack, depth + 1),
+            Token::ObjectBegin => return self.object(stack, depth + 1),
+            _ => return Err(unexpected("value", first)),
         };
-        self.open.push(Open { table, at });
-        Ok(Err(first))
+        stack.push(value)
     }
 
-    /// The key that a token is, and the colon behind it.
-    fn key(&mut self, token: (Token, usize)) -> mlua::Result<mlua::String> {
-        let Token::String(key) = token.0 else {
-            return Err(self.unexpected("object key string", &token));
-        };
-        match self.token() {
-            (Token::Colon, _) => self.lua.create_string(&key),
-            other => Err(self.unexpected("colon", &other)),
+    fn array(&mut self, stack: &mut Stack<'_>, depth: usize) -> Result<Slot, Raised> {
+        let table = stack.push(Value::Table)?;
+        let mut token = self.token();
+        if matches!(token.0, Token::ArrayEnd) {
+            return Ok(table);
+        }
+        for index in 1.. {
+            self.value(stack, token, depth)?;
+            stack.set_element(table, index)?;
+            token = match self.token() {
+                (Token::Comma, _) => self.token(),
+                (Token::ArrayEnd, _) => break,
+                other => return Err(unexpected("comma or array end", other)),
+            };
+        }
+        Ok(table)
+    }
+
+    fn object(&mut self, stack: &mut Stack<'_>, depth: usize) -> Result<Slot, Raised> {
+        let table = stack.push(Value::Table)?;
+        let mut token = self.token();
+        if matches!(token.0, Token::ObjectEnd) {
+            return Ok(table);
+        }
+        loop {
+            if !matches!(token.0, Token::String(_) | Token::Unescaped) {
+                return Err(unexpected("object key string", token));
+            }
+            self.value(stack, token, depth)?;
+            token = match self.token() {
+                (Token::Colon, _) => self.token(),
+                other => return Err(unexpected("colon", other)),
+            };
+            self.value(stack, token, depth)?;
+            stack.set_pair(table)?;
+            token = match self.token() {
+                (Token::Comma, _) => self.token(),
+                (Token::ObjectEnd, _) => return Ok(table),
+                other => return Err(unexpected("comma or object end", other)),
+            };
         }
     }
 }

@@ -1,194 +1,167 @@
 //! From values of Lua to JSON.
 
-use super::super::super::conversion::general;
-use super::super::super::raised::{Raised, type_name};
-use super::super::super::walk::{Item, Walk, next_function};
 use super::{InvalidNumbers, Options};
-use mlua::{Lua, Table, Value};
+use crate::ffi::{Slot, Stack};
+use crate::libraries::index_of;
+use crate::raised::{Raised, check_size};
+use crate::value::{Value, with_general};
 
 /// The most values of Lua that are nested while they are written, whatever is configured.
 const MAX_DEPTH: usize = 2000;
 
-/// The JSON of `value`.
-pub(super) fn encode(lua: &Lua, options: &Options, value: &Value) -> mlua::Result<Vec<u8>> {
-    let next = next_function(lua)?;
-    let mut encoder = Encoder {
-        lua,
-        options,
-        json: Vec::new(),
-    };
-    let mut open: Vec<Open> = encoder.value(value, 0)?.into_iter().collect();
-    while let Some(innermost) = open.last_mut() {
-        let is_first = innermost.walk.is_at_begin();
-        let Some(item) = innermost.walk.next(&next)? else {
-            let end: &[u8] = match (innermost.is_array, is_first) {
-                (true, _) => b"]",
-                (false, false) => b"}",
-                (false, true) => b"{}",
-            };
-            encoder.json.extend_from_slice(end);
-            open.pop();
-            continue;
-        };
-        let value = match item {
-            Item::Element(value) => {
-                if !is_first {
-                    encoder.json.push(b',');
-                }
-                value
-            }
-            Item::Pair(key, value) => {
-                encoder.json.push(if is_first { b'{' } else { b',' });
-                encoder.key(&key)?;
-                encoder.json.push(b':');
-                value
-            }
-        };
-        let depth = open.len();
-        open.extend(encoder.value(&value, depth)?);
-    }
-    Ok(encoder.json)
-}
-
-/// A table that is being written.
-struct Open {
-    walk: Walk,
-    is_array: bool,
+/// Appends the JSON of the value at `slot`.
+pub(super) fn encode(
+    stack: &mut Stack<'_>,
+    slot: Slot,
+    options: &Options,
+    json: &mut Vec<u8>,
+) -> Result<(), Raised> {
+    Encoder { options, json }.value(stack, slot, 0)
 }
 
 struct Encoder<'a> {
-    lua: &'a Lua,
     options: &'a Options,
-    json: Vec<u8>,
+    json: &'a mut Vec<u8>,
 }
 
-/// How a table is written.
-enum Shape {
-    Array(usize),
-    Object,
+#[cold]
+fn refused(value: Value<'_>, why: &str) -> Raised {
+    Raised::text(format!("Cannot serialise {}: {why}", value.type_name()))
 }
 
 impl Encoder<'_> {
-    fn refused(&self, value: &Value, why: &str) -> mlua::Error {
-        let name = type_name(value);
-        Raised::located(self.lua, format!("Cannot serialise {name}: {why}"))
-    }
-
-    /// Writes a value, or begins a table.
-    fn value(&mut self, value: &Value, depth: usize) -> mlua::Result<Option<Open>> {
-        match value {
-            Value::Nil => self.json.extend_from_slice(b"null"),
-            Value::LightUserData(data) if data.0.is_null() => {
-                self.json.extend_from_slice(b"null");
-            }
+    fn value(&mut self, stack: &mut Stack<'_>, slot: Slot, depth: usize) -> Result<(), Raised> {
+        match stack.get(slot) {
+            Value::Nil | Value::Null => self.json.extend_from_slice(b"null"),
             Value::Boolean(true) => self.json.extend_from_slice(b"true"),
             Value::Boolean(false) => self.json.extend_from_slice(b"false"),
-            Value::Integer(number) => self.number(*number as f64, value)?,
-            Value::Number(number) => self.number(*number, value)?,
-            Value::String(text) => self.string(&text.as_bytes()),
-            Value::Table(table) => return self.table(table, value, depth + 1),
-            other => return Err(self.refused(other, "type not supported")),
+            Value::Number(number) => self.number(number)?,
+            Value::String(text) => self.string(text)?,
+            Value::Table => match self.array_length(stack, slot, depth + 1)? {
+                0 => self.object(stack, slot, depth + 1)?,
+                length => self.array(stack, slot, length, depth + 1)?,
+            },
+            other => return Err(refused(other, "type not supported")),
         }
-        Ok(None)
+        check_size(self.json.len())
     }
 
-    fn number(&mut self, number: f64, value: &Value) -> mlua::Result<()> {
-        if !number.is_finite() {
-            match self.options.encode_invalid {
-                InvalidNumbers::Refused => {
-                    return Err(self.refused(value, "must not be NaN or Inf"));
-                }
-                InvalidNumbers::Null => {
-                    self.json.extend_from_slice(b"null");
-                    return Ok(());
-                }
-                InvalidNumbers::Written if number.is_nan() => {
-                    self.json.extend_from_slice(b"nan");
-                    return Ok(());
-                }
-                InvalidNumbers::Written => {}
+    #[inline(never)]
+    fn number(&mut self, number: f64) -> Result<(), Raised> {
+        let mut put = |text: &[u8]| self.json.extend_from_slice(text);
+        match self.options.encode_invalid {
+            InvalidNumbers::Refused if !number.is_finite() => {
+                return Err(refused(Value::Number(number), "must not be NaN or Inf"));
             }
+            InvalidNumbers::Null if !number.is_finite() => put(b"null"),
+            _ if number.is_nan() => put(b"nan"),
+            _ => with_general(number, self.options.precision, put),
         }
-        let text = general(number, self.options.precision);
-        self.json.extend_from_slice(text.as_bytes());
         Ok(())
     }
 
-    fn string(&mut self, text: &[u8]) {
+    #[inline(never)]
+    fn string(&mut self, mut text: &[u8]) -> Result<(), Raised> {
+        let is_escaped = |byte: &u8| matches!(byte, 0..32 | b'"' | b'\\' | b'/' | 127);
         self.json.push(b'"');
-        for &byte in text {
-            match byte {
-                b'"' | b'\\' | b'/' => self.json.extend_from_slice(&[b'\\', byte]),
+        while let Some(at) = text.iter().position(is_escaped) {
+            self.json.extend_from_slice(&text[..at]);
+            match text[at] {
+                byte @ (b'"' | b'\\' | b'/') => self.json.extend_from_slice(&[b'\\', byte]),
                 8 => self.json.extend_from_slice(b"\\b"),
                 b'\t' => self.json.extend_from_slice(b"\\t"),
                 b'\n' => self.json.extend_from_slice(b"\\n"),
                 12 => self.json.extend_from_slice(b"\\f"),
                 b'\r' => self.json.extend_from_slice(b"\\r"),
-                0..32 | 127 => self
-                    .json
-                    .extend_from_slice(format!("\\u{byte:04x}").as_bytes()),
-                _ => self.json.push(byte),
+                byte => {
+                    let digit = |digit: u8| b"0123456789abcdef"[usize::from(digit)];
+                    self.json.extend_from_slice(b"\\u00");
+                    self.json
+                        .extend_from_slice(&[digit(byte >> 4), digit(byte & 15)]);
+                }
             }
+            check_size(self.json.len())?;
+            text = &text[at + 1..];
         }
+        self.json.extend_from_slice(text);
         self.json.push(b'"');
+        Ok(())
     }
 
-    fn table(&mut self, table: &Table, value: &Value, depth: usize) -> mlua::Result<Option<Open>> {
-        if depth > self.options.encode_depth.min(MAX_DEPTH) {
-            let text = format!("Cannot serialise, excessive nesting ({depth})");
-            return Err(Raised::located(self.lua, text));
-        }
-        let shape = self.shape(table, value)?;
-        let table = table.clone();
-        let (walk, is_array) = match shape {
-            Shape::Array(length) => {
-                self.json.push(b'[');
-                (Walk::elements(table, Some(length)), true)
-            }
-            Shape::Object => (Walk::pairs(table), false),
-        };
-        Ok(Some(Open { walk, is_array }))
-    }
-
-    /// An array if all keys are whole and positive and there are not too many holes.
-    fn shape(&self, table: &Table, value: &Value) -> mlua::Result<Shape> {
-        let (mut items, mut largest) = (0usize, 0usize);
-        for pair in table.pairs::<Value, Value>() {
-            let position = match pair?.0 {
-                Value::Integer(number) if number > 0 => number as usize,
-                Value::Number(number) if number > 0.0 && number.fract() == 0.0 => number as usize,
-                _ => return Ok(Shape::Object),
-            };
-            items += 1;
-            largest = largest.max(position);
-        }
+    /// The length of an array, whose keys are all whole and positive with not too many holes; 0 for an object.
+    #[inline(never)]
+    fn array_length(
+        &self,
+        stack: &mut Stack<'_>,
+        table: Slot,
+        depth: usize,
+    ) -> Result<usize, Raised> {
         let options = self.options;
+        if depth > options.encode_depth.min(MAX_DEPTH) {
+            return Err(Raised::text(format!(
+                "Cannot serialise, excessive nesting ({depth})"
+            )));
+        }
+        let (mut items, mut largest) = (0usize, 0);
+        stack.for_each_pair(table, |stack, key| {
+            largest = index_of(stack.get(key)).map_or(0, |index| index.max(largest));
+            items += 1;
+            Ok(largest > 0)
+        })?;
         if options.sparse_ratio > 0
             && largest > items.saturating_mul(options.sparse_ratio)
             && largest > options.sparse_safe
         {
             if options.convert_sparse {
-                return Ok(Shape::Object);
+                return Ok(0);
             }
-            return Err(self.refused(value, "excessively sparse array"));
+            return Err(refused(Value::Table, "excessively sparse array"));
         }
-        Ok(if largest > 0 {
-            Shape::Array(largest)
-        } else {
-            Shape::Object
-        })
+        // Each element takes a byte at least.
+        check_size(largest).map(|()| largest)
     }
 
-    fn key(&mut self, key: &Value) -> mlua::Result<()> {
+    fn array(
+        &mut self,
+        stack: &mut Stack<'_>,
+        table: Slot,
+        length: usize,
+        depth: usize,
+    ) -> Result<(), Raised> {
+        for index in 1..=length as i32 {
+            self.json.push(if index == 1 { b'[' } else { b',' });
+            let element = stack.push_element(table, index)?;
+            self.value(stack, element, depth)?;
+            stack.pop();
+        }
+        self.json.push(b']');
+        Ok(())
+    }
+
+    fn object(&mut self, stack: &mut Stack<'_>, table: Slot, depth: usize) -> Result<(), Raised> {
+        self.json.push(b'{');
+        let start = self.json.len();
+        stack.for_each_pair(table, |stack, key| {
+            if self.json.len() > start {
+                self.json.push(b',');
+            }
+            self.key(stack.get(key))?;
+            self.json.push(b':');
+            self.value(stack, key + 1, depth).map(|()| true)
+        })?;
+        self.json.push(b'}');
+        Ok(())
+    }
+
+    fn key(&mut self, key: Value<'_>) -> Result<(), Raised> {
         match key {
-            Value::String(text) => self.string(&text.as_bytes()),
-            Value::Integer(_) | Value::Number(_) => {
+            Value::String(text) => self.string(text)?,
+            Value::Number(number) => {
                 self.json.push(b'"');
-                let number = super::super::number_of(key).unwrap_or_default();
-                self.number(number, key)?;
+                self.number(number)?;
                 self.json.push(b'"');
             }
-            other => return Err(self.refused(other, "table key must be a number or string")),
+            other => return Err(refused(other, "table key must be a number or string")),
         }
         Ok(())
     }

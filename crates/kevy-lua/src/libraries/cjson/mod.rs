@@ -5,19 +5,18 @@
 mod decode;
 mod encode;
 
-use super::super::raised::Raised;
 use super::Arguments;
-use crate::sandbox::unmetered;
-use mlua::{LightUserData, Lua, MultiValue, Table, Value};
-use parking_lot::Mutex;
-use std::sync::Arc;
+use crate::call::Context;
+use crate::ffi::{Callback, Slot, Stack};
+use crate::raised::Raised;
+use crate::value::Value;
 
 /// Most digits of a number.
 const MAX_PRECISION: i32 = 14;
 
 /// What may be configured.
 #[derive(Clone, Copy, Debug)]
-struct Options {
+pub(crate) struct Options {
     /// Whether an array with too many holes is written as an object.
     convert_sparse: bool,
     sparse_ratio: usize,
@@ -54,206 +53,230 @@ impl Default for Options {
     }
 }
 
-/// The options in force, as functions of one table share them.
-type Shared = Arc<Mutex<Options>>;
+impl Options {
+    /// As the table of an instance of `cjson.new` holds them.
+    fn to_numbers(self) -> [usize; 9] {
+        [
+            self.convert_sparse.into(),
+            self.sparse_ratio,
+            self.sparse_safe,
+            self.encode_depth,
+            self.decode_depth,
+            self.precision,
+            self.keep_buffer.into(),
+            self.encode_invalid as usize,
+            self.decode_invalid.into(),
+        ]
+    }
 
-/// The options of the library that all scripts of a shard share.
-#[derive(Debug)]
-pub(crate) struct JsonOptions(Shared);
+    fn from_numbers(numbers: [usize; 9]) -> Self {
+        Self {
+            convert_sparse: numbers[0] != 0,
+            sparse_ratio: numbers[1],
+            sparse_safe: numbers[2],
+            encode_depth: numbers[3],
+            decode_depth: numbers[4],
+            precision: numbers[5],
+            keep_buffer: numbers[6] != 0,
+            encode_invalid: match numbers[7] {
+                0 => InvalidNumbers::Refused,
+                1 => InvalidNumbers::Written,
+                _ => InvalidNumbers::Null,
+            },
+            decode_invalid: numbers[8] != 0,
+        }
+    }
 
-impl JsonOptions {
-    /// Forgets what a script has configured.
-    pub(crate) fn reset(&self) {
-        *self.0.lock() = Options::default();
+    /// Those of the running function, and the slot of their table unless they are the run's own.
+    fn load(stack: &mut Stack<'_>, context: &Context<'_>) -> Result<(Self, Option<Slot>), Raised> {
+        let table = stack.push_bound()?;
+        if stack.get(table) != Value::Table {
+            return Ok((context.run.json, None));
+        }
+        let mut numbers = [0; 9];
+        for (index, number) in (1..).zip(&mut numbers) {
+            let element = stack.push_element(table, index)?;
+            *number = stack.number(element).unwrap_or_default() as usize;
+            stack.pop();
+        }
+        Ok((Self::from_numbers(numbers), Some(table)))
+    }
+
+    fn store(self, stack: &mut Stack<'_>, table: Slot) -> Result<(), Raised> {
+        for (index, value) in (1..).zip(self.to_numbers()) {
+            stack.push(number(value))?;
+            stack.set_element(table, index)?;
+        }
+        Ok(())
     }
 }
 
-/// What `null` is in Lua.
-fn null() -> Value {
-    Value::LightUserData(LightUserData(std::ptr::null_mut()))
+const FUNCTIONS: &[(&str, Callback)] = &[
+    ("encode", encode),
+    ("decode", decode),
+    ("new", new),
+    ("encode_sparse_array", |stack, context| {
+        configure(stack, context, sparse_array)
+    }),
+    ("encode_max_depth", |stack, context| {
+        configure(stack, context, |options, given| {
+            Ok(vec![whole(given, &mut options.encode_depth, 1, i32::MAX)?])
+        })
+    }),
+    ("decode_max_depth", |stack, context| {
+        configure(stack, context, |options, given| {
+            Ok(vec![whole(given, &mut options.decode_depth, 1, i32::MAX)?])
+        })
+    }),
+    ("encode_number_precision", |stack, context| {
+        configure(stack, context, |options, given| {
+            Ok(vec![whole(
+                given,
+                &mut options.precision,
+                1,
+                MAX_PRECISION,
+            )?])
+        })
+    }),
+    ("encode_keep_buffer", |stack, context| {
+        configure(stack, context, |options, given| {
+            Ok(vec![switch(given, &mut options.keep_buffer)?])
+        })
+    }),
+    ("decode_invalid_numbers", |stack, context| {
+        configure(stack, context, |options, given| {
+            Ok(vec![switch(given, &mut options.decode_invalid)?])
+        })
+    }),
+    ("encode_invalid_numbers", |stack, context| {
+        configure(stack, context, invalid_numbers)
+    }),
+];
+
+const CONSTANTS: &[(&str, Value<'_>)] = &[
+    ("null", Value::Null),
+    ("_NAME", Value::String(b"cjson")),
+    ("_VERSION", Value::String(b"2.1.0")),
+];
+
+/// Pushes the table of the library.
+pub(super) fn push(stack: &mut Stack<'_>) -> Result<Slot, Raised> {
+    stack.push_library(FUNCTIONS, CONSTANTS)
 }
 
-/// The table of the library, and its options.
-pub(super) fn library(lua: &Lua) -> mlua::Result<(Table, JsonOptions)> {
-    let options = Shared::default();
-    let library = lua.create_table()?;
-    let shared = options.clone();
-    let encode = move |lua: &Lua, values: MultiValue| {
-        if values.len() != 1 {
-            return Err(Raised::argument(lua, 1, "encode", "expected 1 argument"));
-        }
-        let options = *shared.lock();
-        let value = values.into_iter().next().unwrap_or(Value::Nil);
-        let json = encode::encode(lua, &options, &value)?;
-        lua.create_string(&json)
+/// `cjson.new`: the same functions, bound to options of their own.
+fn new(stack: &mut Stack<'_>, _: &mut Context<'_>) -> Result<i32, Raised> {
+    let options = stack.push(Value::Table)?;
+    Options::default().store(stack, options)?;
+    let library = stack.push_library(&[], CONSTANTS)?;
+    for &(name, callback) in FUNCTIONS {
+        stack.set_field_with(library, name, |stack| {
+            stack.push_copy(options)?;
+            stack.bind_callback(callback)
+        })?;
+    }
+    Ok(1)
+}
+
+fn check_one_argument(stack: &Stack<'_>) -> Result<(), Raised> {
+    if stack.arguments() != 1 {
+        return Err(Raised::Argument(1, "expected 1 argument".into()));
+    }
+    Ok(())
+}
+
+fn encode(stack: &mut Stack<'_>, context: &mut Context<'_>) -> Result<i32, Raised> {
+    check_one_argument(stack)?;
+    let (options, _) = Options::load(stack, context)?;
+    let json = &mut context.lasting.text;
+    json.clear();
+    encode::encode(stack, 1, &options, json)?;
+    stack.result(Value::String(json))
+}
+
+fn decode(stack: &mut Stack<'_>, context: &mut Context<'_>) -> Result<i32, Raised> {
+    check_one_argument(stack)?;
+    let (options, _) = Options::load(stack, context)?;
+    let json = Arguments::new(stack).bytes()?;
+    decode::decode(stack, &options, &json).map(|()| 1)
+}
+
+type Settings = Result<Vec<Value<'static>>, Raised>;
+
+/// Changes options, if there are arguments, and returns them.
+fn configure(
+    stack: &mut Stack<'_>,
+    context: &mut Context<'_>,
+    change: fn(&mut Options, &mut Arguments<'_, '_>) -> Settings,
+) -> Result<i32, Raised> {
+    let (mut options, table) = Options::load(stack, context)?;
+    let results = change(&mut options, &mut Arguments::new(stack))?;
+    match table {
+        Some(table) => options.store(stack, table)?,
+        None => context.run.json = options,
+    }
+    for result in &results {
+        stack.push(*result)?;
+    }
+    Ok(results.len() as i32)
+}
+
+fn sparse_array(options: &mut Options, arguments: &mut Arguments<'_, '_>) -> Settings {
+    Ok(vec![
+        switch(arguments, &mut options.convert_sparse)?,
+        whole(arguments, &mut options.sparse_ratio, 0, i32::MAX)?,
+        whole(arguments, &mut options.sparse_safe, 0, i32::MAX)?,
+    ])
+}
+
+fn invalid_numbers(options: &mut Options, arguments: &mut Arguments<'_, '_>) -> Settings {
+    const NULL: Value<'_> = Value::String(b"null");
+    if arguments.stack.argument(1) == NULL {
+        options.encode_invalid = InvalidNumbers::Null;
+        return Ok(vec![NULL]);
+    }
+    let mut is_written = options.encode_invalid == InvalidNumbers::Written;
+    let result = switch(arguments, &mut is_written)?;
+    options.encode_invalid = if is_written {
+        InvalidNumbers::Written
+    } else {
+        InvalidNumbers::Refused
     };
-    library.raw_set("encode", lua.create_function(encode)?)?;
-    let shared = options.clone();
-    let decode = move |lua: &Lua, values: MultiValue| {
-        if values.len() != 1 {
-            return Err(Raised::argument(lua, 1, "decode", "expected 1 argument"));
-        }
-        let options = *shared.lock();
-        let json = Arguments::new(lua, "decode", values).bytes()?;
-        unmetered(lua, json.len(), || decode::decode(lua, &options, &json))
-    };
-    library.raw_set("decode", lua.create_function(decode)?)?;
-    library.raw_set(
-        "new",
-        lua.create_function(|lua, ()| Ok(self::library(lua)?.0))?,
-    )?;
-    library.raw_set("null", null())?;
-    library.raw_set("_NAME", "cjson")?;
-    library.raw_set("_VERSION", "2.1.0")?;
-    add_numbers(lua, &library, &options)?;
-    add_switches(lua, &library, &options)?;
-    Ok((library, JsonOptions(options)))
+    Ok(vec![result])
 }
 
-/// Adds a function that changes options, if it gets arguments, and returns them.
-fn add(
-    lua: &Lua,
-    library: &Table,
-    options: &Shared,
-    name: &'static str,
-    run: fn(&mut Options, &mut Arguments<'_>) -> mlua::Result<MultiValue>,
-) -> mlua::Result<()> {
-    let shared = options.clone();
-    let function = lua.create_function(move |lua, values: MultiValue| {
-        let mut changed = *shared.lock();
-        let results = run(&mut changed, &mut Arguments::new(lua, name, values))?;
-        *shared.lock() = changed;
-        Ok(results)
-    })?;
-    library.raw_set(name, function)
-}
-
-/// The next argument as a whole number in a range; what it was if there is none.
-fn whole(arguments: &mut Arguments<'_>, old: usize, least: i32, most: i32) -> mlua::Result<usize> {
-    let number = arguments.number_or(old as f64)?;
-    let given = number as i64;
+/// Sets `option` to the next argument, if there is one: a whole number in a range.
+fn whole(
+    arguments: &mut Arguments<'_, '_>,
+    option: &mut usize,
+    least: i32,
+    most: i32,
+) -> Result<Value<'static>, Raised> {
+    let given = arguments.number_or(*option as f64)? as i64;
     if given < i64::from(least) || given > i64::from(most) {
         let fault = format!("expected integer between {least} and {most}");
         return Err(arguments.fault(&fault));
     }
-    Ok(given as usize)
+    *option = given as usize;
+    Ok(number(*option))
 }
 
-/// The next argument as a switch; what it was if there is none.
-fn switch(arguments: &mut Arguments<'_>, old: bool) -> mlua::Result<bool> {
-    match arguments.next() {
-        None | Some(Value::Nil) => Ok(old),
-        Some(Value::Boolean(on)) => Ok(on),
-        Some(Value::String(text)) => match &*text.as_bytes() {
-            b"on" => Ok(true),
-            b"off" => Ok(false),
-            other => {
-                let fault = format!("invalid option '{}'", String::from_utf8_lossy(other));
-                Err(arguments.fault(&fault))
-            }
-        },
-        other => Err(arguments.expected("string", other.as_ref())),
-    }
+/// Sets `option` to the next argument, if there is one: a switch.
+fn switch(arguments: &mut Arguments<'_, '_>, option: &mut bool) -> Result<Value<'static>, Raised> {
+    *option = match arguments.next() {
+        Value::Nil => *option,
+        Value::Boolean(on) => on,
+        Value::String(b"on") => true,
+        Value::String(b"off") => false,
+        Value::String(other) => {
+            let fault = format!("invalid option '{}'", String::from_utf8_lossy(other));
+            return Err(arguments.fault(&fault));
+        }
+        _ => return Err(arguments.expected("string")),
+    };
+    Ok(Value::Boolean(*option))
 }
 
-fn results(values: impl IntoIterator<Item = Value>) -> mlua::Result<MultiValue> {
-    Ok(values.into_iter().collect())
-}
-
-fn number(value: usize) -> Value {
+fn number(value: usize) -> Value<'static> {
     Value::Number(value as f64)
-}
-
-fn add_numbers(lua: &Lua, library: &Table, options: &Shared) -> mlua::Result<()> {
-    add(
-        lua,
-        library,
-        options,
-        "encode_sparse_array",
-        |options, arguments| {
-            options.convert_sparse = switch(arguments, options.convert_sparse)?;
-            options.sparse_ratio = whole(arguments, options.sparse_ratio, 0, i32::MAX)?;
-            options.sparse_safe = whole(arguments, options.sparse_safe, 0, i32::MAX)?;
-            results([
-                Value::Boolean(options.convert_sparse),
-                number(options.sparse_ratio),
-                number(options.sparse_safe),
-            ])
-        },
-    )?;
-    add(
-        lua,
-        library,
-        options,
-        "encode_max_depth",
-        |options, arguments| {
-            options.encode_depth = whole(arguments, options.encode_depth, 1, i32::MAX)?;
-            results([number(options.encode_depth)])
-        },
-    )?;
-    add(
-        lua,
-        library,
-        options,
-        "decode_max_depth",
-        |options, arguments| {
-            options.decode_depth = whole(arguments, options.decode_depth, 1, i32::MAX)?;
-            results([number(options.decode_depth)])
-        },
-    )?;
-    add(
-        lua,
-        library,
-        options,
-        "encode_number_precision",
-        |options, arguments| {
-            options.precision = whole(arguments, options.precision, 1, MAX_PRECISION)?;
-            results([number(options.precision)])
-        },
-    )
-}
-
-fn add_switches(lua: &Lua, library: &Table, options: &Shared) -> mlua::Result<()> {
-    add(
-        lua,
-        library,
-        options,
-        "encode_keep_buffer",
-        |options, arguments| {
-            options.keep_buffer = switch(arguments, options.keep_buffer)?;
-            results([Value::Boolean(options.keep_buffer)])
-        },
-    )?;
-    add(
-        lua,
-        library,
-        options,
-        "decode_invalid_numbers",
-        |options, arguments| {
-            options.decode_invalid = switch(arguments, options.decode_invalid)?;
-            results([Value::Boolean(options.decode_invalid)])
-        },
-    )?;
-    add(
-        lua,
-        library,
-        options,
-        "encode_invalid_numbers",
-        |options, arguments| {
-            let given = arguments.values.get(arguments.position);
-            let is_null =
-                matches!(given, Some(Value::String(text)) if *text.as_bytes() == *b"null");
-            options.encode_invalid = if is_null {
-                InvalidNumbers::Null
-            } else if switch(arguments, options.encode_invalid == InvalidNumbers::Written)? {
-                InvalidNumbers::Written
-            } else {
-                InvalidNumbers::Refused
-            };
-            results([match options.encode_invalid {
-                InvalidNumbers::Null => arguments.values.front().cloned().unwrap_or(Value::Nil),
-                other => Value::Boolean(other == InvalidNumbers::Written),
-            }])
-        },
-    )
 }

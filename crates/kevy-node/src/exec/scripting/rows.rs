@@ -152,7 +152,6 @@ impl Shard {
     /// What is to be replied instead; nobody has counted it.
     pub(super) fn run_script_command(
         &mut self,
-
         command: &'static Command,
         args: Args<'_>,
         version: RespVersion,
@@ -161,14 +160,13 @@ impl Shard {
         match command.name {
             "eval" | "eval_ro" => {
                 check_keys(args, ErrorReply::NotInteger)?;
-                let digest = self.scripts.learn_script(args.at(1))?;
-                let code = self.scripts.cached_code(&digest)?;
+                let code = self.scripts.learn_script(args.at(1))?;
                 self.run_with_vm(&code, args, version, out)
             }
             "evalsha" | "evalsha_ro" => {
                 let digest = digest_of(args.at(1)).ok_or(NO_SCRIPT)?;
                 check_keys(args, ErrorReply::NotInteger)?;
-                let code = self.scripts.cached_code(&digest)?;
+                let code = self.scripts.cached_code(&digest)?.ok_or(NO_SCRIPT)?;
                 self.run_with_vm(&code, args, version, out)
             }
             "fcall" | "fcall_ro" => self.call_function(args, version, out),
@@ -190,13 +188,12 @@ impl Shard {
     fn run_with_vm(
         &mut self,
         code: &Code,
-
         args: Args<'_>,
         version: RespVersion,
         out: &mut BytesMut,
     ) -> Result<(), ErrorReply> {
-        let vm = self.scripts.take_vm()?;
-        let result = self.run_code(&vm, code, args, version, out);
+        let mut vm = self.scripts.take_vm()?;
+        let result = self.run_code(&mut vm, code, args, version, out);
         self.scripts.put_vm(vm);
         result
     }

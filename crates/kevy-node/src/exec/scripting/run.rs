@@ -4,6 +4,7 @@
 
 use super::call::Active;
 use crate::metrics::Failure;
+use crate::scripting::is_read_only_command;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::Command;
@@ -52,9 +53,8 @@ impl Shard {
     /// Runs `code` with the keys and arguments of `args` behind the number of keys, and replies.
     pub(super) fn run_code(
         &mut self,
-        vm: &Vm,
+        vm: &mut Vm,
         code: &Code,
-
         args: Args<'_>,
         version: RespVersion,
         out: &mut BytesMut,
@@ -106,7 +106,7 @@ impl Shard {
 
     /// Whether the first line of a script lets it run now; whether it must not write.
     fn check_code(&mut self, code: &Code, args: Args<'_>) -> Result<bool, ErrorReply> {
-        let is_read_only = args.at(0).to_ascii_lowercase().ends_with(b"_ro");
+        let is_read_only = is_read_only_command(args);
         let Some(flags) = code.flags() else {
             return Ok(is_read_only);
         };

@@ -1,0 +1,62 @@
+//! Builds Lua 5.1.5 from the sources in the package `lua-src`, with the changes of `edits.rs` and `kevy.c`.
+
+mod edits;
+
+use std::error::Error;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{env, fs};
+
+/// The argument with which this program only has the compiler list Lua's sources.
+const LIST_SOURCES: &str = "list-sources";
+
+fn main() -> Result<(), Box<dyn Error>> {
+    let out = PathBuf::from(env::var("OUT_DIR")?);
+    let lists = out.join("lists");
+    if env::args().any(|argument| argument == LIST_SOURCES) {
+        let mut build = lua_src::Build::new();
+        build.out_dir(lists).try_build(lua_src::Lua51)?;
+        return Ok(());
+    }
+    println!("cargo::rerun-if-changed=build");
+    let edited = out.join("edited");
+    fs::create_dir_all(&edited)?;
+    for entry in fs::read_dir(find_sources(&lists)?)? {
+        let entry = entry?;
+        let text = fs::read_to_string(entry.path())?;
+        let text = edits::apply(&entry.file_name().to_string_lossy(), text)?;
+        fs::write(edited.join(entry.file_name()), text)?;
+    }
+    cc::Build::new()
+        .file("build/kevy.c")
+        .include(edited)
+        .opt_level(2)
+        .warnings(false)
+        // Lua detects some overflows of `int` after they have happened, as in `unpack` (CVE-2025-46817).
+        .flag("-fwrapv")
+        .flag("-fno-semantic-interposition")
+        .try_compile("kevy_lua")?;
+    Ok(())
+}
+
+/// The directory of Lua's sources. `lua-src` does not tell it, and only builds them as they are. With `-M` its compiler
+/// writes the paths of the inputs in place of each object file.
+fn find_sources(lists: &Path) -> Result<PathBuf, Box<dyn Error>> {
+    let mut child = Command::new(env::current_exe()?);
+    let listed = child.arg(LIST_SOURCES).env("CFLAGS", "-M").output()?;
+    if !listed.status.success() {
+        return Err(String::from_utf8_lossy(&listed.stderr).into());
+    }
+    for entry in fs::read_dir(lists.join("lib"))? {
+        let path = entry?.path();
+        if path.to_string_lossy().ends_with("lapi.o") {
+            let rule = fs::read_to_string(path)?.replace("\\\n", "");
+            let rule = rule.replace("\\ ", " ");
+            let inputs = rule.split_once(": ").map(|(_, inputs)| inputs.trim_start());
+            if let Some((directory, _)) = inputs.and_then(|inputs| inputs.split_once("/lapi.c")) {
+                return Ok(directory.into());
+            }
+        }
+    }
+    Err("the C compiler did not list Lua's sources".into())
+}

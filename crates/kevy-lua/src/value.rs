@@ -1,0 +1,248 @@
+//! Values of Lua as Rust sees them, and numbers as text.
+
+use super::ffi::{Callback, Slot, Stack};
+use super::raised::Raised;
+use std::borrow::Cow;
+
+/// How many digits of a number Lua shows.
+const LUA_DIGITS: usize = 14;
+
+/// A value on a [`Stack`].
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Value<'a> {
+    Nil,
+    Boolean(bool),
+    Number(f64),
+    String(&'a [u8]),
+    Table,
+    Function,
+    Thread,
+    /// `cjson.null`, the only userdata there is.
+    Null,
+}
+
+/// A function that is running.
+pub(crate) struct Frame {
+    pub(crate) is_native: bool,
+    /// It was called as `object:name()`.
+    pub(crate) is_method: bool,
+    /// What its caller calls it.
+    pub(crate) name: Option<Vec<u8>>,
+    pub(crate) source: Vec<u8>,
+    /// The source as messages name it.
+    pub(crate) short_source: Vec<u8>,
+    /// Negative if it has none.
+    pub(crate) line: i32,
+}
+
+impl<'a> Value<'a> {
+    pub(crate) fn type_name(self) -> &'static str {
+        match self {
+            Self::Nil => "nil",
+            Self::Boolean(_) => "boolean",
+            Self::Number(_) => "number",
+            Self::String(_) => "string",
+            Self::Table => "table",
+            Self::Function => "function",
+            Self::Thread => "thread",
+            Self::Null => "userdata",
+        }
+    }
+
+    /// A string, or a number as Lua shows it.
+    pub(crate) fn text(self) -> Option<Cow<'a, [u8]>> {
+        match self {
+            Self::String(text) => Some(text.into()),
+            Self::Number(number) => Some(with_general(number, LUA_DIGITS, <[u8]>::to_vec).into()),
+            _ => None,
+        }
+    }
+}
+
+impl Stack<'_> {
+    pub(crate) fn pop(&mut self) {
+        self.truncate(self.top() - 1);
+    }
+
+    /// Pushes the only result of a [`Callback`].
+    #[inline]
+    pub(crate) fn result(&mut self, value: Value<'_>) -> Result<i32, Raised> {
+        self.push(value).map(|_| 1)
+    }
+
+    pub(crate) fn set_field(
+        &mut self,
+        table: Slot,
+        name: &str,
+        value: Value<'_>,
+    ) -> Result<(), Raised> {
+        self.push(Value::String(name.as_bytes()))?;
+        self.push(value)?;
+        self.set_pair(table)
+    }
+
+    /// Sets a field to the value that `push` pushes.
+    pub(crate) fn set_field_with<T>(
+        &mut self,
+        table: Slot,
+        name: &str,
+        push: impl FnOnce(&mut Self) -> Result<T, Raised>,
+    ) -> Result<(), Raised> {
+        self.push(Value::String(name.as_bytes()))?;
+        push(self)?;
+        self.set_pair(table)
+    }
+
+    pub(crate) fn push_callback(&mut self, callback: Callback) -> Result<(), Raised> {
+        self.push(Value::Nil)?;
+        self.bind_callback(callback)
+    }
+
+    /// Pushes a table of functions and constants.
+    pub(crate) fn push_library(
+        &mut self,
+        functions: &[(&str, Callback)],
+        constants: &[(&str, Value<'_>)],
+    ) -> Result<Slot, Raised> {
+        let table = self.push(Value::Table)?;
+        for &(name, callback) in functions {
+            self.set_field_with(table, name, |stack| stack.push_callback(callback))?;
+        }
+        for &(name, value) in constants {
+            self.set_field(table, name, value)?;
+        }
+        Ok(table)
+    }
+
+    /// What `read` makes of a field.
+    pub(crate) fn read_field<T>(
+        &mut self,
+        table: Slot,
+        name: &str,
+        read: impl FnOnce(Value<'_>) -> T,
+    ) -> Result<T, Raised> {
+        let field = self.push_field(table, name)?;
+        let result = read(self.get(field));
+        self.pop();
+        Ok(result)
+    }
+}
+
+/// As C converts a double to a 64-bit integer on our machines: what does not fit becomes the least.
+pub(crate) fn truncated(number: f64) -> i64 {
+    if (-9_223_372_036_854_775_808.0..9_223_372_036_854_775_808.0).contains(&number) {
+        number as i64
+    } else {
+        i64::MIN
+    }
+}
+
+/// The number as an integer, if it is one.
+pub(crate) fn whole(number: f64) -> Option<i64> {
+    let integer = truncated(number);
+    ((integer as f64).to_bits() == number.to_bits()).then_some(integer)
+}
+
+/// Gives `take` a number as `printf` shows it with `%.{digits}g`, for 1 to 17 digits.
+pub(crate) fn with_general<T>(number: f64, digits: usize, take: impl FnOnce(&[u8]) -> T) -> T {
+    if let Some(integer) = whole(number) {
+        if integer.unsigned_abs() < 10u64.pow(digits as u32) {
+            return take(itoa::Buffer::new().format(integer).as_bytes());
+        }
+    } else if digits <= f64::DIGITS as usize && (1e-4..1e15).contains(&number.abs()) {
+        // Up to this precision, rounding gives the shortest text that reads back, if that fits.
+        let mut buffer = ryu::Buffer::new();
+        let text = buffer.format_finite(number);
+        if text.len() <= digits + 1 {
+            return take(text.as_bytes());
+        }
+    }
+    take(general(number, digits).as_bytes())
+}
+
+/// What [`with_general`] does, for any number.
+fn general(number: f64, digits: usize) -> String {
+    if number.is_nan() {
+        return if number.is_sign_negative() {
+            "-nan"
+        } else {
+            "nan"
+        }
+        .to_owned();
+    }
+    if number.is_infinite() {
+        return if number < 0.0 { "-inf" } else { "inf" }.to_owned();
+    }
+    let digits = digits.max(1);
+    let scientific = format!("{number:.*e}", digits - 1);
+    let (mantissa, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
+    let exponent: i32 = exponent.parse().unwrap_or_default();
+    if exponent < -4 || exponent >= digits as i32 {
+        let sign = if exponent < 0 { '-' } else { '+' };
+        return format!("{}e{sign}{:02}", shortened(mantissa), exponent.abs());
+    }
+    let decimals = (digits as i32 - 1 - exponent).max(0) as usize;
+    shortened(&format!("{number:.decimals$}")).to_owned()
+}
+
+/// Without the zeros behind a decimal point that say nothing.
+fn shortened(digits: &str) -> &str {
+    if digits.contains('.') {
+        digits.trim_end_matches('0').trim_end_matches('.')
+    } else {
+        digits
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kevy_proto::rng::Rng;
+
+    #[test]
+    fn numbers_look_as_printf_shows_them() {
+        for (number, digits, expected) in [
+            (0.1, 17, "0.10000000000000001"),
+            (3.0, 17, "3"),
+            (1e17, 17, "1e+17"),
+            (1e16, 17, "10000000000000000"),
+            (-0.0, 17, "-0"),
+            (1.5e-7, 14, "1.5e-07"),
+            (0.0001, 14, "0.0001"),
+            (100.0, 14, "100"),
+            (1e100, 14, "1e+100"),
+            (123_456.75, 3, "1.23e+05"),
+            (f64::INFINITY, 14, "inf"),
+        ] {
+            assert_eq!(
+                with_general(number, digits, <[u8]>::to_vec),
+                expected.as_bytes()
+            );
+        }
+    }
+
+    #[test]
+    fn what_fits_no_integer_becomes_the_least() {
+        assert_eq!(truncated(3.99), 3);
+        assert_eq!(truncated(-3.99), -3);
+        assert_eq!(truncated(2f64.powi(63)), i64::MIN);
+        assert_eq!(truncated(f64::NAN), i64::MIN);
+        assert_eq!(truncated(-(2f64.powi(63))), i64::MIN);
+    }
+
+    #[test]
+    fn the_short_ways_to_show_a_number_agree_with_the_long_one() {
+        let mut rng = Rng::from_seed(7);
+        for _ in 0..20_000 {
+            let size = 10u64.pow(rng.below(18) as u32 + 1);
+            let number = (rng.below(size) as f64 - 3.0) / 10f64.powi(rng.below(10) as i32);
+            let digits = rng.below(17) as usize + 1;
+            let shown = with_general(number, digits, <[u8]>::to_vec);
+            assert_eq!(
+                shown,
+                general(number, digits).as_bytes(),
+                "{number} {digits}"
+            );
+        }
+    }
+}
