@@ -20,6 +20,10 @@ const EDITS: &[(&str, &str, &str)] = &[
     ("lvm.c", "(L->hookmask & (LUA_MASKLINE | LUA_MASKCOUNT))", "0"),
     ("lvm.c", "(pc) += (i);", "kevy_jump(L, pc, i);"),
     ("lvm.c", "k = cl->p->k;", "$0 kevy_count(L, KEVY_CALL_INSTRUCTIONS, pc + 1);"),
+    // Each instruction jumps to the next one's code, through the table of `thread_dispatch`.
+    ("lvm.c", "const Instruction i =", "Instruction i ="),
+    ("lvm.c", "continue;", "kevy_dispatch();"),
+    ("lvm.c", "(ttisnumber(rb) && ttisnumber(rc))", "(__builtin_expect($0, 1))"),
     // Pattern matching is counted too, and its recursion has a limit.
     ("lstrlib.c", "} MatchState;", "int depth; $0"),
     ("lstrlib.c", "ms.L = L;", "$0 ms.depth = 0;"),
@@ -37,5 +41,28 @@ pub(crate) fn apply(file: &str, mut text: String) -> Result<String, String> {
         }
         text = text.replace(old, &new.replace("$0", old));
     }
-    Ok(text)
+    Ok(if file == "lvm.c" {
+        thread_dispatch(&text)
+    } else {
+        text
+    })
+}
+
+/// Gives each `case OP_...:` of the interpreter a label, and puts a table of the labels before its `switch`.
+fn thread_dispatch(text: &str) -> String {
+    let (mut text, mut table) = (text.to_owned(), Vec::new());
+    let cases = text.split("case OP_").skip(1);
+    let names: Vec<_> = cases
+        .filter_map(|case| Some(case.split_once(':')?.0.to_owned()))
+        .collect();
+    for name in names {
+        let case = format!("case OP_{name}:");
+        text = text.replace(&case, &format!("{case} kevy_{name}:"));
+        table.push(format!("[OP_{name}] = &&kevy_{name}"));
+    }
+    let (switch, table) = ("switch (GET_OPCODE(i))", table.join(", "));
+    text.replace(
+        switch,
+        &format!("static const void *const kevy_labels[] = {{ {table} }}; {switch}"),
+    )
 }

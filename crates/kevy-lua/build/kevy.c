@@ -36,7 +36,10 @@
   { if (__builtin_expect((G(L)->countdown -= (instructions)) < 0, 0)) { L->savedpc = (pc); kevy_watch(L); } }
 
 #define kevy_jump(L, pc, offset) \
-  { int by = (offset); if (by < 0) kevy_count(L, -by, pc); (pc) += by; }
+  { int by = (offset); if (__builtin_expect(by < 0, 1)) kevy_count(L, -by, pc); (pc) += by; }
+
+#define kevy_dispatch() \
+  { i = *pc++; ra = RA(i); goto *kevy_labels[GET_OPCODE(i)]; }
 
 /* Raises "not enough memory". It allocates nothing and calls no error handler. */
 void kevy_throw(lua_State *L) {

@@ -35,6 +35,9 @@ fn main() -> Result<(), Box<dyn Error>> {
         // Lua detects some overflows of `int` after they have happened, as in `unpack` (CVE-2025-46817).
         .flag("-fwrapv")
         .flag("-fno-semantic-interposition")
+        // GCC would merge the interpreter's jumps into one again.
+        .flag_if_supported("-fno-crossjumping")
+        .flag_if_supported("-fno-gcse")
         .try_compile("kevy_lua")?;
     Ok(())
 }

@@ -59,7 +59,7 @@ impl<'a> Reader<'a> {
     }
 
     fn array(&mut self, stack: &mut Stack<'_>, length: usize) -> Result<Slot, Raised> {
-        let table = stack.push_array(length)?;
+        let table = stack.push_table(length, 0)?;
         for index in 1..=length {
             self.value(stack)?;
             stack.set_element(table, index as i32)?;
@@ -110,14 +110,20 @@ pub(crate) fn wrapped<'a>(
     name: &str,
     push: impl FnOnce(&mut Stack<'a>) -> Result<Slot, Raised>,
 ) -> Result<Slot, Raised> {
-    let table = stack.push(Value::Table)?;
+    let table = stack.push_table(0, 1)?;
     stack.set_field_with(table, name, push)?;
     Ok(table)
 }
 
 fn number(text: &[u8]) -> i64 {
-    let text = std::str::from_utf8(text).ok();
-    text.and_then(|text| text.parse().ok()).unwrap_or_default()
+    let (sign, digits) = text
+        .strip_prefix(b"-")
+        .map_or((1, text), |digits| (-1, digits));
+    digits.iter().fold(0i64, |number, digit| {
+        number
+            .wrapping_mul(10)
+            .wrapping_add(sign * i64::from(digit & 15))
+    })
 }
 
 fn length(text: &[u8]) -> usize {
@@ -260,8 +266,12 @@ impl<'a, 'b> Writer<'a, 'b> {
             if has_values {
                 self.value(stack, key + 1, depth)?;
             }
+            count -= 1;
             Ok(true)
-        })
+        })?;
+        // The collector has meanwhile removed so many pairs of a weak table.
+        (0..count * (1 + usize::from(has_values))).for_each(|_| self.reply.null());
+        Ok(())
     }
 
     fn verbatim(&mut self, stack: &mut Stack<'_>, table: Slot) -> Result<bool, Raised> {

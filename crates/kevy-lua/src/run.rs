@@ -200,7 +200,7 @@ fn set_arguments(
 }
 
 fn push_strings(stack: &mut Stack<'_>, strings: Args<'_>) -> Result<Slot, Raised> {
-    let table = stack.push_array(strings.len())?;
+    let table = stack.push_table(strings.len(), 0)?;
     for (index, text) in (1..).zip(strings.iter()) {
         stack.push(Value::String(text))?;
         stack.set_element(table, index)?;

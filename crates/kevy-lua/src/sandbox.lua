@@ -42,6 +42,8 @@ end
 
 local function_metatable = {}
 return {
+    -- Lua makes these strings outside of any protected call, where a lack of memory ends the process, unless they exist.
+    messages = { 'C stack overflow', 'error in error handling', 'cannot resume non-suspended coroutine' },
     function_metatable = function_metatable,
     function_globals = protect(setmetatable({}, function_metatable)),
     loading_globals = protect(setmetatable({ redis = protect(setmetatable(host.redis_while_loading, strict)) }, strict)),

@@ -100,9 +100,10 @@ fn a_range_of_unpack_that_overflows_is_refused() {
 
 #[test]
 fn the_name_of_a_chunk_survives_a_collection_while_it_is_parsed() {
-    // Only the parser knows the part of the name before the zero. The strings would take its memory.
+    // Only the parser knows the part of the name before the zero. After an empty piece it reads again before a function
+    // refers to the name, and the other strings would take its memory.
     let script = "
-        local pieces, others = {'error(', '\"x\")'}, {}
+        local pieces, others = {'', 'error(\"x\")'}, {}
         local chunk = load(function()
             collectgarbage()
             for i = 1000, 1999 do others[i] = '=z' .. i end
@@ -121,6 +122,47 @@ fn the_lexer_is_within_the_memory_limit() {
         local piece = 'return ['
         return select(2, load(function() local next = piece piece = block return next end))";
     assert_eq!(run(&mut vm(), script), "$17\r\nnot enough memory");
+}
+
+#[test]
+fn coroutines_nested_too_deeply_in_a_full_memory_fail_with_an_error() {
+    let script = "
+        local chain, fault, block, ballast = {}, false, ('x'):rep(1024), {}
+        for i = 1, 250 do
+            chain[i] = coroutine.create(function()
+                coroutine.yield(coroutine.status(chain[i]))
+                local _, text = coroutine.resume(chain[i + 1])
+                fault = fault or text
+            end)
+            coroutine.resume(chain[i])
+        end
+        for i = 1, 10 do block = block .. block end
+        for i = 1, 2000 do ballast[i] = false end
+        local count = 0
+        local function fill(piece)
+            while true do count = count + 1 ballast[count] = piece .. count end
+        end
+        for _, piece in ipairs({block, block:sub(1, 20000), block:sub(1, 400), ''}) do
+            collectgarbage()
+            pcall(fill, piece)
+        end
+        coroutine.resume(chain[1])
+        return fault";
+    assert_eq!(run(&mut vm(), script), "$16\r\nC stack overflow");
+}
+
+#[test]
+fn a_weak_table_is_written_with_the_length_that_it_announces() {
+    let script = "
+        local weak = setmetatable({}, {__mode = 'v'})
+        for i = 1, ARGUMENT do weak[-i] = {x = i} end
+        return {map = weak}";
+    let vm = &mut vm();
+    for size in 1..300 {
+        let reply = run(vm, &script.replace("ARGUMENT", &size.to_string()));
+        let (head, rest) = reply.split_once("\r\n").unwrap_or((&reply, ""));
+        assert_eq!(head, format!("*{}", rest.lines().count()));
+    }
 }
 
 #[test]

@@ -246,11 +246,12 @@ impl<'a> Stack<'a> {
         })
     }
 
-    /// Pushes a table with room for so many elements.
-    pub(crate) fn push_array(&mut self, length: usize) -> Result<Slot, Raised> {
+    /// Pushes a table with room for so many elements and fields.
+    #[inline]
+    pub(crate) fn push_table(&mut self, length: usize, fields: u8) -> Result<Slot, Raised> {
         // SAFETY: `grow` has made room, and has refused a length that Lua would.
         self.grow(length.saturating_mul(16).max(1), |raw| unsafe {
-            ffi::lua_createtable(raw, length as c_int, 0);
+            ffi::lua_createtable(raw, length as c_int, fields.into());
         })
     }
 

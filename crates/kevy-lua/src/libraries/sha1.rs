@@ -4,11 +4,12 @@ use sha1::{Digest, Sha1};
 
 /// The digest of `bytes` in lower-case hexadecimal digits.
 pub fn sha1_digits(bytes: &[u8]) -> [u8; 40] {
-    let digest = Sha1::digest(bytes);
-    std::array::from_fn(|at| {
-        let shift = if at % 2 == 0 { 4 } else { 0 };
-        b"0123456789abcdef"[usize::from(digest[at / 2] >> shift & 0xf)]
-    })
+    let digit = |nibble: u8| b"0123456789abcdef"[usize::from(nibble)];
+    let mut digits = [0; 40];
+    for (pair, byte) in digits.chunks_exact_mut(2).zip(Sha1::digest(bytes)) {
+        pair.copy_from_slice(&[digit(byte >> 4), digit(byte & 15)]);
+    }
+    digits
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use kevy_lua::ScriptFlags;
+use kevy_lua::{ScriptFlags, sha1_digits};
 use std::collections::VecDeque;
 
 /// How many scripts are kept; then the oldest are forgotten.
@@ -12,6 +12,10 @@ pub(crate) const CACHED_SCRIPTS: usize = 65_536;
 pub(crate) const CACHED_SCRIPT_BYTES: usize = 64 * 1024 * 1024;
 /// What a script costs beside its text, in bytes, by estimate.
 const SCRIPT_OVERHEAD_BYTES: usize = 128;
+
+/// How many texts [`RecentDigests`] has, and of how many bytes each at most.
+const RECENT_SCRIPTS: usize = 16;
+const RECENT_SCRIPT_BYTES: usize = 16 * 1024;
 
 /// The digest of a script, as clients write it, in lower case.
 pub(crate) type Digest = [u8; 40];
@@ -88,6 +92,23 @@ impl ScriptCache {
     }
 }
 
+/// The digests of the texts that a shard was sent last, one for each remainder of their length: comparing is cheaper than SHA-1.
+#[derive(Debug, Default)]
+pub(crate) struct RecentDigests(Vec<Option<(Box<[u8]>, Digest)>>);
+
+impl RecentDigests {
+    pub(crate) fn digest(&mut self, source: &[u8]) -> Digest {
+        if source.len() > RECENT_SCRIPT_BYTES {
+            return sha1_digits(source);
+        }
+        self.0.resize(RECENT_SCRIPTS, None);
+        match &mut self.0[source.len() % RECENT_SCRIPTS] {
+            Some((text, digest)) if **text == *source => *digest,
+            entry => entry.insert((source.into(), sha1_digits(source))).1,
+        }
+    }
+}
+
 /// The digest that a client wrote, in any case.
 pub(crate) fn digest_of(text: &[u8]) -> Option<Digest> {
     let mut digest: Digest = text.try_into().ok()?;
@@ -98,6 +119,14 @@ pub(crate) fn digest_of(text: &[u8]) -> Option<Digest> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn texts_of_one_length_have_digests_of_their_own() {
+        let mut recent = RecentDigests::default();
+        for text in [b"return 1", b"return 1", b"return 2", b"return 1"] {
+            assert_eq!(recent.digest(text), sha1_digits(text));
+        }
+    }
 
     #[test]
     fn the_oldest_scripts_are_forgotten_when_there_are_too_many_bytes() {

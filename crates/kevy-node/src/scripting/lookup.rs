@@ -4,7 +4,7 @@ use super::Scripts;
 use super::cache::{Digest, digest_of};
 use bytes::Bytes;
 use kevy_engine::number::integer;
-use kevy_lua::{Code, ScriptFlags, sha1_digits};
+use kevy_lua::{Code, ScriptFlags};
 use kevy_proto::resp::{Args, ErrorReply};
 
 pub(crate) const NO_SCRIPT: ErrorReply =
@@ -27,7 +27,7 @@ impl Scripts {
 
     /// Keeps a script that may be new, if it compiles.
     pub(crate) fn learn_script(&mut self, source: &[u8]) -> Result<Code, ErrorReply> {
-        let digest = sha1_digits(source);
+        let digest = self.recent.digest(source);
         if let Some(code) = self.cached_code(&digest).transpose() {
             return code;
         }

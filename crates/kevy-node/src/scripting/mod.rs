@@ -15,7 +15,7 @@ pub(crate) use lookup::{NO_SCRIPT, check_keys, is_read_only_command};
 
 use crate::base::ShardConfig;
 use bytes::Bytes;
-use cache::ScriptCache;
+use cache::{RecentDigests, ScriptCache};
 use function_vm::FunctionVm;
 use kevy_lua::{Libraries, Vm};
 use kevy_proto::ids::ShardId;
@@ -34,6 +34,7 @@ pub(crate) struct Scripts {
     shared: Arc<SharedScripts>,
     /// Lua; none before the first script, and while one runs.
     vm: Option<Box<Vm>>,
+    recent: RecentDigests,
     libraries: Libraries,
     /// The change of the shared libraries that `libraries` has.
     libraries_version: u64,
@@ -76,6 +77,7 @@ impl Scripts {
             seed: config.seed,
             shared: Arc::default(),
             vm: None,
+            recent: RecentDigests::default(),
             libraries: Libraries::default(),
             libraries_version: 0,
             flushes: 0,

@@ -243,11 +243,11 @@ impl<'a> Decoder<'a> {
     }
 
     fn array(&mut self, stack: &mut Stack<'_>, depth: usize) -> Result<Slot, Raised> {
-        let table = stack.push(Value::Table)?;
         let mut token = self.token();
         if matches!(token.0, Token::ArrayEnd) {
-            return Ok(table);
+            return stack.push(Value::Table);
         }
+        let table = stack.push_table(1, 0)?;
         for index in 1.. {
             self.value(stack, token, depth)?;
             stack.set_element(table, index)?;
@@ -261,11 +261,12 @@ impl<'a> Decoder<'a> {
     }
 
     fn object(&mut self, stack: &mut Stack<'_>, depth: usize) -> Result<Slot, Raised> {
-        let table = stack.push(Value::Table)?;
         let mut token = self.token();
         if matches!(token.0, Token::ObjectEnd) {
-            return Ok(table);
+            return stack.push(Value::Table);
         }
+        // Room for more would change the order of the keys.
+        let table = stack.push_table(0, 1)?;
         loop {
             if !matches!(token.0, Token::String(_) | Token::Unescaped) {
                 return Err(unexpected("object key string", token));

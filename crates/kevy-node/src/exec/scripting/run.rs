@@ -8,6 +8,7 @@ use crate::scripting::is_read_only_command;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::Command;
+use kevy_engine::number::integer;
 use kevy_lua::{Code, Outcome, ScriptFlags, Vm};
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 use std::time::Duration;
@@ -135,8 +136,7 @@ impl Shard {
 
 /// The keys and the other arguments of a request whose argument 2 counts the keys.
 pub(super) fn split_arguments(args: Args<'_>) -> (Args<'_>, Args<'_>) {
-    let count = std::str::from_utf8(args.at(2)).ok();
-    let count: usize = count.and_then(|text| text.parse().ok()).unwrap_or_default();
+    let count = integer(args.at(2)).unwrap_or_default().max(0) as usize;
     let behind = args.skip(3);
     (behind.first(count), behind.skip(count))
 }
