@@ -248,10 +248,11 @@ const IMPURE: &[&str] = &[
     "rand::thread_rng",
 ];
 
-/// The files of pure crates that may do I/O: blocking hosts for other programs.
+/// The files of pure crates that may do I/O: blocking hosts for other programs, and a build script.
 const IMPURE_FILES: &[&str] = &[
     "crates/kevy-replicate/src/client.rs",
     "crates/kevy-log/src/fs.rs",
+    "crates/kevy-lua/build/main.rs",
 ];
 
 /// What decides in a crate that otherwise does I/O: it must be given bytes and time, too.
