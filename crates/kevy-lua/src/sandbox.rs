@@ -29,7 +29,7 @@ const KEPT_BUFFER_BYTES: usize = 64 * 1024;
 /// When garbage is collected again: when there is so much memory in use, in percent of what was left last time.
 const GARBAGE_PERCENT: i32 = 120;
 /// The same while less than [`SMALL_HEAP_BYTES`] are in use: collecting a small heap often costs more than the scripts.
-const SMALL_HEAP_GARBAGE_PERCENT: i32 = 300;
+const SMALL_HEAP_GARBAGE_PERCENT: i32 = 250;
 const SMALL_HEAP_BYTES: usize = 4 * 1024 * 1024;
 
 // What stays at the bottom of the stack.
