@@ -4,9 +4,11 @@
 
 use super::call::Active;
 use crate::metrics::Failure;
+use crate::scripting::is_read_only_command;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::Command;
+use kevy_engine::number::integer;
 use kevy_lua::{Code, Outcome, ScriptFlags, Vm};
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 use std::time::Duration;
@@ -52,9 +54,8 @@ impl Shard {
     /// Runs `code` with the keys and arguments of `args` behind the number of keys, and replies.
     pub(super) fn run_code(
         &mut self,
-        vm: &Vm,
+        vm: &mut Vm,
         code: &Code,
-
         args: Args<'_>,
         version: RespVersion,
         out: &mut BytesMut,
@@ -106,7 +107,7 @@ impl Shard {
 
     /// Whether the first line of a script lets it run now; whether it must not write.
     fn check_code(&mut self, code: &Code, args: Args<'_>) -> Result<bool, ErrorReply> {
-        let is_read_only = args.at(0).to_ascii_lowercase().ends_with(b"_ro");
+        let is_read_only = is_read_only_command(args);
         let Some(flags) = code.flags() else {
             return Ok(is_read_only);
         };
@@ -135,8 +136,7 @@ impl Shard {
 
 /// The keys and the other arguments of a request whose argument 2 counts the keys.
 pub(super) fn split_arguments(args: Args<'_>) -> (Args<'_>, Args<'_>) {
-    let count = std::str::from_utf8(args.at(2)).ok();
-    let count: usize = count.and_then(|text| text.parse().ok()).unwrap_or_default();
+    let count = integer(args.at(2)).unwrap_or_default().max(0) as usize;
     let behind = args.skip(3);
     (behind.first(count), behind.skip(count))
 }
