@@ -66,6 +66,13 @@ fn crate_roots_forbid_what_they_must() {
 }
 
 #[test]
+fn unsafe_code_stays_in_its_leaves() {
+    hold(layers::unsafe_outside_leaves, |file| {
+        is_source(file) && in_workspace(file)
+    });
+}
+
+#[test]
 fn every_version_stands_once() {
     hold(manifest::own_versions, |file| {
         is_member_manifest(file) && in_workspace(file)
@@ -294,6 +301,17 @@ mod bites {
             &["#![forbid(unsafe_code)]"],
         );
         check(layers::missing_headers, "kevy-sim/src/a.rs", &[], &[""]);
+        let deny = "#![deny(unsafe_code)]";
+        check(layers::missing_headers, "kevy-sim/src/lib.rs", &[deny], &[]);
+        check(layers::missing_headers, "kevy/src/main.rs", &[""], &[deny]);
+    }
+
+    #[test]
+    fn unsafe_leaves() {
+        let (rule, expect) = (layers::unsafe_outside_leaves, "#![expect(unsafe_code)]");
+        let (bad, good) = ([expect, "#[allow(unsafe_code)]"], ["#![deny(unsafe_code)]"]);
+        check(rule, "kevy/src/a.rs", &bad, &good);
+        check(rule, "kevy/src/memory/allocator.rs", &[], &[expect]);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Who may import whom, and who may know of sockets, files, clocks, threads and chance.
 
-use super::source::{paths, without_tests};
+use super::source::{code_only, paths, without_tests};
 use super::{SourceFile, manifest};
 
 /// What one crate may know.
@@ -357,6 +357,28 @@ fn mentions(path: &str, item: &str) -> bool {
     around || path.windows(item.len()).any(|window| window == item)
 }
 
+/// The modules that may have unsafe code. Their crates deny it where all others forbid it.
+const UNSAFE_LEAVES: &[&str] = &[
+    "crates/kevy-engine/src/raw.rs",
+    "kevy/src/memory/allocator.rs",
+];
+
+/// Exceptions from `deny(unsafe_code)` outside of [`UNSAFE_LEAVES`].
+pub fn unsafe_outside_leaves(file: &SourceFile) -> Vec<String> {
+    let code = code_only(&file.text);
+    let lines = code.lines().enumerate().filter(|(_, line)| {
+        let is_header = ["#![forbid(", "#![deny("]
+            .iter()
+            .any(|it| line.starts_with(it));
+        let mut words = line.split(|c: char| !c.is_alphanumeric() && c != '_');
+        !is_header && words.any(|word| word == "unsafe_code")
+    });
+    lines
+        .filter(|_| !UNSAFE_LEAVES.contains(&file.path.as_str()))
+        .map(|(number, _)| format!("{}:{}: this is no unsafe leaf", file.path, number + 1))
+        .collect()
+}
+
 /// What the root of a crate must begin with and does not.
 pub fn missing_headers(file: &SourceFile) -> Vec<String> {
     let Some(layer) = layer_of(&file.path) else {
@@ -367,7 +389,13 @@ pub fn missing_headers(file: &SourceFile) -> Vec<String> {
         return Vec::new();
     }
     let no_std = layer.no_std.then_some("#![no_std]");
-    let headers = no_std.into_iter().chain(["#![forbid(unsafe_code)]"]);
+    let is_own = |leaf: &&str| layer_of(leaf).is_some_and(|of| of.package == layer.package);
+    let lint = if UNSAFE_LEAVES.iter().any(is_own) {
+        "#![deny(unsafe_code)]"
+    } else {
+        "#![forbid(unsafe_code)]"
+    };
+    let headers = no_std.into_iter().chain([lint]);
     headers
         .filter(|header| !file.text.lines().any(|line| line.trim() == *header))
         .map(|header| format!("{}: {header} is missing", file.path))
