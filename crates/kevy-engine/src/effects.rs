@@ -7,7 +7,8 @@ use kevy_proto::resp::{Args, Span};
 /// Collects the effects of commands as canonical requests, in order.
 ///
 /// Each effect concerns the key at its argument 1 only (`FLUSHALL` has none), so that it can be logged by the key's
-/// owner. If nobody wants effects ([`Effects::off`]) collecting costs one branch.
+/// owner. A `RENAME` also writes its argument 2, and so comes behind a `DEL` of that key, in one keyspace with the other
+/// ([`RenameByName`](crate::keyspace::RenameByName)). If nobody wants effects ([`Effects::off`]) collecting costs one branch.
 #[derive(Debug, Default)]
 pub struct Effects {
     wanted: bool,
@@ -69,6 +70,12 @@ impl Effects {
         self.keep(request.iter().copied());
     }
 
+    /// Moves the effects of `other` behind these.
+    pub(crate) fn append(&mut self, other: &mut Self) {
+        other.iter().for_each(|effect| self.keep(effect.iter()));
+        other.clear();
+    }
+
     fn keep<'a>(&mut self, request: impl Iterator<Item = &'a [u8]>) {
         if !self.wanted {
             return;
@@ -124,6 +131,17 @@ impl Effects {
         self.spans.clear();
         self.starts.clear();
         self.unnoticed.clear();
+    }
+
+    /// Gives back the memory of earlier effects, if none is kept now.
+    pub fn shrink(&mut self) {
+        if self.is_empty() {
+            *self = Self {
+                wanted: self.wanted,
+                changes: self.changes,
+                ..Self::default()
+            };
+        }
     }
 }
 

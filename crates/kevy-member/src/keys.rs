@@ -131,7 +131,7 @@ impl Keys<'_> {
     pub(crate) fn delete(&mut self, key: &[u8]) {
         let index = self.stores.index_of(key);
         let (keyspace, effects) = self.stores.get(index);
-        if keyspace.take(key).is_some() {
+        if keyspace.delete(key) {
             effects.emit(&[b"DEL", key]);
             self.stores.record(index);
         }

@@ -188,11 +188,23 @@ fn require_key(cx: &mut Context<'_>, key: &[u8]) -> Result<(), ErrorReply> {
 
 /// Gives the entry at `from`, which exists, the name `to`.
 fn move_key(cx: &mut Context<'_>, from: &[u8], to: &[u8]) {
-    let Some(moved) = cx.keyspace.take(from) else {
-        return;
-    };
-    cx.effects.emit(&[b"DEL", from]);
-    place(cx, moved.with_key(to));
+    let is_by_name = cx.effects.wanted() && cx.keyspace.renames_by_name(from, to);
+    if !is_by_name {
+        cx.effects.emit(&[b"DEL", from]);
+    }
+    // An expired entry in the way goes first, with its effect and count.
+    cx.keyspace.remove(to, cx.now, cx.effects);
+    cx.keyspace.rename(from, to);
+    if is_by_name {
+        // Readers find the changed keys at argument 1 of each effect.
+        cx.effects.emit_unnoticed(&[b"DEL", to]);
+        cx.effects.emit(&[b"RENAME", from, to]);
+    } else if cx.effects.wanted()
+        && let Some(moved) = cx.keyspace.held(to)
+    {
+        moved.emit_effects(cx.effects);
+    }
+    cx.keyspace.note_event(EventClasses::NEW, "new", to);
     cx.keyspace
         .note_event(EventClasses::GENERIC, "rename_from", from);
     cx.keyspace

@@ -226,7 +226,7 @@ fn dbsize(cx: &mut Context<'_>, _args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// `[ASYNC|SYNC]` says when memory is given back; here both at once.
+/// `[ASYNC|SYNC]` says when memory is given back; here both leave that to the keyspace's host.
 fn flush(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let known = args.len() == 2 && (is_option(args, 1, "async") || is_option(args, 1, "sync"));
     if args.len() > 1 && !known {

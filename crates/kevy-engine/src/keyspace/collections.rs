@@ -99,7 +99,7 @@ impl Keyspace {
     ) -> bool {
         let hash = self.table.hash(key);
         if let Some(place) = self.live(hash, key, now, effects) {
-            self.remove_at(hash, place);
+            self.discard_at(hash, place);
         }
         if collection.is_vacant() {
             return false;

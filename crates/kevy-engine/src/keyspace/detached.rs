@@ -2,6 +2,7 @@
 
 use super::{Entry, Keyspace};
 use crate::Effects;
+use crate::segmented::Place;
 use kevy_proto::time::UnixMillis;
 
 /// An entry outside of any keyspace: key, value, expiry and access clock as they were.
@@ -51,11 +52,27 @@ impl Keyspace {
         Some(Detached { entry })
     }
 
+    /// Takes out the entry at `place`. A snapshot writes all that it still needs of it first.
+    pub(super) fn remove_at(&mut self, hash: u64, place: Place) -> Option<Entry> {
+        let mut entry = self.unlink(hash, place)?;
+        if let Some(snapshot) = &mut self.snapshot {
+            snapshot.finish(&mut entry);
+        }
+        Some(entry)
+    }
+
+    /// Removes an entry, even if its time has come; says whether there was one.
+    pub fn delete(&mut self, key: &[u8]) -> bool {
+        let hash = self.table.hash(key);
+        let place = self.find(hash, key);
+        place.is_some_and(|place| self.discard_at(hash, place))
+    }
+
     /// Puts an entry in as it is, in the place of what its key held.
     pub fn put(&mut self, detached: Detached) {
         let hash = self.table.hash(detached.key());
         if let Some(place) = self.find(hash, detached.key()) {
-            self.remove_at(hash, place);
+            self.discard_at(hash, place);
         }
         self.insert(hash, detached.entry);
     }

@@ -284,12 +284,14 @@ impl Entry {
         }
     }
 
-    /// Replaces the value by a string; the key stays.
-    pub(super) fn overwrite_string(&mut self, parts: Parts<'_>) {
+    /// Replaces the value by a string; the key stays. Returns an object that it has replaced.
+    pub(super) fn overwrite_string(&mut self, parts: Parts<'_>) -> Option<Self> {
         match self {
             Self::String(blob) if parts.fit_blob() => blob.overwrite(parts),
-            Self::String(_) | Self::Object(_) => *self = Self::string_from(parts),
+            Self::String(_) => *self = Self::string_from(parts),
+            Self::Object(_) => return Some(core::mem::replace(self, Self::string_from(parts))),
         }
+        None
     }
 
     /// The same value under another key.

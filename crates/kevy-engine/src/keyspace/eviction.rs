@@ -109,7 +109,7 @@ impl Keyspace {
         else {
             return false;
         };
-        self.remove_at(hash, place);
+        self.discard_at(hash, place);
         self.stats.evicted += 1;
         effects.emit(&[b"DEL", key]);
         self.note_event(EventClasses::EVICTED, "evicted", key);

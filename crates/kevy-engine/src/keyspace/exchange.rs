@@ -17,7 +17,7 @@ impl Keyspace {
     /// is being taken is given up.
     pub fn exchange_keys(&mut self, twin: Self) {
         debug_assert_eq!(self.seed, twin.seed, "a twin hashes alike");
-        self.snapshot = None;
+        self.discard_all();
         self.table = twin.table;
         self.deadlines = twin.deadlines;
         self.part_deadlines = twin.part_deadlines;

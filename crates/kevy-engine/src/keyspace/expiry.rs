@@ -166,10 +166,11 @@ impl Keyspace {
     }
 
     pub(super) fn expire_at(&mut self, hash: u64, place: Place, effects: &mut Effects) {
-        if let Some(entry) = self.remove_at(hash, place) {
+        if let Some(entry) = self.unlink(hash, place) {
             self.stats.expired += 1;
             effects.emit(&[b"DEL", entry.key()]);
             self.note_event(EventClasses::EXPIRED, "expired", entry.key());
+            self.discard(entry);
         }
     }
 

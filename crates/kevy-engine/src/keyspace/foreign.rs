@@ -50,7 +50,7 @@ impl Keyspace {
         let keys = self.iter().map(super::Entry::key);
         let own = keys.filter(|key| !self.is_foreign(key));
         for key in own.map(<[u8]>::to_vec).collect::<Vec<_>>() {
-            self.take(&key);
+            self.delete(&key);
             effects.emit(&[b"DEL", &key]);
         }
     }

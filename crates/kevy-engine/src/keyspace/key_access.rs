@@ -92,10 +92,13 @@ impl<'a> KeyAccess<'a> {
         }
         parts.clock = entry.clock();
         let part_deadline = entry.part_deadline_ms();
-        entry.overwrite_string(parts);
+        let replaced = entry.overwrite_string(parts);
         keyspace.used_bytes = keyspace.used_bytes - before.1 + entry.memory_bytes();
         keyspace.deadline_changed(self.hash, before.0, parts.deadline);
         keyspace.part_deadline_changed(self.hash, part_deadline, None);
+        if let Some(replaced) = replaced {
+            keyspace.discard(replaced);
+        }
     }
 
     /// Makes the key hold `value`, whatever it held.
@@ -171,10 +174,7 @@ impl<'a> KeyAccess<'a> {
 
     /// Removes the key; says whether it was there.
     pub fn remove(&mut self) -> bool {
-        let removed = self
-            .place
-            .take()
-            .and_then(|place| self.keyspace.remove_at(self.hash, place));
-        removed.is_some()
+        let place = self.place.take();
+        place.is_some_and(|place| self.keyspace.discard_at(self.hash, place))
     }
 }

@@ -13,17 +13,20 @@
 mod access;
 mod blob;
 mod collections;
+mod compaction;
 mod detached;
 mod entry;
 mod eviction;
 mod exchange;
 mod expiry;
 mod foreign;
+mod garbage;
 mod growable;
 mod key_access;
 mod object;
 mod part_expiry;
 mod prefetch;
+mod rename;
 mod snapshot;
 mod walk;
 
@@ -35,10 +38,12 @@ pub use entry::{EMBSTR_LIMIT_BYTES, Encoding, Entry, Value};
 pub use eviction::EvictionPolicy;
 pub use expiry::{Expiry, ExpiryMode};
 pub use foreign::ForeignKeys;
+pub use garbage::Garbage;
 pub use growable::StringMut;
 pub use key_access::KeyAccess;
 pub use object::Object;
 pub use prefetch::Prefetch;
+pub use rename::RenameByName;
 pub use snapshot::SnapshotProgress;
 pub use walk::{Cursor, Partition, ScanStep};
 
@@ -104,6 +109,8 @@ pub struct Keyspace {
     eviction_samples: u32,
     /// Set while a snapshot is taken.
     snapshot: Option<Box<Snapshot>>,
+    bin: garbage::Bin,
+    rename_by_name: RenameByName,
 }
 
 impl Keyspace {
@@ -137,6 +144,8 @@ impl Keyspace {
             sorts_sets: false,
             eviction_samples: eviction::DEFAULT_SAMPLES,
             snapshot: None,
+            bin: garbage::Bin::default(),
+            rename_by_name: RenameByName::default(),
         }
     }
 
@@ -225,7 +234,7 @@ impl Keyspace {
     pub fn remove(&mut self, key: &[u8], now: Now, effects: &mut Effects) -> bool {
         let hash = self.table.hash(key);
         let place = self.live(hash, key, now, effects);
-        place.is_some_and(|place| self.remove_at(hash, place).is_some())
+        place.is_some_and(|place| self.discard_at(hash, place))
     }
 
     /// When a key goes: `None` if there is no such key, `Some(None)` if it stays. Notes no access.
@@ -253,11 +262,7 @@ impl Keyspace {
     /// Removes every key. The switches, the counters and the hash function stay; a snapshot that is being taken is
     /// given up.
     pub fn clear(&mut self) {
-        self.snapshot = None;
-        self.table = SegmentedTable::new(self.seed);
-        self.deadlines = Deadlines::default();
-        self.part_deadlines = Deadlines::default();
-        self.used_bytes = 0;
+        self.discard_all();
     }
 
     /// Number of keys, those included whose time has come but that nobody met yet.
@@ -459,9 +464,12 @@ impl Keyspace {
         self.table.insert(hash, entry)
     }
 
-    fn remove_at(&mut self, hash: u64, place: Place) -> Option<Entry> {
-        self.preserve(hash, place);
-        let entry = self.table.remove(hash, place)?;
+    /// Takes an entry out of the table. A snapshot may still need it: it must be discarded, renamed or finished next.
+    fn unlink(&mut self, hash: u64, place: Place) -> Option<Entry> {
+        let mut entry = self.table.remove(hash, place)?;
+        if let Some(snapshot) = &mut self.snapshot {
+            snapshot.write_ahead(hash, &mut entry);
+        }
         self.used_bytes -= entry.memory_bytes();
         if let Some(deadline) = entry.deadline_ms() {
             self.forget_deadline(deadline, hash);

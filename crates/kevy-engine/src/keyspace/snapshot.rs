@@ -2,25 +2,48 @@
 //!
 //! A walk in the order of hashes writes entries as the effects that rebuild them. An entry that is about to be changed
 //! and that the walk has not come to is written first, as it is; what came into being after the moment is left out. So
-//! the memory it takes grows with the keys touched ahead of the walk, not with the keyspace, and no turn is longer than
-//! its budget or the largest value allows.
+//! the memory it takes grows with the keys touched ahead of the walk, not with the keyspace.
+//!
+//! A large collection is written in pieces over many steps, and may change between them: it [captures](crate::value::capture)
+//! what the pieces still need. So the effects of different keys may be interleaved.
 
-use super::{Cursor, Keyspace};
+use super::garbage::LARGE_VALUE_BYTES;
+use super::{Cursor, Entry, Keyspace};
 use crate::Effects;
-use crate::segmented::{Place, position};
+use crate::segmented::{POSITIONS, Place, position};
+use crate::value::capture::{Capturable, Piece};
 use alloc::boxed::Box;
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+
+/// How many bytes of large values a step writes for each entry that it is asked for.
+const BYTES_PER_ENTRY: usize = 2048;
 
 /// A snapshot being taken.
 #[derive(Debug)]
 pub(super) struct Snapshot {
-    /// The position that the walk comes to next: every entry before it was written or came later.
+    /// The position that the walk comes to next: every entry before it was begun or came later.
     next: u64,
-    /// Keys from `next` on that the walk is to leave out: written already, or younger than the snapshot.
+    /// Keys from `next` on that the walk is to leave out: begun already, or younger than the snapshot.
     left_out: BTreeSet<Box<[u8]>>,
+    /// Large values that are not written to their end, by the key that holds them now. The walk waits for them.
+    unfinished: BTreeMap<Box<[u8]>, Rest>,
+    /// The same for those that were removed.
+    removed: Vec<(Entry, Rest)>,
     /// Effects that were not taken yet.
     effects: Effects,
     entries: u64,
+    /// A value has lost its capture.
+    is_broken: bool,
+}
+
+/// What is left to write of a large value.
+#[derive(Debug)]
+enum Rest {
+    /// All of it, before it changes: it is one allocation.
+    Whole,
+    /// The pieces of its capture under the key that it had, and then these effects.
+    Pieces { key: Box<[u8]>, last: Box<Effects> },
 }
 
 /// How far a snapshot is.
@@ -37,11 +60,15 @@ pub enum SnapshotProgress {
 impl Keyspace {
     /// Begins a snapshot of all keys as they are now, in the place of one that is under way.
     pub fn begin_snapshot(&mut self) {
+        self.abandon_snapshot();
         self.snapshot = Some(Box::new(Snapshot {
             next: 0,
             left_out: BTreeSet::new(),
+            unfinished: BTreeMap::new(),
+            removed: Vec::new(),
             effects: Effects::on(),
             entries: 0,
+            is_broken: false,
         }));
     }
 
@@ -52,41 +79,104 @@ impl Keyspace {
 
     /// Gives a snapshot up.
     pub fn abandon_snapshot(&mut self) {
-        self.snapshot = None;
+        let Some(snapshot) = self.snapshot.take() else {
+            return;
+        };
+        for key in snapshot.unfinished.keys() {
+            if let Some(value) = self.held_mut(key).and_then(capturable) {
+                value.end_capture();
+            }
+        }
+        for (entry, _) in snapshot.removed {
+            self.throw_away(entry);
+        }
     }
 
-    /// Hands out to `effects` what rebuilds about `count` more entries, and those that had to be written ahead.
+    /// Hands out to `effects` what rebuilds about `count` more entries, or a piece of a large one, and what had to be written
+    /// ahead.
     pub fn advance_snapshot(&mut self, count: usize, effects: &mut Effects) -> SnapshotProgress {
         let Some(mut snapshot) = self.snapshot.take() else {
             return SnapshotProgress::Gone;
         };
+        if !snapshot.has_unfinished() {
+            self.walk(&mut snapshot, count);
+        }
+        let mut left_bytes = count.max(1).saturating_mul(BYTES_PER_ENTRY);
+        while left_bytes > 0 && snapshot.has_unfinished() {
+            left_bytes = self.write_unfinished(&mut snapshot, left_bytes);
+        }
+        if snapshot.is_broken {
+            self.snapshot = Some(snapshot);
+            self.abandon_snapshot();
+            return SnapshotProgress::Gone;
+        }
+        core::mem::swap(&mut snapshot.effects, effects);
+        if snapshot.next == POSITIONS && !snapshot.has_unfinished() {
+            return SnapshotProgress::Complete(snapshot.entries);
+        }
+        self.snapshot = Some(snapshot);
+        SnapshotProgress::Running
+    }
+
+    fn walk(&mut self, snapshot: &mut Snapshot, count: usize) {
         let partition = self.partition.index;
         let cursor = Cursor {
             position: snapshot.next,
             partition,
         };
         let step = self.scan(cursor, count);
+        let is_complete = step.next.partition != partition || step.next.position <= snapshot.next;
+        snapshot.next = if is_complete {
+            POSITIONS
+        } else {
+            step.next.position
+        };
+        let mut large = Vec::new();
         for entry in step.entries {
-            if !snapshot.left_out.remove(entry.key()) {
-                entry.emit_effects(&mut snapshot.effects);
-                snapshot.entries += 1;
+            if !snapshot.left_out.remove(entry.key()) && !snapshot.write_small(entry) {
+                large.push(entry.key().to_vec());
             }
         }
-        let is_complete = step.next.partition != partition || step.next.position <= snapshot.next;
-        core::mem::swap(&mut snapshot.effects, effects);
-        if is_complete {
-            return SnapshotProgress::Complete(snapshot.entries);
+        for key in large {
+            if let Some(entry) = self.held_mut(&key) {
+                snapshot.begin_large(entry);
+            }
         }
-        snapshot.next = step.next.position;
-        self.snapshot = Some(snapshot);
-        SnapshotProgress::Running
     }
 
-    /// To be called before an entry is changed or removed.
+    /// Writes about `bytes` of one large value; returns how many of them are left for the next.
+    fn write_unfinished(&mut self, snapshot: &mut Snapshot, bytes: usize) -> usize {
+        if let Some((mut entry, mut rest)) = snapshot.removed.pop() {
+            if !snapshot.write_piece(&mut entry, &mut rest, bytes) {
+                snapshot.removed.push((entry, rest));
+                return 0;
+            }
+            let written_bytes = entry.memory_bytes().max(LARGE_VALUE_BYTES);
+            self.throw_away(entry);
+            return bytes.saturating_sub(written_bytes);
+        }
+        let Some((key, mut rest)) = snapshot.unfinished.pop_first() else {
+            return 0;
+        };
+        let Some(entry) = self.held_mut(&key) else {
+            snapshot.note_broken();
+            return 0;
+        };
+        if !snapshot.write_piece(entry, &mut rest, bytes) {
+            snapshot.unfinished.insert(key, rest);
+            return 0;
+        }
+        bytes.saturating_sub(entry.memory_bytes().max(LARGE_VALUE_BYTES))
+    }
+
+    /// To be called before an entry is changed.
     #[inline]
     pub(super) fn preserve(&mut self, hash: u64, place: Place) {
-        if self.snapshot.is_some() {
-            self.write_ahead(hash, place);
+        if let Some(snapshot) = &mut self.snapshot
+            && let Some(entry) = self.table.get_mut(place)
+        {
+            snapshot.write_ahead(hash, entry);
+            snapshot.prepare_for_change(entry);
         }
     }
 
@@ -101,16 +191,121 @@ impl Keyspace {
         }
     }
 
+    fn held_mut(&mut self, key: &[u8]) -> Option<&mut Entry> {
+        let place = self.find(self.table.hash(key), key)?;
+        self.table.get_mut(place)
+    }
+}
+
+impl Snapshot {
+    /// Writes an entry, or begins to, unless that was done or it is younger than the snapshot.
     #[cold]
-    fn write_ahead(&mut self, hash: u64, place: Place) {
-        if let Some(snapshot) = &mut self.snapshot
-            && position(hash) >= snapshot.next
-            && let Some(entry) = self.table.get(place)
-            && !snapshot.left_out.contains(entry.key())
-        {
-            entry.emit_effects(&mut snapshot.effects);
-            snapshot.entries += 1;
-            snapshot.left_out.insert(entry.key().into());
+    pub(super) fn write_ahead(&mut self, hash: u64, entry: &mut Entry) {
+        if position(hash) >= self.next && !self.left_out.contains(entry.key()) {
+            self.left_out.insert(entry.key().into());
+            if !self.write_small(entry) {
+                self.begin_large(entry);
+            }
         }
+    }
+
+    /// Writes all that is left of an entry, which is about to leave the keyspace.
+    #[cold]
+    pub(super) fn finish(&mut self, entry: &mut Entry) {
+        if let Some(mut rest) = self.unfinished.remove(entry.key()) {
+            while !self.write_piece(entry, &mut rest, usize::MAX) {}
+        }
+    }
+
+    /// Keeps a removed entry that is not written to its end, and gives any other back.
+    #[cold]
+    pub(super) fn adopt(&mut self, entry: Entry) -> Option<Entry> {
+        let Some(rest) = self.unfinished.remove(entry.key()) else {
+            return Some(entry);
+        };
+        self.removed.push((entry, rest));
+        None
+    }
+
+    /// Follows an entry to its new key.
+    #[cold]
+    pub(super) fn rename(&mut self, entry: &mut Entry, to: &[u8]) {
+        self.prepare_for_change(entry);
+        if let Some(rest) = self.unfinished.remove(entry.key()) {
+            self.unfinished.insert(to.into(), rest);
+        }
+    }
+
+    #[cold]
+    fn prepare_for_change(&mut self, entry: &mut Entry) {
+        match self.unfinished.get(entry.key()) {
+            Some(Rest::Whole) => self.finish(entry),
+            // What earlier changes have replaced need not stay in memory until the value's turn.
+            Some(Rest::Pieces { .. }) if let Some(value) = capturable(entry) => {
+                value.emit_replaced(&mut self.effects);
+            }
+            Some(Rest::Pieces { .. }) | None => {}
+        }
+    }
+
+    fn has_unfinished(&self) -> bool {
+        !self.unfinished.is_empty() || !self.removed.is_empty()
+    }
+
+    /// Writes an entry unless it is large; says whether it did.
+    fn write_small(&mut self, entry: &Entry) -> bool {
+        let is_small = entry.memory_bytes() < LARGE_VALUE_BYTES;
+        if is_small {
+            entry.emit_effects(&mut self.effects);
+            self.entries += 1;
+        }
+        is_small
+    }
+
+    fn begin_large(&mut self, entry: &mut Entry) {
+        let (key, deadline) = (Box::<[u8]>::from(entry.key()), entry.deadline_ms());
+        let rest = capturable(entry).map_or(Rest::Whole, |value| {
+            let mut last = Box::new(Effects::on());
+            self.effects.emit(&[b"DEL", &key]);
+            value.begin_capture(&key, &mut self.effects, &mut last);
+            if let Some(at) = deadline {
+                last.emit(&[
+                    b"PEXPIREAT",
+                    &key,
+                    itoa::Buffer::new().format(at).as_bytes(),
+                ]);
+            }
+            let key = key.clone();
+            Rest::Pieces { key, last }
+        });
+        self.unfinished.insert(key, rest);
+        self.entries += 1;
+    }
+
+    /// Writes about `bytes` more of a large value; says whether that was all.
+    fn write_piece(&mut self, entry: &mut Entry, rest: &mut Rest, bytes: usize) -> bool {
+        let Rest::Pieces { key, last } = rest else {
+            entry.emit_effects(&mut self.effects);
+            return true;
+        };
+        match capturable(entry).and_then(|value| value.emit_piece(key, bytes, &mut self.effects)) {
+            Some(Piece::NotLast) => return false,
+            Some(Piece::Last) => self.effects.append(last),
+            None => self.note_broken(),
+        }
+        true
+    }
+
+    /// A command has replaced a collection where it should have changed it. The snapshot would lack elements.
+    fn note_broken(&mut self) {
+        debug_assert!(false, "a value keeps its capture until it is written");
+        self.is_broken = true;
+    }
+}
+
+fn capturable(entry: &mut Entry) -> Option<&mut dyn Capturable> {
+    match entry {
+        Entry::Object(object) => object.value.capturable(),
+        Entry::String(_) => None,
     }
 }

@@ -13,6 +13,7 @@ mod packed;
 
 pub use field::{Field, LATEST_DEADLINE_MS};
 
+use super::capture::Capturable;
 use super::{Collection, EncodingLimits};
 use crate::Effects;
 use crate::keyspace::{Encoding, Value};
@@ -201,6 +202,13 @@ impl Hash {
         }
     }
 
+    pub(super) fn capturable(&mut self) -> Option<&mut dyn Capturable> {
+        match &mut self.0 {
+            Form::Packed(_) => None,
+            Form::Large(large) => Some(&mut **large),
+        }
+    }
+
     /// Whether any field's time has come.
     fn has_due(&self, now_ms: i64) -> bool {
         self.next_deadline().is_some_and(|first| now_ms > first)
@@ -268,29 +276,38 @@ impl Collection for Hash {
     }
 
     fn emit_rebuild(&self, key: &[u8], effects: &mut Effects) {
-        let mut request: Vec<&[u8]> = Vec::new();
-        let mut bytes = 0;
-        for field in self.fields(i64::MIN) {
-            if request.is_empty() {
-                request.extend([b"HSET", key]);
-            }
-            request.extend([field.name, field.value]);
-            bytes += field.name.len() + field.value.len();
-            if request.len() >= 2 * REBUILD_FIELDS || bytes >= REBUILD_BYTES {
-                effects.emit(&request);
-                request.clear();
-                bytes = 0;
-            }
+        emit_fields(key, || self.fields(i64::MIN), effects);
+    }
+}
+
+/// Emits the requests that give `fields`, with their deadlines, to the hash at `key`.
+fn emit_fields<'a, I: Iterator<Item = Field<'a>>>(
+    key: &[u8],
+    fields: impl Fn() -> I,
+    effects: &mut Effects,
+) {
+    let mut request: Vec<&[u8]> = Vec::new();
+    let mut bytes = 0;
+    for field in fields() {
+        if request.is_empty() {
+            request.extend([b"HSET", key]);
         }
-        if !request.is_empty() {
+        request.extend([field.name, field.value]);
+        bytes += field.name.len() + field.value.len();
+        if request.len() >= 2 * REBUILD_FIELDS || bytes >= REBUILD_BYTES {
             effects.emit(&request);
+            request.clear();
+            bytes = 0;
         }
-        let mut digits = itoa::Buffer::new();
-        for field in self.fields(i64::MIN) {
-            if let Some(deadline) = field.deadline {
-                let at = digits.format(deadline).as_bytes();
-                effects.emit(&[b"HPEXPIREAT", key, at, b"FIELDS", b"1", field.name]);
-            }
+    }
+    if !request.is_empty() {
+        effects.emit(&request);
+    }
+    let mut digits = itoa::Buffer::new();
+    for field in fields() {
+        if let Some(deadline) = field.deadline {
+            let at = digits.format(deadline).as_bytes();
+            effects.emit(&[b"HPEXPIREAT", key, at, b"FIELDS", b"1", field.name]);
         }
     }
 }

@@ -4,6 +4,7 @@
 //! Redis 7.2 a list that has shrunk to half of the limit, and to one piece, becomes small again: the distance keeps a list
 //! at the limit from changing back and forth.
 
+mod capture;
 mod chunks;
 pub(in crate::value) mod packed;
 #[cfg(test)]
@@ -11,6 +12,7 @@ mod tests;
 mod tiny;
 
 use super::batch::emit_in_batches;
+use super::capture::Capturable;
 use super::{Collection, EncodingLimits};
 use crate::Effects;
 use crate::keyspace::{Encoding, Value};
@@ -217,6 +219,10 @@ impl List {
         self.shrink(limits);
     }
 
+    pub(super) fn capturable(&mut self) -> Option<&mut dyn Capturable> {
+        Some(self.chunks_mut()?)
+    }
+
     fn remove_at_end(&mut self, end: End, count: usize) {
         let count = count.min(self.len());
         let first = match end {
@@ -326,7 +332,7 @@ impl List {
         let is_small = chunks
             .only()
             .is_some_and(|piece| limit.has_half_left(piece.listpack_bytes(), piece.len()));
-        if is_small {
+        if is_small && !chunks.is_captured() {
             *self.pieces_mut() = Pieces::Small(chunks.take_first());
         }
     }

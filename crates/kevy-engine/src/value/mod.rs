@@ -5,6 +5,7 @@
 //! [`Keyspace::edit_or_create`](crate::Keyspace::edit_or_create). A collection that a change leaves empty goes with its key.
 
 mod batch;
+pub(crate) mod capture;
 
 pub mod hash;
 pub mod list;

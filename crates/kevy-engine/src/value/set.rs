@@ -14,6 +14,7 @@ mod tests;
 pub use member::Member;
 
 use super::batch::emit_in_batches;
+use super::capture::Capturable;
 use super::{Collection, EncodingLimits};
 use crate::Effects;
 use crate::keyspace::{Encoding, Value};
@@ -116,6 +117,26 @@ impl Set {
                 self.add(member, limits)
             }
         }
+    }
+
+    pub(super) fn capturable(&mut self) -> Option<&mut dyn Capturable> {
+        match &mut self.form {
+            Form::Small(_) => None,
+            Form::Large(large) => Some(&mut **large),
+        }
+    }
+
+    /// Removes all members, and returns them.
+    pub(crate) fn take_all(&mut self) -> Vec<Vec<u8>> {
+        let all: Vec<Vec<u8>> = self.iter().map(|member| member.to_vec()).collect();
+        if let Form::Large(large) = &mut self.form
+            && large.is_captured()
+        {
+            all.iter().for_each(|member| _ = large.remove(member));
+        } else {
+            *self = Self::default();
+        }
+        all
     }
 
     /// Removes a member; says whether it was there.

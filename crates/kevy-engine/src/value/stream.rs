@@ -6,6 +6,7 @@
 //! A stream may be empty and stays: it remembers its last id, its counters and its groups.
 
 mod block;
+mod capture;
 mod entries;
 mod group;
 mod id;

@@ -64,9 +64,7 @@ fn pop_many(cx: &mut Context<'_>, key: &[u8], count: &[u8]) -> Result<(), ErrorR
         cx.keyspace
             .edit(key, cx.now, cx.effects, |set: &mut Set, _| {
                 if count >= set.len() {
-                    let all = set.iter().map(|member| member.to_vec()).collect();
-                    *set = Set::default();
-                    return (all, true);
+                    return (set.take_all(), true);
                 }
                 let chosen = set.sample(count, &mut rng);
                 let chosen: Vec<Vec<u8>> = chosen.iter().map(|member| member.to_vec()).collect();

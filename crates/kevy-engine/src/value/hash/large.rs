@@ -1,8 +1,11 @@
 //! A large hash: a table of fields, and the deadlines of those that have one in their order.
 
+use super::emit_fields;
 use super::field::{Field, OwnField};
+use crate::Effects;
 use crate::keyspace::allocated;
 use crate::segmented::SegmentedTable;
+use crate::value::capture::{Capturable, Capture, Piece, TableCapture, elements_in};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use kevy_proto::rng::Rng;
@@ -15,6 +18,7 @@ pub(super) struct Large {
     deadlines: BTreeSet<(i64, u64)>,
     /// The sum of the fields' allocations.
     fields_bytes: usize,
+    capture: Capture<TableCapture>,
 }
 
 impl Large {
@@ -24,6 +28,7 @@ impl Large {
             table: SegmentedTable::new(seed),
             deadlines: BTreeSet::new(),
             fields_bytes: 0,
+            capture: Capture::default(),
         }
     }
 
@@ -57,6 +62,7 @@ impl Large {
 
     /// Adds a field or replaces it; says whether it is new.
     pub(super) fn set(&mut self, field: Field<'_>) -> bool {
+        self.preserve(field.name);
         let (hash, place) = self.table.place_of(field.name);
         let Some(own) = place.and_then(|place| self.table.get_mut(place)) else {
             let own = OwnField::new(field);
@@ -80,6 +86,7 @@ impl Large {
 
     /// Removes a field; says whether it was there.
     pub(super) fn remove(&mut self, name: &[u8]) -> bool {
+        self.preserve(name);
         let Some(own) = self.table.remove_by_key(name) else {
             return false;
         };
@@ -132,6 +139,16 @@ impl Large {
         chosen.into_iter().map(OwnField::field).collect()
     }
 
+    /// To be called before a field is added, changed or removed.
+    #[inline]
+    fn preserve(&mut self, name: &[u8]) {
+        if let Some(capture) = self.capture.get() {
+            capture.preserve(&self.table, name, |key, own, effects| {
+                emit_fields(key, || core::iter::once(own.field()), effects);
+            });
+        }
+    }
+
     /// Forgets a deadline that a field had, unless another one with the same hash has the same.
     fn forget_deadline(&mut self, deadline: Option<i64>, hash: u64) {
         if let Some(deadline) = deadline
@@ -147,5 +164,29 @@ impl Large {
             field.deadline == Some(deadline) && self.table.hash(field.name) == hash
         })?;
         Some(self.table.get(place)?.field().name.to_vec())
+    }
+}
+
+impl Capturable for Large {
+    fn begin_capture(&mut self, key: &[u8], _: &mut Effects, _: &mut Effects) {
+        self.capture.begin(TableCapture::new(key));
+    }
+
+    fn emit_piece(&mut self, key: &[u8], bytes: usize, effects: &mut Effects) -> Option<Piece> {
+        let count = elements_in(bytes, self.len(), self.heap_bytes());
+        self.emit_replaced(effects);
+        let (fields, is_last) = self.capture.get()?.advance(&self.table, count);
+        emit_fields(key, || fields.iter().map(|own| own.field()), effects);
+        Some(self.capture.after_piece(is_last))
+    }
+
+    fn emit_replaced(&mut self, effects: &mut Effects) {
+        if let Some(capture) = self.capture.get() {
+            effects.append(&mut capture.replaced);
+        }
+    }
+
+    fn end_capture(&mut self) {
+        self.capture.end();
     }
 }

@@ -3,8 +3,11 @@
 //! Every piece knows how many elements it has, so that an index is found by adding counts, from the nearer end, and
 //! only one piece is walked. No piece is ever empty.
 
+use super::capture::ListCapture;
 use super::packed::Packed;
 use super::{End, Limit};
+use crate::Effects;
+use crate::value::capture::{Capturable, Capture, Piece};
 use alloc::collections::VecDeque;
 use core::ops::Range;
 
@@ -20,6 +23,7 @@ pub(super) struct Chunks {
     len: usize,
     /// The sum of what the pieces hold on the heap.
     piece_bytes: usize,
+    capture: Capture<ListCapture>,
 }
 
 impl Clone for Chunks {
@@ -31,6 +35,7 @@ impl Clone for Chunks {
             pieces,
             len: self.len,
             piece_bytes,
+            capture: Capture::default(),
         }
     }
 }
@@ -56,6 +61,10 @@ impl Chunks {
             return Packed::default();
         }
         self.take(0)
+    }
+
+    pub(super) fn is_captured(&mut self) -> bool {
+        self.capture.get().is_some()
     }
 
     pub(super) fn len(&self) -> usize {
@@ -169,6 +178,10 @@ impl Chunks {
                 End::Left => step,
                 End::Right => pieces - 1 - step,
             };
+            // A capture copies every piece that is changed.
+            if self.is_captured() && !self.pieces[number].iter().any(|e| e == element) {
+                continue;
+            }
             removed += self.change(number, |piece| {
                 let removed = super::remove_equal(piece, from, element, most - removed);
                 if piece.is_empty() {
@@ -176,6 +189,9 @@ impl Chunks {
                 }
                 removed
             });
+        }
+        if let Some(capture) = self.capture.get() {
+            capture.note_emptied(&self.pieces);
         }
         self.pieces.retain(|piece| !piece.is_empty());
         removed
@@ -213,6 +229,9 @@ impl Chunks {
     /// Changes piece `number` and keeps the sums.
     fn change<R>(&mut self, number: usize, change: impl FnOnce(&mut Packed) -> R) -> R {
         let piece = &mut self.pieces[number];
+        if let Some(capture) = self.capture.get() {
+            capture.preserve(number, || piece.clone());
+        }
         self.len -= piece.len();
         self.piece_bytes -= piece.heap_bytes();
         let result = change(piece);
@@ -225,21 +244,45 @@ impl Chunks {
         self.len += piece.len();
         self.piece_bytes += piece.heap_bytes();
         self.pieces.insert(number, piece);
+        if let Some(capture) = self.capture.get() {
+            capture.note_added(number);
+        }
     }
 
     fn take(&mut self, number: usize) -> Packed {
         let piece = self.change(number, core::mem::take);
-        self.pieces.remove(number);
+        self.discard(number..number + 1);
         piece
     }
 
     fn discard(&mut self, numbers: Range<usize>) {
-        for piece in self.pieces.drain(numbers) {
+        for (number, piece) in numbers.clone().zip(self.pieces.drain(numbers.clone())) {
             self.len -= piece.len();
             self.piece_bytes -= piece.heap_bytes();
+            if let Some(capture) = self.capture.get() {
+                capture.preserve(number, || piece);
+            }
+        }
+        if let Some(capture) = self.capture.get() {
+            capture.note_removed(numbers);
         }
         if self.pieces.len() < self.pieces.capacity() / 4 {
             self.pieces.shrink_to(self.pieces.len() * 2);
         }
+    }
+}
+
+impl Capturable for Chunks {
+    fn begin_capture(&mut self, _: &[u8], _: &mut Effects, _: &mut Effects) {
+        self.capture.begin(ListCapture::new(self.pieces.len()));
+    }
+
+    fn emit_piece(&mut self, key: &[u8], bytes: usize, effects: &mut Effects) -> Option<Piece> {
+        let is_last = self.capture.get()?.emit(&self.pieces, key, bytes, effects);
+        Some(self.capture.after_piece(is_last))
+    }
+
+    fn end_capture(&mut self) {
+        self.capture.end();
     }
 }

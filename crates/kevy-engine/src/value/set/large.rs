@@ -1,7 +1,10 @@
 //! A large set: a table of members.
 
+use crate::Effects;
 use crate::keyspace::allocated;
 use crate::segmented::SegmentedTable;
+use crate::value::capture::{Capturable, Capture, Piece, TableCapture, elements_in};
+use crate::value::emit_in_batches;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use kevy_proto::rng::Rng;
@@ -12,6 +15,7 @@ pub(super) struct Large {
     table: SegmentedTable<Box<[u8]>>,
     /// The sum of the members' allocations.
     member_bytes: usize,
+    capture: Capture<TableCapture>,
 }
 
 impl Large {
@@ -20,6 +24,7 @@ impl Large {
         Self {
             table: SegmentedTable::new(seed),
             member_bytes: 0,
+            capture: Capture::default(),
         }
     }
 
@@ -46,6 +51,7 @@ impl Large {
         if place.is_some() {
             return false;
         }
+        self.preserve(member);
         self.member_bytes += allocated(member.len());
         self.table.insert(hash, Box::from(member));
         true
@@ -53,11 +59,26 @@ impl Large {
 
     /// Removes a member; says whether it was there.
     pub(super) fn remove(&mut self, member: &[u8]) -> bool {
+        self.preserve(member);
         let removed = self.table.remove_by_key(member).is_some();
         if removed {
             self.member_bytes -= allocated(member.len());
         }
         removed
+    }
+
+    pub(super) fn is_captured(&mut self) -> bool {
+        self.capture.get().is_some()
+    }
+
+    /// To be called before a member is added or removed.
+    #[inline]
+    fn preserve(&mut self, member: &[u8]) {
+        if let Some(capture) = self.capture.get() {
+            capture.preserve(&self.table, member, |key, _, effects| {
+                effects.emit(&[b"SADD", key, member]);
+            });
+        }
     }
 
     pub(super) fn random(&self, rng: &mut Rng) -> Option<&[u8]> {
@@ -75,5 +96,34 @@ impl Large {
     pub(super) fn scan(&self, from: u64, count: usize) -> (Vec<&[u8]>, Option<u64>) {
         let (found, next) = self.table.scan(from, count);
         (found.into_iter().map(|member| &**member).collect(), next)
+    }
+}
+
+impl Capturable for Large {
+    fn begin_capture(&mut self, key: &[u8], _: &mut Effects, _: &mut Effects) {
+        self.capture.begin(TableCapture::new(key));
+    }
+
+    fn emit_piece(&mut self, key: &[u8], bytes: usize, effects: &mut Effects) -> Option<Piece> {
+        let count = elements_in(bytes, self.len(), self.heap_bytes());
+        self.emit_replaced(effects);
+        let (members, is_last) = self.capture.get()?.advance(&self.table, count);
+        emit_in_batches(
+            effects,
+            b"SADD",
+            key,
+            members.iter().map(|member| &member[..]),
+        );
+        Some(self.capture.after_piece(is_last))
+    }
+
+    fn emit_replaced(&mut self, effects: &mut Effects) {
+        if let Some(capture) = self.capture.get() {
+            effects.append(&mut capture.replaced);
+        }
+    }
+
+    fn end_capture(&mut self) {
+        self.capture.end();
     }
 }

@@ -1,8 +1,11 @@
 //! The large form: a table of members beside their ranking.
 
+use super::capture::SortedSetCapture;
 use super::members::Members;
 use super::ranking::{self, Element, Ranking};
 use super::score::compare;
+use crate::Effects;
+use crate::value::capture::{Capturable, Capture, Piece, elements_in};
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::ops::Range;
@@ -12,6 +15,7 @@ use core::ops::Range;
 pub(super) struct Large {
     members: Members,
     ranking: Ranking,
+    capture: Capture<SortedSetCapture>,
 }
 
 impl Large {
@@ -20,6 +24,7 @@ impl Large {
         Self {
             members: Members::new(seed),
             ranking: Ranking::new(),
+            capture: Capture::default(),
         }
     }
 
@@ -28,6 +33,7 @@ impl Large {
         let mut large = Self {
             members,
             ranking: Ranking::new(),
+            capture: Capture::default(),
         };
         let ordered = ordered(&large.members);
         large.ranking.fill(ordered.into_iter());
@@ -89,6 +95,9 @@ impl Large {
 
     /// Adds a member that is not there.
     pub(super) fn insert(&mut self, member: &[u8], score: f64) {
+        if let Some(capture) = self.capture.get() {
+            capture.preserve(member, None, Some(score));
+        }
         let id = self.members.insert(member, score);
         self.rank(id);
     }
@@ -105,6 +114,7 @@ impl Large {
             (_, None) => {}
             (None, Some(score)) => self.insert(member, score),
             (Some(id), Some(score)) => {
+                self.preserve(id, new);
                 self.unrank(id);
                 self.members.set_score(id, score);
                 self.rank(id);
@@ -136,6 +146,14 @@ impl Large {
         ids.into_iter().for_each(|id| self.forget(id));
     }
 
+    /// To be called before member `id` gets a new score, or is removed.
+    #[inline]
+    fn preserve(&mut self, id: u32, new: Option<f64>) {
+        if let Some(capture) = self.capture.get() {
+            capture.preserve(self.members.member(id), Some(self.members.score(id)), new);
+        }
+    }
+
     fn rank(&mut self, id: u32) {
         let score = self.members.score(id);
         let order = order(&self.members, id);
@@ -149,11 +167,39 @@ impl Large {
 
     /// Takes out a member that is not in the ranking any more. The member with the highest id gets the free one.
     fn forget(&mut self, id: u32) {
+        self.preserve(id, None);
         let last = self.members.len() as u32 - 1;
         if id != last {
             self.ranking.rename(id, &order(&self.members, last));
         }
         self.members.remove(id);
+    }
+}
+
+impl Capturable for Large {
+    fn begin_capture(&mut self, key: &[u8], _: &mut Effects, _: &mut Effects) {
+        let last = self.len().checked_sub(1).and_then(|rank| self.at(rank));
+        self.capture.begin(SortedSetCapture::new(key, last));
+    }
+
+    fn emit_piece(&mut self, _: &[u8], bytes: usize, effects: &mut Effects) -> Option<Piece> {
+        let count = elements_in(bytes, self.len(), self.heap_bytes());
+        let (capture, members) = (self.capture.get()?, &self.members);
+        let has_passed = |e: Element| capture.has_passed((members.member(e.id), e.score));
+        let ranks = self.ranking.position(&has_passed)..members.len();
+        let elements = self.ranking.range(ranks);
+        let is_last = capture.emit(Elements { members, elements }, count, effects);
+        Some(self.capture.after_piece(is_last))
+    }
+
+    fn emit_replaced(&mut self, effects: &mut Effects) {
+        if let Some(capture) = self.capture.get() {
+            effects.append(&mut capture.replaced);
+        }
+    }
+
+    fn end_capture(&mut self) {
+        self.capture.end();
     }
 }
 

@@ -8,6 +8,7 @@
 
 mod accumulator;
 mod additions;
+mod capture;
 mod chunked;
 mod large;
 mod members;
@@ -18,6 +19,7 @@ mod score;
 pub use accumulator::Accumulator;
 pub use additions::{emit_additions, emit_removals};
 
+use super::capture::Capturable;
 use super::{Collection, EncodingLimits};
 use crate::Effects;
 use crate::keyspace::{Encoding, Value};
@@ -191,6 +193,13 @@ impl SortedSet {
                 Some(score)
             }
             Form::Large(large) => large.remove(member),
+        }
+    }
+
+    pub(super) fn capturable(&mut self) -> Option<&mut dyn Capturable> {
+        match &mut self.form {
+            Form::Packed(_) => None,
+            Form::Large(large) => Some(&mut **large),
         }
     }
 

@@ -2,9 +2,12 @@
 
 use super::StreamId;
 use super::block::{Block, Entry};
+use super::capture::StreamCapture;
 use super::radix::nodes_added;
 use super::tree_bytes;
+use crate::Effects;
 use crate::value::EncodingLimits;
+use crate::value::capture::{Capture, Piece};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -27,6 +30,7 @@ pub struct Entries {
     /// Nodes of Redis's radix tree besides its root.
     nodes_below_root: usize,
     block_bytes: usize,
+    pub(super) capture: Capture<StreamCapture>,
 }
 
 /// Which entries `XTRIM` keeps.
@@ -147,6 +151,9 @@ impl Entries {
         }
         if let Some(mut last) = self.blocks.last_entry() {
             let (base, block) = (*last.key(), last.get_mut());
+            if let Some(capture) = self.capture.get() {
+                capture.preserve(base, || Some(block.clone()));
+            }
             self.block_bytes -= block.heap_bytes();
             block.append(base, id, pairs);
             self.block_bytes += block.heap_bytes();
@@ -165,6 +172,7 @@ impl Entries {
             last.get_mut().close();
             self.block_bytes += last.get().heap_bytes();
         }
+        self.preserve(id);
         self.nodes_below_root += nodes_added(id, &self.blocks);
         let block = Block::new(pairs);
         self.block_bytes += block.heap_bytes();
@@ -175,7 +183,28 @@ impl Entries {
         if let Some(block) = self.blocks.remove(&base) {
             self.block_bytes -= block.heap_bytes();
             self.nodes_below_root -= nodes_added(base, &self.blocks);
+            if let Some(capture) = self.capture.get() {
+                capture.preserve(base, || Some(block));
+            }
         }
+    }
+
+    /// To be called before the block at `base` is added or changed.
+    fn preserve(&mut self, base: StreamId) {
+        if let Some(capture) = self.capture.get() {
+            capture.preserve(base, || self.blocks.get(&base).cloned());
+        }
+    }
+
+    /// As [`Capturable::emit_piece`](crate::value::capture::Capturable::emit_piece).
+    pub(super) fn emit_piece(
+        &mut self,
+        key: &[u8],
+        bytes: usize,
+        effects: &mut Effects,
+    ) -> Option<Piece> {
+        let is_last = self.capture.get()?.emit(&self.blocks, key, bytes, effects);
+        Some(self.capture.after_piece(is_last))
     }
 
     /// Removes an entry; says whether it was there.
@@ -184,6 +213,7 @@ impl Entries {
             return false;
         };
         let base = self.block_before(id);
+        self.preserve(base);
         match self.blocks.get_mut(&base) {
             Some(block) if block.live() > 1 => block.delete(place),
             Some(_) | None => self.remove_block(base),
@@ -230,6 +260,7 @@ impl Entries {
 
     /// Removes old entries of the block at `base`, which keeps some.
     fn trim_block(&mut self, base: StreamId, keep: Keep) {
+        self.preserve(base);
         let Some(block) = self.blocks.get_mut(&base) else {
             return;
         };

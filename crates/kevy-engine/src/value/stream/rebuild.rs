@@ -3,13 +3,25 @@
 //! Entries that are pending but deleted need care: a claim needs an entry. So such entries are added first, claimed, and
 //! removed by a trim, which leaves no trace; then the last id is set back and the entries that are there follow.
 
-use super::{Group, Pending, Stream, StreamId};
+use super::{Entry, Group, Pending, Stream, StreamId};
 use crate::Effects;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 /// Emits the requests that make `stream` under `key`, one per entry, group, consumer and pending entry.
 pub(super) fn emit(stream: &Stream, key: &[u8], effects: &mut Effects) {
+    let gone = emit_before_entries(stream, key, effects);
+    let entries = stream.entries.range(StreamId::MIN, StreamId::MAX);
+    emit_entries(entries, key, effects);
+    emit_after_entries(stream, key, &gone, effects);
+}
+
+/// Emits the groups, and the pending entries that are gone. Returns the ids of those.
+pub(super) fn emit_before_entries(
+    stream: &Stream,
+    key: &[u8],
+    effects: &mut Effects,
+) -> BTreeSet<StreamId> {
     let mut gone = pending_but_gone(stream);
     let nothing_else = stream.entries.is_empty() && stream.groups.is_empty();
     if nothing_else {
@@ -26,7 +38,16 @@ pub(super) fn emit(stream: &Stream, key: &[u8], effects: &mut Effects) {
         effects.emit(&[b"XTRIM", key, b"MAXLEN", b"=", b"0"]);
         effects.emit(&[b"XSETID", key, StreamId::MIN.text().as_bytes()]);
     }
-    emit_entries(stream, key, effects);
+    gone
+}
+
+/// Emits the pending entries that are not `gone`, and the stream's counters.
+pub(super) fn emit_after_entries(
+    stream: &Stream,
+    key: &[u8],
+    gone: &BTreeSet<StreamId>,
+    effects: &mut Effects,
+) {
     for (name, group) in stream.groups() {
         emit_pending(key, name, group, effects, |id| !gone.contains(&id));
     }
@@ -44,10 +65,14 @@ fn pending_but_gone(stream: &Stream) -> BTreeSet<StreamId> {
         .collect()
 }
 
-fn emit_entries(stream: &Stream, key: &[u8], effects: &mut Effects) {
+pub(super) fn emit_entries<'a>(
+    entries: impl Iterator<Item = Entry<'a>>,
+    key: &[u8],
+    effects: &mut Effects,
+) {
     let mut texts = Vec::new();
     let mut ends = Vec::new();
-    for entry in stream.entries.range(StreamId::MIN, StreamId::MAX) {
+    for entry in entries {
         texts.clear();
         ends.clear();
         for element in entry.elements() {

@@ -1,0 +1,53 @@
+//! Giving a value another key, and which effects say so.
+
+use super::Keyspace;
+use super::garbage::LARGE_VALUE_BYTES;
+use kevy_proto::slot::{SlotMap, slot_of};
+
+/// When the effects of `RENAME` name the two keys in place of rebuilding the value. Whoever applies them must hold both keys in
+/// one keyspace, so this depends on who may read them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum RenameByName {
+    /// Never: effects are selected key by key.
+    #[default]
+    Never,
+    /// For a large value whose keys have the same slot: effects are applied with any number of shards.
+    WithinSlot,
+    /// If both keys belong to one partition: effects are applied to a keyspace like this one.
+    WithinPartition,
+}
+
+impl Keyspace {
+    /// Chooses when the effects of `RENAME` leave the value out.
+    pub fn set_rename_by_name(&mut self, when: RenameByName) {
+        self.rename_by_name = when;
+    }
+
+    /// Whether the effects of renaming `from` may leave its value out.
+    pub(crate) fn renames_by_name(&self, from: &[u8], to: &[u8]) -> bool {
+        match self.rename_by_name {
+            RenameByName::Never => false,
+            RenameByName::WithinSlot => {
+                let bytes = self.held(from).map_or(0, super::Entry::memory_bytes);
+                bytes >= LARGE_VALUE_BYTES && slot_of(from) == slot_of(to)
+            }
+            RenameByName::WithinPartition => {
+                let map = SlotMap::new(self.partition.count);
+                map.owner_of_key(from) == map.owner_of_key(to)
+            }
+        }
+    }
+
+    /// Gives the entry at `from` the key `to`, which is free.
+    pub(crate) fn rename(&mut self, from: &[u8], to: &[u8]) {
+        let hash = self.table.hash(from);
+        let place = self.find(hash, from);
+        let Some(mut entry) = place.and_then(|place| self.unlink(hash, place)) else {
+            return;
+        };
+        if let Some(snapshot) = &mut self.snapshot {
+            snapshot.rename(&mut entry, to);
+        }
+        self.insert(self.table.hash(to), entry.with_key(to));
+    }
+}

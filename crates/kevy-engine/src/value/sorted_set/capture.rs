@@ -1,0 +1,87 @@
+//! The capture of a large sorted set: a walk in the order of its elements.
+
+use super::emit_additions;
+use super::score::compare;
+use crate::Effects;
+use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+
+/// A member and its score.
+type Element<'a> = (&'a [u8], f64);
+
+/// Follows every change of a sorted set's elements.
+#[derive(Debug)]
+pub(super) struct SortedSetCapture {
+    key: Box<[u8]>,
+    /// The last element that the walk has passed.
+    passed: Option<(Box<[u8]>, f64)>,
+    /// The last element when the capture began: the walk ends there.
+    last: Option<(Box<[u8]>, f64)>,
+    /// Members ahead of the walk that it is to leave out: they got their score after the capture began.
+    left_out: BTreeSet<Box<[u8]>>,
+    /// What rebuilds the elements that were replaced.
+    pub(super) replaced: Effects,
+}
+
+impl SortedSetCapture {
+    pub(super) fn new(key: &[u8], last: Option<Element<'_>>) -> Self {
+        Self {
+            key: key.into(),
+            passed: None,
+            last: last.map(|(member, score)| (member.into(), score)),
+            left_out: BTreeSet::new(),
+            replaced: Effects::on(),
+        }
+    }
+
+    /// The score of `member` changes from `old` to `new`; `None` is that it is missing.
+    #[cold]
+    pub(super) fn preserve(&mut self, member: &[u8], old: Option<f64>, new: Option<f64>) {
+        if let Some(score) = old
+            && self.is_ahead((member, score))
+            && !self.left_out.remove(member)
+        {
+            let element = core::iter::once((member, score));
+            emit_additions(&self.key, element, &mut self.replaced);
+        }
+        if new.is_some_and(|score| self.is_ahead((member, score))) {
+            self.left_out.insert(member.into());
+        }
+    }
+
+    pub(super) fn has_passed(&self, element: Element<'_>) -> bool {
+        is_up_to(element, self.passed.as_ref())
+    }
+
+    /// Emits those of the next `count` of `elements` that have not changed; says whether that was all.
+    pub(super) fn emit<'a>(
+        &mut self,
+        elements: impl Iterator<Item = Element<'a>>,
+        count: usize,
+        effects: &mut Effects,
+    ) -> bool {
+        effects.append(&mut self.replaced);
+        let ahead = elements.take_while(|element| is_up_to(*element, self.last.as_ref()));
+        let mut piece: Vec<Element<'_>> = ahead.take(count).collect();
+        let is_last = piece.len() < count;
+        if let Some(&(member, score)) = piece.last() {
+            self.passed = Some((member.into(), score));
+        }
+        piece.retain(|(member, _)| !self.left_out.remove(*member));
+        emit_additions(&self.key, piece.into_iter(), effects);
+        is_last
+    }
+
+    fn is_ahead(&self, element: Element<'_>) -> bool {
+        !self.has_passed(element) && is_up_to(element, self.last.as_ref())
+    }
+}
+
+/// Whether an element is `bound` or comes before it.
+fn is_up_to((member, score): Element<'_>, bound: Option<&(Box<[u8]>, f64)>) -> bool {
+    bound.is_some_and(|bound| {
+        let order = compare(score, bound.1).then_with(|| member.cmp(&bound.0));
+        order.is_le()
+    })
+}
