@@ -23,6 +23,10 @@ pub const WRITE_BYTES: usize = 64 * 1024;
 const JOINED_BYTES: u64 = 1024 * 1024;
 /// How often `everysec` syncs.
 pub const SYNC_INTERVAL: Duration = Duration::from_secs(1);
+/// From how many written bytes on `everysec` syncs sooner. They stay in memory until they are durable.
+const EARLY_SYNC_BYTES: u64 = 2 * 1024 * 1024;
+/// The largest buffer of entries that is kept for reuse.
+const KEPT_BYTES: usize = 4 * 1024 * 1024;
 /// Which part of the time the last sync took `always` waits before the next, for those who were just answered to ask
 /// again. Else clients fall into two groups, each of which waits for the other's sync and then for its own.
 const REGROUP_PART: u32 = 8;
@@ -248,7 +252,11 @@ impl LogWriter {
             return;
         }
         self.collecting_since = None;
-        let entries = self.entries.split();
+        let entries = if self.entries.capacity() > KEPT_BYTES {
+            std::mem::take(&mut self.entries)
+        } else {
+            self.entries.split()
+        };
         in_frames(&entries, self.frame_bytes, |entries| {
             let frame = framed(self.sealed, self.synced, self.epoch, entries);
             self.sealed += frame.len() as u64;
@@ -295,9 +303,17 @@ impl LogWriter {
         self.synced < self.sync_up_to
             || match self.policy {
                 SyncPolicy::Always => now >= self.sync_after,
-                SyncPolicy::EverySecond => now >= self.last_sync + SYNC_INTERVAL,
+                SyncPolicy::EverySecond => now >= self.next_periodic_sync(),
                 SyncPolicy::Never => false,
             }
+    }
+
+    fn next_periodic_sync(&self) -> Instant {
+        if self.written - self.synced >= EARLY_SYNC_BYTES {
+            self.last_sync
+        } else {
+            self.last_sync + SYNC_INTERVAL
+        }
     }
 
     /// The write under way has ended, well or not.
@@ -364,7 +380,7 @@ impl LogWriter {
         }
         let waits = self.written > self.synced && self.syncing.is_none();
         let sync = match self.policy {
-            SyncPolicy::EverySecond if waits => Some(self.last_sync + SYNC_INTERVAL),
+            SyncPolicy::EverySecond if waits => Some(self.next_periodic_sync()),
             SyncPolicy::Always if waits => Some(self.sync_after),
             SyncPolicy::EverySecond | SyncPolicy::Always | SyncPolicy::Never => None,
         };
@@ -483,6 +499,32 @@ mod tests {
         );
         assert_eq!(log.deadline(), None);
         assert_eq!(log.poll_operation(at(3)), None);
+    }
+
+    #[test]
+    fn everysec_syncs_sooner_to_hold_less() {
+        let mut log = writer(SyncPolicy::EverySecond);
+        let write = |log: &mut LogWriter| {
+            log.append(at(1), 1, |out| out.resize(EARLY_SYNC_BYTES as usize / 2, 0));
+            assert!(log.poll_operation(at(1)).is_some());
+            log.handle_written(true, at(1));
+        };
+        write(&mut log);
+        assert_eq!(log.poll_operation(at(1)), None);
+        write(&mut log);
+        assert_eq!(log.deadline(), Some(at(0)));
+        let sync = Operation::Sync { segment: 7 };
+        assert_eq!(log.poll_operation(at(1)), Some(sync));
+        log.handle_synced(true, at(2));
+        assert_eq!(log.held_bytes(), 0);
+    }
+
+    #[test]
+    fn the_buffer_of_a_long_entry_is_not_kept() {
+        let mut log = writer(SyncPolicy::Never);
+        log.append(at(0), 1, |out| out.resize(KEPT_BYTES + 1, 0));
+        assert!(log.poll_operation(at(0)).is_some());
+        assert!(!log.entries.try_reclaim(1));
     }
 
     #[test]
