@@ -1,12 +1,13 @@
 //! The kevy server as a program: what the user asked for becomes settings, settings become a running server.
 
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 
 mod check;
 mod cli;
 mod export;
 mod glommio_host;
 mod import;
+mod memory;
 mod server;
 mod startup;
 mod transfer;
@@ -15,7 +16,10 @@ use cli::Task;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    match cli::task() {
+    let task = cli::task();
+    // A server decides by the size of its heap.
+    memory::allow_huge_pages(!matches!(task, Task::Serve(..)));
+    match task {
         Task::Serve(settings, file) => server::run(*settings, file),
         Task::Import(import) => import.run(),
         Task::Export(export) => export.run(),

@@ -6,6 +6,7 @@ use crate::glommio_host::entropy::HostEntropy;
 use crate::glommio_host::mesh::{Doorbell, MeshPort, mesh};
 use crate::glommio_host::network::{ConnectionCount, DOORBELL};
 use crate::glommio_host::{GlommioHost, HostParts, probe};
+use crate::memory::BackgroundReclaimer;
 use crate::startup::cores::Plan;
 use crate::startup::ports::{self, ListenersByShard};
 use crate::startup::service_manager::{State, notify};
@@ -32,10 +33,6 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-/// Small objects by the million: the system's allocator needs more memory and more time for them.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 /// Memory that each executor locks for direct I/O, which kevy does not use: glommio's least.
 const IO_MEMORY_BYTES: usize = 64 * 1024;
 
@@ -45,7 +42,7 @@ const IO_MEMORY_BYTES: usize = 64 * 1024;
 pub(crate) fn run(settings: Settings, config_file: Option<PathBuf>) -> ExitCode {
     logging::start(settings.server.loglevel, settings.server.logformat);
     abort_on_panic();
-    match serve(settings, &describe_process(config_file)) {
+    match serve(settings, describe_process(config_file)) {
         Ok(()) => {
             tracing::info!("kevy is now ready to exit, bye bye...");
             ExitCode::SUCCESS
@@ -66,8 +63,11 @@ fn abort_on_panic() {
     }));
 }
 
-fn serve(mut settings: Settings, process: &Process) -> Result<(), StartError> {
+fn serve(mut settings: Settings, process: Process) -> Result<(), StartError> {
     signals::ignore_harmless().map_err(StartError::while_doing("ignore signals"))?;
+    let reclaimer = BackgroundReclaimer::start(settings.server.threads)
+        .map_err(StartError::while_doing("start a thread"))?;
+    let common = Common { process, reclaimer };
     probe::check_uring()?;
 
     let _lock = if settings.persistence.aof {
@@ -86,14 +86,20 @@ fn serve(mut settings: Settings, process: &Process) -> Result<(), StartError> {
         directory,
         error: fault.to_string(),
     })?;
-    while let Some(restart) = open_and_run(settings, process)? {
+    while let Some(restart) = open_and_run(settings, &common)? {
         settings = restart.settings().clone();
     }
     Ok(())
 }
 
+/// What every shard gets of the process.
+struct Common {
+    process: Process,
+    reclaimer: BackgroundReclaimer,
+}
+
 /// Serves from the locked directory until the shards stop. They may ask to be started again.
-fn open_and_run(mut settings: Settings, process: &Process) -> Result<Option<Restart>, StartError> {
+fn open_and_run(mut settings: Settings, common: &Common) -> Result<Option<Restart>, StartError> {
     limit_clients(&mut settings)?;
     let listeners = ports::bind(&settings)?;
     let journals = open_data(&settings)?;
@@ -102,7 +108,7 @@ fn open_and_run(mut settings: Settings, process: &Process) -> Result<Option<Rest
         scopes: remember_scopes(&settings)?,
     };
     let settings = Arc::new(settings);
-    let result = run_shards(&settings, process, listeners, journals, &member);
+    let result = run_shards(&settings, common, listeners, journals, &member);
     ports::remove_unix_socket(&settings);
     result
 }
@@ -187,7 +193,7 @@ fn warn_if_open(settings: &Settings) {
 /// Starts every shard, and waits until the last has ended.
 fn run_shards(
     settings: &Arc<Settings>,
-    process: &Process,
+    common: &Common,
     listeners: ListenersByShard,
     journals: Vec<JournalConfig>,
     member: &Memories,
@@ -202,7 +208,7 @@ fn run_shards(
         doorbells(settings.server.threads).map_err(StartError::while_doing("create pollers"))?;
     signals::listen(Arc::clone(&doorbells))
         .map_err(StartError::while_doing("listen for signals"))?;
-    let mut seats = seats(settings, process, &plan, polls, listeners, &doorbells);
+    let mut seats = seats(settings, common, &plan, polls, listeners, &doorbells);
     for seat in &mut seats {
         seat.config.election = member.election;
         seat.config.scopes.clone_from(&member.scopes);
@@ -285,12 +291,13 @@ fn doorbells(shards: u16) -> io::Result<(Vec<Poll>, Arc<[Doorbell]>)> {
 struct Seat {
     parts: HostParts,
     config: ShardConfig,
+    reclaimer: BackgroundReclaimer,
     doorbells: Arc<[Doorbell]>,
 }
 
 fn seats(
     settings: &Arc<Settings>,
-    process: &Process,
+    common: &Common,
     plan: &Plan,
     polls: Vec<Poll>,
     listeners: ListenersByShard,
@@ -328,13 +335,14 @@ fn seats(
                 id: ShardId(id),
                 settings: Arc::clone(settings),
                 seed: HostEntropy.next_u64(),
-                process: process.clone(),
+                process: common.process.clone(),
                 now: clock.now(),
                 journal: None,
                 replication: replication.clone(),
                 election: None,
                 scopes: None,
             },
+            reclaimer: common.reclaimer.clone(),
             doorbells: Arc::clone(doorbells),
         });
     }
@@ -361,7 +369,8 @@ impl Seat {
 
     /// The shard's whole life. When it ends, for whatever reason, the others end too.
     async fn run(self, ready: Sender<()>) -> io::Result<()> {
-        let shard = Shard::new(self.config);
+        let mut shard = Shard::new(self.config);
+        shard.set_reclaimer(Box::new(self.reclaimer));
         let result = match GlommioHost::new(self.parts) {
             Ok(host) => {
                 let say_ready = move || {

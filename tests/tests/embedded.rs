@@ -133,6 +133,33 @@ fn await_same(primary: &Node, store: &Store) {
 }
 
 #[test]
+fn followers_with_other_shards_get_large_values_and_their_renames() {
+    let primary = Node::primary(1, "replication_buffer_size = \"64kb\"\n");
+    let mut client = primary.connect();
+    let fill =
+        "for i = 1, 5000 do redis.call('HSET', '{a}1', i, i) redis.call('RPUSH', 'b', i) end";
+    client.ask(&["EVAL", fill, "0"]);
+    let upstream = format!("127.0.0.1:{}", primary.port_base());
+    let config = Config::default().with_shards(4);
+    let store = Store::open(config.with_replica_upstream(&upstream)).unwrap();
+    let replica = Node::replica(3, primary.port_base(), "single_source = true\n");
+    let await_both = || {
+        await_same(&primary, &store);
+        let (ours, mut theirs) = (digest_of(&mut primary.connect()), replica.connect());
+        let same = process::poll(|| (digest_of(&mut theirs) == ours).then_some(()));
+        assert!(same.is_some());
+    };
+    await_both();
+    let full_syncs = primary.count("sync_full");
+    let before = primary.count("aof_current_size");
+    contents::run(&mut client, "RENAME {a}1 {a}2");
+    assert!(primary.count("aof_current_size") - before < 100);
+    contents::run(&mut client, "RENAME b c");
+    await_both();
+    assert_eq!(primary.count("sync_full"), full_syncs);
+}
+
+#[test]
 fn a_store_follows_a_server_under_load_and_after_its_crash() {
     for threads in [1, 3] {
         let mut primary = Node::primary(threads, "");

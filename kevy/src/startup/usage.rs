@@ -9,14 +9,22 @@ const MICROS_PER_TICK: u64 = 10_000;
 
 /// What is counted now; zero where it cannot be read.
 pub(crate) fn usage() -> Usage {
-    let read = |path| fs::read_to_string(path).unwrap_or_default();
     let (user_ticks, system_ticks) = ticks(&read("/proc/self/stat"));
     Usage {
-        resident_bytes: field(&read("/proc/self/statm"), 1) * PAGE_BYTES,
+        resident_bytes: resident_bytes(),
         machine_bytes: field(&read("/proc/meminfo"), 1) * 1024,
         user_micros: user_ticks * MICROS_PER_TICK,
         system_micros: system_ticks * MICROS_PER_TICK,
     }
+}
+
+/// Resident memory, in bytes; zero if it cannot be read.
+pub(crate) fn resident_bytes() -> u64 {
+    field(&read("/proc/self/statm"), 1) * PAGE_BYTES
+}
+
+fn read(path: &str) -> String {
+    fs::read_to_string(path).unwrap_or_default()
 }
 
 /// The number that is the field `index` of the text, counted from zero.

@@ -77,7 +77,7 @@ pub(super) static ROWS: [Directive; 10] = [
         key: "lazyfree_lazy_eviction",
         name: "lazyfree-lazy-eviction",
         kind: Kind::Switch(plain!(memory.lazyfree_lazy_eviction)),
-        about: "Whether values that are evicted may be freed later. Accepted for compatibility: each shard frees its values at once.",
+        about: "Whether values that are evicted may be freed later. Accepted for compatibility: large collections always are.",
         ..ROW
     },
     Directive {
@@ -85,7 +85,7 @@ pub(super) static ROWS: [Directive; 10] = [
         key: "lazyfree_lazy_expire",
         name: "lazyfree-lazy-expire",
         kind: Kind::Switch(plain!(memory.lazyfree_lazy_expire)),
-        about: "Whether values that are expired may be freed later. Accepted for compatibility: each shard frees its values at once.",
+        about: "Whether values that are expired may be freed later. Accepted for compatibility: large collections always are.",
         ..ROW
     },
     Directive {
@@ -93,7 +93,7 @@ pub(super) static ROWS: [Directive; 10] = [
         key: "lazyfree_lazy_server_del",
         name: "lazyfree-lazy-server-del",
         kind: Kind::Switch(plain!(memory.lazyfree_lazy_server_del)),
-        about: "Whether values that are replaced by a command may be freed later. Accepted for compatibility: each shard frees its values at once.",
+        about: "Whether values that are replaced by a command may be freed later. Accepted for compatibility: large collections always are.",
         ..ROW
     },
     Directive {
@@ -101,7 +101,7 @@ pub(super) static ROWS: [Directive; 10] = [
         key: "lazyfree_lazy_user_del",
         name: "lazyfree-lazy-user-del",
         kind: Kind::Switch(plain!(memory.lazyfree_lazy_user_del)),
-        about: "Whether values that are removed by DEL may be freed later. Accepted for compatibility: each shard frees its values at once.",
+        about: "Whether values that are removed by DEL may be freed later. Accepted for compatibility: large collections always are.",
         ..ROW
     },
     Directive {
@@ -109,7 +109,7 @@ pub(super) static ROWS: [Directive; 10] = [
         key: "lazyfree_lazy_user_flush",
         name: "lazyfree-lazy-user-flush",
         kind: Kind::Switch(plain!(memory.lazyfree_lazy_user_flush)),
-        about: "Whether values that are removed by FLUSHALL and FLUSHDB may be freed later. Accepted for compatibility: each shard frees its values at once.",
+        about: "Whether values that are removed by FLUSHALL and FLUSHDB may be freed later. Accepted for compatibility: large collections always are.",
         ..ROW
     },
 ];

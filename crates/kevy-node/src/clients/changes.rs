@@ -93,6 +93,20 @@ impl Clients {
         let Some(key) = key_of(effect) else {
             return self.note_emptied(stores, id);
         };
+        self.note_changed(env, stores, (id, key), effect, cause);
+        if effect.at(0) == b"RENAME" {
+            self.note_changed(env, stores, (id, effect.at(2)), effect, cause);
+        }
+    }
+
+    fn note_changed(
+        &mut self,
+        env: &Env,
+        stores: &mut Stores,
+        (id, key): (ShardId, &[u8]),
+        effect: Args<'_>,
+        cause: Option<ConnectionId>,
+    ) {
         let store = stores.get(id);
         if store.waiters.is_awaited(key) {
             self.blocking.note_ready(id, key);

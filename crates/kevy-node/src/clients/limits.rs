@@ -7,6 +7,7 @@ use crate::base::{Env, Slot};
 use kevy_config::{OutputLimit, OutputLimits};
 use kevy_proto::resp::Limits;
 use kevy_proto::time::Instant;
+use std::time::Duration;
 
 impl Clients {
     /// Lets the decoders of sessions refuse arguments longer than `proto_max_bulk_len`.
@@ -53,6 +54,16 @@ impl Clients {
             .filter(is_idle)
             .map(|session| session.slot)
             .collect()
+    }
+
+    /// Frees the empty output buffers of clients that have sent no request for `idle`.
+    pub(crate) fn release_idle_buffers(&mut self, now: Instant, idle: Duration) {
+        for session in self.sessions.iter_mut().flatten() {
+            if now.saturating_since(session.client.last_request) < idle {
+                continue;
+            }
+            session.replies.release_buffer();
+        }
     }
 
     /// Whether the output of a session exceeds the hard limit of its class (0: there is none).

@@ -228,6 +228,13 @@ impl ReplyOrder {
         self.output.len() + self.waiting_bytes
     }
 
+    /// Frees the buffer if it is empty. It may be much larger than its capacity says, which leaves out what was sent.
+    pub(crate) fn release_buffer(&mut self) {
+        if self.output.is_empty() {
+            self.output = BytesMut::new();
+        }
+    }
+
     /// Forgets `count` bytes of the output: they were sent.
     pub fn consume(&mut self, count: usize) {
         let count = count.min(self.output.len());

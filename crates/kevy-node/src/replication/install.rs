@@ -132,11 +132,11 @@ impl Replication {
         std::mem::swap(&mut store.keyspace, &mut received.keyspace);
         // What waited because the log could not be written, or for locks, is of the old keys.
         self.pending.clear();
-        // The old keys may be many: their memory is given back here, once, while nobody is served.
-        received.keyspace = Keyspace::with_partition(0, Partition { index: 0, count: 1 });
+        let old = std::mem::replace(&mut received.keyspace, Keyspace::new(0));
+        cx.stores.free_keyspace(old);
         tracing::info!(
             shard = cx.env.id().0,
-            keys = store.keyspace.len(),
+            keys = cx.stores.own().keyspace.len(),
             "The primary's snapshot is loaded"
         );
         cx.scripts.replace_libraries(&received.libraries);

@@ -18,6 +18,7 @@ impl Shard {
             self.close_slow(slot);
         }
         self.with_log(|log, env, _, _| log.settle_if_due(env));
+        self.release_memory_if_due();
 
         self.abandon_silent_writers();
         self.drive_departure();
@@ -31,6 +32,7 @@ impl Shard {
         self.expire();
         let keyspace = &self.own_store().keyspace;
         let (keys, used_bytes) = (keyspace.len(), keyspace.used_bytes());
+        self.plan_compaction();
         self.note_key_count(keys);
         self.metrics.stats().sample(self.env.now(), used_bytes);
         self.with_log(|log, env, stores, _| log.want_snapshot_if_due(env, stores));

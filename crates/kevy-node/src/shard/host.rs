@@ -6,6 +6,7 @@
 use crate::base::Injection;
 pub use crate::base::{Clock, Door, FitClients, Peer, Slot};
 use crate::exec::Message;
+pub use crate::store::{Garbage, Reclaimer};
 pub use kevy_log::Disk;
 use kevy_log::{DiskOperation, DiskResult, DiskTask};
 use kevy_proto::ids::ShardId;

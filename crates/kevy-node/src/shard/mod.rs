@@ -18,6 +18,7 @@ mod dispatch;
 pub mod drive;
 mod events;
 pub mod host;
+mod memory;
 mod roles;
 mod shutdown;
 
@@ -82,6 +83,7 @@ struct Lifecycle {
     /// Messages that wait until this shard serves.
     early: Vec<(ShardId, Message)>,
     next_cron: Instant,
+    memory: memory::Memory,
     shutdown: Shutdown,
     departure: Option<Departure>,
     stop_flags: StopFlags,
@@ -150,6 +152,7 @@ impl Shard {
         } else {
             self.continue_expiry();
         }
+        self.continue_compaction();
         self.handle_local();
     }
 
@@ -218,6 +221,7 @@ impl Shard {
             || self.forwarding().is_some_and(Forwarding::has_replies)
             || (self.stores.has_joined() && !self.lifecycle.deferred.is_empty())
             || self.has_expiry_backlog()
+            || self.lifecycle.memory.is_compacting()
             || !self.stores.due_logs().is_empty()
             || self.env.has_wakes()
             || self.clients.has_events()

@@ -21,6 +21,7 @@ mod digest_tests;
 mod gather_tests;
 mod hold_tests;
 mod limit_tests;
+mod memory_tests;
 mod multi_tests;
 mod queue_tests;
 mod reload_tests;

@@ -6,7 +6,7 @@ use super::waiters::Waiters;
 use super::watches::Watches;
 use kevy_config::{MaxmemoryPolicy, Settings};
 use kevy_engine::Effects;
-use kevy_engine::keyspace::{EvictionPolicy, ExpiryMode, Keyspace};
+use kevy_engine::keyspace::{EvictionPolicy, ExpiryMode, Keyspace, RenameByName};
 use kevy_member::Written;
 use kevy_proto::resp::Args;
 use kevy_proto::time::Now;
@@ -54,6 +54,8 @@ impl Store {
         keyspace.set_encoding_limits(settings.encoding.limits);
         keyspace.set_longest_string(settings.server.proto_max_bulk_len as usize);
         keyspace.want_events(settings.monitoring.notify_keyspace_events);
+        keyspace.want_garbage(true);
+        keyspace.set_rename_by_name(rename_by_name(settings));
     }
 
     /// Whether a client watches, caches or waits for a key of this store.
@@ -82,6 +84,17 @@ pub(super) fn exists(keyspace: &mut Keyspace, key: &[u8], now: Now) -> bool {
     let exists = keyspace.is_alive(key, now, &mut Effects::off());
     keyspace.set_expiry_mode(mode);
     exists
+}
+
+/// Only this shard replays its own log. A follower may have another number of shards, and scopes select effects key by key.
+fn rename_by_name(settings: &Settings) -> RenameByName {
+    if settings.has_scopes() {
+        RenameByName::Never
+    } else if settings.replicates() {
+        RenameByName::WithinSlot
+    } else {
+        RenameByName::WithinPartition
+    }
 }
 
 /// The engine's name for `maxmemory-policy`.

@@ -5,6 +5,7 @@
 
 use super::Stores;
 use super::data::Store;
+use super::reclaiming::hand_over;
 use crossbeam_utils::CachePadded;
 use kevy_engine::Effects;
 use kevy_proto::ids::ShardId;
@@ -235,6 +236,10 @@ impl Stores {
                 );
                 if store.is_limited {
                     self.shared.table.report(id, store);
+                }
+                if store.keyspace.has_garbage() {
+                    let reclaimer = self.reclaimer.as_deref();
+                    hand_over(&mut store.keyspace, reclaimer, &self.shared.lazy_free);
                 }
             }
             if !is_alone {

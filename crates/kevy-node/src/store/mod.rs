@@ -12,6 +12,7 @@ mod ledger;
 pub mod lock_table;
 mod log_buffer;
 mod readers;
+mod reclaiming;
 mod shared;
 mod waiters;
 mod watches;
@@ -33,6 +34,7 @@ use ledger::Ledger;
 pub(crate) use lock_table::{Access, Claim, Ticket};
 pub(crate) use log_buffer::Records;
 use parking_lot::{ArcMutexGuard, RawMutex};
+pub use reclaiming::{Garbage, Reclaimer};
 use shared::Backpressure;
 pub(crate) use shared::SharedStores;
 use std::fmt;
@@ -59,6 +61,7 @@ pub(crate) struct Stores {
     claims: Claims,
     /// Other shards whose logs this turn has given work.
     due_logs: Vec<ShardId>,
+    reclaimer: Option<Box<dyn Reclaimer>>,
 }
 
 impl Stores {
@@ -75,6 +78,7 @@ impl Stores {
             admission: AdmissionView::new(config),
             claims: Claims::default(),
             due_logs: Vec::new(),
+            reclaimer: None,
         }
     }
 

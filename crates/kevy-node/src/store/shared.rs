@@ -4,6 +4,7 @@ use super::admission::{Admission, Admissions};
 use super::data::Store;
 use super::latches::Table;
 use super::ledger::Ledger;
+use super::reclaiming::LazyFree;
 use super::watermark::Watermark;
 use crate::base::ShardConfig;
 use crossbeam_utils::CachePadded;
@@ -27,6 +28,7 @@ pub(crate) struct SharedStores {
     pub(super) ledger: CachePadded<Ledger>,
     pub(super) backpressure: Backpressure,
     pub(super) clock: ExpiryClock,
+    pub(super) lazy_free: Arc<LazyFree>,
     /// Set on a member with scopes.
     pub(super) feeds: Option<Arc<Feeds>>,
     pub(super) progress: Box<[CachePadded<Progress>]>,
@@ -60,6 +62,7 @@ impl SharedStores {
             ledger: CachePadded::default(),
             backpressure: Backpressure::default(),
             clock: ExpiryClock(AtomicI64::new(config.now.unix.0)),
+            lazy_free: Arc::default(),
             feeds: config
                 .router()
                 .map(|router| Arc::new(Feeds::new(router.table().clone()))),

@@ -149,6 +149,7 @@ fn rewrite(
 
 fn reset_stat(shard: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {
     shard.metrics.reset_stats(&shard.env);
+    shard.stores.lazy_free().reset_stats();
     for id in (0..shard.shards()).map(ShardId) {
         shard.stores.get(id).keyspace.reset_stats();
     }

@@ -177,8 +177,11 @@ fn doctor(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answ
     Ok(Outcome::Ask(Query::Summary { histograms: false }, finish))
 }
 
-/// The allocator gives memory back by itself.
-fn purge(_: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMut) -> Answered {
+/// Does now what the host does from time to time.
+fn purge(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMut) -> Answered {
+    if let Some(reclaimer) = shard.stores.reclaimer() {
+        reclaimer.purge();
+    }
     ok(session, reply)
 }
 

@@ -57,6 +57,7 @@ pub(super) fn memory(shard: &Shard, total: &Total) -> String {
     ];
     let policy = server.maxmemory_policy.name().to_owned();
     let backlog = total.sum(|s| s.replication.backlog.1 as u64);
+    let lazy_free = shard.stores.lazy_free();
     let other_fields = [
         ("maxmemory_policy", policy),
         ("mem_fragmentation_ratio", ratio(resident, used)),
@@ -71,8 +72,8 @@ pub(super) fn memory(shard: &Shard, total: &Total) -> String {
         ("mem_aof_buffer", plain(0)),
         ("mem_allocator", "mimalloc".to_owned()),
         ("active_defrag_running", plain(0)),
-        ("lazyfree_pending_objects", plain(0)),
-        ("lazyfreed_objects", plain(0)),
+        ("lazyfree_pending_objects", plain(lazy_free.pending())),
+        ("lazyfreed_objects", plain(lazy_free.freed())),
     ];
     section("Memory", &[&used_fields[..], &other_fields].concat())
 }

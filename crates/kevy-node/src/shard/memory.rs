@@ -1,0 +1,117 @@
+//! Giving back memory that the shard no longer needs: buffers, and the gaps that eviction leaves in the heap.
+
+use super::Shard;
+use crate::store::Reclaimer;
+use kevy_proto::time::Instant;
+use std::time::Duration;
+
+/// How often buffers are given back, and for how long a client must have been idle to lose its own.
+const RELEASE_INTERVAL: Duration = Duration::from_secs(1);
+/// By which part of `maxmemory` the process must have outgrown it to count as fragmented. A pass leaves gaps itself, and would make
+/// a heap worse that has few.
+const FRAGMENTED_PART: u64 = 2;
+/// How many keys must be evicted between two passes of compaction, in eighths of the keys: at least, and at most.
+const TURNOVER_EIGHTHS: (u64, u64) = (1, 8);
+
+/// What a shard knows of its memory.
+#[derive(Debug, Default)]
+pub(super) struct Memory {
+    next_release: Instant,
+    /// Where the pass of compaction that is under way goes on.
+    compaction: Option<u64>,
+    /// How many keys had been evicted when the last pass began.
+    evicted_before: u64,
+    /// How many passes have begun since the heap last was compact. Each waits longer: something else may hold the memory.
+    passes: u32,
+}
+
+impl Memory {
+    pub(super) fn is_compacting(&self) -> bool {
+        self.compaction.is_some()
+    }
+
+    /// Begins a pass if one is due. So its cost stays in proportion to the evictions.
+    fn plan_compaction(&mut self, is_fragmented: bool, keys: u64, evicted: u64) {
+        if !is_fragmented {
+            self.passes = 0;
+            return;
+        }
+        let (least, most) = TURNOVER_EIGHTHS;
+        let eighths = (least + u64::from(self.passes)).min(most);
+        // The counter may have been reset.
+        let turnover = evicted.abs_diff(self.evicted_before);
+        if !self.is_compacting() && turnover > keys * eighths / 8 {
+            (self.compaction, self.evicted_before) = (Some(0), evicted);
+            self.passes = self.passes.saturating_add(1);
+        }
+    }
+}
+
+impl Shard {
+    /// Lets the host free large values and return memory to the system.
+    pub fn set_reclaimer(&mut self, reclaimer: Box<dyn Reclaimer>) {
+        self.stores.set_reclaimer(reclaimer);
+    }
+
+    /// Gives back buffers that one large request or reply may have grown.
+    pub(super) fn release_memory_if_due(&mut self) {
+        let now = self.env.now().monotonic;
+        if now < self.lifecycle.memory.next_release {
+            return;
+        }
+        self.lifecycle.memory.next_release = now + RELEASE_INTERVAL;
+        self.clients.release_idle_buffers(now, RELEASE_INTERVAL);
+        self.stores.effects().shrink();
+        if let Some(reclaimer) = self.stores.reclaimer() {
+            reclaimer.collect();
+        }
+    }
+
+    /// Looks whether this shard's store, which is latched, is to be compacted.
+    pub(super) fn plan_compaction(&mut self) {
+        let limit = self.env.settings().server.maxmemory;
+        let resident = self.stores.reclaimer().map_or(0, Reclaimer::resident_bytes);
+        let grown = resident.saturating_sub(self.env.config().process.startup_bytes);
+        let is_fragmented = limit > 0 && grown.saturating_sub(limit) > limit / FRAGMENTED_PART;
+        let keyspace = &self.stores.own().keyspace;
+        let (keys, evicted) = (keyspace.len() as u64, keyspace.stats().evicted);
+        let memory = &mut self.lifecycle.memory;
+        memory.plan_compaction(is_fragmented, keys, evicted);
+    }
+
+    /// Takes a step of the pass that is under way. Once a turn.
+    pub(super) fn continue_compaction(&mut self) {
+        if let Some(position) = self.lifecycle.memory.compaction {
+            self.lifecycle.memory.compaction = self.own_store().keyspace.compact(position);
+            self.stores.release();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The numbers of evictions, out of 4,000 among 800 keys, at which passes begin.
+    fn passes(is_fragmented: impl Fn(u64) -> bool) -> Vec<u64> {
+        let mut memory = Memory::default();
+        let begins = |evicted: &u64| {
+            memory.plan_compaction(is_fragmented(*evicted), 800, *evicted);
+            memory.compaction.take().is_some()
+        };
+        (0..4000).filter(begins).collect()
+    }
+
+    #[test]
+    fn compaction_that_does_not_help_becomes_rare() {
+        assert_eq!(passes(|_| false), []);
+        assert_eq!(
+            passes(|_| true),
+            [101, 302, 603, 1004, 1505, 2106, 2807, 3608]
+        );
+        assert_eq!(
+            passes(|evicted| evicted % 1000 == 500),
+            [500, 1500, 2500, 3500]
+        );
+    }
+}

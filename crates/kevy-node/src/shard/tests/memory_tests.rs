@@ -1,0 +1,123 @@
+//! Large values: who frees them, and what renaming them logs.
+
+use super::reload_tests::Durable;
+use super::*;
+use crate::host::{Garbage, Reclaimer};
+use crate::log::memory_disk::MemoryDisk;
+use crate::settings::AppendFsync;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+/// A host that frees when the test says so.
+#[derive(Debug, Default)]
+struct Recorded {
+    garbage: RefCell<Vec<Garbage>>,
+    purges: Cell<u32>,
+    resident_bytes: Cell<u64>,
+}
+
+impl Reclaimer for Rc<Recorded> {
+    fn free(&self, garbage: Garbage) {
+        self.garbage.borrow_mut().push(garbage);
+    }
+
+    fn collect(&self) {}
+
+    fn purge(&self) {
+        self.purges.set(self.purges.get() + 1);
+    }
+
+    fn resident_bytes(&self) -> u64 {
+        self.resident_bytes.get()
+    }
+}
+
+fn record(process: &mut Process) -> Rc<Recorded> {
+    let host = Rc::new(Recorded::default());
+    for shard in &mut process.shards {
+        shard.set_reclaimer(Box::new(Rc::clone(&host)));
+    }
+    host
+}
+
+/// Makes a set of 1,000 members.
+fn large_set(key: &str) -> String {
+    (0..1000).fold(format!("SADD {key}"), |line, n| format!("{line} member{n}"))
+}
+
+fn field(process: &mut Process, client: Client, name: &str) -> u64 {
+    let info = process.ask(client, "INFO");
+    let value = info.lines().find_map(|line| line.strip_prefix(name));
+    value.expect("a field")[1..].parse().expect("a number")
+}
+
+#[test]
+fn info_counts_values_until_the_host_has_freed_them() {
+    for shards in [1, 3] {
+        let mut process = Process::new(shards, 2);
+        let (host, client) = (record(&mut process), process.connect(0, 0, Door::Main));
+        let counts = |process: &mut Process| {
+            ["lazyfree_pending_objects", "lazyfreed_objects"]
+                .map(|name| field(process, client, name))
+        };
+        for key in ["a", "b", "{b}2"] {
+            process.ask(client, &large_set(key));
+        }
+        assert_eq!(
+            process.ask(client, "SET s v\r\nUNLINK a s"),
+            "+OK\r\n:2\r\n"
+        );
+        assert_eq!(counts(&mut process), [1, 0]);
+        process.ask(client, "FLUSHALL ASYNC");
+        assert_eq!(counts(&mut process), [3, 0]);
+        host.garbage.take();
+        assert_eq!(counts(&mut process), [0, 3]);
+        process.ask(client, "CONFIG RESETSTAT\r\nMEMORY PURGE");
+        assert_eq!((counts(&mut process), host.purges.get()), ([0, 0], 1));
+    }
+}
+
+#[test]
+fn eviction_from_a_fragmented_heap_begins_compaction() {
+    let mut process = Process::new(1, 2);
+    let (host, client) = (record(&mut process), process.connect(0, 0, Door::Main));
+    process.ask(client, "DEBUG POPULATE 5000");
+    process.ask(
+        client,
+        "CONFIG SET maxmemory 200000 maxmemory-policy allkeys-lru",
+    );
+    let mut now = Now::default();
+    let mut turn = |process: &mut Process| {
+        now.monotonic = now.monotonic + std::time::Duration::from_secs(1);
+        process.shards[0].handle_time(now);
+        process.shards[0].lifecycle.memory.is_compacting()
+    };
+    host.resident_bytes.set(300_000);
+    assert!(!(0..5).any(|_| turn(&mut process)));
+    let before = process.ask(client, "DEBUG DIGEST");
+    host.resident_bytes.set(300_001);
+    assert!(turn(&mut process), "one turn is not enough");
+    assert!((0..5).any(|_| !turn(&mut process)));
+    assert_eq!(process.ask(client, "DEBUG DIGEST"), before);
+}
+
+#[test]
+fn a_rename_within_a_shard_logs_no_value_and_tells_of_both_keys() {
+    let (settings, disk) = (Settings::default(), MemoryDisk::default());
+    let mut durable = Durable::start_with(settings, 2, AppendFsync::Always, disk, 2);
+    let [client, watcher, waiter] =
+        [0, 1, 2].map(|slot| durable.process.connect(0, slot, Door::Main));
+    // `b` and `c` belong to the first shard.
+    durable.ask(client, &format!("{}\r\nRPUSH {{a}}1 x", large_set("b")));
+    durable.ask(watcher, "WATCH c");
+    durable.ask(waiter, "BLPOP {a}2 0");
+    let before = field(&mut durable.process, client, "aof_current_size");
+    durable.ask(client, "RENAME b c");
+    let logged = field(&mut durable.process, client, "aof_current_size") - before;
+    assert_eq!(logged, 53, "a frame with DEL c and RENAME b c");
+    assert_eq!(durable.ask(watcher, "MULTI\r\nEXEC"), "+OK\r\n*-1\r\n");
+    durable.ask(client, "RENAME {a}1 {a}2");
+    assert_eq!(durable.ask(waiter, ""), "*2\r\n$4\r\n{a}2\r\n$1\r\nx\r\n");
+    durable.ask(client, "DEBUG LOADAOF");
+    assert_eq!(durable.ask(client, "SCARD c\r\nDBSIZE"), ":1000\r\n:1\r\n");
+}

@@ -1,0 +1,65 @@
+//! Transparent huge pages, for a large heap only.
+//!
+//! They spare lookups in a large keyspace most misses of the TLB. But each thread's first use of a size class may then take
+//! 2 MB, which is many times what a small keyspace needs.
+
+use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// From how much resident memory on they are used: so much, and [`SHARD_BYTES`] for each shard.
+const BASE_BYTES: u64 = 40 << 20;
+const SHARD_BYTES: u64 = 8 << 20;
+
+/// Whether this program has turned them off. If whoever started it had, they stay off.
+static IS_SWITCHED: AtomicBool = AtomicBool::new(false);
+
+/// Turns them off. It runs before `main`, and so must neither allocate nor panic.
+pub(super) extern "C" fn turn_off() {
+    let were_on = transparent_huge_pages_are_disabled() == Ok(false);
+    let is_switched = were_on && disable_transparent_huge_pages(true).is_ok();
+    IS_SWITCHED.store(is_switched, Relaxed);
+}
+
+/// Allows them or not, if that is this program's to decide.
+pub(crate) fn allow_huge_pages(are_allowed: bool) {
+    if IS_SWITCHED.load(Relaxed) {
+        // The same call has worked before.
+        let _ = disable_transparent_huge_pages(!are_allowed);
+    }
+}
+
+/// The switch of a server.
+#[derive(Debug, Default)]
+pub(super) struct HugePages {
+    are_on: bool,
+}
+
+impl HugePages {
+    /// Turns them on or off, as the size of the process asks.
+    pub(super) fn adjust(&mut self, resident_bytes: u64, shards: u16) {
+        if are_wanted(self.are_on, resident_bytes, shards) != self.are_on {
+            self.are_on = !self.are_on;
+            allow_huge_pages(self.are_on);
+        }
+    }
+}
+
+/// They go off at a lower size than on, so that a heap near the limit does not change back and forth.
+fn are_wanted(are_on: bool, resident_bytes: u64, shards: u16) -> bool {
+    let limit = BASE_BYTES + SHARD_BYTES * u64::from(shards);
+    resident_bytes >= if are_on { limit / 4 * 3 } else { limit }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn huge_pages_follow_the_size_of_the_heap() {
+        let wanted = |are_on, megabytes: u64, shards| are_wanted(are_on, megabytes << 20, shards);
+        assert!(!wanted(false, 47, 1) && wanted(false, 48, 1));
+        assert!(wanted(true, 36, 1) && !wanted(true, 35, 1));
+        assert!(!wanted(false, 167, 16) && wanted(false, 168, 16));
+    }
+}

@@ -1,0 +1,91 @@
+//! The heap of the process, and the thread that frees large values and returns unused memory to the system.
+
+mod allocator;
+mod huge_pages;
+
+use crate::startup::usage::resident_bytes;
+use huge_pages::HugePages;
+pub(crate) use huge_pages::allow_huge_pages;
+use kevy_node::host::{Garbage, Reclaimer};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::time::{Duration, Instant};
+
+/// How many values wait to be freed. A shard frees further ones itself.
+const GARBAGE_QUEUE_VALUES: usize = 4096;
+/// How often the size of the process is looked at.
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+/// How often unused memory goes back to the system.
+const PURGE_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A shard's end of the thread, which ends when the last of these is dropped.
+#[derive(Clone, Debug)]
+pub(crate) struct BackgroundReclaimer {
+    queue: SyncSender<Garbage>,
+    resident_bytes: Arc<AtomicU64>,
+}
+
+impl BackgroundReclaimer {
+    /// Starts the thread. To be called before any other starts.
+    ///
+    /// # Errors
+    /// If the process may not have another thread.
+    pub(crate) fn start(shards: u16) -> io::Result<Self> {
+        allocator::configure();
+        let (queue, queued) = sync_channel(GARBAGE_QUEUE_VALUES);
+        let resident_bytes = Arc::default();
+        let published = Arc::clone(&resident_bytes);
+        std::thread::Builder::new()
+            .name("lazy free".into())
+            .spawn(move || reclaim(&queued, &published, shards))?;
+        Ok(Self {
+            queue,
+            resident_bytes,
+        })
+    }
+}
+
+fn reclaim(queued: &Receiver<Garbage>, published: &AtomicU64, shards: u16) {
+    let mut huge_pages = HugePages::default();
+    let (mut next_look, mut next_purge) = (Instant::now(), Instant::now());
+    loop {
+        match queued.recv_timeout(LOOK_INTERVAL) {
+            Ok(garbage) => drop(garbage),
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => return,
+        }
+        let now = Instant::now();
+        if now >= next_purge {
+            next_purge = now + PURGE_INTERVAL;
+            allocator::purge();
+        }
+        if now >= next_look {
+            next_look = now + LOOK_INTERVAL;
+            let resident_bytes = resident_bytes();
+            published.store(resident_bytes, Relaxed);
+            huge_pages.adjust(resident_bytes, shards);
+        }
+    }
+}
+
+impl Reclaimer for BackgroundReclaimer {
+    fn free(&self, garbage: Garbage) {
+        // What a full queue refuses is dropped here.
+        let _ = self.queue.try_send(garbage);
+    }
+
+    fn collect(&self) {
+        allocator::collect();
+    }
+
+    fn purge(&self) {
+        allocator::purge();
+    }
+
+    fn resident_bytes(&self) -> u64 {
+        self.resident_bytes.load(Relaxed)
+    }
+}
