@@ -359,7 +359,11 @@ fn mentions(path: &str, item: &str) -> bool {
 }
 
 /// The modules that may have unsafe code.
-const UNSAFE_LEAVES: &[&str] = &["crates/kevy-lua/src/ffi/"];
+const UNSAFE_LEAVES: &[&str] = &[
+    "crates/kevy-engine/src/raw.rs",
+    "crates/kevy-lua/src/ffi/",
+    "kevy/src/memory/allocator.rs",
+];
 
 /// Unsafe code outside of [`UNSAFE_LEAVES`].
 pub fn unsafe_outside_leaves(file: &SourceFile) -> Vec<String> {
