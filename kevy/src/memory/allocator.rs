@@ -2,12 +2,65 @@
 
 #![expect(unsafe_code, reason = "mimalloc's controls are C functions")]
 
-use libmimalloc_sys::{mi_collect, mi_option_set_default, mi_option_t};
+use libmimalloc_sys::{
+    mi_collect, mi_free, mi_malloc, mi_malloc_aligned, mi_option_set_default, mi_option_t,
+    mi_realloc, mi_realloc_aligned, mi_zalloc, mi_zalloc_aligned,
+};
+use std::alloc::{GlobalAlloc, Layout};
 use std::ffi::c_long;
 
 /// Small objects by the million: the system's allocator needs more memory and more time for them.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: Allocator = Allocator;
+
+/// Every block of mimalloc has this alignment.
+const WORD_BYTES: usize = 8;
+
+/// mimalloc, which is asked for an alignment only if that is unusual. Its aligned functions are slower, and take the next
+/// larger size class for sizes such as 48 bytes.
+struct Allocator;
+
+// SAFETY: each function passes its caller's guarantees on to mimalloc, whose blocks are aligned to a word or as asked.
+unsafe impl GlobalAlloc for Allocator {
+    #[inline]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: any size is allowed, and the alignment is a power of two.
+        unsafe {
+            match layout.align() {
+                ..=WORD_BYTES => mi_malloc(layout.size()).cast(),
+                align => mi_malloc_aligned(layout.size(), align).cast(),
+            }
+        }
+    }
+
+    // SAFETY: as `alloc`.
+    #[inline]
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        unsafe {
+            match layout.align() {
+                ..=WORD_BYTES => mi_zalloc(layout.size()).cast(),
+                align => mi_zalloc_aligned(layout.size(), align).cast(),
+            }
+        }
+    }
+
+    // SAFETY: the caller gives a live block of this allocator.
+    #[inline]
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        unsafe {
+            match layout.align() {
+                ..=WORD_BYTES => mi_realloc(block.cast(), size).cast(),
+                align => mi_realloc_aligned(block.cast(), size, align).cast(),
+            }
+        }
+    }
+
+    // SAFETY: as `realloc`.
+    #[inline]
+    unsafe fn dealloc(&self, block: *mut u8, _: Layout) {
+        unsafe { mi_free(block.cast()) }
+    }
+}
 
 /// mimalloc's own constructor touches the heap, which would take two huge pages. This one runs before it.
 #[used]
@@ -31,6 +84,17 @@ pub(super) fn configure() {
         // SAFETY: the option exists, and no other thread reads it meanwhile.
         unsafe { mi_option_set_default(option, value) }
     }
+    keep_buffers_in_small_pages();
+}
+
+/// mimalloc sets 4 MB aside for each size class of buffers, all in one chunk of its arena. Most hold a buffer or two, so huge pages
+/// there would be some 16 MB of zeros.
+fn keep_buffers_in_small_pages() {
+    const CHUNK_BYTES: usize = 32 << 20;
+    let buffer = std::hint::black_box(Vec::<u8>::with_capacity(256 << 10));
+    let chunk = buffer.as_ptr().map_addr(|at| at & !(CHUNK_BYTES - 1));
+    // SAFETY: this advice changes neither the content nor the protection of memory, and fails where none is mapped.
+    unsafe { libc::madvise(chunk.cast_mut().cast(), CHUNK_BYTES, libc::MADV_NOHUGEPAGE) };
 }
 
 /// Makes the calling thread's empty pages available to all threads, and to [`purge`].
@@ -48,6 +112,16 @@ pub(super) fn purge() {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_block_of_48_bytes_takes_no_more() {
+        let blocks: Vec<Box<[u64; 6]>> = (0..10_000).map(|_| Box::default()).collect();
+        for block in &blocks {
+            // SAFETY: it is a live block of this allocator.
+            let bytes = unsafe { libmimalloc_sys::mi_usable_size(block.as_ptr().cast()) };
+            assert_eq!(bytes, 48);
+        }
+    }
 
     /// A version of mimalloc that numbers them differently fails here.
     #[test]

@@ -47,19 +47,26 @@ impl Batch {
         Some((request.found, args, request.end))
     }
 
-    /// The key of each request that has exactly one.
+    /// The key of each request that has exactly one, and the first of counted keys, such as a script's.
     pub(super) fn keys<'a>(&'a self, input: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
         self.requests.iter().filter_map(move |request| {
             let Handler::Engine(command) = request.found.handler else {
                 return None;
             };
-            let Keys::Range {
-                first: 1, last: 1, ..
-            } = command.keys
-            else {
-                return None;
-            };
-            Args::new(input, &self.spans[request.spans.clone()]).get(1)
+            let args = Args::new(input, &self.spans[request.spans.clone()]);
+            if let Keys::Counted { count_at, .. } = command.keys {
+                let count_at = count_at as usize;
+                return args.get(count_at + 1).filter(|_| args.at(count_at) != b"0");
+            }
+            let is_single = matches!(
+                command.keys,
+                Keys::Range {
+                    first: 1,
+                    last: 1,
+                    ..
+                }
+            );
+            args.get(1).filter(|_| is_single)
         })
     }
 }
