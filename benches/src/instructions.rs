@@ -1,7 +1,7 @@
 //! `--instructions`: what a request costs kevy in machine instructions, counted by callgrind.
 //!
 //! Only the shards' turns count: not waiting, which depends on the time, and not the kernel. One connection sends one batch at a
-//! time, so the count does not depend on the machine's speed or load either.
+//! time, so the count hardly depends on the machine's speed or load.
 
 use std::collections::BTreeMap;
 use std::path::Path;

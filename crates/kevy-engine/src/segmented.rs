@@ -120,7 +120,11 @@ impl<E: Keyed> SegmentedTable<E> {
     }
 
     /// The entry with `hash` for which `is_it` says yes.
-    #[inline]
+    #[inline(always)]
+    #[expect(
+        clippy::inline_always,
+        reason = "the calls would cost more than the search"
+    )]
     pub(crate) fn find(&self, hash: u64, is_it: impl FnMut(&E) -> bool) -> Option<Place> {
         let segment = self.segment_of(hash);
         let position = self.segments[segment as usize].find(hash, is_it)?;

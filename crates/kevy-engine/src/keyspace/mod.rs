@@ -379,7 +379,11 @@ impl Keyspace {
     }
 
     /// Finds a key that a reader may see and counts a hit or a miss.
-    #[inline]
+    #[inline(always)]
+    #[expect(
+        clippy::inline_always,
+        reason = "the calls would cost more than the search"
+    )]
     fn counted(&mut self, key: &[u8], now: Now, effects: &mut Effects) -> Option<Place> {
         let place = self.visible(key, now, effects);
         self.count(place.is_some());
@@ -405,7 +409,11 @@ impl Keyspace {
     }
 
     /// Finds a key that a reader may see, removing it if its time has come and this keyspace removes.
-    #[inline]
+    #[inline(always)]
+    #[expect(
+        clippy::inline_always,
+        reason = "the calls would cost more than the search"
+    )]
     fn visible(&mut self, key: &[u8], now: Now, effects: &mut Effects) -> Option<Place> {
         let hash = self.table.hash(key);
         if self.expiry_mode == ExpiryMode::Hide
@@ -419,7 +427,11 @@ impl Keyspace {
     }
 
     /// Finds a key, removing it if its time has come.
-    #[inline]
+    #[inline(always)]
+    #[expect(
+        clippy::inline_always,
+        reason = "the calls would cost more than the search"
+    )]
     fn live(&mut self, hash: u64, key: &[u8], now: Now, effects: &mut Effects) -> Option<Place> {
         let place = self.find(hash, key)?;
         let due = self.table.get(place).is_some_and(|e| is_due(e, now));
@@ -430,12 +442,20 @@ impl Keyspace {
         Some(place)
     }
 
-    #[inline]
+    #[inline(always)]
+    #[expect(
+        clippy::inline_always,
+        reason = "the calls would cost more than the search"
+    )]
     fn find(&self, hash: u64, key: &[u8]) -> Option<Place> {
         self.table.find(hash, |entry| entry.key() == key)
     }
 
-    #[inline]
+    #[inline(always)]
+    #[expect(
+        clippy::inline_always,
+        reason = "the calls would cost more than the search"
+    )]
     fn touch(&mut self, place: Place, now: Now) {
         if !self.touching {
             return;

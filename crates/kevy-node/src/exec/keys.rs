@@ -207,7 +207,10 @@ impl Shard {
             .want(is_observed || self.durability.has_log());
         let asker = self.exec.asker;
         let ran = self.call_engine(id, call, out);
-        self.record_effects(id);
+        let (store, effects) = self.stores.with_effects(id);
+        if effects.changes() > 0 || !effects.is_empty() || store.keyspace.has_events() {
+            self.record_effects(id);
+        }
         self.exec.asker = asker;
         self.depend_on_read(id, call.command, call.args);
         ran

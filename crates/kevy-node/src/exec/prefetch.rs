@@ -71,14 +71,23 @@ impl Shard {
 
 /// Takes the steps after the first, each for all keys.
 fn finish(stores: &mut Stores, keys: &mut Vec<(ShardId, Prefetch)>) {
-    for (id, key) in &*keys {
-        stores.get(*id).keyspace.prefetch_slot(key);
-    }
-    for (id, key) in &mut *keys {
-        stores.get(*id).keyspace.prefetch_entry(key);
-    }
-    for (id, key) in &*keys {
-        stores.get(*id).keyspace.prefetch_bytes(key);
+    if let [id] = *stores.held() {
+        let keyspace = &stores.get(id).keyspace;
+        keys.iter().for_each(|(_, key)| keyspace.prefetch_slot(key));
+        keys.iter_mut()
+            .for_each(|(_, key)| keyspace.prefetch_entry(key));
+        keys.iter()
+            .for_each(|(_, key)| keyspace.prefetch_bytes(key));
+    } else {
+        for (id, key) in &*keys {
+            stores.get(*id).keyspace.prefetch_slot(key);
+        }
+        for (id, key) in &mut *keys {
+            stores.get(*id).keyspace.prefetch_entry(key);
+        }
+        for (id, key) in &*keys {
+            stores.get(*id).keyspace.prefetch_bytes(key);
+        }
     }
     keys.clear();
 }

@@ -145,6 +145,13 @@ impl Stores {
     /// Stores a store unless another shard keeps it.
     #[inline]
     pub(crate) fn try_latch(&mut self, id: ShardId) -> bool {
+        // The only shard of a process keeps its guard.
+        if self.guards[id.index()].is_some() {
+            if self.held.is_empty() {
+                self.held.push(id);
+            }
+            return true;
+        }
         self.latch_with(id, spin)
     }
 
