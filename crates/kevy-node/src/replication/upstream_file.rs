@@ -51,7 +51,7 @@ impl UpstreamFile {
                 let known = KnownMembers::decode(bytes);
                 if known.is_none() {
                     tracing::warn!(
-                        "{UPSTREAM_FILE} is damaged or of a newer format: the members will be learned from the upstream"
+                        "{UPSTREAM_FILE} is damaged or of a newer format: if the upstream is down, use REPLICAOF with a running member"
                     );
                 }
                 return known;
