@@ -350,14 +350,14 @@ mod tests {
                 let buffer = &input[start..cut.max(start)];
                 let mut spans = Vec::new();
                 let end = decoder.decode_whole(buffer, 0, 8, &mut spans);
-                let decoded = decoder.decode(buffer);
+                let outcome = decoder.decode(buffer);
                 if let Some(consumed) = end {
-                    assert_eq!(decoded, Ok(Decoded::Request { consumed }));
+                    assert_eq!(outcome, Ok(Decoded::Request { consumed }));
                     assert_eq!(spans, decoder.spans);
                 } else {
                     assert_eq!(spans, []);
                 }
-                match decoded {
+                match outcome {
                     Err(error) => return (found, Some(error)),
                     Ok(Decoded::Incomplete) => break,
                     Ok(Decoded::Nothing { consumed }) => start += consumed,
