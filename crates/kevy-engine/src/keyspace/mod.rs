@@ -27,6 +27,7 @@ mod object;
 mod part_expiry;
 mod prefetch;
 mod rename;
+mod search;
 mod snapshot;
 mod walk;
 
@@ -376,99 +377,6 @@ impl Keyspace {
     /// The generator of random choices of the keyspace.
     pub fn rng(&mut self) -> &mut Rng {
         &mut self.rng
-    }
-
-    /// Finds a key that a reader may see and counts a hit or a miss.
-    #[inline(always)]
-    #[expect(
-        clippy::inline_always,
-        reason = "the calls would cost more than the search"
-    )]
-    fn counted(&mut self, key: &[u8], now: Now, effects: &mut Effects) -> Option<Place> {
-        let place = self.visible(key, now, effects);
-        self.count(place.is_some());
-        if place.is_none() {
-            self.note_miss(key);
-        }
-        place
-    }
-
-    #[inline]
-    fn count(&mut self, is_there: bool) {
-        if is_there {
-            self.stats.hits += 1;
-        } else {
-            self.stats.misses += 1;
-        }
-    }
-
-    /// Notes that a key was asked for that is not there.
-    #[inline]
-    pub(crate) fn note_miss(&mut self, key: &[u8]) {
-        self.events.note(EventClasses::MISS, "keymiss", key);
-    }
-
-    /// Finds a key that a reader may see, removing it if its time has come and this keyspace removes.
-    #[inline(always)]
-    #[expect(
-        clippy::inline_always,
-        reason = "the calls would cost more than the search"
-    )]
-    fn visible(&mut self, key: &[u8], now: Now, effects: &mut Effects) -> Option<Place> {
-        let hash = self.table.hash(key);
-        if self.expiry_mode == ExpiryMode::Hide
-            || (self.expiry_mode == ExpiryMode::Remove && self.is_foreign(key))
-        {
-            let place = self.find(hash, key)?;
-            let due = self.table.get(place).is_some_and(|e| is_due(e, now));
-            return (!due).then_some(place);
-        }
-        self.live(hash, key, now, effects)
-    }
-
-    /// Finds a key, removing it if its time has come.
-    #[inline(always)]
-    #[expect(
-        clippy::inline_always,
-        reason = "the calls would cost more than the search"
-    )]
-    fn live(&mut self, hash: u64, key: &[u8], now: Now, effects: &mut Effects) -> Option<Place> {
-        let place = self.find(hash, key)?;
-        let due = self.table.get(place).is_some_and(|e| is_due(e, now));
-        if due && self.expiry_mode != ExpiryMode::Ignore {
-            self.expire_at(hash, place, effects);
-            return None;
-        }
-        Some(place)
-    }
-
-    #[inline(always)]
-    #[expect(
-        clippy::inline_always,
-        reason = "the calls would cost more than the search"
-    )]
-    fn find(&self, hash: u64, key: &[u8]) -> Option<Place> {
-        self.table.find(hash, |entry| entry.key() == key)
-    }
-
-    #[inline(always)]
-    #[expect(
-        clippy::inline_always,
-        reason = "the calls would cost more than the search"
-    )]
-    fn touch(&mut self, place: Place, now: Now) {
-        if !self.touching {
-            return;
-        }
-        let Some(entry) = self.table.get_mut(place) else {
-            return;
-        };
-        let before = entry.clock();
-        let after = self.tracking.touched(before, now, &mut self.rng);
-        // Most accesses fall into the same second: spare the write.
-        if after != before {
-            entry.set_clock(after);
-        }
     }
 
     /// Adds an entry whose key is not there.

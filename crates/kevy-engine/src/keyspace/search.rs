@@ -1,0 +1,92 @@
+//! Finding a key: lazy expiry, hits and misses, and the access clock.
+
+#![expect(
+    clippy::inline_always,
+    reason = "the calls would cost more than the search"
+)]
+
+use super::{ExpiryMode, Keyspace, is_due};
+use crate::segmented::Place;
+use crate::{Effects, EventClasses};
+use kevy_proto::time::Now;
+
+impl Keyspace {
+    /// Finds a key that a reader may see and counts a hit or a miss.
+    #[inline(always)]
+    pub(super) fn counted(&mut self, key: &[u8], now: Now, effects: &mut Effects) -> Option<Place> {
+        let place = self.visible(key, now, effects);
+        self.count(place.is_some());
+        if place.is_none() {
+            self.note_miss(key);
+        }
+        place
+    }
+
+    #[inline]
+    pub(super) fn count(&mut self, is_there: bool) {
+        if is_there {
+            self.stats.hits += 1;
+        } else {
+            self.stats.misses += 1;
+        }
+    }
+
+    /// Notes that a key was asked for that is not there.
+    #[inline]
+    pub(crate) fn note_miss(&mut self, key: &[u8]) {
+        self.events.note(EventClasses::MISS, "keymiss", key);
+    }
+
+    /// Finds a key that a reader may see, removing it if its time has come and this keyspace removes.
+    #[inline(always)]
+    pub(super) fn visible(&mut self, key: &[u8], now: Now, effects: &mut Effects) -> Option<Place> {
+        let hash = self.table.hash(key);
+        if self.expiry_mode == ExpiryMode::Hide
+            || (self.expiry_mode == ExpiryMode::Remove && self.is_foreign(key))
+        {
+            let place = self.find(hash, key)?;
+            let due = self.table.get(place).is_some_and(|e| is_due(e, now));
+            return (!due).then_some(place);
+        }
+        self.live(hash, key, now, effects)
+    }
+
+    /// Finds a key, removing it if its time has come.
+    #[inline(always)]
+    pub(super) fn live(
+        &mut self,
+        hash: u64,
+        key: &[u8],
+        now: Now,
+        effects: &mut Effects,
+    ) -> Option<Place> {
+        let place = self.find(hash, key)?;
+        let due = self.table.get(place).is_some_and(|e| is_due(e, now));
+        if due && self.expiry_mode != ExpiryMode::Ignore {
+            self.expire_at(hash, place, effects);
+            return None;
+        }
+        Some(place)
+    }
+
+    #[inline(always)]
+    pub(super) fn find(&self, hash: u64, key: &[u8]) -> Option<Place> {
+        self.table.find(hash, |entry| entry.key() == key)
+    }
+
+    #[inline(always)]
+    pub(super) fn touch(&mut self, place: Place, now: Now) {
+        if !self.touching {
+            return;
+        }
+        let Some(entry) = self.table.get_mut(place) else {
+            return;
+        };
+        let before = entry.clock();
+        let after = self.tracking.touched(before, now, &mut self.rng);
+        // Most accesses fall into the same second: spare the write.
+        if after != before {
+            entry.set_clock(after);
+        }
+    }
+}
