@@ -14,6 +14,14 @@ pub(crate) fn push_varint(bytes: &mut Vec<u8>, number: usize) {
     bytes.extend_from_slice(encode::usize(number, &mut encode::usize_buffer()));
 }
 
+/// Room for any number.
+pub(crate) const MAX_VARINT_BYTES: usize = 10;
+
+/// `number`, at the start of `buffer`.
+pub(crate) fn write_varint(buffer: &mut [u8; MAX_VARINT_BYTES], number: usize) -> &[u8] {
+    encode::u64(number as u64, buffer)
+}
+
 /// The number at the start of `bytes` and how many bytes it takes; zeros if there is none.
 #[inline]
 pub(crate) fn read_varint(bytes: &[u8]) -> (usize, usize) {

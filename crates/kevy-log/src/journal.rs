@@ -159,6 +159,12 @@ impl Journal {
         self.writer.append(now, epoch, push);
     }
 
+    /// As [`LogWriter::reserve`].
+    #[doc(hidden)]
+    pub fn reserve(&mut self, bytes: usize) {
+        self.writer.reserve(bytes);
+    }
+
     /// Looks at an entry that is appended.
     pub fn note(&mut self, entry: &Entry<'_>) {
         self.survey.note(entry);

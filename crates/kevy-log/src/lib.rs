@@ -16,6 +16,7 @@ mod directory_writer;
 mod disk;
 mod expected;
 mod file_inspection;
+mod frame_buffer;
 #[cfg(feature = "fs")]
 pub mod fs;
 mod incoming;

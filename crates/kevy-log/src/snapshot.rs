@@ -1,9 +1,10 @@
 //! The file of a snapshot, being written: entries are collected into frames of a bounded size and written one after the
 //! other, then synced once.
 
+use super::frame_buffer::FrameBuffer;
 use super::operation::DiskAction;
 use super::pieces::{self, framed, in_frames};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use kevy_proto::log::{
     FileKind, SEGMENT_HEADER_BYTES, SegmentHeader, SurveyedRun, push_earlier_runs_settled,
     push_effects, push_position, push_snapshot_begin, push_snapshot_end,
@@ -27,8 +28,7 @@ pub struct SnapshotWriter {
     pub number: u64,
     /// The state at this position of the log is in it.
     pub position: u64,
-    /// Entries of the next frame.
-    entries: BytesMut,
+    next_frame: FrameBuffer,
     /// What waits to be written; the first of them is being written if `is_writing`.
     waiting: VecDeque<Bytes>,
     waiting_bytes: usize,
@@ -61,19 +61,21 @@ impl SnapshotWriter {
     ) -> Self {
         debug_assert_eq!(header.kind, FileKind::Snapshot);
         let first = Bytes::copy_from_slice(&header.encode());
-        let mut entries = BytesMut::new();
-        push_snapshot_begin(&mut entries, runs);
-        if earlier_runs_are_settled {
-            push_earlier_runs_settled(&mut entries);
-        }
-        if let Some(position) = replicated {
-            push_position(&mut entries, position);
-        }
+        let mut next_frame = FrameBuffer::default();
+        next_frame.append(|out| {
+            push_snapshot_begin(out, runs);
+            if earlier_runs_are_settled {
+                push_earlier_runs_settled(out);
+            }
+            if let Some(position) = replicated {
+                push_position(out, position);
+            }
+        });
         Self {
             file,
             number: header.segment,
             position: header.position,
-            entries,
+            next_frame,
             waiting_bytes: first.len(),
             waiting: VecDeque::from([first]),
             end: header.position,
@@ -86,23 +88,26 @@ impl SnapshotWriter {
     /// Adds what rebuilds entries.
     pub fn push<'a>(&mut self, effects: impl Iterator<Item = Args<'a>>) {
         for effect in effects {
-            push_effects(&mut self.entries, std::iter::once(effect));
-            if self.entries.len() >= FRAME_BYTES {
+            self.next_frame
+                .append(|out| push_effects(out, std::iter::once(effect)));
+            if self.next_frame.entries().len() >= FRAME_BYTES {
                 self.seal_frame();
+                self.next_frame.reserve(FRAME_BYTES);
             }
         }
     }
 
     /// That was all: so many keys.
     pub fn complete(&mut self, keys: u64) {
-        push_snapshot_end(&mut self.entries, keys);
+        self.next_frame.append(|out| push_snapshot_end(out, keys));
         self.seal_frame();
         self.state = State::Sealed;
     }
 
     /// Whether entries are welcome, or enough of them wait.
     pub fn wants_entries(&self) -> bool {
-        self.state == State::Open && self.waiting_bytes + self.entries.len() < WAITING_BYTES
+        self.state == State::Open
+            && self.waiting_bytes + self.next_frame.len_bytes() < WAITING_BYTES
     }
 
     /// Whether all is durable.
@@ -121,13 +126,20 @@ impl SnapshotWriter {
     }
 
     fn seal_frame(&mut self) {
-        let entries = self.entries.split();
-        in_frames(&entries, pieces::FRAME_BYTES, |entries| {
-            let frame = framed(self.end, self.position, 0, entries);
-            self.end += frame.len() as u64;
-            self.waiting_bytes += frame.len();
-            self.waiting.push_back(frame);
+        if self.next_frame.entries().len() <= pieces::FRAME_BYTES {
+            let frame = self.next_frame.seal(self.end, self.position, 0);
+            return self.queue(frame);
+        }
+        let all = std::mem::take(&mut self.next_frame);
+        in_frames(all.entries(), pieces::FRAME_BYTES, |entries| {
+            self.queue(framed(self.end, self.position, 0, entries));
         });
+    }
+
+    fn queue(&mut self, frame: Bytes) {
+        self.end += frame.len() as u64;
+        self.waiting_bytes += frame.len();
+        self.waiting.push_back(frame);
     }
 
     /// The next thing to be done with the file.

@@ -4,6 +4,7 @@
 //! sync covers many turns (group commit), without a timer. What is not synced yet is kept: after a failed sync nobody knows
 //! which of the written bytes are on the disk, so they are written again.
 
+use super::frame_buffer::FrameBuffer;
 use super::pieces::{FRAME_BYTES, framed, in_frames};
 use bytes::{Bytes, BytesMut};
 use kevy_proto::log::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
@@ -25,8 +26,6 @@ const JOINED_BYTES: u64 = 1024 * 1024;
 pub const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// From how many written bytes on `everysec` syncs sooner. They stay in memory until they are durable.
 const EARLY_SYNC_BYTES: u64 = 2 * 1024 * 1024;
-/// The largest buffer of entries that is kept for reuse.
-const KEPT_BYTES: usize = 4 * 1024 * 1024;
 /// Which part of the time the last sync took `always` waits before the next, for those who were just answered to ask
 /// again. Else clients fall into two groups, each of which waits for the other's sync and then for its own.
 const REGROUP_PART: u32 = 8;
@@ -72,9 +71,8 @@ pub struct LogWriter {
     segment: u64,
     /// Where in the log the segment begins.
     segment_start: u64,
-    /// Entries of the next frame.
-    entries: BytesMut,
-    /// When they were made, as shards count time together.
+    next_frame: FrameBuffer,
+    /// When its entries were made, as shards count time together.
     epoch: u64,
     /// When the first of them came.
     collecting_since: Option<Instant>,
@@ -112,7 +110,7 @@ impl LogWriter {
             frame_bytes: FRAME_BYTES,
             segment,
             segment_start: position,
-            entries: BytesMut::new(),
+            next_frame: FrameBuffer::default(),
             epoch: 0,
             collecting_since: None,
             roll_at: None,
@@ -134,11 +132,7 @@ impl LogWriter {
     /// Where the log ends, all that was appended included. What was appended last is durable once
     /// [`LogWriter::synced`] has come here.
     pub fn end(&self) -> u64 {
-        if self.entries.is_empty() {
-            self.sealed
-        } else {
-            self.sealed + (FRAME_HEADER_BYTES + self.entries.len()) as u64
-        }
+        self.sealed + self.next_frame.len_bytes() as u64
     }
 
     /// Up to where the log is durable.
@@ -164,7 +158,13 @@ impl LogWriter {
     /// The entries that are not known to be durable, encoded, frame by frame.
     pub fn undurable(&self) -> impl Iterator<Item = &[u8]> {
         let frames = self.frames.iter().map(|frame| &frame[FRAME_HEADER_BYTES..]);
-        frames.chain(std::iter::once(&self.entries[..]))
+        frames.chain(std::iter::once(self.next_frame.entries()))
+    }
+
+    /// Makes room for entries of so many bytes, so that they are copied only once.
+    #[doc(hidden)]
+    pub fn reserve(&mut self, bytes: usize) {
+        self.next_frame.reserve(bytes);
     }
 
     /// Appends an entry of `epoch`: `push` encodes it. All entries of a frame are of one epoch; one that is too long for a frame
@@ -174,14 +174,15 @@ impl LogWriter {
             self.seal();
             self.epoch = epoch;
         }
-        let start = self.entries.len();
-        push(&mut self.entries);
-        if self.entries.len() >= self.frame_bytes {
+        let start = self.next_frame.entries().len();
+        self.next_frame.append(push);
+        if self.next_frame.entries().len() >= self.frame_bytes {
             // What came before is durable where it was said to be: it must not become part of this one's pieces.
-            let last = self.entries.split_off(start);
-            self.seal();
-            self.entries = last;
-            self.seal();
+            let all = std::mem::take(&mut self.next_frame);
+            let (earlier, last) = all.entries().split_at(start);
+            self.collecting_since = None;
+            self.copy_to_frames(earlier);
+            self.copy_to_frames(last);
         } else {
             self.collecting_since.get_or_insert(now);
         }
@@ -225,6 +226,9 @@ impl LogWriter {
 
     /// The next thing to be done, if there is one now.
     pub fn poll_operation(&mut self, now: Instant) -> Option<Operation> {
+        if self.awaits_next_sync() {
+            return None;
+        }
         self.poll_write(now).or_else(|| self.poll_sync(now))
     }
 
@@ -246,18 +250,30 @@ impl LogWriter {
         })
     }
 
-    /// Makes a frame of the entries that were collected, or several if there are too many.
+    /// Under `always` nobody gains by a write before a sync can follow it, so entries gather for one.
+    fn awaits_next_sync(&self) -> bool {
+        self.policy == SyncPolicy::Always
+            && self.syncing.is_some()
+            && self.end() - self.written < JOINED_BYTES
+    }
+
+    /// Makes a frame of the entries that were collected.
     fn seal(&mut self) {
-        if self.entries.is_empty() {
+        if self.next_frame.len_bytes() == 0 {
             return;
         }
         self.collecting_since = None;
-        let entries = if self.entries.capacity() > KEPT_BYTES {
-            std::mem::take(&mut self.entries)
-        } else {
-            self.entries.split()
-        };
-        in_frames(&entries, self.frame_bytes, |entries| {
+        let frame = self.next_frame.seal(self.sealed, self.synced, self.epoch);
+        self.sealed += frame.len() as u64;
+        self.frames.push_back(frame);
+    }
+
+    /// Makes as many frames as `entries` need.
+    fn copy_to_frames(&mut self, entries: &[u8]) {
+        if entries.is_empty() {
+            return;
+        }
+        in_frames(entries, self.frame_bytes, |entries| {
             let frame = framed(self.sealed, self.synced, self.epoch, entries);
             self.sealed += frame.len() as u64;
             self.frames.push_back(frame);
@@ -352,7 +368,7 @@ impl LogWriter {
         self.forget_frames_before(end);
         // A client alone never waits: nothing came after what it was answered.
         let took = now.saturating_since(self.last_sync);
-        let others_wait = self.sealed > end;
+        let others_wait = self.end() > end;
         let delay = (took / REGROUP_PART).min(REGROUP_DELAY);
         self.sync_after = now + if others_wait { delay } else { Duration::ZERO };
     }
@@ -384,7 +400,8 @@ impl LogWriter {
             SyncPolicy::Always if waits => Some(self.sync_after),
             SyncPolicy::EverySecond | SyncPolicy::Always | SyncPolicy::Never => None,
         };
-        let may_write = self.writing.is_none() && self.roll_at.is_none();
+        let may_write =
+            self.writing.is_none() && self.roll_at.is_none() && !self.awaits_next_sync();
         let write = self.collecting_since.filter(|_| may_write);
         Instant::earliest(&[sync, write])
     }
@@ -476,13 +493,13 @@ mod tests {
         );
         append(&mut log, 2);
         let third = append(&mut log, 3);
-        let written = log.poll_operation(at(1));
-        assert!(
-            matches!(written, Some(Operation::Write { .. })),
-            "beside the sync"
-        );
+        assert_eq!((log.poll_operation(at(1)), log.deadline()), (None, None));
         log.handle_synced(true, at(2));
         assert_eq!(log.synced(), first);
+        let Some(Operation::Write { bytes, .. }) = log.poll_operation(at(2)) else {
+            panic!("the entries are not written");
+        };
+        assert_eq!(bytes.len() as u64, third - first, "both by one write");
         log.handle_written(true, at(2));
         assert_eq!(log.poll_operation(at(2)), None, "who was answered may join");
         let due = at(2) + Duration::from_millis(1) / REGROUP_PART;
@@ -520,14 +537,6 @@ mod tests {
     }
 
     #[test]
-    fn the_buffer_of_a_long_entry_is_not_kept() {
-        let mut log = writer(SyncPolicy::Never);
-        log.append(at(0), 1, |out| out.resize(KEPT_BYTES + 1, 0));
-        assert!(log.poll_operation(at(0)).is_some());
-        assert!(!log.entries.try_reclaim(1));
-    }
-
-    #[test]
     fn everysec_syncs_once_a_second_and_on_request() {
         let mut log = writer(SyncPolicy::EverySecond);
         append(&mut log, 1);
@@ -556,7 +565,7 @@ mod tests {
         let mut log = writer(SyncPolicy::Always);
         for is_written in [true, false] {
             append(&mut log, 1);
-            log.poll_operation(at(0));
+            assert!(log.poll_write(at(0)).is_some());
             log.handle_written(is_written, at(0));
             log.poll_operation(at(0));
         }

@@ -270,8 +270,13 @@ fn push_requests<'a>(out: &mut BytesMut, requests: impl ExactSizeIterator<Item =
     requests.for_each(|request| push_request(out, request));
 }
 
+#[inline]
 fn push_number(out: &mut BytesMut, number: u64) {
-    out.extend_from_slice(encode::u64(number, &mut encode::u64_buffer()));
+    match number {
+        // Most lengths, and a copy of known size is no call.
+        ..0x80 => out.extend_from_slice(&[number as u8]),
+        _ => out.extend_from_slice(encode::u64(number, &mut encode::u64_buffer())),
+    }
 }
 
 impl<'a> Entries<'a> {

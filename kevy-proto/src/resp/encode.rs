@@ -2,7 +2,8 @@
 //! encoder says it in the client's version, as Redis does.
 
 use super::{DoubleBuffer, ErrorReply};
-use bytes::{BufMut, BytesMut};
+use alloc::vec::Vec;
+use bytes::{BufMut, Bytes, BytesMut};
 
 /// The protocol version a client speaks; RESP2 until it sends `HELLO 3`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -14,12 +15,22 @@ pub enum RespVersion {
     V3,
 }
 
+/// Bytes of a reply that are not copied into its buffer.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Attachment {
+    /// How many bytes of the buffer precede them.
+    pub offset: usize,
+    pub bytes: Bytes,
+}
+
 /// Appends replies to a buffer.
 #[derive(Debug)]
 pub struct Encoder<'a> {
     out: &'a mut BytesMut,
     version: RespVersion,
     limit: usize,
+    attachments: Option<&'a mut Vec<Attachment>>,
 }
 
 impl<'a> Encoder<'a> {
@@ -29,6 +40,7 @@ impl<'a> Encoder<'a> {
             out,
             version,
             limit: usize::MAX,
+            attachments: None,
         }
     }
 
@@ -36,6 +48,16 @@ impl<'a> Encoder<'a> {
     #[must_use]
     pub fn with_limit(self, limit: usize) -> Self {
         Self { limit, ..self }
+    }
+
+    /// Lets [`Encoder::bulk_shared`] add to `attachments` instead of the buffer.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_attachments(self, attachments: Option<&'a mut Vec<Attachment>>) -> Self {
+        Self {
+            attachments,
+            ..self
+        }
     }
 
     /// The limit, for a part of the reply that is put together in another buffer.
@@ -75,6 +97,11 @@ impl<'a> Encoder<'a> {
     /// Takes back everything written since `mark`.
     pub fn truncate(&mut self, mark: usize) {
         self.out.truncate(mark);
+        if let Some(attachments) = &mut self.attachments {
+            while let Some(dropped) = attachments.pop_if(|last| last.offset > mark) {
+                self.limit += dropped.bytes.len();
+            }
+        }
     }
 
     /// Appends bytes that are RESP already.
@@ -117,12 +144,27 @@ impl<'a> Encoder<'a> {
     }
 
     /// A binary-safe string.
+    #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
         if self.fits(bytes) {
             put_bulk(self.out, b'$', bytes);
         } else {
             self.overflow();
         }
+    }
+
+    /// As [`Encoder::bulk`], as an attachment if the encoder takes them. It counts towards the limit all the same.
+    #[doc(hidden)]
+    pub fn bulk_shared(&mut self, bytes: Bytes) {
+        let fits = self.fits(&bytes);
+        let Some(attachments) = self.attachments.as_mut().filter(|_| fits) else {
+            return self.bulk(&bytes);
+        };
+        put_header(self.out, b'$', bytes.len() as i64);
+        self.limit -= bytes.len();
+        let offset = self.out.len();
+        attachments.push(Attachment { offset, bytes });
+        self.out.extend_from_slice(b"\r\n");
     }
 
     /// A number as a bulk string.

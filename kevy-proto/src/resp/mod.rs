@@ -25,7 +25,7 @@ pub use decode::{
 };
 pub use double::DoubleBuffer;
 pub use element::{MAX_REPLY_ELEMENTS, MAX_REPLY_LINE_BYTES};
-pub use encode::{Encoder, RespVersion, encode_request};
+pub use encode::{Attachment, Encoder, RespVersion, encode_request};
 pub use error::ErrorReply;
 pub use from_reply::{FromReply, Page, StreamEntry};
 pub use protocol_error::ProtocolError;

@@ -24,6 +24,7 @@ pub(crate) mod network;
 pub(crate) mod park;
 pub(crate) mod probe;
 pub(crate) mod segment;
+mod socket;
 pub(crate) mod spin;
 mod syncer;
 
@@ -49,7 +50,7 @@ use network::{Arrival, ConnectionCount, Network};
 use rustix::process::{Resource, getrlimit};
 use segment::OpenSegment;
 use spin::Spin;
-use std::io;
+use std::io::{self, IoSlice};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -330,6 +331,10 @@ impl Transport for GlommioHost {
         self.network.send(slot, bytes)
     }
 
+    fn send_slices(&mut self, slot: Slot, slices: &[IoSlice<'_>]) -> Sent {
+        self.network.send_slices(slot, slices)
+    }
+
     fn close(&mut self, slot: Slot) {
         self.network.close(slot);
     }
@@ -380,6 +385,12 @@ impl Storage for GlommioHost {
             .as_ref()
             .and_then(|disk| disk.write_to(&self.segments[owner.index()], operation));
         matches!(written, Some(Ok(())))
+    }
+
+    fn await_sync(&mut self) {
+        if let Some(syncer) = &mut self.syncer {
+            syncer.wait();
+        }
     }
 
     fn poll_ended(&mut self, events: &mut Vec<Event>) {

@@ -11,13 +11,14 @@ pub(crate) use super::count::ConnectionCount;
 use super::count::Counted;
 use super::descriptors::Reserve;
 use super::listener::{Accepted, Listener};
+use super::socket::{end_stream, retry};
 use kevy_node::host::{Door, Event, Peer, Received, Sent, Slot};
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
 use rustix::fd::{AsFd, AsRawFd, OwnedFd};
 use rustix::io::Errno;
-use rustix::net::{RecvFlags, SendFlags, Shutdown, recv, send, shutdown};
-use std::io;
+use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags, recv, send, sendmsg};
+use std::io::{self, IoSlice};
 use std::time::{Duration, Instant};
 
 /// The token of a shard's doorbell.
@@ -30,9 +31,6 @@ const EVENTS_PER_LOOK: usize = 1024;
 const ACCEPTS_PER_LOOK: usize = 512;
 /// How long accepting stops when the process or the machine has no more descriptors or memory.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// How many bytes that a client still sends are thrown away at a close, so that it gets the end of the stream after our
-/// reply, and not a reset in place of it.
-const DISCARDED_AT_CLOSE_BYTES: usize = 256 * 1024;
 
 /// A connection that was accepted, and is in no poller yet.
 pub(crate) struct Arrival {
@@ -187,6 +185,26 @@ impl Network {
 
     /// As [`Transport::send_bytes`](kevy_node::host::Transport::send_bytes).
     pub(crate) fn send(&mut self, slot: Slot, bytes: &[u8]) -> Sent {
+        self.send_with(slot, bytes.len(), |socket| {
+            send(socket, bytes, SendFlags::NOSIGNAL)
+        })
+    }
+
+    /// As [`Transport::send_slices`](kevy_node::host::Transport::send_slices).
+    pub(crate) fn send_slices(&mut self, slot: Slot, slices: &[IoSlice<'_>]) -> Sent {
+        let length = slices.iter().map(|slice| slice.len()).sum();
+        self.send_with(slot, length, |socket| {
+            let mut control = SendAncillaryBuffer::default();
+            sendmsg(socket, slices, &mut control, SendFlags::NOSIGNAL)
+        })
+    }
+
+    fn send_with(
+        &mut self,
+        slot: Slot,
+        length: usize,
+        send: impl Fn(&OwnedFd) -> Result<usize, Errno>,
+    ) -> Sent {
         let Some(connection) = self
             .connections
             .get_mut(slot.index())
@@ -194,12 +212,12 @@ impl Network {
         else {
             return Sent::Closed;
         };
-        let count = match retry(|| send(&connection.socket, bytes, SendFlags::NOSIGNAL)) {
+        let count = match retry(|| send(&connection.socket)) {
             Ok(count) => count,
             Err(Errno::WOULDBLOCK) => 0,
             Err(_) => return Sent::Closed,
         };
-        if count < bytes.len() && !connection.is_blocked {
+        if count < length && !connection.is_blocked {
             connection.is_blocked = true;
             if connection.is_unix && reregister(&self.poll, slot, connection).is_err() {
                 return Sent::Closed;
@@ -468,29 +486,4 @@ fn reregister(poll: &Poll, slot: Slot, connection: &Connection) -> io::Result<()
         Token(slot.index()),
         connection.interest(),
     )
-}
-
-/// Calls again if a signal came in between.
-fn retry<T>(mut call: impl FnMut() -> Result<T, Errno>) -> Result<T, Errno> {
-    loop {
-        match call() {
-            Err(Errno::INTR) => {}
-            result => return result,
-        }
-    }
-}
-
-/// Sends the end of the stream, and throws away what the peer has sent: a socket closed over unread bytes sends a reset,
-/// which can overtake our last reply.
-fn end_stream(socket: &OwnedFd) {
-    // Fails if the peer is gone, and then there is nobody to tell.
-    let _ = shutdown(socket, Shutdown::Write);
-    let mut discarded = 0;
-    let mut buffer = [0; 4096];
-    while discarded < DISCARDED_AT_CLOSE_BYTES {
-        match recv(socket, &mut buffer, RecvFlags::DONTWAIT) {
-            Ok((0, _)) | Err(_) => return,
-            Ok((count, _)) => discarded += count,
-        }
-    }
 }

@@ -13,13 +13,20 @@ use std::fs::File;
 use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::time::{Duration, Instant};
+
+/// For how long after the start of a sync the shard may wait for nothing else.
+const LONGEST_WAIT: Duration = Duration::from_millis(1);
 
 /// The shard's end of its thread, which ends when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Syncer {
     requests: SyncSender<Arc<File>>,
     results: Receiver<io::Result<()>>,
-    is_busy: bool,
+    /// When the sync under way began.
+    began: Option<Instant>,
+    /// Its result, if that was waited for.
+    result: Option<io::Result<()>>,
 }
 
 impl Syncer {
@@ -45,26 +52,39 @@ impl Syncer {
         Ok(Self {
             requests,
             results,
-            is_busy: false,
+            began: None,
+            result: None,
         })
     }
 
     /// Begins to sync `file`. A log has one sync at a time.
     pub(crate) fn sync(&mut self, file: Arc<File>) {
-        assert!(!self.is_busy, "two syncs of one log");
-        self.is_busy = true;
+        assert!(!self.is_busy(), "two syncs of one log");
+        self.began = Some(Instant::now());
         self.requests.send(file).expect("the thread outlives this");
     }
 
     /// Whether a sync is under way.
     pub(crate) fn is_busy(&self) -> bool {
-        self.is_busy
+        self.began.is_some()
+    }
+
+    /// Sleeps until the sync under way ends, if it does so within [`LONGEST_WAIT`] of its start.
+    pub(crate) fn wait(&mut self) {
+        if self.result.is_none()
+            && let Some(began) = self.began
+            && let Some(left) = LONGEST_WAIT.checked_sub(began.elapsed())
+        {
+            self.result = self.results.recv_timeout(left).ok();
+        }
     }
 
     /// The end of the sync, once it has come.
     pub(crate) fn poll(&mut self) -> Option<Event> {
-        let result = self.is_busy.then(|| self.results.try_recv().ok())??;
-        self.is_busy = false;
+        self.began?;
+        let result = self.result.take();
+        let result = result.or_else(|| self.results.try_recv().ok())?;
+        self.began = None;
         Some(Event::Disk {
             task: DiskTask::LogSync,
             result: result.map(|()| Bytes::new()).map_err(DiskFault::from),

@@ -361,6 +361,7 @@ fn mentions(path: &str, item: &str) -> bool {
 /// The modules that may have unsafe code.
 const UNSAFE_LEAVES: &[&str] = &[
     "crates/kevy-engine/src/raw.rs",
+    "crates/kevy-engine/src/raw/",
     "crates/kevy-lua/src/ffi/",
     "kevy/src/memory/allocator.rs",
 ];

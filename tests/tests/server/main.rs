@@ -8,6 +8,7 @@ mod connections;
 mod dump;
 mod monitor;
 mod notifications;
+mod pipelines;
 mod protocol;
 mod starting;
 mod tracking;

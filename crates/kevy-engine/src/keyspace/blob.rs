@@ -9,8 +9,8 @@
 
 use super::Encoding;
 use crate::raw::{TaggedBox, prefetch};
-use crate::varint::{push_varint, read_varint, varint_len};
-use alloc::vec::Vec;
+use crate::varint::{MAX_VARINT_BYTES, read_varint, write_varint};
+use bytes::Bytes;
 
 /// Flag: the eight bytes of a deadline precede the key.
 const HAS_DEADLINE: u32 = 1;
@@ -57,14 +57,6 @@ impl Parts<'_> {
     pub(super) fn fit_blob(&self) -> bool {
         self.key.len() + self.value.len() <= TaggedBox::MAX_BYTES - 4 * DEADLINE_BYTES
     }
-
-    #[inline]
-    fn len_bytes(&self) -> usize {
-        let key_bytes = self.key.len();
-        let length = usize::from(key_bytes >= LONG_KEY_BYTES) * varint_len(key_bytes);
-        let deadline = usize::from(self.deadline.is_some()) * DEADLINE_BYTES;
-        length + deadline + key_bytes + self.value.len()
-    }
 }
 
 /// Where key and value lie; decoded once per access.
@@ -77,33 +69,32 @@ struct Layout {
 impl Blob {
     /// Allocates exactly what `parts` need. They must [fit](Parts::fit_blob).
     pub(super) fn new(parts: Parts<'_>) -> Self {
-        let mut bytes = Vec::with_capacity(parts.len_bytes());
-        if parts.key.len() >= LONG_KEY_BYTES {
-            push_varint(&mut bytes, parts.key.len());
-        }
-        if let Some(deadline) = parts.deadline {
-            bytes.extend_from_slice(&deadline.to_le_bytes());
-        }
-        bytes.extend_from_slice(parts.key);
-        bytes.extend_from_slice(parts.value);
-        Self(TaggedBox::new(bytes.into_boxed_slice(), parts.tag()))
+        let mut length = [0; MAX_VARINT_BYTES];
+        let length = match parts.key.len() {
+            ..LONG_KEY_BYTES => &[],
+            long => write_varint(&mut length, long),
+        };
+        let deadline = parts.deadline.map(i64::to_le_bytes);
+        let deadline = deadline.as_ref().map_or(&[][..], |bytes| bytes);
+        let all = [length, deadline, parts.key, parts.value];
+        Self(TaggedBox::concat(&all, parts.tag()))
     }
 
-    /// Replaces everything but the key, in place if the size stays the same.
+    /// Replaces everything but the key, if the size stays the same and nobody shares the bytes. Says whether it has.
     #[inline]
-    pub(super) fn overwrite(&mut self, parts: Parts<'_>) {
+    pub(super) fn overwrite(&mut self, parts: Parts<'_>) -> bool {
         let layout = self.layout();
         let same_layout = parts.deadline.is_some() == self.has_deadline()
             && self.0.len() - layout.value_start == parts.value.len();
-        if !same_layout {
-            *self = Self::new(parts);
-            return;
+        if !same_layout || self.0.is_shared() {
+            return false;
         }
         self.0.tag = parts.tag();
         if let Some(deadline) = parts.deadline {
             self.write_deadline(layout, deadline);
         }
         self.0[layout.value_start..].copy_from_slice(parts.value);
+        true
     }
 
     /// The key.
@@ -128,6 +119,13 @@ impl Blob {
     #[inline]
     pub fn value(&self) -> &[u8] {
         &self.0[self.layout().value_start..]
+    }
+
+    /// The string as it is now, without a copy, if it is long enough for that.
+    #[inline]
+    pub(super) fn share_value(&self) -> Option<Bytes> {
+        let all = self.0.share()?;
+        Some(Bytes::from_owner(all).slice(self.layout().value_start..))
     }
 
     /// When the key goes, in Unix milliseconds.
@@ -221,6 +219,7 @@ impl Blob {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::varint::varint_len;
     use alloc::vec;
 
     fn parts<'a>(key: &'a [u8], value: &'a [u8], deadline: Option<i64>) -> Parts<'a> {
@@ -255,15 +254,13 @@ mod tests {
     fn an_equal_size_is_overwritten_in_place() {
         let mut blob = Blob::new(parts(b"key", b"value", Some(5)));
         let before = blob.0.as_ptr();
-        blob.overwrite(parts(b"key", b"other", Some(6)));
+        assert!(blob.overwrite(parts(b"key", b"other", Some(6))));
         assert_eq!(blob.0.as_ptr(), before);
         assert_eq!((blob.key(), blob.value()), (&b"key"[..], &b"other"[..]));
         assert_eq!(blob.deadline(), Some(6));
-        blob.overwrite(parts(b"key", b"longer than that", None));
-        assert_eq!(
-            (blob.value(), blob.deadline()),
-            (&b"longer than that"[..], None)
-        );
+        assert!(!blob.overwrite(parts(b"key", b"longer than that", Some(7))));
+        assert!(!blob.overwrite(parts(b"key", b"equal", None)));
+        assert_eq!((blob.value(), blob.deadline()), (&b"other"[..], Some(6)));
     }
 
     #[test]

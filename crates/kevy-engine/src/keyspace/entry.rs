@@ -5,10 +5,11 @@ use super::blob::{Blob, Parts};
 use super::growable::grow;
 use super::object::Object;
 use crate::Effects;
+use crate::raw::TaggedBox;
 use crate::value::{Collection, Hash, List, Set, SortedSet, Stream};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
-use kevy_proto::resp::ErrorReply;
+use kevy_proto::resp::{Encoder, ErrorReply};
 use kevy_proto::time::{Now, UnixMillis};
 
 /// The longest string that Redis keeps beside its header (`OBJ_ENCODING_EMBSTR_SIZE_LIMIT`), in bytes.
@@ -171,6 +172,25 @@ impl Entry {
         }
     }
 
+    /// Replies with the string. A long one is not copied if the encoder takes attachments.
+    ///
+    /// # Errors
+    /// [`ErrorReply::WrongType`] if it is no string; nothing is written then.
+    #[doc(hidden)]
+    #[inline]
+    pub fn reply_string(&self, reply: &mut Encoder<'_>) -> Result<(), ErrorReply> {
+        let value = self.string()?;
+        if value.len() >= TaggedBox::SHARED_BYTES
+            && let Self::String(blob) = self
+            && let Some(shared) = blob.share_value()
+        {
+            reply.bulk_shared(shared);
+        } else {
+            reply.bulk(value);
+        }
+        Ok(())
+    }
+
     /// When the key goes, if ever.
     pub fn deadline(&self) -> Option<UnixMillis> {
         self.deadline_ms().map(UnixMillis)
@@ -287,7 +307,6 @@ impl Entry {
     /// Replaces the value by a string; the key stays. Returns an object that it has replaced.
     pub(super) fn overwrite_string(&mut self, parts: Parts<'_>) -> Option<Self> {
         match self {
-            Self::String(blob) if parts.fit_blob() => blob.overwrite(parts),
             Self::String(_) => *self = Self::string_from(parts),
             Self::Object(_) => return Some(core::mem::replace(self, Self::string_from(parts))),
         }
@@ -342,9 +361,11 @@ fn emit_set(effects: &mut Effects, key: &[u8], value: &[u8], deadline: Option<&[
 }
 
 /// What an allocator with four size classes to a doubling (mimalloc) spends on `bytes`.
+#[inline]
 pub(crate) fn allocated(bytes: usize) -> usize {
     let step = (bytes.next_power_of_two() / 8).max(16);
-    bytes.next_multiple_of(step)
+    // `next_multiple_of` would divide.
+    (bytes + step - 1) & !(step - 1)
 }
 
 #[cfg(test)]

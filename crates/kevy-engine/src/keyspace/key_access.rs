@@ -86,15 +86,23 @@ impl<'a> KeyAccess<'a> {
             keyspace.note_event(EventClasses::NEW, "new", self.key);
             return;
         };
-        let before = (entry.deadline_ms(), entry.memory_bytes());
+        let deadline = entry.deadline_ms();
         if expiry == Expiry::Keep {
-            parts.deadline = before.0;
+            parts.deadline = deadline;
         }
         parts.clock = entry.clock();
-        let part_deadline = entry.part_deadline_ms();
+        if let Entry::String(blob) = entry
+            && blob.overwrite(parts)
+        {
+            if deadline != parts.deadline {
+                keyspace.deadline_changed(self.hash, deadline, parts.deadline);
+            }
+            return;
+        }
+        let (bytes, part_deadline) = (entry.memory_bytes(), entry.part_deadline_ms());
         let replaced = entry.overwrite_string(parts);
-        keyspace.used_bytes = keyspace.used_bytes - before.1 + entry.memory_bytes();
-        keyspace.deadline_changed(self.hash, before.0, parts.deadline);
+        keyspace.used_bytes = keyspace.used_bytes - bytes + entry.memory_bytes();
+        keyspace.deadline_changed(self.hash, deadline, parts.deadline);
         keyspace.part_deadline_changed(self.hash, part_deadline, None);
         if let Some(replaced) = replaced {
             keyspace.discard(replaced);

@@ -18,7 +18,11 @@ pub struct Prefetch {
 #[doc(hidden)]
 impl Keyspace {
     /// The first step.
-    #[inline]
+    #[expect(
+        clippy::inline_always,
+        reason = "a result that goes through memory is read back slowly"
+    )]
+    #[inline(always)]
     pub fn prefetch_segment(&self, key: &[u8]) -> Prefetch {
         let hash = self.table.hash(key);
         self.table.prefetch_segment(hash);

@@ -248,12 +248,15 @@ impl<E: Keyed> Segment<E> {
     }
 }
 
-/// The hash of `key`.
+/// The hash of `key`. Low hashes are twice as frequent as high ones, as in spiral storage. With even hashes all segments would
+/// grow and split in step, and leave the allocator's pages of each size class half empty behind them.
 #[inline]
 pub(super) fn hash_of(hasher: &FixedState, key: &[u8]) -> u64 {
     let mut state = hasher.build_hasher();
     state.write(key);
-    state.finish()
+    let even = state.finish();
+    // x - x (1 - x) / 3, with x between 0 and 1: its slope rises from 2/3 to 4/3.
+    even - ((u128::from(even) * u128::from(!even)) >> 64) as u64 / 3
 }
 
 /// The first slot to look at: the lowest bits of the hash, of which the directory uses the highest.

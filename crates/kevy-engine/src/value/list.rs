@@ -16,6 +16,7 @@ use super::capture::Capturable;
 use super::{Collection, EncodingLimits};
 use crate::Effects;
 use crate::keyspace::{Encoding, Value};
+use crate::raw::Thin;
 use alloc::boxed::Box;
 use chunks::Chunks;
 use core::ops::Range;
@@ -34,13 +35,13 @@ pub enum End {
 /// A list.
 #[derive(Clone, Debug)]
 pub struct List {
-    form: Form,
+    /// One word, because a list has an allocation to itself.
+    form: Thin<Pieces>,
 }
 
-#[derive(Clone, Debug)]
-enum Form {
-    Tiny(Tiny),
-    Pieces(Box<Pieces>),
+enum Form<'a> {
+    Tiny(Tiny<'a>),
+    Pieces(&'a Pieces),
 }
 
 #[derive(Clone, Debug)]
@@ -51,18 +52,16 @@ enum Pieces {
 
 impl Default for List {
     fn default() -> Self {
-        Self {
-            form: Form::Tiny(Tiny::default()),
-        }
+        Self { form: Thin::EMPTY }
     }
 }
 
 impl List {
     /// Number of elements.
     pub fn len(&self) -> usize {
-        match &self.form {
+        match self.form() {
             Form::Tiny(tiny) => tiny.len(),
-            Form::Pieces(pieces) => match &**pieces {
+            Form::Pieces(pieces) => match pieces {
                 Pieces::Small(packed) => packed.len(),
                 Pieces::Large(chunks) => chunks.len(),
             },
@@ -100,7 +99,7 @@ impl List {
         if index >= self.len() {
             return None;
         }
-        if let Form::Tiny(tiny) = &self.form {
+        if let Form::Tiny(tiny) = self.form() {
             return tiny.iter().nth(index);
         }
         let (piece, index) = self.locate(index);
@@ -115,9 +114,10 @@ impl List {
         limits: &EncodingLimits,
     ) {
         let limit = Limit::of(limits);
-        if let Form::Tiny(tiny) = &mut self.form
-            && tiny.push(end, elements.clone(), limit.most_elements())
+        if let Form::Tiny(tiny) = self.form()
+            && let Some(longer) = tiny.with(end, elements.clone(), limit.most_elements())
         {
+            self.form = longer;
             return;
         }
         self.grow(elements.clone(), limit);
@@ -223,15 +223,23 @@ impl List {
         Some(self.chunks_mut()?)
     }
 
+    #[inline]
+    fn form(&self) -> Form<'_> {
+        match self.form.get() {
+            Ok(pieces) => Form::Pieces(pieces),
+            Err(bytes) => Form::Tiny(Tiny(bytes)),
+        }
+    }
+
     fn remove_at_end(&mut self, end: End, count: usize) {
         let count = count.min(self.len());
         let first = match end {
             End::Left => 0,
             End::Right => self.len() - count,
         };
-        if let Form::Tiny(tiny) = &mut self.form {
+        if let Form::Tiny(tiny) = self.form() {
             let kept = tiny.iter().skip(if first == 0 { count } else { 0 });
-            *tiny = Tiny::of(kept.take(tiny.len() - count));
+            self.form = Tiny::of(kept.take(tiny.len() - count));
             return;
         }
         match self.pieces_mut() {
@@ -246,7 +254,7 @@ impl List {
     }
 
     fn runs_from(&self, piece: usize) -> impl DoubleEndedIterator<Item = Iter<'_>> {
-        let tiny = match &self.form {
+        let tiny = match self.form() {
             Form::Tiny(tiny) => Some(tiny.iter()),
             Form::Pieces(_) => None,
         };
@@ -262,9 +270,9 @@ impl List {
     }
 
     fn piece_slices(&self) -> (&[Packed], &[Packed]) {
-        match &self.form {
+        match self.form() {
             Form::Tiny(_) => (&[], &[]),
-            Form::Pieces(pieces) => match &**pieces {
+            Form::Pieces(pieces) => match pieces {
                 Pieces::Small(packed) => (core::slice::from_ref(packed), &[]),
                 Pieces::Large(chunks) => chunks.pieces(),
             },
@@ -274,29 +282,23 @@ impl List {
     /// A tiny list stops being one.
     #[inline]
     fn pieces_mut(&mut self) -> &mut Pieces {
-        if let Form::Tiny(tiny) = &self.form {
+        if let Form::Tiny(tiny) = self.form() {
             let mut packed = Packed::default();
             tiny.iter().for_each(|element| packed.push_back(element));
-            self.form = Form::Pieces(Box::new(Pieces::Small(packed)));
+            self.form = Thin::boxed(Pieces::Small(packed));
         }
-        match &mut self.form {
-            Form::Pieces(pieces) => pieces,
-            Form::Tiny(_) => unreachable!("it was just converted"),
-        }
+        self.form.get_mut().expect("it was just converted")
     }
 
     fn chunks(&self) -> Option<&Chunks> {
-        match &self.form {
-            Form::Pieces(pieces) if let Pieces::Large(chunks) = &**pieces => Some(chunks),
+        match self.form() {
+            Form::Pieces(Pieces::Large(chunks)) => Some(chunks),
             Form::Pieces(_) | Form::Tiny(_) => None,
         }
     }
 
     fn chunks_mut(&mut self) -> Option<&mut Chunks> {
-        let Form::Pieces(pieces) = &mut self.form else {
-            return None;
-        };
-        match &mut **pieces {
+        match self.form.get_mut()? {
             Pieces::Large(chunks) => Some(chunks),
             Pieces::Small(_) => None,
         }
@@ -383,11 +385,11 @@ impl Collection for List {
     }
 
     fn heap_bytes(&self) -> usize {
-        let form = match &self.form {
+        let form = match self.form() {
             Form::Tiny(tiny) => tiny.heap_bytes(),
             Form::Pieces(pieces) => {
                 size_of::<Pieces>()
-                    + match &**pieces {
+                    + match pieces {
                         Pieces::Small(packed) => packed.heap_bytes(),
                         Pieces::Large(chunks) => size_of::<Chunks>() + chunks.heap_bytes(),
                     }

@@ -8,6 +8,7 @@ mod limits;
 mod mail;
 mod monitor;
 mod notifications;
+mod output;
 pub mod pause;
 mod queue;
 mod relay;

@@ -5,13 +5,15 @@
 //!
 //! Output may be *held* until the log is durable up to a position; only what is free is sent.
 
-use bytes::{Buf, BytesMut};
+use super::output::Output;
+use bytes::BytesMut;
+use kevy_proto::resp::Attachment;
 use std::collections::VecDeque;
 
 /// Output of one connection, and what it waits for.
 #[derive(Debug, Default)]
 pub struct ReplyOrder {
-    output: BytesMut,
+    output: Output,
     /// Replies from the oldest outstanding one on. Invariant: the front is not ready.
     waiting: VecDeque<Place>,
     /// The number of the request that the front of `waiting` belongs to; without waiting ones, the next request's.
@@ -38,9 +40,6 @@ enum Place {
     Muted,
     Ready(BytesMut),
 }
-
-/// Largest output buffer that an idle connection keeps.
-const KEPT_BYTES: usize = 16 * 1024;
 
 impl ReplyOrder {
     /// Takes the next number for a request whose reply comes later, with [`ReplyOrder::complete`].
@@ -70,7 +69,27 @@ impl ReplyOrder {
             self.waiting.is_empty(),
             "a direct reply would overtake an outstanding one"
         );
-        &mut self.output
+        self.output.tail_mut()
+    }
+
+    /// Takes the attachments of the reply that was just written to [`ReplyOrder::output_mut`].
+    #[inline]
+    pub(crate) fn attach(&mut self, attachments: &mut Vec<Attachment>) {
+        if !attachments.is_empty() {
+            self.output.attach(attachments.drain(..));
+        }
+    }
+
+    /// As [`ReplyOrder::complete`], with all the output of `other`.
+    pub(crate) fn complete_from(&mut self, number: u64, other: Self) {
+        let is_next =
+            number == self.first && matches!(self.waiting.front(), Some(Place::Outstanding));
+        let reply = if is_next {
+            self.output.append_chunks(other.output)
+        } else {
+            other.output.into_contiguous()
+        };
+        self.complete(number, reply);
     }
 
     /// Counts a request that was replied to directly.
@@ -84,6 +103,10 @@ impl ReplyOrder {
 
     /// Adds the reply of the next request behind those that are outstanding.
     pub fn push(&mut self, reply: BytesMut) {
+        if self.is_direct() {
+            self.output.append(reply);
+            return self.count_direct();
+        }
         let number = self.begin();
         self.complete(number, reply);
     }
@@ -113,16 +136,7 @@ impl ReplyOrder {
             self.waiting.pop_front();
             self.first += 1;
             self.waiting_bytes -= reply.len();
-            self.append(reply);
-        }
-    }
-
-    fn append(&mut self, reply: BytesMut) {
-        // A large reply that would only be copied becomes the output itself.
-        if self.output.is_empty() && reply.len() > KEPT_BYTES {
-            self.output = reply;
-        } else {
-            self.output.extend_from_slice(&reply);
+            self.output.append(reply);
         }
     }
 
@@ -140,7 +154,8 @@ impl ReplyOrder {
             None => {
                 let newest = self.first.checked_sub(1)?;
                 self.first = newest;
-                self.output.split_off(output_before.min(self.output.len()))
+                let tail = self.output.tail_mut();
+                tail.split_off(output_before.min(tail.len()))
             }
         };
         Some((self.begin(), reply))
@@ -157,7 +172,7 @@ impl ReplyOrder {
                 self.waiting_bytes += message.len();
             }
             Some(Place::Outstanding | Place::Muted) | None => {
-                self.output.extend_from_slice(message);
+                self.output.tail_mut().extend_from_slice(message);
             }
         }
     }
@@ -167,14 +182,36 @@ impl ReplyOrder {
         self.waiting.len()
     }
 
-    /// Bytes of replies that are known and in order.
+    /// Bytes of replies that are known and in order. Under [`drive`](crate::drive::drive) a long value may end them early.
     pub fn output(&self) -> &[u8] {
-        &self.output
+        self.output.front()
+    }
+
+    /// The length of all output.
+    #[inline]
+    pub(crate) fn output_bytes(&self) -> usize {
+        self.output.len()
     }
 
     /// Of the output, the bytes that can be sent now.
     pub fn sendable(&self) -> &[u8] {
-        &self.output[..(self.free_end - self.sent) as usize]
+        let front = self.output.front();
+        &front[..self.sendable_bytes().min(front.len())]
+    }
+
+    #[inline]
+    pub(crate) fn sendable_bytes(&self) -> usize {
+        (self.free_end - self.sent) as usize
+    }
+
+    /// [`ReplyOrder::sendable`], and what can be sent behind it.
+    pub(crate) fn sendable_slices(&self) -> impl Iterator<Item = &[u8]> {
+        let mut left = self.sendable_bytes();
+        self.output.slices().map_while(move |slice| {
+            let length = slice.len().min(left);
+            left -= length;
+            (length > 0).then(|| &slice[..length])
+        })
     }
 
     /// Lets all output go that does not wait behind such as is held.
@@ -230,24 +267,16 @@ impl ReplyOrder {
 
     /// Frees the buffer if it is empty. It may be much larger than its capacity says, which leaves out what was sent.
     pub(crate) fn release_buffer(&mut self) {
-        if self.output.is_empty() {
-            self.output = BytesMut::new();
+        if self.output.len() == 0 {
+            self.output = Output::default();
         }
     }
 
     /// Forgets `count` bytes of the output: they were sent.
     pub fn consume(&mut self, count: usize) {
         let count = count.min(self.output.len());
-        self.output.advance(count);
+        self.output.consume(count);
         self.sent += count as u64;
-        if self.output.is_empty() {
-            if self.output.capacity() > KEPT_BYTES {
-                self.output = BytesMut::new();
-            } else {
-                // Gets back the room in front that `advance` left.
-                self.output.clear();
-            }
-        }
     }
 }
 

@@ -204,6 +204,12 @@ impl Session {
         }
     }
 
+    /// Whether its next reply can be written straight to its output.
+    #[inline]
+    pub(crate) fn replies_at_once(&self) -> bool {
+        self.replies.is_direct() && self.client.reply_mode == ReplyMode::On
+    }
+
     /// Adds the reply of its next request, unless the client wants none.
     pub(crate) fn finish_reply(&mut self, mut reply: BytesMut) {
         if self.client.reply_mode != ReplyMode::On {

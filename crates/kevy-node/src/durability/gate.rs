@@ -1,6 +1,7 @@
 //! Output waits at the gate until what it tells of is in the log, and on enough replicas, as far as that is asked for.
 
 use super::Durability;
+use super::log::Log;
 use crate::base::{Env, Lease, Slot};
 use crate::clients::{Clients, Session};
 use crate::store::{Dependencies, Stores};
@@ -65,6 +66,11 @@ impl Durability {
             && self
                 .log()
                 .is_some_and(|log| !log.is_streamed && !log.is_always())
+    }
+
+    /// Whether the output of several clients waits for a sync under `always`. One client alone sends nothing meanwhile.
+    pub(crate) fn awaits_sync(&self) -> bool {
+        self.gate.held.len() > 1 && self.log().is_some_and(Log::is_always)
     }
 
     /// Lets the new output of a session go, or wait. To be called once its turn is over. False if the session must be closed.

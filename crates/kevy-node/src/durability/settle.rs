@@ -218,6 +218,7 @@ impl Log {
         let Some((records, sequence)) = taken else {
             return;
         };
+        self.journal.reserve(records.entry_bytes());
         for (group, effects) in records.iter() {
             let commit =
                 group.map(|group| self.commit_of_group(stores, group, stores.ledger().seal(group)));

@@ -116,9 +116,7 @@ impl Shard {
             // A proxy that has used up its time slice left more of the same.
             session.may_dispatch |= proxy.state == State::Parked;
             session.dependencies.merge(&proxy.dependencies);
-            session
-                .replies
-                .complete(reply_number, std::mem::take(proxy.replies.output_mut()));
+            session.replies.complete_from(reply_number, proxy.replies);
             if session.state == State::Blocked && !is_mutant {
                 session.state = State::Open;
                 proxy.input.unsplit(std::mem::take(&mut session.input));

@@ -55,6 +55,16 @@ pub(super) struct Call<'a> {
     pub(super) command: &'static Command,
     pub(super) args: Args<'a>,
     pub(super) version: RespVersion,
+    /// The reply goes straight to a session's output, which takes its attachments afterwards.
+    pub(super) may_attach: bool,
+}
+
+impl Call<'_> {
+    /// The same call, for a reply that is joined with others.
+    pub(super) fn for_part(self) -> Self {
+        let may_attach = false;
+        Self { may_attach, ..self }
+    }
 }
 
 /// What a blocking command waits for if it found nothing, or the error that it has replied.
@@ -143,6 +153,7 @@ impl Shard {
                 command,
                 args,
                 version,
+                may_attach: false,
             },
             out,
         )
@@ -155,6 +166,7 @@ impl Shard {
             command,
             args,
             version,
+            ..
         } = call;
         if command.flags.contains(Flags::RUNS_SCRIPT) {
             self.run_script(command, args, version, out);
@@ -167,14 +179,14 @@ impl Shard {
             {
                 self.run_on(id, call, out)
             }
-            (_, Placement::EveryShard(how)) => self.run_everywhere(call, how, out),
+            (_, Placement::EveryShard(how)) => self.run_everywhere(call.for_part(), how, out),
             (Reach::One(id), _) => self.run_on(id, call, out),
-            (_, Placement::Cursor(_)) => self.run_scan(call, out),
+            (_, Placement::Cursor(_)) => self.run_scan(call.for_part(), out),
             (_, Placement::Split(_)) if command.name == "mget" => {
                 self.run_mget(call, out);
                 Ok(None)
             }
-            (_, Placement::Split(how)) => self.run_key_by_key(call, how, out),
+            (_, Placement::Split(how)) => self.run_key_by_key(call.for_part(), how, out),
             (Reach::Several, _) => {
                 let keys = std::mem::take(&mut self.exec.plan.keys);
                 let ran = self.run_together(call, args, &keys, out);
@@ -205,6 +217,19 @@ impl Shard {
         self.stores
             .effects()
             .want(is_observed || self.durability.has_log());
+        let ran = self.run_and_record(id, call, out);
+        self.depend_on_read(id, call.command, call.args);
+        ran
+    }
+
+    /// Runs a command on a store for which it is settled whether effects are wanted.
+    #[inline]
+    pub(super) fn run_and_record(
+        &mut self,
+        id: ShardId,
+        call: Call<'_>,
+        out: &mut BytesMut,
+    ) -> Ran {
         let asker = self.exec.asker;
         let ran = self.call_engine(id, call, out);
         let (store, effects) = self.stores.with_effects(id);
@@ -212,12 +237,12 @@ impl Shard {
             self.record_effects(id);
         }
         self.exec.asker = asker;
-        self.depend_on_read(id, call.command, call.args);
         ran
     }
 
     /// Leaves the effects to be recorded, and in `asker` their cause.
-    #[inline]
+    #[expect(clippy::inline_always, reason = "the call costs as much as the body")]
+    #[inline(always)]
     fn call_engine(&mut self, id: ShardId, call: Call<'_>, out: &mut BytesMut) -> Ran {
         let limit = self.command_reply_limit();
         self.exec.unit.has_written |= call.command.is_write();
@@ -227,7 +252,9 @@ impl Shard {
         keyspace.set_touching(!self.exec.unit.no_touch);
         let mut context = Context {
             keyspace,
-            reply: Encoder::new(out, call.version).with_limit(limit),
+            reply: Encoder::new(out, call.version)
+                .with_limit(limit)
+                .with_attachments(call.may_attach.then_some(&mut self.exec.attachments)),
             effects,
             now: self.env.now(),
             wait: None,
@@ -245,7 +272,10 @@ impl Shard {
     fn run_mget(&mut self, call: Call<'_>, out: &mut BytesMut) {
         let keys = std::mem::take(&mut self.exec.plan.keys);
         self.prefetch_keys(call.args, &keys);
-        let mut reply = Encoder::new(out, call.version).with_limit(self.command_reply_limit());
+        let mut attachments = std::mem::take(&mut self.exec.attachments);
+        let mut reply = Encoder::new(out, call.version)
+            .with_limit(self.command_reply_limit())
+            .with_attachments(call.may_attach.then_some(&mut attachments));
         reply.array(keys.len());
         self.stores.effects().want(true);
         // Its only effects are those of expiry.
@@ -254,13 +284,16 @@ impl Shard {
             let (store, effects) = self.stores.with_effects(id);
             let keyspace = &mut store.keyspace;
             keyspace.set_touching(!self.exec.unit.no_touch);
-            let value = keyspace.string(call.args.at(position), self.env.now(), effects);
-            reply.bulk_or_null(value.unwrap_or_default());
+            let entry = keyspace.lookup(call.args.at(position), self.env.now(), effects);
+            if entry.is_none_or(|entry| entry.reply_string(&mut reply).is_err()) {
+                reply.null();
+            }
             if keyspace.has_events() || !effects.is_empty() {
                 self.record_effects(id);
             }
         }
         self.exec.reply_limit.is_exceeded |= reply.is_over_limit();
+        self.exec.attachments = attachments;
         self.depend_on_all_read(call);
         self.exec.asker = asker;
         self.exec.plan.keys = keys;

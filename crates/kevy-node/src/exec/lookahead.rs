@@ -4,8 +4,11 @@ use super::command_table::{Found, Handler};
 use super::prefetch::BATCH_KEYS;
 use crate::clients::Session;
 use crate::shard::Shard;
-use kevy_proto::command::Keys;
+use kevy_engine::Command;
+use kevy_proto::command::{Flags, Keys};
+use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Decoder, Span};
+use kevy_proto::slot::SlotMap;
 use std::ops::Range;
 
 /// A request with more arguments ends the batch, and is decoded alone.
@@ -24,6 +27,38 @@ struct Request {
     spans: Range<usize>,
     end: usize,
     found: Found,
+    /// The store of its key, if it is a command that [`is_single_key`].
+    store: Option<ShardId>,
+}
+
+/// A request that [`is_single_key`].
+#[derive(Debug)]
+pub(super) struct SingleKey<'a> {
+    pub(super) command: &'static Command,
+    /// As [`Found::index`].
+    pub(super) index: usize,
+    pub(super) args: Args<'a>,
+    /// Where it ends in the input.
+    pub(super) end: usize,
+}
+
+/// Whether a command uses its first argument as a key, no other key, and never blocks.
+#[inline]
+fn is_single_key(handler: Handler) -> bool {
+    let Handler::Engine(command) = handler else {
+        return false;
+    };
+    let has_one_key = matches!(
+        command.keys,
+        Keys::Range {
+            first: 1,
+            last: 1,
+            ..
+        }
+    );
+    has_one_key
+        && !command.flags.contains(Flags::BLOCKING)
+        && !command.flags.contains(Flags::MOVABLEKEYS)
 }
 
 impl Batch {
@@ -47,26 +82,61 @@ impl Batch {
         Some((request.found, args, request.end))
     }
 
-    /// The key of each request that has exactly one, and the first of counted keys, such as a script's.
-    pub(super) fn keys<'a>(&'a self, input: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
+    /// The store of the next request, if it has a single key.
+    #[inline]
+    pub(super) fn next_store(&self) -> Option<ShardId> {
+        self.requests.get(self.taken)?.store
+    }
+
+    /// The next request, for which [`Batch::next_store`] has named a store.
+    #[inline]
+    pub(super) fn take_single_key<'a>(&'a mut self, input: &'a [u8]) -> SingleKey<'a> {
+        let (found, args, end) = self.take(input).expect("a request with a store is next");
+        let Handler::Engine(command) = found.handler else {
+            unreachable!("only the engine's commands have a store");
+        };
+        SingleKey {
+            command,
+            index: found.index,
+            args,
+            end,
+        }
+    }
+
+    /// The arguments of the request that was taken last.
+    pub(super) fn last_args<'a>(&'a self, input: &'a [u8]) -> Args<'a> {
+        self.args(&self.requests[self.taken - 1], input)
+    }
+
+    #[inline]
+    fn args<'a>(&'a self, request: &Request, input: &'a [u8]) -> Args<'a> {
+        Args::new(input, &self.spans[request.spans.clone()])
+    }
+
+    /// The key of each request that has a single one, and the first of counted keys, such as a script's. Each with its store.
+    #[inline]
+    pub(super) fn keys<'a>(
+        &'a self,
+        input: &'a [u8],
+        map: SlotMap,
+    ) -> impl Iterator<Item = (ShardId, &'a [u8])> {
         self.requests.iter().filter_map(move |request| {
-            let Handler::Engine(command) = request.found.handler else {
+            let args = self.args(request, input);
+            if let Some(id) = request.store {
+                return Some((id, args.at(1)));
+            }
+            let Handler::Engine(Command {
+                keys: Keys::Counted { count_at, .. },
+                ..
+            }) = request.found.handler
+            else {
                 return None;
             };
-            let args = Args::new(input, &self.spans[request.spans.clone()]);
-            if let Keys::Counted { count_at, .. } = command.keys {
-                let count_at = count_at as usize;
-                return args.get(count_at + 1).filter(|_| args.at(count_at) != b"0");
-            }
-            let is_single = matches!(
-                command.keys,
-                Keys::Range {
-                    first: 1,
-                    last: 1,
-                    ..
-                }
-            );
-            args.get(1).filter(|_| is_single)
+            let count_at = *count_at as usize;
+            let key = args
+                .get(count_at + 1)
+                .filter(|_| args.at(count_at) != b"0")?;
+            Some((map.owner_of_key(key), key))
         })
     }
 }
@@ -82,6 +152,7 @@ impl Shard {
         mut position: usize,
     ) {
         batch.clear();
+        let map = self.env.map();
         while batch.requests.len() < BATCH_KEYS {
             let first = batch.spans.len();
             let Some(end) = decoder.decode_whole(input, position, MOST_ARGUMENTS, &mut batch.spans)
@@ -89,10 +160,17 @@ impl Shard {
                 break;
             };
             let spans = first..batch.spans.len();
-            let Ok(found) = self.commands.find(Args::new(input, &batch.spans[first..])) else {
+            let args = Args::new(input, &batch.spans[first..]);
+            let Ok(found) = self.commands.find(args) else {
                 break;
             };
-            batch.requests.push(Request { spans, end, found });
+            let store = is_single_key(found.handler).then(|| map.owner_of_key(args.at(1)));
+            batch.requests.push(Request {
+                spans,
+                end,
+                found,
+                store,
+            });
             position = end;
         }
         if batch.requests.len() > 1 {

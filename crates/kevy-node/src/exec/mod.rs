@@ -39,6 +39,7 @@ mod scan;
 mod scripting;
 mod sessions;
 mod shared;
+mod single_key;
 mod summary;
 mod unit;
 
@@ -57,13 +58,22 @@ pub use summary::Summary;
 use crate::base::Slot;
 use crate::clients::{Asker, Leftover, State};
 use crate::shard::Shard;
+use bytes::BytesMut;
 use kevy_proto::ids::ShardId;
+use kevy_proto::resp::Attachment;
 
 /// What a shard keeps to run requests.
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Exec {
     unit: unit::Unit,
     reply_limit: reply_limit::ReplyLimit,
+    /// Whether the host sends attachments.
+    allows_attachments: bool,
+    /// Those of the reply at work.
+    attachments: Vec<Attachment>,
+    /// For replies of the node's own commands; kept for its memory.
+    reply: BytesMut,
     plan: keys::Plan,
     /// On whose behalf the command at work runs.
     asker: Asker,
@@ -90,6 +100,11 @@ pub(crate) struct Exec {
 }
 
 impl Exec {
+    /// From now on long strings in replies are shared with the keyspace, not copied.
+    pub(crate) fn allow_attachments(&mut self) {
+        self.allows_attachments = true;
+    }
+
     /// Panics if an invariant is broken.
     pub(crate) fn check(&self) {
         assert!(
@@ -100,6 +115,7 @@ impl Exec {
             self.unit.dependencies.is_empty() && !self.reply_limit.is_exceeded,
             "no unit is at work"
         );
+        assert!(self.attachments.is_empty(), "they go with their reply");
     }
 }
 

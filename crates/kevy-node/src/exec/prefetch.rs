@@ -4,7 +4,7 @@ use super::lookahead::Batch;
 use crate::clients::Session;
 use crate::shard::Shard;
 use crate::store::Stores;
-use kevy_engine::keyspace::Prefetch;
+use kevy_engine::keyspace::{Keyspace, Prefetch};
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::Args;
 
@@ -19,8 +19,43 @@ const LONGEST_KEY_BYTES: usize = 256;
 #[derive(Debug, Default)]
 pub(super) struct Prefetcher {
     is_worthwhile: bool,
-    /// The keys on their way, each with its store.
-    keys: Vec<(ShardId, Prefetch)>,
+    /// The keys on their way, and the store of each. As pairs they would be copied unaligned, which stalls the processor.
+    keys: Vec<Prefetch>,
+    stores: Vec<ShardId>,
+}
+
+impl Prefetcher {
+    /// Takes the first step for a key.
+    #[inline]
+    fn begin(&mut self, id: ShardId, keyspace: &Keyspace, key: &[u8]) {
+        self.stores.push(id);
+        self.keys.push(keyspace.prefetch_segment(key));
+    }
+
+    /// Takes the steps after the first, each for all keys.
+    fn finish(&mut self, stores: &Stores) {
+        if let [id] = *stores.held() {
+            let keyspace = &stores.latched(id).keyspace;
+            self.take_steps(|_| keyspace);
+        } else {
+            self.take_steps(|id| &stores.latched(id).keyspace);
+        }
+        self.keys.clear();
+        self.stores.clear();
+    }
+
+    #[inline]
+    fn take_steps<'a>(&mut self, keyspace: impl Fn(ShardId) -> &'a Keyspace) {
+        for (id, key) in self.stores.iter().zip(&self.keys) {
+            keyspace(*id).prefetch_slot(key);
+        }
+        for (id, key) in self.stores.iter().zip(&mut self.keys) {
+            keyspace(*id).prefetch_entry(key);
+        }
+        for (id, key) in self.stores.iter().zip(&self.keys) {
+            keyspace(*id).prefetch_bytes(key);
+        }
+    }
 }
 
 impl Shard {
@@ -32,18 +67,14 @@ impl Shard {
     /// Prefetches the keys at these positions of `args`, from stores that the unit reaches.
     #[inline]
     pub(super) fn prefetch_keys(&mut self, args: Args<'_>, keys: &[(usize, ShardId)]) {
-        let Prefetcher {
-            is_worthwhile: true,
-            keys: hints,
-        } = &mut self.exec.prefetcher
-        else {
+        let prefetcher = &mut self.exec.prefetcher;
+        if !prefetcher.is_worthwhile {
             return;
-        };
-        for &(position, id) in keys.iter().take(2 * BATCH_KEYS) {
-            let keyspace = &self.stores.get(id).keyspace;
-            hints.push((id, keyspace.prefetch_segment(args.at(position))));
         }
-        finish(&mut self.stores, hints);
+        for &(position, id) in keys.iter().take(2 * BATCH_KEYS) {
+            prefetcher.begin(id, &self.stores.get(id).keyspace, args.at(position));
+        }
+        prefetcher.finish(&self.stores);
     }
 
     /// Between two units: prefetches the keys of a batch, up to the first whose store another shard has latched.
@@ -53,41 +84,17 @@ impl Shard {
         if !self.exec.prefetcher.is_worthwhile || self.exec.is_attending || may_leave() {
             return;
         }
-        let (map, hints) = (self.env.map(), &mut self.exec.prefetcher.keys);
-        for key in batch.keys(input) {
+        let (map, prefetcher) = (self.env.map(), &mut self.exec.prefetcher);
+        for (id, key) in batch.keys(input, map) {
             if key.len() > LONGEST_KEY_BYTES {
                 continue;
             }
-            let id = map.owner_of_key(key);
-            if !self.stores.try_latch(id) {
+            if !(self.stores.holds(id) || self.stores.try_latch(id)) {
                 break;
             }
-            hints.push((id, self.stores.get(id).keyspace.prefetch_segment(key)));
+            prefetcher.begin(id, &self.stores.latched(id).keyspace, key);
         }
-        finish(&mut self.stores, hints);
+        prefetcher.finish(&self.stores);
         self.stores.release_stores();
     }
-}
-
-/// Takes the steps after the first, each for all keys.
-fn finish(stores: &mut Stores, keys: &mut Vec<(ShardId, Prefetch)>) {
-    if let [id] = *stores.held() {
-        let keyspace = &stores.get(id).keyspace;
-        keys.iter().for_each(|(_, key)| keyspace.prefetch_slot(key));
-        keys.iter_mut()
-            .for_each(|(_, key)| keyspace.prefetch_entry(key));
-        keys.iter()
-            .for_each(|(_, key)| keyspace.prefetch_bytes(key));
-    } else {
-        for (id, key) in &*keys {
-            stores.get(*id).keyspace.prefetch_slot(key);
-        }
-        for (id, key) in &mut *keys {
-            stores.get(*id).keyspace.prefetch_entry(key);
-        }
-        for (id, key) in &*keys {
-            stores.get(*id).keyspace.prefetch_bytes(key);
-        }
-    }
-    keys.clear();
 }

@@ -14,6 +14,7 @@ use bytes::{Buf, BytesMut};
 use kevy_engine::{Command, may_block};
 use kevy_proto::command::Flags;
 use kevy_proto::resp::{Args, Decoded, Encoder, ErrorReply, ProtocolError, is_cross_protocol};
+use kevy_proto::time::Instant;
 use std::time::Duration;
 
 /// For how long one pipeline runs before its replies so far are sent, and other sessions have their turn. A client can then
@@ -21,6 +22,15 @@ use std::time::Duration;
 const TIME_SLICE: Duration = Duration::from_micros(500);
 /// The same by the size of the replies, so that output limits are looked at in time.
 const SLICE_BYTES: usize = 1024 * 1024;
+/// The largest buffer that is kept for the next reply.
+const KEPT_REPLY_BYTES: usize = 1024;
+
+/// Where the turn of one pipeline ends.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Slice {
+    end: Instant,
+    output_end: usize,
+}
 
 impl Shard {
     /// A command is about to run of which only the name is known. Subcommands are not counted then.
@@ -87,17 +97,21 @@ impl Shard {
         let mut decoder = std::mem::take(&mut session.decoder);
         let (mut batch, mut position) = (std::mem::take(&mut self.exec.batch), 0);
         self.metrics.start_stopwatch(&self.env);
-        let slice_end = self.metrics.last_reading() + TIME_SLICE;
-        let output_end = session.replies.len_bytes() + SLICE_BYTES;
+        let slice = Slice {
+            end: self.metrics.last_reading() + TIME_SLICE,
+            output_end: session.replies.len_bytes() + SLICE_BYTES,
+        };
         while session.state == State::Open && position < input.len() {
-            let is_slice_over =
-                self.metrics.last_reading() > slice_end || session.replies.len_bytes() > output_end;
-            if is_slice_over && !self.exec.is_attending {
+            if self.is_over(slice, session) && !self.exec.is_attending {
                 self.end_slice(session);
                 break;
             }
             if batch.is_empty() && decoder.is_idle() {
                 self.look_ahead(&mut batch, (session, &decoder), input, position);
+            }
+            if let Some(end) = self.run_single_keys(session, &mut batch, input, slice) {
+                position = end;
+                continue;
             }
             let rest = &input[position..];
             let (found, args, end) = match batch.take(input) {
@@ -133,6 +147,11 @@ impl Shard {
         self.metrics.settle_stopwatch(&self.env);
         session.decoder = decoder;
         position
+    }
+
+    #[inline]
+    pub(super) fn is_over(&self, slice: Slice, session: &Session) -> bool {
+        self.metrics.last_reading() > slice.end || session.replies.len_bytes() > slice.output_end
     }
 
     /// The session goes on in the next turn. A proxy goes home.
@@ -353,13 +372,16 @@ impl Shard {
             command,
             args,
             version: session.client.version,
+            may_attach: false,
         };
         if may_block(command, args) {
             self.run_or_block(session, call);
         } else if session.client.readonly && command.flags.contains(Flags::RUNS_SCRIPT) {
             self.run_script_or_redirect(session, call);
-        } else if session.replies.is_direct() && session.client.reply_mode == ReplyMode::On {
-            self.run_planned(call, session.replies.output_mut());
+        } else if session.replies_at_once() {
+            let may_attach = self.exec.allows_attachments;
+            self.run_planned(Call { may_attach, ..call }, session.replies.output_mut());
+            session.replies.attach(&mut self.exec.attachments);
             session.replies.count_direct();
         } else {
             let mut reply = BytesMut::new();
@@ -386,9 +408,17 @@ impl Shard {
         run: crate::exec::commands::Run,
         args: Args<'_>,
     ) {
-        let mut reply = BytesMut::new();
+        let mut reply = std::mem::take(&mut self.exec.reply);
         let outcome = run(self, session, args, &mut reply);
         match outcome {
+            Ok(Outcome::Replied)
+                if reply.capacity() <= KEPT_REPLY_BYTES && session.replies_at_once() =>
+            {
+                session.replies.output_mut().extend_from_slice(&reply);
+                session.replies.count_direct();
+                reply.clear();
+                self.exec.reply = reply;
+            }
             Ok(Outcome::Replied) => session.finish_reply(reply),
             Ok(Outcome::Silent) => session.replies.push(BytesMut::new()),
             Ok(Outcome::Ask(query, finish)) => {

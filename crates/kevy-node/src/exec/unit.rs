@@ -343,7 +343,7 @@ impl Shard {
             && positions.iter().all(|at| !unstable.contains(args.at(*at)))
     }
 
-    fn depend_on(&mut self, id: ShardId) {
+    pub(super) fn depend_on(&mut self, id: ShardId) {
         let sequence = self.stores.get(id).log.sequence();
         if !self.stores.watermark(id).is_settled(sequence) {
             let view = self.leased_view();

@@ -144,6 +144,7 @@ impl Stats {
     }
 
     /// Counts a call of the command with this number.
+    #[inline]
     pub fn count_call(&mut self, index: usize) {
         if let Some(command) = self.command(index) {
             command.calls += 1;
@@ -188,11 +189,16 @@ impl Stats {
     #[inline]
     fn command(&mut self, index: usize) -> Option<&mut CommandStats> {
         if self.commands.len() <= index && index != UNKNOWN_COMMAND {
-            self.commands.resize(index + 1, CommandStats::default());
+            self.add_commands(index + 1);
         }
         let command = self.commands.get_mut(index)?;
         self.changed_blocks |= 1 << (index / BLOCK_COMMANDS % u128::BITS as usize);
         Some(command)
+    }
+
+    #[cold]
+    fn add_commands(&mut self, count: usize) {
+        self.commands.resize(count, CommandStats::default());
     }
 
     /// Has the whole summary published at the end of the turn.

@@ -272,7 +272,7 @@ impl Shard {
 
     /// Whether a client's output is to be sent before the end of the turn, while it is in the processor's cache.
     pub(super) fn has_large_output(&mut self, slot: Slot) -> bool {
-        let is_large = |session: &Session| session.replies.output().len() >= EARLY_OUTPUT_BYTES;
+        let is_large = |session: &Session| session.replies.output_bytes() >= EARLY_OUTPUT_BYTES;
         self.clients.session(slot).is_some_and(is_large) && self.may_send(slot)
     }
 
@@ -322,6 +322,13 @@ impl Shard {
             Owner::Forwarding => self.forwarding().map(|links| links.output(slot)),
         };
         output.unwrap_or_default()
+    }
+
+    /// The output of a client in slices, if [`Shard::output`] is not all that can be sent.
+    #[inline]
+    pub(super) fn scattered_output(&self, slot: Slot) -> Option<impl Iterator<Item = &[u8]>> {
+        let replies = &self.clients.session(slot)?.replies;
+        (replies.sendable().len() < replies.sendable_bytes()).then(|| replies.sendable_slices())
     }
 
     /// The next connection to close.

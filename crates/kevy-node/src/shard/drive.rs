@@ -8,9 +8,10 @@ use super::connections::Owner;
 use super::host::{Event, Host, Patience, Received, Sent};
 use super::shutdown::SHUTDOWN_GRACE;
 use crate::base::Slot;
+use smallvec::SmallVec;
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::io;
+use std::io::{self, IoSlice};
 use std::rc::Rc;
 
 /// Size of the buffer that bytes are read into, one per shard. A request that arrives whole is executed from there.
@@ -19,6 +20,8 @@ pub const READ_BUFFER_BYTES: usize = 256 * 1024;
 pub const READS_PER_TURN: usize = 2;
 /// How many messages are handled before connections get their turn again.
 pub const MESSAGES_PER_TURN: usize = 1024;
+/// How many slices of a client's output one send takes.
+const SLICES_PER_SEND: usize = 64;
 
 /// Runs `shard` on `host` until it has shut down. Calls `on_open` once it serves clients.
 ///
@@ -37,6 +40,7 @@ pub async fn drive<H: Host + 'static>(
     let mut driver = Driver::new();
     let host = Rc::new(RefCell::new(host));
     attend(&mut shard, &host, &driver.pending);
+    shard.exec.allow_attachments();
     shard.env.set_clock(host.clone());
     shard.env.set_client_fitter(host.borrow().client_fitter());
     shard
@@ -50,6 +54,9 @@ pub async fn drive<H: Host + 'static>(
             deadline: shard.deadline(),
             expects_messages: shard.expects_messages() || shard.durability.awaits_log_writes(),
         };
+        if !patience.none && !patience.expects_messages && shard.durability.awaits_sync() {
+            host.borrow_mut().await_sync();
+        }
         let is_lent = !patience.none && shard.durability.lend_log(&shard.env, patience.deadline);
         host.borrow_mut().wait(patience, &mut driver.events).await?;
         if is_lent && let Some(operation) = shard.durability.reclaim_log(&shard.env) {
@@ -212,7 +219,7 @@ impl Driver {
             }
         }
 
-        while let Some(event) = self.next_event() {
+        while let Some(event) = self.next_event(|_| true) {
             self.handle(shard, host, event);
         }
         let messages_left = take_messages(shard, host);
@@ -221,7 +228,7 @@ impl Driver {
         }
         shard.note_read();
         shard.replicate();
-        self.write_log(shard, host);
+        self.write_log(shard, host, |_| true);
         while let Some((number, address)) = shard.poll_connect() {
             host.borrow_mut().connect(number, &address);
         }
@@ -237,14 +244,20 @@ impl Driver {
             || shard.has_readable();
     }
 
-    /// Starts what is to be done with files. Other shards are woken first: they write their logs meanwhile.
-    fn write_log<H: Host>(&mut self, shard: &mut Shard, host: &RefCell<H>) {
+    /// Starts what is to be done with files. Other shards are woken first: they write their logs meanwhile. Handles the
+    /// pending events that `is_due` picks.
+    fn write_log<H: Host>(
+        &mut self,
+        shard: &mut Shard,
+        host: &RefCell<H>,
+        is_due: fn(&Event) -> bool,
+    ) {
         send_messages(shard, host);
         self.start_operations(shard, host);
         host.borrow_mut().poll_ended(&mut self.events);
         let has_ended = !self.events.is_empty();
         self.pending.borrow_mut().extend(self.events.drain(..));
-        while let Some(event) = self.next_event() {
+        while let Some(event) = self.next_event(is_due) {
             self.handle(shard, host, event);
         }
         if has_ended {
@@ -259,6 +272,12 @@ impl Driver {
             shard.replicate();
             self.start_operations(shard, host);
         }
+    }
+
+    /// Writes the logs between two reads, so that large commits are copied within the processor's cache, and no buffer grows.
+    fn write_log_early<H: Host>(&mut self, shard: &mut Shard, host: &RefCell<H>) {
+        shard.replicate();
+        self.write_log(shard, host, |event| matches!(event, Event::Disk { .. }));
     }
 
     fn start_operations<H: Host>(&mut self, shard: &mut Shard, host: &RefCell<H>) {
@@ -290,8 +309,13 @@ impl Driver {
         }
     }
 
-    fn next_event(&self) -> Option<Event> {
-        self.pending.borrow_mut().pop_front()
+    #[inline]
+    fn next_event(&self, is_due: fn(&Event) -> bool) -> Option<Event> {
+        let mut pending = self.pending.borrow_mut();
+        match pending.iter().position(is_due)? {
+            0 => pending.pop_front(),
+            at => pending.remove(at),
+        }
     }
 
     fn handle<H: Host>(&mut self, shard: &mut Shard, host: &RefCell<H>, event: Event) {
@@ -321,6 +345,9 @@ impl Driver {
             match received {
                 Received::Bytes(count) => {
                     shard.handle_bytes(slot, &self.buffer[..count]);
+                    if shard.stores.take_large_commits() {
+                        self.write_log_early(shard, host);
+                    }
                     if shard.has_large_output(slot) {
                         send(shard, host, slot);
                     }
@@ -378,6 +405,15 @@ fn send_replies<H: Host>(shard: &mut Shard, host: &RefCell<H>) {
 }
 
 fn send<H: Host>(shard: &mut Shard, host: &RefCell<H>, slot: Slot) {
+    while let Some((sent, offered)) = send_scattered(shard, host, slot) {
+        let Sent::Bytes(count) = sent else {
+            return shard.handle_send_failed(slot);
+        };
+        shard.handle_sent(slot, count);
+        if count < offered {
+            return;
+        }
+    }
     let output = shard.output(slot);
     if output.is_empty() {
         return;
@@ -387,4 +423,13 @@ fn send<H: Host>(shard: &mut Shard, host: &RefCell<H>, slot: Slot) {
         Sent::Bytes(count) => shard.handle_sent(slot, count),
         Sent::Closed => shard.handle_send_failed(slot),
     }
+}
+
+/// Sends output that has attachments: how far that came, and how many bytes were offered.
+#[inline]
+fn send_scattered<H: Host>(shard: &Shard, host: &RefCell<H>, slot: Slot) -> Option<(Sent, usize)> {
+    let slices = shard.scattered_output(slot)?.take(SLICES_PER_SEND);
+    let slices: SmallVec<[IoSlice<'_>; 4]> = slices.map(IoSlice::new).collect();
+    let offered = slices.iter().map(|slice| slice.len()).sum();
+    Some((host.borrow_mut().send_slices(slot, &slices), offered))
 }

@@ -11,7 +11,7 @@ pub use kevy_log::Disk;
 use kevy_log::{DiskOperation, DiskResult, DiskTask};
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::Instant;
-use std::io;
+use std::io::{self, IoSlice};
 use std::time::Duration;
 
 /// Everything one shard's driver needs.
@@ -115,6 +115,21 @@ pub trait Transport {
     /// Sends as much of `bytes` as goes without waiting.
     fn send_bytes(&mut self, slot: Slot, bytes: &[u8]) -> Sent;
 
+    /// As [`Transport::send_bytes`], for `slices` one behind the other.
+    fn send_slices(&mut self, slot: Slot, slices: &[IoSlice<'_>]) -> Sent {
+        let mut total = 0;
+        for slice in slices {
+            let Sent::Bytes(count) = self.send_bytes(slot, slice) else {
+                return Sent::Closed;
+            };
+            total += count;
+            if count < slice.len() {
+                break;
+            }
+        }
+        Sent::Bytes(total)
+    }
+
     /// Closes the connection: the peer sees the end of the stream after what was sent. The slot is free from the next turn on.
     fn close(&mut self, slot: Slot);
 
@@ -167,6 +182,10 @@ pub trait Storage {
     /// Appends the ends of operations that are over already, so that replies which wait for them leave in the same turn. A host
     /// may leave them for [`Transport::wait`].
     fn poll_ended(&mut self, _events: &mut Vec<Event>) {}
+
+    /// The shard has nothing to do, and replies wait for the sync of its log. A host may block for a moment until that ends, so that
+    /// new requests gather for the next sync instead of waking the shard one by one.
+    fn await_sync(&mut self) {}
 
     /// How large a file may grow, in bytes. Asked once.
     fn largest_file_bytes(&self) -> u64 {

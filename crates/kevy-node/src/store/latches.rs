@@ -109,6 +109,12 @@ impl Stores {
         self.with_effects(id).0
     }
 
+    /// A store that is latched already, to look at.
+    #[inline]
+    pub(crate) fn latched(&self, id: ShardId) -> &Store {
+        self.guards[id.index()].as_ref().expect("it is latched")
+    }
+
     /// This shard's store, which is latched.
     #[inline]
     pub(crate) fn own(&mut self) -> &mut Store {

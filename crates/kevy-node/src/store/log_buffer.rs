@@ -53,6 +53,13 @@ impl Records {
         self.records.last().map_or(0, |record| record.end)
     }
 
+    /// About how long their log entries are.
+    pub(crate) fn entry_bytes(&self) -> usize {
+        /// A kind and a count, as most entries have them.
+        const HEAD_BYTES: usize = 2;
+        self.len_bytes() + self.records.len() * HEAD_BYTES
+    }
+
     pub(crate) fn clear(&mut self) {
         if self.bytes.capacity() > KEPT_BYTES {
             *self = Self::default();

@@ -45,6 +45,9 @@ pub(crate) use watches::WATCHED_KEYS_PER_CONNECTION;
 pub(crate) use watermark::Dependencies;
 use watermark::Watermark;
 
+/// From this size on a log buffer does not wait for the end of the turn.
+const EARLY_LOG_BYTES: usize = 64 * 1024;
+
 /// One shard's access to the stores of the process.
 pub(crate) struct Stores {
     own: ShardId,
@@ -61,6 +64,8 @@ pub(crate) struct Stores {
     claims: Claims,
     /// Other shards whose logs this turn has given work.
     due_logs: Vec<ShardId>,
+    /// A commit has filled a log buffer to [`EARLY_LOG_BYTES`].
+    has_large_commits: bool,
     reclaimer: Option<Box<dyn Reclaimer>>,
 }
 
@@ -78,6 +83,7 @@ impl Stores {
             admission: AdmissionView::new(config),
             claims: Claims::default(),
             due_logs: Vec::new(),
+            has_large_commits: false,
             reclaimer: None,
         }
     }
@@ -126,12 +132,19 @@ impl Stores {
         buffer.commit(group);
         let after = buffer.len_bytes();
         self.shared.backpressure.note(before, after);
+        self.has_large_commits |= before < EARLY_LOG_BYTES && after >= EARLY_LOG_BYTES;
         if was_empty {
             self.shared.progress[id.index()]
                 .has_unlogged
                 .store(true, Ordering::Release);
             self.ask_to_log(id);
         }
+    }
+
+    /// Whether a log buffer has become large since the last call.
+    #[inline]
+    pub(crate) fn take_large_commits(&mut self) -> bool {
+        std::mem::take(&mut self.has_large_commits)
     }
 
     /// Whether this shard's log buffer has commits.

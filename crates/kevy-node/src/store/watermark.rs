@@ -75,19 +75,25 @@ impl Dependencies {
     }
 
     pub(crate) fn add(&mut self, store: ShardId, sequence: u64, view: Option<u64>) {
-        self.view = self.view.into_iter().chain(view).min();
+        self.add_range((store, sequence, sequence), view);
+    }
+
+    #[inline]
+    fn add_range(&mut self, (store, from, to): (ShardId, u64, u64), view: Option<u64>) {
+        if let Some(view) = view {
+            self.view = Some(self.view.map_or(view, |known| known.min(view)));
+        }
         match self.commits.iter_mut().find(|(known, ..)| *known == store) {
-            Some((_, first, last)) => (*first, *last) = (sequence.min(*first), sequence.max(*last)),
-            None => self.commits.push((store, sequence, sequence)),
+            Some((_, first, last)) => (*first, *last) = (from.min(*first), to.max(*last)),
+            None => self.commits.push((store, from, to)),
         }
     }
 
     #[inline]
     pub(crate) fn merge(&mut self, other: &Self) {
         self.scopes.add(other.scopes);
-        for (store, first, last) in other.iter() {
-            self.add(store, first, other.view);
-            self.add(store, last, other.view);
+        for range in other.iter() {
+            self.add_range(range, other.view);
         }
     }
 

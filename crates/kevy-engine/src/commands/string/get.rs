@@ -89,8 +89,10 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
 ];
 
 fn get(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
-    let value = ctx.keyspace.string(args.at(1), ctx.now, ctx.effects)?;
-    ctx.reply.bulk_or_null(value);
+    match ctx.keyspace.lookup(args.at(1), ctx.now, ctx.effects) {
+        Some(entry) => entry.reply_string(&mut ctx.reply)?,
+        None => ctx.reply.null(),
+    }
     Ok(())
 }
 
@@ -177,8 +179,10 @@ fn mget(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     ctx.reply.array(args.len() - 1);
     for key in args.skip(1).iter() {
         // A key of another type counts as none.
-        let value = ctx.keyspace.string(key, ctx.now, ctx.effects);
-        ctx.reply.bulk_or_null(value.unwrap_or_default());
+        let entry = ctx.keyspace.lookup(key, ctx.now, ctx.effects);
+        if entry.is_none_or(|entry| entry.reply_string(&mut ctx.reply).is_err()) {
+            ctx.reply.null();
+        }
     }
     Ok(())
 }

@@ -335,15 +335,9 @@ impl DoubleEndedIterator for Iter<'_> {
 
 impl ExactSizeIterator for Iter<'_> {}
 
-/// Appends `element` with its lengths.
-pub(super) fn push_element(bytes: &mut Vec<u8>, element: &[u8]) {
-    let (start, head) = (bytes.len(), varint_len(element.len()));
-    bytes.resize(start + element.len() + 2 * head, 0);
-    write_element(&mut bytes[start..], element, head);
-}
-
+/// Fills `place` with `element` between its lengths, which take `head` bytes each.
 #[inline]
-fn write_element(place: &mut [u8], element: &[u8], head: usize) {
+pub(super) fn write_element(place: &mut [u8], element: &[u8], head: usize) {
     let (front, rest) = place.split_at_mut(head);
     let (middle, back) = rest.split_at_mut(element.len());
     middle.copy_from_slice(element);

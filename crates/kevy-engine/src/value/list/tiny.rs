@@ -3,29 +3,23 @@
 //! Elements of one length, as ids often are, lie side by side. Others are laid out as in [`packed`](super::packed).
 
 use super::End;
-use super::packed::{Iter, push_element};
-use crate::raw::TaggedBox;
+use super::packed::{Iter, write_element};
+use crate::raw::{ShortBytes, Thin};
 use crate::varint::varint_len;
-use alloc::boxed::Box;
-use alloc::vec::Vec;
 
 /// How many elements it holds at most, and how many bytes of them.
 const MOST_ELEMENTS: usize = 16;
 const MOST_BYTES: usize = 256;
+/// The low bits of the tag are the number of elements. Above them is the length of all, or 0 if each has its own.
+const COUNT_BITS: u32 = 5;
 
-/// The tag has the number of elements in its low byte. Above it is the length of all, or 0 if each has its own.
-#[derive(Clone, Debug)]
-pub(super) struct Tiny(TaggedBox);
+/// A view of such a list.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Tiny<'a>(pub(super) ShortBytes<'a>);
 
-impl Default for Tiny {
-    fn default() -> Self {
-        Self(TaggedBox::new(Box::default(), 0))
-    }
-}
-
-impl Tiny {
+impl<'a> Tiny<'a> {
     /// A list of `elements`, which must be few and short.
-    pub(super) fn of<'a>(elements: impl Iterator<Item = &'a [u8]> + Clone) -> Self {
+    pub(super) fn of<T>(elements: impl Iterator<Item = &'a [u8]> + Clone) -> Thin<T> {
         let mut width = elements.clone().next().map_or(0, <[u8]>::len);
         let (mut count, mut framed_bytes) = (0, 0);
         for element in elements.clone() {
@@ -34,49 +28,49 @@ impl Tiny {
             count += 1;
         }
         debug_assert!(count <= MOST_ELEMENTS && width <= MOST_BYTES);
-        let mut bytes = Vec::with_capacity(if width > 0 {
+        let length = if width > 0 {
             count * width
         } else {
             framed_bytes
-        });
-        for element in elements {
-            if width > 0 {
-                bytes.extend_from_slice(element);
-            } else {
-                push_element(&mut bytes, element);
+        };
+        let tag = (width << COUNT_BITS | count) as u16;
+        Thin::bytes(tag, length as u16, |mut rest| {
+            for element in elements {
+                let head = usize::from(width == 0) * varint_len(element.len());
+                let place = rest.split_off_mut(..element.len() + 2 * head);
+                write_element(place.expect("it was counted"), element, head);
             }
-        }
-        let tag = (width << 8 | count) as u32;
-        Self(TaggedBox::new(bytes.into_boxed_slice(), tag))
+        })
     }
 
     #[inline]
-    pub(super) fn len(&self) -> usize {
-        usize::from(self.0.tag as u8)
+    pub(super) fn len(self) -> usize {
+        usize::from(self.0.tag & ((1 << COUNT_BITS) - 1))
     }
 
-    pub(super) fn heap_bytes(&self) -> usize {
-        self.0.len()
+    pub(super) fn heap_bytes(self) -> usize {
+        self.0.heap_bytes()
     }
 
     #[inline]
-    pub(super) fn iter(&self) -> Iter<'_> {
-        Iter::new(&self.0, self.len(), self.0.tag as usize >> 8)
+    pub(super) fn iter(self) -> Iter<'a> {
+        let width = usize::from(self.0.tag >> COUNT_BITS);
+        Iter::new(self.0.bytes, self.len(), width)
     }
 
-    /// Adds elements at one end, unless there would be more than it holds or than `most`; says whether it has.
-    pub(super) fn push<'a>(
-        &mut self,
+    /// The list with more elements at one end, unless there would be more than it holds or than `most`.
+    pub(super) fn with<'b, T>(
+        self,
         end: End,
-        elements: impl Iterator<Item = &'a [u8]>,
+        elements: impl Iterator<Item = &'b [u8]>,
         most: usize,
-    ) -> bool {
+    ) -> Option<Thin<T>> {
         let mut all = [&[][..]; MOST_ELEMENTS];
-        let (mut count, mut bytes) = (self.len(), self.0.len());
+        let (mut count, mut bytes) = (self.len(), self.0.bytes.len());
         for element in elements {
             bytes += element.len();
             if count >= most.min(MOST_ELEMENTS) || bytes > MOST_BYTES {
-                return false;
+                return None;
             }
             all[count] = element;
             count += 1;
@@ -88,7 +82,6 @@ impl Tiny {
             all[self.len()..count].reverse();
             all[..count].rotate_left(self.len());
         }
-        *self = Self::of(all[..count].iter().copied());
-        true
+        Some(Tiny::of(all[..count].iter().copied()))
     }
 }

@@ -1,0 +1,124 @@
+//! The frame that is being put together. It is written where it will stay, so sealing it copies nothing.
+//!
+//! Frames are cut from blocks of two sizes. As allocations of their own they would come in every size, and an allocator keeps
+//! megabytes of pages for each class of large sizes.
+
+use bytes::{Bytes, BytesMut};
+use kevy_proto::log::{FRAME_HEADER_BYTES, encode_frame};
+
+const SMALL_BLOCK_BYTES: usize = 64 * 1024;
+/// Above mimalloc's largest size class.
+const LARGE_BLOCK_BYTES: usize = 576 * 1024;
+/// The longest frame for which a small block is taken.
+const SMALL_FRAME_BYTES: usize = SMALL_BLOCK_BYTES / 4;
+/// The room that an entry finds without asking. A longer one lets the buffer grow.
+const USUAL_ENTRY_BYTES: usize = 1024;
+
+/// The next frame of a file.
+#[derive(Debug, Default)]
+pub(crate) struct FrameBuffer {
+    /// Invariant: empty, or room for the header and at least one byte of entries.
+    bytes: BytesMut,
+}
+
+impl FrameBuffer {
+    /// How long the frame is with its header; 0 without entries.
+    pub(crate) fn len_bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
+    pub(crate) fn entries(&self) -> &[u8] {
+        self.bytes.get(FRAME_HEADER_BYTES..).unwrap_or_default()
+    }
+
+    /// Makes room for so many more bytes of entries.
+    #[inline]
+    pub(crate) fn reserve(&mut self, bytes: usize) {
+        let more = FRAME_HEADER_BYTES + bytes + USUAL_ENTRY_BYTES;
+        if !self.bytes.try_reclaim(more) {
+            self.move_to_new_block(more);
+        }
+    }
+
+    fn move_to_new_block(&mut self, more: usize) {
+        let needed = self.bytes.len() + more;
+        let mut block = BytesMut::with_capacity(match needed {
+            ..=SMALL_FRAME_BYTES => SMALL_BLOCK_BYTES,
+            _ => needed.max(2 * self.bytes.len()).max(LARGE_BLOCK_BYTES),
+        });
+        block.extend_from_slice(&self.bytes);
+        self.bytes = block;
+    }
+
+    /// Lets `push` append entries.
+    #[inline]
+    pub(crate) fn append(&mut self, push: impl FnOnce(&mut BytesMut)) {
+        if self.bytes.is_empty() {
+            self.reserve(0);
+            self.bytes.extend_from_slice(&[0; FRAME_HEADER_BYTES]);
+        } else if self.bytes.capacity() - self.bytes.len() < USUAL_ENTRY_BYTES {
+            self.reserve(0);
+        }
+        push(&mut self.bytes);
+        if self.entries().is_empty() {
+            self.bytes.clear();
+        }
+    }
+
+    /// The frame at `position`, with the header that [`encode_frame`] makes. There must be entries.
+    pub(crate) fn seal(&mut self, position: u64, synced: u64, epoch: u64) -> Bytes {
+        let (header, entries) = self.bytes.split_at_mut(FRAME_HEADER_BYTES);
+        header.copy_from_slice(&encode_frame(position, synced, epoch, entries));
+        // What is left of an oversized block would keep all of it allocated.
+        if self.bytes.capacity() > LARGE_BLOCK_BYTES {
+            std::mem::take(&mut self.bytes).freeze()
+        } else {
+            self.bytes.split().freeze()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kevy_proto::log::decode_frame;
+
+    #[test]
+    fn frames_stay_whole_while_later_ones_fill_and_leave_their_block() {
+        let mut buffer = FrameBuffer::default();
+        let lengths = [1, 900, 20_000, 70_000, 3, LARGE_BLOCK_BYTES, 5].repeat(8);
+        let frames: Vec<Bytes> = (0..)
+            .zip(&lengths)
+            .map(|(number, &length)| {
+                for _ in 0..3 {
+                    buffer.append(|out| out.extend_from_slice(&vec![number; length]));
+                }
+                buffer.seal(7, 0, 1)
+            })
+            .collect();
+        for ((number, length), frame) in (0..).zip(lengths).zip(frames) {
+            let entries = decode_frame(&frame, 7).unwrap().entries;
+            assert_eq!(entries, vec![number; 3 * length]);
+        }
+    }
+
+    #[test]
+    fn a_reserved_entry_is_sealed_where_it_was_written() {
+        let mut buffer = FrameBuffer::default();
+        buffer.reserve(100_000);
+        let mut written = std::ptr::null();
+        buffer.append(|out| {
+            written = out.as_ptr();
+            out.resize(100_000, 1);
+        });
+        assert_eq!(buffer.seal(0, 0, 0).as_ptr(), written);
+    }
+
+    #[test]
+    fn the_buffer_of_a_long_entry_is_not_kept() {
+        let mut buffer = FrameBuffer::default();
+        buffer.append(|out| out.resize(LARGE_BLOCK_BYTES + 1, 0));
+        drop(buffer.seal(0, 0, 0));
+        assert!(!buffer.bytes.try_reclaim(1));
+    }
+}

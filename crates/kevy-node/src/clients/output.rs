@@ -1,0 +1,148 @@
+//! The bytes that wait to be sent to one client: a buffer, and long values that are shared with the keyspace.
+
+use bytes::{Buf, Bytes, BytesMut};
+use kevy_proto::resp::Attachment;
+use std::collections::VecDeque;
+
+/// Largest buffer that an idle connection keeps.
+const KEPT_BYTES: usize = 16 * 1024;
+
+/// A queue of bytes.
+#[derive(Debug, Default)]
+pub(super) struct Output {
+    /// What precedes `tail`. Invariant: none is empty.
+    chunks: VecDeque<Bytes>,
+    chunk_bytes: usize,
+    tail: BytesMut,
+}
+
+impl Output {
+    #[inline]
+    pub(super) fn len(&self) -> usize {
+        self.chunk_bytes + self.tail.len()
+    }
+
+    /// The buffer at the end, to be appended to.
+    #[inline]
+    pub(super) fn tail_mut(&mut self) -> &mut BytesMut {
+        &mut self.tail
+    }
+
+    /// The bytes, in order.
+    #[inline]
+    pub(super) fn slices(&self) -> impl Iterator<Item = &[u8]> {
+        let chunks = self.chunks.iter().map(|chunk| &chunk[..]);
+        chunks.chain([&self.tail[..]])
+    }
+
+    /// The first of [`Output::slices`].
+    #[inline]
+    pub(super) fn front(&self) -> &[u8] {
+        self.chunks.front().map_or(&self.tail, |chunk| chunk)
+    }
+
+    pub(super) fn append(&mut self, bytes: BytesMut) {
+        // A large reply that would only be copied becomes the buffer itself.
+        if self.tail.is_empty() && bytes.len() > KEPT_BYTES {
+            self.tail = bytes;
+        } else {
+            self.tail.extend_from_slice(&bytes);
+        }
+    }
+
+    /// Appends all of `other` but its tail, which is returned.
+    pub(super) fn append_chunks(&mut self, other: Self) -> BytesMut {
+        if !other.chunks.is_empty() {
+            self.close_tail(self.tail.len());
+            other.chunks.into_iter().for_each(|chunk| self.push(chunk));
+        }
+        other.tail
+    }
+
+    /// Inserts bytes at ascending offsets of the tail.
+    pub(super) fn attach(&mut self, attachments: impl Iterator<Item = Attachment>) {
+        let mut closed = 0;
+        for Attachment { offset, bytes } in attachments {
+            self.close_tail(offset - closed);
+            closed = offset;
+            self.push(bytes);
+        }
+    }
+
+    fn close_tail(&mut self, length: usize) {
+        let closed = self.tail.split_to(length).freeze();
+        self.push(closed);
+    }
+
+    fn push(&mut self, chunk: Bytes) {
+        if !chunk.is_empty() {
+            self.chunk_bytes += chunk.len();
+            self.chunks.push_back(chunk);
+        }
+    }
+
+    /// All bytes in one buffer.
+    pub(super) fn into_contiguous(self) -> BytesMut {
+        if self.chunks.is_empty() {
+            return self.tail;
+        }
+        let mut all = BytesMut::with_capacity(self.len());
+        self.slices().for_each(|slice| all.extend_from_slice(slice));
+        all
+    }
+
+    /// Forgets the first `count` bytes, which must be there.
+    pub(super) fn consume(&mut self, mut count: usize) {
+        while let Some(chunk) = self.chunks.front_mut() {
+            let sent = count.min(chunk.len());
+            self.chunk_bytes -= sent;
+            count -= sent;
+            if sent < chunk.len() {
+                return chunk.advance(sent);
+            }
+            self.chunks.pop_front();
+        }
+        self.tail.advance(count);
+        if self.tail.is_empty() {
+            if self.tail.capacity() > KEPT_BYTES {
+                self.tail = BytesMut::new();
+            } else {
+                // Gets back the room in front that `advance` left.
+                self.tail.clear();
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn attachment(offset: usize, text: &'static str) -> Attachment {
+        let bytes = Bytes::from(text);
+        Attachment { offset, bytes }
+    }
+
+    #[test]
+    fn attachments_are_sent_in_their_places_however_sends_are_cut() {
+        for step in 1..=12 {
+            let mut other = Output::default();
+            other.append("ce".into());
+            other.attach([attachment(1, "DD")].into_iter());
+            let mut output = Output::default();
+            output.append("ab".into());
+            output.attach([attachment(0, "X"), attachment(1, "YYY")].into_iter());
+            let tail = output.append_chunks(other);
+            output.append(tail);
+            let mut rest = &b"XaYYYbcDDe"[..];
+            while !rest.is_empty() {
+                assert_eq!(output.slices().collect::<Vec<_>>().concat(), rest);
+                assert_eq!((output.len(), output.front()[0]), (rest.len(), rest[0]));
+                let count = step.min(rest.len());
+                output.consume(count);
+                rest = &rest[count..];
+            }
+            assert_eq!(output.len(), 0);
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Pipelines give the replies that their requests would get one by one, also of long strings that are sent without a copy.
+
+use kevy_tests::connection::{Connection, request};
+use kevy_tests::process::Signal;
+use kevy_tests::reply::Reply;
+use kevy_tests::server::Spec;
+use kevy_tests::slots::key_on_each_shard;
+
+use crate::info;
+
+/// Sends all requests at once, and only then reads.
+fn expect(client: &mut Connection, steps: &[(Vec<&[u8]>, Reply)]) {
+    let requests = steps.iter().flat_map(|(words, _)| request(words));
+    client.send(&requests.collect::<Vec<u8>>()).unwrap();
+    for (number, (_, expected)) in steps.iter().enumerate() {
+        assert!(client.read().unwrap() == *expected, "reply {number}");
+    }
+}
+
+fn ok() -> Reply {
+    Reply::Simple("OK".into())
+}
+
+#[test]
+fn a_long_string_is_sent_as_it_was_when_it_was_read() {
+    let text = |step: usize| -> Vec<u8> { (0..70_000).map(|at| (at * step % 251) as u8).collect() };
+    let (first, second) = (text(1), text(2));
+    let bulk = |bytes: &[u8]| Reply::Bulk(bytes.to_vec());
+    let keys = key_on_each_shard("k", 4);
+    for spec in [
+        Spec::threads(1),
+        Spec::threads(4),
+        Spec::threads(4).accept_shards(1),
+    ] {
+        let server = spec.clone().durable().start();
+        let mut client = server.connect();
+        client.run("RPUSH list a");
+        for key in keys.iter().map(String::as_bytes) {
+            let mut steps = vec![(vec![&b"SET"[..], key, &first, b"EX", b"900"], ok())];
+            // More than the socket takes, so the first value waits in the server while the key changes.
+            steps.extend(vec![(vec![&b"GET"[..], key], bulk(&first)); 120]);
+            steps.extend([
+                (vec![&b"EXPIRE"[..], key, b"800"], Reply::Integer(1)),
+                (vec![b"GET", key], bulk(&first)),
+                (vec![b"SET", key, &second, b"KEEPTTL"], ok()),
+                (
+                    vec![b"MGET", key, b"none", b"list", key],
+                    Reply::Array(vec![bulk(&second), Reply::Null, Reply::Null, bulk(&second)]),
+                ),
+                (vec![b"DEL", key], Reply::Integer(1)),
+                (vec![b"SET", key, &second], ok()),
+            ]);
+            expect(&mut client, &steps);
+        }
+        let (_, directory) = server.stop(Signal::KILL);
+        let server = spec.durable().start_in(directory);
+        let mut client = server.connect();
+        while info(&mut client, "persistence", "loading") != "0" {
+            std::thread::yield_now();
+        }
+        for key in &keys {
+            assert!(client.ask(&["GET", key]) == bulk(&second), "{key}");
+        }
+    }
+}
+
+#[test]
+fn a_blocked_client_is_served_between_two_requests_of_a_pipeline() {
+    for shards in [1, 4] {
+        let server = Spec::threads(shards).start();
+        let (mut waiter, mut client) = (server.connect(), server.connect());
+        waiter.send(&request(&["BLPOP", "k", "0"])).unwrap();
+        while info(&mut client, "clients", "blocked_clients") != "1" {
+            std::thread::yield_now();
+        }
+        expect(
+            &mut client,
+            &[
+                (vec![b"LLEN", b"k"], Reply::Integer(0)),
+                (vec![b"RPUSH", b"k", b"a"], Reply::Integer(1)),
+                (vec![b"LPOP", b"k"], Reply::Null),
+            ],
+        );
+        assert_eq!(waiter.read().unwrap().items()[1].text(), "a");
+    }
+}
+
+#[test]
+fn maxmemory_is_checked_between_two_requests_of_a_pipeline() {
+    let server = Spec::threads(1).start();
+    let mut client = server.connect();
+    assert_eq!(client.run("CONFIG SET maxmemory 10mb"), ok());
+    let full = "OOM command not allowed when used memory > 'maxmemory'.";
+    expect(
+        &mut client,
+        &[
+            (
+                vec![b"SETRANGE", b"k", b"19999999", b"a"],
+                Reply::Integer(20_000_000),
+            ),
+            (vec![b"SET", b"other", b"a"], Reply::Error(full.into())),
+        ],
+    );
+}
