@@ -11,7 +11,8 @@ mod pieces;
 use bytes::BytesMut;
 use kevy_elect::{Config, Election, Membership, Memory, Mutation, Timing};
 use kevy_proto::election::{
-    Announcement, Ballot, Envelope, FrameFault, Message, NodeId, Positions, decode_frame, encode_frame,
+    Announcement, Ballot, Envelope, FrameFault, Message, NodeId, Positions, decode_frame,
+    encode_frame,
 };
 use kevy_proto::replication::Epoch;
 use kevy_proto::time::Instant;

@@ -1,14 +1,16 @@
-//! The command line, and from it, the environment and the configuration file to [`Settings`].
+//! The command line, and from it, the environment and the configuration file to a [`Configuration`].
 //!
-//! The flags of the settings are not listed here: clap gets them from the table of directives, as text, so that an
-//! impossible value in a flag is reported together with all other faults. clap's own errors and faults both exit with 2.
+//! clap's own errors and faults both exit with 2.
+
+mod flags;
 
 use crate::check::Check;
 use crate::export::Export;
 use crate::import::Import;
-use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, Parser, Subcommand};
-use kevy_node::settings::kind::Kind;
-use kevy_node::settings::{ConfigFile, Directive, Fault, Inputs, Origin, Settings, directives};
+use clap::{Parser, Subcommand};
+use flags::{DirectiveFlags, join_values};
+use kevy_engine::glob;
+use kevy_node::settings::{ConfigFile, Configuration, Fault, Inputs, Origin};
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -18,7 +20,7 @@ use std::process::ExitCode;
 /// What the command line comes to.
 pub(crate) enum Task {
     /// Run a server; its configuration file, if it has one.
-    Serve(Box<Settings>, Option<PathBuf>),
+    Serve(Box<Configuration>, Option<PathBuf>),
     /// Make a data directory of Redis's files.
     Import(Import),
     /// Make an RDB file of a data directory.
@@ -33,7 +35,10 @@ pub(crate) enum Task {
 #[derive(Debug, Parser)]
 #[command(name = "kevy", version, after_help = AFTER_HELP)]
 struct CommandLine {
-    /// Configuration file; if absent `KEVY_CONFIG`, else kevy.toml if there is one
+    /// A kevy.toml or a redis.conf; if absent `KEVY_CONFIG`, else kevy.toml if there is one
+    #[arg(value_name = "FILE", conflicts_with = "config")]
+    file: Option<PathBuf>,
+    /// The same as FILE
     #[arg(long, value_name = "PATH")]
     config: Option<PathBuf>,
     #[command(flatten)]
@@ -44,9 +49,9 @@ struct CommandLine {
 
 #[derive(Debug, Subcommand)]
 enum Subtask {
-    /// Check the configuration: print every fault, or the effective settings as TOML
+    /// Check the configuration: print every fault, or the effective settings as TOML. This converts a redis.conf
     CheckConfig {
-        /// Configuration file, as --config
+        /// A kevy.toml or a redis.conf
         path: Option<PathBuf>,
     },
     /// Make a data directory of a Redis RDB file, append-only file or append-only directory
@@ -57,7 +62,7 @@ enum Subtask {
     Check(Check),
 }
 
-const AFTER_HELP: &str = "Every flag has a key in kevy.toml and most have a variable KEVY_*: docs/CONFIGURATION.md. \
+const AFTER_HELP: &str = "Every setting has a flag, a key in kevy.toml and a variable KEVY_*: docs/CONFIGURATION.md. \
                           Flags override the environment, which overrides the file.";
 
 /// Exit code for a configuration that cannot be run, as clap's for a command line that cannot be read.
@@ -71,8 +76,9 @@ const CONFIG_MAX_BYTES: u64 = 1 << 20;
 
 /// Reads the command line, the environment and the file, and does what needs no server.
 pub(crate) fn task() -> Task {
-    let line = CommandLine::parse();
-    let is_plain = line.config.is_none() && line.directives.0.is_empty();
+    let line = parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
+    let file = line.file.or(line.config);
+    let is_plain = file.is_none() && line.directives.0.is_empty();
     let checked = match line.command {
         Some(Subtask::Import(_) | Subtask::Export(_) | Subtask::Check(_)) if !is_plain => {
             return Task::Leave(misplaced_flags());
@@ -84,12 +90,20 @@ pub(crate) fn task() -> Task {
         None => None,
     };
     let only_check = checked.is_some();
-    let named = checked.flatten().or(line.config);
+    let named = checked.flatten().or(file);
     match effective_settings(named, line.directives) {
-        Ok((settings, _)) if only_check => Task::Leave(print_settings(&settings)),
-        Ok((settings, file)) => Task::Serve(Box::new(settings), file),
-        Err(faults) => Task::Leave(report(&faults)),
+        Ok((configuration, _)) if only_check => Task::Leave(print_settings(&configuration)),
+        Ok((configuration, file)) => Task::Serve(Box::new(configuration), file),
+        Err(faults) => {
+            report("kevy: ", &faults);
+            Task::Leave(ExitCode::from(EXIT_FAULTS))
+        }
     }
+}
+
+fn parse(words: impl IntoIterator<Item = OsString>) -> Result<CommandLine, clap::Error> {
+    let is_subcommand = |word: &str| word == "help" || Subtask::has_subcommand(word);
+    CommandLine::try_parse_from(join_values(words, is_subcommand))
 }
 
 /// Flags of a server stand before a subcommand that starts none: they would do nothing.
@@ -109,7 +123,7 @@ fn usable_cores() -> usize {
 fn effective_settings(
     named: Option<PathBuf>,
     flags: DirectiveFlags,
-) -> Result<(Settings, Option<PathBuf>), Vec<Fault>> {
+) -> Result<(Configuration, Option<PathBuf>), Vec<Fault>> {
     let (file, unreadable) = match config_file(named, std::env::var_os("KEVY_CONFIG")) {
         Ok(file) => (file, None),
         Err(fault) => (None, Some(fault)),
@@ -125,7 +139,7 @@ fn effective_settings(
             .collect(),
         flags: flags.0,
     };
-    let resolved = Settings::resolve(&inputs, usable_cores());
+    let resolved = Configuration::resolve(&inputs, usable_cores(), &included_files);
     match unreadable {
         None => resolved.map(|settings| (settings, path)),
         Some(fault) => Err([vec![fault], resolved.err().unwrap_or_default()].concat()),
@@ -133,24 +147,24 @@ fn effective_settings(
 }
 
 /// Prints the settings; a reader who has left early is no failure.
-fn print_settings(settings: &Settings) -> ExitCode {
-    match io::stdout().write_all(settings.to_toml().as_bytes()) {
+fn print_settings(configuration: &Configuration) -> ExitCode {
+    report("kevy: warning: ", &configuration.warnings);
+    match io::stdout().write_all(configuration.to_toml().as_bytes()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
         Err(_) => ExitCode::FAILURE,
     }
 }
 
-fn report(faults: &[Fault]) -> ExitCode {
+fn report(prefix: &str, faults: &[Fault]) {
     let mut lines = String::new();
     for fault in faults {
-        lines.push_str("kevy: ");
+        lines.push_str(prefix);
         lines.push_str(&fault.to_string());
         lines.push('\n');
     }
     // Nobody is left to tell if this fails; the exit code says it all the same.
     let _ = io::stderr().write_all(lines.as_bytes());
-    ExitCode::from(EXIT_FAULTS)
 }
 
 /// The configuration file: the one named on the command line, else in the environment, else the default if it exists.
@@ -169,6 +183,28 @@ fn config_file(
         return read(Path::new(DEFAULT_FILE), Origin::Default).map(Some);
     }
     Ok(None)
+}
+
+/// The file that an `include` names, or those that the wildcards in the last part of its path match, in order.
+fn included_files(pattern: &str) -> Result<Vec<ConfigFile>, String> {
+    let (directory, name) = pattern.rsplit_once('/').unwrap_or((".", pattern));
+    let mut paths = vec![PathBuf::from(pattern)];
+    if name.contains(['*', '?', '[']) {
+        let entries =
+            std::fs::read_dir(format!("{directory}/")).map_err(|error| error.to_string())?;
+        let matching = entries.flatten().filter(|entry| {
+            let found = entry.file_name();
+            let found = found.as_encoded_bytes();
+            found.starts_with(b".") == name.starts_with('.')
+                && glob::matches(name.as_bytes(), found)
+        });
+        paths = matching.map(|entry| entry.path()).collect();
+        paths.sort();
+    }
+    let files = paths.iter().map(|path| read(path, Origin::Default));
+    files
+        .map(|file| file.map_err(|fault| fault.problem))
+        .collect()
 }
 
 fn read(path: &Path, origin: Origin) -> Result<ConfigFile, Fault> {
@@ -191,77 +227,17 @@ fn read(path: &Path, origin: Origin) -> Result<ConfigFile, Fault> {
     }
 }
 
-/// The flags of the table of directives that were given, with their values.
-#[derive(Debug)]
-struct DirectiveFlags(Vec<(&'static str, String)>);
-
-impl Args for DirectiveFlags {
-    fn augment_args(command: Command) -> Command {
-        let args = directives().filter_map(|row| row.flag.map(|flag| argument(row, flag)));
-        command.args(args)
-    }
-
-    fn augment_args_for_update(command: Command) -> Command {
-        Self::augment_args(command)
-    }
-}
-
-impl FromArgMatches for DirectiveFlags {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let given = |row: &Directive| {
-            let flag = row.flag?;
-            let values: Vec<&str> = matches
-                .get_many::<String>(flag)?
-                .map(String::as_str)
-                .collect();
-            Some((flag, values.join(" ")))
-        };
-        Ok(Self(directives().filter_map(given).collect()))
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        *self = Self::from_arg_matches(matches)?;
-        Ok(())
-    }
-}
-
-/// `flag` as clap knows it. Values stay text: the settings judge them.
-fn argument(row: &Directive, flag: &'static str) -> Arg {
-    let arg = Arg::new(flag)
-        .long(flag.trim_start_matches('-'))
-        .help(help(row))
-        .action(ArgAction::Set)
-        .value_name("VALUE");
-    match (&row.kind, row.implied_value()) {
-        (_, Some("false")) => arg.num_args(0).default_missing_value("false"),
-        (_, Some(implied)) => arg
-            .num_args(0..=1)
-            .require_equals(true)
-            .default_missing_value(implied),
-        (Kind::Addresses(_), None) => arg.action(ArgAction::Append).value_name("ADDRESS"),
-        // `--timeout -1` is an impossible value to report with the others, not a flag `-1`.
-        (_, None) => arg.allow_negative_numbers(true),
-    }
-}
-
-/// The first sentence about a directive, and its default.
-fn help(row: &Directive) -> String {
-    let first = row.about.split(". ").next().unwrap_or(row.about);
-    let first = first.trim_end_matches('.');
-    match row.default_toml() {
-        _ if row.implied_value() == Some("false") => format!("Do not {}", first.to_lowercase()),
-        Some(default) => format!("{first} [default: {}]", default.trim_matches('"')),
-        None => first.into(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use clap::CommandFactory;
 
+    fn parsed(arguments: &[&str]) -> Result<CommandLine, clap::Error> {
+        parse(["kevy"].iter().chain(arguments).map(OsString::from))
+    }
+
     fn flags(arguments: &[&str]) -> Vec<(&'static str, String)> {
-        let line = CommandLine::try_parse_from([&["kevy"], arguments].concat());
+        let line = parsed(arguments);
         line.unwrap_or_else(|error| panic!("{error}")).directives.0
     }
 
@@ -311,6 +287,26 @@ mod tests {
     }
 
     #[test]
+    fn flags_are_taken_as_redis_server_takes_them() {
+        let line = "redis.conf --save 9 9 --save  --save 60 1 --save 5 100 --bind 127.0.0.1 -::1 --appendonly yes \
+                    --replicaof h 1 --tls-cert-file x check-config";
+        let line = parsed(&line.split(' ').collect::<Vec<_>>()).unwrap();
+        let expected = pairs(&[
+            ("--bind", "127.0.0.1 -::1"),
+            ("appendonly", "yes"),
+            ("save", "60 1 5 100"),
+            ("replicaof", "h 1"),
+            ("tls-*", "x"),
+        ]);
+        assert_eq!(line.directives.0, expected);
+        assert_eq!(line.file, Some("redis.conf".into()));
+        assert!(matches!(
+            line.command,
+            Some(Subtask::CheckConfig { path: None })
+        ));
+    }
+
+    #[test]
     fn a_wrong_command_line_exits_with_two() {
         for arguments in [
             &["--prot", "1"][..],
@@ -318,11 +314,12 @@ mod tests {
             &["check", "a", "b"],
             &["--port"],
             &["--port", "1", "--port", "2"],
-            &["x"],
+            &["x", "y"],
+            &["x", "--config", "y"],
+            &["--no-aof", "--appendonly", "yes"],
             &["--no-aof=1"],
         ] {
-            let error = CommandLine::try_parse_from([&["kevy"], arguments].concat())
-                .expect_err("no such flag");
+            let error = parsed(arguments).expect_err("no such flag");
             assert_eq!(error.exit_code(), i32::from(EXIT_FAULTS), "{arguments:?}");
         }
     }

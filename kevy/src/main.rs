@@ -20,7 +20,7 @@ fn main() -> ExitCode {
     // A server decides by the size of its heap.
     memory::allow_huge_pages(!matches!(task, Task::Serve(..)));
     match task {
-        Task::Serve(settings, file) => server::run(*settings, file),
+        Task::Serve(configuration, file) => server::run(*configuration, file),
         Task::Import(import) => import.run(),
         Task::Export(export) => export.run(),
         Task::Check(check) => check.run(),

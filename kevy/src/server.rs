@@ -22,7 +22,7 @@ use kevy_node::message::Message;
 use kevy_node::replication::ReplicationConfig;
 use kevy_node::restart::{Restart, keep_shard_count};
 use kevy_node::scopes::{ScopesConfig, read_scopes};
-use kevy_node::settings::Settings;
+use kevy_node::settings::{Configuration, Settings, Startup};
 use kevy_node::shard::{Process, Shard, ShardConfig};
 use kevy_proto::ids::ShardId;
 use mio::{Poll, Waker};
@@ -39,10 +39,18 @@ const IO_MEMORY_BYTES: usize = 64 * 1024;
 /// Runs the server until it is told to stop. Exit code 0 after a clean shutdown, 1 if it did not start or had to stop.
 ///
 /// `config_file` is the file that `CONFIG REWRITE` replaces.
-pub(crate) fn run(settings: Settings, config_file: Option<PathBuf>) -> ExitCode {
+pub(crate) fn run(configuration: Configuration, config_file: Option<PathBuf>) -> ExitCode {
+    let settings = configuration.settings;
     logging::start(settings.server.loglevel, settings.server.logformat);
     abort_on_panic();
-    match serve(settings, describe_process(config_file)) {
+    for warning in &configuration.warnings {
+        tracing::warn!("{warning}");
+    }
+    match serve(
+        settings,
+        configuration.startup,
+        describe_process(config_file),
+    ) {
         Ok(()) => {
             tracing::info!("kevy is now ready to exit, bye bye...");
             ExitCode::SUCCESS
@@ -63,11 +71,15 @@ fn abort_on_panic() {
     }));
 }
 
-fn serve(mut settings: Settings, process: Process) -> Result<(), StartError> {
+fn serve(mut settings: Settings, startup: Startup, process: Process) -> Result<(), StartError> {
     signals::ignore_harmless().map_err(StartError::while_doing("ignore signals"))?;
     let reclaimer = BackgroundReclaimer::start(settings.server.threads)
         .map_err(StartError::while_doing("start a thread"))?;
-    let common = Common { process, reclaimer };
+    let common = Common {
+        startup,
+        process,
+        reclaimer,
+    };
     probe::check_uring()?;
 
     let _lock = if settings.persistence.aof {
@@ -94,6 +106,7 @@ fn serve(mut settings: Settings, process: Process) -> Result<(), StartError> {
 
 /// What every shard gets of the process.
 struct Common {
+    startup: Startup,
     process: Process,
     reclaimer: BackgroundReclaimer,
 }
@@ -101,7 +114,10 @@ struct Common {
 /// Serves from the locked directory until the shards stop. They may ask to be started again.
 fn open_and_run(mut settings: Settings, common: &Common) -> Result<Option<Restart>, StartError> {
     limit_clients(&mut settings)?;
-    let listeners = ports::bind(&settings)?;
+    let listeners = ports::bind(&ports::without_missing(
+        &settings,
+        &common.startup.optional_addresses,
+    ))?;
     let journals = open_data(&settings)?;
     let member = Memories {
         election: remember_elections(&settings)?,
@@ -293,6 +309,7 @@ struct Seat {
     config: ShardConfig,
     reclaimer: BackgroundReclaimer,
     doorbells: Arc<[Doorbell]>,
+    shutdown_timeout: u64,
 }
 
 fn seats(
@@ -344,6 +361,7 @@ fn seats(
             },
             reclaimer: common.reclaimer.clone(),
             doorbells: Arc::clone(doorbells),
+            shutdown_timeout: common.startup.shutdown_timeout,
         });
     }
     seats
@@ -370,6 +388,7 @@ impl Seat {
     /// The shard's whole life. When it ends, for whatever reason, the others end too.
     async fn run(self, ready: Sender<()>) -> io::Result<()> {
         let mut shard = Shard::new(self.config);
+        shard.set_shutdown_timeout(self.shutdown_timeout);
         shard.set_reclaimer(Box::new(self.reclaimer));
         let result = match GlommioHost::new(self.parts) {
             Ok(host) => {

@@ -89,6 +89,11 @@ impl Directive {
         self.alias_factor != 1 && self.alias == Some(name)
     }
 
+    /// Its names in `CONFIG`. Each is also a directive of `redis.conf`, a flag, and in capitals a variable.
+    pub fn names(&self) -> impl Iterator<Item = &'static str> {
+        core::iter::once(self.name).chain(self.alias)
+    }
+
     /// The directive that stands in the file as `[section] key`.
     pub fn by_key(section: &str, key: &str) -> Option<&'static Self> {
         directives().find(|row| row.section == section && row.key == key)

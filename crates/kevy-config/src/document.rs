@@ -4,6 +4,7 @@
 use super::Settings;
 use super::constants::CONSTANTS;
 use super::directive::{Directive, Live, SECTIONS, directives};
+use super::sources::variable;
 use core::fmt::Write as _;
 
 /// The text of `docs/CONFIGURATION.md`.
@@ -70,11 +71,12 @@ const INTRODUCTION: &str = "\
 A setting comes from the command line, else from the environment, else from the configuration file, else it has its default.
 
 * **Command line**: `kevy --help` lists the flags. `--cluster` and `--no-aof` take no value (`--cluster=false` overrides the environment).
+  Every setting has a flag and a variable under Redis's name, as in `--appendonly yes --save 60 1000 --bind 127.0.0.1 -::1` or `KEVY_APPENDFSYNC=always`.
 * **Environment**: an empty variable counts as unset. Switches are `1`, `yes`, `true`, `on` or `0`, `no`, `false`, `off`. A variable that
   starts with `KEVY_` and is not listed here is a fault, so that a typing error is not silently ignored. Exceptions: `KEVY_CONFIG`,
   `KEVY_BLESS`, `KEVY_TEST_*`, and what Kubernetes sets for a service called `kevy` (`KEVY_SERVICE_*`, `KEVY_PORT=tcp://...`, `KEVY_PORT_6004_TCP` and so on).
-* **File**: `--config PATH`, else `KEVY_CONFIG`, else `kevy.toml` in the working directory if there is one. It is TOML;
-  `kevy.toml.example` holds every key with its default.
+* **File**: `kevy PATH` or `--config PATH`, else `KEVY_CONFIG`, else `kevy.toml` in the working directory if there is one. It is TOML or a
+  [`redis.conf`](#redisconf); `kevy.toml.example` holds every key with its default.
 
 `kevy check-config [PATH]` prints what the server would run with, as TOML, and starts nothing.
 Faults in the configuration are all reported at once, one line each, with the place and what to do; the exit code is then 2.
@@ -84,6 +86,26 @@ Faults in the configuration are all reported at once, one line each, with the pl
 *Live* says whether `CONFIG SET` changes a setting while the server runs. `CONFIG REWRITE` writes
 what is in force into the file; comments and order stay.
 The names of `CONFIG GET` and `CONFIG SET` are Redis's where Redis has the setting.
+
+## redis.conf
+
+    kevy /etc/redis/redis.conf                              # start with it
+    kevy check-config /etc/redis/redis.conf > kevy.toml     # or convert it
+
+A file is read as a `redis.conf` if its first setting has that form and its name does not end in `.toml`. Each `CONFIG` name below is a directive.
+Redis's defaults then apply for `port` (6379), `dir` (the working directory), `appendonly`, `save` and `protected-mode`. The rules in this table
+hold for flags and variables too.
+
+| directive | in kevy |
+| --- | --- |
+| `appendonly no` | writes nothing if `save` is empty. Otherwise the log stays on, with a warning |
+| `requirepass`, `user`, `aclfile`, `tls-*`, `rename-command` | refuse the start: kevy cannot give that protection. An empty password, `tls-port 0` and an unrestricted default user are accepted |
+| `protected-mode` | `yes` refuses the start if `bind` has an address that is not loopback. `no` in a `redis.conf` without `bind` listens on all addresses |
+| `replicaof host port` | follows the kevy whose clients connect there, at its default replication port (`port` + 10000). Use `replication-upstream` for another |
+| `dbfilename`, `appenddirname`, `appendfilename` | name the files that the first start loads. With `appendonly no` only `dbfilename` counts |
+| `include` | reads other files, at most 64; the last part of the path may have wildcards. `CONFIG REWRITE` refuses such a file |
+| other directives of Redis and Valkey | are ignored, and listed in one warning. kevy stays in the foreground, logs to standard error, and writes no pid file |
+| an unknown directive | is a fault |
 ";
 
 const TABLE_HEAD: &str = "
@@ -92,10 +114,10 @@ const TABLE_HEAD: &str = "
 ";
 
 const CONSTANTS_HEAD: &str = "
-## Set at run time only
+## Stopping
 
-`CONFIG SET shutdown-timeout <seconds>` bounds how long a primary waits for its replicas when it is [stopped](AVAILABILITY.md#stopping-a-primary).
-It is 10 at every start; 0 turns the wait off. The file has no key for it.
+`shutdown-timeout` (`[server] shutdown_timeout`) bounds for how many seconds a primary waits for its replicas when it is
+[stopped](AVAILABILITY.md#stopping-a-primary). The default is 10; 0 turns the wait off. `CONFIG SET` changes it; `CONFIG REWRITE` does not save it.
 
 ## Overload
 
@@ -127,7 +149,10 @@ fn rows_of(section: &str) -> impl Iterator<Item = &'static Directive> {
 }
 
 fn markdown_row(row: &Directive) -> String {
-    let code = |text: Option<&str>| text.map_or("-".to_string(), |text| format!("`{text}`"));
+    let code = |own: Option<&str>, by_name: String| match own {
+        Some(own) if own != by_name => format!("`{own}`, `{by_name}`"),
+        Some(_) | None => format!("`{by_name}`"),
+    };
     let live = match row.live {
         Live::Yes => "yes",
         Live::Immutable | Live::Protected | Live::Fixed(_) => "no",
@@ -135,8 +160,8 @@ fn markdown_row(row: &Directive) -> String {
     format!(
         "| `{}` | {} | {} | {} | {} | `{}` | {live} | {} |\n",
         row.key,
-        code(row.flag),
-        code(row.env),
+        code(row.flag, format!("--{}", row.name)),
+        code(row.env, variable(row.name)),
         row.default_toml()
             .map_or("unset".into(), |value| format!("`{value}`")),
         row.expects().replace('*', "\\*"),

@@ -3,6 +3,7 @@
 use super::directive::{Directive, SECTIONS, directives};
 use super::fault::{Origin, nearest, plain};
 use super::kind::Kind;
+use super::shutdown_timeout;
 use super::sources::{ConfigFile, Draft};
 use core::ops::Range;
 use std::collections::BTreeSet;
@@ -56,6 +57,11 @@ impl Draft {
             }
             match Directive::by_key(section, key.get_ref()) {
                 Some(row) => self.set_from_toml(row, value.get_ref(), lines.origin(line)),
+                None if section == "server" && key.get_ref() == shutdown_timeout::KEY => {
+                    let text = integer_text(value.get_ref());
+                    let text = text.as_deref().unwrap_or(value.get_ref().type_str());
+                    self.set_shutdown_timeout(text, lines.origin(line));
+                }
                 None => self.unknown_key(section, key.get_ref(), lines.origin(line)),
             }
         }

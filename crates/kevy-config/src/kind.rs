@@ -281,10 +281,9 @@ fn parse_choice(text: &str, names: &'static [&'static str]) -> Result<usize, Inv
 const MAX_ADDRESSES: usize = 16;
 
 fn parse_addresses(text: &str) -> Result<Vec<IpAddr>, Invalid> {
-    let words = text.split([' ', ',', '\t']).filter(|word| !word.is_empty());
     let mut addresses = Vec::new();
-    for word in words {
-        let address = parse_address(word)?;
+    for word in address_words(text) {
+        let address = parse_address(word.strip_prefix('-').unwrap_or(word))?;
         if addresses.contains(&address) {
             return Err(Invalid::Because("an address is listed twice"));
         }
@@ -297,6 +296,18 @@ fn parse_addresses(text: &str) -> Result<Vec<IpAddr>, Invalid> {
         return Err(Invalid::Because("no address"));
     }
     Ok(addresses)
+}
+
+fn address_words(text: &str) -> impl Iterator<Item = &str> {
+    text.split([' ', ',', '\t']).filter(|word| !word.is_empty())
+}
+
+/// Those of the addresses in `text` that are written with a `-`.
+pub(super) fn optional_addresses(text: &str) -> Vec<IpAddr> {
+    let optional = address_words(text).filter_map(|word| word.strip_prefix('-'));
+    optional
+        .filter_map(|word| parse_address(word).ok())
+        .collect()
 }
 
 fn parse_address(word: &str) -> Result<IpAddr, Invalid> {

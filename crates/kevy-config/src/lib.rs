@@ -7,7 +7,8 @@
 //!
 //! * [`directive`]: the table. A setting is added as one row there and one field here.
 //! * [`kind`]: how the text of a value becomes a value, and back.
-//! * [`sources`]: from inputs to settings; `file` reads `kevy.toml`, `together` judges what binds several settings.
+//! * [`sources`]: from inputs to settings; `file` reads `kevy.toml`, `redis` Redis's names and `redis.conf`,
+//!   `together` judges what binds several settings.
 //! * [`live`]: `CONFIG GET` and `CONFIG SET`.
 //! * [`rewrite`]: `CONFIG REWRITE`.
 //! * [`document`]: `docs/CONFIGURATION.md`, `kevy.toml.example` and the effective settings as TOML.
@@ -45,6 +46,7 @@ macro_rules! named_choices {
     };
 }
 
+mod configuration;
 pub mod constants;
 pub mod directive;
 mod discovery;
@@ -56,6 +58,8 @@ pub mod live;
 mod membership;
 pub mod monitoring;
 mod notification;
+#[doc(hidden)]
+pub mod redis;
 pub mod replication;
 pub mod rewrite;
 pub mod save_points;
@@ -64,6 +68,7 @@ pub mod shutdown_timeout;
 pub mod sources;
 mod together;
 
+pub use configuration::{Configuration, Include, Startup};
 pub use directive::{Directive, Live, directives};
 pub use fault::{Fault, Origin};
 pub use live::Change;

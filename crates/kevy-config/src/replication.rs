@@ -4,7 +4,7 @@ use super::Settings;
 use super::kind::Invalid;
 
 /// From the port to the replication port of shard 0, unless it is set.
-const OFFSET_FROM_PORT: u16 = 10_000;
+pub(super) const OFFSET_FROM_PORT: u16 = 10_000;
 /// Longest host name (RFC 1035).
 const HOST_MAX_BYTES: usize = 253;
 

@@ -2,7 +2,7 @@
 //! says the same already stay as they are.
 
 use super::directive::{Directive, directives};
-use super::{ConfigFile, Inputs, Settings};
+use super::{ConfigFile, Inputs, Settings, redis};
 use toml_edit::{DocumentMut, Item, Table, Value};
 
 /// The text of a configuration file, changed so that it gives `settings`.
@@ -13,6 +13,19 @@ use toml_edit::{DocumentMut, Item, Table, Value};
 /// # Errors
 /// If the text is no configuration file any more, or the new one would not give the settings.
 pub fn rewritten(text: &str, settings: &Settings) -> Result<String, String> {
+    let text = if redis::is_redis_conf(&file_of(text)) {
+        redis::rewritten(text, settings)?
+    } else {
+        rewritten_toml(text, settings)?
+    };
+    if resolved(&text, settings)? == *settings {
+        Ok(text)
+    } else {
+        Err("the rewritten file would not load with the same settings".to_owned())
+    }
+}
+
+fn rewritten_toml(text: &str, settings: &Settings) -> Result<String, String> {
     let before = resolved(text, settings)?;
     let mut document: DocumentMut = text.parse().map_err(|_| "not TOML".to_owned())?;
     for row in directives() {
@@ -23,21 +36,20 @@ pub fn rewritten(text: &str, settings: &Settings) -> Result<String, String> {
             put(&mut document, row, value.filter(|_| !is_unset))?;
         }
     }
-    let text = document.to_string();
-    if resolved(&text, settings)? == *settings {
-        Ok(text)
-    } else {
-        Err("the rewritten file would not load with the same settings".to_owned())
+    Ok(document.to_string())
+}
+
+fn file_of(text: &str) -> ConfigFile {
+    ConfigFile {
+        name: "line".to_owned(),
+        text: text.to_owned(),
     }
 }
 
 /// What a file gives, on this machine.
-fn resolved(text: &str, settings: &Settings) -> Result<Settings, String> {
+pub(super) fn resolved(text: &str, settings: &Settings) -> Result<Settings, String> {
     let inputs = Inputs {
-        file: Some(ConfigFile {
-            name: "line".to_owned(),
-            text: text.to_owned(),
-        }),
+        file: Some(file_of(text)),
         ..Inputs::default()
     };
     Settings::resolve(&inputs, usize::from(settings.server.threads))

@@ -1,10 +1,11 @@
-//! `shutdown-timeout`. It is kept beside [`Settings`](super::Settings), where a new field would break programs' struct literals,
-//! so only `CONFIG SET` changes it.
+//! `shutdown-timeout`. It is kept beside [`Settings`](super::Settings), where a new field would break programs' struct literals.
 
 use super::live::failed;
 use kevy_proto::resp::ErrorReply;
 
 pub const NAME: &str = "shutdown-timeout";
+/// Its key in `[server]`.
+pub(super) const KEY: &str = "shutdown_timeout";
 /// As in Redis.
 pub const DEFAULT_SECONDS: u64 = 10;
 

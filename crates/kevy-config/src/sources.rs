@@ -3,8 +3,9 @@
 
 use super::directive::{Directive, directives};
 use super::fault::{Fault, Origin, nearest, plain, quoted};
-use super::kind::Invalid;
-use super::{MAX_SHARDS, Settings};
+use super::kind::{Invalid, Kind, optional_addresses};
+use super::redis::{self, Said};
+use super::{Configuration, Include, MAX_SHARDS, Settings, Startup};
 use std::collections::BTreeMap;
 
 /// What the user wrote, as text.
@@ -14,7 +15,8 @@ pub struct Inputs {
     pub file: Option<ConfigFile>,
     /// The environment. Only names that start with `KEVY_` are looked at; an empty value counts as unset.
     pub environment: Vec<(String, String)>,
-    /// Flags of the table with their values; see [`Directive::implied_value`] for those without.
+    /// Flags of the table with their values; see [`Directive::implied_value`] for those without. A name of Redis stands
+    /// without dashes.
     pub flags: Vec<(&'static str, String)>,
 }
 
@@ -34,21 +36,8 @@ impl Settings {
     /// Every fault of the inputs: syntax, unknown names, impossible values, values that do not go together. A fault in a
     /// value that another source overrides is reported all the same.
     pub fn resolve(inputs: &Inputs, usable_cores: usize) -> Result<Self, Vec<Fault>> {
-        let mut draft = Draft::default();
-        if let Some(file) = &inputs.file {
-            draft.read_file(file);
-        }
-        draft.read_environment(&inputs.environment);
-        draft.read_flags(&inputs.flags);
-        if draft.settings.server.threads == 0 {
-            draft.settings.server.threads = usable_cores.clamp(1, usize::from(MAX_SHARDS)) as u16;
-        }
-        draft.check_together();
-        if draft.faults.is_empty() {
-            Ok(draft.settings)
-        } else {
-            Err(draft.faults)
-        }
+        let include = |_: &str| Err("no file is read here".into());
+        Configuration::resolve(inputs, usable_cores, &include).map(|resolved| resolved.settings)
     }
 }
 
@@ -56,7 +45,10 @@ impl Settings {
 #[derive(Default)]
 pub(super) struct Draft {
     pub(super) settings: Settings,
+    pub(super) startup: Startup,
     pub(super) faults: Vec<Fault>,
+    pub(super) warnings: Vec<Fault>,
+    pub(super) said: Said,
     /// Who set a directive last, by its name.
     origins: BTreeMap<&'static str, Origin>,
     /// Directives with a fault of their own: what binds them to others is not judged.
@@ -64,11 +56,32 @@ pub(super) struct Draft {
 }
 
 impl Draft {
+    /// Reads and judges all inputs.
+    pub(super) fn of(inputs: &Inputs, usable_cores: usize, include: Include<'_>) -> Self {
+        let mut draft = Self::default();
+        match &inputs.file {
+            Some(file) if redis::is_redis_conf(file) => draft.read_redis_conf(file, include),
+            Some(file) => draft.read_file(file),
+            None => {}
+        }
+        draft.read_environment(&inputs.environment);
+        draft.read_flags(&inputs.flags);
+        draft.settle_redis_names();
+        if draft.settings.server.threads == 0 {
+            draft.settings.server.threads = usable_cores.clamp(1, usize::from(MAX_SHARDS)) as u16;
+        }
+        draft.check_together();
+        draft
+    }
+
     /// Sets one directive, or notes why not.
     pub(super) fn set(&mut self, row: &'static Directive, text: &str, origin: Origin) {
         match row.kind.set(&mut self.settings, text) {
             Ok(()) => {
                 self.origins.insert(row.name, origin);
+                if let Kind::Addresses(_) = row.kind {
+                    self.startup.optional_addresses = optional_addresses(text);
+                }
             }
             Err(Invalid::Because(reason)) => {
                 let reason = reason.trim_end_matches('.');
@@ -95,6 +108,10 @@ impl Draft {
         self.faults.push(Fault::new(origin, problem, advice));
     }
 
+    pub(super) fn warn(&mut self, origin: Origin, problem: String, advice: &str) {
+        self.warnings.push(Fault::new(origin, problem, advice));
+    }
+
     /// Whether any of these directives has a fault of its own.
     pub(super) fn any_faulty(&self, names: &[&str]) -> bool {
         self.faulty.iter().any(|name| names.contains(name))
@@ -114,16 +131,23 @@ impl Draft {
             .filter(|(name, value)| name.starts_with("KEVY_") && !value.is_empty());
         for (name, value) in ours.filter(|(name, value)| !is_foreign(name, value)) {
             let origin = Origin::Environment(plain(name));
+            let redis_name = name["KEVY_".len()..].replace('_', "-").to_ascii_lowercase();
             match directives().find(|row| row.env == Some(name)) {
                 Some(row) => self.set(row, value, origin),
+                None if redis::is_known(&redis_name) && *name == variable(&redis_name) => {
+                    self.set_by_name(&redis_name, value, origin);
+                }
                 None => self.unknown_variable(name, origin),
             }
         }
     }
 
     fn unknown_variable(&mut self, name: &str, origin: Origin) {
-        let suffix = |name: &'static str| name.trim_start_matches("KEVY_");
-        let known = directives().filter_map(|row| row.env).map(suffix);
+        let own = directives().filter_map(|row| row.env).map(String::from);
+        let known: Vec<String> = own
+            .chain(directives().map(|row| variable(row.name)))
+            .collect();
+        let known = known.iter().map(|name| name.trim_start_matches("KEVY_"));
         let advice = nearest(name.trim_start_matches("KEVY_"), known).map_or_else(
             || "unset it; docs/CONFIGURATION.md lists the variables".into(),
             |near| format!("did you mean KEVY_{near}?"),
@@ -136,10 +160,18 @@ impl Draft {
             let origin = Origin::Flag((*flag).into());
             match directives().find(|row| row.flag == Some(flag)) {
                 Some(row) => self.set(row, value, origin),
+                None if redis::is_known(flag) => {
+                    self.set_by_name(flag, value, Origin::Flag(format!("--{flag}")));
+                }
                 None => self.fault(origin, "unknown flag".into(), "kevy --help lists the flags"),
             }
         }
     }
+}
+
+/// The environment variable for a name of `CONFIG`.
+pub(super) fn variable(name: &str) -> String {
+    format!("KEVY_{}", name.replace('-', "_").to_ascii_uppercase())
 }
 
 /// Whether a variable that starts with `KEVY_` is none of the server's: `KEVY_CONFIG` is the binary's, `KEVY_BLESS` and

@@ -58,6 +58,26 @@ pub(crate) fn bind(settings: &Settings) -> Result<ListenersByShard, StartError> 
     Ok(by_shard)
 }
 
+/// The settings without those `optional` addresses that the machine does not have, unless that leaves none.
+pub(crate) fn without_missing(settings: &Settings, optional: &[IpAddr]) -> Settings {
+    let is_missing = |ip: &IpAddr| {
+        let bound = tcp_socket(settings, *ip)
+            .and_then(|socket| socket.bind(&SocketAddr::new(*ip, 0).into()));
+        bound
+            .inspect_err(|error| tracing::warn!("Not listening on {ip}: {error}"))
+            .is_err()
+    };
+    let mut available = settings.clone();
+    available
+        .server
+        .bind
+        .retain(|ip| !(optional.contains(ip) && is_missing(ip)));
+    if available.server.bind.is_empty() {
+        return settings.clone();
+    }
+    available
+}
+
 /// One socket at `address` for each of `shards`.
 fn bind_shared(
     settings: &Settings,

@@ -205,6 +205,7 @@ const LAYERS: &[Layer] = &[
         package: "kevy-fuzz",
         directory: "fuzz",
         may_import: &[
+            "kevy-config",
             "kevy-proto",
             "kevy-engine",
             "kevy-elect",

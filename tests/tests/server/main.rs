@@ -10,6 +10,7 @@ mod monitor;
 mod notifications;
 mod pipelines;
 mod protocol;
+mod redis_conf;
 mod starting;
 mod tracking;
 

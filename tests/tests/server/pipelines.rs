@@ -11,9 +11,12 @@ use crate::info;
 /// Sends all requests at once, and only then reads.
 fn expect(client: &mut Connection, steps: &[(Vec<&[u8]>, Reply)]) {
     let requests = steps.iter().flat_map(|(words, _)| request(words));
-    client.send(&requests.collect::<Vec<u8>>()).unwrap();
+    client.send(&requests.collect::<Vec<u8>>()).expect("sent");
     for (number, (_, expected)) in steps.iter().enumerate() {
-        assert!(client.read().unwrap() == *expected, "reply {number}");
+        assert!(
+            client.read().expect("a reply") == *expected,
+            "reply {number}"
+        );
     }
 }
 

@@ -41,7 +41,7 @@ pub(super) static ROWS: [Directive; 19] = [
             write: |settings, addresses| settings.server.bind = addresses,
         }),
         live: Live::Fixed(RESTART),
-        about: "Addresses to listen on: one, a list, or several separated by spaces or commas. `*` is every IPv4 and `::*` every IPv6 address. kevy has no AUTH and no TLS by design, so leave it on loopback unless something in front of it guards it.",
+        about: "Addresses to listen on: one, a list, or several separated by spaces or commas. `*` is every IPv4 and `::*` every IPv6 address. One with a leading `-` is skipped if the machine does not have it. kevy has no AUTH and no TLS by design, so leave it on loopback unless something in front of it guards it.",
         ..ROW
     },
     Directive {

@@ -45,6 +45,14 @@ pub(super) struct StopFlags {
 }
 
 impl Shard {
+    /// Sets `shutdown-timeout` for the process. To be called on every shard before its first turn.
+    #[doc(hidden)]
+    pub fn set_shutdown_timeout(&mut self, seconds: u64) {
+        self.shared
+            .shutdown_timeout
+            .store(seconds, Ordering::Relaxed);
+    }
+
     /// The process got SIGTERM or SIGINT. Every shard is told.
     pub(super) fn request_shutdown(&mut self) {
         if self.replication.is_none() || self.lifecycle.stop_flags.must_not_wait {

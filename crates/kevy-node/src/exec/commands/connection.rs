@@ -71,7 +71,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         name: "auth",
         arity: -2,
         flags: NO_AUTH,
-        summary: "Refused: kevy has no authentication, by design.",
+        summary: "Answers as a Redis without a password does; kevy has no authentication.",
         run: auth,
         ..ROW
     },
@@ -115,11 +115,14 @@ fn hello(
             }
         };
     }
-    let mut name = None;
+    let (mut user, mut name) = (None, None);
     let mut at = 2;
     while let Some(option) = args.get(at) {
         match (is(option, "auth"), is(option, "setname")) {
-            (true, _) if at + 2 < args.len() => return Err(NO_PASSWORD),
+            (true, _) if at + 2 < args.len() => {
+                user = Some(args.at(at + 1));
+                at += 3;
+            }
             (_, true) if at + 1 < args.len() => {
                 name = Some(args.at(at + 1));
                 at += 2;
@@ -130,6 +133,7 @@ fn hello(
             }
         }
     }
+    user.map_or(Ok(()), admit)?;
     if let Some(name) = name {
         client::set_name(session, name)?;
     }
@@ -196,14 +200,22 @@ fn select(_: &mut Shard, session: &mut Session, args: Args<'_>, reply: &mut Byte
     ok(session, reply)
 }
 
-const NO_PASSWORD: ErrorReply = ErrorReply::text(
-    "ERR AUTH called but kevy has no authentication by design. Restrict access with a proxy or a private network",
-);
+/// The default user has no password, so any will do. There is no other user.
+fn admit(user: &[u8]) -> Result<(), ErrorReply> {
+    if user == b"default" {
+        return Ok(());
+    }
+    Err(ErrorReply::text(
+        "WRONGPASS invalid username-password pair or user is disabled.",
+    ))
+}
 
-fn auth(_: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
-    if args.len() > 3 {
-        Err(ErrorReply::Syntax)
-    } else {
-        Err(NO_PASSWORD)
+fn auth(_: &mut Shard, session: &mut Session, args: Args<'_>, reply: &mut BytesMut) -> Answered {
+    match args.len() {
+        2 => Err(ErrorReply::text(
+            "ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?",
+        )),
+        3 => admit(args.at(1)).and_then(|()| ok(session, reply)),
+        _ => Err(ErrorReply::Syntax),
     }
 }

@@ -1,0 +1,152 @@
+//! `redis.conf`: a directive and its arguments on each line, quoted as in an inline request.
+
+use super::takes_several_words;
+use crate::configuration::Include;
+use crate::fault::{Origin, plain, quoted};
+use crate::sources::{ConfigFile, Draft};
+use kevy_proto::resp::{Decoded, Decoder};
+
+/// How many files may be included in all. It also ends a file that includes itself.
+const MAX_INCLUDED_FILES: usize = 64;
+
+/// What Redis assumes where kevy's own default differs, and a client or an operator would notice.
+const REDIS_DEFAULTS: [(&str, &str); 5] = [
+    ("port", "6379"),
+    ("dir", "."),
+    ("appendonly", "no"),
+    ("save", "3600 1 300 100 60 10000"),
+    ("protected-mode", "yes"),
+];
+
+/// Whether the file is a `redis.conf`. Its first setting decides, since a TOML file may have any name.
+pub(crate) fn is_redis_conf(file: &ConfigFile) -> bool {
+    let name = file.name.rsplit('/').next().unwrap_or_default();
+    let mut lines = file.text.lines().map(str::trim);
+    match lines.find(|line| is_setting(line)) {
+        _ if name.rsplit('.').next() == Some("toml") => false,
+        None => matches!(name, "redis.conf" | "valkey.conf"),
+        Some(line) => line.split_once([' ', '\t']).is_some_and(|(word, rest)| {
+            let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
+            word.chars().all(is_plain) && !rest.trim_start().starts_with(['=', '.'])
+                || word == "dir" && !rest.trim_start().starts_with('=')
+        }),
+    }
+}
+
+fn is_setting(trimmed: &str) -> bool {
+    !trimmed.is_empty() && !trimmed.starts_with('#')
+}
+
+/// The directive of a line in lower case, and its arguments. `Ok(None)` for a comment or an empty line.
+pub(super) fn split_line(line: &str) -> Result<Option<(String, Vec<String>)>, ()> {
+    if !is_setting(line.trim()) {
+        return Ok(None);
+    }
+    // The leading space makes any line an inline request.
+    let request = format!(" {}\n", line.trim());
+    let mut decoder = Decoder::default();
+    let Ok(Decoded::Request { .. }) = decoder.decode(request.as_bytes()) else {
+        return Err(());
+    };
+    let words = decoder.args(request.as_bytes()).iter();
+    let words: Result<Vec<String>, _> =
+        words.map(|word| String::from_utf8(word.to_vec())).collect();
+    let mut words = words.map_err(drop)?.into_iter();
+    Ok(words
+        .next()
+        .map(|name| (name.to_ascii_lowercase(), words.collect())))
+}
+
+/// What is kept from line to line, and from file to file.
+struct Reading<'a> {
+    include: Include<'a>,
+    included: usize,
+    /// Lines of `save` add up.
+    save: String,
+}
+
+impl Draft {
+    /// Takes over Redis's defaults, and then what the file says.
+    pub(crate) fn read_redis_conf(&mut self, file: &ConfigFile, include: Include<'_>) {
+        self.said.has_redis_defaults = true;
+        for (name, value) in REDIS_DEFAULTS {
+            self.set_by_name(name, value, Origin::Default);
+        }
+        let mut reading = Reading {
+            include,
+            included: 0,
+            save: String::new(),
+        };
+        self.read_lines(file, &mut reading);
+    }
+
+    fn read_lines(&mut self, file: &ConfigFile, reading: &mut Reading<'_>) {
+        for (line, text) in (1..).zip(file.text.lines()) {
+            let name = file.name.clone();
+            let origin = Origin::File { name, line };
+            match split_line(text) {
+                Ok(None) => {}
+                Ok(Some((name, words))) => self.read_line(&name, &words, origin, reading),
+                Err(()) => self.fault(
+                    origin,
+                    "the line has unbalanced quotes, is not UTF-8, or is too long".into(),
+                    "write a directive and its arguments",
+                ),
+            }
+        }
+    }
+
+    fn read_line(
+        &mut self,
+        name: &str,
+        words: &[String],
+        origin: Origin,
+        reading: &mut Reading<'_>,
+    ) {
+        let is_known = name == "include" || super::is_known(name);
+        if is_known && (words.is_empty() || words.len() > 1 && !takes_several_words(name)) {
+            let problem = format!("wrong number of arguments for {}", plain(name));
+            return self.fault(
+                origin,
+                problem,
+                "give one value, in quotes if it is empty or has spaces",
+            );
+        }
+        let value = words.join(" ");
+        match name {
+            "include" => self.include(&value, origin, reading),
+            "save" => {
+                let earlier = if value.is_empty() { "" } else { &reading.save };
+                let all = format!("{earlier} {value}");
+                let faults = self.faults.len();
+                self.set_by_name(name, all.trim(), origin);
+                if self.faults.len() == faults {
+                    reading.save = all;
+                }
+            }
+            _ => self.set_by_name(name, &value, origin),
+        }
+    }
+
+    fn include(&mut self, path: &str, origin: Origin, reading: &mut Reading<'_>) {
+        let files = if reading.included > MAX_INCLUDED_FILES {
+            return;
+        } else {
+            (reading.include)(path)
+        };
+        match files {
+            Ok(files) => {
+                reading.included += files.len().max(1);
+                if reading.included > MAX_INCLUDED_FILES {
+                    let problem = format!("more than {MAX_INCLUDED_FILES} files are included");
+                    return self.fault(origin, problem, "look for a file that includes itself");
+                }
+                files.iter().for_each(|file| self.read_lines(file, reading));
+            }
+            Err(reason) => {
+                let problem = format!("cannot include {}: {reason}", quoted(path));
+                self.fault(origin, problem, "name a file that exists and can be read");
+            }
+        }
+    }
+}

@@ -1,0 +1,262 @@
+//! Settings under Redis's names, from a `redis.conf`, a flag or a variable.
+//!
+//! A name is a row of the table, one that needs translating, one without meaning here, or one that promises a protection which
+//! kevy does not give. The last kind refuses the start.
+
+mod file;
+mod rewrite;
+
+use super::ReplicationRole;
+use super::constants::CONSTANTS;
+use super::directive::{Directive, directives};
+use super::fault::{Origin, nearest, plain, quoted};
+use super::kind::Kind;
+use super::replication::OFFSET_FROM_PORT;
+use super::shutdown_timeout;
+use super::sources::Draft;
+pub(super) use file::is_redis_conf;
+pub(super) use rewrite::rewritten;
+
+/// Directives of Redis 7 and 8 and Valkey 9 that have no meaning in kevy.
+const IGNORED: &str = include_str!("ignored.txt");
+/// Directives that promise protection. So does every `tls-*`.
+const PROTECTIONS: [&str; 3] = ["user", "aclfile", "rename-command"];
+/// The names of the files that a first start loads, in the order of [`Said::files`].
+const FILE_NAMES: [&str; 3] = ["appenddirname", "appendfilename", "dbfilename"];
+/// The rules of the default user when nothing is restricted. Redis's `CONFIG REWRITE` writes such a line.
+const OPEN_RULES: [&str; 9] = [
+    "on",
+    "nopass",
+    "~*",
+    "&*",
+    "+@all",
+    "allkeys",
+    "allchannels",
+    "allcommands",
+    "sanitize-payload",
+];
+
+/// What was said under Redis's names and is judged once all is read.
+#[derive(Debug, Default)]
+pub(super) struct Said {
+    /// The file is a `redis.conf`, so Redis's defaults apply.
+    has_redis_defaults: bool,
+    /// The last `appendonly` under that name, and where it stands.
+    appendonly: Option<(bool, Origin)>,
+    /// Where `protected-mode` was turned on, unless it was turned off later.
+    protected_mode: Option<Origin>,
+    /// The values of [`FILE_NAMES`].
+    files: [Option<String>; 3],
+    /// Directives that were ignored, each once, and where the first stands.
+    ignored: Vec<&'static str>,
+    first_ignored: Option<Origin>,
+}
+
+/// Every name of Redis that is no row's, and is known all the same. `tls-*` is not among them.
+pub fn other_names() -> impl Iterator<Item = &'static str> {
+    let constants = CONSTANTS.iter().map(|constant| constant.name);
+    constants
+        .chain([shutdown_timeout::NAME])
+        .chain(PROTECTIONS)
+        .chain(FILE_NAMES)
+        .chain(IGNORED.split_ascii_whitespace())
+}
+
+/// Whether the directive is one of those for TLS.
+pub fn is_for_tls(name: &str) -> bool {
+    name.starts_with("tls-")
+}
+
+/// Whether the value of a directive may have several words.
+pub fn takes_several_words(name: &str) -> bool {
+    match Directive::by_name(name.as_bytes()).map(|row| &row.kind) {
+        Some(Kind::Addresses(_) | Kind::OutputLimits(_) | Kind::Notation { .. }) => true,
+        Some(_) => false,
+        None => matches!(
+            name,
+            "replicaof"
+                | "slaveof"
+                | "user"
+                | "rename-command"
+                | "oom-score-adj-values"
+                | "loadmodule"
+        ),
+    }
+}
+
+fn known_name(name: &str) -> Option<&'static str> {
+    other_names().find(|known| *known == name)
+}
+
+/// Whether `name`, in lower case, is a directive under Redis's spelling.
+pub(super) fn is_known(name: &str) -> bool {
+    Directive::by_name(name.as_bytes()).is_some() || is_for_tls(name) || known_name(name).is_some()
+}
+
+impl Draft {
+    /// Takes over one directive; `name` is in lower case, and the words of `value` are separated by spaces.
+    pub(super) fn set_by_name(&mut self, name: &str, value: &str, origin: Origin) {
+        if let Some(row) = Directive::by_name(name.as_bytes()) {
+            self.set(row, &row.in_own_units(value, name), origin.clone());
+            if row.name == "appendonly" {
+                self.said.appendonly = Some((self.settings.persistence.aof, origin));
+            }
+            return;
+        }
+        if let Some(at) = FILE_NAMES.iter().position(|known| *known == name) {
+            return self.name_file(at, value, origin);
+        }
+        let is = |word: &str| value.eq_ignore_ascii_case(word);
+        match name {
+            "replicaof" | "slaveof" => self.follow(value, origin),
+            shutdown_timeout::NAME => self.set_shutdown_timeout(value, origin),
+            "protected-mode" if is("yes") => self.said.protected_mode = Some(origin),
+            "protected-mode" if is("no") => self.said.protected_mode = None,
+            "protected-mode" => {
+                let problem = format!("protected-mode cannot be {}", quoted(value));
+                self.fault(origin, problem, "give yes or no");
+            }
+            // kevy tells systemd of its state whenever systemd asks.
+            "supervised" if is("systemd") || is("auto") => {}
+            "requirepass" | "aclfile" if value.is_empty() => {}
+            "tls-port" if is("0") => {}
+            "user" if is_open_default_user(value) => {}
+            "requirepass" | "aclfile" | "user" => {
+                self.refuse_protection(name, "authentication", origin);
+            }
+            "rename-command" => self.refuse_protection(name, "way to hide commands", origin),
+            _ if is_for_tls(name) => self.refuse_protection(name, "TLS", origin),
+            _ if CONSTANTS.iter().any(|it| it.name == name && is(it.value)) => {}
+            _ => self.ignore(name, origin),
+        }
+    }
+
+    /// The value is left out: it may be a password.
+    fn refuse_protection(&mut self, name: &str, missing: &str, origin: Origin) {
+        self.fault(
+            origin,
+            format!(
+                "{} promises a protection, and kevy has no {missing}",
+                plain(name)
+            ),
+            "restrict access with a private network or a proxy, then remove this setting",
+        );
+    }
+
+    fn ignore(&mut self, name: &str, origin: Origin) {
+        let Some(name) = known_name(name) else {
+            let names = directives().map(|row| row.name).chain(other_names());
+            let advice = nearest(name, names).map_or_else(
+                || "remove it; docs/CONFIGURATION.md lists the settings".into(),
+                |near| format!("did you mean {near}?"),
+            );
+            return self.fault(origin, format!("unknown directive {}", plain(name)), advice);
+        };
+        if !self.said.ignored.contains(&name) {
+            self.said.ignored.push(name);
+        }
+        self.said.first_ignored.get_or_insert(origin);
+    }
+
+    fn name_file(&mut self, at: usize, value: &str, origin: Origin) {
+        if value.is_empty() || value.contains(|c: char| c == '/' || c.is_control()) {
+            let problem = format!("{} cannot be {}", FILE_NAMES[at], quoted(value));
+            return self.fault(origin, problem, "give the name of a file in dir");
+        }
+        self.said.files[at] = Some(value.into());
+    }
+
+    /// `replicaof host port`, with the port of the primary's clients.
+    fn follow(&mut self, value: &str, origin: Origin) {
+        let words: Vec<&str> = value.split_ascii_whitespace().collect();
+        let base = |port: &str| {
+            let port = port.parse::<u16>().ok().filter(|port| *port > 0)?;
+            port.checked_add(OFFSET_FROM_PORT)
+        };
+        let (role, upstream) = match words[..] {
+            [] => return,
+            [no, one] if no.eq_ignore_ascii_case("no") && one.eq_ignore_ascii_case("one") => {
+                (ReplicationRole::Standalone, String::new())
+            }
+            [host, port] if let Some(base) = base(port) => {
+                let is_ipv6 = host.contains(':');
+                let host = if is_ipv6 { &format!("[{host}]") } else { host };
+                (ReplicationRole::Replica, format!("{host}:{base}"))
+            }
+            _ => {
+                let problem = format!("replicaof cannot be {}", quoted(value));
+                let advice = format!(
+                    "give a host and a port up to {}, or no one",
+                    u16::MAX - OFFSET_FROM_PORT
+                );
+                return self.fault(origin, problem, advice);
+            }
+        };
+        self.set_by_name("replication-role", role.name(), origin.clone());
+        self.set_by_name("replication-upstream", &upstream, origin);
+    }
+
+    /// Does what Redis would make of all that was said.
+    pub(super) fn settle_redis_names(&mut self) {
+        let said = std::mem::take(&mut self.said);
+        self.choose_redis_files(&said);
+        // `--no-aof` and `KEVY_AOF` may have had the last word.
+        if let Some((false, origin)) = said.appendonly
+            && self.origin_of(&["appendonly"]) == origin
+            && !self.settings.persistence.save.is_empty()
+        {
+            self.settings.persistence.aof = true;
+            self.warn(
+                origin,
+                "the log stays on although appendonly is no, because save asks for the data to be kept".into(),
+                "set save to \"\" to write nothing",
+            );
+        }
+        match said.protected_mode {
+            Some(origin) if self.settings.reachable_from_outside() => self.fault(
+                origin,
+                "protected-mode admits only local clients, and kevy would admit all that reach the addresses of bind".into(),
+                "bind loopback addresses only, or set protected-mode no",
+            ),
+            None if said.has_redis_defaults && self.origin_of(&["bind"]) == Origin::Default => {
+                self.set_by_name("bind", "* -::*", Origin::Default);
+            }
+            Some(_) | None => {}
+        }
+        if let Some(origin) = said.first_ignored {
+            let problem = format!(
+                "ignored, without meaning in kevy: {}",
+                said.ignored.join(", ")
+            );
+            self.warn(origin, problem, "remove them to silence this warning");
+        }
+    }
+
+    fn choose_redis_files(&mut self, said: &Said) {
+        let files = &mut self.startup.redis_files;
+        for (file, named) in files.iter_mut().zip(&said.files) {
+            if let Some(named) = named {
+                file.clone_from(named);
+            }
+        }
+        // Redis would not read an append-only file, which may be long out of date.
+        if let Some((false, _)) = said.appendonly {
+            files.drain(..FILE_NAMES.len() - 1);
+        }
+    }
+}
+
+fn is_open_default_user(value: &str) -> bool {
+    let words: Vec<&str> = value.split_ascii_whitespace().collect();
+    let has = |either: [&str; 2]| words.iter().any(|word| either.contains(word));
+    words.first() == Some(&"default")
+        && words[1..].iter().all(|rule| OPEN_RULES.contains(rule))
+        && words.contains(&"on")
+        && words.contains(&"nopass")
+        && has(["~*", "allkeys"])
+        && has(["&*", "allchannels"])
+        && has(["+@all", "allcommands"])
+}
+
+#[cfg(test)]
+mod tests;

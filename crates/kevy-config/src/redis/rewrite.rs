@@ -1,0 +1,62 @@
+//! `CONFIG REWRITE` of a `redis.conf`: a setting that differs takes the place of its first line, or is appended.
+
+use super::file::split_line;
+use super::takes_several_words;
+use crate::Settings;
+use crate::directive::{Directive, directives};
+use crate::rewrite::resolved;
+
+/// As [`rewritten`](crate::rewrite::rewritten), without its last check.
+pub(crate) fn rewritten(text: &str, settings: &Settings) -> Result<String, String> {
+    if text.lines().any(|line| name_of(line) == "include") {
+        return Err("the file includes others; convert it with `kevy check-config`".into());
+    }
+    let before = resolved(text, settings)?;
+    // What `appendonly no` means depends on `save`.
+    let has_other_save = settings.persistence.save != before.persistence.save;
+    let mut text = text.to_owned();
+    for row in directives() {
+        if row.kind.toml_text(settings) != row.kind.toml_text(&before)
+            || has_other_save && row.name == "appendonly"
+        {
+            text = with_row(&text, row, settings);
+        }
+    }
+    Ok(text)
+}
+
+fn name_of(line: &str) -> String {
+    split_line(line).ok().flatten().unwrap_or_default().0
+}
+
+fn with_row(text: &str, row: &Directive, settings: &Settings) -> String {
+    let is_role = matches!(row.name, "replication-role" | "replication-upstream");
+    let mut new = row.kind.toml_text(settings).map(|_| line_of(row, settings));
+    let mut lines = Vec::new();
+    for line in text.lines() {
+        let name = name_of(line);
+        if name == row.name || row.alias == Some(&name) {
+            lines.extend(new.take());
+        } else if !(is_role && matches!(&*name, "replicaof" | "slaveof")) {
+            lines.push(line.to_owned());
+        }
+    }
+    lines.extend(new);
+    lines.join("\n") + "\n"
+}
+
+fn line_of(row: &Directive, settings: &Settings) -> String {
+    let value = row.redis_text(settings, row.name);
+    let is_plain = |c: char| c.is_ascii_graphic() && !"\"'\\".contains(c);
+    let may_have_spaces = takes_several_words(row.name);
+    if !value.is_empty()
+        && value
+            .chars()
+            .all(|c| is_plain(c) || c == ' ' && may_have_spaces)
+    {
+        return format!("{} {value}", row.name);
+    }
+    // The texts of settings hold no control characters, so these two escapes are enough.
+    let escaped = value.replace('\\', "\\\\").replace('"', "\\\"");
+    format!("{} \"{escaped}\"", row.name)
+}

@@ -1,0 +1,256 @@
+use super::*;
+use crate::rewrite::rewritten;
+use crate::{AppendFsync, ConfigFile, Configuration, Inputs, SavePoint, Settings};
+
+fn file(name: &str, text: &str) -> ConfigFile {
+    let (name, text) = (name.into(), text.into());
+    ConfigFile { name, text }
+}
+
+/// `other.conf` sets `hz`, and `loop.conf` includes itself twice.
+fn resolve(inputs: &Inputs) -> Result<Configuration, Vec<String>> {
+    let include = |path: &str| match path {
+        "other.conf" => Ok(vec![file(path, "hz 50\nsave 5 6")]),
+        "loop.conf" => Ok(vec![file(path, &"include loop.conf\n".repeat(2))]),
+        _ => Err("no such file".into()),
+    };
+    Configuration::resolve(inputs, 4, &include)
+        .map_err(|faults| faults.iter().map(ToString::to_string).collect())
+}
+
+fn named(name: &str, text: &str) -> Inputs {
+    Inputs {
+        file: Some(file(name, text)),
+        ..Inputs::default()
+    }
+}
+
+fn read(text: &str) -> Configuration {
+    resolve(&named("redis.conf", text)).unwrap()
+}
+
+fn faults(text: &str) -> Vec<String> {
+    resolve(&named("redis.conf", text)).unwrap_err()
+}
+
+fn warnings(text: &str) -> Vec<String> {
+    read(text)
+        .warnings
+        .iter()
+        .map(ToString::to_string)
+        .collect()
+}
+
+#[test]
+fn a_file_has_the_defaults_of_redis() {
+    let settings = read("# nothing").settings;
+    assert_eq!((settings.server.port, &*settings.server.dir), (6379, "."));
+    assert!(settings.persistence.aof && !settings.reachable_from_outside());
+    assert_eq!(settings.persistence.save.len(), 3);
+}
+
+#[test]
+fn the_first_setting_tells_the_kinds_of_file_apart() {
+    for (name, text, is_redis) in [
+        ("kevy.conf", "# port 1\n[server]\nport = 1", false),
+        ("kevy.conf", "server . port = 1", false),
+        ("kevy.conf", "server = { port = 1 }", false),
+        ("kevy.conf", "", false),
+        ("a.toml", "port 1", false),
+        ("6379", "\n  PORT\t1", true),
+        ("a.conf", "dir ./", true),
+    ] {
+        assert_eq!(is_redis_conf(&file(name, text)), is_redis, "{name}: {text}");
+    }
+}
+
+#[test]
+fn lines_are_read_as_redis_reads_them() {
+    let resolved = read(
+        "MaxMemory 1gb\r\n  dir \"/a b\\x21\"\nappendfsync 'always'\nsave 1 2\ninclude other.conf\nsave 3 4\n\
+         min-replicas-max-lag 3\nbind 127.0.0.1 -::1\nshutdown-timeout 0\nslaveof ::1 7000",
+    );
+    let Settings {
+        server,
+        persistence,
+        replication,
+        ..
+    } = &resolved.settings;
+    assert_eq!(
+        (server.maxmemory, &*server.dir, server.hz),
+        (1 << 30, "/a b!", 50)
+    );
+    assert_eq!(persistence.appendfsync, AppendFsync::Always);
+    let point = |(seconds, changes)| SavePoint { seconds, changes };
+    assert_eq!(persistence.save, [(1, 2), (5, 6), (3, 4)].map(point));
+    assert_eq!(replication.min_replicas_max_lag_ms, 3000);
+    assert_eq!(replication.role, ReplicationRole::Replica);
+    assert_eq!(replication.upstream.as_deref(), Some("[::1]:17000"));
+    assert_eq!(resolved.startup.optional_addresses, server.bind[1..]);
+    assert_eq!(resolved.startup.shutdown_timeout, 0);
+}
+
+#[test]
+fn the_converted_file_gives_the_same() {
+    let first = read("bind 127.0.0.1 -::1\nappendonly yes\nshutdown-timeout 3\nreplicaof h 1");
+    assert_eq!(resolve(&named("kevy.toml", &first.to_toml())), Ok(first));
+}
+
+#[test]
+fn data_that_redis_would_keep_is_kept() {
+    for (text, is_logged) in [
+        ("appendonly no", true),
+        ("save \"\"\nsave 60 1", true),
+        ("save 60 1\nsave \"\"", false),
+        ("save ''\nappendonly yes", true),
+    ] {
+        assert_eq!(read(text).settings.persistence.aof, is_logged, "{text}");
+    }
+    let mut inputs = named("redis.conf", "appendonly no");
+    inputs.flags.push(("--no-aof", "false".into()));
+    assert!(!resolve(&inputs).unwrap().settings.persistence.aof);
+}
+
+#[test]
+fn the_first_start_loads_the_files_that_redis_would() {
+    assert_eq!(read("dbfilename a.rdb").startup.redis_files, ["a.rdb"]);
+    let files = read("appendonly yes\nappenddirname d").startup.redis_files;
+    assert_eq!(files, ["d", "appendonly.aof", "dump.rdb"]);
+}
+
+#[test]
+fn directives_without_meaning_give_one_warning() {
+    assert_eq!(
+        warnings(
+            "appendonly yes\ndaemonize no\nio-threads 4\ndaemonize yes\nio-threads 2\nmasterauth secret"
+        ),
+        [
+            "redis.conf:3: ignored, without meaning in kevy: io-threads, daemonize, masterauth; remove them to silence this warning"
+        ]
+    );
+}
+
+#[test]
+fn a_promise_of_protection_refuses_the_start_without_showing_the_secret() {
+    for line in [
+        "requirepass secret",
+        "user default on >secret ~* &* +@all",
+        "user default on nopass ~secret* &* +@all",
+        "user default on nopass",
+        "user secret on nopass ~* &* +@all",
+        "aclfile /secret",
+        "tls-port 6380",
+        "tls-key-file-pass secret",
+        "rename-command CONFIG secret",
+    ] {
+        let [fault] = &faults(line)[..] else {
+            panic!("{line}")
+        };
+        assert!(
+            fault.contains("promises a protection") && !fault.contains("secret"),
+            "{fault}"
+        );
+    }
+    let open = "appendonly yes\nrequirepass ''\ntls-port 0\nuser default on nopass sanitize-payload ~* &* +@all";
+    assert_eq!(warnings(open), [""; 0]);
+}
+
+#[test]
+fn protected_mode_never_admits_more_than_redis_would() {
+    assert!(faults("bind 0.0.0.0")[0].contains("protected-mode admits only local clients"));
+    assert!(
+        read("bind 10.0.0.1\nprotected-mode no")
+            .settings
+            .reachable_from_outside()
+    );
+    let open = read("protected-mode no");
+    assert!(
+        open.settings
+            .server
+            .bind
+            .iter()
+            .all(std::net::IpAddr::is_unspecified)
+    );
+    assert_eq!(open.startup.optional_addresses.len(), 1);
+    assert!(
+        !read("bind ::1\nprotected-mode no")
+            .settings
+            .reachable_from_outside()
+    );
+}
+
+#[test]
+fn every_bad_line_is_reported_with_its_place() {
+    let found = faults(
+        "hz 10\nmaxmemroy 1gb\nport 1 2\ndir \"open\nreplicaof h\ninclude none\ndbfilename ../a\ninclude loop.conf",
+    );
+    let expected = [
+        "redis.conf:2: unknown directive maxmemroy; did you mean maxmemory?",
+        "redis.conf:3: wrong number of arguments for port;",
+        "redis.conf:4: the line has unbalanced quotes",
+        "redis.conf:5: replicaof cannot be \"h\";",
+        "redis.conf:6: cannot include \"none\": no such file;",
+        "redis.conf:7: dbfilename cannot be",
+        "loop.conf:1: more than 64 files are included;",
+    ];
+    assert_eq!(found.len(), expected.len(), "{found:#?}");
+    for (found, expected) in found.iter().zip(expected) {
+        assert!(found.starts_with(expected), "{found}");
+    }
+}
+
+#[test]
+fn every_setting_has_a_flag_and_a_variable_under_its_name() {
+    let defaults = resolve(&Inputs::default()).unwrap();
+    for row in directives().filter(|row| row.default_toml().is_some()) {
+        for name in row.names() {
+            let value = row.redis_text(&defaults.settings, name);
+            let inputs = Inputs {
+                environment: vec![(crate::sources::variable(name), value.clone())],
+                flags: vec![(name, value)],
+                file: None,
+            };
+            assert_eq!(resolve(&inputs).as_ref(), Ok(&defaults), "{name}");
+        }
+    }
+    let inputs = Inputs {
+        environment: vec![("KEVY_APPENDFSYNC".into(), "no".into())],
+        flags: vec![("appendonly", "no".into())],
+        file: None,
+    };
+    let persistence = resolve(&inputs).unwrap().settings.persistence;
+    assert_eq!(
+        (persistence.aof, persistence.appendfsync),
+        (false, AppendFsync::No)
+    );
+}
+
+#[test]
+fn no_name_is_both_a_setting_and_ignored() {
+    let mut names: Vec<&str> = directives()
+        .flat_map(Directive::names)
+        .chain(other_names())
+        .collect();
+    names.sort_unstable();
+    assert_eq!(names.windows(2).find(|pair| pair[0] == pair[1]), None);
+}
+
+#[test]
+fn a_rewritten_file_keeps_its_comments_and_gives_the_settings() {
+    let text = "# cache\nsave 1 2\nlogfile x\nsave 3 4\nreplicaof h 1\nlua-time-limit 7\n";
+    let mut settings = read(text).settings;
+    settings.persistence.save.clear();
+    settings.server.busy_reply_threshold = 8;
+    settings.server.dir = "/a \"b\"".into();
+    (settings.replication.role, settings.replication.upstream) = (ReplicationRole::Primary, None);
+    assert_eq!(
+        rewritten(text, &settings).unwrap(),
+        "# cache\nsave \"\"\nlogfile x\nbusy-reply-threshold 8\ndir \"/a \\\"b\\\"\"\n\
+         appendonly yes\nreplication-role primary\nreplication-upstream \"\"\n"
+    );
+    assert!(
+        rewritten("include other.conf", &settings)
+            .unwrap_err()
+            .contains("includes others")
+    );
+}

@@ -1,0 +1,31 @@
+//! `redis.conf` and `kevy.toml`: no text panics, and what is accepted gives the same settings when converted or rewritten.
+#![no_main]
+
+use kevy_config::rewrite::rewritten;
+use kevy_config::{ConfigFile, Configuration, Inputs};
+
+/// A file that is included has the same text.
+fn resolve(name: &str, text: &str) -> Option<Configuration> {
+    let file = ConfigFile {
+        name: name.into(),
+        text: text.into(),
+    };
+    let inputs = Inputs {
+        file: Some(file.clone()),
+        ..Inputs::default()
+    };
+    Configuration::resolve(&inputs, 2, &|_| Ok(vec![file.clone()])).ok()
+}
+
+libfuzzer_sys::fuzz_target!(|text: &str| {
+    let Some(first) = resolve("file", text) else {
+        return;
+    };
+    let converted = resolve("kevy.toml", &first.to_toml()).expect("it is converted");
+    assert_eq!(converted.settings, first.settings);
+    let mut changed = first.settings;
+    changed.server.maxmemory ^= 1;
+    if let Ok(text) = rewritten(text, &changed) {
+        assert_eq!(resolve("file", &text).expect("it loads").settings, changed);
+    }
+});

@@ -1,0 +1,156 @@
+//! The flags of the settings. clap gets them from the table of directives, as text, so that an impossible value in a flag is
+//! reported together with all other faults.
+
+use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+use kevy_node::settings::kind::Kind;
+use kevy_node::settings::{Directive, directives, redis};
+use std::ffi::OsString;
+
+/// Stands for every `--tls-*`: they are all refused alike.
+const TLS: &str = "tls-*";
+
+/// The flags that were given, with their values: kevy's own with their dashes, Redis's names without.
+#[derive(Debug)]
+pub(super) struct DirectiveFlags(pub(super) Vec<(&'static str, String)>);
+
+/// The names of a row that are not its own flag.
+fn redis_names(row: &'static Directive) -> impl Iterator<Item = &'static str> {
+    let own = row.flag.map(|flag| flag.trim_start_matches('-'));
+    row.names().filter(move |name| Some(*name) != own)
+}
+
+fn other_names() -> impl Iterator<Item = &'static str> {
+    redis::other_names().chain([TLS, "tls-port"])
+}
+
+impl Args for DirectiveFlags {
+    fn augment_args(mut command: Command) -> Command {
+        for row in directives() {
+            command = command.args(row.flag.map(|flag| own_argument(row, flag)));
+            for name in redis_names(row) {
+                let arg = argument(name).help(help(row)).hide(name != row.name);
+                command = command.arg(arg.conflicts_with_all(row.flag));
+            }
+        }
+        command.args(other_names().map(|name| match name {
+            "replicaof" => argument(name).help("Follow the primary at HOST PORT"),
+            _ => argument(name).hide(true).overrides_with(name),
+        }))
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl FromArgMatches for DirectiveFlags {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let given = |id: &'static str| {
+            let mut values: Vec<&str> = matches
+                .get_many::<String>(id)?
+                .map(String::as_str)
+                .collect();
+            // As in Redis, `--save ""` forgets the points before it.
+            values.drain(
+                ..values
+                    .iter()
+                    .rposition(|value| value.is_empty())
+                    .map_or(0, |at| at + 1),
+            );
+            Some((id, values.join(" ")))
+        };
+        let ids = directives().flat_map(|row| row.flag.into_iter().chain(redis_names(row)));
+        Ok(Self(ids.chain(other_names()).filter_map(given).collect()))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+/// A flag with one value, which stays text: the settings judge it.
+fn argument(id: &'static str) -> Arg {
+    let name = id.trim_start_matches('-');
+    let adds_up = matches!(name, "bind" | "save" | "client-output-buffer-limit");
+    Arg::new(id)
+        .long(name)
+        .action(if adds_up {
+            ArgAction::Append
+        } else {
+            ArgAction::Set
+        })
+        .value_name("VALUE")
+        // `--timeout -1` is an impossible value to report with the others, not a flag `-1`.
+        .allow_negative_numbers(true)
+}
+
+fn own_argument(row: &Directive, flag: &'static str) -> Arg {
+    let arg = argument(flag).help(help(row));
+    match (&row.kind, row.implied_value()) {
+        (_, Some("false")) => arg
+            .help(format!("Do not {}", first_sentence(row).to_lowercase()))
+            .allow_negative_numbers(false)
+            .num_args(0)
+            .default_missing_value("false"),
+        (_, Some(implied)) => arg
+            .num_args(0..=1)
+            .require_equals(true)
+            .default_missing_value(implied),
+        (Kind::Addresses(_), None) => arg.value_name("ADDRESS"),
+        (_, None) => arg,
+    }
+}
+
+fn first_sentence(row: &Directive) -> &'static str {
+    let first = row.about.split(". ").next().unwrap_or(row.about);
+    first.trim_end_matches('.')
+}
+
+/// The first sentence about a directive, and its default.
+fn help(row: &Directive) -> String {
+    let first = first_sentence(row);
+    match row.default_toml() {
+        Some(default) => format!("{first} [default: {}]", default.trim_matches('"')),
+        None => first.into(),
+    }
+}
+
+/// Joins the words of a value as `redis-server` takes them (`--save 60 1`) into one (`--save=60 1`), up to a subcommand.
+pub(super) fn join_values(
+    words: impl IntoIterator<Item = OsString>,
+    is_subcommand: impl Fn(&str) -> bool,
+) -> Vec<OsString> {
+    let is_value = |word: &str| {
+        !(word.starts_with("--") || matches!(word, "-h" | "-V") || is_subcommand(word))
+    };
+    let (mut words, mut joined) = (words.into_iter().peekable(), Vec::new());
+    while let Some(word) = words.next() {
+        let text = word.to_str().unwrap_or_default();
+        let Some(name) = text.strip_prefix("--").filter(|name| !name.contains('=')) else {
+            let is_last = is_subcommand(text);
+            joined.push(word);
+            if is_last {
+                break;
+            }
+            continue;
+        };
+        let is_switch =
+            directives().any(|row| row.flag == Some(text) && row.implied_value() == Some("true"));
+        let mut values = Vec::new();
+        while let Some(value) = words.next_if(|next| match next.to_str() {
+            Some(next) if is_switch => values.is_empty() && matches!(next, "yes" | "no"),
+            Some(next) => redis::takes_several_words(name) && is_value(next),
+            None => false,
+        }) {
+            values.push(value.to_string_lossy().into_owned());
+        }
+        joined.push(match &values[..] {
+            _ if redis::is_for_tls(name) && name != "tls-port" => format!("--{TLS}").into(),
+            [] => word,
+            _ => format!("{text}={}", values.join(" ")).into(),
+        });
+    }
+    joined.extend(words);
+    joined
+}

@@ -1,0 +1,97 @@
+//! Starting with what a user of Redis has: a `redis.conf`, its flags, and clients that authenticate.
+
+use kevy_tests::process::Signal;
+use kevy_tests::reply::Reply;
+use kevy_tests::server::{Redis, Spec, run_kevy};
+use tempfile::TempDir;
+
+#[test]
+fn a_file_that_asks_only_for_snapshots_keeps_the_data_and_can_be_rewritten() {
+    let directory = TempDir::new().unwrap();
+    let path = directory.path().join("redis.conf");
+    let text = "bind 127.0.0.1 -::1\nprotected-mode yes\ndaemonize yes\nlogfile /nowhere/log\nappendonly no\n";
+    std::fs::write(&path, text).unwrap();
+    let spec = Spec::threads(2).durable().arg(&path);
+    let server = spec.clone().start();
+    let mut client = server.connect();
+    assert_eq!(client.run("SET k v"), Reply::ok());
+    assert_eq!(client.run("CONFIG SET maxmemory 1gb"), Reply::ok());
+    assert_eq!(client.run("CONFIG REWRITE"), Reply::ok());
+    let (_, data) = server.stop(Signal::TERM);
+    let server = spec.start_in(data);
+    let mut client = server.connect();
+    assert_eq!(client.run("GET k").text(), "v");
+    assert_eq!(
+        client.run("CONFIG GET maxmemory").items()[1].text(),
+        "1073741824"
+    );
+}
+
+#[test]
+fn check_config_converts_a_file_with_the_files_that_it_includes() {
+    let files = [
+        (
+            "redis.conf",
+            "bind 127.0.0.1 -::1\ninclude part?.conf\nlogfile x\nappendonly yes",
+        ),
+        ("part1.conf", "hz 20\nmaxmemory 1gb"),
+        ("part2.conf", "hz 30"),
+    ];
+    let converted = run_kevy(&["check-config", "redis.conf"], &files);
+    for line in [
+        "port = 6379",
+        "hz = 30",
+        "maxmemory = \"1gb\"",
+        "bind = [\"127.0.0.1\", \"-::1\"]",
+    ] {
+        assert!(
+            converted.stdout.lines().any(|found| found == line),
+            "{line}: {converted:?}"
+        );
+    }
+    assert_eq!(converted.stderr.lines().count(), 1, "{converted:?}");
+    let again = run_kevy(&["check-config"], &[("kevy.toml", &converted.stdout)]);
+    assert_eq!((&again.stdout, &*again.stderr), (&converted.stdout, ""));
+}
+
+#[test]
+fn a_password_refuses_the_start() {
+    for arguments in [&["redis.conf"][..], &["--requirepass", "secret"]] {
+        let ended = run_kevy(arguments, &[("redis.conf", "requirepass secret")]);
+        assert_eq!(ended.code, Some(2));
+        assert!(
+            ended.stderr.contains("kevy has no authentication") && !ended.stderr.contains("secret"),
+            "{ended:?}"
+        );
+    }
+}
+
+#[test]
+fn an_optional_address_that_the_machine_lacks_is_skipped() {
+    // 192.0.2.0/24 is reserved for documentation.
+    let flags = ["--bind", "-192.0.2.1", "--shutdown-timeout", "3"];
+    let server = flags.into_iter().fold(Spec::threads(2), Spec::arg).start();
+    let timeout = server.connect().run("CONFIG GET shutdown-timeout");
+    assert_eq!(timeout.items()[1].text(), "3");
+}
+
+#[test]
+fn authentication_is_answered_as_by_a_redis_without_a_password() {
+    let (kevy, redis) = (Spec::threads(1).start(), Redis::start());
+    let (mut kevy, mut redis) = (kevy.connect(), redis.connect());
+    for line in [
+        "AUTH x",
+        "AUTH default x",
+        "AUTH Default x",
+        "AUTH a b c",
+        "HELLO 2 AUTH other x",
+        "HELLO 2 AUTH default",
+    ] {
+        assert_eq!(kevy.run(line), redis.run(line), "{line}");
+    }
+    assert_eq!(
+        kevy.run("HELLO 2 AUTH default x SETNAME a").items()[0].text(),
+        "server"
+    );
+    assert_eq!(kevy.run("CLIENT GETNAME").text(), "a");
+}
