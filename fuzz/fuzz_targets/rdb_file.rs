@@ -1,7 +1,7 @@
 //! Bytes from a stranger as an RDB file: never a panic, never more memory than the bytes account for, the same outcome
 //! however the file is cut into pieces, and what is read can be written and read again.
 //!
-//! The first byte of an input is the size of the pieces; the others follow the file's header.
+//! The first byte of an input is the size of the pieces and chooses the version; the others follow the file's header.
 
 #![no_main]
 
@@ -23,6 +23,7 @@ static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 /// A compressed byte may become 88, and each two bytes of these an element with a place in a table.
 const GROWTH: usize = 88 * 64;
 const CONSTANT_BYTES: usize = 64 * 1024;
+const HEADERS: [&[u8]; 4] = [b"REDIS0014", b"VALKEY080", b"REDIS0012", b"REDIS0004"];
 /// Before every deadline: no field of a hash is left out.
 const LONG_AGO: i64 = i64::MIN;
 
@@ -30,7 +31,7 @@ fuzz_target!(|data: &[u8]| {
     let Some((&piece, body)) = data.split_first() else {
         return;
     };
-    let file = [b"REDIS0012", body].concat();
+    let file = [HEADERS[usize::from(piece) % HEADERS.len()], body].concat();
     let region = Region::new(ALLOCATOR);
     let mut items = 0;
     let whole = read(&file, file.len(), |_| items += 1);
@@ -47,7 +48,8 @@ fuzz_target!(|data: &[u8]| {
     });
     assert_eq!(in_pieces, whole);
     assert_eq!(items_in_pieces, items);
-    come_back(&keyspace);
+    come_back(&keyspace, FileVersion::Redis7_4);
+    come_back(&keyspace, FileVersion::Valkey9);
 });
 
 /// A keyspace in which every key stays, whatever its deadline.
@@ -59,7 +61,7 @@ fn empty() -> Keyspace {
 
 /// Reads `file`, showing each item; what ended it, if it did not end well.
 fn read(file: &[u8], piece: usize, mut see: impl FnMut(Item<'_>)) -> Option<Fault> {
-    let mut reader = FileReader::new(LOW_LIMITS);
+    let mut reader = FileReader::new(LOW_LIMITS).passing_unsupported();
     for piece in file.chunks(piece) {
         reader.push(piece);
         loop {
@@ -86,8 +88,8 @@ fn put(keyspace: &mut Keyspace, found: KeyItem<'_>) {
 }
 
 /// What was read is written, and read again.
-fn come_back(keyspace: &Keyspace) {
-    let mut writer = FileWriter::new(FileVersion::Redis7_4);
+fn come_back(keyspace: &Keyspace, version: FileVersion) {
+    let mut writer = FileWriter::new(version);
     writer.database(keyspace.len() as u64, 0);
     for entry in keyspace.iter() {
         assert_eq!(writer.key(entry, LONG_AGO), Ok(true));

@@ -9,6 +9,7 @@ mod engine;
 
 use engine::{Engine, LOW_LIMITS};
 use kevy_engine::Effects;
+use kevy_engine::keyspace::ExpiryMode;
 use kevy_engine::rdb::{Kind, Reader, decode, payload};
 use libfuzzer_sys::fuzz_target;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
@@ -17,8 +18,8 @@ use std::alloc::System;
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-/// Kinds have numbers below this.
-const KINDS: u8 = 26;
+/// Redis's kinds have numbers below this, which stands for Valkey's hash.
+const KINDS: u8 = 28;
 /// A compressed byte may become 88, and each two bytes of these an element with a place in a table.
 const GROWTH: usize = 88 * 64;
 const CONSTANT_BYTES: usize = 64 * 1024;
@@ -27,7 +28,11 @@ fuzz_target!(|data: &[u8]| {
     let Some((first, body)) = data.split_first() else {
         return;
     };
-    let Some(kind) = Kind::from_byte(first % KINDS) else {
+    let (kind, version) = match first % (KINDS + 1) {
+        KINDS => (Some(Kind::HashDeadlinesValkey), 80),
+        byte => (Kind::from_byte(byte), 14),
+    };
+    let Some(kind) = kind else {
         return;
     };
     let region = Region::new(ALLOCATOR);
@@ -35,7 +40,7 @@ fuzz_target!(|data: &[u8]| {
     let allocated = region.change().bytes_allocated;
     assert!(allocated <= GROWTH * body.len() + CONSTANT_BYTES);
     if decoded.is_some() {
-        check(&payload::seal([&[kind.to_byte()], body].concat(), 12));
+        check(&payload::seal([&[kind.to_byte()], body].concat(), version));
     }
 });
 
@@ -49,7 +54,7 @@ fn check(payload: &[u8]) {
     }
     let mut replica = first.replayed();
     assert_eq!(seen(&mut replica), seen(&mut first));
-    rebuild(&mut first);
+    rebuild(&first);
     change(&mut first);
     first.replayed();
 }
@@ -94,13 +99,16 @@ fn seen(engine: &mut Engine) -> Vec<Vec<u8>> {
 }
 
 /// The effects that rebuild a value are commands that succeed.
-fn rebuild(engine: &mut Engine) {
+fn rebuild(engine: &Engine) {
     let copy = engine.keyspace.copy_as(b"k", b"copy");
     let mut effects = Effects::on();
     copy.expect("the key is there").emit_effects(&mut effects);
+    let mut replica = Engine::new();
+    // As in a replay, which takes a last id below a deleted one.
+    replica.keyspace.set_expiry_mode(ExpiryMode::Ignore);
     for effect in effects.iter() {
         let words: Vec<&[u8]> = effect.iter().collect();
-        let reply = engine.run(&words);
+        let reply = replica.run(&words);
         assert_ne!(reply[0], b'-', "{words:?}");
     }
 }
@@ -123,6 +131,20 @@ fn change(engine: &mut Engine) {
         &[b"XREADGROUP", b"GROUP", b"g", b"c", b"STREAMS", b"k", b">"],
         &[b"XAUTOCLAIM", b"k", b"g", b"c", b"0", b"0"],
         &[b"XADD", b"k", b"*", b"x", b"y"],
+        &[
+            b"XREADGROUP",
+            b"GROUP",
+            b"g",
+            b"d",
+            b"CLAIM",
+            b"0",
+            b"STREAMS",
+            b"k",
+            b">",
+        ],
+        &[b"XACKDEL", b"k", b"g", b"ACKED", b"IDS", b"1", b"2-1"],
+        &[b"XTRIM", b"k", b"ACKED", b"MAXLEN", b"4"],
+        &[b"XTRIM", b"k", b"DELREF", b"MAXLEN", b"3"],
         &[b"XTRIM", b"k", b"MAXLEN", b"2"],
         &[b"XINFO", b"GROUPS", b"k"],
         &[b"XDEL", b"k", b"0-1", b"1-1"],

@@ -3,16 +3,19 @@
 use crate::glommio_host::clock::HostClock;
 use crate::glommio_host::entropy::HostEntropy;
 use crate::startup::data_directory;
-use crate::transfer::{Progress, ToldDisk, TransferError, say};
+use crate::transfer::{Progress, STANDARD_STREAM, ToldDisk, TransferError, say};
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use futures_lite::future::block_on;
 use kevy_engine::Keyspace;
 use kevy_engine::keyspace::Entry;
 use kevy_engine::rdb::file::{FileVersion, FileWriter};
 use kevy_node::host::{Clock, Entropy};
-use kevy_node::log::{LAYOUT_FILE, Opener, load_directory};
+use kevy_node::log::{LAYOUT_FILE, Opener, load_with_libraries};
+use kevy_node::scripting::LibrarySet;
 use kevy_proto::time::UnixMillis;
 use std::fs::{self, File};
-use std::io::Write;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -22,24 +25,53 @@ const PIECE_BYTES: usize = 1 << 20;
 /// What to export, and where to.
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
 pub(crate) struct Export {
-    /// The RDB file to make; it must not exist
+    /// The RDB file to make; it must not exist. A name that ends in .gz is compressed, and - is standard output
     #[arg(long, value_name = "FILE")]
     rdb: PathBuf,
     /// The data directory to read; no server may be using it
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
+    /// Who is to load the file. It matters only if fields of hashes expire, which each writes in its own way
+    #[arg(long, value_enum, default_value_t)]
+    target: Target,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+enum Target {
+    #[default]
+    Redis,
+    Valkey,
+}
+
+/// What goes into a file.
+#[derive(Default)]
+struct Contents {
+    keyspaces: Vec<Keyspace>,
+    libraries: LibrarySet,
+    target: Target,
 }
 
 impl Export {
     /// Runs the export; exit code 1 if it fails.
     pub(crate) fn run(&self) -> ExitCode {
         match self.export() {
-            Ok(Written { keys, version }) => {
-                let version = version as u16;
-                say(&format!(
-                    "exported {keys} keys to {} (RDB version {version})",
-                    self.rdb.display()
-                ))
+            Ok(Written {
+                keys,
+                libraries,
+                version,
+            }) => {
+                let libraries = match libraries {
+                    0 => String::new(),
+                    count => format!(" and {count} function libraries"),
+                };
+                let (path, version) = (self.rdb.display(), version as u16);
+                let words =
+                    format!("exported {keys} keys{libraries} to {path} (RDB version {version})");
+                if self.is_to_stdout() {
+                    eprintln!("{words}");
+                    return ExitCode::SUCCESS;
+                }
+                say(&words)
             }
             Err(error) => {
                 eprintln!("kevy: {error}");
@@ -48,8 +80,12 @@ impl Export {
         }
     }
 
+    fn is_to_stdout(&self) -> bool {
+        self.rdb == Path::new(STANDARD_STREAM)
+    }
+
     fn export(&self) -> Result<Written, TransferError> {
-        if self.rdb.symlink_metadata().is_ok() {
+        if !self.is_to_stdout() && self.rdb.symlink_metadata().is_ok() {
             return Err(TransferError::Exists(self.rdb.clone()));
         }
         // A lock makes the directory it is in.
@@ -65,9 +101,29 @@ impl Export {
         };
         let mut progress = Progress::new("export: reading", self.size_bytes()?);
         let mut disk = ToldDisk::new(&self.dir, &mut progress, 0);
-        let keyspaces = block_on(load_directory(&mut disk, &opener))
+        let (keyspaces, changes) = block_on(load_with_libraries(&mut disk, &opener))
             .map_err(|fault| TransferError::data(&self.dir, &fault))?;
-        write_rdb(&keyspaces, &self.rdb, opener.now.unix)
+        let mut contents = Contents {
+            keyspaces,
+            target: self.target,
+            ..Contents::default()
+        };
+        for change in changes {
+            let applied = contents.libraries.apply(change.args());
+            applied.map_err(|error| TransferError::Library {
+                path: self.dir.clone(),
+                error,
+            })?;
+        }
+        if self.is_to_stdout() {
+            return write_keys(
+                &contents,
+                &mut io::stdout().lock(),
+                &self.rdb,
+                opener.now.unix,
+            );
+        }
+        write_rdb(&contents, &self.rdb, opener.now.unix)
     }
 
     /// About how many bytes are to be read: logs are read twice.
@@ -88,21 +144,24 @@ impl Export {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Written {
     keys: u64,
+    libraries: usize,
     version: FileVersion,
 }
 
 /// Writes the keys whose time has not come at `now` to a new file at `path`. It has that name once it is whole and durable.
-fn write_rdb(
-    keyspaces: &[Keyspace],
-    path: &Path,
-    now: UnixMillis,
-) -> Result<Written, TransferError> {
+fn write_rdb(contents: &Contents, path: &Path, now: UnixMillis) -> Result<Written, TransferError> {
     let fault = TransferError::writing(path);
     let partial = partial_name(path);
     // What an export that was interrupted has left is of no use.
     let mut file = File::create(&partial).map_err(&fault)?;
-    let written = write_keys(keyspaces, &mut file, path, now)
-        .and_then(|written| file.sync_all().map(|()| written).map_err(&fault));
+    let written = if path.extension().is_some_and(|end| end == "gz") {
+        let mut compressed = GzEncoder::new(&mut file, Compression::default());
+        write_keys(contents, &mut compressed, path, now)
+            .and_then(|written| compressed.try_finish().map(|()| written).map_err(&fault))
+    } else {
+        write_keys(contents, &mut file, path, now)
+    };
+    let written = written.and_then(|written| file.sync_all().map(|()| written).map_err(&fault));
     match written.and_then(|written| publish(&partial, path).map(|()| written)) {
         Ok(written) => Ok(written),
         Err(error) => {
@@ -136,11 +195,12 @@ fn publish(partial: &Path, path: &Path) -> Result<(), TransferError> {
 }
 
 fn write_keys(
-    keyspaces: &[Keyspace],
-    file: &mut File,
+    contents: &Contents,
+    file: &mut impl Write,
     path: &Path,
     now: UnixMillis,
 ) -> Result<Written, TransferError> {
+    let keyspaces = &contents.keyspaces;
     let entries = || {
         let all = keyspaces.iter().flat_map(Keyspace::iter);
         all.filter(|entry| entry.deadline().is_none_or(|at| at > now))
@@ -148,9 +208,16 @@ fn write_keys(
     let count = entries().count();
     let with_deadline = entries().filter(|entry| entry.deadline().is_some()).count();
     let version = entries().map(FileVersion::needed_by).max();
-    let version = version.unwrap_or(FileVersion::Redis7_0);
+    let version = match (version, contents.target) {
+        (Some(FileVersion::Redis7_4), Target::Valkey) => FileVersion::Valkey9,
+        _ => version.unwrap_or(FileVersion::Redis7_0),
+    };
     let mut writer = FileWriter::new(version);
     about(&mut writer, now);
+    contents
+        .libraries
+        .codes()
+        .for_each(|code| writer.function(code));
     writer.database(count as u64, with_deadline as u64);
     let bytes = keyspaces.iter().map(Keyspace::used_bytes).sum::<usize>();
     let mut progress = Progress::new("export: writing", bytes as u64);
@@ -164,8 +231,14 @@ fn write_keys(
         }
     }
     file.write_all(&writer.finish())
+        .and_then(|()| file.flush())
         .map_err(TransferError::writing(path))?;
-    Ok(Written { keys, version })
+    let libraries = contents.libraries.codes().count();
+    Ok(Written {
+        keys,
+        libraries,
+        version,
+    })
 }
 
 /// Says where the file comes from; Redis reads such lines and keeps none of them.
@@ -195,13 +268,18 @@ mod tests {
     fn keys_of_all_shards_are_written_but_for_those_whose_time_has_come() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("new.rdb");
-        let shards = [
+        let keyspaces = vec![
             keyspace(&[(b"a", None), (b"gone", Some(5))]),
             keyspace(&[(b"b", Some(2000))]),
         ];
-        let written = write_rdb(&shards, &path, UnixMillis(1000)).unwrap();
+        let contents = Contents {
+            keyspaces,
+            ..Contents::default()
+        };
+        let written = write_rdb(&contents, &path, UnixMillis(1000)).unwrap();
         let expected = Written {
             keys: 2,
+            libraries: 0,
             version: FileVersion::Redis7_0,
         };
         assert_eq!(written, expected);
@@ -217,7 +295,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("old.rdb");
         fs::write(&path, "old").unwrap();
-        assert!(write_rdb(&[], &path, UnixMillis(1)).is_err());
+        assert!(write_rdb(&Contents::default(), &path, UnixMillis(1)).is_err());
         assert_eq!(fs::read(&path).unwrap(), b"old");
         assert_eq!(directory.path().read_dir().unwrap().count(), 1);
     }

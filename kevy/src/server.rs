@@ -6,6 +6,7 @@ use crate::glommio_host::entropy::HostEntropy;
 use crate::glommio_host::mesh::{Doorbell, MeshPort, mesh};
 use crate::glommio_host::network::{ConnectionCount, DOORBELL};
 use crate::glommio_host::{GlommioHost, HostParts, probe};
+use crate::import::{Preload, load_redis_files};
 use crate::memory::BackgroundReclaimer;
 use crate::startup::cores::Plan;
 use crate::startup::ports::{self, ListenersByShard};
@@ -102,13 +103,15 @@ struct Common {
 fn open_and_run(mut settings: Settings, common: &Common) -> Result<Option<Restart>, StartError> {
     limit_clients(&mut settings)?;
     let listeners = ports::bind(&settings)?;
+    // Only now: a Redis that still has the port may still be writing its files.
+    let preload = load_redis_files(&settings)?;
     let journals = open_data(&settings)?;
     let member = Memories {
         election: remember_elections(&settings)?,
         scopes: remember_scopes(&settings)?,
     };
     let settings = Arc::new(settings);
-    let result = run_shards(&settings, common, listeners, journals, &member);
+    let result = run_shards(&settings, common, listeners, (journals, preload), &member);
     ports::remove_unix_socket(&settings);
     result
 }
@@ -195,7 +198,7 @@ fn run_shards(
     settings: &Arc<Settings>,
     common: &Common,
     listeners: ListenersByShard,
-    journals: Vec<JournalConfig>,
+    (journals, preload): (Vec<JournalConfig>, Option<Preload>),
     member: &Memories,
 ) -> Result<Option<Restart>, StartError> {
     let addresses_for_replicas = addresses(&listeners, |door| door == Door::Replication);
@@ -217,6 +220,7 @@ fn run_shards(
         seat.parts.directory = Some(PathBuf::from(&settings.server.dir));
         seat.config.journal = Some(journal);
     }
+    seats[0].preload = preload;
     let (ready, all_ready) = channel();
     let mut running = Vec::with_capacity(seats.len());
     let mut result = Ok(None);
@@ -291,6 +295,7 @@ fn doorbells(shards: u16) -> io::Result<(Vec<Poll>, Arc<[Doorbell]>)> {
 struct Seat {
     parts: HostParts,
     config: ShardConfig,
+    preload: Option<Preload>,
     reclaimer: BackgroundReclaimer,
     doorbells: Arc<[Doorbell]>,
 }
@@ -342,6 +347,7 @@ fn seats(
                 election: None,
                 scopes: None,
             },
+            preload: None,
             reclaimer: common.reclaimer.clone(),
             doorbells: Arc::clone(doorbells),
         });
@@ -371,7 +377,10 @@ impl Seat {
     async fn run(self, ready: Sender<()>) -> io::Result<()> {
         let mut shard = Shard::new(self.config);
         shard.set_reclaimer(Box::new(self.reclaimer));
-        let result = match GlommioHost::new(self.parts) {
+        let preloaded = self
+            .preload
+            .map_or(Ok(()), |preload| preload.put_into(&mut shard));
+        let result = match preloaded.and_then(|()| GlommioHost::new(self.parts)) {
             Ok(host) => {
                 let say_ready = move || {
                     // The receiver is gone only if another shard could not start.

@@ -1,11 +1,13 @@
 //! What import and export share: reading files in pieces, a line of progress every second, and what can go wrong.
 
 use crate::startup::StartError;
+use flate2::read::MultiGzDecoder;
 use kevy_engine::rdb::file::{self, NeedsNewer};
 use kevy_engine::redis_aof::{AofFault, ManifestFault};
 use kevy_log::fs::FileDisk;
 use kevy_node::host::Disk;
 use kevy_node::log::{DirectoryFault, DiskAction, DiskFault, DiskResult};
+use kevy_proto::resp::ErrorReply;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -14,6 +16,10 @@ use std::time::{Duration, Instant};
 
 /// How much is read at once.
 const PIECE_BYTES: usize = 1 << 20;
+/// The name that stands for standard input or output.
+pub(crate) const STANDARD_STREAM: &str = "-";
+/// What a file begins with that gzip has compressed.
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 /// How often progress is told.
 const TELL_EVERY: Duration = Duration::from_secs(1);
 
@@ -105,6 +111,29 @@ pub(crate) enum TransferError {
         "kevy has one database, and there are keys in others ({0}): choose one with --database N"
     )]
     OtherDatabases(String),
+    /// A key has a type that kevy does not have.
+    #[error("{}: at byte {offset}: the key \"{}\" has the type {kind}, which kevy does not have: delete it at the source, or leave such keys out with `kevy import --skip-unsupported`", path.display(), key.escape_ascii())]
+    Unsupported {
+        /// The file.
+        path: PathBuf,
+        /// Where the key or the request begins.
+        offset: u64,
+        /// The key.
+        key: Vec<u8>,
+        /// Its type.
+        kind: String,
+    },
+    /// A library of functions cannot be loaded.
+    #[error("{}: a library of functions cannot be loaded: {error}; remove it at the source with FUNCTION DELETE", path.display())]
+    Library {
+        /// The file or directory that holds it.
+        path: PathBuf,
+        /// What `FUNCTION LOAD` replies.
+        error: ErrorReply,
+    },
+    /// What should be an RDB file has no bytes.
+    #[error("{} is empty: check the command that wrote it", .0.display())]
+    Empty(PathBuf),
     /// A file holds a key more than once.
     #[error("the file holds a duplicate key: it is damaged, and Redis would not load it either")]
     KeyTwice,
@@ -139,28 +168,36 @@ impl TransferError {
     }
 }
 
-/// A file, piece by piece.
-#[derive(Debug)]
+/// A file or standard input, piece by piece; decompressed if gzip has made it.
 pub(crate) struct Pieces {
     path: PathBuf,
-    file: File,
-    size_bytes: u64,
+    file: Box<dyn Read>,
+    is_compressed: bool,
     piece: Vec<u8>,
 }
 
 impl Pieces {
     /// Opens the file at `path`.
     pub(crate) fn open(path: &Path) -> Result<Self, TransferError> {
-        let open = || {
-            let file = File::open(path)?;
-            let size_bytes = file.metadata()?.len();
-            Ok((file, size_bytes))
+        let fault = TransferError::reading(path);
+        let mut file: Box<dyn Read> = if path == Path::new(STANDARD_STREAM) {
+            Box::new(io::stdin())
+        } else {
+            Box::new(File::open(path).map_err(&fault)?)
         };
-        let (file, size_bytes) = open().map_err(TransferError::reading(path))?;
+        let mut head = Vec::new();
+        let mut magic = file.by_ref().take(GZIP_MAGIC.len() as u64);
+        magic.read_to_end(&mut head).map_err(&fault)?;
+        let is_compressed = head == GZIP_MAGIC;
+        let file = io::Cursor::new(head).chain(file);
         Ok(Self {
             path: path.to_owned(),
-            file,
-            size_bytes,
+            file: if is_compressed {
+                Box::new(MultiGzDecoder::new(file))
+            } else {
+                Box::new(file)
+            },
+            is_compressed,
             piece: vec![0; PIECE_BYTES],
         })
     }
@@ -170,9 +207,9 @@ impl Pieces {
         &self.path
     }
 
-    /// Bytes that the file had when it was opened.
-    pub(crate) fn size_bytes(&self) -> u64 {
-        self.size_bytes
+    /// Reads to the end, where gzip's checksum is; how many bytes that were.
+    pub(crate) fn skip_rest(&mut self) -> Result<u64, TransferError> {
+        io::copy(&mut self.file, &mut io::sink()).map_err(TransferError::reading(&self.path))
     }
 
     /// The next piece; `None` at the end. Tells of `progress`, which stands at so many `keys`.
@@ -181,6 +218,9 @@ impl Pieces {
         progress: &mut Progress,
         keys: usize,
     ) -> Result<Option<&[u8]>, TransferError> {
+        if self.is_compressed {
+            progress.total = 0;
+        }
         loop {
             match self.file.read(&mut self.piece) {
                 Ok(0) => return Ok(None),
@@ -239,7 +279,7 @@ impl Disk for ToldDisk<'_> {
 #[derive(Debug)]
 pub(crate) struct Progress {
     what: &'static str,
-    /// Of all there is to be done.
+    /// Of all there is to be done; 0 if that is not known.
     total: u64,
     done: u64,
     told: Instant,
@@ -276,6 +316,9 @@ impl Progress {
         } else {
             String::new()
         };
+        if self.total == 0 {
+            return format!("{what}: {keys}{done:.1} MB");
+        }
         format!("{what}: {keys}{done:.1} of {total:.1} MB ({percent:.0} %)")
     }
 }
@@ -306,12 +349,12 @@ mod tests {
         let path = directory.path().join("file");
         std::fs::write(&path, vec![b'x'; PIECE_BYTES + 5]).unwrap();
         let mut pieces = Pieces::open(&path).unwrap();
-        let mut progress = Progress::new("import", pieces.size_bytes());
+        let mut progress = Progress::new("import", 0);
         let mut read = 0;
         while let Some(piece) = pieces.next(&mut progress, 0).unwrap() {
             read += piece.len();
         }
-        assert_eq!((read, pieces.size_bytes()), (PIECE_BYTES + 5, read as u64));
+        assert_eq!(read, PIECE_BYTES + 5);
         assert!(Pieces::open(&directory.path().join("other")).is_err());
     }
 }

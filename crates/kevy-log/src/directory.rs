@@ -81,9 +81,21 @@ pub async fn load_directory(
     disk: &mut impl Disk,
     opener: &Opener,
 ) -> Result<Vec<Keyspace>, DirectoryFault> {
+    Ok(load_with_libraries(disk, opener).await?.0)
+}
+
+/// As [`load_directory`], and the requests that make its libraries of functions.
+///
+/// # Errors
+/// Why that is not possible. Nothing is changed.
+pub async fn load_with_libraries(
+    disk: &mut impl Disk,
+    opener: &Opener,
+) -> Result<(Vec<Keyspace>, Vec<RequestBuffer>), DirectoryFault> {
     let layout = read_layout(disk).await?;
     let layout = layout.ok_or_else(|| DirectoryFault::Missing(LAYOUT_FILE.to_owned()))?;
-    Ok(load(disk, layout, opener).await?.keyspaces)
+    let loaded = load(disk, layout, opener).await?;
+    Ok((loaded.keyspaces, loaded.libraries))
 }
 
 pub(super) fn files(layout: Layout) -> Files {

@@ -71,6 +71,13 @@ impl DirectoryWriter {
         }
     }
 
+    /// Gives every shard the `requests` that load libraries of functions.
+    pub fn put_libraries(&mut self, requests: &[RequestBuffer]) {
+        for shard in &mut self.shards {
+            shard.writer.push(requests.iter().map(RequestBuffer::args));
+        }
+    }
+
     /// Writes a key, which must not have been written before.
     ///
     /// # Errors

@@ -40,7 +40,9 @@ mod writer;
 
 #[doc(hidden)]
 pub use checkpoint::{Checkpoint, ShardImage};
-pub use directory::{DirectoryFault, Opener, load_directory, open_directory, run_pass};
+pub use directory::{
+    DirectoryFault, Opener, load_directory, load_with_libraries, open_directory, run_pass,
+};
 pub use directory_writer::DirectoryWriter;
 pub use disk::{Disk, at_once};
 pub use file_inspection::{Count, FileInspection, FileState};

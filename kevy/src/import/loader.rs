@@ -3,9 +3,10 @@
 //! Keys of an RDB file are put in as they are; requests of an append-only file are carried out by the engine's own commands.
 //! All of it happens in one keyspace, so that a request may name keys of any shard.
 
+use super::newer::{self, Skipped};
 use super::placing::Placing;
 use super::report::Report;
-use crate::transfer::{Pieces, Progress, TransferError};
+use crate::transfer::{Pieces, Progress, STANDARD_STREAM, TransferError};
 use bytes::BytesMut;
 use kevy_engine::keyspace::{Expiry, ExpiryMode};
 use kevy_engine::rdb::Decoded;
@@ -13,14 +14,21 @@ use kevy_engine::rdb::file::{FileReader, Item, KeyItem, Step};
 use kevy_engine::redis_aof::{AofReader, AofStep};
 use kevy_engine::{Context, Effects, Keyspace};
 use kevy_node::command_table::{CommandTable, Handler};
-use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
+use kevy_node::scripting::LibrarySet;
+use kevy_proto::resp::{Args, Encoder, ErrorReply, RequestBuffer, RespVersion};
 use kevy_proto::time::Now;
 use std::path::Path;
 
 /// How much is in memory before it is written, if nothing that follows can concern it: an estimate, in bytes.
 const MEMORY_BYTES: usize = 64 << 20;
 /// Commands of append-only files that change nothing that kevy has.
-const NOT_KEPT: [&[u8]; 4] = [b"FUNCTION", b"SCRIPT", b"PUBLISH", b"SPUBLISH"];
+const NOT_KEPT: [&[u8]; 5] = [
+    b"SCRIPT",
+    b"PUBLISH",
+    b"SPUBLISH",
+    b"XCFGSET",
+    b"XIDMPRECORD",
+];
 
 /// Fills a keyspace.
 pub(super) struct Loader {
@@ -34,6 +42,9 @@ pub(super) struct Loader {
     /// The one that what comes next is for.
     current: u64,
     report: Report,
+    libraries: LibrarySet,
+    /// The keys of unsupported types, if those are to be left out.
+    skipped: Option<Skipped>,
     /// Where keys go that nothing that follows can concern, and those that are there at the end.
     placing: Option<Placing>,
     /// How much is in memory before it is written.
@@ -48,6 +59,8 @@ enum Refusal {
     BetweenDatabases,
     /// It is a command that does not belong into an append-only file.
     Misplaced,
+    /// It writes a key of this type.
+    Unsupported(String),
 }
 
 impl Loader {
@@ -65,6 +78,8 @@ impl Loader {
             chosen,
             current: 0,
             report: Report::default(),
+            libraries: LibrarySet::default(),
+            skipped: None,
             placing: None,
             memory_bytes: MEMORY_BYTES,
         }
@@ -73,6 +88,12 @@ impl Loader {
     /// Lets keys be written to `placing` as they are read, where that is possible: those of an RDB file, unless requests follow it.
     pub(super) fn place_in(mut self, placing: Placing) -> Self {
         self.placing = Some(placing);
+        self
+    }
+
+    /// Says whether keys of types that kevy does not have are left out. Otherwise they end the import.
+    pub(super) fn skip_unsupported(mut self, skips: bool) -> Self {
+        self.skipped = skips.then(Skipped::default);
         self
     }
 
@@ -91,6 +112,11 @@ impl Loader {
         let mut pieces = Pieces::open(path)?;
         self.current = 0;
         let Some(first) = pieces.next(progress, self.keys())? else {
+            if path == Path::new(STANDARD_STREAM)
+                || path.extension().is_some_and(|end| end == "rdb")
+            {
+                return Err(TransferError::Empty(path.to_owned()));
+            }
             // An increment to which nothing was added yet.
             return Ok(());
         };
@@ -121,7 +147,7 @@ impl Loader {
             path: path.clone(),
             fault,
         };
-        let mut reader = FileReader::new(self.keyspace.encoding_limits());
+        let mut reader = FileReader::new(self.keyspace.encoding_limits()).passing_unsupported();
         reader.push(first);
         let mut goes_on = false;
         loop {
@@ -131,7 +157,7 @@ impl Loader {
                     goes_on |= says_so && *value == *b"1";
                 }
                 Step::Item(item) => {
-                    self.take(item);
+                    self.take(item, &path)?;
                     self.place_if_many(goes_on || !is_last)?;
                 }
                 Step::NeedsMore => match pieces.next(progress, self.keys())? {
@@ -142,7 +168,8 @@ impl Loader {
                     return Ok(Some((reader.offset(), reader.rest().to_vec())));
                 }
                 Step::Ended => {
-                    self.report.trailing_bytes += pieces.size_bytes() - reader.offset();
+                    self.report.trailing_bytes +=
+                        reader.rest().len() as u64 + pieces.skip_rest()?;
                     return Ok(None);
                 }
             }
@@ -159,10 +186,10 @@ impl Loader {
         }
     }
 
-    fn take(&mut self, item: Item<'_>) {
+    fn take(&mut self, item: Item<'_>, path: &Path) -> Result<(), TransferError> {
         match item {
             Item::Database(database) => self.current = database,
-            Item::Key(_) | Item::EmptyKey(_) if !self.is_wanted() => {
+            Item::Key(_) | Item::EmptyKey(_) | Item::Unsupported(_) if !self.is_wanted() => {
                 self.report.elsewhere.entry(self.current).or_default().keys += 1;
             }
             Item::Key(key) if key.deadline.is_some_and(|at| at <= self.now.unix) => {
@@ -170,7 +197,26 @@ impl Loader {
             }
             Item::Key(key) => self.put(key),
             Item::EmptyKey(_) => self.report.empty += 1,
-            Item::Function(_) => self.report.not_kept("function libraries"),
+            Item::Unsupported(found) => {
+                let kind = found.kind.to_string();
+                let Some(skipped) = &mut self.skipped else {
+                    return Err(TransferError::Unsupported {
+                        path: path.to_owned(),
+                        offset: found.offset,
+                        key: found.key.into_owned(),
+                        kind,
+                    });
+                };
+                skipped.add(&found.key, kind);
+            }
+            Item::Function(code) => {
+                let request = RequestBuffer::from_slices([&b"FUNCTION"[..], b"LOAD", &code]);
+                let loaded = self.libraries.apply(request.args());
+                loaded.map_err(|error| TransferError::Library {
+                    path: path.to_owned(),
+                    error,
+                })?;
+            }
             Item::ModuleAux(module) => {
                 let what = format!("auxiliary records of the module {module}");
                 self.report.not_kept(&what);
@@ -178,6 +224,7 @@ impl Loader {
             Item::End { checked } => self.report.unchecked += u64::from(!checked),
             Item::Version(_) | Item::Aux { .. } | Item::Sizes { .. } | Item::SlotSizes { .. } => {}
         }
+        Ok(())
     }
 
     fn put(&mut self, item: KeyItem<'_>) {
@@ -252,13 +299,34 @@ impl Loader {
             self.report.not_kept(&String::from_utf8_lossy(name));
             return Ok(());
         }
+        if is(b"FUNCTION") {
+            self.report.requests += 1;
+            return self.libraries.apply(args).map_err(Refusal::Reply);
+        }
         // All databases are this one, too.
         if !self.is_wanted() && !is(b"FLUSHALL") {
             let elsewhere = self.report.elsewhere.entry(self.current).or_default();
             elsewhere.requests += 1;
             return Ok(());
         }
-        self.run(args)
+        if let Some(kind) = newer::unsupported_type(args) {
+            let Some(skipped) = &mut self.skipped else {
+                return Err(Refusal::Unsupported(kind));
+            };
+            skipped.add(args.at(1), kind);
+            if is(b"RESTORE") {
+                self.keyspace.take(args.at(1));
+            }
+            return Ok(());
+        }
+        if is(b"XNACK") {
+            self.report.requests += 1;
+            return newer::xnack(&mut self.keyspace, self.now, args).map_err(Refusal::Reply);
+        }
+        match newer::without_producer(args) {
+            Some(plain) => self.run(plain.args()),
+            None => self.run(args),
+        }
     }
 
     fn run(&mut self, args: Args<'_>) -> Result<(), Refusal> {
@@ -266,6 +334,11 @@ impl Loader {
         let Handler::Engine(command) = found.handler else {
             return Err(Refusal::Misplaced);
         };
+        if let Some(skipped) = &mut self.skipped
+            && skipped.follow(command, args, &mut self.keyspace)
+        {
+            return Ok(());
+        }
         self.reply.clear();
         let mut context = Context {
             keyspace: &mut self.keyspace,
@@ -298,7 +371,13 @@ impl Loader {
         }
         self.report.expired += due.len() as u64;
         self.report.keys = self.keys() as u64;
+        for kind in self.skipped.iter().flat_map(Skipped::types) {
+            self.report.not_kept(&format!("keys of the type {kind}"));
+        }
+        let libraries = self.libraries.requests();
+        self.report.libraries = libraries.len() as u64;
         Ok(Loaded {
+            libraries,
             keyspace: self.keyspace,
             placing: self.placing,
             report: self.report,
@@ -310,7 +389,9 @@ impl Loader {
 pub(super) struct Loaded {
     /// Keys that were not written yet.
     pub(super) keyspace: Keyspace,
-    /// Where they go.
+    /// The requests that load the libraries of functions.
+    pub(super) libraries: Vec<RequestBuffer>,
+    /// Where both go.
     pub(super) placing: Option<Placing>,
     /// What was done.
     pub(super) report: Report,
@@ -324,6 +405,14 @@ impl Refusal {
             Self::BetweenDatabases => {
                 "it moves keys between databases; let Redis rewrite the file first (BGREWRITEAOF)"
                     .into()
+            }
+            Self::Unsupported(kind) => {
+                return TransferError::Unsupported {
+                    path: path.to_owned(),
+                    offset,
+                    key: args.at(1).to_vec(),
+                    kind,
+                };
             }
             Self::Misplaced => "it is not valid in an append-only file".into(),
         };

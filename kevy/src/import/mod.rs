@@ -6,39 +6,45 @@
 //!
 //! * [`source`]: which files are to be read;
 //! * [`loader`]: what their bytes do to a keyspace;
+//! * [`newer`]: requests of Redis 8 that kevy has no command for;
+//! * [`target`]: the data directory, and what a crash leaves of it;
+//! * [`at_start`]: the same for a server that finds such files in its directory;
 //! * [`placing`]: keys on their way into the data directory;
 //! * [`report`]: what was read, what was left out, in words.
 
+mod at_start;
 mod loader;
+mod newer;
 mod placing;
 mod report;
 mod source;
+mod target;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use at_start::{Preload, load_redis_files};
+
 use crate::glommio_host::clock::HostClock;
 use crate::glommio_host::entropy::HostEntropy;
-use crate::startup::StartError;
 use crate::startup::data_directory;
 use crate::transfer::{Progress, TransferError, say};
 use kevy_node::host::{Clock, Entropy};
-use kevy_node::log::{Files, Opener};
+use kevy_node::log::Opener;
 use kevy_node::settings::MAX_SHARDS;
-use kevy_proto::time::Now;
 use loader::{Loaded, Loader};
 use placing::Placing;
 use report::Report;
 use source::Source;
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 /// What to import, and where to.
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
 pub(crate) struct Import {
-    /// An RDB file, an append-only file, or a directory of append-only files (appendonlydir)
+    /// An RDB file, an append-only file, or a directory of append-only files (appendonlydir); a file may be
+    /// compressed with gzip, and - is standard input
     source: PathBuf,
-    /// The data directory to make; it must be empty or not exist
+    /// The data directory to make; it must be empty, not exist, or be the one that holds the source
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
     /// Number of shards to lay the directory out for [default: one per usable core]
@@ -47,6 +53,9 @@ pub(crate) struct Import {
     /// The Redis database to take the keys of: kevy has one [default: 0, and no other may have keys]
     #[arg(long, value_name = "N")]
     database: Option<u64>,
+    /// Leave out keys of types that kevy does not have (modules, vector sets, arrays) instead of failing
+    #[arg(long)]
+    skip_unsupported: bool,
 }
 
 impl Import {
@@ -63,43 +72,45 @@ impl Import {
 
     fn import(&self) -> Result<Report, TransferError> {
         let source = Source::find(&self.source)?;
-        refuse_used(&self.dir)?;
+        target::refuse_used(&self.dir, &self.source)?;
         let _lock = data_directory::lock(&self.dir)?;
-        let mut progress = Progress::new("import: reading", source.size_bytes());
-        let now = HostClock::start().now();
-        let opener = self.opener(now);
-        let made = self.place(&source, &opener, &mut progress);
-        if made.is_err() {
-            // The first error is the one to tell.
-            let _ = remove_files(&self.dir);
-        }
-        made
+        // A server or another import may have had the directory in between.
+        target::refuse_used(&self.dir, &self.source)?;
+        self.write(&source)
     }
 
-    fn place(
+    /// Makes the data of the directory, which is locked and has none.
+    fn write(&self, source: &Source) -> Result<Report, TransferError> {
+        let opener = self.opener();
+        target::make(&self.dir, || {
+            let mut loaded = self.read(source, &opener, Some(Placing::new(&self.dir, &opener)))?;
+            if let Some(mut placing) = loaded.placing {
+                placing.place(&mut loaded.keyspace)?;
+                placing.finish(&loaded.libraries)?;
+            }
+            Ok(loaded.report)
+        })
+    }
+
+    fn read(
         &self,
         source: &Source,
         opener: &Opener,
-        progress: &mut Progress,
-    ) -> Result<Report, TransferError> {
-        let placing = Placing::new(&self.dir, opener);
-        let mut loader = Loader::new(opener.seed, opener.now, self.database).place_in(placing);
+        placing: Option<Placing>,
+    ) -> Result<Loaded, TransferError> {
+        let mut progress = Progress::new("import: reading", source.size_bytes());
+        let mut loader = Loader::new(opener.seed, opener.now, self.database)
+            .skip_unsupported(self.skip_unsupported);
+        if let Some(placing) = placing {
+            loader = loader.place_in(placing);
+        }
         for (path, is_last) in source.files() {
-            loader.load(path, is_last, progress)?;
+            loader.load(path, is_last, &mut progress)?;
         }
-        let Loaded {
-            mut keyspace,
-            placing,
-            report,
-        } = loader.finish()?;
-        if let Some(mut placing) = placing {
-            placing.place(&mut keyspace)?;
-            placing.finish()?;
-        }
-        Ok(report)
+        loader.finish()
     }
 
-    fn opener(&self, now: Now) -> Opener {
+    fn opener(&self) -> Opener {
         let cores = || std::thread::available_parallelism().map_or(1, usize::from);
         let shards = self
             .threads
@@ -108,35 +119,7 @@ impl Import {
             shards,
             run: HostEntropy.next_u64(),
             seed: HostEntropy.next_u64(),
-            now,
+            now: HostClock::start().now(),
         }
     }
-}
-
-/// Refuses a data directory that holds anything but the lock that a server without a log leaves.
-fn refuse_used(directory: &Path) -> Result<(), TransferError> {
-    let fault = |error| StartError::Directory {
-        path: directory.to_owned(),
-        error,
-    };
-    if !directory.exists() {
-        return Ok(());
-    }
-    for entry in directory.read_dir().map_err(fault)? {
-        if entry.map_err(fault)?.file_name() != kevy_log::fs::LOCK_FILE {
-            return Err(TransferError::DirectoryUsed(directory.to_owned()));
-        }
-    }
-    Ok(())
-}
-
-/// Leaves nothing that looks like a data directory.
-fn remove_files(directory: &Path) -> std::io::Result<()> {
-    for entry in directory.read_dir()? {
-        let entry = entry?;
-        if Files::generation_of(&entry.file_name().to_string_lossy()).is_some() {
-            fs::remove_file(entry.path())?;
-        }
-    }
-    Ok(())
 }

@@ -7,9 +7,10 @@ use crate::transfer::TransferError;
 use foldhash::quality::FixedState;
 use futures_lite::future::block_on;
 use kevy_engine::Keyspace;
-use kevy_engine::keyspace::Cursor;
+use kevy_engine::keyspace::{Cursor, Detached};
 use kevy_log::fs::FileDisk;
 use kevy_node::log::{DirectoryWriter, Opener};
+use kevy_proto::resp::RequestBuffer;
 use std::hash::BuildHasher;
 use std::path::{Path, PathBuf};
 
@@ -44,37 +45,45 @@ impl Placing {
 
     /// Writes all keys of `keyspace` and leaves it empty.
     pub(super) fn place(&mut self, keyspace: &mut Keyspace) -> Result<(), TransferError> {
-        let start = Cursor::from_external(0);
-        let mut next = start;
-        loop {
-            let step = keyspace.scan(next, KEYS_PER_STEP);
-            next = step.next;
-            let keys: Vec<Vec<u8>> = step.entries.iter().map(|e| e.key().to_vec()).collect();
-            for key in keys {
-                let Some(entry) = keyspace.take(&key) else {
-                    continue;
-                };
-                let [one, other] = &self.hashes;
-                let fingerprint = [one.hash_one(&key), other.hash_one(&key)];
-                self.fingerprints.push(fingerprint);
-                let written = block_on(self.writer.put(&mut self.disk, &entry));
-                written.map_err(|fault| TransferError::data(&self.directory, &fault))?;
-            }
-            if next == start {
-                keyspace.clear();
-                return Ok(());
-            }
-        }
+        drain(keyspace, |entry| {
+            let [one, other] = &self.hashes;
+            let fingerprint = [one.hash_one(entry.key()), other.hash_one(entry.key())];
+            self.fingerprints.push(fingerprint);
+            let written = block_on(self.writer.put(&mut self.disk, &entry));
+            written.map_err(|fault| TransferError::data(&self.directory, &fault))
+        })
     }
 
-    /// That was all: makes it a data directory.
-    pub(super) fn finish(mut self) -> Result<(), TransferError> {
+    /// That was all: makes it a data directory, with the libraries of functions that `libraries` load.
+    pub(super) fn finish(mut self, libraries: &[RequestBuffer]) -> Result<(), TransferError> {
         self.fingerprints.sort_unstable();
         let mut pairs = self.fingerprints.windows(2);
         if pairs.any(|pair| pair[0] == pair[1]) {
             return Err(TransferError::KeyTwice);
         }
+        self.writer.put_libraries(libraries);
         block_on(self.writer.finish(&mut self.disk))
             .map_err(|fault| TransferError::data(&self.directory, &fault))
+    }
+}
+
+/// Hands each key of `keyspace` to `take`, and leaves it empty.
+pub(super) fn drain<E>(
+    keyspace: &mut Keyspace,
+    mut take: impl FnMut(Detached) -> Result<(), E>,
+) -> Result<(), E> {
+    let start = Cursor::from_external(0);
+    let mut next = start;
+    loop {
+        let step = keyspace.scan(next, KEYS_PER_STEP);
+        next = step.next;
+        let keys: Vec<Vec<u8>> = step.entries.iter().map(|e| e.key().to_vec()).collect();
+        keys.iter()
+            .filter_map(|key| keyspace.take(key))
+            .try_for_each(&mut take)?;
+        if next == start {
+            keyspace.clear();
+            return Ok(());
+        }
     }
 }

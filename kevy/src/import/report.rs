@@ -8,13 +8,15 @@ use std::fmt::{self, Display, Formatter};
 pub(super) struct Report {
     /// Keys that are there at the end.
     pub(super) keys: u64,
+    /// Libraries of functions that are there at the end.
+    pub(super) libraries: u64,
     /// Requests of append-only files that were carried out.
     pub(super) requests: u64,
     /// Keys whose time had come.
     pub(super) expired: u64,
     /// Keys without elements, left by faults of old versions of Redis.
     pub(super) empty: u64,
-    /// Libraries of functions, scripts and messages: each name with how often it was met.
+    /// Scripts, messages and keys of unsupported types: each name with how often it was met.
     pub(super) not_kept: BTreeMap<String, u64>,
     /// Keys in RDB files, and requests in append-only files, of each other database.
     pub(super) elsewhere: BTreeMap<u64, Elsewhere>,
@@ -58,6 +60,9 @@ impl Report {
 impl Display for Report {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         write!(f, "imported {} keys", self.keys)?;
+        if self.libraries > 0 {
+            write!(f, " and {} function libraries", self.libraries)?;
+        }
         if self.requests > 0 {
             write!(f, " ({} commands replayed)", self.requests)?;
         }

@@ -1,6 +1,6 @@
 //! Which files are to be read, in which order.
 
-use crate::transfer::TransferError;
+use crate::transfer::{STANDARD_STREAM, TransferError};
 use kevy_engine::redis_aof::{MANIFEST_MAX_BYTES, Manifest};
 use std::fs::{self, File};
 use std::io::Read;
@@ -16,6 +16,12 @@ pub(super) struct Source {
 impl Source {
     /// Finds the files behind `path`: itself, or those that the manifest in it names.
     pub(super) fn find(path: &Path) -> Result<Self, TransferError> {
+        if path == Path::new(STANDARD_STREAM) {
+            return Ok(Self {
+                files: vec![path.to_owned()],
+                size_bytes: 0,
+            });
+        }
         let files = if path.is_dir() {
             files_of_manifest(&manifest_in(path)?)?
         } else {
@@ -29,7 +35,7 @@ impl Source {
         Ok(Self { files, size_bytes })
     }
 
-    /// Bytes of all files.
+    /// Bytes of all files; 0 for standard input.
     pub(super) fn size_bytes(&self) -> u64 {
         self.size_bytes
     }

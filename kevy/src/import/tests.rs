@@ -116,7 +116,7 @@ fn streamed(bytes: &[u8]) -> Result<Vec<String>, TransferError> {
     assert_eq!(outcome.keyspace.is_empty(), is_rdb, "as soon as it is read");
     let (mut placing, mut rest) = (outcome.placing.unwrap(), outcome.keyspace);
     placing.place(&mut rest)?;
-    placing.finish()?;
+    placing.finish(&[])?;
     let mut disk = FileDisk::new(target.path());
     let keyspaces = block_on(load_directory(&mut disk, &opener)).unwrap();
     assert_eq!(
@@ -264,6 +264,47 @@ fn what_cannot_be_carried_out_is_named() {
     }
     assert!(refused(b"hello").contains("at byte 0: this is no RDB file"));
     assert!(refused(b"REDIS0010\0\x01a").contains("the file ends in the middle"));
+}
+
+#[test]
+fn a_key_that_is_left_out_is_followed_through_the_requests() {
+    let bytes = requests(&[
+        "SET replaced 1",
+        "ARSET a 0 x",
+        "RENAME a replaced",
+        "COPY replaced copy",
+        "JSON.SET document $ 1",
+        "VADD reused VALUES 1 1 e",
+        "VREM reused e",
+        "APPEND reused 1",
+    ]);
+    let words = refused(&bytes);
+    assert!(
+        words.contains("at byte 34: the key \"a\" has the type array"),
+        "{words}"
+    );
+    let source = directory(&[("file", &bytes)]);
+    let mut loader = Loader::new(1, NOW, None).skip_unsupported(true);
+    let mut progress = Progress::new("import", 1);
+    loader
+        .load(&source.path().join("file"), true, &mut progress)
+        .unwrap();
+    let outcome = loader.finish().unwrap();
+    assert_eq!(keys(&outcome.keyspace), ["reused=1"]);
+    let expected = [
+        ("keys of the type JSON".into(), 1),
+        ("keys of the type array".into(), 2),
+    ];
+    assert_eq!(outcome.report.not_kept, expected.into());
+}
+
+#[test]
+fn a_library_that_does_not_compile_ends_the_import() {
+    let words = refused(&rdb(&[b"\xf5\x0e#!lua name=a\n("]));
+    assert!(
+        words.contains("a library of functions cannot be loaded: ERR Error compiling"),
+        "{words}"
+    );
 }
 
 #[test]

@@ -4,8 +4,7 @@ use super::columns::in_group;
 use super::is_option;
 use crate::keyspace::{Expiry, ExpiryMode};
 use crate::number::integer;
-use crate::rdb::{Decoded, Encoded, Kind, Reader, decode, payload};
-use crate::value::EncodingLimits;
+use crate::rdb::{Decoded, Encoded, payload};
 use crate::{Command, Context, EventClasses};
 use kevy_proto::command::{Flags, Row};
 use kevy_proto::resp::{Args, ErrorReply};
@@ -66,7 +65,7 @@ fn restore(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     if ttl_ms < 0 {
         return Err(ErrorReply::text("ERR Invalid TTL value, must be >= 0"));
     }
-    let value = decode_payload(payload::open(args.at(3))?, &cx.keyspace.encoding_limits())?;
+    let (value, logged) = payload::restore(args.at(3), &cx.keyspace.encoding_limits())?;
     let deadline = options.deadline(ttl_ms, cx.now.unix);
     let passed = deadline.is_some_and(|at| at <= cx.now.unix)
         && cx.keyspace.expiry_mode() != ExpiryMode::Ignore;
@@ -90,18 +89,10 @@ fn restore(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         };
         access.set_access(options.idle_seconds, options.frequency);
         access.note_event(EventClasses::GENERIC, "restore");
-        emit_effects(cx, args, text.as_deref(), deadline);
+        emit_effects(cx, (key, &logged), text.as_deref(), deadline);
     }
     cx.reply.ok();
     Ok(())
-}
-
-/// The value in a payload without footer. Bytes after the value are ignored, as Redis ignores them.
-fn decode_payload<'a>(bytes: &'a [u8], limits: &EncodingLimits) -> Result<Decoded<'a>, ErrorReply> {
-    let mut reader = Reader::new(bytes);
-    let kind = reader.byte().and_then(Kind::from_byte);
-    kind.and_then(|kind| decode(kind, &mut reader, limits))
-        .ok_or(ErrorReply::text("ERR Bad data format"))
 }
 
 fn remove(cx: &mut Context<'_>, key: &[u8]) {
@@ -114,11 +105,10 @@ fn remove(cx: &mut Context<'_>, key: &[u8]) {
 /// Emits what sets the key: a string, if it is one, in the open; anything else by its payload.
 fn emit_effects(
     cx: &mut Context<'_>,
-    args: Args<'_>,
+    (key, payload): (&[u8], &[u8]),
     text: Option<&[u8]>,
     deadline: Option<UnixMillis>,
 ) {
-    let (key, payload) = (args.at(1), args.at(3));
     let mut digits = itoa::Buffer::new();
     let at = digits.format(deadline.map_or(0, |at| at.0)).as_bytes();
     match (text, deadline) {

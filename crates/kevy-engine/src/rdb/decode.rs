@@ -68,8 +68,16 @@ pub fn decode<'a>(
             let mut set = |name: &[u8], value: &[u8]| set(name, value, 0);
             pairs(listpack::open(&reader.string()?)?, &mut set)
         }),
-        Kind::HashDeadlines => hash(limits, |set| fields(reader, set)),
-        Kind::HashDeadlinesListpack => hash(limits, |set| packed_fields(reader, set)),
+        Kind::HashDeadlines => hash(limits, |set| {
+            fields(reader.milliseconds()?.checked_sub(1)?, reader, set)
+        }),
+        Kind::HashDeadlinesDraft => hash(limits, |set| fields(0, reader, set)),
+        Kind::HashDeadlinesListpack => hash(limits, |set| {
+            reader.milliseconds()?;
+            packed_fields(reader, set)
+        }),
+        Kind::HashDeadlinesListpackDraft => hash(limits, |set| packed_fields(reader, set)),
+        Kind::HashDeadlinesValkey => hash(limits, |set| valkey_fields(reader, set)),
         Kind::SortedSet => sorted_set(limits, |add| {
             (0..reader.length()?).try_for_each(|_| add(&reader.string()?, reader.double()?))
         }),
@@ -84,7 +92,7 @@ pub fn decode<'a>(
             let mut add = |member: &[u8], score: &[u8]| add(member, double::parse(score)?);
             pairs(listpack::open(&reader.string()?)?, &mut add)
         }),
-        Kind::Stream1 | Kind::Stream2 | Kind::Stream3 => {
+        Kind::Stream1 | Kind::Stream2 | Kind::Stream3 | Kind::Stream4 | Kind::Stream5 => {
             stream::decode(kind, reader).map(Stream::into_value)
         }
     };
@@ -165,9 +173,22 @@ fn list_node(reader: &mut Reader<'_>, push: One<'_>) -> Option<()> {
     }
 }
 
-/// `[earliest deadline: 8][number]([deadline - the earliest + 1, 0 for none][name][value])..`
-fn fields(reader: &mut Reader<'_>, set: Fields<'_>) -> Option<()> {
-    let before_first = reader.milliseconds()?.checked_sub(1)?;
+/// `[number]([name][value][deadline: 8, -1 for none])..`
+fn valkey_fields(reader: &mut Reader<'_>, set: Fields<'_>) -> Option<()> {
+    (0..reader.length()?).try_for_each(|_| {
+        let (name, value) = (reader.string()?, reader.string()?);
+        let deadline = match reader.milliseconds()? {
+            -1 => 0,
+            // Valkey allows a wider range of times.
+            at @ 0.. => at.clamp(1, LATEST_DEADLINE_MS),
+            _ => return None,
+        };
+        set(&name, &value, deadline)
+    })
+}
+
+/// `[number]([deadline - before_first, 0 for none][name][value])..`
+fn fields(before_first: i64, reader: &mut Reader<'_>, set: Fields<'_>) -> Option<()> {
     (0..reader.length()?).try_for_each(|_| {
         let deadline = match reader.length()? {
             0 => 0,
@@ -177,9 +198,8 @@ fn fields(reader: &mut Reader<'_>, set: Fields<'_>) -> Option<()> {
     })
 }
 
-/// `[earliest deadline: 8][listpack of name, value, deadline or 0, ..]`
+/// `[listpack of name, value, deadline or 0, ..]`
 fn packed_fields(reader: &mut Reader<'_>, set: Fields<'_>) -> Option<()> {
-    reader.milliseconds()?;
     let bytes = reader.string()?;
     let mut elements = listpack::open(&bytes)?;
     while let Some(name) = elements.next() {

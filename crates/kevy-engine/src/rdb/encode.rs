@@ -22,20 +22,57 @@ impl Encoded {
     /// The value of `entry`. Fields of hashes whose time has come at `fields_now_ms` (see
     /// [`Keyspace::fields_now_ms`](crate::Keyspace::fields_now_ms)) are left out; `None` if that leaves none.
     pub fn of(entry: &Entry, fields_now_ms: i64) -> Option<Self> {
+        match entry {
+            Entry::String(blob) => {
+                let mut bytes = Vec::new();
+                let kind = string(&mut bytes, blob.value());
+                Some(Self { kind, bytes })
+            }
+            Entry::Object(object) => Self::of_value(object.value(), fields_now_ms, Kind::Stream2),
+        }
+    }
+
+    /// As [`Encoded::of`], for Valkey 9.
+    pub(super) fn for_valkey(entry: &Entry, fields_now_ms: i64) -> Option<Self> {
+        let hash = match entry {
+            Entry::Object(object) => Hash::view(object.value()),
+            Entry::String(_) => None,
+        };
+        let expires = |hash: &&Hash| {
+            hash.fields(fields_now_ms)
+                .any(|field| field.deadline.is_some())
+        };
+        let Some(hash) = hash.filter(expires) else {
+            return Self::of(entry, fields_now_ms);
+        };
         let mut bytes = Vec::new();
-        let kind = match entry {
-            Entry::String(blob) => string(&mut bytes, blob.value()),
-            Entry::Object(object) => match object.value() {
-                Value::String(value) => string(&mut bytes, value),
-                Value::List(found) => list(&mut bytes, found),
-                Value::Set(found) => set(&mut bytes, found),
-                Value::Hash(found) => hash(&mut bytes, found, fields_now_ms)?,
-                Value::SortedSet(found) => sorted_set(&mut bytes, found),
-                Value::Stream(found) => {
-                    stream::encode(&mut bytes, found);
-                    Kind::Stream2
-                }
-            },
+        put_length(&mut bytes, hash.len(fields_now_ms) as u64);
+        for field in hash.fields(fields_now_ms) {
+            put_string(&mut bytes, field.name);
+            put_string(&mut bytes, field.value);
+            bytes.extend_from_slice(&field.deadline.unwrap_or(-1).to_le_bytes());
+        }
+        let kind = Kind::HashDeadlinesValkey;
+        Some(Self { kind, bytes })
+    }
+
+    /// All of `value`, in a kind that may be logged.
+    pub(super) fn for_log(value: &Value) -> Option<Self> {
+        Self::of_value(value, i64::MIN, Kind::Stream3)
+    }
+
+    fn of_value(value: &Value, fields_now_ms: i64, stream_kind: Kind) -> Option<Self> {
+        let mut bytes = Vec::new();
+        let kind = match value {
+            Value::String(value) => string(&mut bytes, value),
+            Value::List(found) => list(&mut bytes, found),
+            Value::Set(found) => set(&mut bytes, found),
+            Value::Hash(found) => hash(&mut bytes, found, fields_now_ms)?,
+            Value::SortedSet(found) => sorted_set(&mut bytes, found),
+            Value::Stream(found) => {
+                stream::encode(&mut bytes, found, stream_kind);
+                stream_kind
+            }
         };
         Some(Self { kind, bytes })
     }

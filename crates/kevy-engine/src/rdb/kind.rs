@@ -1,6 +1,11 @@
 //! The kinds of values, as the byte before each says.
 
-/// How a value is laid out. The numbers are those of the format.
+/// The newest RDB version of Redis that is read: that of Redis 8.8.
+pub(super) const REDIS_VERSION: u16 = 14;
+/// The RDB version of Valkey 9. Valkey and Redis number their kinds alike up to [`Kind::Stream3`].
+pub(super) const VALKEY_VERSION: u16 = 80;
+
+/// How a value is laid out. The numbers are those of Redis's format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
@@ -42,14 +47,24 @@ pub enum Kind {
     SetListpack = 20,
     /// A stream that knows when its consumers were active (Redis 7.2).
     Stream3 = 21,
+    /// [`Kind::HashDeadlines`] as the release candidates of Redis 7.4 wrote it.
+    HashDeadlinesDraft = 22,
+    /// [`Kind::HashDeadlinesListpack`] as they wrote it.
+    HashDeadlinesListpackDraft = 23,
     /// A hash whose fields have deadlines: these, names and values as strings (Redis 7.4).
     HashDeadlines = 24,
     /// A hash whose fields have deadlines, in a listpack (Redis 7.4).
     HashDeadlinesListpack = 25,
+    /// A stream that remembers idempotent producers (Redis 8.6).
+    Stream4 = 26,
+    /// A stream whose pending entries may have no consumer (Redis 8.8).
+    Stream5 = 27,
+    /// A hash whose fields have deadlines (Valkey 9). Its byte is 22.
+    HashDeadlinesValkey = 128,
 }
 
 impl Kind {
-    /// The kind with this number; `None` for modules and for what is not known.
+    /// The kind with this number in Redis; `None` for modules and for what is not known.
     pub fn from_byte(byte: u8) -> Option<Self> {
         Some(match byte {
             0 => Self::String,
@@ -71,21 +86,61 @@ impl Kind {
             19 => Self::Stream2,
             20 => Self::SetListpack,
             21 => Self::Stream3,
+            22 => Self::HashDeadlinesDraft,
+            23 => Self::HashDeadlinesListpackDraft,
             24 => Self::HashDeadlines,
             25 => Self::HashDeadlinesListpack,
+            26 => Self::Stream4,
+            27 => Self::Stream5,
             _ => return None,
         })
     }
 
+    /// The kind with this number in a file or payload of RDB version `version`.
+    pub(crate) fn in_version(byte: u8, version: u16) -> Option<Self> {
+        match (version, byte) {
+            (VALKEY_VERSION, 22) => Some(Self::HashDeadlinesValkey),
+            (VALKEY_VERSION, 23..) => None,
+            _ => Self::from_byte(byte),
+        }
+    }
+
     /// The byte that says this kind.
     pub fn to_byte(self) -> u8 {
-        self as u8
+        if self == Self::HashDeadlinesValkey {
+            22
+        } else {
+            self as u8
+        }
+    }
+
+    /// Which of Redis's five formats of streams it is, if any.
+    pub(super) fn stream_format(self) -> Option<usize> {
+        let all = [
+            Self::Stream1,
+            Self::Stream2,
+            Self::Stream3,
+            Self::Stream4,
+            Self::Stream5,
+        ];
+        all.iter().position(|kind| *kind == self).map(|at| at + 1)
+    }
+
+    /// Whether kevy 0.1.0 reads it, so that it may stand in a log.
+    pub(super) fn may_be_logged(self) -> bool {
+        matches!(self as u8, 0..=21 | 24 | 25)
     }
 
     /// The first RDB version that has this kind, counting those that kevy writes only.
     pub(super) fn version(self) -> u16 {
         match self {
-            Self::HashDeadlines | Self::HashDeadlinesListpack => 12,
+            Self::HashDeadlinesValkey => VALKEY_VERSION,
+            Self::Stream5 => 14,
+            Self::Stream4 => 13,
+            Self::HashDeadlines
+            | Self::HashDeadlinesListpack
+            | Self::HashDeadlinesDraft
+            | Self::HashDeadlinesListpackDraft => 12,
             Self::Stream3 | Self::SetListpack => 11,
             Self::String
             | Self::List
@@ -117,7 +172,7 @@ mod tests {
         let known: alloc::vec::Vec<u8> = (0..=255)
             .filter(|&byte| Kind::from_byte(byte).is_some_and(|kind| kind.to_byte() == byte))
             .collect();
-        assert_eq!(known.len(), 21);
-        assert_eq!((known[0], known[20]), (0, 25));
+        assert_eq!(known.len(), 25);
+        assert_eq!((known[0], known[24]), (0, 27));
     }
 }

@@ -1,6 +1,7 @@
 //! Redis's format for values: what RDB files hold and `DUMP` payloads carry.
 //!
-//! * [`decode`]: a value from any [`Kind`] that Redis has written since version 2.6 (RDB versions 1 to 12, modules apart).
+//! * [`decode`]: a value from any [`Kind`] that Redis has written up to version 8.8, or Valkey up to 9.1. Modules and arrays are
+//!   [`UnsupportedType`]s.
 //! * [`encode`]: a value in the kinds that Redis 7.0 reads (RDB version 10); only a hash whose fields have deadlines needs
 //!   Redis 7.4 (version 12).
 //! * [`payload`]: the footer that makes a `DUMP` payload of a value.
@@ -22,6 +23,7 @@ mod primitive;
 mod stream;
 #[cfg(test)]
 mod tests;
+mod unsupported;
 mod ziplist;
 mod zipmap;
 
@@ -30,3 +32,4 @@ pub use element::Element;
 pub use encode::Encoded;
 pub use kind::Kind;
 pub use primitive::{Reader, put_length, put_string};
+pub use unsupported::UnsupportedType;

@@ -4,12 +4,17 @@
 //! [kind: 1][value][RDB version: 2, little endian][CRC-64 (Jones) of everything before: 8, little endian]
 //! ```
 
+use super::kind::{REDIS_VERSION, VALKEY_VERSION};
+use super::{Decoded, Encoded, Kind, Reader, decode};
+use crate::value::EncodingLimits;
+use alloc::borrow::Cow;
 use alloc::vec::Vec;
 use crc_fast::CrcAlgorithm;
 use kevy_proto::resp::ErrorReply;
 
-/// The newest version that `RESTORE` reads: Redis 7.4's.
-const VERSION_READ: u16 = 12;
+/// The newest version that kevy 0.1.0 reads, and so the newest in a log.
+const VERSION_LOGGED: u16 = 12;
+const BAD_FORMAT: ErrorReply = ErrorReply::text("ERR Bad data format");
 /// Version and checksum.
 const FOOTER_BYTES: usize = 10;
 
@@ -35,12 +40,52 @@ pub fn seal(mut value: Vec<u8>, version: u16) -> Vec<u8> {
 /// # Errors
 /// The version is newer than what is known here, or the checksum is wrong.
 pub fn open(payload: &[u8]) -> Result<&[u8], ErrorReply> {
+    open_with_version(payload).map(|(value, _)| value)
+}
+
+fn open_with_version(payload: &[u8]) -> Result<(&[u8], u16), ErrorReply> {
     const BAD: ErrorReply = ErrorReply::text("ERR DUMP payload version or checksum are wrong");
     let (covered, sum) = payload.split_last_chunk::<8>().ok_or(BAD)?;
     let (value, version) = covered.split_last_chunk::<2>().ok_or(BAD)?;
-    let whole = u16::from_le_bytes(*version) <= VERSION_READ
+    let version = u16::from_le_bytes(*version);
+    let whole = (version <= REDIS_VERSION || version == VALKEY_VERSION)
         && u64::from_le_bytes(*sum) == checksum(covered);
-    if whole { Ok(value) } else { Err(BAD) }
+    if whole {
+        Ok((value, version))
+    } else {
+        Err(BAD)
+    }
+}
+
+/// The value in a payload and, if that is a collection, a payload of it that every release of kevy restores alike.
+/// Bytes after the value are ignored, as Redis ignores them.
+pub(crate) fn restore<'a>(
+    payload: &'a [u8],
+    limits: &EncodingLimits,
+) -> Result<(Decoded<'a>, Cow<'a, [u8]>), ErrorReply> {
+    let (bytes, version) = open_with_version(payload)?;
+    let mut reader = Reader::new(bytes);
+    let kind = reader
+        .byte()
+        .and_then(|byte| Kind::in_version(byte, version));
+    let kind = kind.ok_or(BAD_FORMAT)?;
+    let decoded = decode(kind, &mut reader, limits).ok_or(BAD_FORMAT)?;
+    match &decoded {
+        Decoded::Collection(value) if !kind.may_be_logged() => {
+            // Read again: writing may reorder fields, and a replay must give the same value.
+            let older = Encoded::for_log(value).ok_or(BAD_FORMAT)?;
+            let Some(Decoded::Collection(value)) =
+                decode(older.kind, &mut Reader::new(&older.bytes), limits)
+            else {
+                return Err(BAD_FORMAT);
+            };
+            Ok((Decoded::Collection(value), older.into_payload().into()))
+        }
+        Decoded::Collection(_) if version > VERSION_LOGGED => {
+            Ok((decoded, seal(bytes.to_vec(), VERSION_LOGGED).into()))
+        }
+        Decoded::Collection(_) | Decoded::String(_) => Ok((decoded, payload.into())),
+    }
 }
 
 #[cfg(test)]
@@ -63,6 +108,15 @@ mod tests {
             assert!(open(&damaged).is_err());
             assert!(open(&payload[..at]).is_err());
         }
-        assert!(open(&seal(b"\x00\x05value".to_vec(), 13)).is_err());
+        for (version, is_known) in [
+            (14, true),
+            (15, false),
+            (79, false),
+            (80, true),
+            (81, false),
+        ] {
+            let payload = seal(b"\x00\x05value".to_vec(), version);
+            assert_eq!(open(&payload).is_ok(), is_known, "{version}");
+        }
     }
 }

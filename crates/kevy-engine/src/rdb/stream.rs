@@ -1,11 +1,13 @@
 //! Streams.
 //!
 //! ```text
-//! stream   = [number of nodes]([first id, as a string][listpack])..[entries][last id] counters groups
+//! stream   = [number of nodes]([first id, as a string][listpack])..[entries][last id] counters groups producers
 //! counters = [first id][highest id deleted][entries ever added]            since kind 2
-//! groups   = [number]([name][last id][entries read, since kind 2] pending consumers)..
+//! groups   = [number]([name][last id][entries read, since kind 2] pending consumers released)..
 //! pending  = [number]([id: 16][delivered at: 8][deliveries])..
 //! consumers = [number]([name][seen at: 8][active at: 8, since kind 3][number]([id: 16])..)..
+//! released = [number]([id: 16])..                                          since kind 5: pending for nobody
+//! producers = [seconds][most ids][number]([name][number]([its id][id])..)..[added][duplicates]      since kind 4
 //! ```
 //!
 //! An id is two lengths, but 16 bytes in big endian order where it says so.
@@ -49,7 +51,25 @@ pub(super) fn decode(kind: Kind, reader: &mut Reader<'_>) -> Option<Stream> {
             return None;
         }
     }
+    if kind.stream_format() >= Some(4) {
+        skip_producers(reader)?;
+    }
     Some(stream)
+}
+
+/// kevy has no idempotent producers (`XADD .. IDMP`).
+fn skip_producers(reader: &mut Reader<'_>) -> Option<()> {
+    reader.length()?;
+    reader.length()?;
+    for _ in 0..reader.length()? {
+        reader.string()?;
+        for _ in 0..reader.length()? {
+            reader.string()?;
+            id(reader)?;
+        }
+    }
+    reader.length()?;
+    reader.length().map(drop)
 }
 
 fn node(reader: &mut Reader<'_>) -> Option<(StreamId, Block)> {
@@ -92,6 +112,12 @@ fn group(kind: Kind, reader: &mut Reader<'_>, entries: &Entries) -> Option<Group
     for _ in 0..reader.length()? {
         consumer(kind, reader, &mut group, &mut pending)?;
     }
+    if kind == Kind::Stream5 {
+        for _ in 0..reader.length()? {
+            let id = StreamId::from_be_bytes(reader.array()?);
+            group.assign_to_nobody(id, pending.remove(&id)?.1);
+        }
+    }
     // What is pending is pending for somebody.
     pending.is_empty().then_some(group)
 }
@@ -105,7 +131,7 @@ fn consumer(
     let name = reader.string()?;
     let seen_ms = reader.milliseconds()?;
     // When it was last given something; -1: never.
-    let active_ms = if kind == Kind::Stream3 {
+    let active_ms = if kind.stream_format() >= Some(3) {
         Some(reader.milliseconds()?)
     } else {
         None
@@ -133,8 +159,8 @@ fn consumer(
     Some(())
 }
 
-/// Appends a stream, in kind [`Kind::Stream2`].
-pub(super) fn encode(out: &mut Vec<u8>, stream: &Stream) {
+/// Appends a stream, in kind [`Kind::Stream2`] or [`Kind::Stream3`].
+pub(super) fn encode(out: &mut Vec<u8>, stream: &Stream, kind: Kind) {
     let entries = stream.entries();
     put_length(out, entries.blocks() as u64);
     for (base, block) in entries.all_blocks() {
@@ -154,7 +180,7 @@ pub(super) fn encode(out: &mut Vec<u8>, stream: &Stream) {
     put_length(out, stream.groups().len() as u64);
     for (name, group) in stream.groups() {
         put_string(out, name);
-        put_group(out, group);
+        put_group(out, group, kind);
     }
 }
 
@@ -163,7 +189,7 @@ fn put_id(out: &mut Vec<u8>, id: StreamId) {
     put_length(out, id.seq);
 }
 
-fn put_group(out: &mut Vec<u8>, group: &Group) {
+fn put_group(out: &mut Vec<u8>, group: &Group, kind: Kind) {
     put_id(out, group.last_id);
     put_length(out, group.entries_read.map_or(UNKNOWN, i64::cast_unsigned));
     put_length(out, group.pending_len() as u64);
@@ -176,6 +202,9 @@ fn put_group(out: &mut Vec<u8>, group: &Group) {
     for consumer in group.consumers() {
         put_string(out, consumer.name());
         out.extend_from_slice(&consumer.seen_ms.to_le_bytes());
+        if kind == Kind::Stream3 {
+            out.extend_from_slice(&consumer.active_ms.unwrap_or(-1).to_le_bytes());
+        }
         put_length(out, consumer.pending_len() as u64);
         for id in consumer.pending_ids() {
             out.extend_from_slice(&id.to_be_bytes());

@@ -25,6 +25,7 @@ mod outbox;
 mod parking;
 mod pause;
 mod prefetch;
+mod preload;
 mod prepare;
 pub mod query;
 mod questions;

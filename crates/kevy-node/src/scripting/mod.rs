@@ -6,11 +6,13 @@
 mod cache;
 mod function_vm;
 mod libraries;
+mod library_set;
 mod lookup;
 mod payload;
 
 pub use crate::base::{ScriptSignals, SlowScript};
 pub(crate) use cache::digest_of;
+pub use library_set::LibrarySet;
 pub(crate) use lookup::{NO_SCRIPT, check_keys, is_read_only_command};
 
 use crate::base::ShardConfig;
@@ -71,10 +73,14 @@ pub(crate) struct SharedScripts {
 
 impl Scripts {
     pub(crate) fn new(config: &ShardConfig) -> Self {
+        Self::with(config.id, config.process.fine_clock, config.seed)
+    }
+
+    fn with(shard: ShardId, clock: Option<fn() -> Instant>, seed: u64) -> Self {
         Self {
-            shard: config.id,
-            clock: config.process.fine_clock,
-            seed: config.seed,
+            shard,
+            clock,
+            seed,
             shared: Arc::default(),
             vm: None,
             recent: RecentDigests::default(),

@@ -21,9 +21,15 @@ pub(super) enum Part {
     Each(&'static [Part]),
     /// What a module wrote: an opcode and a datum each, up to opcode 0.
     ModuleData,
+    /// These parts.
+    All(&'static [Part]),
+    /// An array: its number of elements, 0 or 1 and a cursor, and the elements, each behind its index.
+    Array,
+    /// A number, and the parts at this place.
+    OneOf(&'static [&'static [Part]]),
 }
 
-use Part::{Bytes, DoubleText, Each, ModuleData, Number, Text};
+use Part::{All, Array, Bytes, DoubleText, Each, ModuleData, Number, OneOf, Text};
 
 const ID: Part = Bytes(16);
 const TIME: Part = Bytes(8);
@@ -32,6 +38,19 @@ const PENDING: Part = Each(&[ID, TIME, Number]);
 /// Consumers without, and with, the time when they were active.
 const CONSUMERS: Part = Each(&[Text, TIME, Each(&[ID])]);
 const ACTIVE_CONSUMERS: Part = Each(&[Text, TIME, TIME, Each(&[ID])]);
+/// What every stream begins with, and the counters that follow since the second format.
+const ENTRIES: Part = All(&[NODES, Number, Number, Number]);
+const COUNTERS: Part = All(&[Number; 5]);
+const ACTIVE_GROUP: Part = All(&[Text, Number, Number, Number, PENDING, ACTIVE_CONSUMERS]);
+const PRODUCERS: Part = All(&[
+    Number,
+    Number,
+    Each(&[Text, Each(&[Text, Number, Number])]),
+    Number,
+    Number,
+]);
+/// An index, and a string, an integer, a double or a short string.
+const ARRAY_ELEMENT: &[Part] = &[Number, OneOf(&[&[Text], &[Bytes(8)], &[Bytes(8)], &[Text]])];
 
 /// The parts of a value.
 pub(super) fn of_value(kind: Kind) -> &'static [Part] {
@@ -44,6 +63,7 @@ pub(super) fn of_value(kind: Kind) -> &'static [Part] {
         | Kind::SortedSetZiplist
         | Kind::SortedSetListpack
         | Kind::HashZiplist
+        | Kind::HashDeadlinesListpackDraft
         | Kind::HashListpack => &[Text],
         Kind::List | Kind::Set | Kind::ListZiplists => &[Each(&[Text])],
         Kind::ListListpacks => &[Each(&[Number, Text])],
@@ -52,36 +72,21 @@ pub(super) fn of_value(kind: Kind) -> &'static [Part] {
         Kind::HashDeadlinesListpack => &[TIME, Text],
         Kind::SortedSet => &[Each(&[Text, Bytes(8)])],
         Kind::SortedSetText => &[Each(&[Text, DoubleText])],
-        Kind::Stream1 => &[
-            NODES,
-            Number,
-            Number,
-            Number,
-            Each(&[Text, Number, Number, PENDING, CONSUMERS]),
-        ],
+        Kind::HashDeadlinesDraft => &[Each(&[Number, Text, Text])],
+        Kind::HashDeadlinesValkey => &[Each(&[Text, Text, TIME])],
+        Kind::Stream1 => &[ENTRIES, Each(&[Text, Number, Number, PENDING, CONSUMERS])],
         Kind::Stream2 => &[
-            NODES,
-            Number,
-            Number,
-            Number,
-            Number,
-            Number,
-            Number,
-            Number,
-            Number,
+            ENTRIES,
+            COUNTERS,
             Each(&[Text, Number, Number, Number, PENDING, CONSUMERS]),
         ],
-        Kind::Stream3 => &[
-            NODES,
-            Number,
-            Number,
-            Number,
-            Number,
-            Number,
-            Number,
-            Number,
-            Number,
-            Each(&[Text, Number, Number, Number, PENDING, ACTIVE_CONSUMERS]),
+        Kind::Stream3 => &[ENTRIES, COUNTERS, Each(&[ACTIVE_GROUP])],
+        Kind::Stream4 => &[ENTRIES, COUNTERS, Each(&[ACTIVE_GROUP]), PRODUCERS],
+        Kind::Stream5 => &[
+            ENTRIES,
+            COUNTERS,
+            Each(&[ACTIVE_GROUP, Each(&[ID])]),
+            PRODUCERS,
         ],
     }
 }
@@ -180,6 +185,17 @@ impl Extent {
                     (Some(length), Some(Frame::new(parts, count)))
                 }
             },
+            All(parts) => (Some(0), Some(Frame::new(parts, 1))),
+            Array => array_header(rest)?
+                .map(|(count, length)| (length, Frame::new(ARRAY_ELEMENT, count)))
+                .unzip(),
+            OneOf(choices) => match number(rest)? {
+                None => (None, None),
+                Some((place, length)) => {
+                    let parts = choices.get(place as usize).ok_or(Malformed)?;
+                    (Some(length), Some(Frame::new(parts, 1)))
+                }
+            },
             ModuleData => match number(rest)? {
                 None => (None, None),
                 Some((0, length)) => (Some(length), None),
@@ -227,6 +243,20 @@ fn number(bytes: &[u8]) -> Result<Option<(u64, u64)>, Malformed> {
     };
     let number = Reader::new(bytes).length().ok_or(Malformed)?;
     Ok(Some((number, length as u64)))
+}
+
+/// The number of elements of an array and how many bytes precede them, if these have arrived.
+fn array_header(bytes: &[u8]) -> Result<Option<(u64, u64)>, Malformed> {
+    let Some((count, length)) = number(bytes)? else {
+        return Ok(None);
+    };
+    let cursor_bytes = match &bytes[length as usize..] {
+        [] => None,
+        [0, ..] => Some(0),
+        [1, cursor @ ..] => number(cursor)?.map(|(_, length)| length),
+        _ => return Err(Malformed),
+    };
+    Ok(cursor_bytes.map(|cursor| (count, length + 1 + cursor)))
 }
 
 /// How many bytes a string takes, if that can be told yet.

@@ -20,12 +20,14 @@ pub struct Fault {
 pub enum FaultKind {
     /// It does not begin as an RDB file does.
     NotRdb,
-    /// It is of this version: before Redis 2.6, or newer than Redis 7.4.
+    /// It is of this version: older than 2, or newer than those of Redis 8.8 and Valkey 9.1.
     Version(u16),
     /// No record begins with this byte.
     UnknownRecord(u8),
     /// The value was written by a module, by its format of before Redis 4 or by that since then.
     ModuleValue(Option<ModuleId>),
+    /// The value is an array.
+    ArrayValue,
     /// A record that is no key does not hold what it must.
     Damaged,
     /// A value does not hold what it must.
@@ -51,14 +53,19 @@ impl ModuleId {
     /// The characters that names of modules are made of.
     const CHARACTERS: &'static [u8; 64] =
         b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-}
 
-impl fmt::Display for ModuleId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    pub(in crate::rdb) fn write_name(self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for place in (0..9).rev() {
             let index = self.0 >> (10 + 6 * place) & 0x3f;
             write!(f, "{}", char::from(Self::CHARACTERS[index as usize]))?;
         }
+        Ok(())
+    }
+}
+
+impl fmt::Display for ModuleId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.write_name(f)?;
         write!(f, " version {}", self.0 & 0x3ff)
     }
 }
@@ -77,14 +84,19 @@ impl fmt::Display for FaultKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotRdb => {
-                f.write_str("this is no RDB file: it does not begin with REDIS and a version")
+                f.write_str("this is no RDB file: it does not begin with REDIS or VALKEY and a version")
             }
             Self::Version(version) => {
                 write!(
                     f,
-                    "RDB version {version}: kevy reads 6 to 12 (Redis 2.6 to 7.4)"
+                    "RDB version {version}: kevy reads 2 to 14 (up to Redis 8.8) and 80 (Valkey 9)"
                 )
             }
+            Self::UnknownRecord(super::opcode::METADATA) => f.write_str(
+                "a module's metadata of a key (Redis) or an unfinished slot migration (Valkey), which kevy cannot read: \
+                 save the file again without it",
+            ),
+            Self::ArrayValue => f.write_str("an array, which kevy does not have"),
             Self::UnknownRecord(byte) => write!(f, "no record begins with byte {byte}"),
             Self::ModuleValue(None) => {
                 f.write_str("the value of a module, which kevy does not have")

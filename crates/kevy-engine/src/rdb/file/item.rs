@@ -1,6 +1,6 @@
 //! What a reader finds in a file.
 
-use super::super::Decoded;
+use super::super::{Decoded, UnsupportedType};
 use super::fault::ModuleId;
 use alloc::borrow::Cow;
 use kevy_proto::time::UnixMillis;
@@ -54,6 +54,8 @@ pub enum Item<'a> {
     Key(KeyItem<'a>),
     /// A key whose value has no elements, left by a fault of an old Redis: Redis leaves it out.
     EmptyKey(Cow<'a, [u8]>),
+    /// A key whose value was passed over ([`FileReader::passing_unsupported`](super::FileReader::passing_unsupported)).
+    Unsupported(UnsupportedKey<'a>),
     /// The end. `checked`: there was a checksum, and it is right.
     End {
         /// Whether there was a checksum.
@@ -76,4 +78,22 @@ pub struct KeyItem<'a> {
     pub frequency: Option<u8>,
     /// Where in the file it begins.
     pub offset: u64,
+    /// The number of its database.
+    pub database: u64,
+}
+
+/// A key of a type that kevy does not have.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct UnsupportedKey<'a> {
+    /// Its name.
+    pub key: Cow<'a, [u8]>,
+    /// Its type.
+    pub kind: UnsupportedType,
+    /// When it goes. The time may have come.
+    pub deadline: Option<UnixMillis>,
+    /// Where in the file it begins.
+    pub offset: u64,
+    /// The number of its database.
+    pub database: u64,
 }

@@ -1,7 +1,8 @@
-//! Redis's RDB file: keys with their values and deadlines, in versions 6 to 12 (Redis 2.6 to 7.4).
+//! Redis's RDB file: keys with their values and deadlines, in versions 2 to 14 (Redis 8.8) and 80 (Valkey 9).
 //!
 //! ```text
-//! file   = "REDIS" [version: 4 digits] record.. [ff] [CRC-64 of everything before: 8, little endian; 0: not checked]
+//! file   = header record.. [ff] [since version 5, CRC-64 of everything before: 8, little endian; 0: not checked]
+//! header = "REDIS" [version: 4 digits] | "VALKEY" [version: 3 digits]
 //! record = [fa][name][value]                                       about the file
 //!        | [fe][database]                                          what follows belongs to this database
 //!        | [fb][keys][keys with a deadline]                        sizes of the database, so that tables can be made
@@ -17,10 +18,11 @@
 //!
 //! * [`FileReader`] takes the file in pieces of any size and gives [`Item`]s. It keeps the bytes of one record at most, and
 //!   finds where a record ends ([`extent`]) before it looks at what it says.
-//! * [`FileWriter`] makes a file that Redis 7.0 reads (Redis 7.4, where fields of hashes have deadlines).
+//! * [`FileWriter`] makes a file that Redis 7.0 reads (Redis 7.4 or Valkey 9, where fields of hashes have deadlines).
 
 mod extent;
 mod fault;
+mod header;
 mod item;
 mod reader;
 #[cfg(test)]
@@ -28,15 +30,14 @@ mod tests;
 mod writer;
 
 pub use fault::{Fault, FaultKind, ModuleId};
-pub use item::{Item, KeyItem, Step};
+pub use item::{Item, KeyItem, Step, UnsupportedKey};
 pub use reader::{FileReader, LONGEST_RECORD_BYTES};
 pub use writer::{FileVersion, FileWriter, NeedsNewer};
 
-/// What a file begins with.
-const MAGIC: &[u8; 5] = b"REDIS";
-
 /// The byte before a record that is no key.
 mod opcode {
+    /// What a module attaches to a key (Redis 8.6), or a slot migration under way (Valkey 9).
+    pub(super) const METADATA: u8 = 0xf3;
     pub(super) const SLOT_INFO: u8 = 0xf4;
     pub(super) const FUNCTION: u8 = 0xf5;
     pub(super) const MODULE_AUX: u8 = 0xf7;

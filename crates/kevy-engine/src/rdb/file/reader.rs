@@ -1,29 +1,27 @@
 //! From the bytes of a file to its keys.
 
-use super::super::{Kind, Reader, decode, intset, listpack, payload, ziplist, zipmap};
+use super::super::unsupported::{ARRAY, MODULE_1, MODULE_2};
+use super::super::{
+    Kind, Reader, UnsupportedType, decode, intset, listpack, payload, ziplist, zipmap,
+};
 use super::extent::{self, Extent, Part};
 use super::fault::{Fault, FaultKind, ModuleId};
-use super::item::{Item, KeyItem, Step};
-use super::{MAGIC, opcode};
+use super::item::{Item, KeyItem, Step, UnsupportedKey};
+use super::{header, opcode};
 use crate::value::EncodingLimits;
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 use core::mem;
-use core::ops::{Range, RangeInclusive};
+use core::ops::Range;
 use kevy_proto::time::UnixMillis;
 
 /// The longest record that is read: key and value of one key, as they are written. All of it is in memory at once.
 pub const LONGEST_RECORD_BYTES: u64 = 8 << 30;
 
-/// The versions that are read: those of Redis 2.6 to 7.4.
-const VERSIONS: RangeInclusive<u16> = 6..=12;
-/// Bytes of the magic and the version.
-const HEADER_BYTES: usize = 9;
+/// The first version that ends with a checksum.
+const CHECKSUM_SINCE: u16 = 5;
 /// Bytes of the buffer that are kept from one record to the next.
 const KEPT_BYTES: usize = 1 << 20;
-/// The types of values that modules wrote before and since Redis 4.
-const MODULE_1: u8 = 6;
-const MODULE_2: u8 = 7;
 
 /// Reads a file piece by piece: [`push`](Self::push) bytes, take [`next`](Self::next) until it wants more, and at the
 /// file's end say so ([`end`](Self::end)).
@@ -39,6 +37,9 @@ pub struct FileReader {
     /// Of all that is no longer in the buffer.
     digest: crc_fast::Digest,
     attributes: Attributes,
+    version: u16,
+    database: u64,
+    passes_unsupported: bool,
 }
 
 #[derive(Debug)]
@@ -63,6 +64,10 @@ enum Record {
     Key(Kind),
     /// A key and the number of the module that wrote its value; the rest is not looked for.
     ModuleValue,
+    /// A key that holds an array; its value is not looked for.
+    ArrayValue,
+    /// A key and all of a value that is passed over.
+    Unsupported,
     End,
 }
 
@@ -103,7 +108,17 @@ impl FileReader {
             stage: Stage::Header,
             digest: crc_fast::Digest::new(payload::CHECKSUM),
             attributes: Attributes::default(),
+            version: 0,
+            database: 0,
+            passes_unsupported: false,
         }
+    }
+
+    /// Lets keys of types that kevy does not have come as [`Item::Unsupported`]. Otherwise they are faults.
+    #[must_use]
+    pub fn passing_unsupported(mut self) -> Self {
+        self.passes_unsupported = true;
+        self
     }
 
     /// The next bytes of the file. Bytes that were not yet read are kept, so take all items first.
@@ -186,24 +201,12 @@ impl FileReader {
     }
 
     fn header(&mut self) -> Result<Step<'_>, Fault> {
-        let bytes = &self.buffer[self.start..];
-        let begun = bytes.len().min(MAGIC.len());
-        if bytes[..begun] != MAGIC[..begun] {
-            return Err(self.fault(FaultKind::NotRdb));
-        }
-        let Some(digits) = bytes.get(MAGIC.len()..HEADER_BYTES) else {
+        let version = header::version(self.rest()).map_err(|kind| self.fault(kind))?;
+        let Some(version) = version else {
             return Ok(Step::NeedsMore);
         };
-        if !digits.iter().all(u8::is_ascii_digit) {
-            return Err(self.fault(FaultKind::NotRdb));
-        }
-        let version = digits
-            .iter()
-            .fold(0, |number, digit| number * 10 + u16::from(digit - b'0'));
-        if !VERSIONS.contains(&version) {
-            return Err(self.fault(FaultKind::Version(version)));
-        }
-        self.pass(HEADER_BYTES);
+        self.version = version;
+        self.pass(header::BYTES);
         Ok(Step::Item(Item::Version(version)))
     }
 
@@ -230,12 +233,18 @@ impl FileReader {
             opcode::DEADLINE_MS => (Record::Attribute(Attribute::DeadlineMs), &[Part::Bytes(8)]),
             opcode::IDLE => (Record::Attribute(Attribute::Idle), &[Part::Number]),
             opcode::FREQUENCY => (Record::Attribute(Attribute::Frequency), &[Part::Bytes(1)]),
+            opcode::END if self.version < CHECKSUM_SINCE => (Record::End, &[]),
             opcode::END => (Record::End, &[Part::Bytes(8)]),
-            MODULE_1 => return Err(self.fault(FaultKind::ModuleValue(None))),
-            MODULE_2 => (Record::ModuleValue, &[Part::Text, Part::Number]),
+            MODULE_2 if self.passes_unsupported => (
+                Record::Unsupported,
+                &[Part::Text, Part::Number, Part::ModuleData],
+            ),
+            ARRAY if self.passes_unsupported => (Record::Unsupported, &[Part::Text, Part::Array]),
+            MODULE_1 | MODULE_2 => (Record::ModuleValue, &[Part::Text, Part::Number]),
+            ARRAY => (Record::ArrayValue, KEY),
             _ => {
                 let unknown = || self.fault(FaultKind::UnknownRecord(first));
-                let kind = Kind::from_byte(first).ok_or_else(unknown)?;
+                let kind = Kind::in_version(first, self.version).ok_or_else(unknown)?;
                 let extent = Extent::new(&[KEY, extent::of_value(kind)]);
                 return Ok((Record::Key(kind), extent));
             }
@@ -278,6 +287,7 @@ impl FileReader {
                 let mut reader = self.reader(range.clone());
                 match self.key(kind, reader.clone(), attributes, offset) {
                     Some(key) => Some(Item::Key(key)),
+                    None if kind.stream_format().is_some() => None,
                     None if empty || is_vacant(kind, reader.clone()) => {
                         reader.string().map(Item::EmptyKey)
                     }
@@ -286,9 +296,26 @@ impl FileReader {
             }
             Record::Plain(record) => {
                 self.pass(length);
+                if let Plain::Database = record {
+                    self.database = self.reader(range.clone()).length().unwrap_or_default();
+                }
                 plain(record, self.reader(range.clone()))
             }
-            Record::Attribute(_) | Record::ModuleValue => None,
+            Record::Unsupported => {
+                let deadline = mem::take(&mut self.attributes).deadline;
+                self.pass(length);
+                let mut reader = self.reader(range.clone());
+                reader.string().and_then(|key| {
+                    Some(Item::Unsupported(UnsupportedKey {
+                        key,
+                        kind: UnsupportedType::read(self.buffer[range.start], &mut reader)?,
+                        deadline,
+                        offset,
+                        database: self.database,
+                    }))
+                })
+            }
+            Record::Attribute(_) | Record::ModuleValue | Record::ArrayValue => None,
         };
         item.ok_or_else(|| self.fault_in(record, range, offset))
     }
@@ -314,6 +341,7 @@ impl FileReader {
             idle_seconds,
             frequency,
             offset,
+            database: self.database,
         })
     }
 
@@ -369,6 +397,8 @@ impl FileReader {
                 let module = module.map(ModuleId);
                 (key, FaultKind::ModuleValue(module))
             }
+            Record::ArrayValue => (reader.string(), FaultKind::ArrayValue),
+            Record::Unsupported => (reader.string(), FaultKind::Damaged),
             Record::Attribute(_) | Record::Plain(_) | Record::End => (None, FaultKind::Damaged),
         };
         Fault {
@@ -408,7 +438,12 @@ fn is_vacant(kind: Kind, mut reader: Reader<'_>) -> bool {
         | Kind::HashDeadlinesListpack
         | Kind::Stream1
         | Kind::Stream2
-        | Kind::Stream3 => false,
+        | Kind::HashDeadlinesDraft
+        | Kind::HashDeadlinesListpackDraft
+        | Kind::HashDeadlinesValkey
+        | Kind::Stream3
+        | Kind::Stream4
+        | Kind::Stream5 => false,
     }
 }
 

@@ -212,6 +212,55 @@ fn what_is_said_of_a_key_is_said_of_the_next_one_only() {
 }
 
 #[test]
+fn a_file_before_version_5_ends_without_a_checksum() {
+    let expected = [
+        "Version(2)",
+        "Database(0)",
+        "k at 11",
+        "End { checked: false }",
+    ];
+    assert_eq!(items(b"REDIS0002\xfe\0\0\x01k\x01v\xff"), expected);
+    assert_eq!(fault(b"REDIS0005\xff").kind, FaultKind::Truncated);
+}
+
+#[test]
+fn keys_of_unsupported_types_are_passed_over_and_each_key_has_its_database() {
+    let array = b"\x1c\x01a\x03\x01\x40\x40\0\x03\x01x\x05\x01\x0c\0\0\0\0\0\0\0\x06\0\x01y";
+    let module = b"\x07\x01m\x81\xbd\xe7-\xa2\xbb\x1e\xb4\0\x02\x02\x05\x01e\0";
+    let records: [&[u8]; 5] = [
+        b"\xfe\x03",
+        array,
+        b"\xfd\x05\0\0\0",
+        module,
+        b"\xfe\x04\0\x01k\x01v",
+    ];
+    let mut reader = FileReader::new(EncodingLimits::default()).passing_unsupported();
+    let mut seen = Vec::new();
+    for byte in file("0014", &records) {
+        reader.push(&[byte]);
+        while let Step::Item(item) = reader.next().unwrap() {
+            if let Item::Unsupported(key) = item {
+                seen.push((format!("{}", key.kind), key.database, key.deadline));
+            } else if let Item::Key(key) = item {
+                seen.push(("string".into(), key.database, key.deadline));
+            }
+        }
+    }
+    let expected = [
+        ("array".into(), 3, None),
+        ("vectorset".into(), 3, Some(UnixMillis(5000))),
+        ("string".into(), 4, None),
+    ];
+    assert_eq!((seen, reader.end()), (expected.into(), Ok(())));
+}
+
+#[test]
+fn a_damaged_stream_without_entries_is_not_taken_for_an_empty_key() {
+    let damaged = fault(&file("0009", &[b"\x0f\x01s\0\x01\0\0\0"]));
+    assert_eq!(damaged.kind, FaultKind::DamagedValue(Kind::Stream1));
+}
+
+#[test]
 fn what_follows_the_end_is_left() {
     let mut reader = FileReader::new(EncodingLimits::default());
     reader.push(&[&file("0010", &[])[..], b"*1\r\n"].concat());
@@ -226,8 +275,12 @@ fn what_is_not_read_is_named() {
     let kind = |bytes: &[u8]| fault(bytes).kind;
     assert_eq!(kind(b"*3\r\n$3\r\n"), FaultKind::NotRdb);
     assert_eq!(kind(b"REDIS00x1"), FaultKind::NotRdb);
-    assert_eq!(kind(&file("0005", &[])), FaultKind::Version(5));
-    assert_eq!(kind(&file("0013", &[])), FaultKind::Version(13));
+    assert_eq!(kind(&file("0001", &[])), FaultKind::Version(1));
+    assert_eq!(kind(&file("0015", &[])), FaultKind::Version(15));
+    assert_eq!(kind(&file("0080", &[])), FaultKind::Version(80));
+    assert_eq!(kind(b"VALKEY081"), FaultKind::Version(81));
+    assert_eq!(kind(b"VALKEY080\x18"), FaultKind::UnknownRecord(24));
+    assert_eq!(kind(&file("0014", &[b"\x1c\x01a"])), FaultKind::ArrayValue);
     assert_eq!(
         kind(&file("0012", &[b"\xc8"])),
         FaultKind::UnknownRecord(200)

@@ -1,7 +1,7 @@
 //! From keys to the bytes of a file.
 
-use super::super::{Encoded, Kind, payload, put_length, put_string};
-use super::{MAGIC, opcode};
+use super::super::{Encoded, payload, put_length, put_string};
+use super::opcode;
 use crate::keyspace::{Entry, Value};
 use crate::value::Collection;
 use alloc::vec::Vec;
@@ -14,10 +14,12 @@ pub enum FileVersion {
     Redis7_0 = 10,
     /// What Redis 7.4 and later read: fields of hashes may have deadlines.
     Redis7_4 = 12,
+    /// What Valkey 9 and later read: the same in Valkey's format.
+    Valkey9 = 80,
 }
 
 impl FileVersion {
-    /// The lowest version in which `entry` can be written.
+    /// The lowest version of Redis in which `entry` can be written.
     pub fn needed_by(entry: &Entry) -> Self {
         let has_deadlines = match entry {
             Entry::String(_) => false,
@@ -58,14 +60,14 @@ pub struct FileWriter {
 impl FileWriter {
     /// Begins a file.
     pub fn new(version: FileVersion) -> Self {
-        let mut out = MAGIC.to_vec();
-        out.extend_from_slice(match version {
-            FileVersion::Redis7_0 => b"0010",
-            FileVersion::Redis7_4 => b"0012",
-        });
+        let header = match version {
+            FileVersion::Redis7_0 => b"REDIS0010",
+            FileVersion::Redis7_4 => b"REDIS0012",
+            FileVersion::Valkey9 => b"VALKEY080",
+        };
         Self {
             version,
-            out,
+            out: header.to_vec(),
             digest: crc_fast::Digest::new(payload::CHECKSUM),
         }
     }
@@ -75,6 +77,12 @@ impl FileWriter {
         self.out.push(opcode::AUX);
         put_string(&mut self.out, name);
         put_string(&mut self.out, value);
+    }
+
+    /// Writes the code of a library of functions.
+    pub fn function(&mut self, code: &[u8]) {
+        self.out.push(opcode::FUNCTION);
+        put_string(&mut self.out, code);
     }
 
     /// Begins database 0, of so many keys, so many of them with a deadline. They are what Redis makes its tables for.
@@ -90,10 +98,14 @@ impl FileWriter {
     /// # Errors
     /// The key cannot be written in the file's version; nothing of it was.
     pub fn key(&mut self, entry: &Entry, fields_now_ms: i64) -> Result<bool, NeedsNewer> {
-        let Some(encoded) = Encoded::of(entry, fields_now_ms) else {
+        let encoded = match self.version {
+            FileVersion::Redis7_0 | FileVersion::Redis7_4 => Encoded::of(entry, fields_now_ms),
+            FileVersion::Valkey9 => Encoded::for_valkey(entry, fields_now_ms),
+        };
+        let Some(encoded) = encoded else {
             return Ok(false);
         };
-        if needs(encoded.kind) > self.version {
+        if encoded.kind.version() > self.version as u16 {
             return Err(NeedsNewer {
                 key: entry.key().to_vec(),
             });
@@ -126,13 +138,5 @@ impl FileWriter {
         let mut last = self.take();
         last.extend_from_slice(&self.digest.finalize().to_le_bytes());
         last
-    }
-}
-
-fn needs(kind: Kind) -> FileVersion {
-    if kind.version() > FileVersion::Redis7_0 as u16 {
-        FileVersion::Redis7_4
-    } else {
-        FileVersion::Redis7_0
     }
 }

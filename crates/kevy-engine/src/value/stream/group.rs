@@ -1,9 +1,10 @@
 //! Consumer groups: who got which entries and has not acknowledged them.
 
-use super::{StreamId, tree_bytes};
-use alloc::collections::{BTreeMap, BTreeSet};
+use super::{Entries, StreamId, tree_bytes};
+use alloc::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 
 /// A consumer group.
 #[derive(Clone, Debug, Default)]
@@ -19,6 +20,8 @@ pub struct Group {
     free: Vec<ConsumerNumber>,
     numbers: BTreeMap<Arc<[u8]>, ConsumerNumber>,
     name_bytes: usize,
+    /// No entry that can be claimed was delivered before this; `None` if there is none. It spares most searches for idle ones.
+    earliest_delivery_ms: Option<i64>,
 }
 
 /// An entry delivered and not acknowledged.
@@ -189,6 +192,10 @@ impl Group {
             return;
         };
         consumer.pending.insert(id);
+        let earliest = self
+            .earliest_delivery_ms
+            .get_or_insert(pending.delivered_ms);
+        *earliest = pending.delivered_ms.min(*earliest);
         let before = self.pending.insert(id, pending);
         let previous = before.map(|before| before.consumer);
         if let Some(previous) = previous.filter(|previous| *previous != pending.consumer)
@@ -196,6 +203,56 @@ impl Group {
         {
             previous.pending.remove(&id);
         }
+    }
+
+    /// Whether [`Group::delivered_by`] may find anything.
+    pub(crate) fn may_have_delivered_by(&self, latest_ms: i64) -> bool {
+        self.earliest_delivery_ms.is_some_and(|at| at <= latest_ms)
+    }
+
+    /// The pending entries that were delivered at `latest_ms` or before and still exist: at most `limit`, the longest idle
+    /// first. The caller assigns each anew.
+    pub(crate) fn delivered_by(
+        &mut self,
+        entries: &Entries,
+        latest_ms: i64,
+        limit: usize,
+    ) -> Vec<(StreamId, Pending)> {
+        if !self.may_have_delivered_by(latest_ms) {
+            return Vec::new();
+        }
+        let all = self
+            .pending
+            .iter()
+            .map(|(id, pending)| Reverse((pending.delivered_ms, *id)));
+        let mut by_time: BinaryHeap<_> = all.collect();
+        let mut found = Vec::new();
+        while found.len() < limit
+            && let Some(&Reverse((delivered_ms, id))) = by_time.peek()
+            && delivered_ms <= latest_ms
+        {
+            by_time.pop();
+            found.extend(
+                entries
+                    .get(id)
+                    .and(self.pending(id))
+                    .map(|pending| (id, *pending)),
+            );
+        }
+        self.earliest_delivery_ms = by_time.peek().map(|Reverse((at, _))| *at);
+        found
+    }
+
+    /// What Redis's `XNACK` leaves: an entry that anybody may claim at once. Here it is pending for the consumer with the empty
+    /// name, which is also how Redis shows it.
+    pub fn assign_to_nobody(&mut self, id: StreamId, deliveries: i64) {
+        let consumer = self.find(b"").unwrap_or_else(|| self.see(b"", 0).0);
+        let pending = Pending {
+            consumer,
+            delivered_ms: 0,
+            deliveries,
+        };
+        self.assign(id, pending);
     }
 
     /// Makes an entry no longer pending; says whether it was.

@@ -2,6 +2,9 @@
 //! the RDB files that kevy exports. redis-server writes and reads them; each key is compared by commands.
 #![forbid(unsafe_code)]
 
+mod at_start;
+mod newer;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
@@ -241,7 +244,10 @@ fn change(connection: &mut Connection) {
         "SUNIONSTORE union first:3:set later:300:set",
         "SORT first:300:shorts ALPHA STORE sorted",
         "XAUTOCLAIM later:300:stream g carol 0 0 COUNT 5",
-        "XTRIM first:300:stream MAXLEN ~ 10",
+        // Not past what the group has read: Redis 7.0 would count trimmed entries in its lag.
+        "XTRIM first:300:stream MAXLEN ~ 190",
+        // Her one pending entry is deleted, so Redis 7.0 would lose her when it reads a rewritten file; Redis 8 does not.
+        "XREADGROUP GROUP g alice STREAMS first:3:stream >",
         "INCRBYFLOAT float 1.5",
         "LMPOP 1 later:3:list LEFT COUNT 2",
         "PUBLISH channel message",
@@ -378,7 +384,7 @@ fn what_cannot_be_read_leaves_no_data_directory() {
     for (bytes, part) in [
         (&whole[..whole.len() / 2], "the file ends in the middle"),
         (&changed[..], "dump.rdb: at byte "),
-        (b"REDIS0013\xff", "RDB version 13: kevy reads 6 to 12"),
+        (b"REDIS0015\xff", "RDB version 15: kevy reads 2 to 14"),
         (b"something else", "this is no RDB file"),
     ] {
         fs::write(&path, bytes).expect("the directory is writable");

@@ -1,0 +1,48 @@
+//! Types of Redis that kevy does not have.
+
+use super::Reader;
+use super::file::ModuleId;
+use core::fmt;
+
+/// The bytes before values of modules, in the format of before Redis 4 and in that since.
+pub(super) const MODULE_1: u8 = 6;
+pub(super) const MODULE_2: u8 = 7;
+/// The byte before an array.
+pub(super) const ARRAY: u8 = 28;
+
+/// A type that kevy does not have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum UnsupportedType {
+    /// An array (Redis 8.8).
+    Array,
+    /// A type of a module. Vector sets are one.
+    Module(ModuleId),
+}
+
+impl UnsupportedType {
+    /// The type of the value in a `DUMP` payload, if kevy does not have it.
+    pub fn of_payload(payload: &[u8]) -> Option<Self> {
+        let mut reader = Reader::new(payload);
+        Self::read(reader.byte()?, &mut reader)
+    }
+
+    /// The type of the value that `reader` reads, which came behind the byte `kind`.
+    pub(super) fn read(kind: u8, reader: &mut Reader<'_>) -> Option<Self> {
+        match kind {
+            MODULE_2 => reader.length().map(|id| Self::Module(ModuleId(id))),
+            ARRAY => Some(Self::Array),
+            _ => None,
+        }
+    }
+}
+
+/// The name that `TYPE` replies.
+impl fmt::Display for UnsupportedType {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Array => f.write_str("array"),
+            Self::Module(module) => module.write_name(f),
+        }
+    }
+}

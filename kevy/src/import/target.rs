@@ -1,0 +1,120 @@
+//! The data directory of an import. A marker is there while it is written, so that what a crash leaves is known for what it is.
+
+use crate::startup::StartError;
+use crate::transfer::TransferError;
+use kevy_log::fs::LOCK_FILE;
+use kevy_node::log::{Files, LAYOUT_FILE, TEMPORARY_SUFFIX};
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+
+const MARKER_FILE: &str = "kevy.importing";
+/// What is in a new volume, or in a directory that no server has written to.
+const HARMLESS: [&str; 2] = [LOCK_FILE, "lost+found"];
+
+/// What a directory holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Contents {
+    /// Nothing of kevy's.
+    NoData,
+    /// What an import left that did not end.
+    Interrupted,
+    /// Files of shards without a layout.
+    Orphans,
+    /// A data directory.
+    Data,
+}
+
+impl Contents {
+    pub(super) fn of(directory: &Path) -> Result<Self, StartError> {
+        let names = names(directory).map_err(fault(directory))?;
+        let has = |wanted: &str| names.iter().any(|name| name == wanted);
+        Ok(if has(LAYOUT_FILE) {
+            Self::Data
+        } else if has(MARKER_FILE) {
+            Self::Interrupted
+        } else if names
+            .iter()
+            .any(|name| Files::generation_of(name).is_some())
+        {
+            Self::Orphans
+        } else {
+            Self::NoData
+        })
+    }
+}
+
+/// Refuses a directory that holds kevy's data, or other files unless `source` is among them.
+pub(super) fn refuse_used(directory: &Path, source: &Path) -> Result<(), TransferError> {
+    let is_free = match Contents::of(directory)? {
+        Contents::Interrupted => true,
+        Contents::Orphans | Contents::Data => false,
+        Contents::NoData => {
+            let names = names(directory).map_err(fault(directory))?;
+            let holds_source = match (source.canonicalize(), directory.canonicalize()) {
+                (Ok(source), Ok(directory)) => source.parent() == Some(&directory),
+                _ => false,
+            };
+            holds_source || names.iter().all(|name| HARMLESS.contains(&name.as_str()))
+        }
+    };
+    if is_free {
+        Ok(())
+    } else {
+        Err(TransferError::DirectoryUsed(directory.to_owned()))
+    }
+}
+
+/// Lets `write` make the data in `directory`, which is locked and has none. If that fails, nothing of it is left.
+pub(super) fn make<T>(
+    directory: &Path,
+    write: impl FnOnce() -> Result<T, TransferError>,
+) -> Result<T, TransferError> {
+    File::create(directory.join(MARKER_FILE))
+        .and_then(|marker| marker.sync_all())
+        .and_then(|()| remove_data(directory))
+        .map_err(fault(directory))?;
+    let made = write();
+    // The marker stays with whatever cannot be removed, and the first error is the one to tell.
+    if made.is_ok() || remove_data(directory).is_ok() {
+        remove_marker(directory);
+    }
+    made
+}
+
+/// Removes the marker, if there is one. Beside a layout it means nothing, so a failure does no harm.
+pub(super) fn remove_marker(directory: &Path) {
+    let _ = fs::remove_file(directory.join(MARKER_FILE));
+}
+
+/// Removes what an import has written, durably.
+fn remove_data(directory: &Path) -> io::Result<()> {
+    let mut names = names(directory)?;
+    // The layout first: with it the rest would count.
+    names.sort_by_key(|name| name != LAYOUT_FILE);
+    for name in names {
+        let is_layout = name.strip_suffix(TEMPORARY_SUFFIX).unwrap_or(&name) == LAYOUT_FILE;
+        if is_layout || Files::generation_of(&name).is_some() {
+            fs::remove_file(directory.join(name))?;
+        }
+    }
+    File::open(directory)?.sync_all()
+}
+
+/// What is in `directory`, which need not exist.
+fn names(directory: &Path) -> io::Result<Vec<String>> {
+    if !directory.exists() {
+        return Ok(Vec::new());
+    }
+    let entries = directory.read_dir()?;
+    entries
+        .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
+        .collect()
+}
+
+fn fault(directory: &Path) -> impl Fn(io::Error) -> StartError {
+    move |error| StartError::Directory {
+        path: directory.to_owned(),
+        error,
+    }
+}

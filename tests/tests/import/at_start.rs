@@ -1,0 +1,115 @@
+//! A server that finds Redis's files in its directory.
+
+use super::newer::{assert_holds_sample, sample};
+use super::{directory, succeeds, text};
+use kevy_tests::process::Signal;
+use kevy_tests::reply::Reply;
+use kevy_tests::server::Spec;
+use std::fs;
+use std::path::Path;
+use tempfile::TempDir;
+
+/// A new volume that holds a sample as `dump.rdb`.
+fn with_dump(name: &str) -> TempDir {
+    let data = directory();
+    fs::create_dir(data.path().join("lost+found")).expect("the directory is writable");
+    fs::copy(sample(name), data.path().join("dump.rdb")).expect("the directory is writable");
+    data
+}
+
+fn refusal(directory: &Path) -> String {
+    let ended = Spec::threads(2).durable().end_in(directory);
+    assert_eq!(ended.code, Some(1));
+    ended.stdout + &ended.stderr
+}
+
+#[test]
+fn a_dump_is_loaded_once_and_left_untouched() {
+    let server = Spec::threads(3)
+        .durable()
+        .start_in(with_dump("valkey-9.1.rdb"));
+    assert_holds_sample(&mut server.connect());
+    assert_eq!(server.connect().run("DEL string"), Reply::Integer(1));
+    let (_, data) = server.stop(Signal::TERM);
+    let server = Spec::threads(3).durable().start_in(data);
+    assert_eq!(
+        server.connect().run("EXISTS string list"),
+        Reply::Integer(1)
+    );
+    let dump = fs::read(server.directory().join("dump.rdb")).expect("it is there");
+    assert_eq!(dump, fs::read(sample("valkey-9.1.rdb")).expect("a sample"));
+}
+
+#[test]
+fn a_server_without_a_log_loads_a_dump_and_writes_nothing() {
+    for threads in [1, 3] {
+        let server = Spec::threads(threads).start_in(with_dump("redis-8.8.rdb"));
+        for _ in 0..threads {
+            assert_holds_sample(&mut server.connect());
+        }
+        assert!(!server.directory().join("kevy.layout").exists());
+    }
+}
+
+#[test]
+fn an_append_only_directory_takes_precedence_over_a_dump() {
+    let data = with_dump("valkey-9.1.rdb");
+    let log = data.path().join("appendonlydir");
+    fs::create_dir(&log).expect("the directory is writable");
+    fs::copy(sample("redis-8.8.aof"), log.join("1.incr.aof")).expect("the directory is writable");
+    fs::write(log.join("a.manifest"), "file 1.incr.aof seq 1 type i\n")
+        .expect("the directory is writable");
+    let server = Spec::threads(2).durable().start_in(data);
+    assert_eq!(server.connect().run("XLEN produced"), Reply::Integer(2));
+}
+
+#[test]
+fn what_a_crash_left_of_a_load_never_counts() {
+    let data = directory();
+    let path = |name: &str| data.path().join(name);
+    for name in [
+        "kevy.importing",
+        "1.shard-0.1.snapshot",
+        "1.shard-7.1.snapshot",
+    ] {
+        fs::write(path(name), vec![b'x'; 100_000]).expect("the directory is writable");
+    }
+    let said = refusal(data.path());
+    assert!(said.contains("an import into it was interrupted"), "{said}");
+    fs::copy(sample("redis-8.8.rdb"), path("dump.rdb")).expect("the directory is writable");
+    let server = Spec::threads(2).durable().start_in(data);
+    assert_holds_sample(&mut server.connect());
+    assert!(!server.directory().join("kevy.importing").exists());
+    assert!(!server.directory().join("1.shard-7.1.snapshot").exists());
+
+    // Without the marker, such files may be data whose layout was lost.
+    let (_, data) = server.stop(Signal::TERM);
+    fs::remove_file(data.path().join("kevy.layout")).expect("it is there");
+    let said = refusal(data.path());
+    assert!(
+        said.contains("files of shards but no kevy.layout"),
+        "{said}"
+    );
+    assert!(data.path().join("1.shard-0.manifest").exists());
+}
+
+#[test]
+fn a_dump_that_cannot_be_loaded_stops_the_start_and_can_be_imported_in_place() {
+    let data = with_dump("redis-8.8-unsupported.rdb.gz");
+    for _ in 0..2 {
+        let said = refusal(data.path());
+        assert!(said.contains("`kevy import --skip-unsupported`"), "{said}");
+    }
+    let (dump, dir) = (text(&data.path().join("dump.rdb")), text(data.path()));
+    succeeds(&["import", &dump, "--dir", &dir, "--skip-unsupported"]);
+    assert_holds_sample(&mut Spec::threads(2).durable().start_in(data).connect());
+}
+
+#[test]
+fn a_new_volume_takes_an_import() {
+    let data = directory();
+    fs::create_dir(data.path().join("lost+found")).expect("the directory is writable");
+    let source = text(&sample("valkey-9.1.rdb"));
+    let said = succeeds(&["import", &source, "--dir", &text(data.path())]).stdout;
+    assert_eq!(said, "imported 7 keys and 1 function libraries\n");
+}
