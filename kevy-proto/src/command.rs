@@ -168,6 +168,11 @@ pub enum Keys {
         /// Position of one more key, or 0.
         extra_first: i32,
     },
+    /// The argument at `count_at` says how many keys follow it, each with a value (`MSETEX`).
+    CountedPairs {
+        /// Position of the number of keys.
+        count_at: i32,
+    },
     /// A key at `first`, and the last occurrence of an option (such as `STORE`) names one more.
     WithOption {
         /// Position of the first key.
@@ -235,6 +240,12 @@ impl Keys {
                 }
                 positions.extend(at + 1..=at + keys);
             }
+            Self::CountedPairs { count_at } => {
+                let at = count_at.max(0) as usize;
+                let keys = args.get(at).and_then(parse_count);
+                let keys = keys.filter(|keys| *keys <= count.saturating_sub(at) / 2);
+                positions.extend((at + 1..count).step_by(2).take(keys.unwrap_or(0)));
+            }
             Self::WithOption { first, option } => {
                 positions.push(first.max(0) as usize);
                 let at = (first.max(0) as usize + 1..count.saturating_sub(1)).rev();
@@ -254,9 +265,10 @@ impl Keys {
     /// First key, last key and step as `COMMAND INFO` shows them.
     pub fn legacy_range(self) -> (i32, i32, i32) {
         match self {
-            Self::None | Self::AfterOption { .. } | Self::Counted { extra_first: 0, .. } => {
-                (0, 0, 0)
-            }
+            Self::None
+            | Self::AfterOption { .. }
+            | Self::CountedPairs { .. }
+            | Self::Counted { extra_first: 0, .. } => (0, 0, 0),
             Self::Range { first, last, step } => (first, last, step),
             Self::Counted { extra_first, .. } => (extra_first, extra_first, 1),
             Self::WithOption { first, .. } => (first, first, 1),

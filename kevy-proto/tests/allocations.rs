@@ -20,7 +20,7 @@ fn allocated_bytes(work: impl FnOnce()) -> usize {
 fn announcements_and_warm_decoders_allocate_nothing() {
     assert!(allocated_bytes(|| drop(Vec::<u8>::with_capacity(4096))) >= 4096);
 
-    let announced = b"*1048576\r\n$536870912\r\nonly this came";
+    let announced = b"*2147483647\r\n$536870912\r\nonly this came";
     let mut decoder = Decoder::new();
     let bytes = allocated_bytes(|| {
         assert_eq!(decoder.decode(announced), Ok(Decoded::Incomplete));

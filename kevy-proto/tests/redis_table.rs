@@ -2,6 +2,7 @@
 //! byte for byte, however the input is cut.
 //!
 //! Recorded by sending each input over a connection of its own, and noting what came back and whether the server closed it.
+//! An unknown command without arguments is answered as Redis 8 answers it.
 
 use bytes::BytesMut;
 use kevy_proto::resp::{
@@ -112,7 +113,7 @@ const TABLE: &[(&[u8], &[u8], bool)] = &[
     (b"*1\r\n$536870912\r\n", b"", OPEN),
     (b"*1\r\n$536870913\r\n", b"-ERR Protocol error: invalid bulk length\r\n", CLOSED),
     (b"*1\r\n$4\r\nPINGxx*1\r\n$4\r\nPING\r\n", b"+PONG\r\n+PONG\r\n", OPEN),
-    (b"*1\r\n$0\r\n\r\n", b"-ERR unknown command '', with args beginning with: \r\n", OPEN),
+    (b"*1\r\n$0\r\n\r\n", b"-ERR unknown command ''\r\n", OPEN),
     (b"*2\r\n$4\r\nECHO\r\n$0\r\n\r\n", b"$0\r\n\r\n", OPEN),
     (b"*1\r\n$4\rXPING\r\n", b"+PONG\r\n", OPEN),
     (b"*1\r\n$-0\r\n", b"-ERR Protocol error: invalid bulk length\r\n", CLOSED),
@@ -142,7 +143,7 @@ const TABLE: &[(&[u8], &[u8], bool)] = &[
     (b"ECHO \"a\" \"b\r\n", b"-ERR Protocol error: unbalanced quotes in request\r\n", CLOSED),
     (b"ECHO a\x0cb\r\n", b"$3\r\na\x0cb\r\n", OPEN),
     (b"ECHO \"a\"\x0b\r\n", b"$1\r\na\r\n", OPEN),
-    (b"\"\\x\"\r\n", b"-ERR unknown command 'x', with args beginning with: \r\n", OPEN),
+    (b"\"\\x\"\r\n", b"-ERR unknown command 'x'\r\n", OPEN),
     (b"POST / HTTP/1.1\r\nHost: x\r\n\r\n", b"", CLOSED),
     (b"post / HTTP\r\nPING\r\n", b"", CLOSED),
     (b"Host: x\r\nPING\r\n", b"", CLOSED),
@@ -175,8 +176,8 @@ const TABLE: &[(&[u8], &[u8], bool)] = &[
     (b"*1\r\n$ 4\r\nPING\r\n", b"-ERR Protocol error: invalid bulk length\r\n", CLOSED),
     (b"*1 \r\n", b"-ERR Protocol error: invalid multibulk length\r\n", CLOSED),
     (b"*1\r\n+OK\r\n", b"-ERR Protocol error: expected '$', got '+'\r\n", CLOSED),
-    (b"+OK\r\n", b"-ERR unknown command '+OK', with args beginning with: \r\n", OPEN),
-    (b"$4\r\nPING\r\n", b"-ERR unknown command '$4', with args beginning with: \r\n+PONG\r\n", OPEN),
+    (b"+OK\r\n", b"-ERR unknown command '+OK'\r\n", OPEN),
+    (b"$4\r\nPING\r\n", b"-ERR unknown command '$4'\r\n+PONG\r\n", OPEN),
     (b"* 0\r\n", b"-ERR Protocol error: invalid multibulk length\r\n", CLOSED),
     (b"*00\r\n", b"-ERR Protocol error: invalid multibulk length\r\n", CLOSED),
     (b"PING 'it''s'\r\n", b"-ERR Protocol error: unbalanced quotes in request\r\n", CLOSED),

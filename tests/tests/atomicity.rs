@@ -105,13 +105,17 @@ fn no_reader_sees_half_an_mset() {
 }
 
 #[test]
-fn every_msetnx_sets_all_or_nothing() {
+fn every_msetnx_and_msetex_sets_all_or_nothing() {
     over_all_shards(|server, _, keys| {
         race(
             server,
             |connection, writer, turn| {
                 let mut msetnx = mset(keys, &format!("{writer}:{turn}"));
                 "MSETNX".clone_into(&mut msetnx[0]);
+                if turn % 2 == 1 {
+                    msetnx.splice(..1, command("MSETEX", [keys.len().to_string()]));
+                    msetnx.extend(["NX", "EX", "100000"].map(str::to_owned));
+                }
                 let set = connection.ask(&msetnx).integer();
                 let deleted = connection
                     .ask(&command("DEL", keys.iter().cloned()))

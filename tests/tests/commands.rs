@@ -65,6 +65,9 @@ const LATER: &[(&[&str], &str)] = &[
         "Redis 7.4",
     ),
     (&["hgetdel", "hgetex", "hsetex"], "Redis 8.0"),
+    (&["xackdel", "xdelex"], "Redis 8.2"),
+    (&["delex", "digest", "msetex"], "Redis 8.4"),
+    (&["client|capa", "delifeq"], "Valkey"),
     (
         &[
             "debug|digest",

@@ -13,6 +13,7 @@ use crate::shard::{Ran, Shard};
 use crate::waiters::Waiters;
 use crate::writer::Writer;
 use crate::{KevyError, KevyResult};
+use kevy_engine::commands::claims_idle_entries;
 use kevy_engine::keyspace::ExpiryMode;
 use kevy_engine::{Command, may_block};
 use kevy_log::COMMANDS;
@@ -25,7 +26,10 @@ use std::hash::{BuildHasher, Hasher, RandomState};
 use std::mem::ManuallyDrop;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// How often a blocked `XREADGROUP .. CLAIM` looks for entries that have become idle.
+const IDLE_CLAIM_INTERVAL: Duration = Duration::from_millis(100);
 
 thread_local! {
     /// The stores, by their addresses, in whose transactions this thread is. Never dropped, and so still there when a thread ends
@@ -164,10 +168,12 @@ impl Core {
         let timeout = ran.wait.as_ref().and_then(|wait| wait.timeout);
         // What no clock can count to is for ever.
         let deadline = timeout.and_then(|timeout| began.checked_add(timeout));
-        let mut request = None;
+        let (mut request, claims) = (None, claims_idle_entries(args));
         while let Some(wait) = ran.wait.take() {
             request = wait.request.or(request);
-            if !waiter.wait(deadline) {
+            let look_again = claims.then(|| Instant::now() + IDLE_CLAIM_INTERVAL);
+            let look_again = look_again.filter(|at| deadline.is_none_or(|deadline| *at < deadline));
+            if !waiter.wait(look_again.or(deadline)) && look_again.is_none() {
                 break;
             }
             self.check_open()?;

@@ -176,6 +176,7 @@ fn owned(entry: kevy_engine::value::stream::Entry<'_>) -> (StreamId, Pairs) {
 
 /// Commands over few keys, groups, consumers and ids, so that they meet.
 fn command() -> impl Strategy<Value = String> {
+    let references = || prop::sample::select(&["KEEPREF", "DELREF", "ACKED"][..]);
     let key = || prop_oneof![3 => Just("s"), 1 => Just("t")];
     let group = || prop_oneof![Just("g"), Just("h")];
     let consumer = || prop_oneof![Just("alice"), Just("bob"), Just("carol")];
@@ -203,6 +204,11 @@ fn command() -> impl Strategy<Value = String> {
         2 => (key(), group(), consumer(), 0..50_u64).prop_map(|(k, g, c, idle)| format!("XAUTOCLAIM {k} {g} {c} {idle} 0 COUNT 3")),
         1 => Just("COPY s t REPLACE".to_owned()),
         1 => Just("RENAME t s".to_owned()),
+        3 => (references(), 0..12_u8).prop_map(|(how, length)| format!("XTRIM s {how} MAXLEN {length}")),
+        3 => (references(), 0..12_u8).prop_map(|(how, length)| format!("XADD s {how} MAXLEN ~ {length} * f v")),
+        2 => (references(), id()).prop_map(|(how, id)| format!("XDELEX s {how} IDS 1 {id}")),
+        2 => (references(), id()).prop_map(|(how, id)| format!("XACKDEL s g {how} IDS 1 {id}")),
+        2 => (0..20_u8).prop_map(|idle| format!("XREADGROUP GROUP g heir CLAIM {idle} COUNT 2 STREAMS s >")),
     ]
 }
 
@@ -340,4 +346,25 @@ fn a_stream_gives_back_what_it_took() {
     }
     assert_eq!(stream.heap_bytes(), empty);
     assert_eq!(stream.entries().radix_nodes(), 1);
+}
+
+#[test]
+fn states_that_clients_are_refused_now_are_still_replayed_and_rebuilt() {
+    let mut effects = Effects::on();
+    for line in [
+        "XADD s 7-0 f v",
+        "XDEL s 7-0",
+        "XSETID s 2-0",
+        "XGROUP CREATE s g 0-0 ENTRIESREAD 9",
+    ] {
+        effects.emit(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+    }
+    let rebuild = Engine::told(&effects).rebuild();
+    let expected = [
+        "DEL s",
+        "XGROUP CREATE s g 0-0 MKSTREAM ENTRIESREAD 9",
+        "XSETID s 7-0 ENTRIESADDED 1 MAXDELETEDID 7-0",
+        "XSETID s 2-0",
+    ];
+    assert_eq!(texts(&Engine::told(&rebuild).rebuild()), expected);
 }

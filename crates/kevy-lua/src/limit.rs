@@ -62,6 +62,12 @@ impl Limit {
         }
     }
 
+    /// The reading of the clock; zero where there is none.
+    pub(crate) fn clock(&self) -> Duration {
+        let now = self.clock.map_or(self.began, |read| read());
+        now.saturating_since(Instant::default())
+    }
+
     /// Why the script was ended, if it was.
     pub(crate) fn ended(&self) -> Option<End> {
         self.end

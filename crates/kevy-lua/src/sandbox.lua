@@ -23,6 +23,7 @@ end
 for name, library in next, host.libraries do
     _G[name] = library
 end
+server = redis
 math.random, math.randomseed = host.random, host.randomseed
 
 -- A script must not stop or slow the collector.
@@ -41,10 +42,11 @@ for _, value in next, _G do
 end
 
 local function_metatable = {}
+local while_loading = protect(setmetatable(host.redis_while_loading, strict))
 return {
     -- Lua makes these strings outside of any protected call, where a lack of memory ends the process, unless they exist.
     messages = { 'C stack overflow', 'error in error handling', 'cannot resume non-suspended coroutine' },
     function_metatable = function_metatable,
     function_globals = protect(setmetatable({}, function_metatable)),
-    loading_globals = protect(setmetatable({ redis = protect(setmetatable(host.redis_while_loading, strict)) }, strict)),
+    loading_globals = protect(setmetatable({ redis = while_loading, server = while_loading }, strict)),
 }

@@ -186,7 +186,7 @@ fn scripts_reach_no_table_that_they_can_change() {
         end
         visit(_G) visit(getmetatable(''))
         return count";
-    assert_eq!(run(&mut vm(), script), ":12");
+    assert_eq!(run(&mut vm(), script), ":13");
 }
 
 #[test]
@@ -305,5 +305,31 @@ fn a_function_runs_only_in_the_lua_that_loaded_it() {
     assert_eq!(
         execute(&mut other, &code, host),
         "-ERR the code belongs to another Lua"
+    );
+}
+
+#[test]
+fn server_is_another_name_of_redis() {
+    let vm = &mut vm();
+    assert_eq!(
+        run(vm, "return server == redis and server.call('a', 'b')"),
+        ":2"
+    );
+    let library = b"#!lua name=a\nserver.register_function('f', function() end)";
+    assert_eq!(vm.load_library(library).unwrap().1.functions[0].name, "f");
+}
+
+#[test]
+fn os_has_a_clock_and_nothing_else() {
+    let clock = || Instant::from_nanos(1_500_000_000);
+    let vm = &mut Vm::new(Some(clock), 0).unwrap();
+    assert_eq!(run(vm, "return os.clock() * 1000"), ":1500");
+    assert_eq!(
+        run(vm, "return next(os) == 'clock' and not next(os, 'clock')"),
+        ":1"
+    );
+    assert_eq!(
+        run(vm, "os.clock = 1"),
+        error("user_script:1: Attempt to modify a readonly table")
     );
 }

@@ -19,8 +19,8 @@ use core::num::NonZeroUsize;
 
 /// Longest argument, in bytes (Redis's `proto-max-bulk-len`).
 pub const MAX_BULK_BYTES: usize = 512 * 1024 * 1024;
-/// Most arguments of one request, its name included.
-pub const MAX_ARGUMENTS: usize = 1024 * 1024;
+/// Most arguments of one request, its name included. The limit on the query buffer is usually met first.
+pub const MAX_ARGUMENTS: usize = i32::MAX as usize;
 /// Longest inline command, in bytes without its line feed.
 pub const MAX_INLINE_BYTES: usize = 64 * 1024;
 /// Longest header line (`*3`, `$16`), in bytes without its line end.
@@ -415,7 +415,7 @@ mod tests {
         assert_eq!(refusal(&long), ProtocolError::TooBigInlineRequest);
         assert_eq!(requests(&long[1..], &[]), (vec![], None));
         assert_eq!(
-            refusal(b"*1048577\r\n"),
+            refusal(b"*2147483648\r\n"),
             ProtocolError::InvalidMultibulkLength
         );
         assert_eq!(
@@ -445,7 +445,7 @@ mod tests {
     fn announcing_allocates_nothing_and_one_huge_request_is_forgotten() {
         let mut decoder = Decoder::new();
         assert_eq!(
-            decoder.decode(b"*1048576\r\n$536870912\r\n"),
+            decoder.decode(b"*2147483647\r\n$536870912\r\n"),
             Ok(Decoded::Incomplete)
         );
         assert_eq!(decoder.spans.capacity(), 0);

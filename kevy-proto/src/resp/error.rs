@@ -105,7 +105,10 @@ impl ErrorReply {
     pub fn unknown_command(args: Args<'_>) -> Self {
         let mut quoted = Vec::from(b"'");
         quoted.extend_from_slice(quotable(args.at(0), MAX_QUOTED_BYTES));
-        quoted.extend_from_slice(b"', with args beginning with: ");
+        quoted.push(b'\'');
+        if args.len() > 1 {
+            quoted.extend_from_slice(b", with args beginning with: ");
+        }
         let before = quoted.len();
         for arg in args.iter().skip(1) {
             let room = MAX_QUOTED_BYTES.saturating_sub(quoted.len() - before);
@@ -214,12 +217,12 @@ mod tests {
         ErrorReply::unknown_command(RequestBuffer::from_slices(args).args()).to_string()
     }
 
-    // The expected texts are answers of redis-server 7.0.15.
+    // The expected texts are answers of redis-server 8.8.
     #[test]
     fn unknown_commands_are_quoted_as_redis_quotes_them() {
         let (x, y) = ("x".repeat(200), "y".repeat(100));
         let begin = "ERR unknown command 'FOO', with args beginning with: ";
-        assert_eq!(unknown([b"FOO"]), begin);
+        assert_eq!(unknown([b"FOO"]), "ERR unknown command 'FOO'");
         assert_eq!(
             unknown([b"FOO", b"a", b"c d", b"e'f"]),
             format!("{begin}'a' 'c d' 'e'f' ")

@@ -83,14 +83,14 @@ fn increment(keys: &mut Keys, key: &[u8]) -> Reply {
 }
 
 fn unknown_command(name: &str, args: &[Vec<u8>]) -> Reply {
-    let mut text = format!("ERR unknown command '{name}', with args beginning with: ").into_bytes();
+    let mut text = format!("ERR unknown command '{name}'").into_bytes();
+    if !args.is_empty() {
+        text.extend_from_slice(b", with args beginning with: ");
+    }
     for arg in args {
         text.extend_from_slice(b"'");
         text.extend_from_slice(arg);
         text.extend_from_slice(b"' ");
-    }
-    while text.ends_with(b" ") && args.is_empty() {
-        text.pop();
     }
     error(text)
 }

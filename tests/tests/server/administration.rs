@@ -1,6 +1,7 @@
 //! What operators look at: settings that are written back, the slow log, latencies, counters.
 
 use super::info;
+use kevy_tests::process::poll;
 use kevy_tests::reply::Reply;
 use kevy_tests::server::{Spec, redis_stands_in};
 use tempfile::TempDir;
@@ -134,4 +135,21 @@ fn durations_are_counted() {
     assert_eq!(counts.last(), Some(&Reply::Integer(100)), "{histogram:?}");
     let percentiles = info(&mut client, "latencystats", "latency_percentiles_usec_set");
     assert!(percentiles.starts_with("p50="), "{percentiles}");
+}
+
+#[test]
+fn client_kill_with_maxage_spares_younger_clients() {
+    let server = Spec::threads(2).start();
+    let (mut client, mut old) = (server.connect(), server.connect());
+    assert_eq!(old.run("CLIENT CAPA redirect other"), Reply::ok());
+    let id = old.run("CLIENT ID").integer();
+    let mut kill = |age: &str| client.run(&format!("CLIENT KILL ID {id} MAXAGE {age}"));
+    assert_eq!(kill("100000"), Reply::Integer(0));
+    assert_eq!(kill("0").error(), "ERR maxage should be greater than 0");
+    assert_eq!(
+        kill("x").error(),
+        "ERR maxage is not an integer or out of range"
+    );
+    poll(|| (kill("1") == Reply::Integer(1)).then_some(())).expect("it becomes a second old");
+    assert_eq!(old.read_to_end().expect("it is closed"), b"");
 }

@@ -237,3 +237,53 @@ fn streams_wake_readers_and_one_consumer() {
         assert!(error.error().contains("group"), "{error:?}");
     });
 }
+
+#[test]
+fn a_reader_that_claims_is_served_when_an_entry_becomes_idle() {
+    on_shards(|server| {
+        let (mut client, mut reader) = (server.connect(), server.connect());
+        client.run("XGROUP CREATE s g $ MKSTREAM");
+        client.run("XADD s 1 f v");
+        client.run("XREADGROUP GROUP g gone STREAMS s >");
+        let read = "XREADGROUP GROUP g heir CLAIM 1000000 BLOCK 0 STREAMS s >";
+        block(server, &mut reader, &read.split(' ').collect::<Vec<_>>(), 1);
+        // No write follows this one: only the clock makes the entry idle enough.
+        client.run("XCLAIM s g gone 0 1 IDLE 999950 JUSTID");
+        let reply = reader.read().expect("served");
+        let entry = reply.items()[0].items()[1].items()[0].items();
+        assert_eq!((entry[0].text(), entry[3].integer()), ("1-0".to_owned(), 1));
+        let pending = client.run("XPENDING s g - + 9");
+        assert_eq!(pending.items()[0].items()[1], Reply::bulk("heir"));
+    });
+}
+
+#[test]
+fn info_counts_the_keys_that_clients_wait_for() {
+    on_shards(|server| {
+        let mut client = server.connect();
+        let counts = |client: &mut Connection| {
+            ["total_blocking_keys", "total_blocking_keys_on_nokey"]
+                .map(|field| info(client, "clients", field))
+        };
+        client.run("XGROUP CREATE s g $ MKSTREAM");
+        let mut waiters = [server.connect(), server.connect(), server.connect()];
+        block(server, &mut waiters[0], &["BLPOP", "a", "b", "0"], 1);
+        block(server, &mut waiters[1], &["BLPOP", "a", "0"], 2);
+        let read = [
+            "XREADGROUP",
+            "GROUP",
+            "g",
+            "c",
+            "BLOCK",
+            "0",
+            "STREAMS",
+            "s",
+            ">",
+        ];
+        block(server, &mut waiters[2], &read, 3);
+        assert_eq!(counts(&mut client), ["3", "1"]);
+        client.run("RPUSH b x");
+        client.run("XADD s 1 f v");
+        assert_eq!(counts(&mut client), ["1", "0"]);
+    });
+}

@@ -1,6 +1,7 @@
 //! Bytes in, replies out: order, pieces, versions, and what is no command.
 
 use kevy_tests::connection::{Connection, request};
+use kevy_tests::process::Signal;
 use kevy_tests::reply::Reply;
 use kevy_tests::server::{Redis, Spec};
 use kevy_tests::slots::key_on_each_shard;
@@ -183,4 +184,38 @@ fn large_values_come_back_whole() {
             "{key} differs"
         );
     }
+}
+
+#[test]
+fn a_request_of_more_than_a_million_arguments_is_run_and_logged() {
+    const ELEMENTS: usize = 1_100_000;
+    let spec = Spec::threads(2).durable();
+    let server = spec.clone().start();
+    let mut words = vec!["a"; 2 + ELEMENTS];
+    words[0] = "RPUSH";
+    assert_eq!(server.connect().ask(&words).integer(), ELEMENTS as i64);
+    let server = spec.start_in(server.stop(Signal::TERM).1);
+    assert_eq!(server.connect().run("LLEN a").integer(), ELEMENTS as i64);
+}
+
+#[test]
+fn a_message_to_oneself_in_a_transaction_follows_its_reply() {
+    let server = Spec::threads(2).start();
+    let mut client = server.connect();
+    for line in [
+        "HELLO 3",
+        "SUBSCRIBE channel",
+        "MULTI",
+        "PUBLISH channel m",
+        "PING",
+    ] {
+        client.run(line);
+    }
+    let reply = client.try_ask_bytes(&["EXEC"]).expect("a reply");
+    assert_eq!(reply, b"*2\r\n:1\r\n+PONG\r\n");
+    let message = client.read_bytes().expect("a message");
+    assert_eq!(
+        message,
+        b">3\r\n$7\r\nmessage\r\n$7\r\nchannel\r\n$1\r\nm\r\n"
+    );
 }

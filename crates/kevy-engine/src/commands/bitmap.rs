@@ -8,7 +8,6 @@ use crate::keyspace::{Encoding, Expiry};
 use crate::{Command, Context, EventClasses, number};
 use alloc::vec::Vec;
 use bits::Operation;
-use core::ops::Range;
 use kevy_proto::command::{Flags, Keys, Row};
 use kevy_proto::resp::{Args, ErrorReply};
 
@@ -155,32 +154,20 @@ fn parse_unit(unit: Option<&[u8]>) -> Result<usize, ErrorReply> {
 }
 
 fn bitcount(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
-    let value = ctx.keyspace.string(args.at(1), ctx.now, ctx.effects)?;
-    let Some(bytes) = value else {
-        // Redis does not look at the range of a key that is not there.
-        ctx.reply.integer(0);
-        return Ok(());
-    };
-    let count = match args.len() {
-        2 => bits::count_ones(bytes),
-        4 | 5 => bits::count_range(bytes, counted_range(args, bytes.len())?),
+    let (start, end) = match args.len() {
+        2 => (0, -1),
+        4 | 5 => (number::integer(args.at(2))?, number::integer(args.at(3))?),
         _ => return Err(ErrorReply::Syntax),
     };
+    let unit = parse_unit(args.get(4))?;
+    let value = ctx.keyspace.string(args.at(1), ctx.now, ctx.effects)?;
+    let bytes = value
+        .filter(|_| !is_backwards(start, end))
+        .unwrap_or_default();
+    let range = clamped_range(start, end, bytes.len() * 8 / unit);
+    let count = bits::count_range(bytes, range.start * unit..range.end * unit);
     ctx.reply.integer(count as i64);
     Ok(())
-}
-
-/// The positions that the arguments of `BITCOUNT` name in a string of `length` bytes.
-fn counted_range(args: Args<'_>, length: usize) -> Result<Range<usize>, ErrorReply> {
-    let start = number::integer(args.at(2))?;
-    let end = number::integer(args.at(3))?;
-    if is_backwards(start, end) {
-        // Redis sees this before it looks at the unit.
-        return Ok(0..0);
-    }
-    let unit = parse_unit(args.get(4))?;
-    let range = clamped_range(start, end, length * 8 / unit);
-    Ok(range.start * unit..range.end * unit)
 }
 
 fn bitpos(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
@@ -189,18 +176,18 @@ fn bitpos(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         1 => true,
         _ => return Err(ErrorReply::text("ERR The bit argument must be 1 or 0.")),
     };
-    let value = ctx.keyspace.string(args.at(1), ctx.now, ctx.effects)?;
-    let Some(bytes) = value else {
-        // Zeros go on for ever where there is no key; Redis does not look at the range.
-        ctx.reply.integer(if bit { -1 } else { 0 });
-        return Ok(());
-    };
     if args.len() > 6 {
         return Err(ErrorReply::Syntax);
     }
     let start = args.get(3).map_or(Ok(0), number::integer)?;
     let unit = parse_unit(args.get(5))?;
     let end = args.get(4).map_or(Ok(-1), number::integer)?;
+    let value = ctx.keyspace.string(args.at(1), ctx.now, ctx.effects)?;
+    let Some(bytes) = value else {
+        // Zeros go on for ever where there is no key.
+        ctx.reply.integer(if bit { -1 } else { 0 });
+        return Ok(());
+    };
     let range = clamped_range(start, end, bytes.len() * 8 / unit);
     // Without an end, zeros follow the string.
     let open = !bit && args.len() < 5 && !range.is_empty();
@@ -220,6 +207,14 @@ fn bitop(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         combine(ctx, sources, Operation::Or)?
     } else if is(b"XOR") {
         combine(ctx, sources, Operation::Xor)?
+    } else if is(b"DIFF") {
+        against_others(ctx, sources, "DIFF", |first, others| first & !others)?
+    } else if is(b"DIFF1") {
+        against_others(ctx, sources, "DIFF1", |first, others| !first & others)?
+    } else if is(b"ANDOR") {
+        against_others(ctx, sources, "ANDOR", |first, others| first & others)?
+    } else if is(b"ONE") {
+        in_exactly_one(ctx, sources)?
     } else if !is(b"NOT") {
         return Err(ErrorReply::Syntax);
     } else if sources.len() != 1 {
@@ -255,6 +250,44 @@ fn combine(
         bits::combine(&mut result, source, operation);
     }
     Ok(result)
+}
+
+/// Combines the first of `keys` with the union of the others.
+fn against_others(
+    ctx: &mut Context<'_>,
+    keys: Args<'_>,
+    name: &str,
+    operation: impl Fn(u64, u64) -> u64,
+) -> Result<Vec<u8>, ErrorReply> {
+    if keys.len() < 2 {
+        let after = " must be called with at least two source keys.";
+        return Err(ErrorReply::quoting("ERR BITOP ", name.as_bytes(), after));
+    }
+    let mut first = combine(ctx, keys.first(1), Operation::Or)?;
+    let mut others = combine(ctx, keys.skip(1), Operation::Or)?;
+    let length = first.len().max(others.len());
+    first.resize(length, 0);
+    others.resize(length, 0);
+    bits::zip_words(&mut first, &others, operation);
+    Ok(first)
+}
+
+/// The bits that are set in exactly one of `keys`.
+fn in_exactly_one(ctx: &mut Context<'_>, keys: Args<'_>) -> Result<Vec<u8>, ErrorReply> {
+    let (mut once, mut seen) = (Vec::new(), Vec::new());
+    for key in keys.iter() {
+        let source = ctx
+            .keyspace
+            .string(key, ctx.now, ctx.effects)?
+            .unwrap_or_default();
+        once.resize(once.len().max(source.len()), 0);
+        seen.resize(once.len(), 0);
+        for ((once, seen), byte) in once.iter_mut().zip(&mut seen).zip(source) {
+            *once = *once & !byte | byte & !*seen;
+            *seen |= byte;
+        }
+    }
+    Ok(once)
 }
 
 /// Sets `key` to a raw string, or removes it if there is nothing to hold, and tells the log.

@@ -6,6 +6,9 @@ use crate::glob;
 use crate::number::integer;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
+pub(super) const NOVALUES_ELSEWHERE: ErrorReply =
+    ErrorReply::text("ERR NOVALUES option can only be used in HSCAN");
+
 /// The cursor at argument 2: to be read before the key is looked up.
 ///
 /// # Errors
@@ -26,22 +29,22 @@ pub(super) fn reply_head(reply: &mut Encoder<'_>, next: Option<u64>) {
     reply.bulk_integer(next.unwrap_or(0) as i64);
 }
 
-/// `[MATCH pattern] [COUNT count] [NOVALUES]`.
+/// `[MATCH pattern] [COUNT count] [NOVALUES | NOSCORES]`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ElementScan<'a> {
     pattern: &'a [u8],
     /// About how many elements a step looks at; at least 1.
     pub(super) count: usize,
-    /// Whether values are wanted beside names (`HSCAN` without `NOVALUES`).
+    /// Whether values or scores are wanted beside names.
     pub(super) values: bool,
 }
 
 impl<'a> ElementScan<'a> {
-    /// Reads the options from argument 3 on; `NOVALUES` only if `may_omit_values`.
+    /// Reads the options from argument 3 on; `names_only` is the command's option for leaving values out.
     ///
     /// # Errors
     /// For unknown options and for counts below 1.
-    pub(super) fn read(args: Args<'a>, may_omit_values: bool) -> Result<Self, ErrorReply> {
+    pub(super) fn read(args: Args<'a>, names_only: Option<&str>) -> Result<Self, ErrorReply> {
         let mut options = Self {
             pattern: b"*",
             count: SCAN_COUNT,
@@ -56,11 +59,12 @@ impl<'a> ElementScan<'a> {
                     options.count = given.filter(|&count| count > 0).ok_or(ErrorReply::Syntax)?;
                 }
                 Some(pattern) if is_option(args, at, "match") => options.pattern = pattern,
-                _ if may_omit_values && is_option(args, at, "novalues") => {
+                _ if names_only.is_some_and(|name| is_option(args, at, name)) => {
                     options.values = false;
                     at += 1;
                     continue;
                 }
+                _ if is_option(args, at, "novalues") => return Err(NOVALUES_ELSEWHERE),
                 Some(_) | None => return Err(ErrorReply::Syntax),
             }
             at += 2;

@@ -160,6 +160,9 @@ fn scan_options(args: Args<'_>) -> Result<(Filter<'_>, usize), ErrorReply> {
     };
     let mut count = SCAN_COUNT;
     for at in (2..args.len()).step_by(2) {
+        if is_option(args, at, "novalues") {
+            return Err(super::element_scan::NOVALUES_ELSEWHERE);
+        }
         let value = args.get(at + 1).ok_or(ErrorReply::Syntax)?;
         if is_option(args, at, "count") {
             let given = usize::try_from(integer(value)?).ok();
@@ -180,29 +183,10 @@ pub fn scan_count(args: Args<'_>) -> Option<usize> {
     scan_options(args).ok().map(|(_, count)| count)
 }
 
-/// A cursor as C's `strtoul` reads it, because clients were seen to send what only that accepts: a sign, no digits.
+/// A cursor: a number that is not negative, perhaps behind spaces and a sign.
 pub(super) fn parse_cursor(text: &[u8]) -> Option<u64> {
-    let (negative, digits) = match text {
-        [b'-', digits @ ..] => (true, digits),
-        [b'+', digits @ ..] | digits => (false, digits),
-    };
-    if digits.is_empty() && !text.is_empty() {
-        return None;
-    }
-    let mut number = 0_u64;
-    for digit in digits {
-        if !digit.is_ascii_digit() {
-            return None;
-        }
-        number = number
-            .checked_mul(10)?
-            .checked_add(u64::from(digit - b'0'))?;
-    }
-    Some(if negative {
-        number.wrapping_neg()
-    } else {
-        number
-    })
+    let text = core::str::from_utf8(text.trim_ascii_start()).ok()?;
+    u64::try_from(text.parse::<i128>().ok()?).ok()
 }
 
 fn randomkey(cx: &mut Context<'_>, _args: Args<'_>) -> Result<(), ErrorReply> {
@@ -244,11 +228,12 @@ mod tests {
     #[test]
     fn cursors_are_read_as_redis_reads_them() {
         assert_eq!(parse_cursor(b"0"), Some(0));
-        assert_eq!(parse_cursor(b""), Some(0));
+        assert_eq!(parse_cursor(b""), None);
         assert_eq!(parse_cursor(b"+12"), Some(12));
-        assert_eq!(parse_cursor(b"-1"), Some(u64::MAX));
+        assert_eq!(parse_cursor(b" 1"), Some(1));
+        assert_eq!(parse_cursor(b"-1"), None);
         assert_eq!(parse_cursor(b"18446744073709551615"), Some(u64::MAX));
-        for text in ["18446744073709551616", " 1", "1 ", "x", "-", "1x"] {
+        for text in ["18446744073709551616", "1 ", "x", "-", "1x"] {
             assert_eq!(parse_cursor(text.as_bytes()), None, "{text}");
         }
     }

@@ -31,7 +31,7 @@ mod string;
 pub use index::CommandIndex;
 pub use keys::scan_count;
 pub use sort::{sort_follows_patterns, sort_prefixes, sort_reach};
-pub use stream::request_for_stream;
+pub use stream::{claims_idle_entries, has_idle_entries, request_for_stream};
 pub(crate) use stream::{group_has_news, stream_blocks};
 
 use crate::Command;
@@ -42,6 +42,7 @@ pub fn families() -> impl Iterator<Item = &'static [Command]> {
     [
         string::get::COMMANDS,
         string::set::COMMANDS,
+        string::conditional::COMMANDS,
         string::change::COMMANDS,
         string::increment::COMMANDS,
         lcs::COMMANDS,
@@ -79,6 +80,7 @@ pub fn families() -> impl Iterator<Item = &'static [Command]> {
         hash::expiring::COMMANDS,
         hyperloglog::COMMANDS,
         stream::write::COMMANDS,
+        stream::delete::COMMANDS,
         stream::range::COMMANDS,
         stream::read::COMMANDS,
         stream::group::COMMANDS,

@@ -1,8 +1,9 @@
-//! Streams: added to and shortened ([`write`]), read by range ([`range`]) and in turn ([`read`]), shared by consumer
+//! Streams: added to and shortened ([`write`], [`delete`]), read by range ([`range`]) and in turn ([`read`]), shared by consumer
 //! groups ([`group`]), whose entries pend ([`pending`]) until they are acknowledged or change hands ([`claim`]), and
 //! looked into ([`info`]).
 
 pub(super) mod claim;
+pub(super) mod delete;
 pub(super) mod group;
 mod id;
 pub(super) mod info;
@@ -12,14 +13,20 @@ pub(super) mod read;
 mod wait;
 pub(super) mod write;
 
-pub use wait::request_for_stream;
+pub use wait::{claims_idle_entries, has_idle_entries, request_for_stream};
 pub(crate) use wait::{group_has_news, stream_blocks};
 
+use crate::keyspace::ExpiryMode;
 use crate::value::stream::{Element, Entries, Entry, Group, Pending, StreamId};
 use crate::{Context, Effects, EventClasses, Keyspace};
 use alloc::format;
 use alloc::vec::Vec;
 use kevy_proto::resp::{Encoder, ErrorReply};
+
+/// Whether the request is an effect. Those rebuild a stream in an order, and may hold states, that a client is refused.
+fn is_replayed(keyspace: &Keyspace) -> bool {
+    keyspace.expiry_mode() == ExpiryMode::Ignore
+}
 
 /// Replies an id.
 fn reply_id(reply: &mut Encoder<'_>, id: StreamId) {
@@ -29,6 +36,10 @@ fn reply_id(reply: &mut Encoder<'_>, id: StreamId) {
 /// Replies an entry: id and fields.
 fn reply_entry(reply: &mut Encoder<'_>, entry: &Entry<'_>) {
     reply.array(2);
+    reply_id_and_fields(reply, entry);
+}
+
+fn reply_id_and_fields(reply: &mut Encoder<'_>, entry: &Entry<'_>) {
     reply_id(reply, entry.id);
     reply.array(2 * entry.len());
     for element in entry.elements() {

@@ -1,6 +1,8 @@
-//! Strings: read and set whole ([`get`], [`set`]), changed in place ([`change`]), counted with ([`increment`]).
+//! Strings: read and set whole ([`get`], [`set`]), set or removed by what they hold ([`conditional`]),
+//! changed in place ([`change`]), counted with ([`increment`]).
 
 pub(super) mod change;
+pub(super) mod conditional;
 mod expiry_option;
 pub(super) mod get;
 pub(super) mod increment;

@@ -25,6 +25,7 @@ use crate::Effects;
 use crate::keyspace::{Encoding, Value};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
 use kevy_proto::resp::ErrorReply;
 
 /// A stream.
@@ -98,6 +99,32 @@ impl Stream {
         Some(result)
     }
 
+    /// Whether a group has yet to read or to acknowledge the entry `id`.
+    pub(crate) fn is_needed(&self, id: StreamId) -> bool {
+        let mut groups = self.groups.values();
+        groups.any(|group| id > group.last_id || group.pending(id).is_some())
+    }
+
+    /// Lets `ids` pend in no group any more; shows each group in which some did, and which.
+    pub(crate) fn release_everywhere(
+        &mut self,
+        ids: &[StreamId],
+        mut see: impl FnMut(&[u8], Vec<StreamId>),
+    ) {
+        for (name, group) in &mut self.groups {
+            let before = group.heap_bytes();
+            let released: Vec<_> = ids
+                .iter()
+                .copied()
+                .filter(|id| group.release(*id))
+                .collect();
+            self.group_bytes = self.group_bytes - before + group.heap_bytes();
+            if !released.is_empty() {
+                see(name, released);
+            }
+        }
+    }
+
     /// `XSETID`: says that the stream's last id is `last_id`, and perhaps how many entries were added and which was the
     /// highest one deleted.
     ///
@@ -137,6 +164,9 @@ impl Entries {
         if self.is_empty() && id <= self.last_id() {
             return Some(self.added());
         }
+        if id != StreamId::MIN && id < self.max_deleted_id() {
+            return None;
+        }
         if id == self.last_id() {
             return Some(self.added());
         }
@@ -150,9 +180,9 @@ impl Entries {
         }
     }
 
-    /// Whether an entry was deleted, as far as one can tell, at or after `id` and not before all that is left.
+    /// Whether an entry was deleted, as far as one can tell, at or after `id`.
     pub fn deleted_since(&self, id: StreamId) -> bool {
-        !self.is_empty() && id.max(self.first_id()) <= self.max_deleted_id()
+        !self.is_empty() && self.max_deleted_id() != StreamId::MIN && id <= self.max_deleted_id()
     }
 }
 
@@ -162,8 +192,10 @@ impl Group {
         if id <= self.last_id {
             return;
         }
+        let missed_none =
+            self.last_id >= entries.first_id() && !entries.deleted_since(self.last_id);
         self.entries_read = match self.entries_read {
-            Some(read) if !entries.deleted_since(id) => Some(read.saturating_add(1)),
+            Some(read) if missed_none => Some(read.saturating_add(1)),
             read if entries.added() == 0 => read,
             _ => entries.read_up_to(id),
         };
@@ -172,8 +204,11 @@ impl Group {
 
     /// How many entries the group has still to read; `None` if entries deleted meanwhile hide it.
     pub fn lag(&self, entries: &Entries) -> Option<i64> {
-        if entries.added() == 0 {
+        if entries.is_empty() {
             return Some(0);
+        }
+        if self.last_id.max(entries.max_deleted_id()) < entries.first_id() {
+            return Some(entries.len() as i64);
         }
         let read = self
             .entries_read

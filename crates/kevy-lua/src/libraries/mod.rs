@@ -13,6 +13,7 @@ pub(crate) use random::{Random, random, randomseed};
 pub(crate) use redis::push_while_loading as push_redis_while_loading;
 pub use sha1::sha1_digits;
 
+use crate::call::Context;
 use crate::ffi::{Slot, Stack};
 use crate::raised::Raised;
 use crate::value::Value;
@@ -24,9 +25,17 @@ pub(crate) fn push_all(stack: &mut Stack<'_>) -> Result<Slot, Raised> {
     stack.set_field_with(table, "bit", bit::push)?;
     stack.set_field_with(table, "cjson", cjson::push)?;
     stack.set_field_with(table, "cmsgpack", cmsgpack::push)?;
+    stack.set_field_with(table, "os", |stack| {
+        stack.push_library(&[("clock", clock)], &[])
+    })?;
     stack.set_field_with(table, "redis", redis::push)?;
     stack.set_field_with(table, "struct", struct_::push)?;
     Ok(table)
+}
+
+/// `os.clock`: seconds since some moment, for differences.
+fn clock(stack: &mut Stack<'_>, context: &mut Context<'_>) -> Result<i32, Raised> {
+    stack.result(Value::Number(context.run.limit.clock().as_secs_f64()))
 }
 
 /// Reads the arguments of a function of a library as Lua's own libraries do.

@@ -106,6 +106,15 @@ impl Shard {
         true
     }
 
+    /// Once a cron: lets waiters run again for which pending entries of this shard's streams have become idle.
+    pub(crate) fn wake_claimers(&mut self) {
+        let (id, now) = (self.env.id(), self.env.now());
+        let store = self.own_store();
+        let keys = store.waiters.keys_to_claim_from(&store.keyspace, now);
+        self.clients
+            .postpone_ready_keys(keys.into_iter().map(|key| (id, key)).collect());
+    }
+
     /// False if a waiter needs a store that is out of reach.
     fn serve_key(&mut self, id: ShardId, key: &[u8]) -> bool {
         let mut place = 0;

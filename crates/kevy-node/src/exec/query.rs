@@ -196,6 +196,8 @@ pub struct ClientFilter {
     pub subscribed: Option<bool>,
     /// A type of client that kevy has none of.
     pub none: bool,
+    /// Only those that have been connected for at least so many seconds.
+    pub min_age_seconds: u32,
 }
 
 impl ClientFilter {
@@ -215,7 +217,8 @@ impl ClientFilter {
         Ok(())
     }
 
-    pub(crate) fn suits(&self, session: &Session) -> bool {
+    pub(crate) fn suits(&self, session: &Session, now: Instant) -> bool {
+        let age = now.saturating_since(session.client.since.monotonic);
         !self.none
             && self
                 .subscribed
@@ -229,6 +232,7 @@ impl ClientFilter {
                 .local_address
                 .as_ref()
                 .is_none_or(|address| *address == session.peer.local_address)
+            && age.as_secs() >= self.min_age_seconds.into()
             && self.except != Some(session.id)
     }
 }

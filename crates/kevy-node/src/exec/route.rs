@@ -91,6 +91,7 @@ pub(crate) fn is_whole(keys: Keys, args: Args<'_>) -> bool {
         Keys::None
         | Keys::Range { .. }
         | Keys::Counted { .. }
+        | Keys::CountedPairs { .. }
         | Keys::WithOption { .. }
         | Keys::AfterOption { .. } => true,
     }

@@ -90,6 +90,7 @@ pub(crate) struct StoreFigures {
     tracked_keys: usize,
     tracked_items: usize,
     tracked_prefixes: usize,
+    blocking_keys: (usize, usize),
 }
 
 impl StoreFigures {
@@ -104,6 +105,7 @@ impl StoreFigures {
             tracked_keys: store.tracking.keys(),
             tracked_items: store.tracking.items(),
             tracked_prefixes: store.tracking.prefixes(),
+            blocking_keys: store.waiters.key_counts(),
         }
     }
 
@@ -117,6 +119,7 @@ impl StoreFigures {
         summary.tracked_keys = self.tracked_keys;
         summary.tracked_items = self.tracked_items;
         summary.tracked_prefixes = self.tracked_prefixes;
+        summary.stats.blocking_keys = self.blocking_keys;
     }
 }
 
@@ -154,8 +157,10 @@ impl Shard {
                 StoreFigures::of(store, self.env.now())
             })
             .unwrap_or_default();
+        let mut stats = self.metrics.read_stats().clone();
+        stats.blocking_keys = figures.blocking_keys;
         Summary {
-            stats: self.metrics.read_stats().clone(),
+            stats,
             keyspace: figures.keyspace,
             clients: self.clients.connected(),
             blocked_clients: sessions()

@@ -98,6 +98,8 @@ pub struct Stats {
     pub output_bytes_per_second: u64,
     /// Most bytes that keys and values took when a sample was taken.
     pub peak_bytes: usize,
+    /// In a summary: keys that clients wait for, and those of them that consumers of groups wait for.
+    pub(crate) blocking_keys: (usize, usize),
     sampled: Sampled,
     /// A bit for each block of `commands` that has changed since the counters were published.
     changed_blocks: u128,
@@ -136,6 +138,7 @@ impl Stats {
             peak_bytes: 0,
             changed_blocks: 0,
             is_stale: true,
+            blocking_keys: (0, 0),
             sampled: Sampled {
                 at: now.monotonic,
                 ..Sampled::default()
@@ -221,6 +224,7 @@ impl Stats {
         *copy = Self {
             commands: std::mem::take(&mut copy.commands),
             errors: std::mem::take(&mut copy.errors),
+            blocking_keys: copy.blocking_keys,
             ..*self
         };
     }

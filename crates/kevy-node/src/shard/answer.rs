@@ -185,7 +185,7 @@ impl Shard {
         let sessions = self
             .clients
             .sessions()
-            .filter(|session| filter.suits(session));
+            .filter(|session| filter.suits(session, self.env.now().monotonic));
         sessions
             .map(|session| (session.id.0, self.client_line(session)))
             .collect()
@@ -196,7 +196,7 @@ impl Shard {
         let victims: Vec<Slot> = self
             .clients
             .sessions()
-            .filter(|session| filter.suits(session))
+            .filter(|session| filter.suits(session, self.env.now().monotonic))
             .map(|session| session.slot)
             .collect();
         for &slot in &victims {

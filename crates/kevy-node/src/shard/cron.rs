@@ -30,6 +30,7 @@ impl Shard {
             self.lifecycle.next_cron = self.env.now().monotonic;
         }
         self.expire();
+        self.wake_claimers();
         let keyspace = &self.own_store().keyspace;
         let (keys, used_bytes) = (keyspace.len(), keyspace.used_bytes());
         self.plan_compaction();

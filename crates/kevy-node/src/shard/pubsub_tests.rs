@@ -108,7 +108,7 @@ fn a_resp2_subscriber_may_do_little_else() {
         assert_eq!(process.ask(client, "PING hello"), array(&["pong", "hello"]));
         let arity = "-ERR wrong number of arguments for 'ping' command\r\n";
         assert_eq!(process.ask(client, "PING a b"), arity);
-        let unknown = "-ERR unknown command 'FOO', with args beginning with: \r\n";
+        let unknown = "-ERR unknown command 'FOO'\r\n";
         assert_eq!(process.ask(client, "FOO"), unknown);
         assert_eq!(process.ask(client, "RESET"), "+RESET\r\n");
         assert!(process.shards[0].clients.subscriptions().is_empty());

@@ -2,12 +2,14 @@
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
+use kevy_engine::commands::{claims_idle_entries, has_idle_entries};
 use kevy_engine::keyspace::Entry;
-use kevy_engine::{Awaited, Command};
+use kevy_engine::{Awaited, Command, Keyspace};
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::{RequestBuffer, RespVersion};
+use kevy_proto::time::Now;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The request of a blocked client, shared by its session and the stores of its keys.
@@ -36,6 +38,8 @@ pub(crate) struct Waiters {
     spanning: usize,
     /// How many read for a consumer group, and so must hear that their key is gone.
     consumers: usize,
+    /// Those that also claim idle entries.
+    claimers: BTreeSet<ConnectionId>,
 }
 
 #[derive(Debug)]
@@ -65,6 +69,39 @@ impl Waiters {
         self.queues.keys()
     }
 
+    /// How many keys are waited for, and how many of them by somebody who must hear that the key is gone.
+    pub(crate) fn key_counts(&self) -> (usize, usize) {
+        let has_consumer = |queue: &&BTreeMap<u64, Arc<BlockedRequest>>| {
+            queue
+                .values()
+                .any(|waiter| waiter.awaited == Awaited::Group)
+        };
+        let by_consumers = match self.consumers {
+            0 => 0,
+            _ => self.queues.values().filter(has_consumer).count(),
+        };
+        (self.queues.len(), by_consumers)
+    }
+
+    /// The keys at which an entry may have become idle enough for a waiting `XREADGROUP .. CLAIM`.
+    pub(crate) fn keys_to_claim_from(&self, keyspace: &Keyspace, now: Now) -> BTreeSet<Vec<u8>> {
+        let mut keys = BTreeSet::new();
+        for registered in self
+            .claimers
+            .iter()
+            .filter_map(|id| self.by_connection.get(id))
+        {
+            let args = registered.waiter.request.args();
+            let is_due = |key: &&Vec<u8>| {
+                keyspace
+                    .held(key)
+                    .is_some_and(|entry| has_idle_entries(entry, args, now))
+            };
+            keys.extend(registered.keys.iter().filter(is_due).cloned());
+        }
+        keys
+    }
+
     /// Queues `waiter` for one of its keys.
     pub(crate) fn add(&mut self, waiter: &Arc<BlockedRequest>, key: &[u8]) {
         let registered = self
@@ -74,6 +111,9 @@ impl Waiters {
                 self.next_place += 1;
                 self.spanning += usize::from(waiter.stores.len() > 1);
                 self.consumers += usize::from(waiter.awaited == Awaited::Group);
+                if waiter.awaited == Awaited::Group && claims_idle_entries(waiter.request.args()) {
+                    self.claimers.insert(waiter.connection);
+                }
                 Registered {
                     place: self.next_place,
                     keys: Vec::new(),
@@ -100,6 +140,7 @@ impl Waiters {
         };
         self.spanning -= usize::from(waiter.stores.len() > 1);
         self.consumers -= usize::from(waiter.awaited == Awaited::Group);
+        self.claimers.remove(&connection);
         for key in keys {
             if let Some(queue) = self.queues.get_mut(&key) {
                 queue.remove(&place);

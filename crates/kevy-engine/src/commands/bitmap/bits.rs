@@ -91,7 +91,8 @@ pub(super) fn invert(bytes: &mut [u8]) {
     }
 }
 
-fn zip_words(target: &mut [u8], source: &[u8], operation: impl Fn(u64, u64) -> u64) {
+/// Combines two rows of one length.
+pub(super) fn zip_words(target: &mut [u8], source: &[u8], operation: impl Fn(u64, u64) -> u64) {
     let (words, rest) = target.as_chunks_mut::<WORD_BYTES>();
     let (source_words, source_rest) = source.as_chunks::<WORD_BYTES>();
     for (word, source) in words.iter_mut().zip(source_words) {

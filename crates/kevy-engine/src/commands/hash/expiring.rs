@@ -1,7 +1,7 @@
 //! `HGETEX HSETEX HGETDEL` of Redis 8.0: values of fields that are read or written together with their expiry, or read and
 //! removed.
 
-use super::field_expiry::{deadline_of, field_pairs, fields, shown_fields};
+use super::field_expiry::{counted, deadline_of, in_any_order, shown_fields};
 use super::{GROW, WRITE, edit, edit_or_create, row};
 use crate::commands::expiry::{Given, is};
 use crate::keyspace::ExpiryMode;
@@ -14,6 +14,7 @@ use kevy_proto::time::UnixMillis;
 
 const PER_FIELD: &str = "O(N) where N is the number of specified fields";
 const SINCE: &str = "8.0.0";
+const BAD_COUNT: &str = "ERR invalid number of fields";
 
 /// The commands of this file.
 #[rustfmt::skip]
@@ -37,28 +38,39 @@ enum Wish {
 }
 
 impl Wish {
-    /// Reads `EX|PX|EXAT|PXAT time` or `lone` at `at`; says how many arguments that are, 0 if it is something else.
+    /// Reads `EX|PX|EXAT|PXAT time` or `lone` at the start of `rest`; says how many arguments that are, 0 if it is something else.
     fn read(
+        &mut self,
         cx: &Context<'_>,
-        args: Args<'_>,
-        at: usize,
+        (args, rest): (Args<'_>, Args<'_>),
         (lone, meaning): (&str, Self),
-    ) -> Result<(Self, usize), ErrorReply> {
+    ) -> Result<usize, ErrorReply> {
         const TIMES: [(&str, Given); 4] = [
             ("ex", Given::SECONDS_FROM_NOW),
             ("px", Given::MILLIS_FROM_NOW),
             ("exat", Given::UNIX_SECONDS),
             ("pxat", Given::UNIX_MILLIS),
         ];
-        let word = args.at(at);
-        if is(word, lone) {
-            return Ok((meaning, 1));
+        let given = TIMES.iter().find(|(name, _)| is(rest.at(0), name));
+        if given.is_none() && !is(rest.at(0), lone) {
+            return Ok(0);
         }
-        let Some((_, given)) = TIMES.iter().find(|(name, _)| is(word, name)) else {
-            return Ok((Self::Unsaid, 0));
+        if *self != Self::Unsaid {
+            let (before, after) = (
+                "ERR Only one of EX, PX, EXAT, PXAT or ",
+                " arguments can be specified",
+            );
+            return Err(ErrorReply::quoting(before, lone.as_bytes(), after));
+        }
+        let Some((_, given)) = given else {
+            *self = meaning;
+            return Ok(1);
         };
-        let time = args.get(at + 1).ok_or(ErrorReply::Syntax)?;
-        Ok((Self::At(deadline_of(cx, args, time, *given)?), 2))
+        let time = rest
+            .get(1)
+            .ok_or(ErrorReply::text("ERR missing expire time"))?;
+        *self = Self::At(deadline_of(cx, args, time, *given)?);
+        Ok(2)
     }
 
     /// Whether the fields go at once. Applied from a log or a primary they stay: their `HDEL` follows.
@@ -95,11 +107,11 @@ fn hgetdel(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
 fn hgetex(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let key = args.at(1);
     edit(cx, key, |_, _, _| ())?;
-    let (wish, taken) = Wish::read(cx, args, 2, ("persist", Wish::Persist))?;
-    let names = fields(
-        args,
-        2 + taken,
-        "ERR Number of fields must be a positive integer",
+    let mut wish = Wish::Unsaid;
+    let names = in_any_order(
+        args.skip(2),
+        |rest| counted(rest, 1, BAD_COUNT),
+        |rest| wish.read(cx, (args, rest), ("PERSIST", Wish::Persist)),
     )?;
     let passed = wish.has_passed(cx);
     let mut changed = Vec::new();
@@ -159,36 +171,24 @@ struct Order<'a> {
 impl<'a> Order<'a> {
     /// Reads `[FNX|FXX] [EX time|PX time|EXAT time|PXAT time|KEEPTTL] FIELDS count field value ...`
     fn read(cx: &Context<'_>, args: Args<'a>) -> Result<Self, ErrorReply> {
-        let (mut must_exist, mut wish, mut at) = (None, Wish::Unsaid, 2);
-        while at < args.len() && !is(args.at(at), "fields") {
-            let exist = [("fxx", true), ("fnx", false)]
-                .into_iter()
-                .find(|(name, _)| is(args.at(at), name));
-            if let Some((_, exist)) = exist {
-                if must_exist.replace(exist).is_some() {
-                    return Err(ErrorReply::text(
-                        "ERR Only one of FXX or FNX arguments can be specified",
-                    ));
-                }
-                at += 1;
-                continue;
+        let (mut must_exist, mut wish) = (None, Wish::Unsaid);
+        let option = |rest: Args<'a>| {
+            let exist = is(rest.at(0), "fxx");
+            if !exist && !is(rest.at(0), "fnx") {
+                return wish.read(cx, (args, rest), ("KEEPTTL", Wish::Keep));
             }
-            let (found, taken) = Wish::read(cx, args, at, ("keepttl", Wish::Keep))?;
-            if taken == 0 {
-                break;
+            match must_exist.replace(exist) {
+                None => Ok(1),
+                Some(_) => Err(ErrorReply::text(
+                    "ERR Only one of FXX or FNX arguments can be specified",
+                )),
             }
-            if wish != Wish::Unsaid {
-                return Err(ErrorReply::text(
-                    "ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified",
-                ));
-            }
-            wish = found;
-            at += taken;
-        }
+        };
+        let pairs = in_any_order(args.skip(2), |rest| counted(rest, 2, BAD_COUNT), option)?;
         Ok(Self {
             must_exist,
             wish,
-            pairs: field_pairs(args, at)?,
+            pairs,
         })
     }
 
@@ -230,7 +230,6 @@ fn names(pairs: Args<'_>) -> impl Iterator<Item = &[u8]> {
 /// `HSETEX key [FNX|FXX] [expiry] FIELDS count field value ...`
 fn hsetex(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let key = args.at(1);
-    edit(cx, key, |_, _, _| ())?;
     let order = Order::read(cx, args)?;
     let passed = order.wish.has_passed(cx);
     let mut removed = Vec::new();

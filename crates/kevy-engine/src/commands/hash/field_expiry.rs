@@ -24,8 +24,6 @@ const CHANGED: i64 = 1;
 /// The field is gone, for its new deadline has passed.
 const REMOVED: i64 = 2;
 
-const NOT_POSITIVE: &str = "ERR Number of fields must be a positive integer";
-
 const PER_FIELD: &str = "O(N) where N is the number of specified fields";
 const SINCE: &str = "7.4.0";
 
@@ -49,14 +47,7 @@ fn hexpire(cx: &mut Context<'_>, args: Args<'_>, given: Given) -> Result<(), Err
     // Redis looks at the key's type before anything else.
     edit(cx, key, |_, _, _| ())?;
     let deadline = deadline_of(cx, args, args.at(2), given)?;
-    let has_condition = ["nx", "xx", "gt", "lt"].iter().any(|o| is(args.at(3), o));
-    let fields_at = if has_condition { 4 } else { 3 };
-    let condition = Condition::of(has_condition.then(|| args.at(3)));
-    let names = fields(
-        args,
-        fields_at,
-        "ERR Parameter `numFields` should be greater than 0",
-    )?;
+    let (condition, names) = condition_and_fields(args)?;
     // Applied from a log or a primary, a deadline that has passed meanwhile is kept: the field's `HDEL` follows.
     let passed = deadline <= cx.now.unix && cx.keyspace.expiry_mode() != ExpiryMode::Ignore;
     let wish = Wish {
@@ -103,40 +94,76 @@ pub(super) fn deadline_of(
         .ok_or_else(|| ErrorReply::InvalidExpire(name_of(args)))
 }
 
-/// Reads `FIELDS count field ...` at `at`, to the end of the arguments; `bad_count` is the error for a count below 1.
-pub(super) fn fields<'a>(
-    args: Args<'a>,
-    at: usize,
-    bad_count: &'static str,
-) -> Result<Args<'a>, ErrorReply> {
-    counted_fields(args, at, 1, bad_count)
+/// Reads `[NX|XX|GT|LT]` and `FIELDS count field ...`, in either order.
+fn condition_and_fields<'a>(args: Args<'a>) -> Result<(Condition, Args<'a>), ErrorReply> {
+    let (mut condition, mut conflicts) = (None, false);
+    let fields = |rest: Args<'a>| match rest.len() {
+        ..2 => Err(ErrorReply::text(
+            "ERR FIELDS requires at least numfields and one field argument",
+        )),
+        _ => counted(
+            rest,
+            1,
+            "ERR Parameter `numFields` should be greater than 0",
+        ),
+    };
+    let names = in_any_order(args.skip(3), fields, |rest| {
+        let word = rest.at(0);
+        let is_condition = ["nx", "xx", "gt", "lt"].iter().any(|name| is(word, name));
+        if is_condition {
+            conflicts |= condition
+                .replace(word)
+                .is_some_and(|before| !before.eq_ignore_ascii_case(word));
+        }
+        Ok(usize::from(is_condition))
+    })?;
+    if conflicts {
+        return Err(ErrorReply::text("ERR Multiple condition flags specified"));
+    }
+    Ok((Condition::of(condition), names))
 }
 
-/// Reads `FIELDS count field value ...` at `at`, to the end of the arguments.
-pub(super) fn field_pairs(args: Args<'_>, at: usize) -> Result<Args<'_>, ErrorReply> {
-    counted_fields(args, at, 2, NOT_POSITIVE)
+/// Reads options and one `FIELDS`. `fields` takes its part of what follows that word; `option` reads the option with which its
+/// arguments begin, and says how many that takes, 0 if it is none.
+pub(super) fn in_any_order<'a>(
+    mut rest: Args<'a>,
+    fields: impl Fn(Args<'a>) -> Result<Args<'a>, ErrorReply>,
+    mut option: impl FnMut(Args<'a>) -> Result<usize, ErrorReply>,
+) -> Result<Args<'a>, ErrorReply> {
+    let mut found = None;
+    while let Some(word) = rest.get(0) {
+        let taken = if !is(word, "fields") {
+            option(rest)?
+        } else if found.is_some() {
+            return Err(ErrorReply::text(
+                "ERR FIELDS keyword specified multiple times",
+            ));
+        } else {
+            2 + found.insert(fields(rest.skip(1))?).len()
+        };
+        if taken == 0 {
+            return Err(ErrorReply::quoting("ERR unknown argument: ", word, ""));
+        }
+        rest = rest.skip(taken);
+    }
+    found.ok_or(ErrorReply::text("ERR missing FIELDS argument"))
 }
 
-fn counted_fields<'a>(
-    args: Args<'a>,
-    at: usize,
-    args_per_field: i64,
+/// The arguments of as many fields as the first of `rest` says; `bad_count` is the error for a count out of range.
+pub(super) fn counted<'a>(
+    rest: Args<'a>,
+    args_per_field: usize,
     bad_count: &'static str,
 ) -> Result<Args<'a>, ErrorReply> {
-    if at + 2 > args.len() || !is(args.at(at), "fields") {
-        return Err(ErrorReply::text(
-            "ERR Mandatory argument FIELDS is missing or not at the right position",
-        ));
+    let count = rest
+        .get(0)
+        .and_then(parse_i64)
+        .filter(|count| (1..=i32::MAX.into()).contains(count));
+    let length = count.ok_or(ErrorReply::text(bad_count))? as usize * args_per_field;
+    if length >= rest.len() {
+        return Err(ErrorReply::text("ERR wrong number of arguments"));
     }
-    let count = parse_i64(args.at(at + 1)).filter(|&count| count > 0);
-    let count = count.ok_or(ErrorReply::text(bad_count))?;
-    let names = args.skip(at + 2);
-    if count.checked_mul(args_per_field) != Some(names.len() as i64) {
-        return Err(ErrorReply::text(
-            "ERR The `numfields` parameter must match the number of arguments",
-        ));
-    }
-    Ok(names)
+    Ok(rest.skip(1).first(length))
 }
 
 /// What a client wants for each field.
@@ -236,7 +263,22 @@ fn httl(cx: &mut Context<'_>, args: Args<'_>, given: Given) -> Result<(), ErrorR
 
 /// `FIELDS count field ...` at argument 2.
 pub(super) fn shown_fields(args: Args<'_>) -> Result<Args<'_>, ErrorReply> {
-    fields(args, 2, NOT_POSITIVE)
+    if !is(args.at(2), "fields") {
+        return Err(ErrorReply::text(
+            "ERR Mandatory argument FIELDS is missing or not at the right position",
+        ));
+    }
+    let count = parse_i64(args.at(3)).filter(|&count| count > 0);
+    let count = count.ok_or(ErrorReply::text(
+        "ERR Number of fields must be a positive integer",
+    ))?;
+    let names = args.skip(4);
+    if count != names.len() as i64 {
+        return Err(ErrorReply::text(
+            "ERR The `numfields` parameter must match the number of arguments",
+        ));
+    }
+    Ok(names)
 }
 
 /// The deadline as a client wants it; seconds are rounded up, unlike those of keys.

@@ -101,7 +101,7 @@ pub(super) fn hscan(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorRep
         reply_missing(&mut cx.reply);
         return Ok(());
     };
-    let options = ElementScan::read(args, true)?;
+    let options = ElementScan::read(args, Some("novalues"))?;
     let (mut found, next) = hash.scan(from, options.count, now_ms);
     found.retain(|field| options.accepts(field.name));
     reply_head(&mut cx.reply, next);

@@ -204,7 +204,7 @@ fn sscan(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         element_scan::reply_missing(&mut cx.reply);
         return Ok(());
     };
-    let options = ElementScan::read(args, false)?;
+    let options = ElementScan::read(args, None)?;
     let (members, next) = set.scan(cursor, options.count);
     let wanted: Vec<Member<'_>> = members
         .into_iter()

@@ -88,16 +88,10 @@ fn weight(cx: &mut Context<'_>, element: &[u8], order: Order<'_>) -> Result<Weig
     }
 }
 
-/// A number as C's `strtod` reads it for `SORT`: after spaces, up to a zero byte; nothing is 0.
+/// A number as Redis reads it for `SORT`: up to a zero byte.
 fn number(text: &[u8]) -> Result<f64, ErrorReply> {
     let text = &text[..memchr::memchr(0, text).unwrap_or(text.len())];
-    if text.is_empty() {
-        return Ok(0.0);
-    }
-    let is_space = |byte: &u8| matches!(byte, b' ' | b'\t'..=b'\r');
-    let start = text.iter().position(|byte| !is_space(byte));
-    start
-        .and_then(|start| double::parse(&text[start..]))
+    double::parse(text)
         .filter(|number| *number == 0.0 || number.abs() >= f64::MIN_POSITIVE)
         .ok_or(ErrorReply::text(
             "ERR One or more scores can't be converted into double",
@@ -109,11 +103,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_read_as_c_reads_them() {
+    fn numbers_are_read_as_redis_reads_them() {
         for (text, value) in [
-            (&b""[..], 0.0),
-            (b"1.5", 1.5),
-            (b" \t5", 5.0),
+            (&b"1.5"[..], 1.5),
             (b"0x1p-3", 0.125),
             (b"1\0abc", 1.0),
             (b"-inf", f64::NEG_INFINITY),
@@ -122,6 +114,8 @@ mod tests {
         }
         for text in [
             &b" "[..],
+            b"",
+            b" \t5",
             b"1 ",
             b"nan",
             b"1e400",

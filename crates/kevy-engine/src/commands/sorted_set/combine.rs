@@ -228,12 +228,23 @@ enum Aggregate {
     Sum,
     Min,
     Max,
+    /// The sum of the weights.
+    Count,
 }
 
 impl Aggregate {
+    /// What a score counts for before it is weighted.
+    fn score(self, score: f64) -> f64 {
+        if matches!(self, Self::Count) {
+            1.0
+        } else {
+            score
+        }
+    }
+
     fn apply(self, old: f64, new: f64) -> f64 {
         match self {
-            Self::Sum => {
+            Self::Sum | Self::Count => {
                 let sum = old + new;
                 // Infinity minus infinity is 0 here.
                 if sum.is_nan() { 0.0 } else { sum }
@@ -345,6 +356,8 @@ fn aggregate(args: Args<'_>, at: usize) -> Result<Aggregate, ErrorReply> {
         Ok(Aggregate::Min)
     } else if is_option(args, at, "max") {
         Ok(Aggregate::Max)
+    } else if is_option(args, at, "count") {
+        Ok(Aggregate::Count)
     } else {
         Err(ErrorReply::Syntax)
     }
@@ -371,7 +384,7 @@ fn combine(
 fn union(inputs: &[Input<'_>], aggregate: Aggregate, mut result: Accumulator) -> Accumulator {
     for input in inputs {
         input.source.each(|member, score| {
-            let score = input.weighted(score);
+            let score = input.weighted(aggregate.score(score));
             result.add(member, score, |old, new| aggregate.apply(old, new));
             true
         });
@@ -389,10 +402,13 @@ fn intersection(
         return result;
     };
     first.source.each(|member, score| {
-        let common = others.iter().try_fold(first.weighted(score), |sum, input| {
-            let score = input.source.score(member)?;
-            Some(aggregate.apply(sum, score * input.weight))
-        });
+        let common =
+            others
+                .iter()
+                .try_fold(first.weighted(aggregate.score(score)), |sum, input| {
+                    let score = input.source.score(member)?;
+                    Some(aggregate.apply(sum, aggregate.score(score) * input.weight))
+                });
         if let Some(score) = common {
             result.add(member, score, |_, new| new);
         }

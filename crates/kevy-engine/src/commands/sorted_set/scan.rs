@@ -29,7 +29,7 @@ fn zscan(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         reply_missing(&mut cx.reply);
         return Ok(());
     };
-    let options = ElementScan::read(args, false)?;
+    let options = ElementScan::read(args, Some("noscores"))?;
     let mut found: Vec<(&[u8], f64)> = Vec::new();
     let next = Cursor::from_external(cursor).and_then(|from| {
         set.scan(from, options.count, |member, score| {
@@ -39,11 +39,14 @@ fn zscan(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         })
     });
     reply_head(&mut cx.reply, next.map(Cursor::external));
-    cx.reply.array(2 * found.len());
+    cx.reply
+        .array(found.len() * (1 + usize::from(options.values)));
     let is_compact = set.encoding() == Encoding::Listpack;
     for (member, score) in found {
         cx.reply.bulk(member);
-        put_score(&mut cx.reply, score, is_compact);
+        if options.values {
+            put_score(&mut cx.reply, score, is_compact);
+        }
     }
     Ok(())
 }

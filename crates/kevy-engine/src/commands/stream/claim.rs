@@ -1,9 +1,8 @@
 //! Pending entries that change hands: `XCLAIM XAUTOCLAIM`.
 
-use super::{GroupChange, GroupName, id, no_group, reply_entry, reply_id};
+use super::{GroupChange, GroupName, id, is_replayed, no_group, reply_entry, reply_id};
 use crate::commands::columns::in_group;
 use crate::commands::is_option;
-use crate::keyspace::ExpiryMode;
 use crate::number::{integer, parse_i64};
 use crate::value::EncodingLimits;
 use crate::value::stream::{ConsumerNumber, Entries, Group, Pending, Stream, StreamId};
@@ -123,7 +122,7 @@ impl<'a> Claim<'a> {
         Outcome::Claimed
     }
 
-    /// The consumer, which is created for the first entry that it gets.
+    /// The consumer, which is seen now, and created if it is new.
     fn consumer(&self, group: &mut Group, change: &mut GroupChange) -> ConsumerNumber {
         let (consumer, created) = group.see(self.consumer, self.now_ms);
         change.consumer_created |= created;
@@ -156,6 +155,7 @@ fn xclaim(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
                 ..GroupChange::default()
             };
             group.last_id = group.last_id.max(last_id);
+            claim.consumer(group, &mut change);
             for id in ids {
                 claim.run(entries, group, id, &mut change);
             }
@@ -219,7 +219,7 @@ fn parse_xclaim<'a>(
     }
     if let Some(time) = delivered_ms {
         // When a log is applied the time was checked already, and the clock here says nothing about it.
-        let applies = cx.keyspace.expiry_mode() == ExpiryMode::Ignore;
+        let applies = is_replayed(cx.keyspace);
         let sane = time >= 0 && (applies || time <= now_ms);
         claim.delivered_ms = if sane { time } else { now_ms };
     }
@@ -237,6 +237,7 @@ fn xautoclaim(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let change = |stream: &mut Stream, _: &EncodingLimits| {
         stream.edit_group(name, |entries, group| {
             let mut change = GroupChange::default();
+            claim.consumer(group, &mut change);
             let next = claim_from(start, count, &claim, (entries, group), &mut change);
             reply.array(3);
             reply_id(reply, next);

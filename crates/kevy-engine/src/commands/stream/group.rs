@@ -1,12 +1,16 @@
 //! Consumer groups: `XGROUP`, and `XACK`.
 
-use super::{GroupName, bad_subcommand, emit_progress, id, no_group_in_key, note_consumer_created};
+use super::delete::emit_with_ids;
+use super::{
+    GroupName, bad_subcommand, emit_progress, id, is_replayed, no_group_in_key,
+    note_consumer_created,
+};
 use crate::commands::columns::{KEY_OF_SUBCOMMAND, in_group};
 use crate::commands::is_option;
 use crate::commands::reply_help;
 use crate::number::integer;
 use crate::value::EncodingLimits;
-use crate::value::stream::{Group, IdText, Stream, StreamId};
+use crate::value::stream::{Group, Stream, StreamId};
 use crate::{Command, Context, EventClasses};
 use alloc::vec::Vec;
 use kevy_proto::command::{Flags, Keys, Row};
@@ -136,6 +140,14 @@ impl Options {
         }
         Ok(options)
     }
+
+    /// A client cannot say that a group has read more than was ever added.
+    fn limit_entries_read(&mut self, stream: Option<&Stream>, is_replayed: bool) {
+        let added = stream.map_or(0, |stream| stream.entries().added());
+        if !is_replayed {
+            self.entries_read = self.entries_read.map(|read| read.min(added));
+        }
+    }
 }
 
 /// `XGROUP CREATE key group id MKSTREAM ENTRIESREAD n`.
@@ -152,7 +164,8 @@ fn limit_repetition(args: Args<'_>, longest: usize) -> Result<(), ErrorReply> {
 }
 
 fn create(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
-    let options = Options::parse(args, true)?;
+    let mut options = Options::parse(args, true)?;
+    let is_replayed = is_replayed(cx.keyspace);
     let (key, name) = (args.at(2), args.at(3));
     let is_there = cx.keyspace.is_alive(key, cx.now, cx.effects);
     let stream = if is_there {
@@ -164,6 +177,7 @@ fn create(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         return Err(NO_KEY);
     }
     limit_repetition(args, LONGEST_CREATE)?;
+    options.limit_entries_read(stream, is_replayed);
     let last_id = match args.at(4) {
         b"$" => last_id(stream),
         text => id::parse(text)?,
@@ -200,13 +214,15 @@ fn last_id(stream: Option<&Stream>) -> StreamId {
 }
 
 fn set_id(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
-    let options = Options::parse(args, false)?;
+    let mut options = Options::parse(args, false)?;
+    let is_replayed = is_replayed(cx.keyspace);
     let group = GroupName {
         key: args.at(2),
         name: args.at(3),
     };
     let changed = edit_group(cx, group, |stream, _| {
         limit_repetition(args, LONGEST_SETID)?;
+        options.limit_entries_read(Some(stream), is_replayed);
         let last_id = match args.at(4) {
             b"$" => last_id(Some(stream)),
             text => id::parse_bound(text, 0)?,
@@ -332,11 +348,7 @@ fn xack(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         cx.keyspace.note_miss(key);
     }
     let acknowledged = acknowledged.transpose()?.unwrap_or_default();
-    if !acknowledged.is_empty() {
-        let texts: Vec<IdText> = acknowledged.iter().map(|id| id.text()).collect();
-        let ids = texts.iter().map(IdText::as_bytes);
-        cx.effects.emit_with_tail(&[b"XACK", key, name], ids);
-    }
+    emit_with_ids(cx.effects, &[b"XACK", key, name], &acknowledged);
     cx.reply.length(acknowledged.len());
     Ok(())
 }

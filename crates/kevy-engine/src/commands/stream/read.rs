@@ -1,11 +1,14 @@
 //! Reading what is new: `XREAD`, and `XREADGROUP` as a consumer of a group.
 
-use super::{GroupChange, GroupName, id, limit, no_group, reply_entry, reply_id, reply_range};
+use super::{
+    GroupChange, GroupName, id, limit, no_group, reply_entry, reply_id, reply_id_and_fields,
+    reply_range,
+};
 use crate::commands::columns::in_group;
 use crate::commands::is_option;
 use crate::number::{integer, parse_i64};
 use crate::value::EncodingLimits;
-use crate::value::stream::{Entries, Group, Pending, Stream, StreamId};
+use crate::value::stream::{ConsumerNumber, Entries, Entry, Group, Pending, Stream, StreamId};
 use crate::{Command, Context};
 use alloc::vec::Vec;
 use bytes::BytesMut;
@@ -68,12 +71,14 @@ pub(super) struct GroupOption<'a> {
     consumer: &'a [u8],
     /// Nothing becomes pending.
     noack: bool,
+    /// `CLAIM`: pending entries that are idle for so many milliseconds come before new ones.
+    pub(super) min_idle_ms: Option<i64>,
 }
 
 impl<'a> Read<'a> {
     pub(super) fn parse(args: Args<'a>, in_group: bool) -> Result<Self, ErrorReply> {
         let (mut block_ms, mut count, mut group, mut noack) = (None, 0, None, false);
-        let mut streams_at = None;
+        let (mut streams_at, mut min_idle_ms) = (None, None);
         let mut at = 1;
         while streams_at.is_none() && at < args.len() {
             let more = args.len() - at - 1;
@@ -85,15 +90,21 @@ impl<'a> Read<'a> {
                 at += 2;
             } else if is_option(args, at, "streams") && more > 0 {
                 if !more.is_multiple_of(2) {
-                    return Err(ErrorReply::text(
-                        "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.",
-                    ));
+                    return Err(if in_group {
+                        UNBALANCED_XREADGROUP
+                    } else {
+                        UNBALANCED_XREAD
+                    });
                 }
                 streams_at = Some(at + 1);
             } else if is_option(args, at, "group") && more > 1 {
                 only_in_group(in_group, GROUP_IN_XREAD)?;
                 group = Some((args.at(at + 1), args.at(at + 2)));
                 at += 3;
+            } else if is_option(args, at, "claim") && more > 0 {
+                only_in_group(in_group, CLAIM_IN_XREAD)?;
+                min_idle_ms = Some(parse_min_idle_ms(args.at(at + 1))?);
+                at += 2;
             } else if is_option(args, at, "noack") {
                 only_in_group(in_group, NOACK_IN_XREAD)?;
                 noack = true;
@@ -114,6 +125,7 @@ impl<'a> Read<'a> {
                 name,
                 consumer,
                 noack,
+                min_idle_ms,
             }),
             keys_at,
             streams: (args.len() - keys_at) / 2,
@@ -140,6 +152,11 @@ impl<'a> Read<'a> {
             self.group,
         ) {
             (b"$", None) => Ok(last_id),
+            (b"+", None) => {
+                let newest = stream.and_then(|stream| stream.entries().last()?.id.previous());
+                Ok(newest.unwrap_or(last_id))
+            }
+            (b"+", Some(_)) => Err(NEWEST_IN_XREADGROUP),
             (b">", Some(_)) => Ok(StreamId::MAX),
             (b"$", Some(_)) => Err(LAST_ID_IN_XREADGROUP),
             (b">", None) => Err(NEW_IN_XREAD),
@@ -153,6 +170,19 @@ const GROUP_IN_XREAD: ErrorReply = ErrorReply::text(
 );
 const NOACK_IN_XREAD: ErrorReply = ErrorReply::text(
     "ERR The NOACK option is only supported by XREADGROUP. You called XREAD instead.",
+);
+const CLAIM_IN_XREAD: ErrorReply = ErrorReply::text(
+    "ERR The CLAIM option is only supported by XREADGROUP. You called XREAD instead.",
+);
+const UNBALANCED_XREAD: ErrorReply = ErrorReply::text(
+    "ERR Unbalanced 'xread' list of streams: for each stream key an ID, '+', or '$' must be specified.",
+);
+const UNBALANCED_XREADGROUP: ErrorReply = ErrorReply::text(
+    "ERR Unbalanced 'xreadgroup' list of streams: for each stream key an ID or '>' must be specified.",
+);
+const NEWEST_IN_XREADGROUP: ErrorReply = ErrorReply::text(
+    "ERR The + ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by \
+     specifying a proper ID, or use the > ID to get new messages. The + ID would just return an empty result set.",
 );
 const NEW_IN_XREAD: ErrorReply = ErrorReply::text(
     "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",
@@ -174,6 +204,18 @@ fn parse_timeout_ms(text: &[u8]) -> Result<i64, ErrorReply> {
         return Err(ErrorReply::text("ERR timeout is negative"));
     }
     Ok(timeout)
+}
+
+fn parse_min_idle_ms(text: &[u8]) -> Result<i64, ErrorReply> {
+    match parse_i64(text) {
+        None => Err(ErrorReply::text(
+            "ERR min-idle-time is not an integer or out of range",
+        )),
+        Some(..0) => Err(ErrorReply::text(
+            "ERR min-idle-time must be a positive integer",
+        )),
+        Some(min_idle_ms) => Ok(min_idle_ms),
+    }
 }
 
 fn xread(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
@@ -212,14 +254,20 @@ fn xreadgroup(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let mut parts = Parts::new(&cx.reply);
     for (index, after) in after.into_iter().enumerate() {
         let key = read.key(index);
-        let mut turn = Turn {
-            option,
-            limit: read.limit,
-            now_ms: cx.now.unix.0,
-            change: GroupChange::default(),
-        };
+        let now_ms = cx.now.unix.0;
         let deliver = |stream: &mut Stream, _: &EncodingLimits| {
             stream.edit_group(option.name, |entries, group| {
+                let (consumer, consumer_created) = group.see(option.consumer, now_ms);
+                let mut turn = Turn {
+                    option,
+                    consumer,
+                    limit: read.limit,
+                    now_ms,
+                    change: GroupChange {
+                        consumer_created,
+                        ..GroupChange::default()
+                    },
+                };
                 match after.next() {
                     None => turn.deliver_new(entries, group, || parts.next(key)),
                     Some(start) => turn.deliver_again(entries, group, start, parts.next(key)),
@@ -243,45 +291,83 @@ fn xreadgroup(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
 /// One stream's turn in `XREADGROUP`.
 struct Turn<'a> {
     option: GroupOption<'a>,
+    consumer: ConsumerNumber,
     limit: usize,
     now_ms: i64,
     change: GroupChange,
 }
 
 impl Turn<'_> {
-    /// Delivers what the group did not see yet, if there is anything.
+    /// Delivers the idle entries that are claimed and what the group did not see yet, if there is anything.
     fn deliver_new<'p>(
         &mut self,
         entries: &Entries,
         group: &mut Group,
         part: impl FnOnce() -> Encoder<'p>,
     ) {
-        let Some(start) = group.last_id.next() else {
-            return;
-        };
-        let count = entries.count(start, StreamId::MAX, self.limit);
-        if count == 0 {
+        let idle = self
+            .option
+            .min_idle_ms
+            .map_or_else(Vec::new, |min_idle_ms| {
+                group.delivered_by(entries, self.now_ms.saturating_sub(min_idle_ms), self.limit)
+            });
+        let start = group.last_id.next();
+        let count = start.map_or(0, |start| {
+            entries.count(start, StreamId::MAX, self.limit - idle.len())
+        });
+        if idle.len() + count == 0 {
             return;
         }
-        let (consumer, created) = group.see(self.option.consumer, self.now_ms);
-        group.note_active(consumer, self.now_ms);
-        self.change.consumer_created = created;
-        self.change.advanced = true;
+        group.note_active(self.consumer, self.now_ms);
+        self.change.advanced = count > 0;
         let mut reply = part();
-        reply.array(count);
-        for entry in entries.range(start, StreamId::MAX).take(count) {
-            reply_entry(&mut reply, &entry);
+        reply.array(idle.len() + count);
+        for (entry, before) in idle
+            .iter()
+            .filter_map(|(id, before)| Some((entries.get(*id)?, before)))
+        {
+            let idle_ms = self.now_ms.saturating_sub(before.delivered_ms);
+            self.reply_delivery(&mut reply, &entry, idle_ms, before.deliveries);
+            self.assign(group, entry.id, before.deliveries);
+        }
+        for entry in entries
+            .range(start.unwrap_or(StreamId::MAX), StreamId::MAX)
+            .take(count)
+        {
+            self.reply_delivery(&mut reply, &entry, 0, 0);
             group.advance(entries, entry.id);
             if !self.option.noack {
-                let pending = Pending {
-                    consumer,
-                    delivered_ms: self.now_ms,
-                    deliveries: 1,
-                };
-                group.assign(entry.id, pending);
-                self.change.claimed.push((entry.id, pending));
+                self.assign(group, entry.id, 0);
             }
         }
+    }
+
+    /// With `CLAIM`, an entry comes with how long it was idle and how often it was delivered before.
+    fn reply_delivery(
+        &self,
+        reply: &mut Encoder<'_>,
+        entry: &Entry<'_>,
+        idle_ms: i64,
+        deliveries: i64,
+    ) {
+        if self.option.min_idle_ms.is_none() {
+            return reply_entry(reply, entry);
+        }
+        reply.array(4);
+        reply_id_and_fields(reply, entry);
+        reply.integer(idle_ms);
+        reply.integer(deliveries);
+    }
+
+    /// Lets an entry pend for the consumer that had been delivered so many times `before`.
+    fn assign(&mut self, group: &mut Group, id: StreamId, before: i64) {
+        let pending = Pending {
+            consumer: self.consumer,
+            delivered_ms: self.now_ms,
+            deliveries: before.saturating_add(1),
+        };
+        group.assign(id, pending);
+        self.change.claimed.push((id, pending));
     }
 
     /// Delivers again what is pending for the consumer from `start` on; for what is gone there is only its id.
@@ -292,15 +378,13 @@ impl Turn<'_> {
         start: StreamId,
         mut reply: Encoder<'_>,
     ) {
-        let (consumer, created) = group.see(self.option.consumer, self.now_ms);
-        self.change.consumer_created = created;
         let pending: Vec<(StreamId, Pending)> = group
-            .pending_of(consumer, start, StreamId::MAX)
+            .pending_of(self.consumer, start, StreamId::MAX)
             .take(self.limit)
             .map(|(id, pending)| (id, *pending))
             .collect();
         reply.array(pending.len());
-        for (id, mut pending) in pending {
+        for (id, pending) in pending {
             let Some(entry) = entries.get(id) else {
                 reply.array(2);
                 reply_id(&mut reply, id);
@@ -308,10 +392,7 @@ impl Turn<'_> {
                 continue;
             };
             reply_entry(&mut reply, &entry);
-            pending.delivered_ms = self.now_ms;
-            pending.deliveries = pending.deliveries.saturating_add(1);
-            group.assign(id, pending);
-            self.change.claimed.push((id, pending));
+            self.assign(group, id, pending.deliveries);
         }
     }
 }

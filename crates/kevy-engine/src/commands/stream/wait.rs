@@ -10,6 +10,7 @@ use crate::wait::{Awaited, Wait};
 use alloc::boxed::Box;
 use core::time::Duration;
 use kevy_proto::resp::{Args, RequestBuffer};
+use kevy_proto::time::Now;
 
 /// Whether the reader with `args` would wait if it found nothing.
 pub(crate) fn stream_blocks(args: Args<'_>) -> bool {
@@ -75,7 +76,7 @@ pub fn request_for_stream(args: Args<'_>, key: &[u8]) -> RequestBuffer {
 }
 
 /// Whether `XREADGROUP` with `args` has anything to say now that `entry` is at one of its keys: entries that its group was
-/// not given, or that there is no such group.
+/// not given or that it may claim, or that there is no such group.
 pub(crate) fn group_has_news(entry: Option<&Entry>, args: Args<'_>) -> bool {
     let Some(Entry::Object(object)) = entry else {
         return true;
@@ -86,10 +87,33 @@ pub(crate) fn group_has_news(entry: Option<&Entry>, args: Args<'_>) -> bool {
     ) else {
         return true;
     };
+    let claims = group.min_idle_ms.is_some();
     stream.group(group.name).is_none_or(|group| {
+        // Only a run knows the time.
+        if claims && group.may_have_delivered_by(i64::MAX) {
+            return true;
+        }
         let start = group.last_id.next();
         start.is_some_and(|start| stream.entries().count(start, StreamId::MAX, 1) > 0)
     })
+}
+
+/// Whether `args` is an `XREADGROUP` with `CLAIM`, which the mere passing of time may give something.
+pub fn claims_idle_entries(args: Args<'_>) -> bool {
+    parse(args).is_some_and(|read| read.group.is_some_and(|group| group.min_idle_ms.is_some()))
+}
+
+/// Whether such a request may find an idle entry in `entry` at `now`.
+pub fn has_idle_entries(entry: &Entry, args: Args<'_>, now: Now) -> bool {
+    let Entry::Object(object) = entry else {
+        return false;
+    };
+    let found = parse(args).and_then(|read| {
+        let option = read.group?;
+        let group = Stream::view(object.value())?.group(option.name)?;
+        Some(group.may_have_delivered_by(now.unix.0.saturating_sub(option.min_idle_ms?)))
+    });
+    found == Some(true)
 }
 
 #[cfg(test)]
@@ -100,7 +124,6 @@ mod tests {
     use alloc::vec::Vec;
     use bytes::BytesMut;
     use kevy_proto::resp::{Encoder, RespVersion};
-    use kevy_proto::time::Now;
 
     #[derive(Default)]
     struct Host {

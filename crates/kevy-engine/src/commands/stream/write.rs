@@ -1,12 +1,13 @@
 //! Adding and removing entries: `XADD XTRIM XDEL XSETID`.
 
+use super::delete::{References, Removal, emit_with_ids};
 use super::id::{self, NewId};
-use super::reply_id;
+use super::{is_replayed, reply_id};
 use crate::commands::columns::in_group;
 use crate::commands::is_option;
 use crate::number::integer;
 use crate::value::EncodingLimits;
-use crate::value::stream::{Entries, IdText, Keep, Stream, StreamId, Trim};
+use crate::value::stream::{Entries, Keep, Stream, StreamId, Trim};
 use crate::{Command, Context, EventClasses};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -71,8 +72,7 @@ const NOT_ABOVE_LAST: ErrorReply = ErrorReply::text(
 /// What was added.
 struct Added {
     id: StreamId,
-    /// Entries that are left, if some were trimmed.
-    left: Option<u64>,
+    removal: Removal,
 }
 
 fn xadd(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
@@ -94,9 +94,11 @@ fn xadd(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         let entries = stream.entries_mut();
         let id = choose_id(entries, options.id, now_ms)?;
         entries.append(id, pairs, limits);
-        let trimmed = options.trim.map_or(0, |trim| trim.run(entries, limits));
-        let left = (trimmed > 0).then(|| entries.len());
-        Ok(Added { id, left })
+        let removal = options
+            .trim
+            .map(|trim| trim.run(stream, limits))
+            .unwrap_or_default();
+        Ok(Added { id, removal })
     };
     let added = if options.no_mkstream {
         let Some(added) = cx.keyspace.edit(key, cx.now, cx.effects, add)? else {
@@ -109,7 +111,7 @@ fn xadd(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     };
     emit_added(cx, key, &added, pairs);
     cx.keyspace.note_event(EventClasses::STREAM, "xadd", key);
-    if added.left.is_some() {
+    if added.removal.count() > 0 {
         cx.keyspace.note_event(EventClasses::STREAM, "xtrim", key);
     }
     reply_id(&mut cx.reply, added.id);
@@ -119,16 +121,15 @@ fn xadd(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
 fn emit_added(cx: &mut Context<'_>, key: &[u8], added: &Added, pairs: Args<'_>) {
     let id = added.id.text();
     let mut digits = itoa::Buffer::new();
-    match added.left {
-        None => cx
-            .effects
-            .emit_with_tail(&[b"XADD", key, id.as_bytes()], pairs.iter()),
-        Some(left) => {
-            let left = digits.format(left).as_bytes();
-            let head = [b"XADD", key, b"MAXLEN", b"=", left, id.as_bytes()];
-            cx.effects.emit_with_tail(&head, pairs.iter());
-        }
+    if added.removal.trimmed == 0 {
+        cx.effects
+            .emit_with_tail(&[b"XADD", key, id.as_bytes()], pairs.iter());
+    } else {
+        let left = digits.format(added.removal.left).as_bytes();
+        let head = [b"XADD", key, b"MAXLEN", b"=", left, id.as_bytes()];
+        cx.effects.emit_with_tail(&head, pairs.iter());
     }
+    added.removal.emit(key, cx.effects);
 }
 
 fn choose_id(entries: &Entries, wanted: NewId, now_ms: u64) -> Result<StreamId, ErrorReply> {
@@ -153,23 +154,21 @@ fn choose_id(entries: &Entries, wanted: NewId, now_ms: u64) -> Result<StreamId, 
 fn xtrim(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let trim = Options::of_xtrim(args)?;
     let key = args.at(1);
-    let trimmed = cx.keyspace.edit(
-        key,
-        cx.now,
-        cx.effects,
-        |stream: &mut Stream, limits: &EncodingLimits| {
-            let entries = stream.entries_mut();
-            (trim.run(entries, limits), entries.len())
-        },
-    )?;
-    let (removed, left) = trimmed.unwrap_or((0, 0));
-    if removed > 0 {
+    let trim = |stream: &mut Stream, limits: &EncodingLimits| trim.run(stream, limits);
+    let removal = cx
+        .keyspace
+        .edit(key, cx.now, cx.effects, trim)?
+        .unwrap_or_default();
+    if removal.trimmed > 0 {
         let mut digits = itoa::Buffer::new();
-        let left = digits.format(left).as_bytes();
+        let left = digits.format(removal.left).as_bytes();
         cx.effects.emit(&[b"XTRIM", key, b"MAXLEN", b"=", left]);
+    }
+    removal.emit(key, cx.effects);
+    if removal.count() > 0 {
         cx.keyspace.note_event(EventClasses::STREAM, "xtrim", key);
     }
-    cx.reply.integer(removed as i64);
+    cx.reply.integer(removal.count() as i64);
     Ok(())
 }
 
@@ -189,15 +188,17 @@ struct TrimOption {
     keep: Keep,
     approximately: bool,
     limit: Option<u64>,
+    references: References,
 }
 
 impl TrimOption {
-    fn run(self, entries: &mut Entries, limits: &EncodingLimits) -> u64 {
-        entries.trim(Trim {
+    fn run(self, stream: &mut Stream, limits: &EncodingLimits) -> Removal {
+        let trim = Trim {
             keep: self.keep,
             approximately: self.approximately,
             limit: self.limit.unwrap_or_else(|| self.usual_limit(limits)),
-        })
+        };
+        Removal::by_trim(stream, trim, self.references)
     }
 
     /// The most entries that go at once if the request does not say: the work of a request stays bounded.
@@ -258,6 +259,7 @@ struct Parser<'a> {
     keep: Option<Keep>,
     approximately: bool,
     limit: Option<u64>,
+    references: Option<References>,
 }
 
 impl<'a> Parser<'a> {
@@ -269,11 +271,20 @@ impl<'a> Parser<'a> {
             keep: None,
             approximately: false,
             limit: None,
+            references: None,
         }
     }
 
-    /// Reads `MAXLEN`, `MINID` or `LIMIT` with its value, if one stands here.
+    /// Reads `MAXLEN`, `MINID` or `LIMIT` with its value, or the first of `KEEPREF`, `DELREF` and `ACKED`, if one stands here.
     fn trim_option(&mut self) -> Result<bool, ErrorReply> {
+        if let (None, Some(given)) = (
+            self.references,
+            References::from_option(self.args.at(self.at)),
+        ) {
+            self.references = Some(given);
+            self.at += 1;
+            return Ok(true);
+        }
         if self.at + 1 >= self.args.len() {
             return Ok(false);
         }
@@ -328,6 +339,7 @@ impl<'a> Parser<'a> {
             keep,
             approximately: self.approximately,
             limit: self.limit,
+            references: self.references.unwrap_or_default(),
         }))
     }
 
@@ -352,10 +364,8 @@ fn xdel(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     };
     let deleted = cx.keyspace.edit(key, cx.now, cx.effects, delete)?;
     let deleted = deleted.transpose()?.unwrap_or_default();
+    emit_with_ids(cx.effects, &[b"XDEL", key], &deleted);
     if !deleted.is_empty() {
-        let texts: Vec<IdText> = deleted.iter().map(|id| id.text()).collect();
-        let ids = texts.iter().map(IdText::as_bytes);
-        cx.effects.emit_with_tail(&[b"XDEL", key], ids);
         cx.keyspace.note_event(EventClasses::STREAM, "xdel", key);
     }
     cx.reply.length(deleted.len());
@@ -366,7 +376,13 @@ fn xsetid(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let key = args.at(1);
     let last_id = id::parse(args.at(2))?;
     let (added, max_deleted_id) = setid_options(args, last_id)?;
+    let is_replayed = is_replayed(cx.keyspace);
     let set = |stream: &mut Stream, _: &EncodingLimits| {
+        if last_id < stream.entries().max_deleted_id() && !is_replayed {
+            return Err(ErrorReply::text(
+                "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id",
+            ));
+        }
         let ids =
             |entries: &Entries| (entries.last_id(), entries.added(), entries.max_deleted_id());
         let before = ids(stream.entries());

@@ -1,9 +1,11 @@
 //! Setting strings whole.
 
+use super::conditional::Comparison;
 use super::expiry_option::TimeUnit;
 use super::{emit_set, is_past};
 use crate::commands::columns::in_group;
 use crate::keyspace::{Expiry, ExpiryMode, KeyAccess};
+use crate::number::parse_i64;
 use crate::{Command, Context, Effects, EventClasses};
 use kevy_proto::command::{Flags, Join, Keys, Placement, Row};
 use kevy_proto::resp::{Args, ErrorReply};
@@ -91,6 +93,17 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         run: msetnx,
         ..in_group("string")
     },
+    Row {
+        name: "msetex",
+        arity: -4,
+        flags: Flags::WRITE.with(Flags::DENYOOM),
+        keys: Keys::CountedPairs { count_at: 1 },
+        since: "8.4.0",
+        complexity: "O(N) where N is the number of keys to set.",
+        summary: "Set multiple keys to multiple values, with one condition and one expiration",
+        run: msetex,
+        ..in_group("string")
+    },
 ];
 
 fn set(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
@@ -126,31 +139,42 @@ enum SetExpiry<'a> {
     At(TimeUnit, &'a [u8]),
 }
 
+impl SetExpiry<'_> {
+    #[inline]
+    fn resolve(self, now: Now, command: &str) -> Result<Expiry, ErrorReply> {
+        Ok(match self {
+            Self::Never => Expiry::Never,
+            Self::Keep => Expiry::Keep,
+            Self::At(unit, number) => Expiry::At(unit.deadline(number, now, command)?),
+        })
+    }
+}
+
 #[derive(Clone, Copy)]
 struct SetOptions<'a> {
     condition: Condition,
+    comparison: Option<Comparison<'a>>,
     get: bool,
     expiry: SetExpiry<'a>,
 }
 
 fn set_with_options(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
-    let options = parse_set(args)?;
-    let expiry = match options.expiry {
-        SetExpiry::Never => Expiry::Never,
-        SetExpiry::Keep => Expiry::Keep,
-        SetExpiry::At(unit, number) => Expiry::At(unit.deadline(number, ctx.now, "set")?),
-    };
+    let options = parse_set(args.skip(3))?;
+    let expiry = options.expiry.resolve(ctx.now, "set")?;
     let (key, mode) = (args.at(1), ctx.keyspace.expiry_mode());
     let mut access = ctx.keyspace.lookup_for_write(key, ctx.now, ctx.effects);
     if options.get {
         access.note_miss();
         ctx.reply.bulk_or_null(access.string()?);
     }
-    let met = match options.condition {
+    let mut met = match options.condition {
         Condition::Always => true,
         Condition::IfAbsent => !access.exists(),
         Condition::IfPresent => access.exists(),
     };
+    if met && let Some(comparison) = options.comparison {
+        met = comparison.holds(access.string()?)?;
+    }
     if met {
         let pair = (key, args.at(2));
         store_until(&mut access, ctx.effects, pair, expiry, (ctx.now, mode));
@@ -166,10 +190,11 @@ fn set_with_options(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorRe
 fn parse_set(args: Args<'_>) -> Result<SetOptions<'_>, ErrorReply> {
     let mut options = SetOptions {
         condition: Condition::Always,
+        comparison: None,
         get: false,
         expiry: SetExpiry::Never,
     };
-    let mut rest = args.skip(3).iter();
+    let mut rest = args.iter();
     while let Some(arg) = rest.next() {
         let is = |name: &[u8]| arg.eq_ignore_ascii_case(name);
         if is(b"NX") && options.condition != Condition::IfPresent {
@@ -180,8 +205,7 @@ fn parse_set(args: Args<'_>) -> Result<SetOptions<'_>, ErrorReply> {
             options.get = true;
         } else if is(b"KEEPTTL") && !matches!(options.expiry, SetExpiry::At(..)) {
             options.expiry = SetExpiry::Keep;
-        } else {
-            let unit = TimeUnit::from_option(arg).ok_or(ErrorReply::Syntax)?;
+        } else if let Some(unit) = TimeUnit::from_option(arg) {
             let number = rest.next().ok_or(ErrorReply::Syntax)?;
             options.expiry = match options.expiry {
                 SetExpiry::Never => SetExpiry::At(unit, number),
@@ -189,6 +213,10 @@ fn parse_set(args: Args<'_>) -> Result<SetOptions<'_>, ErrorReply> {
                 SetExpiry::At(before, _) if before == unit => SetExpiry::At(unit, number),
                 SetExpiry::Keep | SetExpiry::At(..) => return Err(ErrorReply::Syntax),
             };
+        } else if options.condition == Condition::Always {
+            options.comparison = Some(Comparison::of_set(arg, rest.next(), options.comparison)?);
+        } else {
+            return Err(ErrorReply::Syntax);
         }
     }
     Ok(options)
@@ -287,6 +315,34 @@ fn msetnx(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         store_pairs(ctx, args);
     }
     ctx.reply.integer(i64::from(absent));
+    Ok(())
+}
+
+fn msetex(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
+    let count = parse_i64(args.at(1)).filter(|count| (1..=i32::MAX.into()).contains(count));
+    let end = 2 + 2 * count.ok_or(ErrorReply::text("ERR invalid numkeys value"))? as usize;
+    if end > args.len() {
+        return Err(ErrorReply::text("ERR wrong number of key-value pairs"));
+    }
+    let options = parse_set(args.skip(end))?;
+    if options.get || options.comparison.is_some() {
+        return Err(ErrorReply::Syntax);
+    }
+    let expiry = options.expiry.resolve(ctx.now, "msetex")?;
+    let pairs = (2..end).step_by(2).map(|at| (args.at(at), args.at(at + 1)));
+    let met = options.condition == Condition::Always
+        || pairs.clone().all(|(key, _)| {
+            ctx.keyspace.is_alive(key, ctx.now, ctx.effects)
+                == (options.condition == Condition::IfPresent)
+        });
+    if met {
+        let moment = (ctx.now, ctx.keyspace.expiry_mode());
+        for pair in pairs {
+            let mut access = ctx.keyspace.lookup_for_write(pair.0, ctx.now, ctx.effects);
+            store_until(&mut access, ctx.effects, pair, expiry, moment);
+        }
+    }
+    ctx.reply.integer(i64::from(met));
     Ok(())
 }
 

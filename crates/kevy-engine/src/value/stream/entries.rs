@@ -258,6 +258,42 @@ impl Entries {
         before - self.length
     }
 
+    /// The entries up to `last` that a trim removes which looks at each, and passes over those that `must_stay`.
+    pub(crate) fn trimmable(
+        &self,
+        trim: Trim,
+        last: StreamId,
+        must_stay: impl Fn(StreamId) -> bool,
+    ) -> Vec<StreamId> {
+        let mut ids = Vec::new();
+        for (&base, block) in self.blocks.range(..=last) {
+            let (removed, live) = (ids.len() as u64, block.live() as u64);
+            if trim.limit != 0 && removed + live > trim.limit {
+                break;
+            }
+            let whole = match trim.keep {
+                Keep::Newest(count) => self.length - removed - live >= count,
+                Keep::From(id) => block.walk(base).next_back().is_some_and(|e| e.id < id),
+            };
+            for entry in block.walk(base).filter(|entry| !entry.deleted) {
+                let is_enough = match trim.keep {
+                    Keep::Newest(count) => self.length - ids.len() as u64 <= count,
+                    Keep::From(id) => entry.id >= id,
+                };
+                if is_enough || entry.id > last {
+                    return ids;
+                }
+                if !must_stay(entry.id) {
+                    ids.push(entry.id);
+                }
+            }
+            if !whole {
+                break;
+            }
+        }
+        ids
+    }
+
     /// Removes old entries of the block at `base`, which keeps some.
     fn trim_block(&mut self, base: StreamId, keep: Keep) {
         self.preserve(base);

@@ -1,5 +1,6 @@
 //! `CLIENT ...`: what a client says about itself, and asks about others.
 
+use super::client_help::CLIENT_HELP;
 use super::replication::cut_links;
 use super::{
     ALWAYS, Answered, HELP, NodeCommand, Outcome, ROW, help, integer, is, monitor, ok, text,
@@ -87,6 +88,15 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             since: "7.2.0",
             summary: "Names the client's library.",
             run: set_info,
+            ..ROW
+        },
+        NodeCommand {
+            name: "capa",
+            arity: -3,
+            flags: PLAIN,
+            since: "8.0.0",
+            summary: "Declares capabilities of the client; none changes what kevy replies.",
+            run: |_, session, _, reply| ok(session, reply),
             ..ROW
         },
         NodeCommand {
@@ -268,9 +278,13 @@ fn kill(_: &mut Shard, session: &mut Session, args: Args<'_>, _: &mut BytesMut) 
     Ok(Outcome::Ask(Query::Kill(filter), finish))
 }
 
-/// The replication links that the last `TYPE` names. They are no sessions, so no id or address selects them.
+/// The replication links that the last `TYPE` names. They are no sessions, so no id, address or age selects them.
 fn links_to_kill(filter: &ClientFilter, args: Args<'_>) -> Option<Side> {
-    if !filter.ids.is_empty() || filter.address.is_some() || filter.local_address.is_some() {
+    if !filter.ids.is_empty()
+        || filter.address.is_some()
+        || filter.local_address.is_some()
+        || filter.min_age_seconds > 0
+    {
         return None;
     }
     let mut options = (2..args.len()).step_by(2);
@@ -298,6 +312,8 @@ fn kill_option(
         filter.local_address = Some(text(value).to_owned());
     } else if is(option, "type") {
         filter.set_type(value)?;
+    } else if is(option, "maxage") {
+        filter.min_age_seconds = max_age(value)?;
     } else if is(option, "user") {
         if !is(value, "default") {
             return Err(ErrorReply::quoting("ERR No such user '", value, "'"));
@@ -312,6 +328,16 @@ fn kill_option(
         return Err(ErrorReply::Syntax);
     }
     Ok(())
+}
+
+fn max_age(seconds: &[u8]) -> Result<u32, ErrorReply> {
+    match integer(seconds) {
+        Ok(seconds @ 1..) => Ok(u32::try_from(seconds).unwrap_or(u32::MAX)),
+        Ok(_) => Err(ErrorReply::text("ERR maxage should be greater than 0")),
+        Err(_) => Err(ErrorReply::text(
+            "ERR maxage is not an integer or out of range",
+        )),
+    }
 }
 
 fn get_name(_: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMut) -> Answered {
@@ -419,46 +445,3 @@ fn no_touch(
     session.client.no_touch = on_or_off(args.at(2))?;
     ok(session, reply)
 }
-
-const CLIENT_HELP: &[&str] = &[
-    "CLIENT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    "CACHING (YES|NO)",
-    "    Enable/disable tracking of the keys for next command in OPTIN/OPTOUT modes.",
-    "GETNAME",
-    "    Return the name of the current connection.",
-    "GETREDIR",
-    "    Return the client ID we are redirecting to when tracking is enabled.",
-    "ID",
-    "    Return the ID of the current connection.",
-    "INFO",
-    "    Return information about the current client connection.",
-    "KILL <ip:port>",
-    "    Kill connection made from <ip:port>.",
-    "KILL <option> <value> [<option> <value> [...]]",
-    "    Kill connections. Options are ID, ADDR, LADDR, TYPE, USER, SKIPME.",
-    "LIST [TYPE <type> | ID <id> ...]",
-    "    Return information about client connections.",
-    "NO-EVICT (ON|OFF)",
-    "    Protect current client connection from eviction.",
-    "NO-TOUCH (ON|OFF)",
-    "    Will not touch LRU/LFU stats when this mode is on.",
-    "PAUSE <timeout> [WRITE|ALL]",
-    "    Suspend all, or just write, clients for <timeout> milliseconds.",
-    "REPLY (ON|OFF|SKIP)",
-    "    Control the replies sent to the current connection.",
-    "SETINFO <option> <value>",
-    "    Set client meta attr: LIB-NAME or LIB-VER.",
-    "SETNAME <name>",
-    "    Assign the name <name> to the current connection.",
-    "TRACKING (ON|OFF) [REDIRECT <id>] [BCAST] [PREFIX <prefix> [...]]",
-    "         [OPTIN] [OPTOUT] [NOLOOP]",
-    "    Control server assisted client side caching.",
-    "TRACKINGINFO",
-    "    Report tracking status for the current connection.",
-    "UNBLOCK <clientid> [TIMEOUT|ERROR]",
-    "    Unblock the specified blocked client.",
-    "UNPAUSE",
-    "    Stop the current client pause, resuming traffic.",
-    "HELP",
-    "    Print this help.",
-];

@@ -233,6 +233,10 @@ fn describe_keys(name: &str, columns: &Columns, reply: &mut Encoder<'_>) {
             i64::from(count_at),
             [("keynumidx", 0), ("firstkey", 1), ("keystep", 1)],
         ),
+        Keys::CountedPairs { count_at } => (
+            i64::from(count_at),
+            [("keynumidx", 0), ("firstkey", 1), ("keystep", 2)],
+        ),
         Keys::WithOption { first, .. } => (
             i64::from(first),
             [("lastkey", 0), ("keystep", 1), ("limit", 0)],

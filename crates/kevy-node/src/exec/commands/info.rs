@@ -237,6 +237,14 @@ fn clients(shard: &Shard, total: &Total) -> String {
                 total.sum(|s| s.tracking_clients as u64).to_string(),
             ),
             ("clients_in_timeout_table", "0".to_owned()),
+            (
+                "total_blocking_keys",
+                total.sum(|s| s.stats.blocking_keys.0 as u64).to_string(),
+            ),
+            (
+                "total_blocking_keys_on_nokey",
+                total.sum(|s| s.stats.blocking_keys.1 as u64).to_string(),
+            ),
         ],
     )
 }

@@ -1,5 +1,5 @@
 //! How commands use their keys, as `COMMAND INFO` and `COMMAND GETKEYSANDFLAGS` tell it
-//! (<https://redis.io/docs/latest/develop/reference/key-specs/>). Observed on redis-server 7.0.15.
+//! (<https://redis.io/docs/latest/develop/reference/key-specs/>). Observed on redis-server 7.0.15, and for newer commands on Redis 8.8 and Valkey 9.1.
 
 use super::is;
 use kevy_proto::resp::Args;
@@ -20,11 +20,11 @@ const TAKE: Uses = &["RW", "access", "delete"];
 #[rustfmt::skip]
 const EXCEPTIONS: &[(Uses, Uses, &[&str])] = &[
     (&["OW", "insert"], &["OW", "insert"], &["setnx", "msetnx"]),
-    (SET, SET, &["psetex", "restore", "setex", "mset"]),
+    (SET, SET, &["psetex", "restore", "setex", "mset", "msetex"]),
     (SET, READ, &[
         "zinterstore", "zunionstore", "sdiffstore", "geosearchstore", "zrangestore", "sunionstore", "zdiffstore", "bitop",
     ]),
-    (&["RM", "delete"], &["RM", "delete"], &["unlink", "del"]),
+    (&["RM", "delete"], &["RM", "delete"], &["unlink", "del", "delifeq"]),
     (LOOK, LOOK, &[
         "exists", "watch", "strlen", "sismember", "zcard", "hlen", "llen", "hstrlen", "hexists", "type", "scard", "touch",
         "xlen",
@@ -42,8 +42,9 @@ const EXCEPTIONS: &[(Uses, Uses, &[&str])] = &[
     (&["RW", "access", "insert"], READ, &["pfmerge"]),
     (DELETE, DELETE, &[
         "ltrim", "zremrangebylex", "zremrangebyrank", "zremrangebyscore", "xautoclaim", "lrem", "xdel", "srem", "hdel", "zrem",
-        "xtrim",
+        "xtrim", "xdelex", "delex",
     ]),
+    (&["RW", "update", "delete"], DELETE, &["xackdel"]),
     (INSERT, INSERT, &[
         "lpushx", "rpushx", "lpush", "rpush", "linsert", "pfadd", "sadd", "append", "hsetnx",
     ]),
@@ -71,6 +72,10 @@ pub(super) fn uses(name: &str, writes: bool) -> (Uses, Uses) {
 pub(super) fn uses_of(name: &str, writes: bool, args: Args<'_>) -> (Uses, Uses) {
     let has = |option| args.skip(2).iter().any(|arg| is(arg, option));
     match name {
+        "set" if !has("get") && ["ifeq", "ifne", "ifdeq", "ifdne"].into_iter().any(has) => {
+            (UPDATE, UPDATE)
+        }
+        "delex" if args.len() == 2 => uses("del", writes),
         "set" if !has("get") => (SET, SET),
         "bitfield" if !has("set") && !has("incrby") => (READ, READ),
         _ => uses(name, writes),

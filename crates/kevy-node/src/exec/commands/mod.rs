@@ -8,6 +8,7 @@
 mod blocking;
 mod categories;
 mod client;
+mod client_help;
 mod client_line;
 mod cluster;
 mod command;
