@@ -5,7 +5,8 @@
 //! differs; [`shrink`] then drops every command that the difference does not need, and [`report`] prints
 //! what is left in a form that redis-cli can read.
 //!
-//! Most replies are compared byte for byte. [`compare`] says which are not, and why.
+//! Most replies are compared byte for byte. [`compare`] says which are not, and why; `version` adds what holds only for
+//! Redis 7.0 or only for Redis 8.
 
 mod administration;
 mod canonical;
@@ -21,6 +22,7 @@ mod skipped;
 mod strings;
 mod syntax;
 mod values;
+mod version;
 mod words;
 
 pub use generator::{Generator, Grammar};

@@ -78,12 +78,21 @@ fn masked(reply: &Reply) -> Vec<u8> {
 }
 
 const TIMES: [&str; 2] = ["idle", "seen-time"];
-/// Times that Redis tells since version 7.2, and the oracle does not.
-const NEWER_TIMES: [&str; 2] = ["inactive", "active-time"];
+/// Times that Redis tells since version 7.2, and figures of Redis 8.8's idempotent producers and `XNACK`, which kevy lacks.
+const NEWER_FIGURES: [&str; 9] = [
+    "inactive",
+    "active-time",
+    "idmp-duration",
+    "idmp-maxsize",
+    "pids-tracked",
+    "iids-tracked",
+    "iids-added",
+    "iids-duplicates",
+    "nacked-count",
+];
 
-fn is_newer_time((name, value): (&Reply, &Reply)) -> bool {
-    let is_named =
-        matches!(name, Reply::Bulk(name) if NEWER_TIMES.iter().any(|time| time.as_bytes() == name));
+fn is_newer_figure((name, value): (&Reply, &Reply)) -> bool {
+    let is_named = matches!(name, Reply::Bulk(name) if NEWER_FIGURES.iter().any(|figure| figure.as_bytes() == name));
     is_named && value.as_integer().is_some()
 }
 
@@ -91,7 +100,7 @@ fn without_times(reply: &Reply) -> Reply {
     if let Reply::Map(pairs) = reply {
         let pairs = pairs
             .iter()
-            .filter(|(name, value)| !is_newer_time((name, value)));
+            .filter(|(name, value)| !is_newer_figure((name, value)));
         let masked = pairs.map(|(name, value)| (name.clone(), masked_value(name, value)));
         Reply::Map(masked.collect())
     } else if let Reply::Array(items) = reply {
@@ -111,7 +120,7 @@ fn items_without_times(items: &[Reply]) -> Vec<Reply> {
     let mut before = &Reply::Null;
     for (at, item) in items.iter().enumerate() {
         let follows = items.get(at + 1).unwrap_or(&Reply::Null);
-        if !is_newer_time((item, follows)) && !is_newer_time((before, item)) {
+        if !is_newer_figure((item, follows)) && !is_newer_figure((before, item)) {
             masked.push(masked_value(before, item));
         }
         before = item;

@@ -187,8 +187,8 @@ pub fn allowed(args: &Args, redis: &[u8], kevy: &[u8]) -> Option<&'static str> {
 /// Remaining times, and points in time made from them, differ by the moment of their command.
 fn near(args: &Args, redis: &[u8], kevy: &[u8]) -> bool {
     let tolerance = match args[0].to_ascii_uppercase().as_slice() {
-        b"TTL" | b"EXPIRETIME" => TOLERANCE_SECONDS,
-        b"PTTL" | b"PEXPIRETIME" => TOLERANCE_SECONDS * 1000,
+        b"TTL" | b"EXPIRETIME" | b"HTTL" | b"HEXPIRETIME" => TOLERANCE_SECONDS,
+        b"PTTL" | b"PEXPIRETIME" | b"HPTTL" | b"HPEXPIRETIME" => TOLERANCE_SECONDS * 1000,
         // Redis shares small integers between keys, and with them the time of their last use.
         b"OBJECT"
             if args
@@ -199,9 +199,17 @@ fn near(args: &Args, redis: &[u8], kevy: &[u8]) -> bool {
         }
         _ => return false,
     };
-    let number = |bytes| reply::decode(bytes).ok().flatten()?.0.as_integer();
-    match (number(redis), number(kevy)) {
-        (Some(a), Some(b)) => a >= 0 && b >= 0 && a.abs_diff(b) <= tolerance as u64,
+    let numbers = |bytes| -> Option<Vec<i64>> {
+        let reply = reply::decode(bytes).ok().flatten()?.0;
+        let items = reply.as_items().unwrap_or(std::slice::from_ref(&reply));
+        items.iter().map(Reply::as_integer).collect()
+    };
+    let is_near =
+        |(a, b): (&i64, &i64)| a == b || *a >= 0 && *b >= 0 && a.abs_diff(*b) <= tolerance as u64;
+    match (numbers(redis), numbers(kevy)) {
+        (Some(a), Some(b)) => {
+            redis[0] == kevy[0] && a.len() == b.len() && a.iter().zip(&b).all(is_near)
+        }
         _ => false,
     }
 }

@@ -6,6 +6,7 @@ use super::args;
 use super::sentence::sentence;
 use super::syntax::{self, Syntax};
 use super::values::{in_some_case, spoiler, word};
+use super::version::Version;
 use super::words::key;
 use super::{administration, generic, large, skipped, strings, words};
 use crate::connection::{Args, Connection};
@@ -35,6 +36,7 @@ enum Subject {
 #[derive(Debug)]
 pub struct Grammar {
     rows: Vec<Syntax>,
+    version: Version,
 }
 
 impl Grammar {
@@ -42,7 +44,15 @@ impl Grammar {
     pub fn read(redis: &mut Connection) -> Self {
         let mut rows = syntax::read(redis);
         rows.retain(|row| skipped::reason(&row.name[0]).is_none());
-        Self { rows }
+        rows.retain(|row| !["array", "module"].contains(&row.group.as_str()));
+        for row in &mut rows {
+            // kevy has no idempotent producers.
+            row.arguments.retain(|argument| argument.name != "idmp");
+        }
+        Self {
+            rows,
+            version: Version::of(redis),
+        }
     }
 
     /// The commands that are generated from their grammar.
@@ -60,6 +70,7 @@ impl Grammar {
 #[derive(Debug)]
 pub struct Generator<'a> {
     rng: Rng,
+    version: Version,
     subject: Subject,
     step: u64,
     data: Vec<&'a Syntax>,
@@ -108,6 +119,7 @@ impl<'a> Generator<'a> {
         };
         let mut generator = Self {
             rng,
+            version: grammar.version,
             subject,
             step: 0,
             data: grammar.of(&DATA),
@@ -141,6 +153,8 @@ impl<'a> Generator<'a> {
             self.step += next.len() as u64;
             commands.extend(next);
         }
+        let prepared = |step| [self.version.preparations(&step), vec![step]].concat();
+        let mut commands: Vec<Args> = commands.into_iter().flat_map(prepared).collect();
         commands.push(args!["STATE"]);
         commands
     }
@@ -275,7 +289,13 @@ fn steps_of_the_harness(name: &[u8]) -> bool {
 /// Whether the command may wait, spoiled for ever, or could say what only one of two servers can.
 fn is_delicate(args: &Args) -> bool {
     let name = args[0].to_ascii_uppercase();
-    let option = |word: &Vec<u8>| word.eq_ignore_ascii_case(b"BLOCK");
+    // Redis 8.8 replies twice to a SET with GET and a digest of the wrong length.
+    let options = [&b"BLOCK"[..], b"IFDEQ", b"IFDNE"];
+    let option = |word: &Vec<u8>| {
+        options
+            .iter()
+            .any(|option| word.eq_ignore_ascii_case(option))
+    };
     let is_blocking = name.starts_with(b"BL") || name.starts_with(b"BR") || name.starts_with(b"BZ");
     let of_the_server = [
         &b"WAIT"[..],

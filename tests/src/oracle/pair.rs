@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use super::compare::same;
 use super::generator::Grammar;
 use super::side::{Answer, Side, parsed};
+use super::version::{Case, Known, Version};
 use crate::connection::Args;
 use crate::reply::Reply;
 use crate::server::{Redis, Server, Spec};
@@ -14,6 +15,7 @@ use crate::server::{Redis, Server, Spec};
 #[derive(Debug)]
 pub struct Pair {
     redis: Redis,
+    version: Version,
     kevy: Server,
     protocol: u8,
     succeeded: RefCell<BTreeSet<Vec<u8>>>,
@@ -44,8 +46,10 @@ impl Difference {
 impl Pair {
     /// Starts both; kevy with `shards` shards. `protocol` is 2 or 3.
     pub fn start(shards: u16, protocol: u8) -> Self {
+        let redis = Redis::start();
         Self {
-            redis: Redis::start(),
+            version: Version::of(&mut redis.connect()),
+            redis,
             kevy: Spec::threads(shards).start(),
             protocol,
             succeeded: RefCell::default(),
@@ -82,39 +86,56 @@ impl Pair {
     pub fn first_difference(&self, commands: &[Args]) -> Option<Difference> {
         let mut redis = Side::new(|| self.redis.connect(), self.protocol);
         let mut kevy = Side::new(|| self.kevy.connect(), self.protocol);
-        commands.iter().enumerate().find_map(|(index, args)| {
+        for (index, args) in commands.iter().enumerate() {
             let a = redis.perform(args);
             self.note(&a);
             let b = kevy.perform(&with_same_id(args, &a));
-            unequal(&a, &b).map(|(args, redis, kevy)| Difference {
-                index,
-                args,
-                redis,
-                kevy,
-            })
-        })
+            for (args, redis, kevy) in unequal(&a, &b) {
+                let case = Case {
+                    before: &commands[..=index],
+                    args: &args,
+                    redis: &redis,
+                    kevy: &kevy,
+                };
+                match self.version.explain(&case) {
+                    Some(Known::Reply) => {}
+                    Some(Known::State) => return None,
+                    None => {
+                        return Some(Difference {
+                            index,
+                            args,
+                            redis,
+                            kevy,
+                        });
+                    }
+                }
+            }
+        }
+        None
     }
 }
 
-/// The first answers that differ.
-fn unequal(redis: &[Answer], kevy: &[Answer]) -> Option<(Args, Vec<u8>, Vec<u8>)> {
+/// The answers that differ.
+fn unequal(redis: &[Answer], kevy: &[Answer]) -> Vec<(Args, Vec<u8>, Vec<u8>)> {
     let none = (Args::new(), b"nothing".to_vec());
-    (0..redis.len().max(kevy.len())).find_map(|at| {
-        let (a, b) = (
-            redis.get(at).unwrap_or(&none),
-            kevy.get(at).unwrap_or(&none),
-        );
-        let args = if a.0.is_empty() { &b.0 } else { &a.0 };
-        let differs = !same(args, &a.1, &b.1);
-        differs.then(|| (args.clone(), a.1.clone(), b.1.clone()))
-    })
+    (0..redis.len().max(kevy.len()))
+        .filter_map(|at| {
+            let (a, b) = (
+                redis.get(at).unwrap_or(&none),
+                kevy.get(at).unwrap_or(&none),
+            );
+            let args = if a.0.is_empty() { &b.0 } else { &a.0 };
+            let differs = !same(args, &a.1, &b.1);
+            differs.then(|| (args.clone(), a.1.clone(), b.1.clone()))
+        })
+        .collect()
 }
 
 /// Where the id of an `XADD` stands, whose options begin at `at`.
 fn id_at(args: &Args, mut at: usize) -> Option<usize> {
     loop {
         match args.get(at)?.to_ascii_uppercase().as_slice() {
-            b"NOMKSTREAM" | b"=" | b"~" => at += 1,
+            b"NOMKSTREAM" | b"KEEPREF" | b"DELREF" | b"ACKED" | b"=" | b"~" => at += 1,
             b"MAXLEN" | b"MINID" => {
                 let exact = args.get(at + 1)?;
                 at += if exact == b"=" || exact == b"~" { 3 } else { 2 };

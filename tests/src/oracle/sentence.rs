@@ -52,6 +52,9 @@ impl Speaker<'_> {
             self.content(argument);
         }
         if matches!(argument.form, Form::Key) {
+            self.keys = times;
+        }
+        if argument.multiple {
             self.count(times);
         }
     }
@@ -119,20 +122,19 @@ impl Speaker<'_> {
             let milliseconds = words[self.rng.usize(..words.len())];
             return self.words.push(milliseconds.into());
         }
-        if name == "numkeys" {
+        if ["numkeys", "numfields", "numids"].contains(&name) {
             self.count_at = Some(self.words.len());
         }
         let word = words::word(self.rng, self.syntax, name, kind, self.range, self.step);
         self.words.push(word);
     }
 
-    /// Sets the number of keys that went before them: the right one, most often.
-    fn count(&mut self, keys: usize) {
-        self.keys = keys;
+    /// Sets the number that went before keys, fields or ids: the right one, most often.
+    fn count(&mut self, count: usize) {
         if let Some(at) = self.count_at.take()
             && self.rng.u8(..16) > 0
         {
-            self.words[at] = keys.to_string().into_bytes();
+            self.words[at] = count.to_string().into_bytes();
         }
     }
 }

@@ -262,7 +262,7 @@ fn raw(reply: &Reply) -> Vec<u8> {
 fn scan(connection: &mut Connection, args: &Args, cursor_at: usize) -> io::Result<Vec<u8>> {
     let (mut args, mut found) = (args.clone(), Vec::new());
     let name = args[0].to_ascii_uppercase();
-    let pairs = [&b"HSCAN"[..], b"ZSCAN"].contains(&name.as_slice());
+    let pairs = name == b"ZSCAN" || name == b"HSCAN" && !args.contains(&b"NOVALUES".to_vec());
     let scores = name == b"ZSCAN";
     for _ in 0..SCAN_CALLS {
         let bytes = connection.try_ask_bytes(&args)?;

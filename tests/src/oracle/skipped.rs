@@ -27,6 +27,17 @@ const SKIPPED: &[(&[&str], &str)] = &[
     ),
     (
         &[
+            "HOTKEYS",
+            "INCREX",
+            "TRIMSLOTS",
+            "XCFGSET",
+            "XIDMPRECORD",
+            "XNACK",
+        ],
+        "of Redis 8, and not in kevy",
+    ),
+    (
+        &[
             "EVAL",
             "EVAL_RO",
             "EVALSHA",
@@ -51,6 +62,7 @@ const SKIPPED: &[(&[&str], &str)] = &[
             "SLAVEOF",
             "FAILOVER",
             "ROLE",
+            "WAITAOF",
             "SHUTDOWN",
         ],
         "persistence and replication have tests of their own",

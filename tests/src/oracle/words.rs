@@ -289,14 +289,18 @@ fn stream_word(rng: &mut Rng, syntax: &Syntax, name: &str, step: u64) -> Option<
         "start" if command == b"XAUTOCLAIM" => old_id(rng, step),
         "start" | "end" => id_border(rng, step),
         "threshold" if rng.bool() => count(rng),
-        "id" | "last-id" | "max_deleted_entry_id" | "threshold" => old_id(rng, step),
+        "id" | "last-id" | "lastid" | "max_deleted_entry_id" | "max-deleted-id" | "threshold" => {
+            old_id(rng, step)
+        }
         "group" | "groupname" => of(rng, &["g", "g", "g", "g", "g", "g", "h", ""]),
         "consumer" | "consumername" => {
             of(rng, &["alice", "alice", "alice", "bob", "bob", "carol", ""])
         }
         "min-idle-time" | "ms" => idle(rng),
         "unix-time-milliseconds" => of(rng, &["0", "1", "-1"]),
-        "entries_added" | "entries_read" => of(rng, &["0", "1", "2", "3", "10", "100", "-1", "-2"]),
+        "entries_added" | "entries_read" | "entries-added" | "entriesread" => {
+            of(rng, &["0", "1", "2", "3", "10", "100", "-1", "-2"])
+        }
         _ => return None,
     })
 }
@@ -321,15 +325,21 @@ pub(super) fn word(
         "member" | "member1" | "member2" | "element" | "field" | "pivot" => element(rng),
         "count" if command.ends_with(b"RANDFIELD") => random_count(rng),
         "count" if command.ends_with(b"RANDMEMBER") => random_count(rng),
-        "count" | "limit" | "num-matches" | "rank" | "numkeys" => count(rng),
+        "count" | "limit" | "num-matches" | "rank" | "numkeys" | "numfields" | "numids" => {
+            count(rng)
+        }
         "cursor" => of(rng, &["0", "0", "0", "0", "0", "0", "0", "1", "x", "-1"]),
         "min" | "max" | "start" | "stop" | "end" if sorted_set => border(rng, range),
         "offset" if syntax.group == "string" => offset(rng),
         "offset" if syntax.group == "bitmap" => values::bit_offset(rng),
-        "start" | "stop" | "end" | "index" | "len" | "offset" => index(rng),
+        "start" | "stop" | "end" | "index" | "len" | "min-match-len" | "offset" => index(rng),
         "score" | "weight" => score(rng),
         "increment" if sorted_set => score(rng),
-        "pattern" if command.starts_with(b"SORT") => generic::sort_pattern(rng),
+        // The digest of the empty string, and another.
+        "ifdeq-digest" | "ifdne-digest" => of(rng, &["2d06800538d394c2", "0000000000000000"]),
+        "pattern" | "by-pattern" | "get-pattern" if command.starts_with(b"SORT") => {
+            generic::sort_pattern(rng)
+        }
         "pattern" => generic::pattern(rng),
         "type" => of(
             rng,

@@ -1,0 +1,232 @@
+//! What depends on the oracle's version. kevy follows Redis 8, and the oracle of every test run is Redis 7.0.
+
+use super::args;
+use crate::connection::{Args, Connection};
+
+/// Which Redis the oracle is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Version {
+    Redis7_0,
+    Redis8,
+}
+
+/// Two replies that differ.
+pub(super) struct Case<'a> {
+    /// The steps of the sequence so far.
+    pub(super) before: &'a [Args],
+    pub(super) args: &'a Args,
+    pub(super) redis: &'a [u8],
+    pub(super) kevy: &'a [u8],
+}
+
+/// What a known difference means for the rest of its sequence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Known {
+    /// Only the replies differ.
+    Reply,
+    /// The servers hold different things from here on, so the sequence ends.
+    State,
+}
+
+type Rule = (Known, fn(&Case<'_>) -> bool);
+
+/// Where Redis 7.0 differs from Redis 8. The engine's scripts hold Redis 8's replies to these cases.
+const REDIS_7_0: &[Rule] = &[
+    // Redis 8 checks the range before it looks at the key.
+    (Known::Reply, |case| {
+        let of_key = [&b":0\r\n"[..], b":-1\r\n"].contains(&case.redis)
+            || case.redis.starts_with(b"-WRONGTYPE");
+        let of_range =
+            case.kevy_says("-ERR syntax error") || case.kevy_says("-ERR value is not an integer");
+        case.is(&["BITCOUNT", "BITPOS"]) && of_key && of_range
+    }),
+    // It refuses negative and empty cursors, and takes one behind a space.
+    (Known::Reply, |case| {
+        let cursor = case.args.get(if case.is(&["SCAN"]) { 1 } else { 2 });
+        let is_odd = cursor.is_some_and(|cursor| match cursor.first() {
+            None | Some(b'-') => case.kevy_says("-ERR invalid cursor"),
+            Some(first) => *first == b' ' && case.redis.starts_with(b"-ERR invalid cursor"),
+        });
+        case.is(&["SCAN", "HSCAN", "SSCAN", "ZSCAN"]) && is_odd
+    }),
+    // It words two errors differently.
+    (Known::Reply, |case| {
+        let rest = case
+            .kevy
+            .strip_suffix(b"\r\n")
+            .and_then(|text| case.redis.strip_prefix(text));
+        case.kevy_says("-ERR unknown command") && rest == Some(b", with args beginning with: \r\n")
+    }),
+    (Known::Reply, |case| {
+        case.redis.starts_with(b"-ERR Unbalanced XREAD") && case.kevy_says("-ERR Unbalanced 'xread")
+    }),
+    // It counts what a group has read in another way.
+    (Known::Reply, |case| {
+        case.is(&["XINFO"]) && without_counters(case.redis) == without_counters(case.kevy)
+    }),
+    // It keeps the last id above deleted ones.
+    (Known::State, |case| {
+        case.kevy_says("-ERR The ID specified in XSETID is smaller than current max_deleted")
+    }),
+    // It does not take an empty string, or one that begins with a space, for a number.
+    (Known::State, |case| {
+        let is_odd = |word: &Vec<u8>| word.first().is_none_or(u8::is_ascii_whitespace);
+        case.before.iter().flatten().any(is_odd)
+            && case.kevy_says("-ERR One or more scores can't be converted")
+    }),
+];
+
+/// Where kevy differs from Redis 8; docs/COMPATIBILITY.md gives the reasons.
+const REDIS_8: &[Rule] = &[
+    // Whether a string of Redis 8 is embedded depends on the length of its key.
+    (Known::Reply, |case| {
+        case.redis == b"raw, a string" && case.kevy == b"embstr, a string"
+    }),
+    // A small hash has one encoding in kevy, whether or not its fields have had deadlines.
+    (Known::Reply, |case| {
+        case.redis == b"listpackex, a hash" && case.kevy == b"listpack, a hash"
+    }),
+    // kevy's COMMAND GETKEYS has the arity of Redis 7.0, and so another error for a command without arguments.
+    (Known::Reply, |case| {
+        case.is(&["COMMAND"]) && case.args.len() == 3 && case.redis.starts_with(b"-ERR")
+    }),
+    // kevy takes more than 64 samples, as Redis 7 does.
+    (Known::State, |case| {
+        case.is(&["CONFIG"]) && case.redis.ends_with(b"between 1 and 64 inclusive\r\n")
+    }),
+    // What a trim with ACKED takes from between other entries counts as deleted.
+    (Known::State, |case| {
+        let trims = |args: &Args| has(args, "ACKED") && (has(args, "MAXLEN") || has(args, "MINID"));
+        case.is(&["XINFO", "XSETID"]) && case.before.iter().any(trims)
+    }),
+    // Which entries are idle the longest, and for how long, depends on the millisecond of each delivery.
+    (Known::State, |case| {
+        let is_served = |reply: &[u8]| !reply.starts_with(b"-");
+        case.is(&["XREADGROUP"])
+            && has(case.args, "CLAIM")
+            && is_served(case.redis)
+            && is_served(case.kevy)
+    }),
+];
+
+impl Version {
+    /// Asks a Redis.
+    pub(super) fn of(redis: &mut Connection) -> Self {
+        if redis
+            .run("INFO server")
+            .text()
+            .contains("redis_version:7.0.")
+        {
+            Self::Redis7_0
+        } else {
+            Self::Redis8
+        }
+    }
+
+    /// Whether the difference is a known one.
+    pub(super) fn explain(self, case: &Case<'_>) -> Option<Known> {
+        let rules = match self {
+            Self::Redis7_0 => REDIS_7_0,
+            Self::Redis8 => REDIS_8,
+        };
+        let rule = rules.iter().find(|(_, applies)| applies(case));
+        rule.map(|(known, _)| *known)
+    }
+
+    /// What has to precede `step`. Redis 7.0 creates a consumer only when it gets an entry, so it is told to beforehand.
+    pub(super) fn preparations(self, step: &Args) -> Vec<Args> {
+        let args = &step[usize::from(step[0] == b"OTHER")..];
+        let create = |key: &Vec<u8>, names: &[Vec<u8>]| {
+            [
+                args!["XGROUP", "CREATECONSUMER", key.clone()],
+                names.to_vec(),
+            ]
+            .concat()
+        };
+        let find = |option: &str| args.iter().rposition(|word| is(word, option));
+        match args {
+            _ if self == Self::Redis8 => Vec::new(),
+            [name, key, _, _, ..] if is(name, "XCLAIM") || is(name, "XAUTOCLAIM") => {
+                vec![create(key, &args[2..4])]
+            }
+            [name, ..] if is(name, "XREADGROUP") => {
+                let names = find("GROUP").and_then(|at| args.get(at + 1..at + 3));
+                let keys = find("STREAMS").map_or(&[][..], |at| &args[at + 1..]);
+                let keys = keys.iter().take(keys.len() / 2);
+                keys.filter_map(|key| Some(create(key, names?))).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+}
+
+impl Case<'_> {
+    fn is(&self, names: &[&str]) -> bool {
+        let name = self.args.first();
+        name.is_some_and(|name| names.iter().any(|wanted| is(name, wanted)))
+    }
+
+    fn kevy_says(&self, start: &str) -> bool {
+        self.kevy.starts_with(start.as_bytes())
+    }
+}
+
+fn is(word: &[u8], name: &str) -> bool {
+    word.eq_ignore_ascii_case(name.as_bytes())
+}
+
+fn has(args: &Args, option: &str) -> bool {
+    args.iter().any(|word| is(word, option))
+}
+
+/// The canonical text of an `XINFO` reply without the values of `entries-read` and `lag`.
+fn without_counters(reply: &[u8]) -> String {
+    let mut text = String::from_utf8_lossy(reply).into_owned();
+    for name in ["entries-read", "lag"] {
+        let name = format!("{:?}, ", crate::reply::Reply::bulk(name));
+        let mut parts = text.split(&name);
+        let first = parts.next().unwrap_or_default();
+        let rest = parts.map(|part| {
+            let behind_number = part
+                .strip_prefix("Integer(")
+                .and_then(|rest| Some(rest.split_once(')')?.1));
+            behind_number.or(part.strip_prefix("Null")).unwrap_or(part)
+        });
+        text = [first]
+            .into_iter()
+            .chain(rest)
+            .collect::<Vec<_>>()
+            .join(&name);
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::canonical::canonical;
+    use super::*;
+
+    #[test]
+    fn only_the_counters_of_a_group_may_differ_and_only_from_redis_7_0() {
+        let args = args!["XINFO", "GROUPS", "x"];
+        let reply = |pending: u8, lag: &str| {
+            let text = format!("*1\r\n*4\r\n$3\r\nlag\r\n{lag}\r\n$7\r\npending\r\n:{pending}\r\n");
+            canonical(&args, text.into_bytes())
+        };
+        let explain = |version: Version, kevy: &[u8]| {
+            let redis = &reply(1, "$-1");
+            version.explain(&Case {
+                before: &[],
+                args: &args,
+                redis,
+                kevy,
+            })
+        };
+        assert_eq!(
+            explain(Version::Redis7_0, &reply(1, ":3")),
+            Some(Known::Reply)
+        );
+        assert_eq!(explain(Version::Redis7_0, &reply(2, ":3")), None);
+        assert_eq!(explain(Version::Redis8, &reply(1, ":3")), None);
+    }
+}
