@@ -8,11 +8,12 @@
 //!
 //! When a consumer last asked for something is left out: neither the log nor a replica is told.
 
-use crate::keyspace::{Entry, Value};
+use crate::keyspace::{Entry, HIDDEN, Value};
 use crate::value::stream::{Group, StreamId};
 use crate::value::{Hash, List, Set, SortedSet, Stream};
 use core::fmt;
 use core::ops::BitXorAssign;
+use kevy_proto::resp::Args;
 use kevy_proto::time::{Now, UnixMillis};
 use sha1::{Digest as _, Sha1};
 
@@ -59,6 +60,39 @@ impl Digest {
             .digest(value)
             .optional(deadline)
             .finish()
+    }
+}
+
+/// A digest of the effects of a [`Transfer`](crate::keyspace::Transfer), to compare two collections piece by piece. How elements
+/// are grouped into effects does not count, nor the order of those that have none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TransferDigest {
+    digest: Digest,
+    /// How many elements and effects had a place in an order.
+    ordered: u64,
+}
+
+impl TransferDigest {
+    /// Takes the next effect.
+    pub fn add(&mut self, effect: Args<'_>) {
+        let name = effect.get(0).unwrap_or_default();
+        let (words, is_ordered) = match name {
+            b"DEL" => return *self = Self::default(),
+            b"PEXPIREAT" if effect.get(2) == Some(HIDDEN) => return,
+            b"HSET" | b"ZADD" => (2, false),
+            b"SADD" => (1, false),
+            b"RPUSH" => (1, true),
+            _ => (effect.len().max(1), name != b"HPEXPIREAT"),
+        };
+        // Without arguments behind its key an effect still counts once.
+        for start in (2..effect.len().max(3)).step_by(words) {
+            self.ordered += u64::from(is_ordered);
+            let form = Form::default()
+                .bytes(name)
+                .number(self.ordered * u64::from(is_ordered));
+            let element = (start..start + words).filter_map(|at| effect.get(at));
+            self.digest ^= element.fold(form, Form::bytes).finish();
+        }
     }
 }
 

@@ -121,7 +121,7 @@ impl Effects {
     /// Those of the effects kept that somebody may have waited for, in order.
     pub fn noticed(&self) -> impl Iterator<Item = Args<'_>> {
         let all = self.iter().enumerate();
-        all.filter(|(number, _)| !self.unnoticed.contains(number))
+        all.filter(|(number, _)| self.unnoticed.binary_search(number).is_err())
             .map(|(_, effect)| effect)
     }
 

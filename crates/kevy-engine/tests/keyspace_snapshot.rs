@@ -1,53 +1,16 @@
 //! A snapshot holds what was there when it began, whatever happens while it is taken; with the effects of what happened
 //! since it gives the state now.
 
-use bytes::BytesMut;
-use kevy_engine::commands::families;
-use kevy_engine::keyspace::{ExpiryMode, SnapshotProgress};
+mod runner;
+
+use kevy_engine::keyspace::SnapshotProgress;
 use kevy_engine::rdb::Encoded;
-use kevy_engine::{Command, Context, Effects, Keyspace};
-use kevy_proto::resp::{Args, Encoder, RequestBuffer, RespVersion};
+use kevy_engine::{Effects, Keyspace};
+use kevy_proto::resp::RequestBuffer;
 use kevy_proto::rng::Rng;
-use kevy_proto::time::{Instant, Now, UnixMillis};
+use kevy_proto::time::UnixMillis;
+use runner::{NOW, empty, replay, run_args};
 use std::collections::BTreeMap;
-
-const NOW: Now = Now {
-    monotonic: Instant::from_nanos(0),
-    unix: UnixMillis(1_700_000_000_000),
-};
-
-fn run(keyspace: &mut Keyspace, effects: &mut Effects, args: Args<'_>) {
-    let name = args.at(0).to_ascii_lowercase();
-    let mut rows = families().flatten();
-    let is_named = |row: &&Command| row.name.as_bytes() == name;
-    let mut command = rows.find(is_named).expect("a command");
-    if let Some(found) = args.get(1).and_then(|second| {
-        let second = second.to_ascii_lowercase();
-        let mut rows = command.subcommands.iter();
-        rows.find(|row| row.name.as_bytes() == second)
-    }) {
-        command = found;
-    }
-    let mut out = BytesMut::new();
-    let mut context = Context {
-        keyspace,
-        reply: Encoder::new(&mut out, RespVersion::V2),
-        effects,
-        now: NOW,
-        wait: None,
-    };
-    let _ = context.run(command, args);
-}
-
-fn replay<'a>(keyspace: &mut Keyspace, effects: impl Iterator<Item = Args<'a>>) {
-    effects.for_each(|effect| run(keyspace, &mut Effects::off(), effect));
-}
-
-fn empty() -> Keyspace {
-    let mut keyspace = Keyspace::new(7);
-    keyspace.set_expiry_mode(ExpiryMode::Ignore);
-    keyspace
-}
 
 /// Every key with what `DUMP` says, of sets and hashes the elements in order, and its deadline.
 fn state(keyspace: &Keyspace) -> BTreeMap<Vec<u8>, (Vec<u8>, Option<UnixMillis>)> {
@@ -97,7 +60,7 @@ fn a_snapshot_is_of_one_moment_and_the_effects_since_lead_to_the_next() {
         let mut rng = Rng::from_seed(seed);
         let mut keyspace = Keyspace::new(seed);
         for _ in 0..rng.below(400) {
-            run(
+            run_args(
                 &mut keyspace,
                 &mut Effects::off(),
                 random_request(&mut rng).args(),
@@ -109,11 +72,11 @@ fn a_snapshot_is_of_one_moment_and_the_effects_since_lead_to_the_next() {
         let mut since = Effects::on();
         loop {
             for _ in 0..rng.below(20) {
-                run(&mut keyspace, &mut since, random_request(&mut rng).args());
+                run_args(&mut keyspace, &mut since, random_request(&mut rng).args());
             }
             let mut effects = Effects::on();
             let progress = keyspace.advance_snapshot(1 + rng.below(20) as usize, &mut effects);
-            replay(&mut restored, effects.iter());
+            replay(&mut restored, &effects);
             match progress {
                 SnapshotProgress::Running => {}
                 SnapshotProgress::Complete(entries) => {
@@ -125,7 +88,7 @@ fn a_snapshot_is_of_one_moment_and_the_effects_since_lead_to_the_next() {
         }
         assert!(!keyspace.has_snapshot());
         assert_eq!(state(&restored), before, "seed {seed}");
-        replay(&mut restored, since.iter());
+        replay(&mut restored, &since);
         assert_eq!(state(&restored), state(&keyspace), "seed {seed}");
     }
 }
@@ -134,7 +97,7 @@ fn a_snapshot_is_of_one_moment_and_the_effects_since_lead_to_the_next() {
 fn a_snapshot_ends_with_the_keys_it_was_of() {
     let mut keyspace = Keyspace::new(1);
     for _ in 0..100 {
-        run(
+        run_args(
             &mut keyspace,
             &mut Effects::off(),
             random_request(&mut Rng::from_seed(1)).args(),

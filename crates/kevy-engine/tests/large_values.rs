@@ -1,43 +1,25 @@
 //! Large values are written to snapshots in pieces, renamed by name, and left to the host to free.
 
-use bytes::BytesMut;
-use kevy_engine::commands::CommandIndex;
+#[path = "large_values/pieces.rs"]
+mod pieces;
+mod runner;
+
 use kevy_engine::digest::Digest;
 use kevy_engine::keyspace::{Entry, Partition};
-use kevy_engine::keyspace::{EvictionPolicy, ExpiryMode, Garbage, RenameByName, SnapshotProgress};
-use kevy_engine::{Context, Effects, Keyspace};
-use kevy_proto::resp::{Args, Encoder, RequestBuffer, RespVersion};
+use kevy_engine::keyspace::{EvictionPolicy, Garbage, RenameByName, SnapshotProgress};
+use kevy_engine::{Effects, Keyspace};
+use kevy_proto::resp::{Args, RequestBuffer};
 use kevy_proto::rng::Rng;
-use kevy_proto::time::{Instant, Now, UnixMillis};
+use kevy_proto::time::{Now, UnixMillis};
+use runner::{NOW, empty, replay, run_args};
 use std::collections::BTreeMap;
-use std::sync::LazyLock;
 
-const NOW: Now = Now {
-    monotonic: Instant::from_nanos(0),
-    unix: UnixMillis(1_700_000_000_000),
-};
 const LATER: Now = Now {
     unix: UnixMillis(1_900_000_000_000),
     ..NOW
 };
 /// Each is also the key of a collection of its type.
 const TYPES: [&str; 5] = ["list", "hash", "set", "zset", "stream"];
-
-static COMMANDS: LazyLock<CommandIndex> = LazyLock::new(CommandIndex::default);
-
-/// Says whether the command succeeded.
-fn run_args(keyspace: &mut Keyspace, effects: &mut Effects, args: Args<'_>) -> bool {
-    let mut out = BytesMut::new();
-    let mut context = Context {
-        keyspace,
-        reply: Encoder::new(&mut out, RespVersion::V2),
-        effects,
-        now: NOW,
-        wait: None,
-    };
-    let command = COMMANDS.find(args).expect("a command");
-    context.run(command, args).is_ok()
-}
 
 fn run_into(keyspace: &mut Keyspace, effects: &mut Effects, line: &str) -> bool {
     let request = RequestBuffer::from_slices(line.split(' ').map(str::as_bytes));
@@ -48,21 +30,6 @@ fn run(keyspace: &mut Keyspace, line: &str) -> Effects {
     let mut effects = Effects::on();
     assert!(run_into(keyspace, &mut effects, line), "{line}");
     effects
-}
-
-fn replay(keyspace: &mut Keyspace, effects: &Effects) {
-    for effect in effects.iter() {
-        assert!(
-            run_args(keyspace, &mut Effects::off(), effect),
-            "{effect:?}"
-        );
-    }
-}
-
-fn empty() -> Keyspace {
-    let mut keyspace = Keyspace::new(7);
-    keyspace.set_expiry_mode(ExpiryMode::Ignore);
-    keyspace
 }
 
 fn state(keyspace: &Keyspace) -> BTreeMap<String, Digest> {
@@ -112,6 +79,7 @@ fn change(kind: &str, key: &str, elements: u64, rng: &mut Rng) -> String {
         ("list", 4) => format!("LINSERT {key} BEFORE {element} {}", "y".repeat(900)),
         ("list", 5) => format!("LREM {key} 0 {element}"),
         ("list", 6) => format!("LREM {key} -1 {}", "y".repeat(900)),
+        ("list", 7) if few < 20 => format!("LMOVE {key} {key} LEFT RIGHT"),
         ("hash", 0 | 1) => format!("HDEL {key} {element}"),
         ("hash", 2) => format!(
             "HPEXPIREAT {key} 180000000000{} FIELDS 1 {element}",
@@ -130,6 +98,13 @@ fn change(kind: &str, key: &str, elements: u64, rng: &mut Rng) -> String {
         ("stream", 3) => format!("XREADGROUP GROUP g c COUNT {few} STREAMS {key} >"),
         ("stream", 4) => format!("XACK {key} g {number}-0"),
         ("stream", 5) => format!("XSETID {key} {number}-0"),
+        ("stream", 6) => match rng.below(8) {
+            0 => format!("XGROUP DESTROY {key} h"),
+            1 | 2 => format!("XGROUP CREATE {key} h 0"),
+            3 => format!("XGROUP DELCONSUMER {key} g d"),
+            4 | 5 => format!("XREADGROUP GROUP h d COUNT {few} STREAMS {key} >"),
+            _ => format!("XAUTOCLAIM {key} g d 0 {number}-0 COUNT {few}"),
+        },
         _ => addition(kind, key, number),
     }
 }
@@ -162,7 +137,14 @@ fn keyspace_of_every_type(seed: u64, elements: u64) -> Keyspace {
     for kind in TYPES {
         fill(&mut keyspace, kind, kind, elements);
     }
-    run(&mut keyspace, "XGROUP CREATE stream g 0");
+    for group in ["g", "h"] {
+        run(&mut keyspace, &format!("XGROUP CREATE stream {group} 0"));
+        let read = format!(
+            "XREADGROUP GROUP {group} c COUNT {} STREAMS stream >",
+            elements / 3
+        );
+        run(&mut keyspace, &read);
+    }
     run(&mut keyspace, "PEXPIREAT zset 1800000000000");
     keyspace
 }
@@ -177,7 +159,7 @@ fn a_snapshot_holds_large_values_as_they_were_while_they_change() {
             let kind = TYPES[rng.below(5) as usize];
             let other = TYPES[rng.below(5) as usize];
             if rng.below(300) == 0 {
-                // As a command over several shards borrows it.
+                // As an embedded store moves it between its shards.
                 let entry = keyspace.take(kind.as_bytes());
                 entry.into_iter().for_each(|entry| keyspace.put(entry));
             } else if rng.below(30 + seed * 3) == 0 {

@@ -189,6 +189,7 @@ fn require_key(cx: &mut Context<'_>, key: &[u8]) -> Result<(), ErrorReply> {
 /// Gives the entry at `from`, which exists, the name `to`.
 fn move_key(cx: &mut Context<'_>, from: &[u8], to: &[u8]) {
     let is_by_name = cx.effects.wanted() && cx.keyspace.renames_by_name(from, to);
+    let staged = cx.keyspace.take_staged(from, to);
     if !is_by_name {
         cx.effects.emit(&[b"DEL", from]);
     }
@@ -202,7 +203,10 @@ fn move_key(cx: &mut Context<'_>, from: &[u8], to: &[u8]) {
     } else if cx.effects.wanted()
         && let Some(moved) = cx.keyspace.held(to)
     {
-        moved.emit_effects(cx.effects);
+        match staged {
+            Some(staged) => staged.emit_rename(moved, cx.effects),
+            None => moved.emit_effects(cx.effects),
+        }
     }
     cx.keyspace.note_event(EventClasses::NEW, "new", to);
     cx.keyspace

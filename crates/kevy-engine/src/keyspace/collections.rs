@@ -130,11 +130,12 @@ impl Keyspace {
         let (result, gone) = self.change_quietly(hash, place, change)?;
         if let Some(entry) = gone {
             self.events.note_emptied(entry.key());
+            self.discard(entry);
         }
         Ok(result)
     }
 
-    /// As [`Keyspace::change_at`], without the event of a key that goes; gives the entry that is gone.
+    /// As [`Keyspace::change_at`], without the event of a key that goes; gives the entry that is gone, to be discarded.
     fn change_quietly<T: Collection, R>(
         &mut self,
         hash: u64,
@@ -159,7 +160,7 @@ impl Keyspace {
         self.used_bytes = (self.used_bytes + after).saturating_sub(before);
         self.part_deadline_changed(hash, part_before, part_after);
         let gone = if vacant {
-            self.remove_at(hash, place)
+            self.unlink(hash, place)
         } else {
             None
         };

@@ -2,7 +2,6 @@
 
 use super::{Entry, Keyspace};
 use crate::Effects;
-use crate::segmented::Place;
 use kevy_proto::time::UnixMillis;
 
 /// An entry outside of any keyspace: key, value, expiry and access clock as they were.
@@ -44,21 +43,15 @@ impl Detached {
 }
 
 impl Keyspace {
-    /// Takes an entry out as it is, even if its time has come.
+    /// Takes an entry out as it is, even if its time has come. A snapshot writes all that it still needs of it first.
     pub fn take(&mut self, key: &[u8]) -> Option<Detached> {
         let hash = self.table.hash(key);
         let place = self.find(hash, key)?;
-        let entry = self.remove_at(hash, place)?;
-        Some(Detached { entry })
-    }
-
-    /// Takes out the entry at `place`. A snapshot writes all that it still needs of it first.
-    pub(super) fn remove_at(&mut self, hash: u64, place: Place) -> Option<Entry> {
         let mut entry = self.unlink(hash, place)?;
         if let Some(snapshot) = &mut self.snapshot {
             snapshot.finish(&mut entry);
         }
-        Some(entry)
+        Some(Detached { entry })
     }
 
     /// Removes an entry, even if its time has come; says whether there was one.

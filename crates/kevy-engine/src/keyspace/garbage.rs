@@ -82,7 +82,9 @@ impl Keyspace {
             Some(snapshot) => snapshot.adopt(entry),
             None => Some(entry),
         };
-        if let Some(entry @ Entry::Object(_)) = entry {
+        if let Some(entry @ Entry::Object(_)) = entry
+            && let Some(entry) = self.keep_for_lender(entry)
+        {
             self.throw_away(entry);
         }
     }
@@ -98,6 +100,7 @@ impl Keyspace {
 
     /// Removes all keys, and gives up a snapshot of them.
     pub(super) fn discard_all(&mut self) {
+        self.cancel_all_stagings();
         let keys = Keys {
             table: replace(&mut self.table, SegmentedTable::new(self.seed)),
             _deadlines: [take(&mut self.deadlines), take(&mut self.part_deadlines)],

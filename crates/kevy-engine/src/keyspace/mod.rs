@@ -8,7 +8,7 @@
 //! * Changing: [`Keyspace::lookup_for_write`] gives a [`KeyAccess`]: one hash and one probe for reading and writing a key.
 //! * Moving: [`Keyspace::take`] and [`Keyspace::put`] carry an entry to another keyspace as it is.
 //! * Walking: [`Keyspace::scan`], [`Keyspace::iter`], [`Keyspace::random_entry`].
-//! * Keeping: [`Keyspace::begin_snapshot`], [`Keyspace::advance_snapshot`].
+//! * Keeping: [`Keyspace::begin_snapshot`], [`Keyspace::advance_snapshot`]; for one key [`Keyspace::begin_transfer`].
 
 mod access;
 mod blob;
@@ -23,12 +23,15 @@ mod foreign;
 mod garbage;
 mod growable;
 mod key_access;
+mod lending;
 mod object;
 mod part_expiry;
 mod prefetch;
 mod rename;
 mod search;
 mod snapshot;
+mod staging;
+mod transfer;
 mod walk;
 
 pub use access::AccessTracking;
@@ -42,10 +45,14 @@ pub use foreign::ForeignKeys;
 pub use garbage::Garbage;
 pub use growable::StringMut;
 pub use key_access::KeyAccess;
+pub use lending::{Loan, Returned};
 pub use object::Object;
 pub use prefetch::Prefetch;
 pub use rename::RenameByName;
 pub use snapshot::SnapshotProgress;
+pub use staging::Staging;
+pub(crate) use transfer::HIDDEN;
+pub use transfer::{Transfer, TransferProgress};
 pub use walk::{Cursor, Partition, ScanStep};
 
 use crate::events::Events;
@@ -112,6 +119,10 @@ pub struct Keyspace {
     snapshot: Option<Box<Snapshot>>,
     bin: garbage::Bin,
     rename_by_name: RenameByName,
+    large_value_bytes: usize,
+    stagings: Option<Box<staging::Stagings>>,
+    /// Empty between commands.
+    borrowed: Vec<lending::Borrowed>,
 }
 
 impl Keyspace {
@@ -147,6 +158,9 @@ impl Keyspace {
             snapshot: None,
             bin: garbage::Bin::default(),
             rename_by_name: RenameByName::default(),
+            large_value_bytes: garbage::LARGE_VALUE_BYTES,
+            stagings: None,
+            borrowed: Vec::new(),
         }
     }
 

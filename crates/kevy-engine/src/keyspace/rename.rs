@@ -1,7 +1,6 @@
 //! Giving a value another key, and which effects say so.
 
 use super::Keyspace;
-use super::garbage::LARGE_VALUE_BYTES;
 use kevy_proto::slot::{SlotMap, slot_of};
 
 /// When the effects of `RENAME` name the two keys in place of rebuilding the value. Whoever applies them must hold both keys in
@@ -15,6 +14,8 @@ pub enum RenameByName {
     WithinSlot,
     /// If both keys belong to one partition: effects are applied to a keyspace like this one.
     WithinPartition,
+    /// Effects are not applied anywhere: they only tell which keys have changed.
+    Always,
 }
 
 impl Keyspace {
@@ -23,19 +24,27 @@ impl Keyspace {
         self.rename_by_name = when;
     }
 
+    /// When they do.
+    pub fn rename_by_name(&self) -> RenameByName {
+        self.rename_by_name
+    }
+
     /// Whether the effects of renaming `from` may leave its value out.
     pub(crate) fn renames_by_name(&self, from: &[u8], to: &[u8]) -> bool {
         match self.rename_by_name {
             RenameByName::Never => false,
             RenameByName::WithinSlot => {
                 let bytes = self.held(from).map_or(0, super::Entry::memory_bytes);
-                bytes >= LARGE_VALUE_BYTES && slot_of(from) == slot_of(to)
+                bytes >= self.large_value_bytes && slot_of(from) == slot_of(to)
             }
-            RenameByName::WithinPartition => {
-                let map = SlotMap::new(self.partition.count);
-                map.owner_of_key(from) == map.owner_of_key(to)
-            }
+            RenameByName::WithinPartition => self.is_within_partition(from, to),
+            RenameByName::Always => true,
         }
+    }
+
+    pub(super) fn is_within_partition(&self, from: &[u8], to: &[u8]) -> bool {
+        let map = SlotMap::new(self.partition.count);
+        map.owner_of_key(from) == map.owner_of_key(to)
     }
 
     /// Gives the entry at `from` the key `to`, which is free.

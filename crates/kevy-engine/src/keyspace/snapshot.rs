@@ -7,17 +7,15 @@
 //! A large collection is written in pieces over many steps, and may change between them: it [captures](crate::value::capture)
 //! what the pieces still need. So the effects of different keys may be interleaved.
 
-use super::garbage::LARGE_VALUE_BYTES;
-use super::{Cursor, Entry, Keyspace};
+use super::{Cursor, Entry, Keyspace, Transfer, TransferProgress};
 use crate::Effects;
 use crate::segmented::{POSITIONS, Place, position};
-use crate::value::capture::{Capturable, Piece};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-/// How many bytes of large values a step writes for each entry that it is asked for.
-const BYTES_PER_ENTRY: usize = 2048;
+/// A step that is asked for so many entries writes one piece of large values.
+const ENTRIES_PER_PIECE: usize = 64;
 
 /// A snapshot being taken.
 #[derive(Debug)]
@@ -33,6 +31,7 @@ pub(super) struct Snapshot {
     /// Effects that were not taken yet.
     effects: Effects,
     entries: u64,
+    large_value_bytes: usize,
     /// A value has lost its capture.
     is_broken: bool,
 }
@@ -42,8 +41,8 @@ pub(super) struct Snapshot {
 enum Rest {
     /// All of it, before it changes: it is one allocation.
     Whole,
-    /// The pieces of its capture under the key that it had, and then these effects.
-    Pieces { key: Box<[u8]>, last: Box<Effects> },
+    /// Its pieces, under the key that it had.
+    Pieces(Transfer),
 }
 
 /// How far a snapshot is.
@@ -61,13 +60,16 @@ impl Keyspace {
     /// Begins a snapshot of all keys as they are now, in the place of one that is under way.
     pub fn begin_snapshot(&mut self) {
         self.abandon_snapshot();
+        let mut effects = Effects::on();
+        let entries = self.cancel_incoming_stagings(&mut effects);
         self.snapshot = Some(Box::new(Snapshot {
             next: 0,
             left_out: BTreeSet::new(),
             unfinished: BTreeMap::new(),
             removed: Vec::new(),
-            effects: Effects::on(),
-            entries: 0,
+            effects,
+            entries,
+            large_value_bytes: self.large_value_bytes,
             is_broken: false,
         }));
     }
@@ -82,9 +84,9 @@ impl Keyspace {
         let Some(snapshot) = self.snapshot.take() else {
             return;
         };
-        for key in snapshot.unfinished.keys() {
-            if let Some(value) = self.held_mut(key).and_then(capturable) {
-                value.end_capture();
+        for (key, rest) in &snapshot.unfinished {
+            if let (Rest::Pieces(transfer), Some(entry)) = (rest, self.held_mut(key)) {
+                transfer.abandon(entry);
             }
         }
         for (entry, _) in snapshot.removed {
@@ -101,7 +103,9 @@ impl Keyspace {
         if !snapshot.has_unfinished() {
             self.walk(&mut snapshot, count);
         }
-        let mut left_bytes = count.max(1).saturating_mul(BYTES_PER_ENTRY);
+        let mut left_bytes = count
+            .max(1)
+            .saturating_mul(self.piece_bytes().div_ceil(ENTRIES_PER_PIECE));
         while left_bytes > 0 && snapshot.has_unfinished() {
             left_bytes = self.write_unfinished(&mut snapshot, left_bytes);
         }
@@ -151,7 +155,7 @@ impl Keyspace {
                 snapshot.removed.push((entry, rest));
                 return 0;
             }
-            let written_bytes = entry.memory_bytes().max(LARGE_VALUE_BYTES);
+            let written_bytes = entry.memory_bytes().max(snapshot.large_value_bytes);
             self.throw_away(entry);
             return bytes.saturating_sub(written_bytes);
         }
@@ -166,7 +170,7 @@ impl Keyspace {
             snapshot.unfinished.insert(key, rest);
             return 0;
         }
-        bytes.saturating_sub(entry.memory_bytes().max(LARGE_VALUE_BYTES))
+        bytes.saturating_sub(entry.memory_bytes().max(snapshot.large_value_bytes))
     }
 
     /// To be called before an entry is changed.
@@ -191,9 +195,20 @@ impl Keyspace {
         }
     }
 
-    fn held_mut(&mut self, key: &[u8]) -> Option<&mut Entry> {
-        let place = self.find(self.table.hash(key), key)?;
-        self.table.get_mut(place)
+    /// Whether a snapshot has begun to write a collection in pieces, and not ended.
+    pub fn is_snapshot_in_pieces(&self) -> bool {
+        let mut unfinished = self.snapshot.iter().flat_map(|of| of.unfinished.values());
+        unfinished.any(|rest| matches!(rest, Rest::Pieces(_)))
+    }
+
+    /// Whether a snapshot has not written all of `key`. If so, it is the next to be written.
+    pub(super) fn is_needed_by_snapshot(&mut self, key: &[u8]) -> bool {
+        let hash = self.table.hash(key);
+        if let Some(place) = self.find(hash, key) {
+            self.preserve(hash, place);
+        }
+        let snapshot = self.snapshot.as_ref();
+        snapshot.is_some_and(|snapshot| snapshot.unfinished.contains_key(key))
     }
 }
 
@@ -215,6 +230,13 @@ impl Snapshot {
         if let Some(mut rest) = self.unfinished.remove(entry.key()) {
             while !self.write_piece(entry, &mut rest, usize::MAX) {}
         }
+    }
+
+    /// Another keyspace borrows an entry, and may change it. Says whether its value has to come back.
+    #[cold]
+    pub(super) fn lend(&mut self, entry: &mut Entry) -> bool {
+        self.prepare_for_change(entry);
+        self.unfinished.contains_key(entry.key())
     }
 
     /// Keeps a removed entry that is not written to its end, and gives any other back.
@@ -240,11 +262,8 @@ impl Snapshot {
     fn prepare_for_change(&mut self, entry: &mut Entry) {
         match self.unfinished.get(entry.key()) {
             Some(Rest::Whole) => self.finish(entry),
-            // What earlier changes have replaced need not stay in memory until the value's turn.
-            Some(Rest::Pieces { .. }) if let Some(value) = capturable(entry) => {
-                value.emit_replaced(&mut self.effects);
-            }
-            Some(Rest::Pieces { .. }) | None => {}
+            Some(Rest::Pieces(transfer)) => transfer.emit_replaced(entry, &mut self.effects),
+            None => {}
         }
     }
 
@@ -254,7 +273,7 @@ impl Snapshot {
 
     /// Writes an entry unless it is large; says whether it did.
     fn write_small(&mut self, entry: &Entry) -> bool {
-        let is_small = entry.memory_bytes() < LARGE_VALUE_BYTES;
+        let is_small = entry.memory_bytes() < self.large_value_bytes;
         if is_small {
             entry.emit_effects(&mut self.effects);
             self.entries += 1;
@@ -263,35 +282,26 @@ impl Snapshot {
     }
 
     fn begin_large(&mut self, entry: &mut Entry) {
-        let (key, deadline) = (Box::<[u8]>::from(entry.key()), entry.deadline_ms());
-        let rest = capturable(entry).map_or(Rest::Whole, |value| {
-            let mut last = Box::new(Effects::on());
-            self.effects.emit(&[b"DEL", &key]);
-            value.begin_capture(&key, &mut self.effects, &mut last);
-            if let Some(at) = deadline {
-                last.emit(&[
-                    b"PEXPIREAT",
-                    &key,
-                    itoa::Buffer::new().format(at).as_bytes(),
-                ]);
-            }
-            let key = key.clone();
-            Rest::Pieces { key, last }
-        });
-        self.unfinished.insert(key, rest);
+        let key = Box::<[u8]>::from(entry.key());
+        let transfer = Transfer::begin(entry, &key, &mut self.effects);
+        self.unfinished
+            .insert(key, transfer.map_or(Rest::Whole, Rest::Pieces));
         self.entries += 1;
     }
 
     /// Writes about `bytes` more of a large value; says whether that was all.
     fn write_piece(&mut self, entry: &mut Entry, rest: &mut Rest, bytes: usize) -> bool {
-        let Rest::Pieces { key, last } = rest else {
+        let Rest::Pieces(transfer) = rest else {
             entry.emit_effects(&mut self.effects);
             return true;
         };
-        match capturable(entry).and_then(|value| value.emit_piece(key, bytes, &mut self.effects)) {
-            Some(Piece::NotLast) => return false,
-            Some(Piece::Last) => self.effects.append(last),
-            None => self.note_broken(),
+        match transfer.advance(entry, bytes, &mut self.effects) {
+            TransferProgress::Running => return false,
+            TransferProgress::Complete if transfer.has_deadline() => {
+                transfer.emit_deadline(&mut self.effects);
+            }
+            TransferProgress::Complete => {}
+            TransferProgress::Lost => self.note_broken(),
         }
         true
     }
@@ -300,12 +310,5 @@ impl Snapshot {
     fn note_broken(&mut self) {
         debug_assert!(false, "a value keeps its capture until it is written");
         self.is_broken = true;
-    }
-}
-
-fn capturable(entry: &mut Entry) -> Option<&mut dyn Capturable> {
-    match entry {
-        Entry::Object(object) => object.value.capturable(),
-        Entry::String(_) => None,
     }
 }

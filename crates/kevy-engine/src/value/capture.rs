@@ -1,31 +1,69 @@
 //! A large collection as it was at one moment, written in pieces while it goes on changing.
 //!
 //! A collection that is being captured keeps whatever is about to be changed and is not written yet: single elements of hashes,
-//! sets and sorted sets, whose order of arrival does not matter, and whole blocks of lists and streams.
+//! sets and sorted sets, whose order of arrival does not matter, and whole blocks of lists and streams. A snapshot and several
+//! transfers may read one collection at a time, each with a capture of its own.
 
 use crate::Effects;
 use crate::keyspace::Value;
 use crate::segmented::{Keyed, SegmentedTable, position};
+use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
+use alloc::sync::{Arc, Weak};
 use alloc::vec::Vec;
 
 /// What an element counts for at least: the work for many short ones is in their number.
 pub(super) const LEAST_ELEMENT_BYTES: usize = 128;
 
+/// Whom a capture is for. Once this is dropped, the capture ends at the next change of its collection, wherever that is by then.
+#[derive(Debug)]
+pub(crate) struct Reader {
+    /// The key that the pieces name.
+    key: Arc<[u8]>,
+}
+
+impl Reader {
+    pub(crate) fn new(key: &[u8]) -> Self {
+        Self { key: key.into() }
+    }
+
+    pub(crate) fn key(&self) -> &[u8] {
+        &self.key
+    }
+
+    fn is(&self, other: &Weak<[u8]>) -> bool {
+        core::ptr::addr_eq(Arc::as_ptr(&self.key), other.as_ptr())
+    }
+}
+
 /// A collection in its large form.
 pub(crate) trait Capturable {
     /// Begins to capture it as it is now. Its pieces are to stand behind what this emits to `first`, and before `last`.
-    fn begin_capture(&mut self, key: &[u8], first: &mut Effects, last: &mut Effects);
+    fn begin_capture(&mut self, reader: &Reader, first: &mut Effects, last: &mut Effects);
 
     /// Emits about `bytes` more of what it held. The last piece ends the capture; `None` if there is none.
-    fn emit_piece(&mut self, key: &[u8], bytes: usize, effects: &mut Effects) -> Option<Piece>;
+    fn emit_piece(&mut self, reader: &Reader, bytes: usize, effects: &mut Effects)
+    -> Option<Piece>;
 
+    fn capture(&mut self) -> &mut dyn AnyCapture;
+}
+
+/// A [`Capture`] of whichever type of collection.
+pub(crate) trait AnyCapture {
     /// Emits what changes have replaced, if that need not wait for its turn.
-    fn emit_replaced(&mut self, _effects: &mut Effects) {}
+    fn emit_replaced(&mut self, reader: &Reader, effects: &mut Effects);
 
     /// Gives the capture up.
-    fn end_capture(&mut self);
+    fn end(&mut self, reader: &Reader);
+}
+
+/// What a collection keeps for one reader.
+pub(super) trait CaptureState {
+    /// What rebuilds the elements that were replaced, if their order does not matter.
+    fn replaced(&mut self) -> Option<&mut Effects> {
+        None
+    }
 }
 
 /// Whether a collection is written to its end.
@@ -49,9 +87,12 @@ impl Value {
     }
 }
 
-/// The state of a collection's capture, if it has one. A copy of the collection has none.
+/// The states of a collection's captures, if it has any. A copy of the collection has none.
 #[derive(Debug)]
-pub(super) struct Capture<T>(Option<Box<T>>);
+pub(super) struct Capture<T>(Option<Box<States<T>>>);
+
+#[derive(Debug)]
+struct States<T>(Vec<(Weak<[u8]>, T)>);
 
 impl<T> Default for Capture<T> {
     fn default() -> Self {
@@ -65,28 +106,79 @@ impl<T> Clone for Capture<T> {
     }
 }
 
-impl<T> Capture<T> {
-    pub(super) fn begin(&mut self, state: T) {
-        self.0 = Some(Box::new(state));
+impl<T: CaptureState> Capture<T> {
+    pub(super) fn begin(&mut self, reader: &Reader, state: T) {
+        self.prune();
+        let states = self.0.get_or_insert_with(|| Box::new(States(Vec::new())));
+        states.0.push((Arc::downgrade(&reader.key), state));
+    }
+
+    /// The states that have to hear of a change.
+    #[inline]
+    pub(super) fn all(&mut self) -> impl DoubleEndedIterator<Item = &mut T> {
+        if self.0.is_some() {
+            self.prune();
+        }
+        self.states().iter_mut().map(|(_, state)| state)
     }
 
     #[inline]
-    pub(super) fn get(&mut self) -> Option<&mut T> {
-        self.0.as_deref_mut()
+    pub(super) fn is_active(&mut self) -> bool {
+        self.all().next().is_some()
     }
 
-    pub(super) fn end(&mut self) {
-        self.0 = None;
+    /// Offers what was removed to all states. Only a second one needs a copy.
+    #[inline]
+    pub(super) fn offer<V: Clone>(&mut self, removed: V, mut keep: impl FnMut(&mut T, Cow<'_, V>)) {
+        let mut states = self.all();
+        if let Some(last) = states.next_back() {
+            states.for_each(|state| keep(state, Cow::Borrowed(&removed)));
+            keep(last, Cow::Owned(removed));
+        }
+    }
+
+    pub(super) fn get(&mut self, reader: &Reader) -> Option<&mut T> {
+        let found = self.states().iter_mut().find(|(of, _)| reader.is(of));
+        found.map(|(_, state)| state)
     }
 
     /// Ends the capture if a piece `is_last`.
-    pub(super) fn after_piece(&mut self, is_last: bool) -> Piece {
+    pub(super) fn after_piece(&mut self, reader: &Reader, is_last: bool) -> Piece {
         if is_last {
-            self.end();
+            self.end(reader);
             Piece::Last
         } else {
             Piece::NotLast
         }
+    }
+
+    #[inline]
+    fn states(&mut self) -> &mut [(Weak<[u8]>, T)] {
+        self.0.as_mut().map_or(&mut [], |states| &mut states.0)
+    }
+
+    #[cold]
+    fn prune(&mut self) {
+        self.retain(|reader| reader.strong_count() > 0);
+    }
+
+    fn retain(&mut self, is_kept: impl Fn(&Weak<[u8]>) -> bool) {
+        self.0.take_if(|states| {
+            states.0.retain(|(reader, _)| is_kept(reader));
+            states.0.is_empty()
+        });
+    }
+}
+
+impl<T: CaptureState> AnyCapture for Capture<T> {
+    fn emit_replaced(&mut self, reader: &Reader, effects: &mut Effects) {
+        if let Some(replaced) = self.get(reader).and_then(T::replaced) {
+            effects.append(replaced);
+        }
+    }
+
+    fn end(&mut self, reader: &Reader) {
+        self.retain(|of| !reader.is(of));
     }
 }
 
@@ -105,7 +197,13 @@ pub(super) struct TableCapture {
     /// Elements from `next` on that the walk is to leave out: replaced, or younger than the capture.
     left_out: BTreeSet<Box<[u8]>>,
     /// What rebuilds the elements that were replaced.
-    pub(super) replaced: Effects,
+    replaced: Effects,
+}
+
+impl CaptureState for TableCapture {
+    fn replaced(&mut self) -> Option<&mut Effects> {
+        Some(&mut self.replaced)
+    }
 }
 
 impl TableCapture {

@@ -10,6 +10,7 @@ mod capture;
 mod entries;
 mod group;
 mod id;
+mod pending_capture;
 mod radix;
 mod rebuild;
 
@@ -81,6 +82,9 @@ impl Stream {
         let removed = self.groups.remove(name);
         if let Some(group) = &removed {
             self.group_bytes -= group_bytes(name, group);
+            for capture in self.entries.capture.all() {
+                capture.groups.note_destroyed(name, group);
+            }
         }
         removed.is_some()
     }
@@ -93,7 +97,13 @@ impl Stream {
     ) -> Option<R> {
         let group = self.groups.get_mut(name)?;
         let before = group.heap_bytes();
+        group.replaced = self.entries.capture.is_active().then(alloc::vec::Vec::new);
         let result = change(&self.entries, group);
+        if let Some(replaced) = group.replaced.take() {
+            for capture in self.entries.capture.all() {
+                capture.groups.preserve(name, &replaced);
+            }
+        }
         self.group_bytes = self.group_bytes - before + group.heap_bytes();
         Some(result)
     }

@@ -5,7 +5,9 @@ use super::field::{Field, OwnField};
 use crate::Effects;
 use crate::keyspace::allocated;
 use crate::segmented::SegmentedTable;
-use crate::value::capture::{Capturable, Capture, Piece, TableCapture, elements_in};
+use crate::value::capture::{
+    AnyCapture, Capturable, Capture, Piece, Reader, TableCapture, elements_in,
+};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use kevy_proto::rng::Rng;
@@ -142,7 +144,7 @@ impl Large {
     /// To be called before a field is added, changed or removed.
     #[inline]
     fn preserve(&mut self, name: &[u8]) {
-        if let Some(capture) = self.capture.get() {
+        for capture in self.capture.all() {
             capture.preserve(&self.table, name, |key, own, effects| {
                 emit_fields(key, || core::iter::once(own.field()), effects);
             });
@@ -168,25 +170,28 @@ impl Large {
 }
 
 impl Capturable for Large {
-    fn begin_capture(&mut self, key: &[u8], _: &mut Effects, _: &mut Effects) {
-        self.capture.begin(TableCapture::new(key));
+    fn begin_capture(&mut self, reader: &Reader, _: &mut Effects, _: &mut Effects) {
+        self.capture.begin(reader, TableCapture::new(reader.key()));
     }
 
-    fn emit_piece(&mut self, key: &[u8], bytes: usize, effects: &mut Effects) -> Option<Piece> {
+    fn emit_piece(
+        &mut self,
+        reader: &Reader,
+        bytes: usize,
+        effects: &mut Effects,
+    ) -> Option<Piece> {
         let count = elements_in(bytes, self.len(), self.heap_bytes());
-        self.emit_replaced(effects);
-        let (fields, is_last) = self.capture.get()?.advance(&self.table, count);
-        emit_fields(key, || fields.iter().map(|own| own.field()), effects);
-        Some(self.capture.after_piece(is_last))
+        self.capture.emit_replaced(reader, effects);
+        let (fields, is_last) = self.capture.get(reader)?.advance(&self.table, count);
+        emit_fields(
+            reader.key(),
+            || fields.iter().map(|own| own.field()),
+            effects,
+        );
+        Some(self.capture.after_piece(reader, is_last))
     }
 
-    fn emit_replaced(&mut self, effects: &mut Effects) {
-        if let Some(capture) = self.capture.get() {
-            effects.append(&mut capture.replaced);
-        }
-    }
-
-    fn end_capture(&mut self) {
-        self.capture.end();
+    fn capture(&mut self) -> &mut dyn AnyCapture {
+        &mut self.capture
     }
 }

@@ -2,7 +2,7 @@
 
 use super::packed::Packed;
 use crate::Effects;
-use crate::value::capture::LEAST_ELEMENT_BYTES;
+use crate::value::capture::{CaptureState, LEAST_ELEMENT_BYTES};
 use crate::value::emit_in_batches;
 use alloc::collections::{BTreeMap, VecDeque};
 use core::ops::Range;
@@ -22,6 +22,8 @@ pub(super) struct ListCapture {
     /// The numbers of those that are not written.
     left: Range<u32>,
 }
+
+impl CaptureState for ListCapture {}
 
 impl ListCapture {
     pub(super) fn new(pieces: usize) -> Self {

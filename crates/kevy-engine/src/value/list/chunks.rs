@@ -7,7 +7,7 @@ use super::capture::ListCapture;
 use super::packed::Packed;
 use super::{End, Limit};
 use crate::Effects;
-use crate::value::capture::{Capturable, Capture, Piece};
+use crate::value::capture::{AnyCapture, Capturable, Capture, Piece, Reader};
 use alloc::collections::VecDeque;
 use core::ops::Range;
 
@@ -64,7 +64,7 @@ impl Chunks {
     }
 
     pub(super) fn is_captured(&mut self) -> bool {
-        self.capture.get().is_some()
+        self.capture.is_active()
     }
 
     pub(super) fn len(&self) -> usize {
@@ -190,7 +190,7 @@ impl Chunks {
                 removed
             });
         }
-        if let Some(capture) = self.capture.get() {
+        for capture in self.capture.all() {
             capture.note_emptied(&self.pieces);
         }
         self.pieces.retain(|piece| !piece.is_empty());
@@ -229,7 +229,7 @@ impl Chunks {
     /// Changes piece `number` and keeps the sums.
     fn change<R>(&mut self, number: usize, change: impl FnOnce(&mut Packed) -> R) -> R {
         let piece = &mut self.pieces[number];
-        if let Some(capture) = self.capture.get() {
+        for capture in self.capture.all() {
             capture.preserve(number, || piece.clone());
         }
         self.len -= piece.len();
@@ -244,7 +244,7 @@ impl Chunks {
         self.len += piece.len();
         self.piece_bytes += piece.heap_bytes();
         self.pieces.insert(number, piece);
-        if let Some(capture) = self.capture.get() {
+        for capture in self.capture.all() {
             capture.note_added(number);
         }
     }
@@ -259,12 +259,12 @@ impl Chunks {
         for (number, piece) in numbers.clone().zip(self.pieces.drain(numbers.clone())) {
             self.len -= piece.len();
             self.piece_bytes -= piece.heap_bytes();
-            if let Some(capture) = self.capture.get() {
-                capture.preserve(number, || piece);
-            }
+            self.capture.offer(piece, |capture, piece| {
+                capture.preserve(number, || piece.into_owned());
+            });
         }
-        if let Some(capture) = self.capture.get() {
-            capture.note_removed(numbers);
+        for capture in self.capture.all() {
+            capture.note_removed(numbers.clone());
         }
         if self.pieces.len() < self.pieces.capacity() / 4 {
             self.pieces.shrink_to(self.pieces.len() * 2);
@@ -273,16 +273,23 @@ impl Chunks {
 }
 
 impl Capturable for Chunks {
-    fn begin_capture(&mut self, _: &[u8], _: &mut Effects, _: &mut Effects) {
-        self.capture.begin(ListCapture::new(self.pieces.len()));
+    fn begin_capture(&mut self, reader: &Reader, _: &mut Effects, _: &mut Effects) {
+        self.capture
+            .begin(reader, ListCapture::new(self.pieces.len()));
     }
 
-    fn emit_piece(&mut self, key: &[u8], bytes: usize, effects: &mut Effects) -> Option<Piece> {
-        let is_last = self.capture.get()?.emit(&self.pieces, key, bytes, effects);
-        Some(self.capture.after_piece(is_last))
+    fn emit_piece(
+        &mut self,
+        reader: &Reader,
+        bytes: usize,
+        effects: &mut Effects,
+    ) -> Option<Piece> {
+        let capture = self.capture.get(reader)?;
+        let is_last = capture.emit(&self.pieces, reader.key(), bytes, effects);
+        Some(self.capture.after_piece(reader, is_last))
     }
 
-    fn end_capture(&mut self) {
-        self.capture.end();
+    fn capture(&mut self) -> &mut dyn AnyCapture {
+        &mut self.capture
     }
 }

@@ -3,7 +3,9 @@
 use crate::Effects;
 use crate::keyspace::allocated;
 use crate::segmented::SegmentedTable;
-use crate::value::capture::{Capturable, Capture, Piece, TableCapture, elements_in};
+use crate::value::capture::{
+    AnyCapture, Capturable, Capture, Piece, Reader, TableCapture, elements_in,
+};
 use crate::value::emit_in_batches;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -68,13 +70,13 @@ impl Large {
     }
 
     pub(super) fn is_captured(&mut self) -> bool {
-        self.capture.get().is_some()
+        self.capture.is_active()
     }
 
     /// To be called before a member is added or removed.
     #[inline]
     fn preserve(&mut self, member: &[u8]) {
-        if let Some(capture) = self.capture.get() {
+        for capture in self.capture.all() {
             capture.preserve(&self.table, member, |key, _, effects| {
                 effects.emit(&[b"SADD", key, member]);
             });
@@ -100,30 +102,29 @@ impl Large {
 }
 
 impl Capturable for Large {
-    fn begin_capture(&mut self, key: &[u8], _: &mut Effects, _: &mut Effects) {
-        self.capture.begin(TableCapture::new(key));
+    fn begin_capture(&mut self, reader: &Reader, _: &mut Effects, _: &mut Effects) {
+        self.capture.begin(reader, TableCapture::new(reader.key()));
     }
 
-    fn emit_piece(&mut self, key: &[u8], bytes: usize, effects: &mut Effects) -> Option<Piece> {
+    fn emit_piece(
+        &mut self,
+        reader: &Reader,
+        bytes: usize,
+        effects: &mut Effects,
+    ) -> Option<Piece> {
         let count = elements_in(bytes, self.len(), self.heap_bytes());
-        self.emit_replaced(effects);
-        let (members, is_last) = self.capture.get()?.advance(&self.table, count);
+        self.capture.emit_replaced(reader, effects);
+        let (members, is_last) = self.capture.get(reader)?.advance(&self.table, count);
         emit_in_batches(
             effects,
             b"SADD",
-            key,
+            reader.key(),
             members.iter().map(|member| &member[..]),
         );
-        Some(self.capture.after_piece(is_last))
+        Some(self.capture.after_piece(reader, is_last))
     }
 
-    fn emit_replaced(&mut self, effects: &mut Effects) {
-        if let Some(capture) = self.capture.get() {
-            effects.append(&mut capture.replaced);
-        }
-    }
-
-    fn end_capture(&mut self) {
-        self.capture.end();
+    fn capture(&mut self) -> &mut dyn AnyCapture {
+        &mut self.capture
     }
 }

@@ -3,6 +3,7 @@
 use super::emit_additions;
 use super::score::compare;
 use crate::Effects;
+use crate::value::capture::CaptureState;
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -21,7 +22,13 @@ pub(super) struct SortedSetCapture {
     /// Members ahead of the walk that it is to leave out: they got their score after the capture began.
     left_out: BTreeSet<Box<[u8]>>,
     /// What rebuilds the elements that were replaced.
-    pub(super) replaced: Effects,
+    replaced: Effects,
+}
+
+impl CaptureState for SortedSetCapture {
+    fn replaced(&mut self) -> Option<&mut Effects> {
+        Some(&mut self.replaced)
+    }
 }
 
 impl SortedSetCapture {

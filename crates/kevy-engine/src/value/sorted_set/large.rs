@@ -5,7 +5,7 @@ use super::members::Members;
 use super::ranking::{self, Element, Ranking};
 use super::score::compare;
 use crate::Effects;
-use crate::value::capture::{Capturable, Capture, Piece, elements_in};
+use crate::value::capture::{AnyCapture, Capturable, Capture, Piece, Reader, elements_in};
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::ops::Range;
@@ -95,7 +95,7 @@ impl Large {
 
     /// Adds a member that is not there.
     pub(super) fn insert(&mut self, member: &[u8], score: f64) {
-        if let Some(capture) = self.capture.get() {
+        for capture in self.capture.all() {
             capture.preserve(member, None, Some(score));
         }
         let id = self.members.insert(member, score);
@@ -149,7 +149,7 @@ impl Large {
     /// To be called before member `id` gets a new score, or is removed.
     #[inline]
     fn preserve(&mut self, id: u32, new: Option<f64>) {
-        if let Some(capture) = self.capture.get() {
+        for capture in self.capture.all() {
             capture.preserve(self.members.member(id), Some(self.members.score(id)), new);
         }
     }
@@ -177,29 +177,29 @@ impl Large {
 }
 
 impl Capturable for Large {
-    fn begin_capture(&mut self, key: &[u8], _: &mut Effects, _: &mut Effects) {
+    fn begin_capture(&mut self, reader: &Reader, _: &mut Effects, _: &mut Effects) {
         let last = self.len().checked_sub(1).and_then(|rank| self.at(rank));
-        self.capture.begin(SortedSetCapture::new(key, last));
+        self.capture
+            .begin(reader, SortedSetCapture::new(reader.key(), last));
     }
 
-    fn emit_piece(&mut self, _: &[u8], bytes: usize, effects: &mut Effects) -> Option<Piece> {
+    fn emit_piece(
+        &mut self,
+        reader: &Reader,
+        bytes: usize,
+        effects: &mut Effects,
+    ) -> Option<Piece> {
         let count = elements_in(bytes, self.len(), self.heap_bytes());
-        let (capture, members) = (self.capture.get()?, &self.members);
+        let (capture, members) = (self.capture.get(reader)?, &self.members);
         let has_passed = |e: Element| capture.has_passed((members.member(e.id), e.score));
         let ranks = self.ranking.position(&has_passed)..members.len();
         let elements = self.ranking.range(ranks);
         let is_last = capture.emit(Elements { members, elements }, count, effects);
-        Some(self.capture.after_piece(is_last))
+        Some(self.capture.after_piece(reader, is_last))
     }
 
-    fn emit_replaced(&mut self, effects: &mut Effects) {
-        if let Some(capture) = self.capture.get() {
-            effects.append(&mut capture.replaced);
-        }
-    }
-
-    fn end_capture(&mut self) {
-        self.capture.end();
+    fn capture(&mut self) -> &mut dyn AnyCapture {
+        &mut self.capture
     }
 }
 

@@ -1,9 +1,12 @@
-//! The capture of a stream: its blocks as they were, in order. Groups and their pending entries are written at once.
+//! The capture of a stream: its blocks as they were, in order, between two walks over its pending entries.
 
 use super::block::Block;
+use super::pending_capture::PendingCapture;
 use super::{Stream, StreamId, rebuild};
 use crate::Effects;
-use crate::value::capture::{Capturable, LEAST_ELEMENT_BYTES, Piece};
+use crate::value::capture::{
+    AnyCapture, Capturable, CaptureState, LEAST_ELEMENT_BYTES, Piece, Reader,
+};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use core::ops::Bound::{self, Excluded, Included, Unbounded};
@@ -16,7 +19,19 @@ pub(super) struct StreamCapture {
     left: (Bound<StreamId>, Bound<StreamId>),
     /// Those of them that were changed or removed, as they were; `None` for one that is younger than the capture.
     saved: BTreeMap<StreamId, Option<Box<Block>>>,
+    pub(super) groups: PendingCapture,
+    stage: Stage,
 }
+
+/// What is being written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    PendingButGone,
+    Entries,
+    Pending,
+}
+
+impl CaptureState for StreamCapture {}
 
 impl StreamCapture {
     /// The block at `base` is about to be added, changed or removed. `block` gives what is there, if it is needed.
@@ -27,8 +42,8 @@ impl StreamCapture {
         }
     }
 
-    /// Emits about `bytes` more; says whether that was all.
-    pub(super) fn emit(
+    /// Emits about `bytes` more of the blocks; says whether that was all.
+    fn emit_blocks(
         &mut self,
         blocks: &BTreeMap<StreamId, Box<Block>>,
         key: &[u8],
@@ -53,22 +68,74 @@ impl StreamCapture {
     }
 }
 
+/// Whether there was an entry `id` when the capture began. No block is written yet, so all that have changed are `saved`.
+fn existed(
+    id: StreamId,
+    blocks: &BTreeMap<StreamId, Box<Block>>,
+    saved: &BTreeMap<StreamId, Option<Box<Block>>>,
+) -> bool {
+    let mut below = (Unbounded, Included(id));
+    loop {
+        let live = blocks.range(below).next_back().map(|(base, _)| *base);
+        let Some(base) = live.max(saved.range(below).next_back().map(|(base, _)| *base)) else {
+            return false;
+        };
+        if let Some(block) = saved.get(&base).map_or(blocks.get(&base), Option::as_ref) {
+            let found = block
+                .walk(base)
+                .find(|entry| entry.id >= id && !entry.deleted);
+            return found.is_some_and(|entry| entry.id == id);
+        }
+        below.1 = Excluded(base);
+    }
+}
+
 impl Capturable for Stream {
-    fn begin_capture(&mut self, key: &[u8], first: &mut Effects, last: &mut Effects) {
-        let gone = rebuild::emit_before_entries(self, key, first);
-        rebuild::emit_after_entries(self, key, &gone, last);
-        let last_id = self.entries.last_id();
-        self.entries.capture.begin(StreamCapture {
-            left: (Unbounded, Included(last_id)),
+    fn begin_capture(&mut self, reader: &Reader, first: &mut Effects, last: &mut Effects) {
+        let key = reader.key();
+        if self.groups.is_empty() {
+            rebuild::emit_before_entries(self, key, first);
+        }
+        for (name, group) in self.groups() {
+            rebuild::emit_group(key, name, group, first);
+        }
+        rebuild::emit_ids(self, key, last);
+        let capture = StreamCapture {
+            left: (Unbounded, Included(self.entries.last_id())),
             saved: BTreeMap::new(),
-        });
+            groups: PendingCapture::new(&self.groups),
+            stage: Stage::PendingButGone,
+        };
+        self.entries.capture.begin(reader, capture);
     }
 
-    fn emit_piece(&mut self, key: &[u8], bytes: usize, effects: &mut Effects) -> Option<Piece> {
-        self.entries.emit_piece(key, bytes, effects)
+    fn emit_piece(
+        &mut self,
+        reader: &Reader,
+        bytes: usize,
+        effects: &mut Effects,
+    ) -> Option<Piece> {
+        let (capture, blocks) = (self.entries.capture.get(reader)?, &self.entries.blocks);
+        // A pending entry costs a search and a long request.
+        let (of, count) = (
+            (&self.groups, reader.key()),
+            bytes.div_ceil(2 * LEAST_ELEMENT_BYTES),
+        );
+        if capture.stage == Stage::PendingButGone {
+            let existed = |id| capture.left.contains(&id) && existed(id, blocks, &capture.saved);
+            if capture.groups.emit_gone(of, count, existed, effects) {
+                capture.stage = Stage::Entries;
+            }
+        }
+        if capture.stage == Stage::Entries && capture.emit_blocks(blocks, of.1, bytes, effects) {
+            capture.stage = Stage::Pending;
+        }
+        let is_last =
+            capture.stage == Stage::Pending && capture.groups.emit_rest(of, count, effects);
+        Some(self.entries.capture.after_piece(reader, is_last))
     }
 
-    fn end_capture(&mut self) {
-        self.entries.capture.end();
+    fn capture(&mut self) -> &mut dyn AnyCapture {
+        &mut self.entries.capture
     }
 }

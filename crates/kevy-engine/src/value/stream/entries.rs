@@ -5,9 +5,8 @@ use super::block::{Block, Entry};
 use super::capture::StreamCapture;
 use super::radix::nodes_added;
 use super::tree_bytes;
-use crate::Effects;
 use crate::value::EncodingLimits;
-use crate::value::capture::{Capture, Piece};
+use crate::value::capture::Capture;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -20,7 +19,7 @@ const LARGEST_BLOCK_BYTES: usize = 1 << 30;
 #[derive(Clone, Debug, Default)]
 pub struct Entries {
     /// By the id of the first entry that a block had.
-    blocks: BTreeMap<StreamId, Box<Block>>,
+    pub(super) blocks: BTreeMap<StreamId, Box<Block>>,
     /// Live entries.
     length: u64,
     first_id: StreamId,
@@ -151,7 +150,7 @@ impl Entries {
         }
         if let Some(mut last) = self.blocks.last_entry() {
             let (base, block) = (*last.key(), last.get_mut());
-            if let Some(capture) = self.capture.get() {
+            for capture in self.capture.all() {
                 capture.preserve(base, || Some(block.clone()));
             }
             self.block_bytes -= block.heap_bytes();
@@ -183,28 +182,17 @@ impl Entries {
         if let Some(block) = self.blocks.remove(&base) {
             self.block_bytes -= block.heap_bytes();
             self.nodes_below_root -= nodes_added(base, &self.blocks);
-            if let Some(capture) = self.capture.get() {
-                capture.preserve(base, || Some(block));
-            }
+            self.capture.offer(block, |capture, block| {
+                capture.preserve(base, || Some(block.into_owned()));
+            });
         }
     }
 
     /// To be called before the block at `base` is added or changed.
     fn preserve(&mut self, base: StreamId) {
-        if let Some(capture) = self.capture.get() {
+        for capture in self.capture.all() {
             capture.preserve(base, || self.blocks.get(&base).cloned());
         }
-    }
-
-    /// As [`Capturable::emit_piece`](crate::value::capture::Capturable::emit_piece).
-    pub(super) fn emit_piece(
-        &mut self,
-        key: &[u8],
-        bytes: usize,
-        effects: &mut Effects,
-    ) -> Option<Piece> {
-        let is_last = self.capture.get()?.emit(&self.blocks, key, bytes, effects);
-        Some(self.capture.after_piece(is_last))
     }
 
     /// Removes an entry; says whether it was there.

@@ -19,6 +19,8 @@ pub struct Group {
     free: Vec<ConsumerNumber>,
     numbers: BTreeMap<Arc<[u8]>, ConsumerNumber>,
     name_bytes: usize,
+    /// Set during a change of a stream that is captured: what was pending under each id that has changed, in order.
+    pub(super) replaced: Option<Vec<(StreamId, Option<Pending>)>>,
 }
 
 /// An entry delivered and not acknowledged.
@@ -34,7 +36,7 @@ pub struct Pending {
 
 /// A consumer in its group, as long as it is not removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ConsumerNumber(u32);
+pub struct ConsumerNumber(pub(super) u32);
 
 /// A consumer of a group.
 #[derive(Clone, Debug)]
@@ -141,7 +143,8 @@ impl Group {
         let consumer = self.consumers.get_mut(number.0 as usize)?.take()?;
         self.name_bytes -= name.len();
         for id in &consumer.pending {
-            self.pending.remove(id);
+            let before = self.pending.remove(id);
+            self.note_replaced(*id, before);
         }
         self.free.push(number);
         Some(consumer.pending.len())
@@ -190,6 +193,7 @@ impl Group {
         };
         consumer.pending.insert(id);
         let before = self.pending.insert(id, pending);
+        self.note_replaced(id, before);
         let previous = before.map(|before| before.consumer);
         if let Some(previous) = previous.filter(|previous| *previous != pending.consumer)
             && let Some(previous) = self.slot(previous)
@@ -203,10 +207,25 @@ impl Group {
         let Some(pending) = self.pending.remove(&id) else {
             return false;
         };
+        self.note_replaced(id, Some(pending));
         if let Some(consumer) = self.slot(pending.consumer) {
             consumer.pending.remove(&id);
         }
         true
+    }
+
+    fn note_replaced(&mut self, id: StreamId, before: Option<Pending>) {
+        if let Some(replaced) = &mut self.replaced {
+            replaced.push((id, before));
+        }
+    }
+
+    /// The names of the consumers, by number.
+    pub(super) fn consumer_names(&self) -> Vec<Option<Arc<[u8]>>> {
+        let consumers = self.consumers.iter();
+        consumers
+            .map(|slot| Some(Arc::clone(&slot.as_ref()?.name)))
+            .collect()
     }
 
     fn slot(&mut self, number: ConsumerNumber) -> Option<&mut Consumer> {

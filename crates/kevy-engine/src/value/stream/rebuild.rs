@@ -3,6 +3,7 @@
 //! Entries that are pending but deleted need care: a claim needs an entry. So such entries are added first, claimed, and
 //! removed by a trim, which leaves no trace; then the last id is set back and the entries that are there follow.
 
+use super::group::Consumer;
 use super::{Entry, Group, Pending, Stream, StreamId};
 use crate::Effects;
 use alloc::collections::BTreeSet;
@@ -28,21 +29,29 @@ pub(super) fn emit_before_entries(
         gone.insert(StreamId { ms: 0, seq: 1 });
     }
     for id in &gone {
-        effects.emit(&[b"XADD", key, id.text().as_bytes(), b"", b""]);
+        emit_placeholder(key, *id, effects);
     }
     for (name, group) in stream.groups() {
         emit_group(key, name, group, effects);
         emit_pending(key, name, group, effects, |id| gone.contains(&id));
     }
     if !gone.is_empty() {
-        effects.emit(&[b"XTRIM", key, b"MAXLEN", b"=", b"0"]);
-        effects.emit(&[b"XSETID", key, StreamId::MIN.text().as_bytes()]);
+        emit_removal_of_placeholders(key, effects);
     }
     gone
 }
 
+pub(super) fn emit_placeholder(key: &[u8], id: StreamId, effects: &mut Effects) {
+    effects.emit(&[b"XADD", key, id.text().as_bytes(), b"", b""]);
+}
+
+pub(super) fn emit_removal_of_placeholders(key: &[u8], effects: &mut Effects) {
+    effects.emit(&[b"XTRIM", key, b"MAXLEN", b"=", b"0"]);
+    effects.emit(&[b"XSETID", key, StreamId::MIN.text().as_bytes()]);
+}
+
 /// Emits the pending entries that are not `gone`, and the stream's counters.
-pub(super) fn emit_after_entries(
+fn emit_after_entries(
     stream: &Stream,
     key: &[u8],
     gone: &BTreeSet<StreamId>,
@@ -91,7 +100,7 @@ pub(super) fn emit_entries<'a>(
     }
 }
 
-fn emit_group(key: &[u8], name: &[u8], group: &Group, effects: &mut Effects) {
+pub(super) fn emit_group(key: &[u8], name: &[u8], group: &Group, effects: &mut Effects) {
     let mut digits = itoa::Buffer::new();
     effects.emit(&[
         b"XGROUP",
@@ -117,25 +126,25 @@ fn emit_pending(
 ) {
     let pending = group.pending_range(StreamId::MIN, StreamId::MAX);
     for (id, pending) in pending.filter(|(id, _)| wanted(*id)) {
-        emit_claim(key, name, group, (id, pending), effects);
+        let consumer = group.consumer(pending.consumer).map(Consumer::name);
+        emit_claim(key, name, consumer, (id, pending), effects);
     }
 }
 
 /// Emits the request that makes one entry pending as it is.
-fn emit_claim(
+pub(super) fn emit_claim(
     key: &[u8],
     name: &[u8],
-    group: &Group,
+    consumer: Option<&[u8]>,
     (id, pending): (StreamId, &Pending),
     effects: &mut Effects,
 ) {
-    let consumer = group.consumer(pending.consumer);
     let (mut time, mut count) = (itoa::Buffer::new(), itoa::Buffer::new());
     effects.emit(&[
         b"XCLAIM",
         key,
         name,
-        consumer.map_or(b"", |consumer| consumer.name()),
+        consumer.unwrap_or_default(),
         b"0",
         id.text().as_bytes(),
         b"TIME",
@@ -147,7 +156,7 @@ fn emit_claim(
     ]);
 }
 
-fn emit_ids(stream: &Stream, key: &[u8], effects: &mut Effects) {
+pub(super) fn emit_ids(stream: &Stream, key: &[u8], effects: &mut Effects) {
     let entries = &stream.entries;
     let mut digits = itoa::Buffer::new();
     let (last, deleted) = (entries.last_id(), entries.max_deleted_id());

@@ -1,0 +1,355 @@
+//! A `RENAME` whose effects must carry a large value: the value goes ahead in pieces, under a hidden *staging key* of the new
+//! key's slot. Changes of the value follow it there. The rename itself then only has to give the staging key its name.
+//!
+//! The staging key exists in the destination's log and on replicas, never in the destination's keyspace.
+
+use super::transfer::{HIDDEN, with_deadline_effect};
+use super::{Entry, Keyspace, Transfer, TransferProgress};
+use crate::Effects;
+use crate::commands::CommandIndex;
+use alloc::boxed::Box;
+use alloc::collections::VecDeque;
+use alloc::format;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use bytes::BytesMut;
+use core::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use kevy_proto::log::{Requests, key_of_effect, push_request};
+use kevy_proto::resp::Args;
+use kevy_proto::slot::slot_of;
+
+/// How many staging keys the log of one keyspace may hold.
+const STAGING_KEYS: usize = 256;
+/// How many bytes of changes may wait for the pieces of a value, unless the value is larger.
+const CHANGES_BYTES: usize = 64 * 1024 * 1024;
+
+/// The claim on a staging key. Dropping it cancels the staging, unless a `RENAME` has used it.
+#[derive(Debug)]
+pub struct Staging(Arc<StagingKey>);
+
+/// What both keyspaces know.
+#[derive(Debug)]
+struct StagingKey {
+    name: Box<[u8]>,
+    is_cancelled: AtomicBool,
+}
+
+/// A keyspace's part in stagings.
+#[derive(Debug, Default)]
+pub(super) struct Stagings {
+    outgoing: Vec<Outgoing>,
+    /// Staging keys that are in this keyspace's log.
+    incoming: Vec<Incoming>,
+    is_snapshot_waiting: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Outgoing {
+    key: Arc<StagingKey>,
+    from: Box<[u8]>,
+    to: Box<[u8]>,
+    transfer: Transfer,
+    /// All pieces were emitted.
+    is_copied: bool,
+    /// The effects on `from` since the transfer began that were not emitted: their number and encoding, a piece each.
+    changes: VecDeque<(u64, BytesMut)>,
+    /// How many more bytes of them may wait.
+    room_bytes: usize,
+}
+
+#[derive(Debug)]
+struct Incoming {
+    key: Arc<StagingKey>,
+    /// It was there before the snapshot that waits.
+    is_awaited: bool,
+}
+
+impl Drop for Staging {
+    fn drop(&mut self) {
+        self.0.cancel();
+    }
+}
+
+impl StagingKey {
+    fn cancel(&self) {
+        self.is_cancelled.store(true, SeqCst);
+    }
+
+    fn is_valid(&self) -> bool {
+        !self.is_cancelled.load(SeqCst)
+    }
+}
+
+impl Keyspace {
+    /// Whether the effects of renaming `from`, which is of this keyspace, would carry more than a piece.
+    pub fn needs_staging(&mut self, from: &[u8], to: &[u8]) -> bool {
+        from != to && self.has_pieces(from) && !self.renames_by_name(from, to)
+    }
+
+    /// On the destination: reserves a staging key for `to`, unless there are too many. `random` makes its name unique.
+    pub fn reserve_staging(&mut self, to: &[u8], random: u128) -> Option<Staging> {
+        let incoming = &mut self.stagings.get_or_insert_default().incoming;
+        let key = Arc::new(StagingKey {
+            name: staging_name(to, random),
+            is_cancelled: AtomicBool::new(false),
+        });
+        (incoming.len() < STAGING_KEYS).then(|| {
+            incoming.push(Incoming {
+                key: Arc::clone(&key),
+                is_awaited: false,
+            });
+            Staging(key)
+        })
+    }
+
+    /// On the source: begins to stage the value at `from`. `effects` are for the destination's log, as one atomic write.
+    pub fn begin_staging(
+        &mut self,
+        staging: &Staging,
+        (from, to): (&[u8], &[u8]),
+        effects: &mut Effects,
+    ) {
+        let Some(entry) = self.held_mut(from) else {
+            return;
+        };
+        let room_bytes = entry.memory_bytes().max(CHANGES_BYTES);
+        if let Some(transfer) = Transfer::begin(entry, &staging.0.name, effects) {
+            transfer.emit_hiding(effects);
+            self.stagings
+                .get_or_insert_default()
+                .outgoing
+                .push(Outgoing {
+                    key: Arc::clone(&staging.0),
+                    from: from.into(),
+                    to: to.into(),
+                    transfer,
+                    is_copied: false,
+                    changes: VecDeque::new(),
+                    room_bytes,
+                });
+        }
+    }
+
+    /// On the source: emits the next piece, or a piece of the changes, for the destination's log. It is complete once a
+    /// `RENAME` has little left to do.
+    pub fn advance_staging(
+        &mut self,
+        staging: &Staging,
+        effects: &mut Effects,
+    ) -> TransferProgress {
+        let Some(mut outgoing) = self.take_outgoing(|of| Arc::ptr_eq(&of.key, &staging.0)) else {
+            return TransferProgress::Lost;
+        };
+        let (bytes, before) = (self.piece_bytes(), effects.len());
+        if outgoing.is_copied {
+            outgoing.emit_changes(|effect| effects.emit(effect));
+        } else {
+            let entry = self.held_mut(&outgoing.from);
+            match entry.map(|entry| outgoing.transfer.advance(entry, bytes, effects)) {
+                Some(TransferProgress::Running) => {}
+                Some(TransferProgress::Complete) => outgoing.is_copied = true,
+                Some(TransferProgress::Lost) | None => return TransferProgress::Lost,
+            }
+        }
+        if effects.len() > before {
+            outgoing.transfer.emit_hiding(effects);
+        }
+        // A snapshot would have to write the rest of a value that leaves its keyspace at once.
+        let is_needed = !self.is_within_partition(&outgoing.from, &outgoing.to)
+            && self.is_needed_by_snapshot(&outgoing.from);
+        let is_complete = outgoing.is_copied && outgoing.changes.is_empty() && !is_needed;
+        self.stagings
+            .get_or_insert_default()
+            .outgoing
+            .push(outgoing);
+        if is_complete {
+            TransferProgress::Complete
+        } else {
+            TransferProgress::Running
+        }
+    }
+
+    /// Whether [`Keyspace::note_for_stagings`] has to be called.
+    #[inline]
+    pub fn has_stagings(&self) -> bool {
+        self.stagings.is_some()
+    }
+
+    /// Takes an effect that goes into this keyspace's log, other than those of a staging itself.
+    #[cold]
+    pub fn note_for_stagings(&mut self, effect: Args<'_>) {
+        let piece_bytes = self.piece_bytes();
+        let (Some(stagings), Some(key)) = (&mut self.stagings, key_of_effect(effect)) else {
+            return;
+        };
+        for outgoing in stagings.outgoing.iter_mut().filter(|of| *of.from == *key) {
+            outgoing.keep_change(effect, piece_bytes);
+        }
+        // It was renamed or deleted.
+        for incoming in stagings.incoming.extract_if(.., |of| *of.key.name == *key) {
+            incoming.key.cancel();
+        }
+        self.forget_ended_stagings();
+    }
+
+    /// Emits the removal of staging keys that are of no more use.
+    pub fn remove_cancelled_stagings(&mut self, effects: &mut Effects) {
+        if let Some(stagings) = &mut self.stagings {
+            for incoming in stagings.incoming.extract_if(.., |of| !of.key.is_valid()) {
+                effects.emit_unnoticed(&[b"DEL", &incoming.key.name]);
+            }
+            self.forget_ended_stagings();
+        }
+    }
+
+    /// Whether a snapshot that is due should wait, because it would cancel a staging. It waits only for those that are there
+    /// when it first asks, so neither side starves.
+    pub fn stagings_delay_snapshot(&mut self) -> bool {
+        let Some(stagings) = &mut self.stagings else {
+            return false;
+        };
+        if !core::mem::replace(&mut stagings.is_snapshot_waiting, true) {
+            stagings
+                .incoming
+                .iter_mut()
+                .for_each(|of| of.is_awaited = true);
+        }
+        stagings
+            .incoming
+            .iter()
+            .any(|of| of.is_awaited && of.key.is_valid())
+    }
+
+    /// A snapshot begins. It replaces the log and lacks the pieces, so the stagings are cancelled. It gets their keys, so that
+    /// a restart from it still tells the replicas to delete them. Returns their number.
+    pub(super) fn cancel_incoming_stagings(&mut self, snapshot: &mut Effects) -> u64 {
+        let Some(stagings) = &mut self.stagings else {
+            return 0;
+        };
+        stagings.is_snapshot_waiting = false;
+        for incoming in &stagings.incoming {
+            incoming.key.cancel();
+            snapshot.emit(&[b"SET", &incoming.key.name, b"", b"PXAT", HIDDEN]);
+        }
+        stagings.incoming.len() as u64
+    }
+
+    /// All keys are gone or replaced.
+    pub(super) fn cancel_all_stagings(&mut self) {
+        if let Some(stagings) = self.stagings.take() {
+            stagings.incoming.iter().for_each(|of| of.key.cancel());
+        }
+    }
+
+    /// Takes the staging with which `from` can be renamed to `to`, if there is one.
+    pub(crate) fn take_staged(&mut self, from: &[u8], to: &[u8]) -> Option<Outgoing> {
+        self.take_outgoing(|of| of.is_copied && *of.from == *from && *of.to == *to)
+    }
+
+    fn take_outgoing(&mut self, is_wanted: impl Fn(&Outgoing) -> bool) -> Option<Outgoing> {
+        let outgoing = &mut self.stagings.as_mut()?.outgoing;
+        let at = outgoing
+            .iter()
+            .position(|of| of.key.is_valid() && is_wanted(of))?;
+        Some(outgoing.swap_remove(at))
+    }
+
+    fn forget_ended_stagings(&mut self) {
+        let Some(mut stagings) = self.stagings.take() else {
+            return;
+        };
+        for outgoing in stagings.outgoing.extract_if(.., |of| !of.key.is_valid()) {
+            if let Some(entry) = self.held_mut(&outgoing.from) {
+                outgoing.transfer.abandon(entry);
+            }
+        }
+        if !stagings.outgoing.is_empty() || !stagings.incoming.is_empty() {
+            self.stagings = Some(stagings);
+        }
+    }
+}
+
+impl Outgoing {
+    /// Emits what is left for the staging key to take the place of the new key, which holds `moved`.
+    pub(crate) fn emit_rename(mut self, moved: &Entry, effects: &mut Effects) {
+        while self.emit_changes(|effect| effects.emit_unnoticed(effect)) {}
+        effects.emit(&[b"DEL", &self.to]);
+        effects.emit_unnoticed(&[b"RENAME", &self.key.name, &self.to]);
+        with_deadline_effect(&self.to, moved.deadline_ms(), |effect| {
+            effects.emit_unnoticed(effect);
+        });
+    }
+
+    fn keep_change(&mut self, effect: Args<'_>, piece_bytes: usize) {
+        // Another value takes the key's place, or none.
+        if matches!(effect.at(0), b"DEL" | b"RENAME") {
+            return self.key.cancel();
+        }
+        if self
+            .changes
+            .back()
+            .is_none_or(|(_, bytes)| bytes.len() >= piece_bytes)
+        {
+            self.changes.push_back((0, BytesMut::new()));
+        }
+        if let Some((count, bytes)) = self.changes.back_mut() {
+            let before = bytes.len();
+            push_request(bytes, effect);
+            *count += 1;
+            match self.room_bytes.checked_sub(bytes.len() - before) {
+                Some(left) => self.room_bytes = left,
+                None => self.key.cancel(),
+            }
+        }
+    }
+
+    /// Emits the oldest piece of changes for the staging key; false if there is none.
+    fn emit_changes(&mut self, mut emit: impl FnMut(&[&[u8]])) -> bool {
+        let Some((count, bytes)) = self.changes.pop_front() else {
+            return false;
+        };
+        self.room_bytes += bytes.len();
+        let (commands, mut positions) = (CommandIndex::default(), Vec::new());
+        Requests::encoded(count, &bytes).for_each(|effect| {
+            // An effect may name its key twice, as a rotation by `LMOVE` does.
+            positions.clear();
+            if let Ok(command) = commands.find(effect) {
+                command.keys.positions(effect, &mut positions);
+            }
+            debug_assert!(!positions.is_empty(), "an effect is a command with a key");
+            let mut words: Vec<&[u8]> = effect.iter().collect();
+            positions.iter().for_each(|at| words[*at] = &self.key.name);
+            emit(&words);
+        });
+        true
+    }
+}
+
+/// A key of the same slot as `to`, so that every follower keeps both in one keyspace.
+fn staging_name(to: &[u8], random: u128) -> Box<[u8]> {
+    let suffix = format!(":renaming:{random:032x}");
+    // Some keys have no hash tag and cannot be one. Every slot has a number below 110,000.
+    let mut prefixes = [to.to_vec(), [b"{", to, b"}"].concat()].into_iter();
+    let slot = slot_of(to);
+    let has_slot = |prefix: &Vec<u8>| slot_of(&[prefix, suffix.as_bytes()].concat()) == slot;
+    let prefix = prefixes.find(has_slot).unwrap_or_else(|| {
+        let mut numbers = 0..u32::MAX;
+        let tag =
+            numbers.find(|number| slot_of(itoa::Buffer::new().format(*number).as_bytes()) == slot);
+        format!("{{{}}}", tag.unwrap_or_default()).into_bytes()
+    });
+    [&prefix, suffix.as_bytes()].concat().into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_staging_key_has_the_slot_of_the_new_key() {
+        for to in ["plain", "{tag}ged", "", "a}b", "a{}b", "{", "{}{x}"] {
+            let name = staging_name(to.as_bytes(), 7);
+            assert_eq!(slot_of(&name), slot_of(to.as_bytes()), "{to}");
+        }
+    }
+}

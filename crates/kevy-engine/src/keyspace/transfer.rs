@@ -1,0 +1,159 @@
+//! One large collection, written in pieces as it was at one moment, for a reader that takes its time.
+
+use super::{Entry, Keyspace};
+use crate::Effects;
+use crate::value::capture::{Capturable, Piece, Reader};
+use alloc::boxed::Box;
+
+/// How many times the size of a large value a piece has.
+const PIECE_FACTOR: usize = 8;
+/// A deadline that has passed for every clock. A log and a follower keep such a key, but show it to nobody.
+pub(crate) const HIDDEN: &[u8] = b"1";
+
+/// A collection on its way into effects. Dropping this gives it up.
+#[derive(Debug)]
+pub struct Transfer {
+    reader: Reader,
+    /// What follows the last piece.
+    last: Box<Effects>,
+    deadline_ms: Option<i64>,
+}
+
+/// How far a [`Transfer`] is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TransferProgress {
+    /// There is more to come.
+    Running,
+    /// All of it was emitted.
+    Complete,
+    /// The value was removed or replaced.
+    Lost,
+}
+
+impl Transfer {
+    /// Begins to rebuild `entry` under `key`, unless it is a string or one allocation.
+    pub(super) fn begin(entry: &mut Entry, key: &[u8], effects: &mut Effects) -> Option<Self> {
+        let deadline_ms = entry.deadline_ms();
+        let value = capturable(entry)?;
+        let (reader, mut last) = (Reader::new(key), Box::new(Effects::on()));
+        effects.emit(&[b"DEL", key]);
+        value.begin_capture(&reader, effects, &mut last);
+        Some(Self {
+            reader,
+            last,
+            deadline_ms,
+        })
+    }
+
+    /// Emits about `bytes` more.
+    pub(super) fn advance(
+        &mut self,
+        entry: &mut Entry,
+        bytes: usize,
+        effects: &mut Effects,
+    ) -> TransferProgress {
+        match capturable(entry).and_then(|value| value.emit_piece(&self.reader, bytes, effects)) {
+            Some(Piece::NotLast) => TransferProgress::Running,
+            Some(Piece::Last) => {
+                effects.append(&mut self.last);
+                TransferProgress::Complete
+            }
+            None => TransferProgress::Lost,
+        }
+    }
+
+    /// Emits what changes have replaced, so that it need not stay in memory until the next piece.
+    pub(super) fn emit_replaced(&self, entry: &mut Entry, effects: &mut Effects) {
+        if let Some(value) = capturable(entry) {
+            value.capture().emit_replaced(&self.reader, effects);
+        }
+    }
+
+    /// Frees what `entry` keeps for this.
+    pub(super) fn abandon(&self, entry: &mut Entry) {
+        if let Some(value) = capturable(entry) {
+            value.capture().end(&self.reader);
+        }
+    }
+
+    /// The key that its effects name.
+    pub fn key(&self) -> &[u8] {
+        self.reader.key()
+    }
+
+    /// Emits a deadline in the past. If that ends every atomic write of pieces, no reader sees a part of the value, and expiry
+    /// removes what a crash leaves.
+    pub fn emit_hiding(&self, effects: &mut Effects) {
+        effects.emit(&[b"PEXPIREAT", self.key(), HIDDEN]);
+    }
+
+    /// Emits the deadline that the value had, or that it had none.
+    pub fn emit_deadline(&self, effects: &mut Effects) {
+        with_deadline_effect(self.key(), self.deadline_ms, |effect| effects.emit(effect));
+    }
+
+    pub(super) fn has_deadline(&self) -> bool {
+        self.deadline_ms.is_some()
+    }
+}
+
+impl Keyspace {
+    /// From which size on a value is large. Simulations set less, so that their small values are written in pieces.
+    pub fn set_large_value_bytes(&mut self, bytes: usize) {
+        self.large_value_bytes = bytes.max(1);
+    }
+
+    /// About how much of a large value is written at a time.
+    pub fn piece_bytes(&self) -> usize {
+        self.large_value_bytes * PIECE_FACTOR
+    }
+
+    /// Whether `key` holds a collection of more than one piece.
+    pub fn has_pieces(&mut self, key: &[u8]) -> bool {
+        let piece_bytes = self.piece_bytes();
+        let entry = self.held_mut(key);
+        entry.is_some_and(|entry| entry.memory_bytes() > piece_bytes && capturable(entry).is_some())
+    }
+
+    /// Begins to emit what rebuilds the collection at `key`, but for its deadline. `None` if it cannot be cut into pieces.
+    pub fn begin_transfer(&mut self, key: &[u8], effects: &mut Effects) -> Option<Transfer> {
+        Transfer::begin(self.held_mut(key)?, key, effects)
+    }
+
+    /// Emits the next piece.
+    pub fn advance_transfer(
+        &mut self,
+        transfer: &mut Transfer,
+        effects: &mut Effects,
+    ) -> TransferProgress {
+        let bytes = self.piece_bytes();
+        let entry = self.held_mut(transfer.key());
+        entry.map_or(TransferProgress::Lost, |entry| {
+            transfer.advance(entry, bytes, effects)
+        })
+    }
+
+    pub(super) fn held_mut(&mut self, key: &[u8]) -> Option<&mut Entry> {
+        let place = self.find(self.table.hash(key), key)?;
+        self.table.get_mut(place)
+    }
+}
+
+/// Gives `emit` the effect after which `key` has this deadline, or none.
+pub(super) fn with_deadline_effect(
+    key: &[u8],
+    deadline_ms: Option<i64>,
+    emit: impl FnOnce(&[&[u8]]),
+) {
+    match deadline_ms {
+        Some(at) => emit(&[b"PEXPIREAT", key, itoa::Buffer::new().format(at).as_bytes()]),
+        None => emit(&[b"PERSIST", key]),
+    }
+}
+
+fn capturable(entry: &mut Entry) -> Option<&mut dyn Capturable> {
+    match entry {
+        Entry::Object(object) => object.value.capturable(),
+        Entry::String(_) => None,
+    }
+}

@@ -1,0 +1,200 @@
+//! Transfers, staged renames, and values that are borrowed while a snapshot writes them.
+
+use super::*;
+use kevy_engine::digest::TransferDigest;
+use kevy_engine::keyspace::TransferProgress;
+
+const ELEMENTS: u64 = 600;
+/// A little more than a piece.
+const STEP_BYTES: usize = 160 * 1024;
+
+/// Runs the rest of a snapshot in short steps.
+fn finish_snapshot(keyspace: &mut Keyspace, restored: &mut Keyspace) {
+    let mut progress = SnapshotProgress::Running;
+    while progress == SnapshotProgress::Running {
+        let mut effects = Effects::on();
+        progress = keyspace.advance_snapshot(64, &mut effects);
+        assert!(bytes_of(&effects) < STEP_BYTES);
+        replay(restored, &effects);
+    }
+}
+
+#[test]
+fn readers_of_one_changing_value_each_get_it_as_it_was_when_they_began() {
+    for (seed, kind) in (0..30).zip(TYPES.iter().cycle()) {
+        let mut rng = Rng::from_seed(seed);
+        let mut keyspace = keyspace_of_every_type(seed, ELEMENTS);
+        keyspace.set_large_value_bytes(256);
+        let (mut readers, mut begun) = (Vec::new(), 0);
+        while begun < 3 || !readers.is_empty() {
+            let line = change(kind, kind, ELEMENTS, &mut rng);
+            run_into(&mut keyspace, &mut Effects::off(), &line);
+            if begun < 3 && rng.below(4) == 0 {
+                let mut effects = Effects::on();
+                let transfer = keyspace.begin_transfer(kind.as_bytes(), &mut effects);
+                readers.push((
+                    transfer.expect("it is large"),
+                    effects,
+                    state(&keyspace)[*kind],
+                ));
+                begun += 1;
+            }
+            readers.retain_mut(|(transfer, effects, expected)| {
+                if keyspace.advance_transfer(transfer, effects) == TransferProgress::Running {
+                    return true;
+                }
+                let mut copy = empty();
+                transfer.emit_deadline(effects);
+                replay(&mut copy, effects);
+                assert_eq!(state(&copy)[*kind], *expected, "{kind}, seed {seed}");
+                false
+            });
+        }
+    }
+}
+
+#[test]
+fn transfers_have_the_same_digest_if_and_only_if_their_values_are_equal() {
+    let digest = |keyspace: &mut Keyspace, key: &str| {
+        let (mut effects, mut digest) = (Effects::on(), TransferDigest::default());
+        let transfer = keyspace.begin_transfer(key.as_bytes(), &mut effects);
+        let mut transfer = transfer.expect("it is large");
+        while keyspace.advance_transfer(&mut transfer, &mut effects) == TransferProgress::Running {}
+        transfer.emit_deadline(&mut effects);
+        effects.iter().for_each(|effect| digest.add(effect));
+        digest
+    };
+    let [mut one, mut other] = [1, 2].map(|seed| keyspace_of_every_type(seed, ELEMENTS));
+    other.set_large_value_bytes(1000);
+    for kind in TYPES {
+        assert_eq!(digest(&mut one, kind), digest(&mut other, kind), "{kind}");
+    }
+    let first = element(0);
+    for line in [
+        "LMOVE list list LEFT RIGHT",
+        &format!("HPEXPIREAT hash 1800000000000 FIELDS 1 {first}"),
+        &format!("HSET hash {} changed", element(1)),
+        &format!("SREM set {first}"),
+        "PERSIST zset",
+        &format!("ZINCRBY zset 1 {first}"),
+        "XACK stream g 1-0",
+    ] {
+        let key = line.split(' ').nth(1).expect("a key");
+        let before = digest(&mut one, key);
+        run(&mut one, line);
+        assert_ne!(digest(&mut one, key), before, "{line}");
+    }
+}
+
+#[test]
+fn a_staged_rename_gives_a_log_the_changed_value_and_shows_no_part_of_it() {
+    let mut completed = 0;
+    for (seed, kind) in (0..40).zip(TYPES.iter().cycle()) {
+        let mut rng = Rng::from_seed(seed);
+        let mut keyspace = keyspace_of_every_type(seed, ELEMENTS);
+        keyspace.set_large_value_bytes(256);
+        keyspace.set_rename_by_name(RenameByName::Never);
+        let mut log = empty();
+        keyspace.begin_snapshot();
+        finish_snapshot(&mut keyspace, &mut log);
+        let mut write = |keyspace: &mut Keyspace, log: &mut Keyspace, line: Option<&str>| {
+            let line = match (line, rng.below(100)) {
+                (Some(line), _) => line.to_owned(),
+                (None, 0) => upheaval(kind, "other", &mut rng),
+                (None, _) => change(kind, kind, ELEMENTS, &mut rng),
+            };
+            let mut effects = Effects::on();
+            run_into(keyspace, &mut effects, &line);
+            effects
+                .iter()
+                .for_each(|effect| keyspace.note_for_stagings(effect));
+            replay(log, &effects);
+            effects
+        };
+        let staging = keyspace.reserve_staging(b"new", seed.into()).expect("room");
+        let (mut effects, mut progress) = (Effects::on(), TransferProgress::Running);
+        keyspace.begin_staging(&staging, (kind.as_bytes(), b"new"), &mut effects);
+        while progress == TransferProgress::Running {
+            progress = keyspace.advance_staging(&staging, &mut effects);
+            replay(&mut log, &std::mem::replace(&mut effects, Effects::on()));
+            let mut others = log
+                .iter()
+                .filter(|entry| keyspace.held(entry.key()).is_none());
+            assert!(others.all(|entry| entry.deadline() == Some(UnixMillis(1))));
+            drop(others);
+            write(&mut keyspace, &mut log, None);
+        }
+        let renaming = write(&mut keyspace, &mut log, Some(&format!("RENAME {kind} new")));
+        if renaming.iter().any(|effect| effect.at(0) == b"RENAME") {
+            assert!(bytes_of(&renaming) < 8 * 1024, "{kind}, seed {seed}");
+            completed += 1;
+        }
+        drop(staging);
+        keyspace.remove_cancelled_stagings(&mut effects);
+        replay(&mut log, &effects);
+        assert_eq!(state(&log), state(&keyspace), "{kind}, seed {seed}");
+        assert!(!keyspace.has_stagings());
+    }
+    assert!((20..40).contains(&completed), "{completed}");
+}
+
+#[test]
+fn a_snapshot_cancels_a_staging_and_keeps_its_key_until_that_is_deleted() {
+    let mut keyspace = Keyspace::new(1);
+    fill(&mut keyspace, "set", "old", 3000);
+    let staging = keyspace.reserve_staging(b"new", 1).expect("room");
+    keyspace.begin_staging(&staging, (b"old", b"new"), &mut Effects::on());
+    assert!(keyspace.stagings_delay_snapshot());
+    let (mut restored, mut effects) = (empty(), Effects::on());
+    keyspace.begin_snapshot();
+    finish_snapshot(&mut keyspace, &mut restored);
+    assert_eq!(restored.len(), 2);
+    let progress = keyspace.advance_staging(&staging, &mut effects);
+    assert_eq!(progress, TransferProgress::Lost);
+    keyspace.remove_cancelled_stagings(&mut effects);
+    replay(&mut restored, &effects);
+    assert_eq!(state(&restored), state(&keyspace));
+}
+
+#[test]
+fn a_snapshot_waits_only_for_the_stagings_before_it() {
+    let mut keyspace = Keyspace::new(1);
+    let earlier = keyspace.reserve_staging(b"a", 1);
+    assert!(keyspace.stagings_delay_snapshot());
+    let _later = keyspace.reserve_staging(b"b", 2);
+    assert!(keyspace.stagings_delay_snapshot());
+    drop(earlier);
+    assert!(!keyspace.stagings_delay_snapshot());
+}
+
+#[test]
+fn a_step_of_a_snapshot_is_short_whatever_a_borrower_does_to_the_value() {
+    for line in ["LPOP a", "LTRIM a 1 0", "DEL a", "SET a v", "RENAME b a"] {
+        let (mut owner, mut borrower) = (Keyspace::new(1), Keyspace::new(2));
+        fill(&mut owner, "list", "a", 8000);
+        fill(&mut borrower, "set", "b", 3);
+        let (before, mut restored) = (state(&owner), empty());
+        owner.begin_snapshot();
+        borrower.accept_loan(owner.lend(b"a").expect("it is there"));
+        let effects = run(&mut borrower, line);
+        owner.take_back(borrower.give_back(b"a"));
+        finish_snapshot(&mut owner, &mut restored);
+        assert_eq!(state(&restored), before, "{line}");
+        replay(&mut restored, &effects);
+        assert_eq!(state(&restored), state(&owner), "{line}");
+    }
+}
+
+#[test]
+fn a_step_of_a_snapshot_is_short_however_many_entries_are_pending() {
+    let mut keyspace = Keyspace::new(1);
+    fill(&mut keyspace, "stream", "a", 12_000);
+    run(&mut keyspace, "XGROUP CREATE a g 0");
+    run(&mut keyspace, "XREADGROUP GROUP g c STREAMS a >");
+    run(&mut keyspace, "XTRIM a MAXLEN 6000");
+    let (before, mut restored) = (state(&keyspace), empty());
+    keyspace.begin_snapshot();
+    run(&mut keyspace, "XGROUP DESTROY a g");
+    finish_snapshot(&mut keyspace, &mut restored);
+    assert_eq!(state(&restored), before);
+}
