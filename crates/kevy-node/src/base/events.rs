@@ -30,6 +30,10 @@ pub enum NodeEvent<'a> {
     Shown,
     /// A snapshot was written to disk.
     SnapshotSaved,
+    /// A step of a snapshot has left a collection partly written.
+    SnapshotInPieces,
+    /// The value of a `RENAME` is in the destination's log.
+    RenameStaged,
     /// Recovery found a partial frame at the end of the log.
     TornTail,
     /// Recovery dropped a torn cross-shard transaction.

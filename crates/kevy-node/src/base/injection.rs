@@ -44,6 +44,8 @@ pub enum Mutation {
     RepeatedPublication,
     /// A primary does not send the last message of a batch to its replicas.
     LostPublication,
+    /// A sorted set is renamed without what was added to it while it was staged.
+    UnstagedChanges,
 }
 
 type IsContended = dyn FnMut(&[ShardId]) -> bool;
@@ -55,6 +57,7 @@ pub struct Injection {
     mutation: Option<Mutation>,
     is_contended: Option<Box<IsContended>>,
     listener: Option<fn(NodeEvent<'_>)>,
+    large_value_bytes: Option<usize>,
 }
 
 impl Injection {
@@ -67,6 +70,7 @@ impl Injection {
             mutation,
             is_contended: Some(Box::new(is_contended)),
             listener: None,
+            large_value_bytes: None,
         }
     }
 
@@ -74,6 +78,13 @@ impl Injection {
     #[must_use]
     pub fn with_listener(mut self, listener: fn(NodeEvent<'_>)) -> Self {
         self.listener = Some(listener);
+        self
+    }
+
+    /// Lets values count as large from this size on, if there is one.
+    #[must_use]
+    pub fn with_large_value_bytes(mut self, bytes: Option<usize>) -> Self {
+        self.large_value_bytes = bytes;
         self
     }
 }
@@ -100,6 +111,11 @@ impl Env {
                 .is_contended
                 .as_mut()
                 .is_some_and(|ask| ask(stores))
+    }
+
+    pub(crate) fn large_value_bytes(&self) -> Option<usize> {
+        let bytes = self.injection.large_value_bytes;
+        bytes.filter(|_| cfg!(feature = "mutations"))
     }
 
     #[inline]

@@ -95,7 +95,8 @@ impl Clients {
         };
         self.note_changed(env, stores, (id, key), effect, cause);
         if effect.at(0) == b"RENAME" {
-            self.note_changed(env, stores, (id, effect.at(2)), effect, cause);
+            let to = effect.at(2);
+            self.note_changed(env, stores, (env.map().owner_of_key(to), to), effect, cause);
         }
     }
 

@@ -277,6 +277,9 @@ impl Log {
             .own()
             .keyspace
             .advance_snapshot(ENTRIES_PER_STEP, &mut effects);
+        if cfg!(feature = "mutations") && stores.own().keyspace.is_snapshot_in_pieces() {
+            env.emit(NodeEvent::SnapshotInPieces);
+        }
         stores.release();
         self.journal.push_entries(effects.iter());
         match progress {

@@ -171,6 +171,9 @@ impl Shard {
         if admission == *self.stores.published_admission() {
             return;
         }
+        if admission.writes.is_some() {
+            self.exec.renames.cancel();
+        }
         // Units that take their latches late hold the permit; all others look once they have the latch.
         self.take_permit();
         if admission.writes != self.stores.published_admission().writes {

@@ -7,7 +7,7 @@ use crate::clients::Session;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::commands::{sort_follows_patterns, sort_reach};
-use kevy_engine::keyspace::ExpiryMode;
+use kevy_engine::keyspace::{ExpiryMode, RenameByName};
 use kevy_engine::{Command, Context, Wait};
 use kevy_proto::command::{Flags, Join, Keys, Placement};
 use kevy_proto::ids::ShardId;
@@ -331,7 +331,9 @@ impl Shard {
         let mut is_observed = self.stores.get(host).is_observed();
         for &(position, id) in foreign() {
             is_observed |= self.stores.get(id).is_observed();
-            self.move_entry(names.at(position), id, host);
+            if let Some(loan) = self.stores.get(id).keyspace.lend(names.at(position)) {
+                self.stores.get(host).keyspace.accept_loan(loan);
+            }
         }
         self.stores
             .effects()
@@ -345,24 +347,26 @@ impl Shard {
                 .set_expiry_mode(ExpiryMode::Hide);
         }
         let asker = self.exec.asker;
+        let by_name = self.stores.get(host).keyspace.rename_by_name();
+        if !self.durability.has_log() {
+            let keyspace = &mut self.stores.get(host).keyspace;
+            keyspace.set_rename_by_name(RenameByName::Always);
+        }
         let ran = self.call_engine(host, call, out);
-        self.stores.get(host).keyspace.set_expiry_mode(mode);
+        let keyspace = &mut self.stores.get(host).keyspace;
+        keyspace.set_expiry_mode(mode);
+        keyspace.set_rename_by_name(by_name);
         for &(position, id) in foreign() {
             if self.env.is_mutant(Mutation::LostEntries) {
                 self.stores.get(host).keyspace.take(names.at(position));
             }
-            self.move_entry(names.at(position), host, id);
+            let returned = self.stores.get(host).keyspace.give_back(names.at(position));
+            self.stores.get(id).keyspace.take_back(returned);
         }
         self.depend_on_all_read(call);
         self.record_effects_by_key(host);
         self.exec.asker = asker;
         ran
-    }
-
-    fn move_entry(&mut self, key: &[u8], from: ShardId, to: ShardId) {
-        if let Some(entry) = self.stores.get(from).keyspace.take(key) {
-            self.stores.get(to).keyspace.put(entry);
-        }
     }
 
     /// Runs a `SORT` with patterns on the keys that its collection leads to.

@@ -30,6 +30,7 @@ pub mod query;
 mod questions;
 mod queue;
 mod redirect;
+mod renames;
 mod reply_limit;
 mod request;
 pub mod restart;
@@ -70,6 +71,7 @@ pub(crate) struct Exec {
     parking: parking::Parking,
     dispatch: dispatch::Dispatch,
     barrier: barrier::Barrier,
+    renames: renames::Renames,
 
     prefetcher: prefetch::Prefetcher,
     /// Kept for its memory.
@@ -100,6 +102,7 @@ impl Exec {
             self.unit.dependencies.is_empty() && !self.reply_limit.is_exceeded,
             "no unit is at work"
         );
+        self.renames.check();
     }
 }
 

@@ -73,6 +73,9 @@ impl Shard {
                 self.park(session);
                 return Next::Wait;
             }
+            if self.wait_for_staging(session, found, args) {
+                return Next::Wait;
+            }
             self.exec.asker = session.asker();
             self.exec.unit.no_touch = session.client.no_touch;
             self.exec.unit.scanned_store = self.scanned_store(session);

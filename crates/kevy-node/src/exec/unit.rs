@@ -77,6 +77,9 @@ impl Shard {
         let (store, effects) = self.stores.with_effects(id);
         if !effects.is_empty() && self.durability.has_log() {
             effects.iter().for_each(|effect| store.log.stage(effect));
+            if store.keyspace.has_stagings() {
+                self.note_for_stagings(id);
+            }
             self.stores.stage_for_followers();
         }
         self.clients
@@ -89,10 +92,13 @@ impl Shard {
             self.stores.stage_for_followers();
             let (effects, map) = (std::mem::take(self.stores.effects()), self.env.map());
             for effect in effects.iter() {
-                self.stores
-                    .get(key_of(effect).map_or(host, |key| map.owner_of_key(key)))
-                    .log
-                    .stage(effect);
+                let store = self
+                    .stores
+                    .get(key_of(effect).map_or(host, |key| map.owner_of_key(key)));
+                store.log.stage(effect);
+                if store.keyspace.has_stagings() {
+                    store.keyspace.note_for_stagings(effect);
+                }
             }
             *self.stores.effects() = effects;
         }

@@ -206,6 +206,10 @@ impl Replication {
             cx.clients.invalidate_all_caches(cx.env);
         }
         let (store, effects) = cx.stores.with_effects(cx.env.id());
+        if store.keyspace.has_stagings() {
+            // Left from this node's time as the primary.
+            store.keyspace.note_for_stagings(args);
+        }
         let mut reply = BytesMut::new();
         let mut context = kevy_engine::Context {
             keyspace: &mut store.keyspace,

@@ -144,6 +144,7 @@ impl Replication {
         cx.log.abandon_saving();
         cx.stores.own().keyspace.set_expiry_mode(ExpiryMode::Hide);
         cx.clients.configure_store(cx.env, cx.stores, cx.env.id());
+        cx.stores.own().adopt_injection(cx.env);
         cx.clients.note_emptied(cx.stores, cx.env.id());
         cx.clients.invalidate_all_caches(cx.env);
         self.go_on_installing(cx);

@@ -85,6 +85,7 @@ impl Shard {
     /// All shards are loaded, and know it.
     pub(super) fn begin_serving(&mut self) {
         self.own_store();
+        self.stores.own().adopt_injection(&self.env);
         let recovered = self.durability.finish_loading(&self.env, &self.stores);
         self.start_replication(recovered);
         self.with_log(|log, env, stores, _| log.want_snapshot_if_due(env, stores));
@@ -207,7 +208,8 @@ impl Shard {
     }
 
     pub(super) fn begin_snapshot(&mut self) {
-        let is_in_use = self.replication_uses_snapshot();
+        let is_in_use =
+            self.replication_uses_snapshot() || self.own_store().keyspace.stagings_delay_snapshot();
         let position = self
             .replication
             .as_ref()

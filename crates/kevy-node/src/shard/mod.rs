@@ -146,6 +146,7 @@ impl Shard {
         self.clients
             .end_overdue_waits(&mut self.env, &mut self.metrics, &self.stores);
         self.resume_yielded();
+        self.drive_renames();
         self.drive_snapshots();
         if now.monotonic >= self.lifecycle.next_cron {
             self.run_cron();
@@ -235,6 +236,7 @@ impl Shard {
             self.clients.blocking_deadline(),
             log.and_then(|log| log.disk_deadline(&self.env)),
             self.roles_deadline(),
+            self.renames_deadline(),
         ];
         let cron = self.lifecycle.next_cron;
         Instant::earliest(&others).map_or(cron, |due| due.min(cron))

@@ -25,6 +25,7 @@ mod memory_tests;
 mod multi_tests;
 mod queue_tests;
 mod reload_tests;
+mod rename_tests;
 mod replica_wait_tests;
 mod scan_tests;
 mod script_tests;

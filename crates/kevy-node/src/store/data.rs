@@ -4,6 +4,7 @@ use super::log_buffer::LogBuffer;
 use super::readers::TrackingTable;
 use super::waiters::Waiters;
 use super::watches::Watches;
+use crate::base::Env;
 use kevy_config::{MaxmemoryPolicy, Settings};
 use kevy_engine::Effects;
 use kevy_engine::keyspace::{EvictionPolicy, ExpiryMode, Keyspace, RenameByName};
@@ -56,6 +57,13 @@ impl Store {
         keyspace.want_events(settings.monitoring.notify_keyspace_events);
         keyspace.want_garbage(true);
         keyspace.set_rename_by_name(rename_by_name(settings));
+    }
+
+    /// Takes what a simulation wants otherwise.
+    pub(crate) fn adopt_injection(&mut self, env: &Env) {
+        if let Some(bytes) = env.large_value_bytes() {
+            self.keyspace.set_large_value_bytes(bytes);
+        }
     }
 
     /// Whether a client watches, caches or waits for a key of this store.

@@ -17,13 +17,13 @@ const FILL: &str = "MSET a 1 b 2 c 3 d 4 e 5\r\nAPPEND text more\r\nRPUSH list a
 /// A process with files.
 pub(super) struct Durable {
     pub(super) process: Process,
-    disk: MemoryDisk,
+    pub(super) disk: MemoryDisk,
     millis: u64,
 }
 
 impl Durable {
     /// Starts it on the files of `disk`, and waits until it serves.
-    fn start(shards: u16, fsync: AppendFsync, disk: MemoryDisk, run: u64) -> Self {
+    pub(super) fn start(shards: u16, fsync: AppendFsync, disk: MemoryDisk, run: u64) -> Self {
         Self::start_with(Settings::default(), shards, fsync, disk, run)
     }
 
@@ -86,7 +86,7 @@ impl Durable {
     }
 
     /// Everything that is under way goes one step further.
-    fn turn(&mut self) {
+    pub(super) fn turn(&mut self) {
         self.millis += 5;
         let now = Now {
             monotonic: Instant::from_nanos(self.millis * 1_000_000),
@@ -113,7 +113,7 @@ impl Durable {
         at_once + &self.received(client)
     }
 
-    fn received(&mut self, client: Client) -> String {
+    pub(super) fn received(&mut self, client: Client) -> String {
         let bytes = self.process.received.remove(&client).unwrap_or_default();
         String::from_utf8(bytes).expect("text")
     }

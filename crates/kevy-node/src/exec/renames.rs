@@ -1,0 +1,321 @@
+//! A `RENAME` that would log a large value in one turn waits until the value is staged (decision 0018).
+//!
+//! The session's shard copies the value into the destination's log, a piece at a time. No key is locked meanwhile. Then the
+//! request runs as any other, and the engine uses what is staged if that is still valid.
+
+use super::command_table::{Found, Handler};
+use crate::base::{Mutation, NodeEvent, Slot};
+use crate::clients::{Session, State};
+use crate::shard::Shard;
+use kevy_engine::keyspace::{Staging, TransferProgress};
+use kevy_engine::{Command, Effects};
+use kevy_proto::ids::{ConnectionId, ShardId};
+use kevy_proto::resp::Args;
+use kevy_proto::time::Instant;
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// How many sessions of a shard have values staged at a time. The others wait in line.
+const STAGING_SESSIONS: usize = 4;
+/// How many renames of one `EXEC` are staged.
+const RENAMES_PER_REQUEST: usize = 8;
+/// How often a staging begins. A value that is replaced again and again is then logged whole.
+const ATTEMPTS: u32 = 3;
+/// How many pieces of a session may wait for the disk or for replicas. Other clients' replies wait behind them.
+const UNSETTLED_PIECES: usize = 4;
+/// How long a turn copies, and how many steps it takes at most.
+const TIME_PER_TURN: Duration = Duration::from_micros(500);
+const STEPS_PER_TURN: usize = 4;
+/// How long a session rests when a step could do nothing.
+const REST: Duration = Duration::from_millis(1);
+
+/// The sessions of one shard that wait for stagings. A session is here at most once.
+#[derive(Debug, Default)]
+pub(super) struct Renames {
+    waiting: VecDeque<Waiter>,
+    /// Counts steps, so that sessions take turns.
+    steps: usize,
+    /// The session whose next request has waited, and runs now.
+    admitted: Option<ConnectionId>,
+}
+
+#[derive(Debug)]
+struct Waiter {
+    connection: ConnectionId,
+    slot: Slot,
+    renames: Vec<Rename>,
+    /// The store and the commit of its last pieces.
+    pieces: VecDeque<(ShardId, u64)>,
+    rests_until: Instant,
+}
+
+#[derive(Debug)]
+struct Rename {
+    from: Vec<u8>,
+    to: Vec<u8>,
+    staging: Option<Staging>,
+    attempts: u32,
+}
+
+impl Renames {
+    /// Writes are refused. This node may become a replica, whose log is then not what the stagings have left.
+    pub(super) fn cancel(&mut self) {
+        let renames = self.waiting.iter_mut().flat_map(|of| &mut of.renames);
+        renames.for_each(|rename| rename.staging = None);
+    }
+
+    pub(super) fn check(&self) {
+        assert!(
+            self.admitted.is_none(),
+            "it runs in the turn that admits it"
+        );
+        let mut in_line = self.waiting.iter().skip(STAGING_SESSIONS);
+        assert!(in_line.all(|of| of.renames.iter().all(|of| of.staging.is_none())));
+    }
+}
+
+#[inline]
+fn is_rename(command: &Command) -> bool {
+    matches!(command.name, "rename" | "renamenx")
+}
+
+impl Shard {
+    /// Lets a session wait if its request, whose stores are latched, renames a large value. Returns whether it waits.
+    #[inline]
+    pub(super) fn wait_for_staging(
+        &mut self,
+        session: &mut Session,
+        found: Found,
+        args: Args<'_>,
+    ) -> bool {
+        let may_rename = match found.handler {
+            Handler::Engine(command) => is_rename(command),
+            Handler::Node(_) => session.queue.is_some(),
+        };
+        may_rename && self.wait_for_large_renames(session, found, args)
+    }
+
+    #[inline(never)]
+    fn wait_for_large_renames(
+        &mut self,
+        session: &mut Session,
+        found: Found,
+        args: Args<'_>,
+    ) -> bool {
+        let admitted = &mut self.exec.renames.admitted;
+        // The streams of scopes select effects key by key.
+        if admitted.take_if(|id| *id == session.id).is_some()
+            || !self.durability.has_log()
+            || self.env.has_scopes()
+        {
+            return false;
+        }
+        let mut renames = Vec::from_iter(self.large_rename(found, args));
+        for queued in session.queue.iter().flat_map(|queue| queue.iter()) {
+            if renames.len() < RENAMES_PER_REQUEST {
+                let found = self.commands.found(queued.index);
+                renames.extend(self.large_rename(found, queued.request.args()));
+            }
+        }
+        if renames.is_empty() || !self.may_stage() {
+            return false;
+        }
+        self.stores.release();
+        // A proxy goes home.
+        if !session.is_proxy {
+            session.state = State::Parked;
+            let waiting = &mut self.exec.renames.waiting;
+            if waiting.iter().all(|of| of.connection != session.id) {
+                waiting.push_back(Waiter {
+                    connection: session.id,
+                    slot: session.slot,
+                    renames,
+                    pieces: VecDeque::new(),
+                    rests_until: Instant::default(),
+                });
+            }
+        }
+        true
+    }
+
+    fn large_rename(&mut self, found: Found, args: Args<'_>) -> Option<Rename> {
+        let Handler::Engine(command) = found.handler else {
+            return None;
+        };
+        if !is_rename(command) {
+            return None;
+        }
+        let (from, to, map, now) = (args.at(1), args.at(2), self.env.map(), self.env.now());
+        let source = self.stores.get(map.owner_of_key(from));
+        let is_large = source.keyspace.needs_staging(from, to) && source.exists(from, now);
+        let destination = self.stores.get(map.owner_of_key(to));
+        (is_large && (command.name == "rename" || !destination.exists(to, now))).then(|| Rename {
+            from: from.to_vec(),
+            to: to.to_vec(),
+            staging: None,
+            attempts: 0,
+        })
+    }
+
+    /// Under a pause the streams to replicas must stand still.
+    fn may_stage(&self) -> bool {
+        self.write_refusal().is_none() && !self.clients.has_pause() && !self.is_shutting_down()
+    }
+
+    /// Copies some pieces, and runs the requests whose values are staged. Once a turn.
+    pub(crate) fn drive_renames(&mut self) {
+        if self.exec.renames.waiting.is_empty() {
+            return;
+        }
+        let until = self.env.clock() + TIME_PER_TURN;
+        for _ in 0..STEPS_PER_TURN {
+            let renames = &mut self.exec.renames;
+            let active = renames.waiting.len().min(STAGING_SESSIONS);
+            if active == 0 || self.env.clock() >= until {
+                return;
+            }
+            renames.steps += 1;
+            let at = renames.steps % active;
+            self.drive_waiter(at);
+        }
+    }
+
+    /// When [`Shard::drive_renames`] is due. A log that settles wakes the shard.
+    pub(crate) fn renames_deadline(&self) -> Option<Instant> {
+        let active = self.exec.renames.waiting.iter().take(STAGING_SESSIONS);
+        active
+            .filter(|of| self.has_room_for_piece(of))
+            .map(|of| of.rests_until.max(self.env.now().monotonic))
+            .min()
+    }
+
+    fn has_room_for_piece(&self, waiter: &Waiter) -> bool {
+        let oldest = waiter.pieces.len().checked_sub(UNSETTLED_PIECES);
+        oldest.is_none_or(|at| {
+            let (store, sequence) = waiter.pieces[at];
+            self.stores.watermark(store).poll(sequence, self.env.id())
+        })
+    }
+
+    fn drive_waiter(&mut self, at: usize) {
+        let Some(mut waiter) = self.exec.renames.waiting.remove(at) else {
+            return;
+        };
+        let session = self.clients.session_of(waiter.connection);
+        if session.is_none_or(|session| session.state != State::Parked) {
+            return;
+        }
+        let is_due =
+            waiter.rests_until <= self.env.now().monotonic && self.has_room_for_piece(&waiter);
+        let is_over = !self.may_stage() || (is_due && self.stage_pieces(&mut waiter));
+        self.stores.release();
+        if !is_over {
+            return self.exec.renames.waiting.insert(at, waiter);
+        }
+        if let Some(session) = self.clients.session_of(waiter.connection) {
+            session.may_dispatch = false;
+        }
+        self.exec.renames.admitted = Some(waiter.connection);
+        self.unpark(waiter.slot);
+        self.exec.renames.admitted = None;
+    }
+
+    /// Takes a step for each rename. Returns whether the request can run.
+    fn stage_pieces(&mut self, waiter: &mut Waiter) -> bool {
+        let (map, mut is_ready, mut is_idle) = (self.env.map(), true, true);
+        for rename in &mut waiter.renames {
+            let (source, destination) =
+                (map.owner_of_key(&rename.from), map.owner_of_key(&rename.to));
+            // Both at once: a `RENAME` of another client must find in the log all that the staging has emitted.
+            if !self.latch_for_staging(source, destination) {
+                is_ready = false;
+                break;
+            }
+            let mut effects = Effects::on();
+            is_ready &= self.stage_piece(rename, (source, destination), &mut effects);
+            if !effects.is_empty() {
+                let log = &mut self.stores.get(destination).log;
+                effects.iter().for_each(|effect| log.stage(effect));
+                self.stores.commit(destination, None);
+                if waiter.pieces.len() == UNSETTLED_PIECES {
+                    waiter.pieces.pop_front();
+                }
+                waiter
+                    .pieces
+                    .push_back((destination, self.stores.get(destination).log.sequence()));
+                is_idle = false;
+            }
+        }
+        if is_idle {
+            waiter.rests_until = self.env.now().monotonic + REST;
+        }
+        is_ready
+    }
+
+    fn latch_for_staging(&mut self, source: ShardId, destination: ShardId) -> bool {
+        self.stores.release();
+        self.exec.unit.wanted.clear();
+        self.exec.unit.wanted.extend([source, destination]);
+        let is_latched = !self.env.config().process.scripts.is_busy()
+            && (self.try_acquire() || self.acquire_with_permit().is_ok());
+        if is_latched {
+            self.stores.refresh_admission();
+        }
+        is_latched && !self.is_closed() && self.may_stage()
+    }
+
+    /// Returns whether there is nothing left to wait for.
+    fn stage_piece(
+        &mut self,
+        rename: &mut Rename,
+        (source, destination): (ShardId, ShardId),
+        effects: &mut Effects,
+    ) -> bool {
+        if let Some(staging) = &rename.staging {
+            match self
+                .stores
+                .get(source)
+                .keyspace
+                .advance_staging(staging, effects)
+            {
+                TransferProgress::Running => return false,
+                TransferProgress::Complete => {
+                    self.env.emit(NodeEvent::RenameStaged);
+                    return true;
+                }
+                TransferProgress::Lost => rename.staging = None,
+            }
+        }
+        let (from, to) = (&rename.from[..], &rename.to[..]);
+        if rename.attempts == ATTEMPTS || !self.stores.get(source).keyspace.needs_staging(from, to)
+        {
+            return true;
+        }
+        rename.attempts += 1;
+        let rng = self.env.rng();
+        let random = u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64());
+        rename.staging = self
+            .stores
+            .get(destination)
+            .keyspace
+            .reserve_staging(to, random);
+        if let Some(staging) = &rename.staging {
+            let keyspace = &mut self.stores.get(source).keyspace;
+            keyspace.begin_staging(staging, (from, to), effects);
+        }
+        rename.staging.is_none()
+    }
+
+    /// Tells the stagings of a latched store of the effects collected.
+    #[cold]
+    pub(super) fn note_for_stagings(&mut self, id: ShardId) {
+        let forgets = self.env.is_mutant(Mutation::UnstagedChanges);
+        let (store, effects) = self.stores.with_effects(id);
+        for effect in effects
+            .iter()
+            .filter(|effect| !forgets || effect.at(0) != b"ZADD")
+        {
+            store.keyspace.note_for_stagings(effect);
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! `RENAME` of a large value to another shard: the value reaches the log in pieces.
+
+use super::reload_tests::Durable;
+use super::*;
+use crate::log::memory_disk::MemoryDisk;
+use crate::settings::AppendFsync;
+
+const FIELDS: usize = 20_000;
+/// What a turn may log: four pieces of these fields. The value has 400 KB.
+const TURN_BYTES: usize = 100_000;
+
+/// Two shards, a large hash at `a` and a string at `b`, which belongs to the other shard.
+fn start() -> (Durable, [Client; 2]) {
+    let mut durable = Durable::start(2, AppendFsync::Everysec, MemoryDisk::default(), 2);
+    let clients = [0, 1].map(|shard| durable.process.connect(shard, 0, Door::Main));
+    for first in (0..FIELDS).step_by(1000) {
+        let add = |line, n| format!("{line} field{n:05} value:1");
+        let line = (first..first + 1000).fold("HSET a".to_owned(), add);
+        durable.process.ask(clients[0], &line);
+    }
+    durable.ask(clients[0], "SET b old\r\nPEXPIREAT a 1800000000000");
+    (durable, clients)
+}
+
+fn log_bytes(durable: &Durable) -> usize {
+    let files = durable.disk.files.iter();
+    let logs = files.filter(|(name, _)| name.rsplit('.').next() == Some("log"));
+    logs.map(|(_, bytes)| bytes.len()).sum()
+}
+
+/// Takes short turns until the client has a reply that ends so. `between` is called after each.
+fn await_reply(
+    durable: &mut Durable,
+    client: Client,
+    end: &str,
+    mut between: impl FnMut(&mut Durable),
+) {
+    let mut reply = String::new();
+    for _ in 0..1000 {
+        let before = log_bytes(durable);
+        durable.turn();
+        assert!(log_bytes(durable) < before + TURN_BYTES);
+        reply += &durable.received(client);
+        if reply.ends_with(end) {
+            return;
+        }
+        between(durable);
+    }
+    panic!("the reply is {reply:?}");
+}
+
+/// The types of both keys, the number of keys, and the digest of all, after a restart on these files.
+fn recovered(disk: &MemoryDisk) -> String {
+    let mut durable = Durable::start(2, AppendFsync::Everysec, disk.clone(), 4);
+    let client = durable.process.connect(0, 0, Door::Main);
+    contents(&mut durable, client)
+}
+
+fn contents(durable: &mut Durable, client: Client) -> String {
+    durable.ask(client, "TYPE a\r\nTYPE b\r\nDBSIZE\r\nDEBUG DIGEST")
+}
+
+#[test]
+fn a_crash_at_any_turn_leaves_the_value_whole_under_one_name() {
+    let (mut durable, [client, _]) = start();
+    let (before, mut disks) = (contents(&mut durable, client), Vec::new());
+    durable.process.send(client, b"RENAME a b\r\n");
+    await_reply(&mut durable, client, "+OK\r\n", |durable| {
+        disks.push(durable.disk.clone());
+    });
+    disks.push(durable.disk.clone());
+    let after = contents(&mut durable, client);
+    assert!(after.starts_with("+none\r\n+hash\r\n:1\r\n"), "{after}");
+    let mut states: Vec<_> = disks.iter().map(recovered).collect();
+    assert!(states.len() > 4);
+    states.dedup();
+    assert_eq!(states, [before, after]);
+}
+
+#[test]
+fn others_change_the_value_while_it_is_staged() {
+    for request in ["RENAME a b", "MULTI\r\nHSET a last 1\r\nRENAME a b\r\nEXEC"] {
+        let (mut durable, [client, other]) = start();
+        let mut changes = 0;
+        durable
+            .process
+            .send(client, format!("{request}\r\nECHO end\r\n").as_bytes());
+        await_reply(&mut durable, client, "end\r\n", |durable| {
+            changes += 1;
+            let change = format!(
+                "HDEL a field{:05}\r\nPEXPIREAT a 18000000000{changes:02}\r\n",
+                changes * 7
+            );
+            durable.process.send(other, change.as_bytes());
+        });
+        let after = contents(&mut durable, client);
+        assert!(after.starts_with("+none\r\n+hash\r\n:1\r\n"), "{after}");
+        assert!(durable.received(other).starts_with(&":1\r\n".repeat(8)));
+        assert_eq!(recovered(&durable.disk), after);
+    }
+}
+
+#[test]
+fn what_interrupts_a_staging_leaves_no_key_behind() {
+    for (interruption, reply, types) in [
+        ("BGSAVE", "+OK\r\n", "+none\r\n+hash\r\n:1\r\n"),
+        ("DEBUG LOADAOF", "+OK\r\n", "+none\r\n+hash\r\n:1\r\n"),
+        (
+            "CLIENT PAUSE 50 WRITE",
+            "+OK\r\n",
+            "+none\r\n+hash\r\n:1\r\n",
+        ),
+        ("SET a small", "+OK\r\n", "+none\r\n+string\r\n:1\r\n"),
+        ("DEL a", "no such key\r\n", "+none\r\n+string\r\n:1\r\n"),
+        ("FLUSHALL", "no such key\r\n", "+none\r\n+none\r\n:0\r\n"),
+    ] {
+        let (mut durable, [client, other]) = start();
+        durable.process.send(client, b"RENAME a b\r\n");
+        durable.turn();
+        durable
+            .process
+            .send(other, format!("{interruption}\r\n").as_bytes());
+        await_reply(&mut durable, client, reply, |_| {});
+        durable.run();
+        let after = contents(&mut durable, client);
+        assert!(after.starts_with(types), "{interruption}: {after}");
+        assert_eq!(recovered(&durable.disk), after, "{interruption}");
+        let mut shards = durable.process.shards.iter();
+        assert!(shards.all(|shard| shard.look(|store| !store.keyspace.has_stagings())));
+    }
+}
+
+#[test]
+fn a_staged_rename_tells_watchers_and_a_refused_one_logs_nothing() {
+    let (mut durable, [client, other]) = start();
+    let before = log_bytes(&durable);
+    assert_eq!(durable.ask(client, "RENAMENX a b"), ":0\r\n");
+    assert_eq!(log_bytes(&durable), before);
+    for rename in ["RENAME a b", "RENAME b a"] {
+        durable.ask(other, "WATCH b");
+        assert_eq!(durable.ask(client, rename), "+OK\r\n");
+        assert_eq!(durable.ask(other, "MULTI\r\nEXEC"), "+OK\r\n*-1\r\n");
+    }
+}
