@@ -167,9 +167,18 @@ fn min_replicas_to_write_counts_the_followers_of_each_scope() {
 fn a_returning_writer_saves_the_writes_that_were_not_replicated() {
     let mut members = start("handback = \"auto\"", "");
     members.write(A, "MSET bill:same 1 bill:changed old");
-    assert_eq!(members.connect(A).run("WAIT 2 0"), Reply::Integer(2));
+    // These are sent, compared and saved in pieces.
+    let fill = "for n = 1, 20000 do for _, key in ipairs(KEYS) do redis.call('HSET', key, n, 'value') end end";
+    let mut a = members.connect(A);
+    let filled = a.ask(&["EVAL", fill, "2", "bill:large-same", "bill:large-changed"]);
+    assert_eq!(filled, Reply::Null);
+    assert_eq!(a.run("WAIT 2 0"), Reply::Integer(2));
     members.kill(B);
     members.write(A, "MSET bill:changed tail bill:new tail");
+    assert_eq!(
+        members.connect(A).run("HSET bill:large-changed last tail"),
+        Reply::Integer(1)
+    );
     members.kill(A);
     members.start_again(B);
     // If the writer has noticed that its fallback was gone, that one needs an operator.
@@ -201,14 +210,22 @@ fn a_returning_writer_saves_the_writes_that_were_not_replicated() {
         saved.contains("SET bill:changed tail") && saved.contains("SET bill:new tail"),
         "{saved}"
     );
+    assert!(saved.contains(" last tail") && !saved.contains("bill:large-same"));
+    assert_eq!(saved.matches(" value").count(), 20_000);
+    for key in ["bill:large-same", "bill:large-changed"] {
+        assert_eq!(
+            members.connect(A).run(&format!("HLEN {key}")),
+            Reply::Integer(20_000)
+        );
+    }
     assert_eq!(
         members.info(A, "scope_unreplicated_keys").as_deref(),
-        Some("2")
+        Some("3")
     );
     assert!(
         members
             .words(A)
-            .contains("2 keys of scope 'bill:' differed"),
+            .contains("3 keys of scope 'bill:' differed"),
         "{}",
         members.words(A)
     );

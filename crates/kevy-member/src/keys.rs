@@ -46,6 +46,12 @@ pub(crate) struct Cursor {
 }
 
 impl Cursor {
+    /// Behind all keys.
+    pub(crate) const END: Self = Self {
+        store: usize::MAX,
+        position: 0,
+    };
+
     /// Locks the store in which the next step takes place.
     pub(crate) fn lock(self, stores: &mut dyn Stores) {
         stores.get(self.store);
@@ -105,27 +111,40 @@ impl Keys<'_> {
         Some(Cursor { store, position })
     }
 
-    /// One step of a walk that encodes about `most_bytes` of keys. Returns their entries, their number, and where to go on.
+    /// One step of a walk that encodes about `most_bytes` of keys. Returns their entries, their number, and where to go on. With
+    /// `large`, the step ends at a collection of more than a piece, and only adds its key there.
     pub(crate) fn read(
         &mut self,
         from: Cursor,
         most_bytes: usize,
+        mut large: Option<&mut Vec<Box<[u8]>>>,
     ) -> (BytesMut, u64, Option<Cursor>) {
         let (mut entries, mut count, mut effects) = (BytesMut::new(), 0, Effects::on());
+        let piece_bytes = self.stores.get(from.store).0.piece_bytes();
         let next = self.walk(from, |entry| {
-            effects.clear();
-            entry.emit_effects(&mut effects);
-            push_effects(&mut entries, effects.iter());
+            if let Some(large) = &mut large
+                && entry.memory_bytes() > piece_bytes
+                && entry.string().is_err()
+            {
+                large.push(entry.key().into());
+                return false;
+            }
+            push_entry(&mut entries, entry, &mut effects);
             count += 1;
             entries.len() < most_bytes
         });
         (entries, count, next)
     }
 
+    /// Locks the store of `key`.
+    pub(crate) fn keyspace_of(&mut self, key: &[u8]) -> &mut Keyspace {
+        let index = self.stores.index_of(key);
+        self.stores.get(index).0
+    }
+
     /// What `key` holds, also if it has expired.
     pub(crate) fn get(&mut self, key: &[u8]) -> Option<&Entry> {
-        let index = self.stores.index_of(key);
-        self.stores.get(index).0.held(key)
+        self.keyspace_of(key).held(key)
     }
 
     pub(crate) fn delete(&mut self, key: &[u8]) {
@@ -165,6 +184,13 @@ impl Keys<'_> {
         self.stores.record(index);
         true
     }
+}
+
+/// Appends the log entry that rebuilds a key. `effects` is a buffer.
+pub(crate) fn push_entry(out: &mut BytesMut, entry: &Entry, effects: &mut Effects) {
+    effects.clear();
+    entry.emit_effects(effects);
+    push_effects(out, effects.iter());
 }
 
 /// Runs an effect as a log is replayed: what was alive for its writer is alive here. False if it fails, or is no effect.

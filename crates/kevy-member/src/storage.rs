@@ -71,7 +71,7 @@ pub async fn read_scopes(disk: &mut impl Disk) -> Result<Memory, ScopesError> {
 pub(crate) struct Storage {
     /// The newest version of `scopes.meta` that is not durable. It goes before everything else.
     state: Option<(u64, Bytes)>,
-    /// Operations on other files, each until it has succeeded. A follower waits for its own, so there are two for each scope at most.
+    /// Operations on other files, each until it has succeeded. A follower waits for its own, but for a cut, so there are six for each scope at most.
     queue: VecDeque<(String, DiskAction)>,
     /// How many of those were asked for, and how many are done.
     asked: u64,
@@ -100,7 +100,25 @@ impl Storage {
 
     /// Writes and syncs. Returns a number for [`Storage::is_done`].
     pub(crate) fn write(&mut self, file: &str, offset: u64, bytes: Bytes) -> u64 {
-        for action in [DiskAction::Write { offset, bytes }, DiskAction::Sync] {
+        self.ask(
+            file,
+            [DiskAction::Write { offset, bytes }, DiskAction::Sync],
+        )
+    }
+
+    /// Takes back what was written from `length` on. An empty file is removed.
+    pub(crate) fn cut(&mut self, file: &str, length: u64) {
+        // Operations come in pairs, and a pair is repeated if either fails.
+        let actions = if length == 0 {
+            [DiskAction::Remove, DiskAction::Remove]
+        } else {
+            [DiskAction::Cut { length }, DiskAction::Sync]
+        };
+        self.ask(file, actions);
+    }
+
+    fn ask(&mut self, file: &str, actions: [DiskAction; 2]) -> u64 {
+        for action in actions {
             self.queue.push_back((file.to_owned(), action));
             self.asked += 1;
         }

@@ -137,4 +137,6 @@ pub enum Mutation {
     DiscardTail,
     /// A full sync omits the writes to keys that it has sent already.
     SkipRecordsInSync,
+    /// A full sync omits the last piece of a large collection.
+    SkipLastPiece,
 }

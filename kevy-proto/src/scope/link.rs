@@ -102,7 +102,8 @@ pub enum LinkFrame {
         /// All keys are sent first, mixed with the records of those that were sent.
         is_full: bool,
     },
-    /// One entry for each key, which rebuilds it.
+    /// One entry for each key, which rebuilds it. Of a large collection it is only `DEL`: its pieces follow as
+    /// [`LinkFrame::Records`] of the present offset, up to an empty one.
     Keys(Bytes),
     /// One entry for each atomic write, up to an offset.
     Records(u64, Bytes),

@@ -1,13 +1,14 @@
 //! A full sync, in place: list the keys that are here, replace them as the writer's come, and delete the rest.
 //!
 //! Keys that this member did not get from a writer may hold writes that nobody else has. Those that differ from the writer's are
-//! saved in a file, durably, before they change.
+//! saved in a file, durably, before they change. A large collection is saved in pieces before it is known to differ, and cut off
+//! the file again if the writer's pieces turn out to be the same.
 
 use crate::context::Context;
 use crate::keys::{Cursor, KEYS_PER_STEP, Keys, entries_of, first_key, key_of, replay};
 use bytes::BytesMut;
-use kevy_engine::digest::Digest;
-use kevy_engine::keyspace::{Entry, Value};
+use kevy_engine::digest::{Digest, TransferDigest};
+use kevy_engine::keyspace::{Entry, Transfer, TransferProgress, Value};
 use kevy_engine::{Effects, Keyspace};
 use kevy_proto::log::{Requests, push_request};
 use kevy_proto::resp::encode_request;
@@ -15,6 +16,12 @@ use kevy_proto::time::Now;
 use kevy_scope::moving::CHUNK_BYTES;
 use kevy_scope::{Mutation, ScopeIndex};
 use std::collections::BTreeSet;
+
+/// How much of a large value is gathered for one write and sync of the file.
+const LARGE_WRITE_BYTES: usize = 1024 * 1024;
+/// Up to so many pieces a value is compared and saved at once. It is more than one, because the writer may send a value whole
+/// that takes more memory here.
+const SMALL_PIECES: usize = 4;
 
 /// A file of keys that a resync has replaced or deleted.
 #[derive(Clone, Debug)]
@@ -37,6 +44,30 @@ pub(super) struct Resync {
     saved: Option<SavedKeys>,
     /// The write of the file that covers the next frame, or the next so many keys to delete.
     saving: Option<(u64, usize)>,
+    large: Option<Box<LargeDump>>,
+    comparison: Option<Comparison>,
+}
+
+/// A large collection on its way into the file.
+#[derive(Debug)]
+struct LargeDump {
+    transfer: Transfer,
+    /// What is not written yet.
+    bytes: BytesMut,
+    digest: TransferDigest,
+    /// Where it begins in the file.
+    offset: u64,
+    is_complete: bool,
+    /// The writer's pieces of this key come next.
+    is_compared: bool,
+}
+
+/// The last value in the file, and the writer's pieces so far.
+#[derive(Debug)]
+struct Comparison {
+    offset: u64,
+    old: TransferDigest,
+    new: TransferDigest,
 }
 
 impl Resync {
@@ -51,6 +82,8 @@ impl Resync {
                 && !cx.is_mutant(Mutation::DiscardTail),
             saved: None,
             saving: None,
+            large: None,
+            comparison: None,
         }
     }
 
@@ -61,7 +94,7 @@ impl Resync {
 
     /// Whether it takes the writer's frames now. Otherwise it needs a [`Resync::step`].
     pub(super) fn takes_frames(&self) -> bool {
-        self.listing.is_none() && !self.is_finished
+        self.listing.is_none() && self.large.is_none() && !self.is_finished
     }
 
     pub(super) fn is_over(&self) -> bool {
@@ -74,7 +107,10 @@ impl Resync {
     }
 
     /// Reports what was saved, also if the sync was interrupted.
-    pub(super) fn end(self, cx: &Context) -> Option<SavedKeys> {
+    pub(super) fn end(mut self, cx: &mut Context) -> Option<SavedKeys> {
+        if let Some(large) = self.large.take() {
+            self.cut(cx, large.offset);
+        }
         self.saved.inspect(|SavedKeys { file, keys, .. }| {
             tracing::warn!(
                 "{keys} keys of scope '{}' differed from the current writer's, and their values here are saved in {file}. \
@@ -84,8 +120,11 @@ impl Resync {
         })
     }
 
-    /// Lists some keys, or deletes some that the writer does not have.
+    /// Lists some keys, saves a piece of a large one, or deletes some that the writer does not have.
     pub(super) fn step(&mut self, cx: &mut Context, keys: &mut Keys<'_>) {
+        if let Some(large) = self.large.take() {
+            return self.save_piece(cx, keys, large);
+        }
         if let Some(cursor) = self.listing {
             self.listing = keys.walk(cursor, |entry| {
                 self.old.insert(entry.key().into());
@@ -100,6 +139,14 @@ impl Resync {
         let count = match self.saving.take() {
             Some((_, count)) => count,
             None if self.must_save => {
+                let mut next = self.old.iter().take(KEYS_PER_STEP);
+                if let Some(key) = next
+                    .find(|key| is_large(keys, key) && alive(keys, key).is_some())
+                    .cloned()
+                    && self.begin_large(keys, &key, false)
+                {
+                    return;
+                }
                 let (mut dump, mut count) = (Dump::default(), 0);
                 for key in self.old.iter().take(KEYS_PER_STEP) {
                     if dump.bytes.len() >= CHUNK_BYTES {
@@ -131,24 +178,117 @@ impl Resync {
         if !self.must_save || self.saving.take().is_some() {
             return true;
         }
+        self.compare(cx, entries, are_keys);
         let mut changed = BTreeSet::new();
         for requests in entries_of(entries) {
             if are_keys {
                 let (key, now) = (first_key(&requests), keys.now);
-                if keys
-                    .get(&key)
-                    .is_none_or(|old| has_same_value(old, &requests, now))
+                if begins_pieces(&requests)
+                    && self.old.contains(&key[..])
+                    && self.begin_large(keys, &key, true)
+                {
+                    return false;
+                }
+                if !is_large(keys, &key)
+                    && keys
+                        .get(&key)
+                        .is_none_or(|old| has_same_value(old, &requests, now))
                 {
                     continue;
                 }
             }
             requests.for_each(|effect| {
-                changed.extend(key_of(effect).and_then(|key| self.old.get(key)));
+                changed.extend(key_of(effect).and_then(|key| self.old.get(key)).cloned());
             });
         }
+        if changed
+            .iter()
+            .any(|key| is_large(keys, key) && self.begin_large(keys, key, false))
+        {
+            return false;
+        }
         let mut dump = Dump::default();
-        changed.into_iter().for_each(|key| dump.add(keys, key));
+        changed.iter().for_each(|key| dump.add(keys, key));
         !self.save(cx, dump, 0, keys.now)
+    }
+
+    /// Begins to save `key` in pieces; says whether it can and must be.
+    fn begin_large(&mut self, keys: &mut Keys<'_>, key: &[u8], is_compared: bool) -> bool {
+        let mut effects = Effects::on();
+        if alive(keys, key).is_some()
+            && let Some(transfer) = keys.keyspace_of(key).begin_transfer(key, &mut effects)
+        {
+            let large = self.large.insert(Box::new(LargeDump {
+                transfer,
+                bytes: BytesMut::new(),
+                digest: TransferDigest::default(),
+                offset: self.saved.as_ref().map_or(0, |saved| saved.bytes),
+                is_complete: false,
+                is_compared,
+            }));
+            large.add(&effects);
+            self.comparison = None;
+        }
+        self.large.is_some()
+    }
+
+    /// Saves the next piece. Once all are durable it deletes the key.
+    fn save_piece(&mut self, cx: &mut Context, keys: &mut Keys<'_>, mut large: Box<LargeDump>) {
+        self.saving = None;
+        let key = large.transfer.key();
+        if large.is_complete {
+            self.old.remove(key);
+            keys.delete(key);
+            self.saved.iter_mut().for_each(|saved| saved.keys += 1);
+            self.comparison = large.is_compared.then(|| Comparison {
+                offset: large.offset,
+                old: large.digest,
+                new: TransferDigest::default(),
+            });
+            return;
+        }
+        let mut effects = Effects::on();
+        match keys
+            .keyspace_of(key)
+            .advance_transfer(&mut large.transfer, &mut effects)
+        {
+            TransferProgress::Running => {}
+            TransferProgress::Complete => {
+                large.transfer.emit_deadline(&mut effects);
+                large.is_complete = true;
+            }
+            // The keys were reloaded. Whatever needed this one saved asks again.
+            TransferProgress::Lost => return self.cut(cx, large.offset),
+        }
+        large.add(&effects);
+        if large.is_complete || large.bytes.len() >= LARGE_WRITE_BYTES {
+            self.write(cx, std::mem::take(&mut large.bytes), 0, keys.now);
+        }
+        self.large = Some(large);
+    }
+
+    /// Takes a frame that may be a piece of the key that was saved last.
+    fn compare(&mut self, cx: &mut Context, entries: &[u8], are_keys: bool) {
+        let Some(mut comparison) = self.comparison.take_if(|_| !are_keys) else {
+            return;
+        };
+        if !entries.is_empty() {
+            entries_of(entries)
+                .for_each(|requests| requests.for_each(|effect| comparison.new.add(effect)));
+            self.comparison = Some(comparison);
+        } else if comparison.old == comparison.new {
+            self.saved.iter_mut().for_each(|saved| saved.keys -= 1);
+            self.cut(cx, comparison.offset);
+        }
+    }
+
+    /// Takes back what the file has from `offset` on.
+    fn cut(&mut self, cx: &mut Context, offset: u64) {
+        if let Some(saved) = self.saved.as_mut().filter(|saved| saved.bytes > offset) {
+            cx.storage.cut(&saved.file, offset);
+            saved.bytes = offset;
+        }
+        self.saved.take_if(|saved| saved.bytes == 0);
     }
 
     /// Applies a frame that was [prepared](Self::prepare).
@@ -168,6 +308,7 @@ impl Resync {
                 let key = first_key(&requests);
                 let is_old = self.old.remove(&key[..]);
                 if is_old
+                    && !is_large(keys, &key)
                     && keys
                         .get(&key)
                         .is_some_and(|old| is_rebuilt_by(old, &requests))
@@ -192,19 +333,41 @@ impl Resync {
         if dump.keys == 0 {
             return false;
         }
+        self.comparison = None;
+        self.write(cx, dump.bytes, covered, now).keys += dump.keys;
+        true
+    }
+
+    fn write(
+        &mut self,
+        cx: &mut Context,
+        bytes: BytesMut,
+        covered: usize,
+        now: Now,
+    ) -> &mut SavedKeys {
         let saved = self.saved.get_or_insert_with(|| SavedKeys {
             file: cx.storage.new_file(now.unix),
             keys: 0,
             bytes: 0,
         });
         let offset = saved.bytes;
-        saved.keys += dump.keys;
-        saved.bytes += dump.bytes.len() as u64;
+        saved.bytes += bytes.len() as u64;
         self.saving = Some((
-            cx.storage.write(&saved.file, offset, dump.bytes.freeze()),
+            cx.storage.write(&saved.file, offset, bytes.freeze()),
             covered,
         ));
-        true
+        saved
+    }
+}
+
+impl LargeDump {
+    fn add(&mut self, effects: &Effects) {
+        for effect in effects.iter() {
+            encode_request(effect.iter(), &mut self.bytes);
+            if self.is_compared {
+                self.digest.add(effect);
+            }
+        }
     }
 }
 
@@ -217,9 +380,7 @@ struct Dump {
 
 impl Dump {
     fn add(&mut self, keys: &mut Keys<'_>, key: &[u8]) {
-        let now = keys.now.unix;
-        let is_alive = |entry: &&Entry| entry.deadline().is_none_or(|deadline| deadline >= now);
-        if let Some(entry) = keys.get(key).filter(is_alive) {
+        if let Some(entry) = alive(keys, key) {
             let mut effects = Effects::on();
             entry.emit_effects(&mut effects);
             effects
@@ -228,6 +389,31 @@ impl Dump {
             self.keys += 1;
         }
     }
+}
+
+fn alive<'a>(keys: &'a mut Keys<'_>, key: &[u8]) -> Option<&'a Entry> {
+    let now = keys.now.unix;
+    keys.get(key)
+        .filter(|entry| entry.deadline().is_none_or(|deadline| deadline >= now))
+}
+
+/// Whether `key` holds a collection that is too large to be compared or saved in one step.
+fn is_large(keys: &mut Keys<'_>, key: &[u8]) -> bool {
+    let keyspace = keys.keyspace_of(key);
+    let most_bytes = SMALL_PIECES * keyspace.piece_bytes();
+    keyspace
+        .held(key)
+        .is_some_and(|entry| entry.memory_bytes() > most_bytes)
+        && keyspace.has_pieces(key)
+}
+
+/// Whether an entry of a `Keys` frame announces a collection in pieces.
+fn begins_pieces(requests: &Requests<'_>) -> bool {
+    let mut is_deletion = false;
+    if requests.len() == 1 {
+        requests.for_each(|effect| is_deletion = effect.get(0) == Some(b"DEL"));
+    }
+    is_deletion
 }
 
 fn is_rebuilt_by(entry: &Entry, requests: &Requests<'_>) -> bool {

@@ -371,7 +371,7 @@ impl Session {
                     self.phase = Phase::Waiting;
                     return Ok(());
                 };
-                let (entries, count, next) = keys.read(from, cx.frame_bytes());
+                let (entries, count, next) = keys.read(from, cx.frame_bytes(), None);
                 if count > 0 {
                     cx.links.send(self.link, &LinkFrame::Keys(entries.freeze()));
                 }

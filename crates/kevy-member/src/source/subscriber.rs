@@ -2,15 +2,23 @@
 //!
 //! A full sync walks over the keys while writes go on. Before each step it sends the records so far, without the effects on keys
 //! that the walk has not passed: those are read later, with the effects in them. So the copy is exact when the walk ends.
+//!
+//! A large collection is sent in pieces, as it was at one offset. The records behind that offset wait until it has ended.
 
 use crate::context::Context;
-use crate::keys::{Cursor, Keys, entries_of, first_key, key_of};
+use crate::keys::{Cursor, Keys, entries_of, first_key, key_of, push_entry};
 use crate::{Durability, LinkId};
 use bytes::{Bytes, BytesMut};
-use kevy_proto::log::push_selected_effects;
+use kevy_engine::Effects;
+use kevy_engine::keyspace::{Transfer, TransferProgress};
+use kevy_proto::log::{push_effects, push_selected_effects};
+use kevy_proto::resp::RequestBuffer;
 use kevy_proto::scope::{Generation, LinkFrame, MoveId, StreamPosition};
 use kevy_scope::{Mutation, ScopeIndex};
 use std::collections::VecDeque;
+
+/// How often the pieces of one key begin. A value that is replaced again and again is then sent whole.
+const ATTEMPTS: u32 = 3;
 
 #[derive(Debug)]
 pub(crate) struct Subscriber {
@@ -31,6 +39,17 @@ pub(crate) struct Subscriber {
     keys: u64,
     bytes: u64,
     steps: u64,
+    large: LargeKeys,
+}
+
+/// The large collections that the walk has passed and that are not sent.
+#[derive(Debug, Default)]
+struct LargeKeys {
+    /// More than one only if they have the same position in the walk.
+    keys: Vec<Box<[u8]>>,
+    /// Of the last of them.
+    transfer: Option<Transfer>,
+    attempts: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,6 +98,7 @@ impl Subscriber {
             keys: 0,
             bytes: 0,
             steps: 0,
+            large: LargeKeys::default(),
         }
     }
 
@@ -235,16 +255,49 @@ impl Subscriber {
     }
 
     fn scan(&mut self, cx: &mut Context, keys: &mut Keys<'_>, cursor: Cursor) -> Result<(), End> {
+        if let Some(transfer) = self.large.transfer.take() {
+            self.send_piece(cx, keys, transfer, Effects::on());
+        } else if !self.send_records(cx, keys, cursor)? {
+            return Ok(());
+        } else if let Some(key) = self.large.keys.last().cloned() {
+            self.begin_large(cx, keys, &key);
+        } else {
+            let (entries, count, next) =
+                keys.read(cursor, cx.frame_bytes(), Some(&mut self.large.keys));
+            self.keys += count;
+            self.send_keys(cx, entries);
+            self.phase = Phase::Scanning(next.unwrap_or(Cursor::END));
+        }
+        self.steps += 1;
+        if self.phase == Phase::Scanning(Cursor::END) && self.large.keys.is_empty() {
+            (self.phase, self.base) = (Phase::Streaming, self.sent);
+            cx.links.send(self.link, &LinkFrame::Synced(self.sent));
+        }
+        Ok(())
+    }
+
+    /// Sends the records so far, with the effects on keys that were sent. Returns whether the next keys may be read.
+    fn send_records(
+        &mut self,
+        cx: &mut Context,
+        keys: &mut Keys<'_>,
+        cursor: Cursor,
+    ) -> Result<bool, End> {
         // From here on no record of that store can be added.
-        cursor.lock(keys.stores);
+        match self.large.keys.last() {
+            Some(key) => _ = keys.keyspace_of(key),
+            None => cursor.lock(keys.stores),
+        }
         let end = cx.feeds.lock(self.scope).end();
         while self.sent < end && cx.has_window(self.link) {
             let mut entries = BytesMut::new();
             for record in self.take_records(cx)? {
                 for requests in entries_of(&record) {
                     push_selected_effects(&mut entries, &requests, |effect| {
-                        let is_due =
-                            key_of(effect).is_some_and(|key| cursor.has_passed(keys.stores, key));
+                        let is_due = key_of(effect).is_some_and(|key| {
+                            cursor.has_passed(keys.stores, key)
+                                && self.large.keys.iter().all(|large| **large != *key)
+                        });
                         is_due && !cx.is_mutant(Mutation::SkipRecordsInSync)
                     });
                 }
@@ -252,22 +305,73 @@ impl Subscriber {
             cx.links
                 .send(self.link, &LinkFrame::Records(self.sent, entries.freeze()));
         }
-        if self.sent < end || !cx.has_window(self.link) {
-            return Ok(());
-        }
-        let (entries, count, next) = keys.read(cursor, cx.frame_bytes());
-        self.steps += 1;
-        self.keys += count;
+        Ok(self.sent >= end && cx.has_window(self.link))
+    }
+
+    fn send_keys(&mut self, cx: &mut Context, entries: BytesMut) {
         self.bytes += entries.len() as u64;
-        if count > 0 {
+        if !entries.is_empty() {
             cx.links.send(self.link, &LinkFrame::Keys(entries.freeze()));
         }
-        self.phase = next.map_or(Phase::Streaming, Phase::Scanning);
-        if next.is_none() {
-            self.base = self.sent;
-            cx.links.send(self.link, &LinkFrame::Synced(self.sent));
+    }
+
+    /// Sends the first piece of a key that was large when the walk passed it, or else all of it.
+    fn begin_large(&mut self, cx: &mut Context, keys: &mut Keys<'_>, key: &[u8]) {
+        let (keyspace, mut effects, mut entries) =
+            (keys.keyspace_of(key), Effects::on(), BytesMut::new());
+        self.large.attempts += 1;
+        if self.large.attempts <= ATTEMPTS
+            && keyspace.has_pieces(key)
+            && let Some(transfer) = keyspace.begin_transfer(key, &mut effects)
+        {
+            let deletion = RequestBuffer::from_slices([b"DEL", key]);
+            push_effects(&mut entries, std::iter::once(deletion.args()));
+            self.send_keys(cx, entries);
+            return self.send_piece(cx, keys, transfer, effects);
         }
-        Ok(())
+        if let Some(entry) = keyspace.held(key) {
+            push_entry(&mut entries, entry, &mut effects);
+            self.keys += 1;
+        }
+        self.send_keys(cx, entries);
+        self.large.pop();
+    }
+
+    /// Sends the next piece, behind `effects`.
+    fn send_piece(
+        &mut self,
+        cx: &mut Context,
+        keys: &mut Keys<'_>,
+        mut transfer: Transfer,
+        mut effects: Effects,
+    ) {
+        let progress = keys
+            .keyspace_of(transfer.key())
+            .advance_transfer(&mut transfer, &mut effects);
+        match progress {
+            TransferProgress::Running => transfer.emit_hiding(&mut effects),
+            TransferProgress::Complete => {
+                if cx.is_mutant(Mutation::SkipLastPiece) {
+                    effects.clear();
+                }
+                transfer.emit_deadline(&mut effects);
+                self.keys += 1;
+                self.large.pop();
+            }
+            // The records that wait might not fit the part that was sent. They are left out, and the key is read again.
+            TransferProgress::Lost => effects.emit(&[b"DEL", transfer.key()]),
+        }
+        let mut entries = BytesMut::new();
+        push_effects(&mut entries, effects.iter());
+        self.bytes += entries.len() as u64;
+        cx.links
+            .send(self.link, &LinkFrame::Records(self.sent, entries.freeze()));
+        if progress == TransferProgress::Running {
+            self.large.transfer = Some(transfer);
+        } else {
+            cx.links
+                .send(self.link, &LinkFrame::Records(self.sent, Bytes::new()));
+        }
     }
 
     /// Adds the offered keys that the scope lacks. They are durable before the follower replaces its own.
@@ -283,5 +387,13 @@ impl Subscriber {
             }
         }
         Ok(())
+    }
+}
+
+impl LargeKeys {
+    /// The last one is sent.
+    fn pop(&mut self) {
+        self.keys.pop();
+        self.attempts = 0;
     }
 }
