@@ -52,6 +52,8 @@ fn mark_of(event: NodeEvent<'_>) -> Option<Mark> {
     Some(match event {
         NodeEvent::TornTail => Mark::TornTail,
         NodeEvent::TransactionDropped => Mark::TransactionDropped,
+        NodeEvent::SnapshotInPieces => Mark::SnapshotInPieces,
+        NodeEvent::RenameStaged => Mark::RenameStaged,
         NodeEvent::SnapshotSaved => Mark::SnapshotTaken,
         NodeEvent::Source(SourceEvent::Attached {
             continues: true, ..

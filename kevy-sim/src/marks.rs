@@ -72,6 +72,10 @@ pub enum Mark {
     Waited,
     /// The connections of a replica's shards were closed, all or some of them.
     LinkClosed,
+    /// A snapshot wrote a collection in several steps.
+    SnapshotInPieces,
+    /// The value of a `RENAME` went into the log in pieces.
+    RenameStaged,
     /// Another member became primary.
     FailedOver,
     /// A primary had no lease any more.
@@ -158,12 +162,12 @@ impl Mark {
     /// Those that only a node with a disk meets.
     pub const ON_DISK: &'static [Self] = Self::ALL.split_at(9).1.split_at(5).0;
     /// Those that only a primary with replicas meets.
-    pub const REPLICATED: &'static [Self] = Self::ALL.split_at(14).1.split_at(17).0;
+    pub const REPLICATED: &'static [Self] = Self::ALL.split_at(14).1.split_at(19).0;
     /// Those that members of a cluster meet, but [`Mark::OperatorNeeded`], which nobody wants.
-    pub const ELECTED: &'static [Self] = Self::ALL.split_at(31).1.split_at(22).0;
+    pub const ELECTED: &'static [Self] = Self::ALL.split_at(33).1.split_at(22).0;
 
     /// Those that members with scopes meet.
-    pub const SCOPED: &'static [Self] = Self::ALL.split_at(54).1;
+    pub const SCOPED: &'static [Self] = Self::ALL.split_at(56).1;
 
     /// The mark's name in reports.
     pub fn name(self) -> &'static str {

@@ -57,6 +57,8 @@ pub struct Options {
     pub cluster: Option<ClusterOptions>,
     /// Its members elect nobody, but share out who writes what.
     pub scopes: Option<ScopesOptions>,
+    /// With replicas or scopes, a few elements make a value large, so that it is written in pieces.
+    pub has_small_pieces: bool,
 }
 
 /// A node with a disk, that crashes.
@@ -151,6 +153,7 @@ impl Options {
             replication: None,
             cluster: None,
             scopes: None,
+            has_small_pieces: seed % 5 == 1,
         }
     }
 
@@ -174,7 +177,29 @@ impl Options {
             settings.persistence.appendfsync = disk.appendfsync;
             settings.persistence.auto_aof_rewrite_min_size = disk.rewrite_bytes;
         }
+        if self.large_value_bytes().is_some() {
+            let limits = &mut settings.encoding.limits;
+            (
+                limits.list_max_listpack_size,
+                limits.stream_node_max_entries,
+            ) = (1, 1);
+            limits.zset_max_listpack_entries = 0;
+            // Clients of scopes expect the order that compact hashes and sets have.
+            if self.scopes.is_none() {
+                limits.hash_max_listpack_entries = 0;
+                (
+                    limits.set_max_intset_entries,
+                    limits.set_max_listpack_entries,
+                ) = (0, 0);
+            }
+        }
         settings
+    }
+
+    /// From which size on a value is large, unless that is as in production.
+    pub(crate) fn large_value_bytes(&self) -> Option<usize> {
+        let has_collections = self.replication.is_some() || self.scopes.is_some();
+        (has_collections && self.has_small_pieces).then_some(16)
     }
 
     /// A primary with replicas, as the seed decides.

@@ -36,6 +36,20 @@ fn a_sync_that_comes_too_late_is_found() {
     mutants::catch(replication, SEEDS, &[("late-sync", run)]);
 }
 
+#[test]
+fn a_rename_that_loses_changes_is_found() {
+    let run = Run {
+        sabotage: Some(Sabotage::UnstagedChanges),
+        ..Run::default()
+    };
+    // Values are large in every fifth seed of the default sweep.
+    mutants::catch(
+        |number| replication(5 * number + 1),
+        SEEDS / 5,
+        &[("unstaged-changes", run)],
+    );
+}
+
 /// In these runs the primary is killed right after a full sync, with a slow write to its log under way.
 #[test]
 fn a_snapshot_holds_nothing_that_a_kill_takes_from_the_primary() {

@@ -88,7 +88,7 @@ impl Visitor {
         Ok(replies)
     }
 
-    async fn pause(&mut self) {
+    pub(super) async fn pause(&mut self) {
         let longest = self.options.pause_max.as_millis() as u64;
         sleep(Duration::from_millis(self.rng.below(longest + 1))).await;
     }

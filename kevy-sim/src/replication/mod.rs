@@ -11,6 +11,7 @@ mod convergence;
 mod flaps;
 mod observer;
 mod options;
+mod renames;
 mod troubles;
 
 pub use options::{REPLICAS_MAX, ReplicationOptions};
@@ -101,9 +102,18 @@ impl Play {
         self.violations.borrow_mut().push(violation);
     }
 
-    /// Clients: writers, a reader for each node, one that waits at queues, and an administrator.
+    /// Clients: writers, a reader for each node, one that waits at queues, an administrator, and those that rename.
     fn clients(&self) -> u32 {
-        self.options().writers + self.options().replicas as u32 + 3
+        let renaming = if self.has_renames() {
+            renames::CLIENTS
+        } else {
+            0
+        };
+        self.options().writers + self.options().replicas as u32 + 3 + renaming
+    }
+
+    fn has_renames(&self) -> bool {
+        self.context.options.large_value_bytes().is_some()
     }
 }
 
@@ -311,6 +321,21 @@ async fn run_clients(play: Rc<Play>) {
     let (one, its) = start(&play);
     let administrator = actors::administrate(its, number + 1);
     clients.spawn(actors::work(one, administrator, "the administrator"));
+    if play.has_renames() {
+        let renaming = Rc::default();
+        let (one, its) = start(&play);
+        clients.spawn(actors::work(
+            one,
+            renames::rename(its, number + 2, Rc::clone(&renaming)),
+            "renaming",
+        ));
+        let (one, its) = start(&play);
+        clients.spawn(actors::work(
+            one,
+            renames::change(its, number + 3, renaming),
+            "changing",
+        ));
+    }
     clients.join_all().await;
 }
 

@@ -57,6 +57,8 @@ pub enum Sabotage {
     RepeatedPublication,
     /// A primary does not send the last message of a batch to its replicas.
     LostPublication,
+    /// A sorted set is renamed without what was added to it while it was staged.
+    UnstagedChanges,
     /// A member spreads its keys over a changed thread count.
     RehomedMember,
     /// A primary and its replicas treat `everysec` as `no`.
@@ -88,6 +90,7 @@ impl Sabotage {
             Self::EarlyPublication => Some(Mutation::EarlyPublication),
             Self::RepeatedPublication => Some(Mutation::RepeatedPublication),
             Self::LostPublication => Some(Mutation::LostPublication),
+            Self::UnstagedChanges => Some(Mutation::UnstagedChanges),
             Self::FixedUpstream => Some(Mutation::FixedUpstream),
             Self::LostReleases | Self::LostReplies | Self::RehomedMember | Self::LateSync => None,
         }

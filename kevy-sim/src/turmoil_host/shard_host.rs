@@ -408,6 +408,7 @@ impl Mesh for ShardHost {
         };
         Injection::new(self.process.queues.mutation(), is_contended)
             .with_listener(crate::events::dispatch)
+            .with_large_value_bytes(self.process.options.large_value_bytes())
     }
 
     fn send_message(&mut self, to: ShardId, message: Message) -> Result<(), Message> {
