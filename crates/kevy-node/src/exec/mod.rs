@@ -31,6 +31,7 @@ pub mod query;
 mod questions;
 mod queue;
 mod redirect;
+mod renames;
 mod reply_limit;
 mod request;
 pub mod restart;
@@ -81,6 +82,7 @@ pub(crate) struct Exec {
     parking: parking::Parking,
     dispatch: dispatch::Dispatch,
     barrier: barrier::Barrier,
+    renames: renames::Renames,
 
     prefetcher: prefetch::Prefetcher,
     /// Kept for its memory.
@@ -117,6 +119,7 @@ impl Exec {
             "no unit is at work"
         );
         assert!(self.attachments.is_empty(), "they go with their reply");
+        self.renames.check();
     }
 }
 
