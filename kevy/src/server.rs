@@ -120,7 +120,7 @@ fn open_and_run(mut settings: Settings, common: &Common) -> Result<Option<Restar
         &common.startup.optional_addresses,
     ))?;
     // Only now: a Redis that still has the port may still be writing its files.
-    let preload = load_redis_files(&settings)?;
+    let preload = load_redis_files(&settings, &common.startup.redis_files)?;
     let journals = open_data(&settings)?;
     let member = Memories {
         election: remember_elections(&settings)?,

@@ -14,9 +14,6 @@ use kevy_proto::resp::RequestBuffer;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// What Redis calls its files by default. The first that is there counts, as in a Redis with `appendonly yes`.
-const NAMES: [&str; 3] = ["appendonlydir", "appendonly.aof", "dump.rdb"];
-
 /// What a server without a log begins with.
 pub(crate) struct Preload {
     keyspace: Keyspace,
@@ -37,15 +34,18 @@ impl Preload {
     }
 }
 
-/// Loads Redis's files, if the data directory has any and no data. With a log they become the directory's data, and the
+/// Loads the first of Redis's files `names`, if the data directory has any and no data. With a log they become the directory's data, and the
 /// directory must be locked; without one they are returned.
-pub(crate) fn load_redis_files(settings: &Settings) -> Result<Option<Preload>, StartError> {
+pub(crate) fn load_redis_files(
+    settings: &Settings,
+    names: &[String],
+) -> Result<Option<Preload>, StartError> {
     let (directory, has_log) = (Path::new(&settings.server.dir), settings.persistence.aof);
     let refusal = |error| StartError::Data {
         directory: directory.to_owned(),
         error,
     };
-    let mut found = NAMES
+    let mut found = names
         .iter()
         .map(|name| directory.join(name))
         .filter(|path| is_there(path));

@@ -113,3 +113,23 @@ fn a_new_volume_takes_an_import() {
     let said = succeeds(&["import", &source, "--dir", &text(data.path())]).stdout;
     assert_eq!(said, "imported 7 keys and 1 function libraries\n");
 }
+
+#[test]
+fn the_dump_that_the_settings_name_is_loaded_and_a_log_that_redis_would_ignore_is_not() {
+    let data = directory();
+    fs::copy(sample("redis-8.8.rdb"), data.path().join("6379.rdb")).expect("a sample");
+    fs::write(data.path().join("appendonly.aof"), "out of date")
+        .expect("the directory is writable");
+    let flags = [
+        "--dbfilename",
+        "6379.rdb",
+        "--appendonly",
+        "no",
+        "--save",
+        "60 1",
+    ];
+    let spec = flags
+        .into_iter()
+        .fold(Spec::threads(2).durable(), Spec::arg);
+    assert_holds_sample(&mut spec.start_in(data).connect());
+}

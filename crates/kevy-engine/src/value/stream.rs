@@ -98,7 +98,7 @@ impl Stream {
     ) -> Option<R> {
         let group = self.groups.get_mut(name)?;
         let before = group.heap_bytes();
-        group.replaced = self.entries.capture.is_active().then(alloc::vec::Vec::new);
+        group.replaced = self.entries.capture.is_active().then(Vec::new);
         let result = change(&self.entries, group);
         if let Some(replaced) = group.replaced.take() {
             for capture in self.entries.capture.all() {
