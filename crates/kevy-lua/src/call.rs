@@ -8,13 +8,10 @@ use super::libraries::JsonOptions;
 use super::limit::{INSTRUCTIONS_PER_LOOK, Limit};
 use super::raised::{Raised, check_size};
 use super::sandbox::{Lasting, pace_collector};
-use super::value::{Frame, Value, with_general};
+use super::value::{Frame, Value, with_argument};
 use bytes::BytesMut;
 use kevy_proto::resp::{Args, RequestBuffer, RespVersion};
 use std::time::Duration;
-
-/// How many digits of a number a command gets.
-const ARGUMENT_DIGITS: usize = 17;
 
 /// The server, as a running script sees it.
 pub trait Host {
@@ -144,7 +141,7 @@ fn read_request(stack: &Stack<'_>, request: &mut RequestBuffer) -> Result<(), Ra
         match stack.argument(slot) {
             Value::String(text) => request.push(text),
             Value::Number(number) => {
-                with_general(number, ARGUMENT_DIGITS, |text| request.push(text));
+                with_argument(number, |text| request.push(text));
             }
             _ => {
                 return Err(Raised::reply(

@@ -160,6 +160,33 @@ pub(crate) fn with_general<T>(number: f64, digits: usize, take: impl FnOnce(&[u8
     take(general(number, digits).as_bytes())
 }
 
+/// Gives `take` a number as Redis 8 passes it to a command: an integer in full, anything else with the fewest digits that read back.
+pub(crate) fn with_argument<T>(number: f64, take: impl FnOnce(&[u8]) -> T) -> T {
+    /// Larger integers may get an exponent.
+    const PLAIN_INTEGERS: u64 = 1 << 62;
+    // Adding 0 turns -0 into 0.
+    match whole(number + 0.0).filter(|integer| integer.unsigned_abs() <= PLAIN_INTEGERS) {
+        Some(integer) => take(itoa::Buffer::new().format(integer).as_bytes()),
+        None if number.is_finite() => take(shortest(number).as_bytes()),
+        None => take(general(number, 1).as_bytes()),
+    }
+}
+
+/// A finite number, with an exponent where Redis 8 writes one.
+fn shortest(number: f64) -> String {
+    let scientific = format!("{number:e}");
+    let (mantissa, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
+    let exponent: i32 = exponent.parse().unwrap_or_default();
+    let digits = mantissa.bytes().filter(u8::is_ascii_digit).count() as i32;
+    // The power of ten of the last digit.
+    let last = exponent - (digits - 1);
+    if (-6..=7).contains(&last) || (last < 0 && exponent.abs() < 4) {
+        format!("{number}")
+    } else {
+        format!("{mantissa}e{exponent:+}")
+    }
+}
+
 /// What [`with_general`] does, for any number.
 fn general(number: f64, digits: usize) -> String {
     if number.is_nan() {
@@ -243,6 +270,35 @@ mod tests {
                 general(number, digits).as_bytes(),
                 "{number} {digits}"
             );
+        }
+    }
+
+    #[test]
+    fn arguments_of_commands_are_written_as_by_redis_8() {
+        for (number, expected) in [
+            ("0.1", "0.1"),
+            ("1e17", "100000000000000000"),
+            ("1.7e18", "1700000000000000000"),
+            ("4e18", "4000000000000000000"),
+            ("5e18", "5e+18"),
+            ("1e21", "1e+21"),
+            ("12345678901234567e5", "1234567890123456800000"),
+            ("12345678901234567e9", "1.2345678901234566e+25"),
+            ("1e-5", "0.00001"),
+            ("1e-6", "0.000001"),
+            ("1e-7", "1e-7"),
+            ("0.00012345678", "1.2345678e-4"),
+            ("0.0012345678", "0.0012345678"),
+            ("1.5e300", "1.5e+300"),
+            ("-0.0", "0"),
+            ("-2.5", "-2.5"),
+            ("0.3333333333333333", "0.3333333333333333"),
+            ("123456789012.125", "123456789012.125"),
+            ("12345.1234567", "1.23451234567e+4"),
+            ("inf", "inf"),
+        ] {
+            let shown = with_argument(number.parse().unwrap(), <[u8]>::to_vec);
+            assert_eq!(String::from_utf8_lossy(&shown), expected);
         }
     }
 }
