@@ -1,13 +1,20 @@
 //! All that the inputs come to: the settings, what only the start of a server needs, and warnings.
 
 use super::fault::{Fault, Origin, quoted};
+use super::file::integer_text;
+use super::kind::toml_string;
+use super::redis::is_redis_conf;
 use super::sources::{ConfigFile, Draft, Inputs};
 use super::{Settings, shutdown_timeout};
 use core::fmt::Write as _;
 use core::net::IpAddr;
+use toml::de::DeValue;
 
 /// What Redis calls its files by default, in the order of their precedence.
 const REDIS_FILES: [&str; 3] = ["appendonlydir", "appendonly.aof", "dump.rdb"];
+
+/// The key of [`Startup::redis_files`] in `[persistence]`.
+const REDIS_FILES_KEY: &str = "redis_files";
 
 /// Reads the files that the path of an `include` names, or says why not.
 pub type Include<'a> = &'a dyn Fn(&str) -> Result<Vec<ConfigFile>, String>;
@@ -22,6 +29,8 @@ pub struct Configuration {
     pub startup: Startup,
     /// What does not keep the server from starting.
     pub warnings: Vec<Fault>,
+    /// A `redis.conf` has left `threads` to the machine, so the converted file does too.
+    has_threads_of_machine: bool,
 }
 
 /// What only the start needs. It is kept beside [`Settings`], where a new field would break programs' struct literals.
@@ -61,6 +70,8 @@ impl Configuration {
             return Err(draft.faults);
         }
         Ok(Self {
+            has_threads_of_machine: inputs.file.as_ref().is_some_and(is_redis_conf)
+                && draft.origin_of(&["threads"]) == Origin::Default,
             settings: draft.settings,
             startup: draft.startup,
             warnings: draft.warnings,
@@ -69,32 +80,34 @@ impl Configuration {
 
     /// The text of a `kevy.toml` that gives the same settings.
     pub fn to_toml(&self) -> String {
-        let mut text = String::new();
-        let files = &self.startup.redis_files;
-        if *files != REDIS_FILES {
-            let names: Vec<String> = files.iter().map(|name| quoted(name)).collect();
-            let _ = writeln!(
-                text,
-                "# The first start was to load {}. With this file it loads the first of {} that is in dir.",
-                names.join(" or "),
-                REDIS_FILES.join(", ")
-            );
+        let mut settings = self.settings.clone();
+        if self.has_threads_of_machine {
+            settings.server.threads = 0;
         }
-        for line in self.settings.to_toml().lines() {
+        let (mut text, startup) = (String::new(), &self.startup);
+        for line in settings.to_toml().lines() {
             if line.starts_with("bind = ") {
                 text.push_str(&self.with_optional_marks(line));
-                if self.startup.shutdown_timeout != shutdown_timeout::DEFAULT_SECONDS {
-                    let _ = write!(
-                        text,
-                        "\n{} = {}",
-                        shutdown_timeout::KEY,
-                        self.startup.shutdown_timeout
-                    );
-                }
             } else {
                 text.push_str(line);
             }
             text.push('\n');
+            if line == "[server]" && startup.shutdown_timeout != shutdown_timeout::DEFAULT_SECONDS {
+                let _ = writeln!(
+                    text,
+                    "{} = {}",
+                    shutdown_timeout::KEY,
+                    startup.shutdown_timeout
+                );
+            }
+            if line == "[persistence]" && startup.redis_files != REDIS_FILES {
+                let names: Vec<String> = startup
+                    .redis_files
+                    .iter()
+                    .map(|name| toml_string(name))
+                    .collect();
+                let _ = writeln!(text, "{REDIS_FILES_KEY} = [{}]", names.join(", "));
+            }
         }
         text
     }
@@ -107,7 +120,47 @@ impl Configuration {
     }
 }
 
+/// Whether the text names a file in a directory, and nothing outside of it.
+pub(super) fn is_file_name(text: &str) -> bool {
+    !matches!(text, "" | "." | "..") && !text.contains(|c: char| c == '/' || c.is_control())
+}
+
 impl Draft {
+    /// Takes over a key of the TOML file that belongs to [`Startup`]; false if it is none.
+    pub(super) fn set_startup_key(
+        &mut self,
+        key: (&str, &str),
+        value: &DeValue<'_>,
+        origin: Origin,
+    ) -> bool {
+        match key {
+            ("server", shutdown_timeout::KEY) => {
+                let text = integer_text(value);
+                self.set_shutdown_timeout(text.as_deref().unwrap_or(value.type_str()), origin);
+            }
+            ("persistence", REDIS_FILES_KEY) => {
+                let names = value.as_array().and_then(|items| {
+                    let names = items.iter().map(|item| item.get_ref().as_str());
+                    names
+                        .map(|name| name.filter(|name| is_file_name(name)).map(String::from))
+                        .collect()
+                });
+                match names {
+                    Some(names) => self.startup.redis_files = names,
+                    None => self.fault(
+                        origin,
+                        format!(
+                            "[persistence] {REDIS_FILES_KEY} is not a list of names of files in dir"
+                        ),
+                        "give a list such as [\"dump.rdb\"]",
+                    ),
+                }
+            }
+            _ => return false,
+        }
+        true
+    }
+
     pub(super) fn set_shutdown_timeout(&mut self, value: &str, origin: Origin) {
         match value
             .parse::<i32>()

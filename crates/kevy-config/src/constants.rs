@@ -74,7 +74,7 @@ pub const CONSTANTS: [Constant; 12] = [
         name: "replicaof",
         value: "",
         live: Live::Immutable,
-        about: "The server is nobody's replica.",
+        about: "Always empty; `INFO replication` names a replica's primary.",
         ..CONSTANT
     },
     Constant {

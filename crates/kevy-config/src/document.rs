@@ -102,10 +102,10 @@ hold for flags and variables too.
 | `requirepass`, `user`, `aclfile`, `tls-*`, `rename-command` | refuse the start: kevy cannot give that protection. An empty password, `tls-port 0` and an unrestricted default user are accepted |
 | `protected-mode` | `yes` refuses the start if `bind` has an address that is not loopback. `no` in a `redis.conf` without `bind` listens on all addresses |
 | `replicaof host port` | follows the kevy whose clients connect there, at its default replication port (`port` + 10000). Use `replication-upstream` for another |
-| `dbfilename`, `appenddirname`, `appendfilename` | name the files that the first start loads. With `appendonly no` only `dbfilename` counts |
+| `dbfilename`, `appenddirname`, `appendfilename` | name the files that the first start loads. With `appendonly no` only `dbfilename` counts. In `kevy.toml` they are the list `[persistence] redis_files` |
 | `include` | reads other files, at most 64; the last part of the path may have wildcards. `CONFIG REWRITE` refuses such a file |
 | other directives of Redis and Valkey | are ignored, and listed in one warning. kevy stays in the foreground, logs to standard error, and writes no pid file |
-| an unknown directive | is a fault |
+| an unknown directive, or a value that kevy does not have, such as `port 0` | is a fault |
 ";
 
 const TABLE_HEAD: &str = "

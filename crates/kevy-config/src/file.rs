@@ -3,8 +3,7 @@
 use super::directive::{Directive, SECTIONS, directives};
 use super::fault::{Origin, nearest, plain};
 use super::kind::Kind;
-use super::shutdown_timeout;
-use super::sources::{ConfigFile, Draft};
+use super::sources::{ConfigFile, Draft, key_of};
 use core::ops::Range;
 use std::collections::BTreeSet;
 use toml::de::{DeTable, DeValue};
@@ -57,11 +56,11 @@ impl Draft {
             }
             match Directive::by_key(section, key.get_ref()) {
                 Some(row) => self.set_from_toml(row, value.get_ref(), lines.origin(line)),
-                None if section == "server" && key.get_ref() == shutdown_timeout::KEY => {
-                    let text = integer_text(value.get_ref());
-                    let text = text.as_deref().unwrap_or(value.get_ref().type_str());
-                    self.set_shutdown_timeout(text, lines.origin(line));
-                }
+                None if self.set_startup_key(
+                    (section, key.get_ref()),
+                    value.get_ref(),
+                    lines.origin(line),
+                ) => {}
                 None => self.unknown_key(section, key.get_ref(), lines.origin(line)),
             }
         }
@@ -72,7 +71,7 @@ impl Draft {
             self.set(row, &text, origin);
         } else {
             let found = format!("{} {}", article(value.type_str()), value.type_str());
-            self.refuse(row, &found, origin);
+            self.refuse(row, &key_of(row), &found, origin);
         }
     }
 
@@ -171,7 +170,7 @@ fn toml_value_text(kind: &Kind, value: &DeValue<'_>) -> Option<String> {
     }
 }
 
-fn integer_text(value: &DeValue<'_>) -> Option<String> {
+pub(super) fn integer_text(value: &DeValue<'_>) -> Option<String> {
     let integer = value.as_integer()?;
     let number = i128::from_str_radix(integer.as_str(), integer.radix()).ok()?;
     Some(number.to_string())

@@ -409,7 +409,7 @@ fn addresses_literal(addresses: &[IpAddr]) -> String {
 }
 
 /// A basic string; the texts of settings hold no control characters, so these two escapes are enough.
-fn toml_string(text: &str) -> String {
+pub(super) fn toml_string(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
 }
 

@@ -18,11 +18,16 @@ pub fn rewritten(text: &str, settings: &Settings) -> Result<String, String> {
     } else {
         rewritten_toml(text, settings)?
     };
-    if resolved(&text, settings)? == *settings {
-        Ok(text)
-    } else {
-        Err("the rewritten file would not load with the same settings".to_owned())
+    let after = resolved(&text, settings)?;
+    if after == *settings {
+        return Ok(text);
     }
+    let differing =
+        directives().find(|row| row.kind.toml_text(&after) != row.kind.toml_text(settings));
+    let name = differing.map_or("settings", |row| row.name);
+    Err(format!(
+        "the rewritten file would not load with the same {name}"
+    ))
 }
 
 fn rewritten_toml(text: &str, settings: &Settings) -> Result<String, String> {

@@ -76,6 +76,17 @@ impl Draft {
 
     /// Sets one directive, or notes why not.
     pub(super) fn set(&mut self, row: &'static Directive, text: &str, origin: Origin) {
+        self.set_as(row, &key_of(row), text, origin);
+    }
+
+    /// As [`Draft::set`]; a fault calls the directive `name`.
+    pub(super) fn set_as(
+        &mut self,
+        row: &'static Directive,
+        name: &str,
+        text: &str,
+        origin: Origin,
+    ) {
         match row.kind.set(&mut self.settings, text) {
             Ok(()) => {
                 self.origins.insert(row.name, origin);
@@ -85,7 +96,7 @@ impl Draft {
             }
             Err(Invalid::Because(reason)) => {
                 let reason = reason.trim_end_matches('.');
-                self.refuse(row, &format!("{}: {reason}", quoted(text)), origin);
+                self.refuse(row, name, &format!("{}: {reason}", quoted(text)), origin);
             }
             Err(
                 Invalid::NotAnInteger
@@ -93,14 +104,20 @@ impl Draft {
                 | Invalid::OutOfRange { .. }
                 | Invalid::NotASwitch
                 | Invalid::NotOneOf(_),
-            ) => self.refuse(row, &quoted(text), origin),
+            ) => self.refuse(row, name, &quoted(text), origin),
         }
     }
 
     /// Notes that a directive cannot be what was `found`.
-    pub(super) fn refuse(&mut self, row: &'static Directive, found: &str, origin: Origin) {
+    pub(super) fn refuse(
+        &mut self,
+        row: &'static Directive,
+        name: &str,
+        found: &str,
+        origin: Origin,
+    ) {
         self.faulty.push(row.name);
-        let problem = format!("[{}] {} cannot be {found}", row.section, row.key);
+        let problem = format!("{name} cannot be {found}");
         self.fault(origin, problem, format!("give {}", row.expects()));
     }
 
@@ -167,6 +184,11 @@ impl Draft {
             }
         }
     }
+}
+
+/// A row as it stands in `kevy.toml`.
+pub(super) fn key_of(row: &Directive) -> String {
+    format!("[{}] {}", row.section, row.key)
 }
 
 /// The environment variable for a name of `CONFIG`.

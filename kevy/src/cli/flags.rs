@@ -122,7 +122,8 @@ pub(super) fn join_values(
     is_subcommand: impl Fn(&str) -> bool,
 ) -> Vec<OsString> {
     let is_value = |word: &str| {
-        !(word.starts_with("--") || matches!(word, "-h" | "-V") || is_subcommand(word))
+        let is_file = matches!(word.rsplit_once('.'), Some((_, "conf" | "toml")));
+        !(is_file || word.starts_with("--") || matches!(word, "-h" | "-V") || is_subcommand(word))
     };
     let (mut words, mut joined) = (words.into_iter().peekable(), Vec::new());
     while let Some(word) = words.next() {

@@ -8,11 +8,13 @@ use super::target::{self, Contents};
 use crate::startup::StartError;
 use crate::transfer::TransferError;
 use kevy_engine::Keyspace;
+use kevy_node::log::LAYOUT_FILE;
 use kevy_node::settings::{ReplicationRole, Settings};
 use kevy_node::shard::Shard;
 use kevy_proto::resp::RequestBuffer;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 /// What a server without a log begins with.
 pub(crate) struct Preload {
@@ -57,6 +59,7 @@ pub(crate) fn load_redis_files(
         settings.cluster.peers.is_some() || settings.replication.role == ReplicationRole::Replica;
     let source = match (Contents::of(directory)?, source) {
         (Contents::Data, _) if has_log => {
+            warn_of_newer_files(directory, names);
             target::remove_marker(directory);
             return Ok(None);
         }
@@ -93,6 +96,29 @@ pub(crate) fn load_redis_files(
             directory.display()
         ))
     })
+}
+
+/// After a trial of kevy, Redis may have run in the directory again.
+fn warn_of_newer_files(directory: &Path, names: &[String]) {
+    let layout = last_change(&directory.join(LAYOUT_FILE));
+    for path in names.iter().map(|name| directory.join(name)) {
+        if layout.is_some() && last_change(&path) > layout {
+            tracing::warn!(
+                "Not loading {}, although it was written after kevy's data was created here. To start from it, use an empty directory",
+                path.display()
+            );
+        }
+    }
+}
+
+/// When a file was written, or the newest file of a directory.
+fn last_change(path: &Path) -> Option<SystemTime> {
+    match path.read_dir() {
+        Ok(entries) => entries
+            .filter_map(|entry| entry.ok()?.metadata().ok()?.modified().ok())
+            .max(),
+        Err(_) => path.metadata().ok()?.modified().ok(),
+    }
 }
 
 /// An empty directory holds no data; whatever else has one of the names is loaded or refused.

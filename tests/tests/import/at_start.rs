@@ -7,6 +7,7 @@ use kevy_tests::reply::Reply;
 use kevy_tests::server::Spec;
 use std::fs;
 use std::path::Path;
+use std::time::{Duration, SystemTime};
 use tempfile::TempDir;
 
 /// A new volume that holds a sample as `dump.rdb`.
@@ -38,6 +39,26 @@ fn a_dump_is_loaded_once_and_left_untouched() {
     );
     let dump = fs::read(server.directory().join("dump.rdb")).expect("it is there");
     assert_eq!(dump, fs::read(sample("valkey-9.1.rdb")).expect("a sample"));
+}
+
+#[test]
+fn a_dump_that_is_newer_than_the_data_gives_a_warning() {
+    let spec = Spec::threads(1).durable();
+    let (_, mut data) = spec
+        .clone()
+        .start_in(with_dump("redis-8.8.rdb"))
+        .stop(Signal::TERM);
+    let hour = Duration::from_hours(1);
+    for (written, is_newer) in [
+        (SystemTime::now() - hour, false),
+        (SystemTime::now() + hour, true),
+    ] {
+        let dump = fs::File::open(data.path().join("dump.rdb")).expect("it is there");
+        dump.set_modified(written).expect("it is ours");
+        let mut server = spec.clone().start_in(data);
+        assert_eq!(server.process().stderr().contains("Not loading"), is_newer);
+        data = server.stop(Signal::TERM).1;
+    }
 }
 
 #[test]

@@ -7,6 +7,7 @@ mod file;
 mod rewrite;
 
 use super::ReplicationRole;
+use super::configuration::is_file_name;
 use super::constants::CONSTANTS;
 use super::directive::{Directive, directives};
 use super::fault::{Origin, nearest, plain, quoted};
@@ -97,7 +98,7 @@ impl Draft {
     /// Takes over one directive; `name` is in lower case, and the words of `value` are separated by spaces.
     pub(super) fn set_by_name(&mut self, name: &str, value: &str, origin: Origin) {
         if let Some(row) = Directive::by_name(name.as_bytes()) {
-            self.set(row, &row.in_own_units(value, name), origin.clone());
+            self.set_as(row, name, &row.in_own_units(value, name), origin.clone());
             if row.name == "appendonly" {
                 self.said.appendonly = Some((self.settings.persistence.aof, origin));
             }
@@ -159,7 +160,7 @@ impl Draft {
     }
 
     fn name_file(&mut self, at: usize, value: &str, origin: Origin) {
-        if value.is_empty() || value.contains(|c: char| c == '/' || c.is_control()) {
+        if !is_file_name(value) {
             let problem = format!("{} cannot be {}", FILE_NAMES[at], quoted(value));
             return self.fault(origin, problem, "give the name of a file in dir");
         }
@@ -208,7 +209,7 @@ impl Draft {
             self.settings.persistence.aof = true;
             self.warn(
                 origin,
-                "the log stays on although appendonly is no, because save asks for the data to be kept".into(),
+                "with appendonly no and save points Redis keeps snapshots; kevy keeps its log instead".into(),
                 "set save to \"\" to write nothing",
             );
         }
@@ -225,7 +226,7 @@ impl Draft {
         }
         if let Some(origin) = said.first_ignored {
             let problem = format!(
-                "ignored, without meaning in kevy: {}",
+                "from here on, directives that kevy does not have are ignored: {}",
                 said.ignored.join(", ")
             );
             self.warn(origin, problem, "remove them to silence this warning");

@@ -12,12 +12,12 @@ pub(crate) fn rewritten(text: &str, settings: &Settings) -> Result<String, Strin
         return Err("the file includes others; convert it with `kevy check-config`".into());
     }
     let before = resolved(text, settings)?;
-    // What `appendonly no` means depends on `save`.
-    let has_other_save = settings.persistence.save != before.persistence.save;
+    // Without save points `appendonly no` would turn the log off.
+    let loses_save = settings.persistence.save.is_empty() && !before.persistence.save.is_empty();
     let mut text = text.to_owned();
     for row in directives() {
         if row.kind.toml_text(settings) != row.kind.toml_text(&before)
-            || has_other_save && row.name == "appendonly"
+            || loses_save && row.name == "appendonly"
         {
             text = with_row(&text, row, settings);
         }

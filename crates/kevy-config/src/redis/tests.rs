@@ -92,8 +92,26 @@ fn lines_are_read_as_redis_reads_them() {
 
 #[test]
 fn the_converted_file_gives_the_same() {
-    let first = read("bind 127.0.0.1 -::1\nappendonly yes\nshutdown-timeout 3\nreplicaof h 1");
-    assert_eq!(resolve(&named("kevy.toml", &first.to_toml())), Ok(first));
+    let first =
+        read("bind 127.0.0.1 -::1\ndbfilename 'a \"b\"'\nshutdown-timeout 3\nreplicaof h 1");
+    let text = first.to_toml();
+    assert!(text.contains("\nthreads = 0\n"), "{text}");
+    let second = resolve(&named("kevy.toml", &text)).unwrap();
+    assert_eq!(
+        (second.settings, second.startup),
+        (first.settings, first.startup)
+    );
+}
+
+#[test]
+fn other_save_points_leave_appendonly_as_it_is() {
+    let text = "appendonly no\nsave 60 1\n";
+    let mut settings = read(text).settings;
+    settings.persistence.save[0].seconds = 10;
+    assert_eq!(
+        rewritten(text, &settings).unwrap(),
+        "appendonly no\nsave 10 1\n"
+    );
 }
 
 #[test]
@@ -125,7 +143,7 @@ fn directives_without_meaning_give_one_warning() {
             "appendonly yes\ndaemonize no\nio-threads 4\ndaemonize yes\nio-threads 2\nmasterauth secret"
         ),
         [
-            "redis.conf:3: ignored, without meaning in kevy: io-threads, daemonize, masterauth; remove them to silence this warning"
+            "redis.conf:3: from here on, directives that kevy does not have are ignored: io-threads, daemonize, masterauth; remove them to silence this warning"
         ]
     );
 }
