@@ -78,8 +78,6 @@ pub struct KeyItem<'a> {
     pub frequency: Option<u8>,
     /// Where in the file it begins.
     pub offset: u64,
-    /// The number of its database.
-    pub database: u64,
 }
 
 /// A key of a type that kevy does not have.

@@ -341,7 +341,6 @@ impl FileReader {
             idle_seconds,
             frequency,
             offset,
-            database: self.database,
         })
     }
 

@@ -235,14 +235,16 @@ fn keys_of_unsupported_types_are_passed_over_and_each_key_has_its_database() {
         b"\xfe\x04\0\x01k\x01v",
     ];
     let mut reader = FileReader::new(EncodingLimits::default()).passing_unsupported();
-    let mut seen = Vec::new();
+    let (mut seen, mut database) = (Vec::new(), 0);
     for byte in file("0014", &records) {
         reader.push(&[byte]);
         while let Step::Item(item) = reader.next().unwrap() {
             if let Item::Unsupported(key) = item {
                 seen.push((format!("{}", key.kind), key.database, key.deadline));
+            } else if let Item::Database(number) = item {
+                database = number;
             } else if let Item::Key(key) = item {
-                seen.push(("string".into(), key.database, key.deadline));
+                seen.push(("string".into(), database, key.deadline));
             }
         }
     }
