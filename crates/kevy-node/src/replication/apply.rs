@@ -4,7 +4,7 @@ use super::config::share;
 use super::events::Event;
 use super::node::NodeMessage;
 use super::{Context, Replication, Role};
-use crate::base::NodeEvent;
+use crate::base::{Env, NodeEvent};
 use crate::durability::Log;
 use crate::store::{Dependencies, Waiting, key_of};
 use bytes::BytesMut;
@@ -18,17 +18,39 @@ use kevy_replicate::{Incoming, Sink, SinkEffect, SinkReport};
 
 /// How many entries are taken from the sink before they are applied.
 const BATCH_ENTRIES: usize = 1024;
+/// After how many bytes of entries a turn takes no further one, so that clients are served between the pieces of a large value.
+const BYTES_PER_TURN: usize = 64 * 1024;
+
+/// How much of the stream this turn has taken.
+#[derive(Debug, Default)]
+pub(super) struct Budget {
+    spent_bytes: usize,
+    /// The sink may have entries that were left for the next turn.
+    pub(super) is_behind: bool,
+}
 
 impl Replication {
     /// Does what the sink wants done. Returns true if it has stopped at a full batch, which has to be applied first.
     pub(crate) fn take_effects(&mut self, cx: &mut Context<'_>) -> bool {
         while self.pending.len() < BATCH_ENTRIES
+            && self.may_take_entries(cx.env)
             && let Some(effect) = self.sink_mut().and_then(Sink::poll_effect)
         {
             self.take_effect(cx, effect);
         }
+        self.budget.is_behind = !self.may_take_entries(cx.env);
         self.apply_pending(cx.log);
         self.pending.len() >= BATCH_ENTRIES
+    }
+
+    /// A replica that stops following takes all that it has received.
+    fn may_take_entries(&self, env: &Env) -> bool {
+        let most_bytes = env.large_value_bytes().unwrap_or(BYTES_PER_TURN);
+        self.budget.spent_bytes < most_bytes || self.is_stopping
+    }
+
+    pub(crate) fn begin_turn(&mut self) {
+        self.budget.spent_bytes = 0;
     }
 
     /// Whether entries wait for a claim, or for the disk.
@@ -70,6 +92,7 @@ impl Replication {
                 }
             }
             SinkEffect::Apply(entry) => {
+                self.budget.spent_bytes += entry.payload.len();
                 self.pending.push_back(entry);
             }
             SinkEffect::Part(notice) => self.tell_node(NodeMessage::Part(notice)),

@@ -104,7 +104,7 @@ impl Replication {
 
     /// Whether more of the primary's stream is welcome.
     fn wants_stream(&self) -> bool {
-        let waits = self.pending.len() >= PENDING_ENTRIES;
+        let waits = self.pending.len() >= PENDING_ENTRIES || self.budget.is_behind;
         !waits && self.sink().is_some_and(Sink::wants_bytes)
     }
 

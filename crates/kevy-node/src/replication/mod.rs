@@ -101,6 +101,7 @@ pub(crate) struct Replication {
     pending: VecDeque<Incoming>,
     /// A place in the queue of locks was taken for them.
     is_apply_queued: bool,
+    budget: apply::Budget,
     /// Whether readers may see the state. Not while it is no state that the primary had.
     is_shown: bool,
     /// What is here may be a mixture of two states: only a whole snapshot ends that.
@@ -216,6 +217,7 @@ impl Replication {
             install: None,
             pending: VecDeque::new(),
             is_apply_queued: false,
+            budget: apply::Budget::default(),
             is_shown: true,
             is_partially_synced: false,
             is_diverged: false,
@@ -344,6 +346,7 @@ impl Replication {
     pub(crate) fn deadline(&self, env: &Env) -> Option<Instant> {
         let wait = self.waits.iter().filter_map(ReplicaWait::deadline).min();
         Instant::earliest(&[
+            self.budget.is_behind.then_some(env.now().monotonic),
             self.full_sync_deadline(env),
             wait,
             self.change_deadline(),

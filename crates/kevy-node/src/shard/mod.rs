@@ -141,6 +141,9 @@ impl Shard {
 
     /// Begins a turn at `now`, and does what has become due.
     pub fn handle_time(&mut self, now: Now) {
+        if let Some(replication) = &mut self.replication {
+            replication.begin_turn();
+        }
         self.set_time(now);
         self.end_pause_if_due();
         self.clients
