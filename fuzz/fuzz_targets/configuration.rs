@@ -4,17 +4,21 @@
 use kevy_config::rewrite::rewritten;
 use kevy_config::{ConfigFile, Configuration, Inputs};
 
-/// A file that is included has the same text.
+/// A file that is included has the first lines of the same text.
 fn resolve(name: &str, text: &str) -> Option<Configuration> {
     let file = ConfigFile {
         name: name.into(),
         text: text.into(),
     };
+    let included = ConfigFile {
+        name: "included".into(),
+        text: text.chars().take(64).collect(),
+    };
     let inputs = Inputs {
-        file: Some(file.clone()),
+        file: Some(file),
         ..Inputs::default()
     };
-    Configuration::resolve(&inputs, 2, &|_| Ok(vec![file.clone()])).ok()
+    Configuration::resolve(&inputs, 2, &|_| Ok(vec![included.clone()])).ok()
 }
 
 libfuzzer_sys::fuzz_target!(|text: &str| {

@@ -8,6 +8,8 @@ use kevy_proto::resp::{Decoded, Decoder};
 
 /// How many files may be included in all. It also ends a file that includes itself.
 const MAX_INCLUDED_FILES: usize = 64;
+/// After so many faults the file is probably something else, and no further line is read.
+const MAX_FAULTS: usize = 50;
 
 /// What Redis assumes where kevy's own default differs, and a client or an operator would notice.
 const REDIS_DEFAULTS: [(&str, &str); 5] = [
@@ -84,6 +86,13 @@ impl Draft {
         for (line, text) in (1..).zip(file.text.lines()) {
             let name = file.name.clone();
             let origin = Origin::File { name, line };
+            if self.faults.len() == MAX_FAULTS {
+                let problem = format!("not read from here on, after {MAX_FAULTS} faults");
+                self.fault(origin.clone(), problem, "name a redis.conf or a kevy.toml");
+            }
+            if self.faults.len() > MAX_FAULTS {
+                return;
+            }
             match split_line(text) {
                 Ok(None) => {}
                 Ok(Some((name, words))) => self.read_line(&name, &words, origin, reading),

@@ -218,6 +218,13 @@ fn every_bad_line_is_reported_with_its_place() {
 }
 
 #[test]
+fn a_file_full_of_faults_is_given_up() {
+    let found = faults(&"nonsense 1\n".repeat(1000));
+    assert_eq!(found.len(), 51);
+    assert!(found[50].starts_with("redis.conf:51: not read from here on"));
+}
+
+#[test]
 fn every_setting_has_a_flag_and_a_variable_under_its_name() {
     let defaults = resolve(&Inputs::default()).unwrap();
     for row in directives().filter(|row| row.default_toml().is_some()) {
