@@ -27,7 +27,7 @@ struct Request {
     spans: Range<usize>,
     end: usize,
     found: Found,
-    /// The store of its key, if it is a command that [`is_single_key`].
+    /// The store of its key, if it is a command that [`is_single_key`] and this node has the short path.
     store: Option<ShardId>,
 }
 
@@ -125,6 +125,9 @@ impl Batch {
             if let Some(id) = request.store {
                 return Some((id, args.at(1)));
             }
+            if is_single_key(request.found.handler) {
+                return Some((map.owner_of_key(args.at(1)), args.at(1)));
+            }
             let Handler::Engine(Command {
                 keys: Keys::Counted { count_at, .. },
                 ..
@@ -152,7 +155,8 @@ impl Shard {
         mut position: usize,
     ) {
         batch.clear();
-        let map = self.env.map();
+        // A node that replicates takes the general path, which finds the store itself.
+        let (map, has_short_path) = (self.env.map(), self.replication.is_none());
         while batch.requests.len() < BATCH_KEYS {
             let first = batch.spans.len();
             let Some(end) = decoder.decode_whole(input, position, MOST_ARGUMENTS, &mut batch.spans)
@@ -164,7 +168,8 @@ impl Shard {
             let Ok(found) = self.commands.find(args) else {
                 break;
             };
-            let store = is_single_key(found.handler).then(|| map.owner_of_key(args.at(1)));
+            let store = (has_short_path && is_single_key(found.handler))
+                .then(|| map.owner_of_key(args.at(1)));
             batch.requests.push(Request {
                 spans,
                 end,
