@@ -14,6 +14,7 @@ use kevy_node::host::{Clock, Entropy};
 use kevy_node::log::{LAYOUT_FILE, Opener, load_with_libraries};
 use kevy_node::scripting::LibrarySet;
 use kevy_proto::time::UnixMillis;
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -201,13 +202,16 @@ fn write_keys(
     now: UnixMillis,
 ) -> Result<Written, TransferError> {
     let keyspaces = &contents.keyspaces;
-    let entries = || {
-        let all = keyspaces.iter().flat_map(Keyspace::iter);
-        all.filter(|entry| entry.deadline().is_none_or(|at| at > now))
+    let databases: BTreeSet<u32> = keyspaces.iter().flat_map(Keyspace::databases).collect();
+    let entries = |&database: &u32| {
+        let all = keyspaces.iter().flat_map(move |of| of.entries_of(database));
+        all.filter(move |entry| entry.deadline().is_none_or(|at| at > now))
     };
-    let count = entries().count();
-    let with_deadline = entries().filter(|entry| entry.deadline().is_some()).count();
-    let version = entries().map(FileVersion::needed_by).max();
+    let version = databases
+        .iter()
+        .flat_map(entries)
+        .map(FileVersion::needed_by)
+        .max();
     let version = match (version, contents.target) {
         (Some(FileVersion::Redis7_4), Target::Valkey) => FileVersion::Valkey9,
         _ => version.unwrap_or(FileVersion::Redis7_0),
@@ -218,16 +222,20 @@ fn write_keys(
         .libraries
         .codes()
         .for_each(|code| writer.function(code));
-    writer.database(count as u64, with_deadline as u64);
     let bytes = keyspaces.iter().map(Keyspace::used_bytes).sum::<usize>();
     let mut progress = Progress::new("export: writing", bytes as u64);
     let mut keys = 0;
-    for entry in entries() {
-        keys += u64::from(writer.key(entry, now.0)?);
-        progress.advance(Entry::memory_bytes(entry) as u64, keys as usize);
-        if writer.waiting_bytes() >= PIECE_BYTES {
-            file.write_all(&writer.take())
-                .map_err(TransferError::writing(path))?;
+    for database in &databases {
+        let expiring = entries(database).filter(|entry| entry.deadline().is_some());
+        let sizes = [entries(database).count(), expiring.count()];
+        writer.numbered_database(*database, sizes[0] as u64, sizes[1] as u64);
+        for entry in entries(database) {
+            keys += u64::from(writer.key(entry, now.0)?);
+            progress.advance(Entry::memory_bytes(entry) as u64, keys as usize);
+            if writer.waiting_bytes() >= PIECE_BYTES {
+                file.write_all(&writer.take())
+                    .map_err(TransferError::writing(path))?;
+            }
         }
     }
     file.write_all(&writer.finish())

@@ -315,6 +315,7 @@ struct Seat {
     reclaimer: BackgroundReclaimer,
     doorbells: Arc<[Doorbell]>,
     shutdown_timeout: u64,
+    databases: u32,
 }
 
 fn seats(
@@ -368,6 +369,7 @@ fn seats(
             reclaimer: common.reclaimer.clone(),
             doorbells: Arc::clone(doorbells),
             shutdown_timeout: common.startup.shutdown_timeout,
+            databases: common.startup.databases,
         });
     }
     seats
@@ -395,6 +397,7 @@ impl Seat {
     async fn run(self, ready: Sender<()>) -> io::Result<()> {
         let mut shard = Shard::new(self.config);
         shard.set_shutdown_timeout(self.shutdown_timeout);
+        shard.set_databases(self.databases);
         shard.set_reclaimer(Box::new(self.reclaimer));
         let preloaded = self
             .preload

@@ -106,11 +106,9 @@ pub(crate) enum TransferError {
         /// Why not.
         reason: String,
     },
-    /// There are keys in databases other than 0.
-    #[error(
-        "kevy has one database, and there are keys in others ({0}): choose one with --database N"
-    )]
-    OtherDatabases(String),
+    /// A file names a database beyond the last.
+    #[error("{}: it names database {}, and kevy has at most {}", .0.display(), .1, kevy_proto::log::MAX_DATABASES)]
+    Database(PathBuf, u64),
     /// A key has a type that kevy does not have.
     #[error("{}: at byte {offset}: the key \"{}\" has the type {kind}, which kevy does not have: delete it at the source, or leave such keys out with `kevy import --skip-unsupported`", path.display(), key.escape_ascii())]
     Unsupported {

@@ -219,7 +219,7 @@ pub struct Redis {
 }
 
 impl Redis {
-    /// Starts an empty one with a single database and no persistence.
+    /// Starts an empty one with no persistence.
     pub fn start() -> Self {
         Self::start_in(TempDir::new().expect("a temporary directory"), &[])
     }
@@ -258,7 +258,7 @@ fn redis_command(port: u16, directory: &Path) -> Command {
     let mut command = Command::new(crate::clients::tool("redis-server"));
     command
         .args(["--port", &port.to_string(), "--bind", "127.0.0.1"])
-        .args(["--save", "", "--appendonly", "no", "--databases", "1"])
+        .args(["--save", "", "--appendonly", "no"])
         .current_dir(directory);
     command
 }

@@ -15,7 +15,7 @@ STUCK_TESTS = 4
 TAGS = (
     "-slow -large-memory -needs:debug -needs:pfdebug -needs:repl -needs:save -needs:config-maxmemory -acl -modules"
 )
-FLAGS = ["--durable", "--no-latency", "--singledb", "--ignore-encoding", "--ignore-digest", "--dont-clean"]
+FLAGS = ["--durable", "--no-latency", "--ignore-encoding", "--ignore-digest", "--dont-clean"]
 # Waits for ever on Redis 7.2 and later, too: they track the keys that a script reads, not those that it declares.
 NEVER_END = ("Tracking only occurs for scripts when a command calls a read-only command",)
 # Their tests send on one connection and, without awaiting the reply, on another, and expect that order. Only one poller keeps it.

@@ -8,6 +8,7 @@ use super::sources::{ConfigFile, Draft, Inputs};
 use super::{Settings, shutdown_timeout};
 use core::fmt::Write as _;
 use core::net::IpAddr;
+use kevy_proto::log::MAX_DATABASES;
 use toml::de::DeValue;
 
 /// What Redis calls its files by default, in the order of their precedence.
@@ -15,6 +16,9 @@ const REDIS_FILES: [&str; 3] = ["appendonlydir", "appendonly.aof", "dump.rdb"];
 
 /// The key of [`Startup::redis_files`] in `[persistence]`.
 const REDIS_FILES_KEY: &str = "redis_files";
+
+/// How many databases there are unless it is set otherwise, as in Redis.
+pub const DEFAULT_DATABASES: u32 = 16;
 
 /// Reads the files that the path of an `include` names, or says why not.
 pub type Include<'a> = &'a dyn Fn(&str) -> Result<Vec<ConfigFile>, String>;
@@ -39,6 +43,8 @@ pub struct Configuration {
 pub struct Startup {
     /// The addresses of `bind` that were written with a `-`: the machine need not have them.
     pub optional_addresses: Vec<IpAddr>,
+    /// How many databases clients may name.
+    pub databases: u32,
     /// The first value of `shutdown-timeout`, in seconds.
     pub shutdown_timeout: u64,
     /// The files of Redis in `dir` that a first start loads; the first that exists counts.
@@ -49,6 +55,7 @@ impl Default for Startup {
     fn default() -> Self {
         Self {
             optional_addresses: Vec::new(),
+            databases: DEFAULT_DATABASES,
             shutdown_timeout: shutdown_timeout::DEFAULT_SECONDS,
             redis_files: REDIS_FILES.map(String::from).into(),
         }
@@ -100,6 +107,9 @@ impl Configuration {
                     startup.shutdown_timeout
                 );
             }
+            if line == "[server]" && startup.databases != DEFAULT_DATABASES {
+                let _ = writeln!(text, "databases = {}", startup.databases);
+            }
             if line == "[persistence]" && startup.redis_files != REDIS_FILES {
                 let names: Vec<String> = startup
                     .redis_files
@@ -138,6 +148,10 @@ impl Draft {
                 let text = integer_text(value);
                 self.set_shutdown_timeout(text.as_deref().unwrap_or(value.type_str()), origin);
             }
+            ("server", "databases") => {
+                let text = integer_text(value);
+                self.set_databases(text.as_deref().unwrap_or(value.type_str()), origin);
+            }
             ("persistence", REDIS_FILES_KEY) => {
                 let names = value.as_array().and_then(|items| {
                     let names = items.iter().map(|item| item.get_ref().as_str());
@@ -159,6 +173,17 @@ impl Draft {
             _ => return false,
         }
         true
+    }
+
+    pub(super) fn set_databases(&mut self, value: &str, origin: Origin) {
+        match value.parse() {
+            Ok(count @ 1..=MAX_DATABASES) => self.startup.databases = count,
+            Ok(_) | Err(_) => self.fault(
+                origin,
+                format!("databases cannot be {}", quoted(value)),
+                format!("give an integer from 1 to {MAX_DATABASES}"),
+            ),
+        }
     }
 
     pub(super) fn set_shutdown_timeout(&mut self, value: &str, origin: Origin) {

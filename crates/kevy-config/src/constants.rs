@@ -6,9 +6,9 @@ use super::directive::{Live, RESTART};
 pub const CONSTANTS: [Constant; 12] = [
     Constant {
         name: "databases",
-        value: "1",
+        value: "16",
         live: Live::Immutable,
-        about: "There is one database, `SELECT 0`.",
+        about: "How many databases there are, unless the start [says otherwise](#databases).",
         ..CONSTANT
     },
     Constant {

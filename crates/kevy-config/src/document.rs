@@ -114,6 +114,11 @@ const TABLE_HEAD: &str = "
 ";
 
 const CONSTANTS_HEAD: &str = "
+## Databases
+
+`databases` (`[server] databases`, `--databases`, `KEVY_DATABASES`) sets how many numbered databases clients may name: 16 by default, at most
+1,048,576. A database without keys takes no memory. Give all members of a group the same number.
+
 ## Stopping
 
 `shutdown-timeout` (`[server] shutdown_timeout`) bounds for how many seconds a primary waits for its replicas when it is

@@ -68,7 +68,7 @@ pub mod shutdown_timeout;
 pub mod sources;
 mod together;
 
-pub use configuration::{Configuration, Include, Startup};
+pub use configuration::{Configuration, DEFAULT_DATABASES, Include, Startup};
 pub use directive::{Directive, Live, directives};
 pub use fault::{Fault, Origin};
 pub use live::Change;

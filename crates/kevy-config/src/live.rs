@@ -223,7 +223,7 @@ mod tests {
             ("appendfsync", "everysec"),
             ("auto-aof-rewrite-min-size", "67108864"),
             ("save", ""),
-            ("databases", "1"),
+            ("databases", "16"),
             ("repl-backlog-size", "268435456"),
             ("replica-read-only", "yes"),
             ("min-replicas-to-write", "0"),

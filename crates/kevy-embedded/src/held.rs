@@ -61,6 +61,11 @@ impl<'a> Held<'a> {
             has_changed_together: false,
             now: core.clock.now(),
         };
+        // A store's own commands are in database 0. Following a server may have left another selected.
+        for (_, shard) in held.shards() {
+            shard.keyspace.select(0);
+            shard.effects.set_database(0);
+        }
         held.changes_before = held.changes();
         Ok(held)
     }
@@ -213,7 +218,7 @@ impl<'a> Held<'a> {
         let now = self.now;
         let mut parts = Vec::with_capacity(self.len());
         for (_, shard) in self.shards() {
-            let weight = shard.keyspace.len() as u64;
+            let weight = shard.keyspace.database_len() as u64;
             let mut ran = shard.run(command, args, now)?;
             let decoded = ReplyDecoder::new().decode(&ran.reply);
             if let Ok(Some((reply, _))) = decoded {

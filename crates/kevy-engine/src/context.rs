@@ -27,6 +27,7 @@ impl Context<'_> {
     /// The error that was written: for statistics.
     pub fn run(&mut self, command: &crate::Command, args: Args<'_>) -> Result<(), ErrorReply> {
         let mark = self.reply.mark();
+        self.effects.set_database(self.keyspace.database());
         let result = (command.run)(self, args);
         if let Err(error) = &result {
             self.reply.truncate(mark);

@@ -34,6 +34,16 @@ impl Digest {
         Form::default().bytes(entry.key()).digest(value).finish()
     }
 
+    /// The digest of a key, for that key in `database`.
+    #[must_use]
+    pub fn in_database(self, database: u32) -> Self {
+        if database == 0 || self == Self::default() {
+            return self;
+        }
+        let number = database.to_le_bytes();
+        Form::default().bytes(&number).digest(self).finish()
+    }
+
     /// As [`Digest::of_key`], whatever the key is called.
     pub fn of_value(entry: &Entry, now: Now) -> Self {
         let is_due = |at: UnixMillis| now.unix > at;

@@ -2,6 +2,7 @@
 
 use alloc::vec::Vec;
 use bytes::BytesMut;
+use kevy_proto::log::DATABASE_TAG;
 use kevy_proto::resp::{Args, Span};
 
 /// Collects the effects of commands as canonical requests, in order.
@@ -9,9 +10,13 @@ use kevy_proto::resp::{Args, Span};
 /// Each effect concerns the key at its argument 1 only (`FLUSHALL` has none), so that it can be logged by the key's
 /// owner. A `RENAME` also writes its argument 2, and so comes behind a `DEL` of that key, in one keyspace with the other
 /// ([`RenameByName`](crate::keyspace::RenameByName)). If nobody wants effects ([`Effects::off`]) collecting costs one branch.
+///
+/// An effect in another database than 0 begins with a [tag](kevy_proto::log::split_effect).
 #[derive(Debug, Default)]
 pub struct Effects {
     wanted: bool,
+    /// The database of the next effects.
+    database: u32,
     bytes: BytesMut,
     spans: Vec<Span>,
     /// For each effect, how many spans come before it.
@@ -46,6 +51,30 @@ impl Effects {
         self.wanted = wanted;
     }
 
+    /// Chooses the database of the effects that follow.
+    #[inline]
+    pub fn set_database(&mut self, database: u32) {
+        self.database = database;
+    }
+
+    /// The database of the effects that follow.
+    pub fn database(&self) -> u32 {
+        self.database
+    }
+
+    /// Lets `emit` add effects in `database`, whichever is chosen.
+    pub fn in_database<T>(&mut self, database: u32, emit: impl FnOnce(&mut Self) -> T) -> T {
+        let chosen = core::mem::replace(&mut self.database, database);
+        let result = emit(self);
+        self.database = chosen;
+        result
+    }
+
+    /// Adds an effect that other [`Effects`] have collected, in its own database.
+    pub fn emit_again(&mut self, effect: Args<'_>) {
+        self.in_database(0, |effects| effects.emit_with_tail(&[], effect.iter()));
+    }
+
     /// Adds one effect.
     pub fn emit(&mut self, request: &[&[u8]]) {
         self.changes += 1;
@@ -70,7 +99,7 @@ impl Effects {
         self.keep(request.iter().copied());
     }
 
-    /// Moves the effects of `other` behind these.
+    /// Moves the effects of `other` behind these. Either they have no tags, or database 0 is chosen here.
     pub(crate) fn append(&mut self, other: &mut Self) {
         other.iter().for_each(|effect| self.keep(effect.iter()));
         other.clear();
@@ -81,6 +110,9 @@ impl Effects {
             return;
         }
         self.starts.push(self.spans.len());
+        if self.database != 0 {
+            self.keep_tag();
+        }
         for arg in request {
             self.spans.push(Span {
                 start: self.bytes.len(),
@@ -88,6 +120,16 @@ impl Effects {
             });
             self.bytes.extend_from_slice(arg);
         }
+    }
+
+    #[inline(never)]
+    fn keep_tag(&mut self) {
+        let (start, mut digits) = (self.bytes.len(), itoa::Buffer::new());
+        self.bytes.extend_from_slice(&[DATABASE_TAG]);
+        self.bytes
+            .extend_from_slice(digits.format(self.database).as_bytes());
+        let length = self.bytes.len() - start;
+        self.spans.push(Span { start, length });
     }
 
     /// Number of effects kept.
@@ -138,6 +180,7 @@ impl Effects {
         if self.is_empty() {
             *self = Self {
                 wanted: self.wanted,
+                database: self.database,
                 changes: self.changes,
                 ..Self::default()
             };

@@ -128,7 +128,9 @@ pub struct Event {
 #[derive(Debug, Default)]
 pub(crate) struct Events {
     wanted: EventClasses,
-    noted: Vec<Event>,
+    /// The database of the next events.
+    database: u32,
+    noted: Vec<(u32, Event)>,
     /// A key that went because it became empty: its `del` comes after the event of the command that emptied it.
     emptied: Option<Vec<u8>>,
 }
@@ -158,7 +160,7 @@ impl Events {
     fn push(&mut self, class: EventClasses, name: &'static str, key: &[u8]) {
         if self.wanted.any(class) {
             let key = key.to_vec();
-            self.noted.push(Event { name, key });
+            self.noted.push((self.database, Event { name, key }));
         }
     }
 
@@ -182,7 +184,17 @@ impl Events {
         self.noted.is_empty() && self.emptied.is_none()
     }
 
+    pub(crate) fn set_database(&mut self, database: u32) {
+        self.end_emptied();
+        self.database = database;
+    }
+
     pub(crate) fn take(&mut self) -> Vec<Event> {
+        let events = self.take_with_databases().into_iter();
+        events.map(|(_, event)| event).collect()
+    }
+
+    pub(crate) fn take_with_databases(&mut self) -> Vec<(u32, Event)> {
         self.end_emptied();
         core::mem::take(&mut self.noted)
     }

@@ -11,14 +11,24 @@ pub fn integer(text: &[u8]) -> Result<i64, ErrorReply> {
     parse_i64(text).ok_or(ErrorReply::NotInteger)
 }
 
-/// The index of a database: 32 bits, of which kevy has 0 only.
+/// The index of a database, where there is only database 0.
 ///
 /// # Errors
 /// [`ErrorReply::NotInteger`], or that it is outside of 32 bits, or that there is no such database.
 pub fn database(text: &[u8]) -> Result<(), ErrorReply> {
+    database_below(text, 1).map(drop)
+}
+
+/// The index of one of `count` databases.
+///
+/// # Errors
+/// As for [`database`].
+pub fn database_below(text: &[u8], count: u32) -> Result<u32, ErrorReply> {
     match i32::try_from(integer(text)?) {
-        Ok(0) => Ok(()),
-        Ok(_) => Err(ErrorReply::text("ERR DB index is out of range")),
+        Ok(index) => u32::try_from(index)
+            .ok()
+            .filter(|index| *index < count)
+            .ok_or(ErrorReply::text("ERR DB index is out of range")),
         Err(_) => Err(ErrorReply::text(
             "ERR value is out of range, value must between -2147483648 and 2147483647",
         )),

@@ -354,8 +354,8 @@ async fn rehome(
     let loaded = load(disk, old, opener).await?;
     let mut writer = DirectoryWriter::with_layout(layout, &loaded.libraries, opener.run);
     for mut keyspace in loaded.keyspaces {
-        let keys: Vec<Vec<u8>> = keyspace.iter().map(|entry| entry.key().to_vec()).collect();
-        for key in keys {
+        for (database, key) in keyspace.keys_where(|_, _| true) {
+            keyspace.select(database);
             if let Some(entry) = keyspace.take(&key) {
                 writer.put(disk, &entry).await?;
             }

@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 use kevy_engine::commands::CommandIndex;
 use kevy_engine::{Context, Effects, Keyspace};
-use kevy_proto::log::Requests;
+use kevy_proto::log::{Requests, split_effect};
 use kevy_proto::resp::{Args, Encoder, RespVersion};
 use kevy_proto::time::Now;
 use std::sync::LazyLock;
@@ -30,11 +30,13 @@ pub(super) fn replay_selected(
 ) -> Result<(), String> {
     let mut effects = Effects::off();
     let mut reply = BytesMut::new();
-    let mut failed = None;
+    let (mut failed, selected) = (None, keyspace.database());
     requests.for_each(|args| {
         if !selects(args) {
             return;
         }
+        let (database, args) = split_effect(args);
+        keyspace.select(database);
         reply.clear();
         let ran = COMMANDS.find(args).is_ok_and(|command| {
             let mut context = Context {
@@ -50,6 +52,7 @@ pub(super) fn replay_selected(
             failed = Some(describe(args));
         }
     });
+    keyspace.select(selected);
     failed.map_or(Ok(()), Err)
 }
 

@@ -1,13 +1,14 @@
 //! What a member does with its host's keys: walking over a scope, encoding keys, and applying entries.
 
 use bytes::BytesMut;
-use kevy_engine::keyspace::{self, Entry, ExpiryMode, ForeignKeys};
+use kevy_engine::keyspace::{self, Entry, ExpiryMode, ForeignKeys, Transfer};
 use kevy_engine::{Context, Effects, Keyspace};
 use kevy_log::COMMANDS;
-use kevy_proto::log::{self, Entries, Requests, key_of_effect, push_effects};
+use kevy_proto::log::{self, Entries, Requests, key_of_effect, push_effects, split_effect};
 use kevy_proto::resp::{Args, Encoder, RespVersion};
 use kevy_proto::time::Now;
 use kevy_scope::{ScopeIndex, ScopeTable};
+use std::cmp::Ordering;
 
 /// How many keys one step looks at, so that clients get their turn.
 pub(crate) const KEYS_PER_STEP: usize = 2048;
@@ -38,10 +39,41 @@ pub trait Stores {
     fn has_room(&mut self) -> bool;
 }
 
+/// A key in a database. A scope has its prefix in every database.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Name {
+    pub(crate) database: u32,
+    pub(crate) key: Box<[u8]>,
+}
+
+impl Name {
+    pub(crate) fn new(database: u32, key: &[u8]) -> Self {
+        let key = key.into();
+        Self { database, key }
+    }
+
+    pub(crate) fn of_transfer(transfer: &Transfer) -> Self {
+        Self::new(transfer.database(), transfer.key())
+    }
+
+    /// What an effect concerns.
+    pub(crate) fn of_effect(effect: Args<'_>) -> Option<Self> {
+        Some(Self::new(split_effect(effect).0, key_of(effect)?))
+    }
+
+    /// An empty collector of effects on this key.
+    pub(crate) fn effects(&self) -> Effects {
+        let mut effects = Effects::on();
+        effects.set_database(self.database);
+        effects
+    }
+}
+
 /// Where a walk over all stores stands: everything before it was visited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Cursor {
     store: usize,
+    database: u32,
     position: u64,
 }
 
@@ -49,6 +81,7 @@ impl Cursor {
     /// Behind all keys.
     pub(crate) const END: Self = Self {
         store: usize::MAX,
+        database: 0,
         position: 0,
     };
 
@@ -58,10 +91,17 @@ impl Cursor {
     }
 
     /// Whether the walk has passed the place of `key`, whether or not it was there.
-    pub(crate) fn has_passed(self, stores: &mut dyn Stores, key: &[u8]) -> bool {
-        let store = stores.index_of(key);
-        store < self.store
-            || (store == self.store && stores.get(store).0.scan_position(key) < self.position)
+    pub(crate) fn has_passed(self, stores: &mut dyn Stores, name: &Name) -> bool {
+        let store = stores.index_of(&name.key);
+        match (store, name.database).cmp(&(self.store, self.database)) {
+            Ordering::Equal => stores.get(store).0.scan_position(&name.key) < self.position,
+            order @ (Ordering::Less | Ordering::Greater) => order.is_lt(),
+        }
+    }
+
+    /// The database in which the next step takes place.
+    pub(crate) fn database(self) -> u32 {
+        self.database
     }
 }
 
@@ -74,14 +114,15 @@ pub(crate) struct Keys<'a> {
 }
 
 impl Keys<'_> {
-    /// One step of a walk, within one store: until `visit` returns false, or enough keys were looked at. Returns where to go on.
+    /// One step of a walk, within one database of one store: until `visit` returns false, or enough keys were looked at. Returns where to go on.
     pub(crate) fn walk(
         &mut self,
         from: Cursor,
         mut visit: impl FnMut(&Entry) -> bool,
     ) -> Option<Cursor> {
         let (store, count) = (from.store, self.stores.count());
-        let keyspace = &*self.stores.get(store).0;
+        let keyspace = self.stores.get(store).0;
+        keyspace.select(from.database);
         let (partition, mut position) = (keyspace.partition().index, from.position);
         let mut last = None;
         for _ in 0..KEYS_PER_STEP / KEYS_PER_SCAN {
@@ -96,7 +137,7 @@ impl Keys<'_> {
                     && let position = keyspace.scan_position(entry.key())
                     && position > last
                 {
-                    return Some(Cursor { store, position });
+                    return Some(Cursor { position, ..from });
                 }
                 if self.table.lookup(entry.key()) == Some(self.scope) && !visit(entry) {
                     last = Some(keyspace.scan_position(entry.key()));
@@ -104,11 +145,16 @@ impl Keys<'_> {
             }
             position = step.next.position;
             if position == 0 {
-                let store = store + 1;
-                return (store < count).then_some(Cursor { store, position });
+                let next = keyspace.database_after(from.database);
+                let (store, database) = next.map_or((store + 1, 0), |next| (store, next));
+                return (store < count).then_some(Cursor {
+                    store,
+                    database,
+                    position,
+                });
             }
         }
-        Some(Cursor { store, position })
+        Some(Cursor { position, ..from })
     }
 
     /// One step of a walk that encodes about `most_bytes` of keys. Returns their entries, their number, and where to go on. With
@@ -117,16 +163,17 @@ impl Keys<'_> {
         &mut self,
         from: Cursor,
         most_bytes: usize,
-        mut large: Option<&mut Vec<Box<[u8]>>>,
+        mut large: Option<&mut Vec<Name>>,
     ) -> (BytesMut, u64, Option<Cursor>) {
         let (mut entries, mut count, mut effects) = (BytesMut::new(), 0, Effects::on());
+        effects.set_database(from.database);
         let piece_bytes = self.stores.get(from.store).0.piece_bytes();
         let next = self.walk(from, |entry| {
             if let Some(large) = &mut large
                 && entry.memory_bytes() > piece_bytes
                 && entry.string().is_err()
             {
-                large.push(entry.key().into());
+                large.push(Name::new(from.database, entry.key()));
                 return false;
             }
             push_entry(&mut entries, entry, &mut effects);
@@ -136,22 +183,24 @@ impl Keys<'_> {
         (entries, count, next)
     }
 
-    /// Locks the store of `key`.
-    pub(crate) fn keyspace_of(&mut self, key: &[u8]) -> &mut Keyspace {
-        let index = self.stores.index_of(key);
-        self.stores.get(index).0
+    /// Locks the store of a key, and selects its database.
+    pub(crate) fn keyspace_of(&mut self, name: &Name) -> &mut Keyspace {
+        let index = self.stores.index_of(&name.key);
+        let keyspace = self.stores.get(index).0;
+        keyspace.select(name.database);
+        keyspace
     }
 
-    /// What `key` holds, also if it has expired.
-    pub(crate) fn get(&mut self, key: &[u8]) -> Option<&Entry> {
-        self.keyspace_of(key).held(key)
+    /// What a key holds, also if it has expired.
+    pub(crate) fn get(&mut self, name: &Name) -> Option<&Entry> {
+        self.keyspace_of(name).held(&name.key)
     }
 
-    pub(crate) fn delete(&mut self, key: &[u8]) {
-        let index = self.stores.index_of(key);
-        let (keyspace, effects) = self.stores.get(index);
-        if keyspace.delete(key) {
-            effects.emit(&[b"DEL", key]);
+    pub(crate) fn delete(&mut self, name: &Name) {
+        if self.keyspace_of(name).delete(&name.key) {
+            let index = self.stores.index_of(&name.key);
+            let effects = self.stores.get(index).1;
+            effects.in_database(name.database, |effects| effects.emit(&[b"DEL", &name.key]));
             self.stores.record(index);
         }
     }
@@ -164,7 +213,7 @@ impl Keys<'_> {
         let mut result = Ok(());
         requests.for_each(|effect| {
             if result.is_ok() && !self.apply_effect(effect) {
-                result = Err(effect.get(0).unwrap_or_default().escape_ascii().to_string());
+                result = Err(split_effect(effect).1.at(0).escape_ascii().to_string());
             }
         });
         result
@@ -180,13 +229,13 @@ impl Keys<'_> {
         if !replay(keyspace, effect, self.now) {
             return false;
         }
-        effects.emit(&effect.iter().collect::<Vec<_>>());
+        effects.emit_again(effect);
         self.stores.record(index);
         true
     }
 }
 
-/// Appends the log entry that rebuilds a key. `effects` is a buffer.
+/// Appends the log entry that rebuilds a key. `effects` is a buffer, with the database of the key.
 pub(crate) fn push_entry(out: &mut BytesMut, entry: &Entry, effects: &mut Effects) {
     effects.clear();
     entry.emit_effects(effects);
@@ -198,9 +247,11 @@ pub(crate) fn replay(keyspace: &mut Keyspace, effect: Args<'_>, now: Now) -> boo
     let Some(key) = key_of(effect) else {
         return false;
     };
+    let (database, effect) = split_effect(effect);
     let Ok(command) = COMMANDS.find(effect) else {
         return false;
     };
+    keyspace.select(database);
     let mut positions = Vec::new();
     command.keys.positions(effect, &mut positions);
     if positions.is_empty() || positions.iter().any(|at| effect.at(*at) != key) {
@@ -226,10 +277,10 @@ pub(crate) fn key_of(effect: Args<'_>) -> Option<&[u8]> {
 }
 
 /// The key of the first effect.
-pub(crate) fn first_key(requests: &Requests<'_>) -> Vec<u8> {
+pub(crate) fn first_key(requests: &Requests<'_>) -> Name {
     let mut first = None;
     requests.for_each(|effect| {
-        first.get_or_insert_with(|| key_of(effect).unwrap_or_default().to_vec());
+        first.get_or_insert_with(|| Name::of_effect(effect).unwrap_or_default());
     });
     first.unwrap_or_default()
 }

@@ -22,11 +22,13 @@
 //! crash may leave and which is cut, from damage to bytes that were durable once, which a person must look at: see
 //! [`judge_fault`].
 
+mod effect;
 mod entry;
 mod frame;
 mod frames;
 mod segment;
 
+pub use effect::{DATABASE_TAG, MAX_DATABASES, key_of_effect, split_effect};
 pub use entry::{
     Entries, Entry, EntryFault, Piece, Requests, SurveyedRun, TransactionPart, push_dropped,
     push_earlier_runs_settled, push_effects, push_encoded_effects, push_encoded_part, push_part,
@@ -38,18 +40,6 @@ pub use frame::{
 };
 pub use frames::{Frames, SegmentEnd};
 pub use segment::{FileKind, SEGMENT_HEADER_BYTES, SegmentFault, SegmentHeader};
-
-use crate::resp::Args;
-
-/// The key that a canonical request is about: each is about one, but for those that are about all keys (`FLUSHALL`) or about the
-/// libraries of functions, which every shard has.
-pub fn key_of_effect(request: Args<'_>) -> Option<&[u8]> {
-    match request.at(0) {
-        b"FLUSHALL" | b"FLUSHDB" | b"FUNCTION" => None,
-        b"XGROUP" | b"PFDEBUG" => request.get(2),
-        _ => request.get(1),
-    }
-}
 
 /// The checksum of everything kevy writes: CRC-32C (Castagnoli), as iSCSI and ext4 use it.
 pub fn checksum(bytes: &[u8]) -> u32 {

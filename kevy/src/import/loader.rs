@@ -8,13 +8,16 @@ use super::placing::Placing;
 use super::report::Report;
 use crate::transfer::{Pieces, Progress, STANDARD_STREAM, TransferError};
 use bytes::BytesMut;
+use kevy_engine::commands::copy_database;
 use kevy_engine::keyspace::{Expiry, ExpiryMode};
+use kevy_engine::number::parse_i64;
 use kevy_engine::rdb::Decoded;
 use kevy_engine::rdb::file::{FileReader, Item, KeyItem, Step};
 use kevy_engine::redis_aof::{AofReader, AofStep};
 use kevy_engine::{Context, Effects, Keyspace};
 use kevy_node::command_table::{CommandTable, Handler};
 use kevy_node::scripting::LibrarySet;
+use kevy_proto::log::MAX_DATABASES;
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RequestBuffer, RespVersion};
 use kevy_proto::time::Now;
 use std::path::Path;
@@ -37,7 +40,7 @@ pub(super) struct Loader {
     now: Now,
     commands: CommandTable,
     reply: BytesMut,
-    /// The database that is asked for, if one is.
+    /// The one database to take, as database 0. Otherwise all keep their numbers.
     chosen: Option<u64>,
     /// The one that what comes next is for.
     current: u64,
@@ -55,7 +58,7 @@ pub(super) struct Loader {
 enum Refusal {
     /// What the command says.
     Reply(ErrorReply),
-    /// It moves keys from one database to another.
+    /// It moves keys from one database to another, and only one is taken.
     BetweenDatabases,
     /// It is a command that does not belong into an append-only file.
     Misplaced,
@@ -64,7 +67,7 @@ enum Refusal {
 }
 
 impl Loader {
-    /// A loader of the keys of database `chosen`, or of the only one that has any.
+    /// A loader of the keys of database `chosen`, or of all.
     pub(super) fn new(seed: u64, now: Now, chosen: Option<u64>) -> Self {
         let mut keyspace = Keyspace::new(seed);
         // What was there when a request was made must be there when it is carried out.
@@ -110,7 +113,7 @@ impl Loader {
         progress: &mut Progress,
     ) -> Result<(), TransferError> {
         let mut pieces = Pieces::open(path)?;
-        self.current = 0;
+        self.select(0, path)?;
         let Some(first) = pieces.next(progress, self.keys())? else {
             if path == Path::new(STANDARD_STREAM)
                 || path.extension().is_some_and(|end| end == "rdb")
@@ -188,7 +191,7 @@ impl Loader {
 
     fn take(&mut self, item: Item<'_>, path: &Path) -> Result<(), TransferError> {
         match item {
-            Item::Database(database) => self.current = database,
+            Item::Database(database) => self.select(database, path)?,
             Item::Key(_) | Item::EmptyKey(_) | Item::Unsupported(_) if !self.is_wanted() => {
                 self.report.elsewhere.entry(self.current).or_default().keys += 1;
             }
@@ -207,7 +210,7 @@ impl Loader {
                         kind,
                     });
                 };
-                skipped.add(&found.key, kind);
+                skipped.add(self.keyspace.database(), &found.key, kind);
             }
             Item::Function(code) => {
                 let request = RequestBuffer::from_slices([&b"FUNCTION"[..], b"LOAD", &code]);
@@ -223,6 +226,18 @@ impl Loader {
             }
             Item::End { checked } => self.report.unchecked += u64::from(!checked),
             Item::Version(_) | Item::Aux { .. } | Item::Sizes { .. } | Item::SlotSizes { .. } => {}
+        }
+        Ok(())
+    }
+
+    fn select(&mut self, database: u64, path: &Path) -> Result<(), TransferError> {
+        let number = u32::try_from(database)
+            .ok()
+            .filter(|of| *of < MAX_DATABASES);
+        let number = number.ok_or_else(|| TransferError::Database(path.to_owned(), database))?;
+        self.current = database;
+        if self.chosen.is_none() {
+            self.keyspace.select(number);
         }
         Ok(())
     }
@@ -257,6 +272,11 @@ impl Loader {
                 fault,
             })?;
             match step {
+                AofStep::Request { offset, args } if args.at(0).eq_ignore_ascii_case(b"SELECT") => {
+                    let database = parse_i64(args.at(1)).and_then(|of| u64::try_from(of).ok());
+                    let misplaced = || Refusal::Misplaced.into_error(&path, offset, args);
+                    self.select(database.ok_or_else(misplaced)?, &path)?;
+                }
                 AofStep::Request { offset, args } => {
                     self.carry_out(args)
                         .map_err(|refusal| refusal.into_error(&path, offset, args))?;
@@ -282,17 +302,9 @@ impl Loader {
 
     fn carry_out(&mut self, args: Args<'_>) -> Result<(), Refusal> {
         let is = |name: &[u8]| args.at(0).eq_ignore_ascii_case(name);
-        if is(b"SELECT") {
-            let database = std::str::from_utf8(args.at(1)).ok();
-            let database = database.and_then(|text| text.parse().ok());
-            self.current = database.ok_or(Refusal::Misplaced)?;
-            return Ok(());
-        }
-        let to_other = args
-            .iter()
-            .skip(3)
-            .any(|word| word.eq_ignore_ascii_case(b"DB"));
-        if is(b"MOVE") || is(b"SWAPDB") || is(b"COPY") && to_other {
+        if self.chosen.is_some()
+            && (is(b"MOVE") || is(b"SWAPDB") || is(b"COPY") && copy_database(args).is_some())
+        {
             return Err(Refusal::BetweenDatabases);
         }
         if let Some(name) = NOT_KEPT.iter().find(|name| is(name)) {
@@ -313,7 +325,7 @@ impl Loader {
             let Some(skipped) = &mut self.skipped else {
                 return Err(Refusal::Unsupported(kind));
             };
-            skipped.add(args.at(1), kind);
+            skipped.add(self.keyspace.database(), args.at(1), kind);
             if is(b"RESTORE") {
                 self.keyspace.take(args.at(1));
             }
@@ -352,21 +364,17 @@ impl Loader {
     }
 
     fn is_wanted(&self) -> bool {
-        self.current == self.chosen.unwrap_or(0)
+        self.chosen.is_none_or(|chosen| chosen == self.current)
     }
 
     /// The keys that were not written yet, those left out whose time has come since; where they go; and what was done.
-    pub(super) fn finish(mut self) -> Result<Loaded, TransferError> {
-        if self.chosen.is_none() && !self.report.elsewhere.is_empty() {
-            return Err(TransferError::OtherDatabases(self.report.elsewhere()));
-        }
+    pub(super) fn finish(mut self) -> Loaded {
         let is_due = |at: kevy_proto::time::UnixMillis| at <= self.now.unix;
         let due = self
             .keyspace
-            .iter()
-            .filter(|entry| entry.deadline().is_some_and(is_due));
-        let due: Vec<Vec<u8>> = due.map(|entry| entry.key().to_vec()).collect();
-        for key in &due {
+            .keys_where(|_, entry| entry.deadline().is_some_and(is_due));
+        for (database, key) in &due {
+            self.keyspace.select(*database);
             self.keyspace.take(key);
         }
         self.report.expired += due.len() as u64;
@@ -376,12 +384,12 @@ impl Loader {
         }
         let libraries = self.libraries.requests();
         self.report.libraries = libraries.len() as u64;
-        Ok(Loaded {
+        Loaded {
             libraries,
             keyspace: self.keyspace,
             placing: self.placing,
             report: self.report,
-        })
+        }
     }
 }
 
@@ -403,8 +411,7 @@ impl Refusal {
         let reason = match self {
             Self::Reply(error) => error.to_string(),
             Self::BetweenDatabases => {
-                "it moves keys between databases; let Redis rewrite the file first (BGREWRITEAOF)"
-                    .into()
+                "it moves keys between databases; import all of them, without --database".into()
             }
             Self::Unsupported(kind) => {
                 return TransferError::Unsupported {

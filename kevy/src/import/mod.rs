@@ -50,7 +50,7 @@ pub(crate) struct Import {
     /// Number of shards to lay the directory out for [default: one per usable core]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(MAX_SHARDS)))]
     threads: Option<u16>,
-    /// The Redis database to take the keys of: kevy has one [default: 0, and no other may have keys]
+    /// Take the keys of this database only, as database 0 [default: all databases, under their numbers]
     #[arg(long, value_name = "N")]
     database: Option<u64>,
     /// Leave out keys of types that kevy does not have (modules, vector sets, arrays) instead of failing
@@ -107,7 +107,7 @@ impl Import {
         for (path, is_last) in source.files() {
             loader.load(path, is_last, &mut progress)?;
         }
-        loader.finish()
+        Ok(loader.finish())
     }
 
     fn opener(&self) -> Opener {

@@ -1,9 +1,12 @@
 //! Requests in append-only files of Redis 8 that kevy has no command for.
 
+use kevy_engine::commands::copy_database;
+use kevy_engine::number::database_below;
 use kevy_engine::rdb::UnsupportedType;
 use kevy_engine::value::EncodingLimits;
 use kevy_engine::value::stream::{Entries, Group, Stream, StreamId};
 use kevy_engine::{Command, Effects, Keyspace};
+use kevy_proto::log::MAX_DATABASES;
 use kevy_proto::resp::{Args, ErrorReply, RequestBuffer};
 use kevy_proto::time::Now;
 use std::collections::BTreeMap;
@@ -48,11 +51,11 @@ pub(super) fn unsupported_type(args: Args<'_>) -> Option<String> {
 
 /// The keys that are left out, with their types. Later requests may still rename, copy or replace them.
 #[derive(Debug, Default)]
-pub(super) struct Skipped(BTreeMap<Vec<u8>, String>);
+pub(super) struct Skipped(BTreeMap<(u32, Vec<u8>), String>);
 
 impl Skipped {
-    pub(super) fn add(&mut self, key: &[u8], kind: String) {
-        self.0.insert(key.to_vec(), kind);
+    pub(super) fn add(&mut self, database: u32, key: &[u8], kind: String) {
+        self.0.insert((database, key.to_vec()), kind);
     }
 
     /// The type of each key.
@@ -70,23 +73,41 @@ impl Skipped {
         if self.0.is_empty() {
             return false;
         }
+        let database = keyspace.database();
+        let name = |at| (database, args.at(at).to_vec());
+        let number = |at| database_below(args.at(at), MAX_DATABASES).unwrap_or(database);
         match command.name {
-            "rename" | "renamenx" | "copy" if let Some(kind) = self.0.get(args.at(1)).cloned() => {
+            "rename" | "renamenx" | "copy" | "move"
+                if let Some(kind) = self.0.get(&name(1)).cloned() =>
+            {
+                let (database, key) = match command.name {
+                    "copy" => (copy_database(args).unwrap_or(database), args.at(2)),
+                    "move" => (number(2), args.at(1)),
+                    _ => (database, args.at(2)),
+                };
                 if command.name != "copy" {
-                    self.0.remove(args.at(1));
+                    self.0.remove(&name(1));
                 }
-                keyspace.take(args.at(2));
-                self.add(args.at(2), kind);
+                keyspace.in_database(database, |keyspace| keyspace.take(key));
+                self.add(database, key, kind);
                 return true;
             }
-            "flushall" | "flushdb" => self.0.clear(),
+            "flushall" => self.0.clear(),
+            "flushdb" => self.0.retain(|(of, _), _| *of != database),
+            "swapdb" => {
+                let pair = [number(1), number(2)];
+                for ((of, key), kind) in std::mem::take(&mut self.0) {
+                    let at = pair.iter().position(|swapped| *swapped == of);
+                    self.0.insert((at.map_or(of, |at| pair[1 - at]), key), kind);
+                }
+            }
             "expire" | "pexpire" | "expireat" | "pexpireat" | "persist" => {}
             // Any other request that succeeded has removed or replaced them.
             _ => {
                 let mut positions = Vec::new();
                 command.keys.positions(args, &mut positions);
                 for at in positions {
-                    self.0.remove(args.at(at));
+                    self.0.remove(&name(at));
                 }
             }
         }

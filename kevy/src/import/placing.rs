@@ -47,7 +47,8 @@ impl Placing {
     pub(super) fn place(&mut self, keyspace: &mut Keyspace) -> Result<(), TransferError> {
         drain(keyspace, |entry| {
             let [one, other] = &self.hashes;
-            let fingerprint = [one.hash_one(entry.key()), other.hash_one(entry.key())];
+            let name = (entry.database(), entry.key());
+            let fingerprint = [one.hash_one(name), other.hash_one(name)];
             self.fingerprints.push(fingerprint);
             let written = block_on(self.writer.put(&mut self.disk, &entry));
             written.map_err(|fault| TransferError::data(&self.directory, &fault))
@@ -72,18 +73,20 @@ pub(super) fn drain<E>(
     keyspace: &mut Keyspace,
     mut take: impl FnMut(Detached) -> Result<(), E>,
 ) -> Result<(), E> {
-    let start = Cursor::from_external(0);
-    let mut next = start;
-    loop {
-        let step = keyspace.scan(next, KEYS_PER_STEP);
-        next = step.next;
-        let keys: Vec<Vec<u8>> = step.entries.iter().map(|e| e.key().to_vec()).collect();
-        keys.iter()
-            .filter_map(|key| keyspace.take(key))
-            .try_for_each(&mut take)?;
-        if next == start {
-            keyspace.clear();
-            return Ok(());
+    let (start, selected) = (Cursor::from_external(0), keyspace.database());
+    for database in keyspace.databases() {
+        keyspace.select(database);
+        let mut cursor = Some(start);
+        while let Some(from) = cursor {
+            let step = keyspace.scan(from, KEYS_PER_STEP);
+            cursor = Some(step.next).filter(|next| *next != start);
+            let keys: Vec<Vec<u8>> = step.entries.iter().map(|e| e.key().to_vec()).collect();
+            keys.iter()
+                .filter_map(|key| keyspace.take(key))
+                .try_for_each(&mut take)?;
         }
     }
+    keyspace.clear();
+    keyspace.select(selected);
+    Ok(())
 }

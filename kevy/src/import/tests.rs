@@ -35,7 +35,7 @@ fn load(path: &Path, database: Option<u64>) -> Result<(Keyspace, Report), Transf
     for (path, is_last) in source.files() {
         loader.load(path, is_last, &mut progress)?;
     }
-    let outcome = loader.finish()?;
+    let outcome = loader.finish();
     Ok((outcome.keyspace, outcome.report))
 }
 
@@ -52,11 +52,19 @@ fn refused(bytes: &[u8]) -> String {
 
 /// Keys with what `GET` would say of them, in order.
 fn keys(keyspace: &Keyspace) -> Vec<String> {
-    let shown = keyspace.iter().map(|entry| {
-        let value = entry.string().unwrap_or(b"(no string)");
-        format!("{}={}", entry.key().escape_ascii(), value.escape_ascii())
-    });
-    let mut shown: Vec<String> = shown.collect();
+    let mut shown = Vec::new();
+    for database in keyspace.databases() {
+        let tag = (database != 0).then(|| format!("{database}/"));
+        let tag = tag.unwrap_or_default();
+        shown.extend(keyspace.entries_of(database).map(|entry| {
+            let value = entry.string().unwrap_or(b"(no string)");
+            format!(
+                "{tag}{}={}",
+                entry.key().escape_ascii(),
+                value.escape_ascii()
+            )
+        }));
+    }
     shown.sort();
     shown
 }
@@ -111,7 +119,7 @@ fn streamed(bytes: &[u8]) -> Result<Vec<String>, TransferError> {
     loader.memory_bytes = 1;
     let mut progress = Progress::new("import", 1);
     loader.load(&source.path().join("file"), true, &mut progress)?;
-    let outcome = loader.finish()?;
+    let outcome = loader.finish();
     let is_rdb = bytes.starts_with(b"REDIS");
     assert_eq!(outcome.keyspace.is_empty(), is_rdb, "as soon as it is read");
     let (mut placing, mut rest) = (outcome.placing.unwrap(), outcome.keyspace);
@@ -146,16 +154,26 @@ fn keys_are_written_as_they_are_read() {
 }
 
 #[test]
-fn one_database_is_taken() {
+fn all_databases_are_taken_or_one() {
     let bytes = rdb(&[b"\xfe\0", KEY, b"\xfe\x03", KEY, b"\0\x01b\x01w"]);
-    let words = refused(&bytes);
-    assert!(words.contains("database 3: 2 keys"), "{words}");
+    assert_eq!(one(&bytes, None).unwrap().0, ["3/a=v", "3/b=w", "a=v"]);
     let (keys, report) = one(&bytes, Some(3)).unwrap();
     assert_eq!(keys, ["a=v", "b=w"]);
     assert_eq!(report.elsewhere().as_str(), "database 0: 1 keys");
     let lines = ["SELECT 0", "SET a 1", "SELECT 2", "SET a 2", "SET b 2"];
     let aof = requests(&lines);
-    assert!(refused(&aof).contains("database 2: 2 requests"));
+    assert_eq!(one(&aof, None).unwrap().0, ["2/a=2", "2/b=2", "a=1"]);
+    for (line, expected) in [
+        ("MOVE b 1", &["1/b=2", "2/a=2", "a=1"][..]),
+        ("SWAPDB 0 2", &["2/a=1", "a=2", "b=2"]),
+        ("COPY b a DB 0 REPLACE", &["2/a=2", "2/b=2", "a=2"]),
+    ] {
+        let aof = requests(&[&lines[..], &[line]].concat());
+        assert_eq!(one(&aof, None).unwrap().0, expected);
+        let words = one(&aof, Some(2)).unwrap_err().to_string();
+        assert!(words.contains("it moves keys between databases"), "{words}");
+    }
+    assert!(refused(&requests(&["SELECT 1048576"])).contains("names database 1048576"));
     assert_eq!(one(&aof, Some(2)).unwrap().0, ["a=2", "b=2"]);
     assert_eq!(one(&aof, Some(0)).unwrap().0, ["a=1"]);
     let flushed = requests(&[&lines[..], &["FLUSHALL", "SET c 2"]].concat());
@@ -241,12 +259,6 @@ fn a_directory_is_read_in_the_order_of_its_manifest() {
 #[test]
 fn what_cannot_be_carried_out_is_named() {
     for (line, part) in [
-        (
-            "MOVE a 1",
-            "MOVE cannot be replayed: it moves keys between databases",
-        ),
-        ("SWAPDB 0 1", "between databases"),
-        ("COPY a b DB 1", "between databases"),
         ("NONE x 0", "NONE cannot be replayed: ERR unknown command"),
         ("EVAL x 0", "EVAL cannot be replayed"),
         ("LPUSH a 1", "LPUSH cannot be replayed: WRONGTYPE"),

@@ -65,9 +65,9 @@ pub(super) const ROWS: &[Row] = &[
     (1, |rng| args!["ECHO", value(rng)]),
     (1, |_| args!["PING"]),
     (1, |rng| args!["PING", value(rng)]),
-    (1, |rng| {
-        args!["SELECT", word(rng, &["0", "1", "-1", "x", "99999999999"])]
-    }),
+    (3, |rng| args!["SELECT", database(rng)]),
+    (4, |rng| args!["MOVE", key(rng), database(rng)]),
+    (2, |rng| args!["SWAPDB", database(rng), database(rng)]),
     (1, |rng| {
         args![
             word(rng, &["NOSUCH", "GETT", "", "SET K", "nosuch\r\n"]),
@@ -76,6 +76,13 @@ pub(super) const ROWS: &[Row] = &[
         ]
     }),
 ];
+
+fn database(rng: &mut Rng) -> Vec<u8> {
+    match rng.u8(..8) {
+        0 => word(rng, &["16", "-1", "x", "99999999999"]),
+        _ => word(rng, &super::side::DATABASES),
+    }
+}
 
 fn with_keys(name: &str, rng: &mut Rng) -> Args {
     let mut args = args![name];
@@ -97,7 +104,7 @@ fn copy(rng: &mut Rng) -> Args {
         args.push(b"REPLACE".to_vec());
     }
     if rng.u8(..5) == 0 {
-        args.extend(args!["DB", word(rng, &["0", "0", "1", "x"])]);
+        args.extend(args!["DB", database(rng)]);
     }
     args
 }

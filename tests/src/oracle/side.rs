@@ -25,7 +25,12 @@ pub(super) struct Side {
     observer: Connection,
     /// The commands of the transaction that the main connection is in.
     queue: Option<Vec<Args>>,
+    /// Some `SELECT` may have been refused.
+    has_bad_select: bool,
 }
+
+/// The databases that commands name.
+pub(super) const DATABASES: [&str; 3] = ["0", "1", "15"];
 
 type Answers = io::Result<Vec<Answer>>;
 
@@ -37,6 +42,7 @@ impl Side {
             other: connect(),
             observer: connect(),
             queue: None,
+            has_bad_select: false,
         };
         if protocol == 3 {
             for connection in [&mut side.main, &mut side.other] {
@@ -55,6 +61,7 @@ impl Side {
         if self.queue.is_some() && left_out_of_transactions(&name, args) {
             return vec![(args.clone(), b"left out".to_vec())];
         }
+        self.select_before_flush(args);
         let answers = match name.as_slice() {
             b"OTHER" => self.other(&args[1..].to_vec()),
             b"STATE" => state(&mut self.observer),
@@ -64,6 +71,21 @@ impl Side {
         };
         answers
             .unwrap_or_else(|error| vec![(args.clone(), format!("no reply: {error}").into_bytes())])
+    }
+
+    /// After a refused `SELECT` kevy refuses `FLUSHDB`, and Redis does not. So both servers get one that succeeds.
+    fn select_before_flush(&mut self, args: &Args) {
+        let (on, words) = args.split_at(usize::from(args[0] == b"OTHER"));
+        let is = |name: &[u8]| {
+            words
+                .first()
+                .is_some_and(|of| of.eq_ignore_ascii_case(name))
+        };
+        let is_known = |index: &Vec<u8>| DATABASES.iter().any(|of| of.as_bytes() == index);
+        self.has_bad_select |= is(b"SELECT") && !(words.len() == 2 && is_known(&words[1]));
+        if is(b"FLUSHDB") && self.has_bad_select {
+            self.perform(&[on, &[b"SELECT".to_vec(), b"1".to_vec()]].concat());
+        }
     }
 
     fn command(&mut self, args: &Args, name: &[u8]) -> Answers {
@@ -203,8 +225,17 @@ fn without_count(bytes: &[u8]) -> Vec<u8> {
     bytes[..end.unwrap_or(bytes.len())].to_vec()
 }
 
-/// Every key with its type, encoding, remaining time and contents.
 fn state(connection: &mut Connection) -> Answers {
+    let mut answers = Vec::new();
+    for database in DATABASES {
+        connection.try_ask_bytes(&["SELECT", database])?;
+        answers.extend(state_of_database(connection)?);
+    }
+    Ok(answers)
+}
+
+/// Every key with its type, encoding, remaining time and contents.
+fn state_of_database(connection: &mut Connection) -> Answers {
     let keys = vec![b"KEYS".to_vec(), b"*".to_vec()];
     let bytes = connection.try_ask_bytes(&keys)?;
     let mut names: Vec<_> = parsed(&bytes).items().iter().map(raw).collect();

@@ -3,7 +3,9 @@
 /// Names (of a command or a whole container) and why random sequences do without them.
 const SKIPPED: &[(&[&str], &str)] = &[
     (
-        &["WAIT", "CONFIG", "CLIENT", "SELECT", "FLUSHALL", "FLUSHDB"],
+        &[
+            "WAIT", "CONFIG", "CLIENT", "SELECT", "MOVE", "SWAPDB", "FLUSHALL", "FLUSHDB",
+        ],
         "made by hand: `administration` and `generic` say what two servers answer alike, and emptying is seldom",
     ),
     (
@@ -20,8 +22,6 @@ const SKIPPED: &[(&[&str], &str)] = &[
             "READWRITE",
             "MIGRATE",
             "MODULE",
-            "SWAPDB",
-            "MOVE",
         ],
         "differ by design",
     ),

@@ -316,7 +316,7 @@ fn an_append_only_directory_of_requests_is_imported() {
 // ---- what is refused -------------------------------------------------------------------------------------------------
 
 #[test]
-fn other_databases_are_refused_unless_one_is_chosen() {
+fn one_database_can_be_chosen() {
     let redis = Redis::start_in(directory(), &["--databases", "16"]);
     let mut connection = redis.connect();
     for line in ["SET zero 0", "SELECT 5", "SET five 5", "SET six 6"] {
@@ -326,13 +326,6 @@ fn other_databases_are_refused_unless_one_is_chosen() {
     let files = redis.stop();
     let (source, data) = (text(&files.path().join("dump.rdb")), directory());
     let dir = text(data.path());
-    let refused = kevy(&["import", &source, "--dir", &dir]);
-    assert_eq!(refused.code, Some(1));
-    assert!(
-        refused.stderr.contains("database 5: 2 keys"),
-        "{}",
-        refused.stderr
-    );
     let chosen = succeeds(&["import", &source, "--dir", &dir, "--database", "5"]);
     assert_eq!(
         chosen.stdout,

@@ -5,6 +5,7 @@ mod administration;
 mod blocking;
 mod cluster;
 mod connections;
+mod databases;
 mod dump;
 mod monitor;
 mod notifications;

@@ -110,6 +110,7 @@ impl Draft {
         let is = |word: &str| value.eq_ignore_ascii_case(word);
         match name {
             "replicaof" | "slaveof" => self.follow(value, origin),
+            "databases" => self.set_databases(value, origin),
             shutdown_timeout::NAME => self.set_shutdown_timeout(value, origin),
             "protected-mode" if is("yes") => self.said.protected_mode = Some(origin),
             "protected-mode" if is("no") => self.said.protected_mode = None,

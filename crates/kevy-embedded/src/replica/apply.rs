@@ -10,10 +10,11 @@ use crate::held::Held;
 use crate::reach::Reach;
 use crate::shard::run_on;
 use kevy_engine::keyspace::ExpiryMode;
+use kevy_engine::number::database_below;
 use kevy_engine::{Effects, Keyspace};
 use kevy_log::{COMMANDS, changes_libraries};
 use kevy_proto::ids::ShardId;
-use kevy_proto::log::key_of_effect;
+use kevy_proto::log::{MAX_DATABASES, key_of_effect, split_effect};
 use kevy_proto::resp::Args;
 use kevy_proto::slot::SlotMap;
 use kevy_replicate::Incoming;
@@ -30,8 +31,28 @@ pub(super) struct Applier<'a> {
 /// One stream's changes that readers do not see yet.
 struct Staged {
     keyspace: Keyspace,
-    /// The visible keys that `keyspace` supersedes; `None` for all keys of the stream.
-    replaced: Option<HashSet<Vec<u8>>>,
+    /// The visible keys that `keyspace` supersedes, with their databases; `None` for all keys of the stream.
+    replaced: Option<HashSet<(u32, Vec<u8>)>>,
+}
+
+impl Staged {
+    fn nothing() -> Self {
+        Self {
+            keyspace: empty_keyspace(),
+            replaced: Some(HashSet::new()),
+        }
+    }
+
+    /// Copies a key of the database that is selected in `visible`, unless it is superseded.
+    fn copy(&mut self, visible: &Keyspace, key: &[u8]) {
+        if let Some(replaced) = &mut self.replaced
+            && visible.held(key).is_some()
+            && replaced.insert((visible.database(), key.to_vec()))
+            && let Some(copy) = visible.copy_as(key, key)
+        {
+            self.keyspace.put(copy);
+        }
+    }
 }
 
 impl<'a> Applier<'a> {
@@ -64,7 +85,7 @@ impl<'a> Applier<'a> {
         let mut needed = vec![false; self.core.shards.len()];
         for_each_request(batch, |_, args| {
             // A newer primary's command must not fail halfway through a visible transaction.
-            is_visible &= COMMANDS.find(args).is_ok();
+            is_visible &= COMMANDS.find(split_effect(args).1).is_ok();
             match key_of_effect(args) {
                 Some(key) => needed[self.core.map.owner_of_key(key).index()] = true,
                 None => needed.fill(true),
@@ -76,7 +97,7 @@ impl<'a> Applier<'a> {
         let mut failures = BTreeMap::new();
         for_each_request(batch, |stream, args| {
             if let Err(error) = self.run(&mut held, stream, args, is_visible) {
-                let name = String::from_utf8_lossy(args.at(0));
+                let name = String::from_utf8_lossy(split_effect(args).1.at(0));
                 let failure = || format!("Cannot apply {name} from the primary: {error}");
                 failures.entry(stream).or_insert_with(failure);
             }
@@ -94,31 +115,73 @@ impl<'a> Applier<'a> {
         args: Args<'_>,
         is_visible: bool,
     ) -> KevyResult<()> {
+        let (database, args) = split_effect(args);
         let (command, now) = (COMMANDS.find(args)?, held.now);
-        let Some(key) = key_of_effect(args) else {
-            if is_visible {
-                self.flush(held, |other| other == stream);
-            } else {
+        let staged = match key_of_effect(args) {
+            None if is_visible => return self.run_on_databases(held, stream, database, args),
+            None if command.name == "flushall" => {
                 self.replace(stream, empty_keyspace());
+                return Ok(());
             }
-            return Ok(());
+            None => self.stage_all(held, stream),
+            Some(key) => {
+                let shard = held.shard(self.core.map.owner_of_key(key).index())?;
+                shard.keyspace.select(database);
+                if is_visible {
+                    return shard.run(command, args, now).map(drop);
+                }
+                let staged = self.staged.entry(stream).or_insert_with(Staged::nothing);
+                staged.copy(&shard.keyspace, key);
+                staged
+            }
         };
-        let shard = held.shard(self.core.map.owner_of_key(key).index())?;
-        if is_visible {
-            return shard.run(command, args, now).map(drop);
-        }
-        let staged = self.staged.entry(stream).or_insert_with(|| Staged {
-            keyspace: empty_keyspace(),
-            replaced: Some(HashSet::new()),
-        });
-        if let Some(replaced) = staged.replaced.as_mut().filter(|keys| !keys.contains(key))
-            && let Some(copy) = shard.keyspace.copy_as(key, key)
-        {
-            replaced.insert(key.to_vec());
-            staged.keyspace.put(copy);
-        }
+        staged.keyspace.select(database);
         let effects = &mut Effects::off();
         run_on(&mut staged.keyspace, effects, command, args, now).map(drop)
+    }
+
+    /// Applies a flush or a swap to the visible keys of one stream.
+    fn run_on_databases(
+        &self,
+        held: &mut Held<'_>,
+        stream: ShardId,
+        database: u32,
+        args: Args<'_>,
+    ) -> KevyResult<()> {
+        let is_of_stream = |key: &[u8]| self.streams.owner_of_key(key) == stream;
+        match args.at(0) {
+            b"SWAPDB" => {
+                let index = |at| database_below(args.at(at), MAX_DATABASES);
+                let pair = [index(1)?, index(2)?];
+                for (_, shard) in held.shards() {
+                    let effects = &mut Effects::off();
+                    shard.keyspace.swap_keys(pair, is_of_stream, effects);
+                }
+            }
+            b"FLUSHDB" => held.shards().for_each(|(_, shard)| {
+                remove(&mut shard.keyspace, |of, key| {
+                    of == database && is_of_stream(key)
+                });
+            }),
+            _ => self.flush(held, |other| other == stream),
+        }
+        Ok(())
+    }
+
+    /// Copies all keys of a stream that are not staged yet.
+    fn stage_all(&mut self, held: &mut Held<'_>, stream: ShardId) -> &mut Staged {
+        let staged = self.staged.entry(stream).or_insert_with(Staged::nothing);
+        let is_of_stream = |key: &[u8]| self.streams.owner_of_key(key) == stream;
+        if staged.replaced.is_some() {
+            for (_, shard) in held.shards() {
+                for (database, key) in shard.keyspace.keys_where(|_, of| is_of_stream(of.key())) {
+                    shard.keyspace.select(database);
+                    staged.copy(&shard.keyspace, &key);
+                }
+            }
+        }
+        staged.replaced = None;
+        staged
     }
 
     /// Makes all that is staged visible at once.
@@ -133,10 +196,13 @@ impl<'a> Applier<'a> {
             all.get(&stream).is_some_and(|own| own.replaced.is_none())
         });
         for mut staged in all.into_values() {
-            for key in staged.replaced.iter().flatten() {
-                held.shard(owner(key))?.keyspace.take(key);
+            for (database, key) in staged.replaced.iter().flatten() {
+                let keyspace = &mut held.shard(owner(key))?.keyspace;
+                keyspace.select(*database);
+                keyspace.take(key);
             }
-            for key in keys_of(&staged.keyspace, |_| true) {
+            for (database, key) in staged.keyspace.keys_where(|_, _| true) {
+                staged.keyspace.select(database);
                 if let Some(entry) = staged.keyspace.take(&key) {
                     held.shard(owner(&key))?.keyspace.put(entry);
                 }
@@ -155,9 +221,7 @@ impl<'a> Applier<'a> {
             if streams().all(&selects) {
                 shard.keyspace.clear();
             } else if streams().any(&selects) {
-                for key in keys_of(&shard.keyspace, is_selected) {
-                    shard.keyspace.take(&key);
-                }
+                remove(&mut shard.keyspace, |_, key| is_selected(key));
             }
         }
     }
@@ -179,9 +243,12 @@ fn set_mode(held: &mut Held<'_>, mode: ExpiryMode) {
         .for_each(|(_, shard)| shard.keyspace.set_expiry_mode(mode));
 }
 
-fn keys_of(keyspace: &Keyspace, selects: impl Fn(&[u8]) -> bool) -> Vec<Vec<u8>> {
-    let selected = keyspace.iter().filter(|entry| selects(entry.key()));
-    selected.map(|entry| entry.key().to_vec()).collect()
+/// Removes the keys that `selects` accepts with their databases.
+fn remove(keyspace: &mut Keyspace, selects: impl Fn(u32, &[u8]) -> bool) {
+    for (database, key) in keyspace.keys_where(|database, of| selects(database, of.key())) {
+        keyspace.select(database);
+        keyspace.take(&key);
+    }
 }
 
 pub(super) fn empty_keyspace() -> Keyspace {

@@ -1,11 +1,12 @@
-//! Whole keys, whatever they hold: `DEL UNLINK EXISTS TOUCH TYPE RENAME RENAMENX COPY`.
+//! Whole keys, whatever they hold: `DEL UNLINK EXISTS TOUCH TYPE RENAME RENAMENX COPY MOVE`.
 
 use super::columns::in_group;
 use super::is_option;
-use crate::keyspace::Detached;
-use crate::number::database;
+use crate::keyspace::{Detached, RenameByName};
+use crate::number::database_below;
 use crate::{Command, Context, EventClasses};
 use kevy_proto::command::{ALL_KEYS, Flags, Join, Placement, Row, TWO_KEYS};
+use kevy_proto::log::MAX_DATABASES;
 use kevy_proto::resp::{Args, ErrorReply};
 
 const SAME_OBJECT: ErrorReply = ErrorReply::text("ERR source and destination objects are the same");
@@ -109,7 +110,7 @@ pub(super) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::FAST),
         since: "1.0.0",
         complexity: "O(1)",
-        summary: "Moves a key to another database: an error, for there is one only.",
+        summary: "Moves a key to another database.",
         run: move_to_database,
         ..in_group("generic")
     },
@@ -225,59 +226,84 @@ fn place(cx: &mut Context<'_>, entry: Detached) {
     cx.keyspace.put(entry);
 }
 
-/// The only database that a key may be moved to is the one it is in.
-fn move_to_database(_cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
-    database(args.at(2))?;
-    Err(SAME_OBJECT)
-}
-
-fn copy(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
-    let (from, to) = (args.at(1), args.at(2));
-    let replace = copy_options(args)?;
+fn move_to_database(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
+    let (key, from) = (args.at(1), cx.keyspace.database());
+    let to = database_below(args.at(2), cx.keyspace.database_count())?;
     if from == to {
         return Err(SAME_OBJECT);
     }
-    let copied = copy_key(cx, from, to, replace);
-    cx.reply.integer(i64::from(copied));
+    let is_movable = exists_in(cx, from, key) && !exists_in(cx, to, key);
+    let entry = is_movable.then(|| cx.keyspace.take(key)).flatten();
+    if let Some(entry) = entry.map(|entry| entry.with_database(to)) {
+        if cx.keyspace.rename_by_name() == RenameByName::Never {
+            cx.effects.emit(&[b"DEL", key]);
+            entry.emit_effects(cx.effects);
+        } else {
+            // Readers find the changed keys at argument 1 of each effect.
+            cx.effects.in_database(to, |of| of.emit(&[b"DEL", key]));
+            cx.effects.emit(&[b"MOVE", key, args.at(2)]);
+        }
+        cx.keyspace.put(entry);
+        for (database, class, event) in [
+            (to, EventClasses::NEW, "new"),
+            (from, EventClasses::GENERIC, "move_from"),
+            (to, EventClasses::GENERIC, "move_to"),
+        ] {
+            cx.keyspace
+                .in_database(database, |of| of.note_event(class, event, key));
+        }
+    }
+    cx.reply.integer(i64::from(is_movable));
     Ok(())
 }
 
-fn copy_key(cx: &mut Context<'_>, from: &[u8], to: &[u8], replace: bool) -> bool {
-    if cx.keyspace.lookup(from, cx.now, cx.effects).is_none() {
-        return false;
-    }
-    let taken = cx
-        .keyspace
-        .lookup_for_write(to, cx.now, cx.effects)
-        .exists();
-    if taken && !replace {
-        return false;
-    }
-    let Some(copied) = cx.keyspace.copy_as(from, to) else {
-        return false;
-    };
-    place(cx, copied);
-    // To the eviction the copy is a new key.
-    let mut copy = cx.keyspace.lookup_for_write(to, cx.now, cx.effects);
-    copy.set_access(0, None);
-    copy.note_event(EventClasses::GENERIC, "copy_to");
-    true
+fn exists_in(cx: &mut Context<'_>, database: u32, key: &[u8]) -> bool {
+    cx.keyspace.in_database(database, |keyspace| {
+        keyspace.lookup_for_write(key, cx.now, cx.effects).exists()
+    })
 }
 
-/// Reads `[DB 0] [REPLACE]`; says whether to replace.
-fn copy_options(args: Args<'_>) -> Result<bool, ErrorReply> {
-    let mut replace = false;
+fn copy(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
+    let (from, to, source) = (args.at(1), args.at(2), cx.keyspace.database());
+    let (replace, database) = copy_options(args, cx.keyspace.database_count())?;
+    let database = database.unwrap_or(source);
+    if (source, from) == (database, to) {
+        return Err(SAME_OBJECT);
+    }
+    let is_copied = cx.keyspace.lookup(from, cx.now, cx.effects).is_some()
+        && (!exists_in(cx, database, to) || replace);
+    if let Some(copied) = is_copied.then(|| cx.keyspace.copy_as(from, to)).flatten() {
+        cx.keyspace.select(database);
+        place(cx, copied.with_database(database));
+        // To the eviction the copy is a new key.
+        let mut copy = cx.keyspace.lookup_for_write(to, cx.now, cx.effects);
+        copy.set_access(0, None);
+        copy.note_event(EventClasses::GENERIC, "copy_to");
+        cx.keyspace.select(source);
+    }
+    cx.reply.integer(i64::from(is_copied));
+    Ok(())
+}
+
+/// The database that a `COPY` names for its second key, if it names one.
+pub fn copy_database(args: Args<'_>) -> Option<u32> {
+    copy_options(args, MAX_DATABASES).ok()?.1
+}
+
+/// Reads `[DB index] [REPLACE]`: whether to replace, and which of `count` databases.
+fn copy_options(args: Args<'_>, count: u32) -> Result<(bool, Option<u32>), ErrorReply> {
+    let (mut replace, mut database) = (false, None);
     let mut at = 3;
     while at < args.len() {
         if is_option(args, at, "replace") {
             replace = true;
             at += 1;
         } else if is_option(args, at, "db") && at + 1 < args.len() {
-            database(args.at(at + 1))?;
+            database = Some(database_below(args.at(at + 1), count)?);
             at += 2;
         } else {
             return Err(ErrorReply::Syntax);
         }
     }
-    Ok(replace)
+    Ok((replace, database))
 }

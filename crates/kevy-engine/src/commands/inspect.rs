@@ -212,8 +212,10 @@ fn digest(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         ));
     }
     let mut all = Digest::default();
-    for entry in cx.keyspace.iter() {
-        all ^= Digest::of_key(entry, cx.now);
+    for database in cx.keyspace.databases() {
+        for entry in cx.keyspace.entries_of(database) {
+            all ^= Digest::of_key(entry, cx.now).in_database(database);
+        }
     }
     cx.reply.simple(&all.to_string());
     Ok(())

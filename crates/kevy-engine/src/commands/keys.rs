@@ -1,10 +1,10 @@
-//! The keyspace as a whole: `KEYS SCAN RANDOMKEY DBSIZE FLUSHALL FLUSHDB`.
+//! The keyspace as a whole: `KEYS SCAN RANDOMKEY DBSIZE FLUSHALL FLUSHDB SWAPDB`.
 
 use super::columns::in_group;
 use super::is_option;
 use crate::glob;
 use crate::keyspace::{Cursor, Entry, ExpiryMode, Keyspace};
-use crate::number::integer;
+use crate::number::{database_below, integer};
 use crate::{Command, Context};
 use alloc::vec::Vec;
 use kevy_proto::command::{Flags, Join, Keys, Placement, Row};
@@ -74,8 +74,8 @@ pub(super) const COMMANDS: &[Command] = &[
         placement: Placement::EveryShard(Join::Same),
         since: "1.0.0",
         complexity: "O(N) where N is the total number of keys in all databases",
-        summary: "Removes all keys.",
-        run: flush,
+        summary: "Removes all keys of all databases.",
+        run: flushall,
         ..in_group("server")
     },
     Row {
@@ -86,8 +86,20 @@ pub(super) const COMMANDS: &[Command] = &[
         placement: Placement::EveryShard(Join::Same),
         since: "1.0.0",
         complexity: "O(N) where N is the number of keys in the selected database",
-        summary: "Removes all keys of the current database, which is the only one.",
-        run: flush,
+        summary: "Removes all keys of the selected database.",
+        run: flushdb,
+        ..in_group("server")
+    },
+    Row {
+        name: "swapdb",
+        arity: 3,
+        flags: Flags::WRITE.with(Flags::FAST),
+        keys: Keys::None,
+        placement: Placement::EveryShard(Join::Same),
+        since: "4.0.0",
+        complexity: "O(N) where N is the count of clients watching or blocking on keys from both databases.",
+        summary: "Swaps two databases.",
+        run: swapdb,
         ..in_group("server")
     },
 ];
@@ -206,17 +218,44 @@ fn randomkey(cx: &mut Context<'_>, _args: Args<'_>) -> Result<(), ErrorReply> {
 }
 
 fn dbsize(cx: &mut Context<'_>, _args: Args<'_>) -> Result<(), ErrorReply> {
-    cx.reply.length(cx.keyspace.len());
+    cx.reply.length(cx.keyspace.database_len());
     Ok(())
 }
 
 /// `[ASYNC|SYNC]` says when memory is given back; here both leave that to the keyspace's host.
-fn flush(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
+fn check_flush_option(args: Args<'_>) -> Result<(), ErrorReply> {
     let known = args.len() == 2 && (is_option(args, 1, "async") || is_option(args, 1, "sync"));
     if args.len() > 1 && !known {
         return Err(ErrorReply::Syntax);
     }
+    Ok(())
+}
+
+fn flushall(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
+    check_flush_option(args)?;
     cx.keyspace.flush(cx.effects);
+    cx.reply.ok();
+    Ok(())
+}
+
+fn flushdb(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
+    check_flush_option(args)?;
+    cx.keyspace.flush_database(cx.effects);
+    cx.reply.ok();
+    Ok(())
+}
+
+fn swapdb(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
+    let errors = ["ERR invalid first DB index", "ERR invalid second DB index"];
+    for (text, error) in args.skip(1).iter().zip(errors) {
+        let index = integer(text).ok().and_then(|of| i32::try_from(of).ok());
+        index.ok_or(ErrorReply::text(error))?;
+    }
+    let index = |at| database_below(args.at(at), cx.keyspace.database_count());
+    let pair = [index(1)?, index(2)?];
+    if pair[0] != pair[1] {
+        cx.keyspace.swap_databases(pair, cx.effects);
+    }
     cx.reply.ok();
     Ok(())
 }

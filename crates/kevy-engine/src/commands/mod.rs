@@ -28,6 +28,7 @@ mod sorted_set;
 mod stream;
 mod string;
 
+pub use generic::copy_database;
 pub use index::CommandIndex;
 pub use keys::scan_count;
 pub use sort::{sort_follows_patterns, sort_prefixes, sort_reach};

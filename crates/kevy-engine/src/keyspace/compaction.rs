@@ -5,6 +5,7 @@
 
 use super::garbage::LARGE_VALUE_BYTES;
 use super::{Entry, Keyspace};
+use crate::segmented::POSITIONS;
 use alloc::vec::Vec;
 
 /// How many entries one step looks at.
@@ -18,7 +19,15 @@ impl Keyspace {
     /// Moves some entries from position `from` on, which is 0 at first. Returns where to go on, `None` at the end. Large
     /// collections stay where they are.
     pub fn compact(&mut self, from: u64) -> Option<u64> {
-        let average_bytes = self.used_bytes / self.len().max(1);
+        let (database, position) = ((from / POSITIONS) as u32, from % POSITIONS);
+        match self.in_database(database, |of| of.compact_selected(position)) {
+            Some(next) => Some(u64::from(database) * POSITIONS + next),
+            None => Some(u64::from(self.database_after(database)?) * POSITIONS),
+        }
+    }
+
+    fn compact_selected(&mut self, from: u64) -> Option<u64> {
+        let average_bytes = self.used_bytes / self.table.len().max(1);
         let count = (BYTES_PER_STEP / average_bytes.max(1)).min(ENTRIES_PER_STEP);
         let (entries, next) = self.table.scan(from, count);
         let movable = entries.into_iter().filter(|entry| self.is_movable(entry));

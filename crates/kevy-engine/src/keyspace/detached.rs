@@ -4,9 +4,10 @@ use super::{Entry, Keyspace};
 use crate::Effects;
 use kevy_proto::time::UnixMillis;
 
-/// An entry outside of any keyspace: key, value, expiry and access clock as they were.
+/// An entry outside of any keyspace: database, key, value, expiry and access clock as they were.
 #[derive(Clone, Debug)]
 pub struct Detached {
+    database: u32,
     entry: Entry,
 }
 
@@ -14,6 +15,17 @@ impl Detached {
     /// The key.
     pub fn key(&self) -> &[u8] {
         self.entry.key()
+    }
+
+    /// The database that it was in, and is put in.
+    pub fn database(&self) -> u32 {
+        self.database
+    }
+
+    /// The same entry for another database.
+    #[must_use]
+    pub fn with_database(self, database: u32) -> Self {
+        Self { database, ..self }
     }
 
     /// What it holds.
@@ -30,6 +42,7 @@ impl Detached {
     #[must_use]
     pub fn with_key(self, key: &[u8]) -> Self {
         Self {
+            database: self.database,
             entry: self.entry.with_key(key),
         }
     }
@@ -37,7 +50,7 @@ impl Detached {
     /// Emits the effects that rebuild this entry, whatever its key held before.
     pub fn emit_effects(&self, effects: &mut Effects) {
         if effects.wanted() {
-            self.entry.emit_effects(effects);
+            effects.in_database(self.database, |effects| self.entry.emit_effects(effects));
         }
     }
 }
@@ -51,7 +64,8 @@ impl Keyspace {
         if let Some(snapshot) = &mut self.snapshot {
             snapshot.finish(&mut entry);
         }
-        Some(Detached { entry })
+        let database = self.database;
+        Some(Detached { database, entry })
     }
 
     /// Removes an entry, even if its time has come; says whether there was one.
@@ -61,13 +75,15 @@ impl Keyspace {
         place.is_some_and(|place| self.discard_at(hash, place))
     }
 
-    /// Puts an entry in as it is, in the place of what its key held.
-    pub fn put(&mut self, detached: Detached) {
-        let hash = self.table.hash(detached.key());
-        if let Some(place) = self.find(hash, detached.key()) {
-            self.discard_at(hash, place);
-        }
-        self.insert(hash, detached.entry);
+    /// Puts an entry in its database as it is, in the place of what its key held.
+    pub fn put(&mut self, Detached { database, entry }: Detached) {
+        self.in_database(database, |keyspace| {
+            let hash = keyspace.table.hash(entry.key());
+            if let Some(place) = keyspace.find(hash, entry.key()) {
+                keyspace.discard_at(hash, place);
+            }
+            keyspace.insert(hash, entry);
+        });
     }
 
     /// A copy of the entry at `from` under the name `to`, as it is, even if its time has come.
@@ -75,6 +91,7 @@ impl Keyspace {
         let place = self.find(self.table.hash(from), from)?;
         let entry = self.table.get(place)?.clone();
         Some(Detached {
+            database: self.database,
             entry: entry.with_key(to),
         })
     }

@@ -72,20 +72,72 @@ impl EvictionPolicy {
 impl Keyspace {
     /// Removes the key that `policy` would miss least, with its `DEL` effect. Says whether there was one to remove.
     pub fn evict(&mut self, policy: EvictionPolicy, now: Now, effects: &mut Effects) -> bool {
-        let key = match policy {
-            EvictionPolicy::NoEviction => None,
-            EvictionPolicy::VolatileTtl => self.sample_by_deadline(),
-            EvictionPolicy::AllKeysRandom | EvictionPolicy::VolatileRandom => self.sample(policy),
+        let samples = match policy {
+            EvictionPolicy::NoEviction => 0,
+            EvictionPolicy::AllKeysRandom | EvictionPolicy::VolatileRandom => 1,
+            EvictionPolicy::VolatileTtl if self.others.is_empty() => 1,
             EvictionPolicy::AllKeysLru
             | EvictionPolicy::AllKeysLfu
             | EvictionPolicy::VolatileLru
-            | EvictionPolicy::VolatileLfu => self.worst_of_samples(policy, now),
+            | EvictionPolicy::VolatileLfu
+            | EvictionPolicy::VolatileTtl => self.eviction_samples.min(MAX_SAMPLES),
         };
-        key.is_some_and(|key| self.evict_key(policy, &key, effects))
+        self.in_database(self.database, |keyspace| {
+            let samples = (0..samples).map_while(|_| {
+                let (score, key) = keyspace.eviction_candidate(policy, now)?;
+                Some((score, keyspace.database, key))
+            });
+            let worst = samples.min_by_key(|(score, ..)| core::cmp::Reverse(*score));
+            worst.is_some_and(|(_, database, key)| {
+                keyspace.select(database);
+                keyspace.evict_key(policy, &key, effects)
+            })
+        })
     }
 
-    /// One sample of the keys that may go, with a score: the larger, the sooner. For choosing among several keyspaces.
+    /// One sample of the keys that may go, with a score: the larger, the sooner. For choosing among several keyspaces. Selects the
+    /// key's database.
     pub fn eviction_candidate(
+        &mut self,
+        policy: EvictionPolicy,
+        now: Now,
+    ) -> Option<(i64, Vec<u8>)> {
+        if self.others.is_empty() {
+            return self.candidate_of_selected(policy, now);
+        }
+        let drawn = self.draw_database(policy)?;
+        self.select(drawn);
+        // It may hold foreign keys only.
+        self.candidate_of_selected(policy, now).or_else(|| {
+            self.databases().into_iter().find_map(|database| {
+                self.select(database);
+                self.candidate_of_selected(policy, now)
+            })
+        })
+    }
+
+    /// Each has a chance in proportion to its keys that may go.
+    fn draw_database(&mut self, policy: EvictionPolicy) -> Option<u32> {
+        let wants_expiry = policy.wants_expiry();
+        let total = if wants_expiry {
+            self.expires_len()
+        } else {
+            self.len()
+        };
+        let mut ticket = self.rng.below(total as u64) as usize;
+        self.tables().find_map(|(database, table, deadlines)| {
+            let keys = if wants_expiry {
+                deadlines.len()
+            } else {
+                table.len()
+            };
+            let is_drawn = ticket < keys;
+            ticket = ticket.saturating_sub(keys);
+            is_drawn.then_some(database)
+        })
+    }
+
+    fn candidate_of_selected(
         &mut self,
         policy: EvictionPolicy,
         now: Now,
@@ -111,22 +163,14 @@ impl Keyspace {
         };
         self.discard_at(hash, place);
         self.stats.evicted += 1;
-        effects.emit(&[b"DEL", key]);
+        effects.in_database(self.database, |of| of.emit(&[b"DEL", key]));
         self.note_event(EventClasses::EVICTED, "evicted", key);
         true
     }
 
-    fn worst_of_samples(&mut self, policy: EvictionPolicy, now: Now) -> Option<Vec<u8>> {
-        let samples = (0..self.eviction_samples.min(MAX_SAMPLES))
-            .map_while(|_| self.eviction_candidate(policy, now));
-        samples
-            .min_by_key(|(score, _)| core::cmp::Reverse(*score))
-            .map(|(_, key)| key)
-    }
-
     /// A random key of those that may go.
     fn sample(&mut self, policy: EvictionPolicy) -> Option<Vec<u8>> {
-        if policy.wants_expiry() && self.expires_len() == 0 {
+        if policy.wants_expiry() && self.deadlines.len() == 0 {
             return None;
         }
         for _ in 0..VOLATILE_TRIES {

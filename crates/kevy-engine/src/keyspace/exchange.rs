@@ -15,12 +15,13 @@ impl Keyspace {
 
     /// Takes the keys of a twin in the place of its own. The switches, the counters and the random choices stay; a snapshot that
     /// is being taken is given up.
-    pub fn exchange_keys(&mut self, twin: Self) {
+    pub fn exchange_keys(&mut self, mut twin: Self) {
         debug_assert_eq!(self.seed, twin.seed, "a twin hashes alike");
         self.discard_all();
-        self.table = twin.table;
-        self.deadlines = twin.deadlines;
-        self.part_deadlines = twin.part_deadlines;
-        self.used_bytes = twin.used_bytes;
+        twin.select(self.database);
+        self.exchange_selected(&mut twin.take_database());
+        while let Some((number, database)) = twin.others.pop() {
+            self.others.put(number, database);
+        }
     }
 }

@@ -66,7 +66,15 @@ impl Deadlines {
         self.order.extend(core::mem::take(&mut self.parked));
     }
 
-    fn len(&self) -> usize {
+    /// The average time to live over `all`; 0 if there is no deadline.
+    pub(super) fn average_ttl_ms<'a>(all: impl IntoIterator<Item = &'a Self>, now: Now) -> i64 {
+        let add = |(sum, count), of: &Self| (sum + of.sum, count + of.len() as i128);
+        let (sum, count): (i128, i128) = all.into_iter().fold((0, 0), add);
+        let average = sum.checked_div(count).map(|at| at - i128::from(now.unix.0));
+        i64::try_from(average.unwrap_or(0).max(0)).unwrap_or(i64::MAX)
+    }
+
+    pub(super) fn len(&self) -> usize {
         self.order.len() + self.parked.len()
     }
 
@@ -87,6 +95,29 @@ impl Keyspace {
         if !self.expires_actively() {
             return false;
         }
+        if self.others.is_empty() {
+            return self.expire_selected(now, budget, effects);
+        }
+        let due = self.all_deadlines().filter(|(_, of)| of.due(now).is_some());
+        let mut due: Vec<u32> = due.map(|(database, _)| database).collect();
+        due.dedup();
+        let share = (budget / due.len().max(1)).max(1);
+        let mut has_more = due.len() > budget;
+        for database in due.into_iter().take(budget) {
+            has_more |= self.in_database(database, |of| of.expire_selected(now, share, effects));
+        }
+        has_more
+    }
+
+    /// Those of keys and those of their parts, with their databases.
+    fn all_deadlines(&self) -> impl Iterator<Item = (u32, &Deadlines)> {
+        let others = self.others.iter();
+        let others = others.map(|(number, of)| (number, [&of.deadlines, &of.part_deadlines]));
+        let all = others.chain([(self.database, [&self.deadlines, &self.part_deadlines])]);
+        all.flat_map(|(number, both)| both.map(|deadlines| (number, deadlines)))
+    }
+
+    fn expire_selected(&mut self, now: Now, budget: usize, effects: &mut Effects) -> bool {
         let mut left = budget;
         while left > 0
             && let Some((deadline, hash)) = self.deadlines.due(now)
@@ -107,24 +138,19 @@ impl Keyspace {
         if !self.expires_actively() {
             return None;
         }
-        let firsts = [&self.deadlines, &self.part_deadlines].map(Deadlines::first);
-        let (deadline, _) = firsts.into_iter().flatten().min()?;
+        let firsts = self.all_deadlines().filter_map(|(_, of)| of.first());
+        let (deadline, _) = firsts.min()?;
         Some(UnixMillis(deadline))
     }
 
     /// Number of keys that have a deadline.
     pub fn expires_len(&self) -> usize {
-        self.deadlines.len()
+        self.deadlines.len() + self.others.expiring()
     }
 
     /// The average time to live of the keys that have a deadline, in milliseconds; 0 if there are none.
     pub fn average_ttl_ms(&self, now: Now) -> i64 {
-        let count = self.deadlines.len() as i128;
-        if count == 0 {
-            return 0;
-        }
-        let average = self.deadlines.sum / count - i128::from(now.unix.0);
-        i64::try_from(average.max(0)).unwrap_or(i64::MAX)
+        Deadlines::average_ttl_ms(self.tables().map(|(.., of)| of), now)
     }
 
     /// Switches active expiry (`DEBUG SET-ACTIVE-EXPIRE`); lazy expiry goes on.
@@ -168,7 +194,7 @@ impl Keyspace {
     pub(super) fn expire_at(&mut self, hash: u64, place: Place, effects: &mut Effects) {
         if let Some(entry) = self.unlink(hash, place) {
             self.stats.expired += 1;
-            effects.emit(&[b"DEL", entry.key()]);
+            effects.in_database(self.database, |of| of.emit(&[b"DEL", entry.key()]));
             self.note_event(EventClasses::EXPIRED, "expired", entry.key());
             self.discard(entry);
         }

@@ -32,6 +32,10 @@ impl Keyspace {
         self.foreign = foreign;
         self.deadlines.unpark();
         self.part_deadlines.unpark();
+        for database in self.others.iter_mut() {
+            database.deadlines.unpark();
+            database.part_deadlines.unpark();
+        }
     }
 
     /// Whether another node writes `key`.
@@ -40,18 +44,75 @@ impl Keyspace {
         self.foreign.contains(key)
     }
 
+    /// Whether a command on whole databases must leave foreign keys alone. A log is replayed as it was written.
+    fn spares_foreign(&self) -> bool {
+        !self.foreign.prefixes.is_empty() && self.expiry_mode != ExpiryMode::Ignore
+    }
+
     /// Removes all keys that are not foreign, and emits that.
     pub(crate) fn flush(&mut self, effects: &mut Effects) {
-        // A log is replayed as it was written.
-        if self.foreign.prefixes.is_empty() || self.expiry_mode == ExpiryMode::Ignore {
-            self.clear();
-            return effects.emit(&[b"FLUSHALL"]);
+        if self.spares_foreign() {
+            return self.delete_own(|_| true, effects);
         }
-        let keys = self.iter().map(super::Entry::key);
-        let own = keys.filter(|key| !self.is_foreign(key));
-        for key in own.map(<[u8]>::to_vec).collect::<Vec<_>>() {
-            self.delete(&key);
-            effects.emit(&[b"DEL", &key]);
+        self.clear();
+        effects.in_database(0, |effects| effects.emit(&[b"FLUSHALL"]));
+    }
+
+    /// The same for the selected database.
+    pub(crate) fn flush_database(&mut self, effects: &mut Effects) {
+        let selected = self.database;
+        if self.spares_foreign() {
+            return self.delete_own(|database| database == selected, effects);
+        }
+        self.discard_database();
+        effects.in_database(selected, |effects| effects.emit(&[b"FLUSHDB"]));
+    }
+
+    fn delete_own(&mut self, is_flushed: impl Fn(u32) -> bool, effects: &mut Effects) {
+        let own = self.keys_where(|number, of| is_flushed(number) && !self.is_foreign(of.key()));
+        self.in_database(self.database, |keyspace| {
+            for (database, key) in own {
+                keyspace.select(database);
+                keyspace.delete(&key);
+                effects.in_database(database, |effects| effects.emit(&[b"DEL", &key]));
+            }
+        });
+    }
+
+    /// Exchanges the keys of two databases that are not foreign, and emits that.
+    pub(crate) fn swap_databases(&mut self, pair: [u32; 2], effects: &mut Effects) {
+        if self.spares_foreign() {
+            let foreign = self.foreign.clone();
+            return self.swap_keys(pair, |key| !foreign.contains(key), effects);
+        }
+        self.cancel_stagings_of_swapped(pair);
+        self.exchange_databases(pair[0], pair[1]);
+        let [mut one, mut other] = [itoa::Buffer::new(); 2];
+        let (one, other) = (one.format(pair[0]), other.format(pair[1]));
+        effects.in_database(0, |effects| {
+            effects.emit(&[b"SWAPDB", one.as_bytes(), other.as_bytes()]);
+        });
+    }
+
+    /// Moves each key of two databases that `selects` accepts to the other, and emits that key by key.
+    pub fn swap_keys(
+        &mut self,
+        [one, other]: [u32; 2],
+        selects: impl Fn(&[u8]) -> bool,
+        effects: &mut Effects,
+    ) {
+        let is_of_pair = |database| database == one || database == other;
+        let keys = self.keys_where(|database, of| is_of_pair(database) && selects(of.key()));
+        let mut moved = Vec::with_capacity(keys.len());
+        for (database, key) in keys {
+            let to = if database == one { other } else { one };
+            let entry = self.in_database(database, |keyspace| keyspace.take(&key));
+            moved.extend(entry.map(|entry| entry.with_database(to)));
+            effects.in_database(database, |effects| effects.emit(&[b"DEL", &key]));
+        }
+        for entry in moved {
+            entry.emit_effects(effects);
+            self.put(entry);
         }
     }
 }

@@ -1,12 +1,11 @@
 //! Removed values that take long to free. The keyspace hands them to its host, which may free them on another thread.
 
-use super::expiry::Deadlines;
-use super::snapshot::Snapshot;
+use super::databases::Database;
 use super::{Entry, Keyspace};
-use crate::segmented::{Place, SegmentedTable};
+use crate::segmented::Place;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
-use core::mem::{replace, take};
+use core::mem::take;
 
 /// From this size on a value is large: too slow to free, or to write as effects, in passing.
 pub(crate) const LARGE_VALUE_BYTES: usize = 16 * 1024;
@@ -21,15 +20,7 @@ pub struct Garbage(Content);
 #[derive(Debug)]
 enum Content {
     Value { _entry: Entry },
-    Keys(Box<Keys>),
-}
-
-/// All that a keyspace held.
-#[derive(Debug)]
-struct Keys {
-    table: SegmentedTable<Entry>,
-    _deadlines: [Deadlines; 2],
-    _snapshot: Option<Box<Snapshot>>,
+    Keys(Box<Database>),
 }
 
 impl Garbage {
@@ -98,24 +89,18 @@ impl Keyspace {
         }
     }
 
-    /// Removes all keys, and gives up a snapshot of them.
-    pub(super) fn discard_all(&mut self) {
-        self.cancel_all_stagings();
-        let keys = Keys {
-            table: replace(&mut self.table, SegmentedTable::new(self.seed)),
-            _deadlines: [take(&mut self.deadlines), take(&mut self.part_deadlines)],
-            _snapshot: self.snapshot.take(),
-        };
-        let bytes = take(&mut self.used_bytes);
+    /// Frees a database that nothing needs any more, now or later.
+    pub(super) fn throw_away_database(&mut self, database: Box<Database>) {
+        let bytes = database.used_bytes;
         if bytes >= LARGE_VALUE_BYTES {
-            self.collect(Content::Keys(Box::new(keys)), bytes);
+            self.collect(Content::Keys(database), bytes);
         }
     }
 
     fn collect(&mut self, content: Content, bytes: usize) {
-        let bin = &mut self.bin;
+        let (used_bytes, bin) = (self.used_bytes(), &mut self.bin);
         if bin.garbage.is_empty() {
-            bin.room_bytes = bytes + self.used_bytes + GARBAGE_SLACK_BYTES;
+            bin.room_bytes = bytes + used_bytes + GARBAGE_SLACK_BYTES;
         }
         if bin.is_wanted && bytes <= bin.room_bytes {
             bin.room_bytes -= bytes;

@@ -4,6 +4,9 @@
 //! expiry); [`Keyspace::expire_due`] removes the rest in the order of their deadlines (active expiry). Each removal by
 //! expiry emits the effect `DEL key`; all other effects are the commands' business.
 //!
+//! A keyspace holds numbered databases. What concerns a key, and what walks, sees the one that is [selected](Keyspace::select).
+//! Sizes, expiry, eviction and snapshots cover all.
+//!
 //! * Reading: [`Keyspace::lookup`], [`Keyspace::string`], [`Keyspace::peek`].
 //! * Changing: [`Keyspace::lookup_for_write`] gives a [`KeyAccess`]: one hash and one probe for reading and writing a key.
 //! * Moving: [`Keyspace::take`] and [`Keyspace::put`] carry an entry to another keyspace as it is.
@@ -12,8 +15,10 @@
 
 mod access;
 mod blob;
+mod capture;
 mod collections;
 mod compaction;
+mod databases;
 mod detached;
 mod entry;
 mod eviction;
@@ -36,6 +41,7 @@ mod walk;
 
 pub use access::AccessTracking;
 pub use blob::Blob;
+pub use databases::DatabaseSize;
 pub use detached::Detached;
 pub(crate) use entry::allocated;
 pub use entry::{EMBSTR_LIMIT_BYTES, Encoding, Entry, Value};
@@ -95,6 +101,9 @@ impl Keyed for Entry {
 /// The keys of one shard.
 #[derive(Debug)]
 pub struct Keyspace {
+    /// The selected database. `table`, both deadlines, `used_bytes` and `snapshot` are its own.
+    database: u32,
+    others: databases::Others,
     table: SegmentedTable<Entry>,
     deadlines: Deadlines,
     /// The earliest deadline of a part of each value that has such parts.
@@ -115,8 +124,10 @@ pub struct Keyspace {
     longest_string_bytes: usize,
     sorts_sets: bool,
     eviction_samples: u32,
-    /// Set while a snapshot is taken.
+    /// Set while a snapshot has not written all of the selected database.
     snapshot: Option<Box<Snapshot>>,
+    /// Set while a snapshot is taken.
+    capture: Option<Box<capture::Capture>>,
     bin: garbage::Bin,
     rename_by_name: RenameByName,
     large_value_bytes: usize,
@@ -134,6 +145,8 @@ impl Keyspace {
     /// An empty keyspace that is one of several.
     pub fn with_partition(seed: u64, partition: Partition) -> Self {
         Self {
+            database: 0,
+            others: databases::Others::default(),
             table: SegmentedTable::new(seed),
             deadlines: Deadlines::default(),
             part_deadlines: Deadlines::default(),
@@ -156,6 +169,7 @@ impl Keyspace {
             sorts_sets: false,
             eviction_samples: eviction::DEFAULT_SAMPLES,
             snapshot: None,
+            capture: None,
             bin: garbage::Bin::default(),
             rename_by_name: RenameByName::default(),
             large_value_bytes: garbage::LARGE_VALUE_BYTES,
@@ -274,15 +288,15 @@ impl Keyspace {
             .set_expiry(deadline)
     }
 
-    /// Removes every key. The switches, the counters and the hash function stay; a snapshot that is being taken is
+    /// Removes every key of every database. The switches, the counters and the hash function stay; a snapshot that is being taken is
     /// given up.
     pub fn clear(&mut self) {
         self.discard_all();
     }
 
-    /// Number of keys, those included whose time has come but that nobody met yet.
+    /// Number of keys in all databases, those included whose time has come but that nobody met yet.
     pub fn len(&self) -> usize {
-        self.table.len()
+        self.table.len() + self.others.keys()
     }
 
     /// Whether there is no key.
@@ -302,7 +316,7 @@ impl Keyspace {
 
     /// An estimate of the memory that the keys take.
     pub fn used_bytes(&self) -> usize {
-        self.used_bytes
+        self.used_bytes + self.others.used_bytes()
     }
 
     /// Which part of a larger keyspace this is.
@@ -362,6 +376,11 @@ impl Keyspace {
     /// Takes the events noted, in order.
     pub fn take_events(&mut self) -> Vec<Event> {
         self.events.take()
+    }
+
+    /// The same, each with its database.
+    pub fn take_events_with_databases(&mut self) -> Vec<(u32, Event)> {
+        self.events.take_with_databases()
     }
 
     /// The longest string that a command may make, in bytes.

@@ -57,7 +57,9 @@ impl Keyspace {
             return;
         }
         self.stats.expired_fields += names.len() as u64;
-        effects.emit_with_tail(&[b"HDEL", key], names.iter().map(Vec::as_slice));
+        effects.in_database(self.database, |effects| {
+            effects.emit_with_tail(&[b"HDEL", key], names.iter().map(Vec::as_slice));
+        });
         self.note_event(EventClasses::HASH, "hexpired", key);
     }
 

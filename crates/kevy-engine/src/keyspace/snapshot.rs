@@ -1,4 +1,4 @@
-//! A view of all keys as they were at one moment, taken while they go on changing.
+//! A view of all keys of one database as they were at one moment, taken while they go on changing.
 //!
 //! A walk in the order of hashes writes entries as the effects that rebuild them. An entry that is about to be changed
 //! and that the walk has not come to is written first, as it is; what came into being after the moment is left out. So
@@ -57,30 +57,22 @@ pub enum SnapshotProgress {
 }
 
 impl Keyspace {
-    /// Begins a snapshot of all keys as they are now, in the place of one that is under way.
-    pub fn begin_snapshot(&mut self) {
-        self.abandon_snapshot();
+    pub(super) fn begin_database_snapshot(&mut self) {
         let mut effects = Effects::on();
-        let entries = self.cancel_incoming_stagings(&mut effects);
+        effects.set_database(self.database);
         self.snapshot = Some(Box::new(Snapshot {
             next: 0,
             left_out: BTreeSet::new(),
             unfinished: BTreeMap::new(),
             removed: Vec::new(),
             effects,
-            entries,
+            entries: 0,
             large_value_bytes: self.large_value_bytes,
             is_broken: false,
         }));
     }
 
-    /// Whether a snapshot is being taken.
-    pub fn has_snapshot(&self) -> bool {
-        self.snapshot.is_some()
-    }
-
-    /// Gives a snapshot up.
-    pub fn abandon_snapshot(&mut self) {
+    pub(super) fn abandon_database_snapshot(&mut self) {
         let Some(snapshot) = self.snapshot.take() else {
             return;
         };
@@ -94,9 +86,12 @@ impl Keyspace {
         }
     }
 
-    /// Hands out to `effects` what rebuilds about `count` more entries, or a piece of a large one, and what had to be written
-    /// ahead.
-    pub fn advance_snapshot(&mut self, count: usize, effects: &mut Effects) -> SnapshotProgress {
+    /// As [`Keyspace::advance_snapshot`], for the selected database.
+    pub(super) fn advance_database_snapshot(
+        &mut self,
+        count: usize,
+        effects: &mut Effects,
+    ) -> SnapshotProgress {
         let Some(mut snapshot) = self.snapshot.take() else {
             return SnapshotProgress::Gone;
         };
@@ -111,9 +106,10 @@ impl Keyspace {
         }
         if snapshot.is_broken {
             self.snapshot = Some(snapshot);
-            self.abandon_snapshot();
+            self.abandon_database_snapshot();
             return SnapshotProgress::Gone;
         }
+        effects.set_database(snapshot.effects.database());
         core::mem::swap(&mut snapshot.effects, effects);
         if snapshot.next == POSITIONS && !snapshot.has_unfinished() {
             return SnapshotProgress::Complete(snapshot.entries);
@@ -197,7 +193,9 @@ impl Keyspace {
 
     /// Whether a snapshot has begun to write a collection in pieces, and not ended.
     pub fn is_snapshot_in_pieces(&self) -> bool {
-        let mut unfinished = self.snapshot.iter().flat_map(|of| of.unfinished.values());
+        let snapshots = self.others.iter().map(|(_, of)| &of.snapshot);
+        let snapshots = snapshots.chain([&self.snapshot]).flatten();
+        let mut unfinished = snapshots.flat_map(|of| of.unfinished.values());
         unfinished.any(|rest| matches!(rest, Rest::Pieces(_)))
     }
 
@@ -213,6 +211,11 @@ impl Keyspace {
 }
 
 impl Snapshot {
+    /// Moves what was written ahead to `effects`.
+    pub(super) fn hand_out(&mut self, effects: &mut Effects) {
+        effects.append(&mut self.effects);
+    }
+
     /// Writes an entry, or begins to, unless that was done or it is younger than the snapshot.
     #[cold]
     pub(super) fn write_ahead(&mut self, hash: u64, entry: &mut Entry) {

@@ -14,7 +14,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::BytesMut;
 use core::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use kevy_proto::log::{Requests, key_of_effect, push_request};
+use kevy_proto::log::{Requests, key_of_effect, push_request, split_effect};
 use kevy_proto::resp::Args;
 use kevy_proto::slot::slot_of;
 
@@ -60,6 +60,8 @@ pub(crate) struct Outgoing {
 #[derive(Debug)]
 struct Incoming {
     key: Arc<StagingKey>,
+    /// Where the log has it.
+    database: u32,
     /// It was there before the snapshot that waits.
     is_awaited: bool,
 }
@@ -96,6 +98,7 @@ impl Keyspace {
         (incoming.len() < STAGING_KEYS).then(|| {
             incoming.push(Incoming {
                 key: Arc::clone(&key),
+                database: self.database,
                 is_awaited: false,
             });
             Staging(key)
@@ -109,6 +112,7 @@ impl Keyspace {
         (from, to): (&[u8], &[u8]),
         effects: &mut Effects,
     ) {
+        effects.set_database(self.database);
         let Some(entry) = self.held_mut(from) else {
             return;
         };
@@ -140,6 +144,8 @@ impl Keyspace {
         let Some(mut outgoing) = self.take_outgoing(|of| Arc::ptr_eq(&of.key, &staging.0)) else {
             return TransferProgress::Lost;
         };
+        self.select(outgoing.transfer.database());
+        effects.set_database(self.database);
         let (bytes, before) = (self.piece_bytes(), effects.len());
         if outgoing.is_copied {
             outgoing.emit_changes(|effect| effects.emit(effect));
@@ -182,8 +188,10 @@ impl Keyspace {
         let (Some(stagings), Some(key)) = (&mut self.stagings, key_of_effect(effect)) else {
             return;
         };
-        for outgoing in stagings.outgoing.iter_mut().filter(|of| *of.from == *key) {
-            outgoing.keep_change(effect, piece_bytes);
+        let (database, request) = split_effect(effect);
+        let outgoing = stagings.outgoing.iter_mut();
+        for outgoing in outgoing.filter(|of| of.is_from(database, key)) {
+            outgoing.keep_change(request, piece_bytes);
         }
         // It was renamed or deleted.
         for incoming in stagings.incoming.extract_if(.., |of| *of.key.name == *key) {
@@ -196,7 +204,9 @@ impl Keyspace {
     pub fn remove_cancelled_stagings(&mut self, effects: &mut Effects) {
         if let Some(stagings) = &mut self.stagings {
             for incoming in stagings.incoming.extract_if(.., |of| !of.key.is_valid()) {
-                effects.emit_unnoticed(&[b"DEL", &incoming.key.name]);
+                effects.in_database(incoming.database, |effects| {
+                    effects.emit_unnoticed(&[b"DEL", &incoming.key.name]);
+                });
             }
             self.forget_ended_stagings();
         }
@@ -229,6 +239,7 @@ impl Keyspace {
         stagings.is_snapshot_waiting = false;
         for incoming in &stagings.incoming {
             incoming.key.cancel();
+            snapshot.set_database(incoming.database);
             snapshot.emit(&[b"SET", &incoming.key.name, b"", b"PXAT", HIDDEN]);
         }
         stagings.incoming.len() as u64
@@ -241,9 +252,46 @@ impl Keyspace {
         }
     }
 
+    /// Whether the log has a staging key in another database than the selected one.
+    pub(super) fn is_staging_elsewhere(&self) -> bool {
+        let mut incoming = self.stagings.iter().flat_map(|of| &of.incoming);
+        incoming.any(|of| of.database != self.database)
+    }
+
+    /// The selected database is flushed, and its staging keys with it.
+    pub(super) fn cancel_stagings_of_flushed(&mut self) {
+        let database = self.database;
+        self.cancel_stagings_from(&[database]);
+        if let Some(stagings) = &mut self.stagings {
+            let flushed = stagings
+                .incoming
+                .extract_if(.., |of| of.database == database);
+            flushed.for_each(|of| of.key.cancel());
+        }
+    }
+
+    /// Two databases are swapped, and their staging keys with them.
+    pub(super) fn cancel_stagings_of_swapped(&mut self, pair: [u32; 2]) {
+        self.cancel_stagings_from(&pair);
+        for incoming in self.stagings.iter_mut().flat_map(|of| &mut of.incoming) {
+            if let Some(at) = pair.iter().position(|of| *of == incoming.database) {
+                incoming.key.cancel();
+                incoming.database = pair[1 - at];
+            }
+        }
+    }
+
+    fn cancel_stagings_from(&mut self, databases: &[u32]) {
+        let outgoing = self.stagings.iter().flat_map(|of| &of.outgoing);
+        let outgoing = outgoing.filter(|of| databases.contains(&of.transfer.database()));
+        outgoing.for_each(|of| of.key.cancel());
+        self.forget_ended_stagings();
+    }
+
     /// Takes the staging with which `from` can be renamed to `to`, if there is one.
     pub(crate) fn take_staged(&mut self, from: &[u8], to: &[u8]) -> Option<Outgoing> {
-        self.take_outgoing(|of| of.is_copied && *of.from == *from && *of.to == *to)
+        let database = self.database;
+        self.take_outgoing(|of| of.is_copied && of.is_from(database, from) && *of.to == *to)
     }
 
     fn take_outgoing(&mut self, is_wanted: impl Fn(&Outgoing) -> bool) -> Option<Outgoing> {
@@ -259,9 +307,11 @@ impl Keyspace {
             return;
         };
         for outgoing in stagings.outgoing.extract_if(.., |of| !of.key.is_valid()) {
-            if let Some(entry) = self.held_mut(&outgoing.from) {
-                outgoing.transfer.abandon(entry);
-            }
+            self.in_database(outgoing.transfer.database(), |keyspace| {
+                if let Some(entry) = keyspace.held_mut(&outgoing.from) {
+                    outgoing.transfer.abandon(entry);
+                }
+            });
         }
         if !stagings.outgoing.is_empty() || !stagings.incoming.is_empty() {
             self.stagings = Some(stagings);
@@ -280,9 +330,13 @@ impl Outgoing {
         });
     }
 
+    fn is_from(&self, database: u32, key: &[u8]) -> bool {
+        self.transfer.database() == database && *self.from == *key
+    }
+
     fn keep_change(&mut self, effect: Args<'_>, piece_bytes: usize) {
         // Another value takes the key's place, or none.
-        if matches!(effect.at(0), b"DEL" | b"RENAME") {
+        if matches!(effect.at(0), b"DEL" | b"RENAME" | b"MOVE") {
             return self.key.cancel();
         }
         if self

@@ -14,6 +14,8 @@ pub(crate) const HIDDEN: &[u8] = b"1";
 #[derive(Debug)]
 pub struct Transfer {
     reader: Reader,
+    /// The database that its effects name.
+    database: u32,
     /// What follows the last piece.
     last: Box<Effects>,
     deadline_ms: Option<i64>,
@@ -31,7 +33,7 @@ pub enum TransferProgress {
 }
 
 impl Transfer {
-    /// Begins to rebuild `entry` under `key`, unless it is a string or one allocation.
+    /// Begins to rebuild `entry` under `key` in the database of `effects`, unless it is a string or one allocation.
     pub(super) fn begin(entry: &mut Entry, key: &[u8], effects: &mut Effects) -> Option<Self> {
         let deadline_ms = entry.deadline_ms();
         let value = capturable(entry)?;
@@ -40,6 +42,7 @@ impl Transfer {
         value.begin_capture(&reader, effects, &mut last);
         Some(Self {
             reader,
+            database: effects.database(),
             last,
             deadline_ms,
         })
@@ -52,6 +55,7 @@ impl Transfer {
         bytes: usize,
         effects: &mut Effects,
     ) -> TransferProgress {
+        effects.set_database(self.database);
         match capturable(entry).and_then(|value| value.emit_piece(&self.reader, bytes, effects)) {
             Some(Piece::NotLast) => TransferProgress::Running,
             Some(Piece::Last) => {
@@ -81,14 +85,21 @@ impl Transfer {
         self.reader.key()
     }
 
+    /// The database of that key.
+    pub fn database(&self) -> u32 {
+        self.database
+    }
+
     /// Emits a deadline in the past. If that ends every atomic write of pieces, no reader sees a part of the value, and expiry
     /// removes what a crash leaves.
     pub fn emit_hiding(&self, effects: &mut Effects) {
+        effects.set_database(self.database);
         effects.emit(&[b"PEXPIREAT", self.key(), HIDDEN]);
     }
 
     /// Emits the deadline that the value had, or that it had none.
     pub fn emit_deadline(&self, effects: &mut Effects) {
+        effects.set_database(self.database);
         with_deadline_effect(self.key(), self.deadline_ms, |effect| effects.emit(effect));
     }
 
@@ -117,15 +128,17 @@ impl Keyspace {
 
     /// Begins to emit what rebuilds the collection at `key`, but for its deadline. `None` if it cannot be cut into pieces.
     pub fn begin_transfer(&mut self, key: &[u8], effects: &mut Effects) -> Option<Transfer> {
+        effects.set_database(self.database);
         Transfer::begin(self.held_mut(key)?, key, effects)
     }
 
-    /// Emits the next piece.
+    /// Selects the database of the transfer, and emits the next piece.
     pub fn advance_transfer(
         &mut self,
         transfer: &mut Transfer,
         effects: &mut Effects,
     ) -> TransferProgress {
+        self.select(transfer.database);
         let bytes = self.piece_bytes();
         let entry = self.held_mut(transfer.key());
         entry.map_or(TransferProgress::Lost, |entry| {

@@ -5,12 +5,12 @@
 //! the file again if the writer's pieces turn out to be the same.
 
 use crate::context::Context;
-use crate::keys::{Cursor, KEYS_PER_STEP, Keys, entries_of, first_key, key_of, replay};
+use crate::keys::{Cursor, KEYS_PER_STEP, Keys, Name, entries_of, first_key, replay};
 use bytes::BytesMut;
 use kevy_engine::digest::{Digest, TransferDigest};
 use kevy_engine::keyspace::{Entry, Transfer, TransferProgress, Value};
 use kevy_engine::{Effects, Keyspace};
-use kevy_proto::log::{Requests, push_request};
+use kevy_proto::log::{Requests, push_request, split_effect};
 use kevy_proto::resp::encode_request;
 use kevy_proto::time::Now;
 use kevy_scope::moving::CHUNK_BYTES;
@@ -37,7 +37,7 @@ pub(super) struct Resync {
     /// Where the listing goes on, until it is done.
     listing: Option<Cursor>,
     /// The keys that were here, and that the writer has not mentioned yet.
-    old: BTreeSet<Box<[u8]>>,
+    old: BTreeSet<Name>,
     /// The writer has sent all of its keys.
     is_finished: bool,
     must_save: bool,
@@ -127,7 +127,7 @@ impl Resync {
         }
         if let Some(cursor) = self.listing {
             self.listing = keys.walk(cursor, |entry| {
-                self.old.insert(entry.key().into());
+                self.old.insert(Name::new(cursor.database(), entry.key()));
                 true
             });
             if self.listing.is_none() && self.old.is_empty() {
@@ -184,7 +184,7 @@ impl Resync {
             if are_keys {
                 let (key, now) = (first_key(&requests), keys.now);
                 if begins_pieces(&requests)
-                    && self.old.contains(&key[..])
+                    && self.old.contains(&key)
                     && self.begin_large(keys, &key, true)
                 {
                     return false;
@@ -192,13 +192,13 @@ impl Resync {
                 if !is_large(keys, &key)
                     && keys
                         .get(&key)
-                        .is_none_or(|old| has_same_value(old, &requests, now))
+                        .is_none_or(|old| has_same_value(&key, old, &requests, now))
                 {
                     continue;
                 }
             }
             requests.for_each(|effect| {
-                changed.extend(key_of(effect).and_then(|key| self.old.get(key)).cloned());
+                changed.extend(Name::of_effect(effect).filter(|key| self.old.contains(key)));
             });
         }
         if changed
@@ -213,10 +213,10 @@ impl Resync {
     }
 
     /// Begins to save `key` in pieces; says whether it can and must be.
-    fn begin_large(&mut self, keys: &mut Keys<'_>, key: &[u8], is_compared: bool) -> bool {
+    fn begin_large(&mut self, keys: &mut Keys<'_>, key: &Name, is_compared: bool) -> bool {
         let mut effects = Effects::on();
         if alive(keys, key).is_some()
-            && let Some(transfer) = keys.keyspace_of(key).begin_transfer(key, &mut effects)
+            && let Some(transfer) = keys.keyspace_of(key).begin_transfer(&key.key, &mut effects)
         {
             let large = self.large.insert(Box::new(LargeDump {
                 transfer,
@@ -235,7 +235,7 @@ impl Resync {
     /// Saves the next piece. Once all are durable it deletes the key.
     fn save_piece(&mut self, cx: &mut Context, keys: &mut Keys<'_>, mut large: Box<LargeDump>) {
         self.saving = None;
-        let key = large.transfer.key();
+        let key = &Name::of_transfer(&large.transfer);
         if large.is_complete {
             self.old.remove(key);
             keys.delete(key);
@@ -273,8 +273,9 @@ impl Resync {
             return;
         };
         if !entries.is_empty() {
-            entries_of(entries)
-                .for_each(|requests| requests.for_each(|effect| comparison.new.add(effect)));
+            entries_of(entries).for_each(|requests| {
+                requests.for_each(|effect| comparison.new.add(split_effect(effect).1))
+            });
             self.comparison = Some(comparison);
         } else if comparison.old == comparison.new {
             self.saved.iter_mut().for_each(|saved| saved.keys -= 1);
@@ -306,20 +307,20 @@ impl Resync {
                 // Nothing is in the way.
             } else if are_keys {
                 let key = first_key(&requests);
-                let is_old = self.old.remove(&key[..]);
+                let is_old = self.old.remove(&key);
                 if is_old
                     && !is_large(keys, &key)
                     && keys
                         .get(&key)
-                        .is_some_and(|old| is_rebuilt_by(old, &requests))
+                        .is_some_and(|old| is_rebuilt_by(&key, old, &requests))
                 {
                     continue;
                 }
             } else {
                 // The writer's walk has passed the key without finding it, so these effects begin with nothing.
                 requests.for_each(|effect| {
-                    if let Some(key) = key_of(effect).filter(|key| self.old.remove(*key)) {
-                        keys.delete(key);
+                    if let Some(key) = Name::of_effect(effect).filter(|key| self.old.remove(key)) {
+                        keys.delete(&key);
                     }
                 });
             }
@@ -362,11 +363,9 @@ impl Resync {
 
 impl LargeDump {
     fn add(&mut self, effects: &Effects) {
-        for effect in effects.iter() {
-            encode_request(effect.iter(), &mut self.bytes);
-            if self.is_compared {
-                self.digest.add(effect);
-            }
+        encode_for_replay(self.transfer.database(), effects, &mut self.bytes);
+        for effect in effects.iter().filter(|_| self.is_compared) {
+            self.digest.add(split_effect(effect).1);
         }
     }
 }
@@ -379,45 +378,57 @@ struct Dump {
 }
 
 impl Dump {
-    fn add(&mut self, keys: &mut Keys<'_>, key: &[u8]) {
+    fn add(&mut self, keys: &mut Keys<'_>, key: &Name) {
         if let Some(entry) = alive(keys, key) {
             let mut effects = Effects::on();
             entry.emit_effects(&mut effects);
-            effects
-                .iter()
-                .for_each(|effect| encode_request(effect.iter(), &mut self.bytes));
+            encode_for_replay(key.database, &effects, &mut self.bytes);
             self.keys += 1;
         }
     }
 }
 
-fn alive<'a>(keys: &'a mut Keys<'_>, key: &[u8]) -> Option<&'a Entry> {
+/// Appends effects in one database as a client would send them. They end in database 0, so that the file can be cut behind them.
+fn encode_for_replay(database: u32, effects: &Effects, out: &mut BytesMut) {
+    let select = |number: u32, out: &mut BytesMut| {
+        if database != 0 {
+            encode_request([b"SELECT", number.to_string().as_bytes()], out);
+        }
+    };
+    select(database, out);
+    for effect in effects.iter() {
+        encode_request(split_effect(effect).1.iter(), out);
+    }
+    select(0, out);
+}
+
+fn alive<'a>(keys: &'a mut Keys<'_>, key: &Name) -> Option<&'a Entry> {
     let now = keys.now.unix;
     keys.get(key)
         .filter(|entry| entry.deadline().is_none_or(|deadline| deadline >= now))
 }
 
 /// Whether `key` holds a collection that is too large to be compared or saved in one step.
-fn is_large(keys: &mut Keys<'_>, key: &[u8]) -> bool {
+fn is_large(keys: &mut Keys<'_>, key: &Name) -> bool {
     let keyspace = keys.keyspace_of(key);
     let most_bytes = SMALL_PIECES * keyspace.piece_bytes();
     keyspace
-        .held(key)
+        .held(&key.key)
         .is_some_and(|entry| entry.memory_bytes() > most_bytes)
-        && keyspace.has_pieces(key)
+        && keyspace.has_pieces(&key.key)
 }
 
 /// Whether an entry of a `Keys` frame announces a collection in pieces.
 fn begins_pieces(requests: &Requests<'_>) -> bool {
     let mut is_deletion = false;
     if requests.len() == 1 {
-        requests.for_each(|effect| is_deletion = effect.get(0) == Some(b"DEL"));
+        requests.for_each(|effect| is_deletion = split_effect(effect).1.at(0) == b"DEL");
     }
     is_deletion
 }
 
-fn is_rebuilt_by(entry: &Entry, requests: &Requests<'_>) -> bool {
-    let (mut effects, mut encoded) = (Effects::on(), BytesMut::new());
+fn is_rebuilt_by(key: &Name, entry: &Entry, requests: &Requests<'_>) -> bool {
+    let (mut effects, mut encoded) = (key.effects(), BytesMut::new());
     entry.emit_effects(&mut effects);
     effects
         .iter()
@@ -426,8 +437,8 @@ fn is_rebuilt_by(entry: &Entry, requests: &Requests<'_>) -> bool {
 }
 
 /// As [`is_rebuilt_by`], in any order of the members of a set or the fields of a hash: each process has its own.
-fn has_same_value(entry: &Entry, requests: &Requests<'_>, now: Now) -> bool {
-    if is_rebuilt_by(entry, requests) {
+fn has_same_value(key: &Name, entry: &Entry, requests: &Requests<'_>, now: Now) -> bool {
+    if is_rebuilt_by(key, entry, requests) {
         return true;
     }
     let Entry::Object(object) = entry else {

@@ -6,13 +6,12 @@
 //! A large collection is sent in pieces, as it was at one offset. The records behind that offset wait until it has ended.
 
 use crate::context::Context;
-use crate::keys::{Cursor, Keys, entries_of, first_key, key_of, push_entry};
+use crate::keys::{Cursor, Keys, Name, entries_of, first_key, push_entry};
 use crate::{Durability, LinkId};
 use bytes::{Bytes, BytesMut};
 use kevy_engine::Effects;
 use kevy_engine::keyspace::{Transfer, TransferProgress};
 use kevy_proto::log::{push_effects, push_selected_effects};
-use kevy_proto::resp::RequestBuffer;
 use kevy_proto::scope::{Generation, LinkFrame, MoveId, StreamPosition};
 use kevy_scope::{Mutation, ScopeIndex};
 use std::collections::VecDeque;
@@ -46,7 +45,7 @@ pub(crate) struct Subscriber {
 #[derive(Debug, Default)]
 struct LargeKeys {
     /// More than one only if they have the same position in the walk.
-    keys: Vec<Box<[u8]>>,
+    keys: Vec<Name>,
     /// Of the last of them.
     transfer: Option<Transfer>,
     attempts: u32,
@@ -294,9 +293,8 @@ impl Subscriber {
             for record in self.take_records(cx)? {
                 for requests in entries_of(&record) {
                     push_selected_effects(&mut entries, &requests, |effect| {
-                        let is_due = key_of(effect).is_some_and(|key| {
-                            cursor.has_passed(keys.stores, key)
-                                && self.large.keys.iter().all(|large| **large != *key)
+                        let is_due = Name::of_effect(effect).is_some_and(|key| {
+                            cursor.has_passed(keys.stores, &key) && !self.large.keys.contains(&key)
                         });
                         is_due && !cx.is_mutant(Mutation::SkipRecordsInSync)
                     });
@@ -316,16 +314,17 @@ impl Subscriber {
     }
 
     /// Sends the first piece of a key that was large when the walk passed it, or else all of it.
-    fn begin_large(&mut self, cx: &mut Context, keys: &mut Keys<'_>, key: &[u8]) {
-        let (keyspace, mut effects, mut entries) =
-            (keys.keyspace_of(key), Effects::on(), BytesMut::new());
+    fn begin_large(&mut self, cx: &mut Context, keys: &mut Keys<'_>, name: &Name) {
+        let (keyspace, key) = (keys.keyspace_of(name), &*name.key);
+        let (mut effects, mut entries) = (name.effects(), BytesMut::new());
         self.large.attempts += 1;
         if self.large.attempts <= ATTEMPTS
             && keyspace.has_pieces(key)
             && let Some(transfer) = keyspace.begin_transfer(key, &mut effects)
         {
-            let deletion = RequestBuffer::from_slices([b"DEL", key]);
-            push_effects(&mut entries, std::iter::once(deletion.args()));
+            let mut deletion = name.effects();
+            deletion.emit(&[b"DEL", key]);
+            push_effects(&mut entries, deletion.iter());
             self.send_keys(cx, entries);
             return self.send_piece(cx, keys, transfer, effects);
         }
@@ -346,7 +345,7 @@ impl Subscriber {
         mut effects: Effects,
     ) {
         let progress = keys
-            .keyspace_of(transfer.key())
+            .keyspace_of(&Name::of_transfer(&transfer))
             .advance_transfer(&mut transfer, &mut effects);
         match progress {
             TransferProgress::Running => transfer.emit_hiding(&mut effects),
@@ -359,7 +358,9 @@ impl Subscriber {
                 self.large.pop();
             }
             // The records that wait might not fit the part that was sent. They are left out, and the key is read again.
-            TransferProgress::Lost => effects.emit(&[b"DEL", transfer.key()]),
+            TransferProgress::Lost => effects.in_database(transfer.database(), |effects| {
+                effects.emit(&[b"DEL", transfer.key()])
+            }),
         }
         let mut entries = BytesMut::new();
         push_effects(&mut entries, effects.iter());

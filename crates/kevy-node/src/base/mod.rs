@@ -56,6 +56,8 @@ pub(crate) struct Env {
     /// The settings in force here: those of the start, changed by `CONFIG SET`.
     settings: Settings,
     map: SlotMap,
+    /// How many databases clients may name.
+    databases: u32,
     /// Set if several members write, by prefixes.
     router: Option<Arc<Router>>,
     /// The moment of this turn.
@@ -77,6 +79,7 @@ impl Env {
         let settings = (*config.settings).clone();
         Self {
             map: SlotMap::new(settings.server.threads),
+            databases: kevy_config::DEFAULT_DATABASES,
             router: config.router().map(Arc::new),
             now: config.now,
             time: Time::default(),
@@ -90,6 +93,15 @@ impl Env {
             settings,
             config,
         }
+    }
+
+    #[inline]
+    pub(crate) fn databases(&self) -> u32 {
+        self.databases
+    }
+
+    pub(crate) fn set_databases(&mut self, count: u32) {
+        self.databases = count;
     }
 
     #[inline]

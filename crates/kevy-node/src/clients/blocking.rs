@@ -4,7 +4,7 @@ use super::session::{Session, State};
 use super::{Clients, Leftover};
 use crate::base::{Env, Slot};
 use crate::metrics::Metrics;
-use crate::store::{BlockedRequest, Stores};
+use crate::store::{BlockedRequest, DatabaseKey, KeyRef, Stores};
 use bytes::BytesMut;
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::{Encoder, ErrorReply};
@@ -26,7 +26,7 @@ pub(super) struct Blocking {
     /// Each blocked session holds a clone, so they are counted however their waits end.
     counter: Arc<()>,
     /// Changed keys that have waiters, in the order of the changes.
-    ready: VecDeque<(ShardId, Vec<u8>)>,
+    ready: VecDeque<(ShardId, DatabaseKey)>,
 }
 
 impl Blocking {
@@ -36,9 +36,13 @@ impl Blocking {
         }
     }
 
-    pub(super) fn note_ready(&mut self, id: ShardId, key: &[u8]) {
-        if self.ready.back().is_none_or(|(_, last)| last != key) {
-            self.ready.push_back((id, key.to_vec()));
+    pub(super) fn note_ready(&mut self, id: ShardId, key: KeyRef<'_>) {
+        if self
+            .ready
+            .back()
+            .is_none_or(|(_, last)| last.borrowed() != key)
+        {
+            self.ready.push_back((id, key.owned()));
         }
     }
 
@@ -88,12 +92,12 @@ impl Clients {
     }
 
     /// The next changed key that has waiters.
-    pub(crate) fn poll_ready_key(&mut self) -> Option<(ShardId, Vec<u8>)> {
+    pub(crate) fn poll_ready_key(&mut self) -> Option<(ShardId, DatabaseKey)> {
         self.blocking.ready.pop_front()
     }
 
     /// The waiters of these keys cannot be served now.
-    pub(crate) fn postpone_ready_keys(&mut self, keys: Vec<(ShardId, Vec<u8>)>) {
+    pub(crate) fn postpone_ready_keys(&mut self, keys: Vec<(ShardId, DatabaseKey)>) {
         self.blocking.ready.extend(keys);
     }
 

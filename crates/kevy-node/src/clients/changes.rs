@@ -4,11 +4,13 @@ use super::Clients;
 use super::mail::Mail;
 use super::tracking::Invalidation;
 use crate::base::Env;
-use crate::store::{Stores, key_of};
+use crate::store::{KeyRef, Stores, key_of};
 use bytes::Bytes;
 use kevy_engine::Command;
+use kevy_engine::number::parse_i64;
 use kevy_proto::command::Flags;
 use kevy_proto::ids::{ConnectionId, ShardId};
+use kevy_proto::log::split_effect;
 use kevy_proto::resp::Args;
 use std::collections::BTreeMap;
 
@@ -77,7 +79,7 @@ impl Clients {
         store.count_changes(effects.take_changes());
         effects.clear();
         if store.keyspace.has_events() {
-            let events = store.keyspace.take_events();
+            let events = store.keyspace.take_events_with_databases();
             self.notify(env, events);
         }
     }
@@ -90,13 +92,25 @@ impl Clients {
         effect: Args<'_>,
         cause: Option<ConnectionId>,
     ) {
+        let (database, effect) = split_effect(effect);
         let Some(key) = key_of(effect) else {
-            return self.note_emptied(stores, id);
+            let is_named = |of: u32, at| parse_i64(effect.at(at)) == Some(of.into());
+            return self.note_replaced(env, stores, id, |of| match effect.at(0) {
+                b"FLUSHDB" => of == database,
+                b"SWAPDB" => is_named(of, 1) || is_named(of, 2),
+                _ => true,
+            });
         };
-        self.note_changed(env, stores, (id, key), effect, cause);
+        self.note_changed(env, stores, (id, KeyRef::new(database, key)), effect, cause);
         if effect.at(0) == b"RENAME" {
-            let to = effect.at(2);
-            self.note_changed(env, stores, (env.map().owner_of_key(to), to), effect, cause);
+            let to = KeyRef::new(database, effect.at(2));
+            self.note_changed(
+                env,
+                stores,
+                (env.map().owner_of_key(to.key), to),
+                effect,
+                cause,
+            );
         }
     }
 
@@ -104,7 +118,7 @@ impl Clients {
         &mut self,
         env: &Env,
         stores: &mut Stores,
-        (id, key): (ShardId, &[u8]),
+        (id, key): (ShardId, KeyRef<'_>),
         effect: Args<'_>,
         cause: Option<ConnectionId>,
     ) {
@@ -120,6 +134,8 @@ impl Clients {
             return;
         }
 
+        // As in Redis, caches know no databases.
+        let key = key.key;
         for (listener, prefix) in store.tracking.listeners(key) {
             let changed = self
                 .broadcasts
@@ -130,15 +146,19 @@ impl Clients {
         self.invalidate_readers(env, stores, id, key, cause);
     }
 
-    /// All keys of a store are gone, or were replaced.
-    pub(crate) fn note_emptied(&mut self, stores: &mut Stores, id: ShardId) {
+    /// All keys of some databases of a store are gone, or were replaced.
+    pub(crate) fn note_replaced(
+        &mut self,
+        env: &Env,
+        stores: &mut Stores,
+        id: ShardId,
+        is_replaced: impl Fn(u32) -> bool,
+    ) {
         let store = stores.get(id);
-        store.watches.hit_all_that_existed();
+        store.hit_replaced(&is_replaced, env.now());
         store.tracking.forget_readers();
-        store
-            .waiters
-            .keys()
-            .for_each(|key| self.blocking.note_ready(id, key));
+        let awaited = store.waiters.keys().filter(|key| is_replaced(key.database));
+        awaited.for_each(|key| self.blocking.note_ready(id, key.borrowed()));
     }
 
     /// Tells every client that tracks keys to forget all of them.

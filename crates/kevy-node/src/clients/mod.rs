@@ -36,7 +36,9 @@ use pause::Pausing;
 pub(crate) use queue::{Queue, Queued};
 use relay::Relay;
 pub(crate) use reply_order::ReplyOrder;
-pub(crate) use session::{AskingRequest, Client, ReplyMode, Session, State, WaitingRequest};
+pub(crate) use session::{
+    AskingRequest, Client, ReplyMode, Selection, Session, State, WaitingRequest,
+};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -116,7 +118,7 @@ impl Session {
         let watched = std::mem::take(&mut self.watched);
         watched
             .iter()
-            .map(|key| env.map().owner_of_key(key))
+            .map(|key| env.map().owner_of_key(&key.key))
             .collect()
     }
 

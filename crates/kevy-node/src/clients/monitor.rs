@@ -64,10 +64,10 @@ impl Clients {
         !self.monitors.by_shard.is_empty()
     }
 
-    /// Shows monitors a command of the client at `address`.
-    pub(crate) fn show_line(&mut self, env: &Env, address: &str, args: Args<'_>) {
+    /// Shows monitors a command with its database and the address of its client.
+    pub(crate) fn show_line(&mut self, env: &Env, sender: (u32, &str), args: Args<'_>) {
         let mut line = BytesMut::new();
-        write_line(&mut line, env.now(), address, args);
+        write_line(&mut line, env.now(), sender, args);
         let line = line.freeze();
         let shards: Vec<ShardId> = self.monitors.by_shard.keys().copied().collect();
         for shard in shards {
@@ -90,9 +90,9 @@ impl Clients {
 }
 
 /// `+1339518083.107412 [0 127.0.0.1:60866] "keys" "*"`
-fn write_line(out: &mut BytesMut, now: Now, address: &str, args: Args<'_>) {
+fn write_line(out: &mut BytesMut, now: Now, (database, address): (u32, &str), args: Args<'_>) {
     let (seconds, micros) = unix_micros(now);
-    let _ = write!(out, "+{seconds}.{micros:06} [0 {address}]");
+    let _ = write!(out, "+{seconds}.{micros:06} [{database} {address}]");
     for (index, arg) in args.iter().enumerate() {
         let secret = index > 0 && args.at(0).eq_ignore_ascii_case(b"auth");
         out.put_slice(b" ");
@@ -150,7 +150,7 @@ mod tests {
             b"\x7f~ \xc3\xa4",
         ]);
         let mut out = BytesMut::new();
-        write_line(&mut out, now, "127.0.0.1:60866", request.args());
+        write_line(&mut out, now, (0, "127.0.0.1:60866"), request.args());
         let expected = "+1339518083.107412 [0 127.0.0.1:60866] \"SET\" \
                         \"k\\x00\\xff\\\"'\\\\\\n\\r\\t\\a\\b x\\x1b\" \"\\x7f~ \\xc3\\xa4\"\r\n";
         assert_eq!(out, expected.as_bytes());
@@ -160,7 +160,7 @@ mod tests {
     fn passwords_are_not_shown() {
         let request = RequestBuffer::from_slices([&b"auth"[..], b"me", b"secret"]);
         let mut out = BytesMut::new();
-        write_line(&mut out, Now::default(), "a", request.args());
+        write_line(&mut out, Now::default(), (0, "a"), request.args());
         assert_eq!(
             out,
             &b"+0.000000 [0 a] \"auth\" \"(redacted)\" \"(redacted)\"\r\n"[..]

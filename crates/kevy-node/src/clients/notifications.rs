@@ -14,21 +14,27 @@ fn wanted(settings: &Settings) -> EventClasses {
 impl Clients {
     /// Publishes events of keys.
     #[cold]
-    pub(super) fn notify(&mut self, env: &Env, events: Vec<Event>) {
+    pub(super) fn notify(&mut self, env: &Env, events: Vec<(u32, Event)>) {
         let classes = wanted(env.settings());
-        for event in events {
+        for (database, event) in events {
             let (key, name) = (&event.key, event.name.as_bytes());
             if classes.any(EventClasses::KEYSPACE) {
-                self.gather_notification(b"__keyspace@0__:", key, name);
+                self.gather_notification((b"__keyspace@", database), key, name);
             }
             if classes.any(EventClasses::KEYEVENT) {
-                self.gather_notification(b"__keyevent@0__:", name, key);
+                self.gather_notification((b"__keyevent@", database), name, key);
             }
         }
     }
 
-    fn gather_notification(&mut self, prefix: &'static [u8], topic: &[u8], message: &[u8]) {
-        let channel = [prefix, topic].concat();
+    fn gather_notification(
+        &mut self,
+        (prefix, database): (&'static [u8], u32),
+        topic: &[u8],
+        message: &[u8],
+    ) {
+        let mut digits = itoa::Buffer::new();
+        let channel = [prefix, digits.format(database).as_bytes(), b"__:", topic].concat();
         self.publish(&channel, message, false);
     }
 }

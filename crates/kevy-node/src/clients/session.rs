@@ -8,7 +8,7 @@ use super::reply_order::ReplyOrder;
 use super::subscriptions::Subscribed;
 use super::tracking::client::Tracking;
 use crate::base::{Peer, Slot};
-use crate::store::{Dependencies, ScopeSet};
+use crate::store::{DatabaseKey, Dependencies, ScopeSet};
 use bytes::BytesMut;
 use kevy_proto::ids::ConnectionId;
 use kevy_proto::resp::{Args, Decoder, Limits, RequestBuffer, RespVersion};
@@ -29,6 +29,8 @@ pub struct Session {
     pub client: Client,
     /// Its replies.
     pub replies: ReplyOrder,
+    /// The database of its commands.
+    pub(crate) selection: Selection,
     /// The request whose reply it waits for, to be measured.
     pub(crate) waits: Option<Box<WaitingRequest>>,
     /// What it listens to.
@@ -67,7 +69,7 @@ pub struct Session {
     /// Whether it sees every command (`MONITOR`).
     pub(crate) is_monitor: bool,
     /// The keys it watches, whoever owns them.
-    pub(crate) watched: BTreeSet<Vec<u8>>,
+    pub(crate) watched: BTreeSet<DatabaseKey>,
     /// What it waits for, if its last request blocks it.
     pub(crate) blocked: Option<Box<Blocked>>,
     /// Whether the next request may be executed.
@@ -109,6 +111,14 @@ pub struct Client {
     pub last_command: &'static str,
     /// The request that is about to show its line (`CLIENT LIST`).
     pub asks: Option<AskingRequest>,
+}
+
+/// What `SELECT` has left.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Selection {
+    pub(crate) database: u32,
+    /// The last one was refused. A client that has ignored this takes `database` for another.
+    pub(crate) is_refused: bool,
 }
 
 /// A request that waits for other shards.
@@ -157,6 +167,7 @@ impl Session {
             peer,
             client: Client::new(now),
             replies: ReplyOrder::default(),
+            selection: Selection::default(),
             waits: None,
             subscribed: Subscribed::default(),
             dependencies: Dependencies::default(),
@@ -190,6 +201,20 @@ impl Session {
         self.state = State::Draining;
         self.input = BytesMut::new();
         self.queue = None;
+    }
+
+    /// Its database and its address, for monitors.
+    #[inline]
+    pub(crate) fn sender(&self) -> (u32, &str) {
+        (self.selection.database, &self.peer.address)
+    }
+
+    /// Notes that a `SELECT` was refused. A member that forwards has sent what follows without waiting, so that must not run.
+    pub(crate) fn refuse_selection(&mut self) {
+        self.selection.is_refused = true;
+        if self.forwarded.is_off {
+            self.drain();
+        }
     }
 
     /// Keeps a place in its replies, heeding `CLIENT REPLY`.

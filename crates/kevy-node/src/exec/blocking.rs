@@ -4,9 +4,9 @@
 //! key runs the waiting commands again before it releases its latches, and mails their replies.
 
 use super::keys::Call;
-use crate::clients::{Asker, Mail, Session};
+use crate::clients::{Asker, Mail, Selection, Session};
 use crate::shard::Shard;
-use crate::store::{BlockedRequest, Dependencies};
+use crate::store::{BlockedRequest, Dependencies, KeyRef};
 use bytes::BytesMut;
 use kevy_engine::Wait;
 use kevy_proto::ids::ShardId;
@@ -50,6 +50,7 @@ impl Shard {
                 .request
                 .unwrap_or_else(|| RequestBuffer::from_args(call.args)),
             version: call.version,
+            database: session.selection.database,
             no_touch: session.client.no_touch,
             awaited: wait.awaited,
             stores: self.stores.held().to_vec(),
@@ -83,7 +84,7 @@ impl Shard {
     fn serve_ready(&mut self) {
         let mut postponed = Vec::new();
         while let Some((id, key)) = self.clients.poll_ready_key() {
-            if !self.stores.reaches(id) || !self.serve_key(id, &key) {
+            if !self.stores.reaches(id) || !self.serve_key(id, key.borrowed()) {
                 postponed.push((id, key));
             }
         }
@@ -110,17 +111,18 @@ impl Shard {
     pub(crate) fn wake_claimers(&mut self) {
         let (id, now) = (self.env.id(), self.env.now());
         let store = self.own_store();
-        let keys = store.waiters.keys_to_claim_from(&store.keyspace, now);
+        let keys = store.waiters.keys_to_claim_from(&mut store.keyspace, now);
         self.clients
             .postpone_ready_keys(keys.into_iter().map(|key| (id, key)).collect());
     }
 
     /// False if a waiter needs a store that is out of reach.
-    fn serve_key(&mut self, id: ShardId, key: &[u8]) -> bool {
+    fn serve_key(&mut self, id: ShardId, key: KeyRef<'_>) -> bool {
         let mut place = 0;
         loop {
             let store = self.stores.get(id);
-            let Some((next, waiter)) = store.waiters.next(key, store.keyspace.held(key), place)
+            store.keyspace.select(key.database);
+            let Some((next, waiter)) = store.waiters.next(key, store.keyspace.held(key.key), place)
             else {
                 return true;
             };
@@ -146,6 +148,10 @@ impl Shard {
             tracks: false,
         };
         self.exec.unit.no_touch = waiter.no_touch;
+        self.exec.unit.selection = Selection {
+            database: waiter.database,
+            is_refused: false,
+        };
         self.measure_by_name(waiter.command.name);
         // Its reply precedes the invalidations that it causes.
         let place = self.clients.next_mail_place();

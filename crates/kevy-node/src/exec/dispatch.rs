@@ -76,6 +76,7 @@ impl Shard {
             self.env.now(),
         );
         proxy.is_proxy = true;
+        proxy.selection = session.selection;
         proxy.client.clone_from(&session.client);
         proxy.input.extend_from_slice(input);
         let pipeline = Pipeline {

@@ -2,7 +2,7 @@
 
 use crate::clients::Asker;
 use crate::shard::Shard;
-use crate::store::{Dependencies, eviction_policy};
+use crate::store::{DatabaseKey, Dependencies, eviction_policy};
 use kevy_engine::keyspace::EvictionPolicy;
 use kevy_proto::ids::ShardId;
 
@@ -51,7 +51,7 @@ impl Shard {
     }
 
     /// The best of some samples. Each is drawn from a store with a chance in proportion to its keys.
-    fn choose_victim(&mut self, policy: EvictionPolicy) -> Option<(ShardId, Vec<u8>)> {
+    fn choose_victim(&mut self, policy: EvictionPolicy) -> Option<(ShardId, DatabaseKey)> {
         let mut left = match policy {
             EvictionPolicy::NoEviction => return None,
             EvictionPolicy::AllKeysRandom | EvictionPolicy::VolatileRandom => 1,
@@ -66,21 +66,19 @@ impl Shard {
                 .maxmemory_samples
                 .clamp(1, MAX_SAMPLES),
         };
-        let mut best: Option<(i64, ShardId, Vec<u8>)> = None;
+        let mut best: Option<(i64, ShardId, DatabaseKey)> = None;
         // A draw fails only if another shard has just emptied the store.
         for _ in 0..2 * MAX_SAMPLES {
             let (Some(id), 1..) = (self.draw_store(policy), left) else {
                 break;
             };
             let now = self.env.now();
-            if let Some((score, key)) = self
-                .latch_alone(id)
-                .keyspace
-                .eviction_candidate(policy, now)
-            {
+            let keyspace = &mut self.latch_alone(id).keyspace;
+            if let Some((score, key)) = keyspace.eviction_candidate(policy, now) {
+                let database = keyspace.database();
                 left -= 1;
                 if best.as_ref().is_none_or(|(other, ..)| score > *other) {
-                    best = Some((score, id, key));
+                    best = Some((score, id, DatabaseKey { database, key }));
                 }
             }
         }
@@ -100,7 +98,7 @@ impl Shard {
     }
 
     /// Evicts a key, as a unit of its own. False if no write is admitted now.
-    fn evict_key(&mut self, id: ShardId, key: &[u8]) -> bool {
+    fn evict_key(&mut self, id: ShardId, key: &DatabaseKey) -> bool {
         self.latch_alone(id);
         while !self.begin_unit() {
             self.take_permit();
@@ -113,7 +111,9 @@ impl Shard {
         self.stores.effects().want(true);
         let policy = eviction_policy(self.env.settings());
         let (store, effects) = self.stores.with_effects(id);
-        store.keyspace.evict_key(policy, key, effects);
+        store
+            .database(key.database)
+            .evict_key(policy, &key.key, effects);
         self.record_effects(id);
         self.end_unit(&mut Dependencies::default());
         true

@@ -11,6 +11,7 @@ use crate::scopes::{Forwarding, Link, Scoping};
 use crate::scripting::digest_of;
 use crate::shard::Shard;
 use bytes::{Bytes, BytesMut};
+use kevy_engine::number::parse_i64;
 use kevy_engine::{Command, may_block};
 use kevy_proto::command::Flags;
 use kevy_proto::ids::ConnectionId;
@@ -37,10 +38,13 @@ fn reads_own_copy(session: &Session, kind: Kind) -> bool {
 }
 
 /// The commands without keys that may be part of a forwarded transaction: they neither change a link's session nor concern the member.
-fn is_stateless(name: &str) -> bool {
+fn is_stateless(session: &Session, name: &str, args: Args<'_>) -> bool {
+    if name == "select" {
+        return parse_i64(args.at(1)) == Some(session.selection.database.into());
+    }
     matches!(
         name,
-        "publish" | "spublish" | "ping" | "echo" | "time" | "select" | "unwatch"
+        "publish" | "spublish" | "ping" | "echo" | "time" | "unwatch"
     )
 }
 
@@ -209,8 +213,12 @@ impl Shard {
             if let Handler::Engine(command) = self.commands.found(queued.index).handler {
                 push_keys(command, queued.request.args(), &mut keys);
             }
-            is_tied_here |=
-                keys.len() == before && !is_stateless(self.commands.all()[queued.index].full_name);
+            is_tied_here |= keys.len() == before
+                && !is_stateless(
+                    session,
+                    self.commands.all()[queued.index].full_name,
+                    queued.request.args(),
+                );
         }
         (keys, is_tied_here)
     }
@@ -301,8 +309,10 @@ impl Shard {
             .filter_map(|of| self.script_of(of))
             .collect();
         let (number, version) = (session.begin_reply(), session.client.version);
+        let database = session.selection.database;
         let write = |link: &mut Link| {
             link.use_version(version);
+            link.use_database(database);
             for (digest, source) in &scripts {
                 // A script that fails for want of it would leave half of a transaction.
                 link.load_script(*digest, source, queue.is_some());

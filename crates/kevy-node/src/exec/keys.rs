@@ -6,7 +6,7 @@ use crate::base::{Door, Mutation};
 use crate::clients::Session;
 use crate::shard::Shard;
 use bytes::BytesMut;
-use kevy_engine::commands::{sort_follows_patterns, sort_reach};
+use kevy_engine::commands::{copy_database, sort_follows_patterns, sort_reach};
 use kevy_engine::keyspace::{ExpiryMode, RenameByName};
 use kevy_engine::{Command, Context, Wait};
 use kevy_proto::command::{Flags, Join, Keys, Placement};
@@ -15,6 +15,10 @@ use kevy_proto::resp::{Args, Encoder, ErrorReply, RequestBuffer, RespVersion, Sp
 
 /// The largest reply buffer that is kept for reuse.
 const KEPT_REPLY_BYTES: usize = 64 * 1024;
+
+const FLUSH_OF_OTHER_DATABASE: ErrorReply = ErrorReply::text(
+    "ERR FLUSHDB is refused because this connection's last SELECT failed: SELECT the database to flush",
+);
 
 /// Which stores a command needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -247,7 +251,8 @@ impl Shard {
         let limit = self.command_reply_limit();
         self.exec.unit.has_written |= call.command.is_write();
         let (store, effects) = self.stores.with_effects(id);
-        let keyspace = &mut store.keyspace;
+        let keyspace = store.database(self.exec.unit.selection.database);
+        keyspace.set_database_count(self.env.databases());
         let expired_before = keyspace.stats().expired;
         keyspace.set_touching(!self.exec.unit.no_touch);
         let mut context = Context {
@@ -282,7 +287,7 @@ impl Shard {
         let asker = std::mem::take(&mut self.exec.asker);
         for &(position, id) in &keys {
             let (store, effects) = self.stores.with_effects(id);
-            let keyspace = &mut store.keyspace;
+            let keyspace = store.database(self.exec.unit.selection.database);
             keyspace.set_touching(!self.exec.unit.no_touch);
             let entry = keyspace.lookup(call.args.at(position), self.env.now(), effects);
             if entry.is_none_or(|entry| entry.reply_string(&mut reply).is_err()) {
@@ -361,10 +366,19 @@ impl Shard {
     ) -> Ran {
         let host = keys[0].1;
         let foreign = || keys.iter().filter(|(_, id)| *id != host);
+        // Of the two keys of a `COPY`, the second is the borrowed one.
+        let named = (call.command.name == "copy").then(|| copy_database(call.args));
+        let database = named.flatten().unwrap_or(self.exec.unit.selection.database);
+        self.stores.get(host).keyspace.select(database);
         let mut is_observed = self.stores.get(host).is_observed();
         for &(position, id) in foreign() {
             is_observed |= self.stores.get(id).is_observed();
-            if let Some(loan) = self.stores.get(id).keyspace.lend(names.at(position)) {
+            if let Some(loan) = self
+                .stores
+                .get(id)
+                .database(database)
+                .lend(names.at(position))
+            {
                 self.stores.get(host).keyspace.accept_loan(loan);
             }
         }
@@ -386,7 +400,7 @@ impl Shard {
             keyspace.set_rename_by_name(RenameByName::Always);
         }
         let ran = self.call_engine(host, call, out);
-        let keyspace = &mut self.stores.get(host).keyspace;
+        let keyspace = self.stores.get(host).database(database);
         keyspace.set_expiry_mode(mode);
         keyspace.set_rename_by_name(by_name);
         for &(position, id) in foreign() {
@@ -418,7 +432,7 @@ impl Shard {
         let (store, effects) = self
             .stores
             .with_effects(self.env.map().owner_of_key(args.at(1)));
-        let keyspace = &mut store.keyspace;
+        let keyspace = store.database(self.exec.unit.selection.database);
         let mode = keyspace.expiry_mode();
         keyspace.set_expiry_mode(ExpiryMode::Hide);
         let mut nothing = BytesMut::new();
@@ -437,6 +451,10 @@ impl Shard {
 
     /// Runs a command on every store (`DBSIZE`, `KEYS`, `FLUSHALL`).
     fn run_everywhere(&mut self, call: Call<'_>, how: Join, out: &mut BytesMut) -> Ran {
+        if self.exec.unit.selection.is_refused && call.command.name == "flushdb" {
+            Encoder::new(out, call.version).error(&FLUSH_OF_OTHER_DATABASE);
+            return Err(FLUSH_OF_OTHER_DATABASE);
+        }
         let mut parts = Vec::new();
         for id in (0..self.shards()).map(ShardId) {
             if call.command.is_write() {
@@ -448,7 +466,11 @@ impl Shard {
                 .inspect_err(|_| out.extend_from_slice(&reply))?;
             parts.push(Part {
                 reply,
-                keys: self.stores.get(id).keyspace.len(),
+                keys: self
+                    .stores
+                    .get(id)
+                    .database(self.exec.unit.selection.database)
+                    .database_len(),
             });
         }
         if call.command.is_write() {

@@ -6,6 +6,7 @@ use super::questions::Asking;
 use super::queue::aborted_because;
 use crate::clients::{Queue, Queued, ReplyMode, Session, State};
 use crate::shard::Shard;
+use crate::store::KeyRef;
 use bytes::BytesMut;
 use kevy_proto::command::Flags;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
@@ -19,8 +20,9 @@ impl Shard {
     pub(super) fn watch(&mut self, session: &mut Session, keys: Args<'_>) {
         let is_latched = !self.exec.is_attending && !self.stores.held().is_empty();
         for key in keys.iter() {
-            if session.watched.insert(key.to_vec()) && is_latched {
-                let store = self.stores.get(self.env.map().owner_of_key(key));
+            let key = KeyRef::new(session.selection.database, key);
+            if session.watched.insert(key.owned()) && is_latched {
+                let store = self.stores.get(self.env.map().owner_of_key(key.key));
                 let exists = store.exists(key, self.env.now());
                 store.watches.add(session.id, key, exists);
             }
@@ -115,7 +117,7 @@ impl Shard {
             reply.len(),
         );
         self.metrics.stats().count_call(found.index);
-        self.show_before(&session.peer.address, found, args);
+        self.show_before(session.sender(), found, args);
         self.metrics.measure(&self.env, found.index, args.len());
         let mut asking = None;
         match found.handler {
@@ -125,9 +127,10 @@ impl Shard {
             Handler::Node(command) => {
                 asking = self.run_queued_on_node(session, command, args, reply);
                 self.exec.asker = session.asker();
+                self.exec.unit.selection = session.selection;
             }
         }
-        self.show(&session.peer.address, found, args);
+        self.show(session.sender(), found, args);
         if session.client.reply_mode == ReplyMode::Off {
             reply.truncate(mark);
         }

@@ -83,37 +83,42 @@ impl Shard {
                 value_bytes,
             } => {
                 self.own_store();
-                self.populate(self.env.id(), count, &prefix, value_bytes);
+                self.populate((Some(self.env.id()), 0), count, &prefix, value_bytes);
                 Observed::Done
             }
         }
     }
 
-    /// `DEBUG POPULATE`, for one store.
+    /// `DEBUG POPULATE` in a database, for one store or, with the permit, for all.
     pub(super) fn populate(
         &mut self,
-        id: ShardId,
+        (only, database): (Option<ShardId>, u32),
         count: u64,
         prefix: &[u8],
         value_bytes: Option<usize>,
     ) {
         for number in 0..count {
             let key = [prefix, format!(":{number}").as_bytes()].concat();
-            if self.env.map().owner(slot_of(&key)) != id
-                || self.stores.get(id).keyspace.held(&key).is_some()
-            {
+            let id = self.env.map().owner(slot_of(&key));
+            if only.is_some_and(|only| only != id) {
+                continue;
+            }
+            let (store, effects) = self.stores.with_effects(id);
+            let keyspace = store.database(database);
+            if keyspace.held(&key).is_some() {
                 continue;
             }
             let mut value = format!("value:{number}").into_bytes();
             if let Some(length) = value_bytes {
                 value.resize(length, 0);
             }
-            let (store, effects) = self.stores.with_effects(id);
-            store
-                .keyspace
-                .set_string(&key, &value, Expiry::Never, self.env.now(), effects);
+            keyspace.set_string(&key, &value, Expiry::Never, self.env.now(), effects);
+            self.clients.announce_effects(
+                &self.env,
+                &mut self.stores,
+                id,
+                self.exec.asker.connection,
+            );
         }
-        self.clients
-            .announce_effects(&self.env, &mut self.stores, id, self.exec.asker.connection);
     }
 }

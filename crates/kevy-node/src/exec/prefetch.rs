@@ -72,7 +72,13 @@ impl Shard {
             return;
         }
         for &(position, id) in keys.iter().take(2 * BATCH_KEYS) {
-            prefetcher.begin(id, &self.stores.get(id).keyspace, args.at(position));
+            prefetcher.begin(
+                id,
+                self.stores
+                    .get(id)
+                    .database(self.exec.unit.selection.database),
+                args.at(position),
+            );
         }
         prefetcher.finish(&self.stores);
     }
@@ -92,7 +98,11 @@ impl Shard {
             if !(self.stores.holds(id) || self.stores.try_latch(id)) {
                 break;
             }
-            prefetcher.begin(id, &self.stores.latched(id).keyspace, key);
+            prefetcher.begin(
+                id,
+                self.stores.get(id).database(session.selection.database),
+                key,
+            );
         }
         prefetcher.finish(&self.stores);
         self.stores.release_stores();

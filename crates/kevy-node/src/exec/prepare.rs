@@ -7,6 +7,7 @@ use super::keys::Reach;
 use super::unit::Busy;
 use crate::clients::Session;
 use crate::shard::Shard;
+use crate::store::KeyRef;
 use kevy_engine::Command;
 use kevy_proto::command::Flags;
 use kevy_proto::ids::ShardId;
@@ -78,6 +79,7 @@ impl Shard {
             }
             self.exec.asker = session.asker();
             self.exec.unit.no_touch = session.client.no_touch;
+            self.exec.unit.selection = session.selection;
             self.exec.unit.scanned_store = self.scanned_store(session);
         }
         // What earlier units have sent precedes this reply, and must not reach a subscription that begins now.
@@ -126,7 +128,7 @@ impl Shard {
             }
             self.acquire()?;
         }
-        if command.is_write() && self.may_serve_other_stores(args) {
+        if command.is_write() && self.may_serve_other_stores(session, command, args) {
             self.acquire_with_permit()?;
         }
         Ok(Next::Unit)
@@ -147,10 +149,17 @@ impl Shard {
 
     /// Whether the planned write may unblock a client with keys in stores that are not latched.
     #[inline]
-    fn may_serve_other_stores(&mut self, args: Args<'_>) -> bool {
+    fn may_serve_other_stores(
+        &mut self,
+        session: &Session,
+        command: &Command,
+        args: Args<'_>,
+    ) -> bool {
         self.exec.plan.keys().iter().any(|&(position, id)| {
+            let key = KeyRef::new(session.selection.database, args.at(position));
             let waiters = &self.stores.get(id).waiters;
-            waiters.spans_stores() && waiters.is_awaited(args.at(position))
+            waiters.spans_stores()
+                && (waiters.is_awaited(key) || matches!(command.name, "move" | "copy"))
         })
     }
 
@@ -178,7 +187,7 @@ impl Shard {
             }
             // The permit orders them with scripts and transactions.
             _ if command.flags.contains(Flags::PUBSUB)
-                || matches!(command.name, "flush" | "resetstat") =>
+                || matches!(command.name, "flush" | "resetstat" | "populate") =>
             {
                 self.acquire_with_permit()?;
             }
@@ -191,7 +200,7 @@ impl Shard {
         let watched = session
             .watched
             .iter()
-            .map(|key| self.env.map().owner_of_key(key));
+            .map(|key| self.env.map().owner_of_key(&key.key));
         self.exec.unit.wanted.extend(watched);
         let mut is_known = true;
         for queued in session.queue.iter().flat_map(|queue| queue.iter()) {

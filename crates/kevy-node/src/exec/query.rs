@@ -278,7 +278,7 @@ impl Shard {
         let entries = self
             .stores
             .get(store)
-            .keyspace
+            .database(0)
             .keys_in_slot(slot, limit)
             .into_iter();
         Answer::Keys(entries.map(|entry| entry.key().to_vec()).collect())

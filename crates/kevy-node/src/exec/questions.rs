@@ -272,7 +272,7 @@ impl Shard {
             Query::CountKeys(slot) => Answer::Count(
                 self.stores
                     .get(self.env.map().owner(*slot))
-                    .keyspace
+                    .database(0)
                     .count_in_slot(*slot),
             ),
             Query::Keys(slot, limit) => {
@@ -280,15 +280,6 @@ impl Shard {
             }
             Query::Observe(observation @ Observation::Sleep(_)) => {
                 Answer::Observed(Box::new(self.observe(observation.clone())))
-            }
-            Query::Observe(Observation::Populate {
-                count,
-                prefix,
-                value_bytes,
-            }) => {
-                (0..self.shards())
-                    .for_each(|index| self.populate(ShardId(index), *count, prefix, *value_bytes));
-                Answer::Done
             }
             _ => return None,
         })

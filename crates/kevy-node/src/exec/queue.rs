@@ -46,7 +46,11 @@ impl Shard {
         if let Some(index) = index {
             self.metrics.stats().count_failure(index, Failure::Rejected);
         }
-        let is_exec = index.is_some_and(|index| self.commands.all()[index].full_name == "exec");
+        let name = index.map(|index| self.commands.all()[index].full_name);
+        if name == Some("select") {
+            session.refuse_selection();
+        }
+        let is_exec = name == Some("exec");
         if is_exec && session.queue.is_some() && error.code() == "BUSY" {
             self.discard(session);
             return self.reply_error(session, &aborted_because(&error.to_string()));

@@ -7,7 +7,9 @@ use super::command_table::{Found, Handler};
 use crate::base::{Mutation, NodeEvent, Slot};
 use crate::clients::{Session, State};
 use crate::shard::Shard;
+use crate::store::KeyRef;
 use kevy_engine::keyspace::{Staging, TransferProgress};
+use kevy_engine::number::database_below;
 use kevy_engine::{Command, Effects};
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::Args;
@@ -51,6 +53,7 @@ struct Waiter {
 
 #[derive(Debug)]
 struct Rename {
+    database: u32,
     from: Vec<u8>,
     to: Vec<u8>,
     staging: Option<Staging>,
@@ -110,11 +113,16 @@ impl Shard {
         {
             return false;
         }
-        let mut renames = Vec::from_iter(self.large_rename(found, args));
+        let mut database = session.selection.database;
+        let mut renames = Vec::from_iter(self.large_rename(database, found, args));
         for queued in session.queue.iter().flat_map(|queue| queue.iter()) {
             if renames.len() < RENAMES_PER_REQUEST {
                 let found = self.commands.found(queued.index);
-                renames.extend(self.large_rename(found, queued.request.args()));
+                let args = queued.request.args();
+                if found.handler.name() == "select" {
+                    database = database_below(args.at(1), self.env.databases()).unwrap_or(database);
+                }
+                renames.extend(self.large_rename(database, found, args));
             }
         }
         if renames.is_empty() || !self.may_stage() {
@@ -138,7 +146,7 @@ impl Shard {
         true
     }
 
-    fn large_rename(&mut self, found: Found, args: Args<'_>) -> Option<Rename> {
+    fn large_rename(&mut self, database: u32, found: Found, args: Args<'_>) -> Option<Rename> {
         let Handler::Engine(command) = found.handler else {
             return None;
         };
@@ -147,9 +155,13 @@ impl Shard {
         }
         let (from, to, map, now) = (args.at(1), args.at(2), self.env.map(), self.env.now());
         let source = self.stores.get(map.owner_of_key(from));
-        let is_large = source.keyspace.needs_staging(from, to) && source.exists(from, now);
+        let is_large = source.database(database).needs_staging(from, to)
+            && source.exists(KeyRef::new(database, from), now);
         let destination = self.stores.get(map.owner_of_key(to));
-        (is_large && (command.name == "rename" || !destination.exists(to, now))).then(|| Rename {
+        (is_large
+            && (command.name == "rename" || !destination.exists(KeyRef::new(database, to), now)))
+        .then(|| Rename {
+            database,
             from: from.to_vec(),
             to: to.to_vec(),
             staging: None,
@@ -271,6 +283,9 @@ impl Shard {
         (source, destination): (ShardId, ShardId),
         effects: &mut Effects,
     ) -> bool {
+        for id in [source, destination] {
+            self.stores.get(id).keyspace.select(rename.database);
+        }
         if let Some(staging) = &rename.staging {
             match self
                 .stores

@@ -328,7 +328,7 @@ impl Shard {
         self.metrics.stats().count_call(found.index);
         session.client.last_command = self.commands.all()[found.index].full_name;
         self.metrics.measure(&self.env, found.index, args.len());
-        self.show_before(&session.peer.address, found, args);
+        self.show_before(session.sender(), found, args);
         match found.handler {
             Handler::Engine(command) => {
                 self.execute_on_keys(session, command, args);
@@ -343,7 +343,7 @@ impl Shard {
             }
         }
         if self.clients.has_monitors() {
-            self.show(&session.peer.address, found, args);
+            self.show(session.sender(), found, args);
         }
         if session.waits_for_shards() {
             self.measure_waiting(found, session, args);

@@ -71,6 +71,7 @@ impl Shard {
         }
         self.exec.unit.is_out_of_memory = false;
         self.exec.unit.no_touch = session.client.no_touch;
+        self.exec.unit.selection = session.selection;
         self.exec.asker = session.asker();
         self.exec.reply_limit.bytes = self.longest_reply(session);
         true

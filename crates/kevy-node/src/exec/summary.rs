@@ -79,7 +79,7 @@ impl Summary {
 }
 
 /// The part of a [`Summary`] that comes from the store.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct StoreFigures {
     keyspace: kevy_engine::keyspace::KeyspaceStats,
     keys: usize,
@@ -91,6 +91,7 @@ pub(crate) struct StoreFigures {
     tracked_items: usize,
     tracked_prefixes: usize,
     blocking_keys: (usize, usize),
+    databases: Vec<kevy_engine::keyspace::DatabaseSize>,
 }
 
 impl StoreFigures {
@@ -106,6 +107,7 @@ impl StoreFigures {
             tracked_items: store.tracking.items(),
             tracked_prefixes: store.tracking.prefixes(),
             blocking_keys: store.waiters.key_counts(),
+            databases: store.keyspace.database_sizes(now),
         }
     }
 
@@ -120,6 +122,7 @@ impl StoreFigures {
         summary.tracked_items = self.tracked_items;
         summary.tracked_prefixes = self.tracked_prefixes;
         summary.stats.blocking_keys = self.blocking_keys;
+        summary.stats.databases.clone_from(&self.databases);
     }
 }
 
@@ -159,6 +162,7 @@ impl Shard {
             .unwrap_or_default();
         let mut stats = self.metrics.read_stats().clone();
         stats.blocking_keys = figures.blocking_keys;
+        stats.databases = figures.databases;
         Summary {
             stats,
             keyspace: figures.keyspace,

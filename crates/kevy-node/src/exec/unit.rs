@@ -1,5 +1,6 @@
 //! The beginning and the end of a unit: latches are taken, effects committed, latches released.
 
+use crate::clients::Selection;
 use crate::shard::Shard;
 use crate::store::{Dependencies, Store, Stores, key_of};
 use kevy_engine::Command;
@@ -23,6 +24,8 @@ pub(super) struct Unit {
     pub(super) is_out_of_memory: bool,
     /// It has run a write command, so its reply waits for the followers of scopes.
     pub(super) has_written: bool,
+    /// The database of the command at work.
+    pub(super) selection: Selection,
     /// `CLIENT NO-TOUCH`.
     pub(super) no_touch: bool,
     /// The one store that `SCAN`, `KEYS` and `DBSIZE` cover, under `[cluster] local_scan`.

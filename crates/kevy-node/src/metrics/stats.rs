@@ -100,6 +100,8 @@ pub struct Stats {
     pub peak_bytes: usize,
     /// In a summary: keys that clients wait for, and those of them that consumers of groups wait for.
     pub(crate) blocking_keys: (usize, usize),
+    /// Filled in for a summary, too.
+    pub(crate) databases: Vec<kevy_engine::keyspace::DatabaseSize>,
     sampled: Sampled,
     /// A bit for each block of `commands` that has changed since the counters were published.
     changed_blocks: u128,
@@ -139,6 +141,7 @@ impl Stats {
             changed_blocks: 0,
             is_stale: true,
             blocking_keys: (0, 0),
+            databases: Vec::new(),
             sampled: Sampled {
                 at: now.monotonic,
                 ..Sampled::default()
@@ -231,6 +234,7 @@ impl Stats {
             commands: std::mem::take(&mut copy.commands),
             errors: std::mem::take(&mut copy.errors),
             blocking_keys: copy.blocking_keys,
+            databases: std::mem::take(&mut copy.databases),
             ..*self
         };
     }

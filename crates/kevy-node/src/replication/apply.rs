@@ -11,7 +11,7 @@ use bytes::BytesMut;
 use kevy_engine::keyspace::ExpiryMode;
 use kevy_log::changes_libraries;
 use kevy_proto::ids::ShardId;
-use kevy_proto::log::push_encoded_effects;
+use kevy_proto::log::{push_encoded_effects, split_effect};
 use kevy_proto::replication::Position;
 use kevy_proto::resp::{Args, Encoder, RespVersion};
 use kevy_replicate::{Incoming, Sink, SinkEffect, SinkReport};
@@ -200,7 +200,8 @@ impl Replication {
         cx.log.note_keys(&requests);
         requests.for_each(|args| {
             if !Self::carry_out_request(cx, args) {
-                failed.get_or_insert_with(|| String::from_utf8_lossy(args.at(0)).into_owned());
+                let name = split_effect(args).1.at(0);
+                failed.get_or_insert_with(|| String::from_utf8_lossy(name).into_owned());
             }
         });
         cx.clients
@@ -233,9 +234,10 @@ impl Replication {
             // Left from this node's time as the primary.
             store.keyspace.note_for_stagings(args);
         }
+        let (database, args) = split_effect(args);
         let mut reply = BytesMut::new();
         let mut context = kevy_engine::Context {
-            keyspace: &mut store.keyspace,
+            keyspace: store.database(database),
             reply: Encoder::new(&mut reply, RespVersion::V2),
             effects,
             now: cx.env.now(),

@@ -145,7 +145,8 @@ impl Replication {
         cx.stores.own().keyspace.set_expiry_mode(ExpiryMode::Hide);
         cx.clients.configure_store(cx.env, cx.stores, cx.env.id());
         cx.stores.own().adopt_injection(cx.env);
-        cx.clients.note_emptied(cx.stores, cx.env.id());
+        cx.clients
+            .note_replaced(cx.env, cx.stores, cx.env.id(), |_| true);
         cx.clients.invalidate_all_caches(cx.env);
         self.go_on_installing(cx);
     }

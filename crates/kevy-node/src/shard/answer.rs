@@ -45,7 +45,9 @@ impl Shard {
                 self.own_store().keyspace.set_active_expire(active);
                 Answer::Done
             }
-            Query::CountKeys(slot) => Answer::Count(self.own_store().keyspace.count_in_slot(slot)),
+            Query::CountKeys(slot) => {
+                Answer::Count(self.own_store().database(0).count_in_slot(slot))
+            }
             Query::Keys(slot, limit) => {
                 self.own_store();
                 self.keys_in_slot(self.env.id(), slot, limit)

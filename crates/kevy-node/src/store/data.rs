@@ -1,5 +1,6 @@
 //! One store: what a latch guards.
 
+use super::KeyRef;
 use super::log_buffer::LogBuffer;
 use super::readers::TrackingTable;
 use super::waiters::Waiters;
@@ -9,6 +10,7 @@ use kevy_config::{MaxmemoryPolicy, Settings};
 use kevy_engine::Effects;
 use kevy_engine::keyspace::{EvictionPolicy, ExpiryMode, Keyspace, RenameByName};
 use kevy_member::Written;
+use kevy_proto::log::key_of_effect;
 use kevy_proto::resp::Args;
 use kevy_proto::time::Now;
 
@@ -72,8 +74,15 @@ impl Store {
         !self.watches.is_empty() || !self.tracking.is_idle() || !self.waiters.is_empty()
     }
 
+    /// The keys, with `database` selected. Any other may be selected between uses.
+    #[inline]
+    pub(crate) fn database(&mut self, database: u32) -> &mut Keyspace {
+        self.keyspace.select(database);
+        &mut self.keyspace
+    }
+
     /// Whether `key` exists at `now`. An expired key stays in place, so nothing has to be logged.
-    pub(crate) fn exists(&mut self, key: &[u8], now: Now) -> bool {
+    pub(crate) fn exists(&mut self, key: KeyRef<'_>, now: Now) -> bool {
         exists(&mut self.keyspace, key, now)
     }
 
@@ -86,10 +95,11 @@ impl Store {
     }
 }
 
-pub(super) fn exists(keyspace: &mut Keyspace, key: &[u8], now: Now) -> bool {
+pub(super) fn exists(keyspace: &mut Keyspace, key: KeyRef<'_>, now: Now) -> bool {
+    keyspace.select(key.database);
     let mode = keyspace.expiry_mode();
     keyspace.set_expiry_mode(ExpiryMode::Hide);
-    let exists = keyspace.is_alive(key, now, &mut Effects::off());
+    let exists = keyspace.is_alive(key.key, now, &mut Effects::off());
     keyspace.set_expiry_mode(mode);
     exists
 }
@@ -119,11 +129,10 @@ pub(crate) fn eviction_policy(settings: &Settings) -> EvictionPolicy {
     }
 }
 
-/// The key that an effect concerns. `FLUSHALL` has none.
+/// The key that an effect concerns; none if it concerns whole databases. For a change of libraries, some word.
 pub(crate) fn key_of(effect: Args<'_>) -> Option<&[u8]> {
-    effect.get(if matches!(effect.at(0), b"XGROUP" | b"PFDEBUG") {
-        2
-    } else {
-        1
-    })
+    if effect.at(0) == b"FUNCTION" {
+        return effect.get(1);
+    }
+    key_of_effect(effect)
 }

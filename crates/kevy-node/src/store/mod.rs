@@ -6,6 +6,7 @@
 mod admission;
 mod claims;
 mod data;
+mod database_key;
 mod feeding;
 mod latches;
 mod ledger;
@@ -24,6 +25,7 @@ use admission::AdmissionView;
 use claims::Claims;
 pub(crate) use claims::Waiting;
 pub(crate) use data::{Store, eviction_policy, key_of};
+pub(crate) use database_key::{DatabaseKey, KeyRef};
 use feeding::Feeding;
 pub(crate) use feeding::ScopeSet;
 use kevy_engine::Effects;

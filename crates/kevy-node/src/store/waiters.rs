@@ -1,5 +1,6 @@
 //! The clients that wait for keys of a store, in the order of their arrival.
 
+use super::{DatabaseKey, KeyRef};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use kevy_engine::commands::{claims_idle_entries, has_idle_entries};
@@ -19,6 +20,7 @@ pub(crate) struct BlockedRequest {
     pub(crate) command: &'static Command,
     pub(crate) request: RequestBuffer,
     pub(crate) version: RespVersion,
+    pub(crate) database: u32,
     pub(crate) no_touch: bool,
     pub(crate) awaited: Awaited,
     /// The stores of all its keys.
@@ -32,7 +34,7 @@ pub(crate) struct BlockedRequest {
 pub(crate) struct Waiters {
     next_place: u64,
     /// Invariant: no queue is empty.
-    queues: HashMap<Vec<u8>, BTreeMap<u64, Arc<BlockedRequest>>, FixedState>,
+    queues: HashMap<DatabaseKey, BTreeMap<u64, Arc<BlockedRequest>>, FixedState>,
     by_connection: HashMap<ConnectionId, Registered, FixedState>,
     /// How many have keys in other stores, too.
     spanning: usize,
@@ -45,7 +47,7 @@ pub(crate) struct Waiters {
 #[derive(Debug)]
 struct Registered {
     place: u64,
-    keys: Vec<Vec<u8>>,
+    keys: Vec<DatabaseKey>,
     waiter: Arc<BlockedRequest>,
 }
 
@@ -61,11 +63,11 @@ impl Waiters {
         self.spanning > 0
     }
 
-    pub(crate) fn is_awaited(&self, key: &[u8]) -> bool {
-        self.queues.contains_key(key)
+    pub(crate) fn is_awaited(&self, key: KeyRef<'_>) -> bool {
+        self.queues.contains_key(&key)
     }
 
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &Vec<u8>> {
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &DatabaseKey> {
         self.queues.keys()
     }
 
@@ -84,7 +86,11 @@ impl Waiters {
     }
 
     /// The keys at which an entry may have become idle enough for a waiting `XREADGROUP .. CLAIM`.
-    pub(crate) fn keys_to_claim_from(&self, keyspace: &Keyspace, now: Now) -> BTreeSet<Vec<u8>> {
+    pub(crate) fn keys_to_claim_from(
+        &self,
+        keyspace: &mut Keyspace,
+        now: Now,
+    ) -> BTreeSet<DatabaseKey> {
         let mut keys = BTreeSet::new();
         for registered in self
             .claimers
@@ -92,9 +98,10 @@ impl Waiters {
             .filter_map(|id| self.by_connection.get(id))
         {
             let args = registered.waiter.request.args();
-            let is_due = |key: &&Vec<u8>| {
+            keyspace.select(registered.waiter.database);
+            let is_due = |key: &&DatabaseKey| {
                 keyspace
-                    .held(key)
+                    .held(&key.key)
                     .is_some_and(|entry| has_idle_entries(entry, args, now))
             };
             keys.extend(registered.keys.iter().filter(is_due).cloned());
@@ -124,8 +131,9 @@ impl Waiters {
             Arc::ptr_eq(&registered.waiter, waiter),
             "an earlier wait was removed"
         );
-        registered.keys.push(key.to_vec());
-        let queue = self.queues.entry(key.to_vec()).or_default();
+        let key = KeyRef::new(waiter.database, key);
+        registered.keys.push(key.owned());
+        let queue = self.queues.entry(key.owned()).or_default();
         queue.insert(registered.place, Arc::clone(waiter));
     }
 
@@ -154,14 +162,14 @@ impl Waiters {
     /// The first waiter behind `place` that has a use for what `key` holds, and its place. Places begin at 1.
     pub(crate) fn next(
         &self,
-        key: &[u8],
+        key: KeyRef<'_>,
         entry: Option<&Entry>,
         place: u64,
     ) -> Option<(u64, Arc<BlockedRequest>)> {
         if entry.is_none() && self.consumers == 0 {
             return None;
         }
-        let mut behind = self.queues.get(key)?.range(place + 1..);
+        let mut behind = self.queues.get(&key)?.range(place + 1..);
         let (place, waiter) =
             behind.find(|(_, waiter)| waiter.awaited.suits(entry, waiter.request.args()))?;
         Some((*place, Arc::clone(waiter)))

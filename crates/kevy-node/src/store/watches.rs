@@ -3,6 +3,7 @@
 //! A watcher is marked as *hit* once an effect names one of its keys. `EXEC` looks at the mark under the store's latch.
 
 use super::data::{Store, exists};
+use super::{DatabaseKey, KeyRef};
 use foldhash::quality::FixedState;
 use hashbrown::HashMap;
 use kevy_proto::ids::ConnectionId;
@@ -14,7 +15,7 @@ pub(crate) const WATCHED_KEYS_PER_CONNECTION: usize = 4096;
 /// The watched keys of one shard.
 #[derive(Debug, Default)]
 pub(crate) struct Watches {
-    by_key: HashMap<Vec<u8>, WatchedKey, FixedState>,
+    by_key: HashMap<DatabaseKey, WatchedKey, FixedState>,
     by_connection: HashMap<ConnectionId, Watcher, FixedState>,
 }
 
@@ -29,7 +30,7 @@ struct WatchedKey {
 #[derive(Debug, Default)]
 struct Watcher {
     /// Each with whether it was there when the watch began.
-    keys: Vec<(Vec<u8>, bool)>,
+    keys: Vec<(DatabaseKey, bool)>,
     hit: bool,
 }
 
@@ -39,12 +40,12 @@ impl Watches {
         self.by_connection.is_empty()
     }
 
-    pub(crate) fn add(&mut self, connection: ConnectionId, key: &[u8], exists: bool) {
-        let watchers = &mut self.by_key.entry(key.to_vec()).or_default().watchers;
+    pub(crate) fn add(&mut self, connection: ConnectionId, key: KeyRef<'_>, exists: bool) {
+        let watchers = &mut self.by_key.entry(key.owned()).or_default().watchers;
         if !watchers.contains(&connection) {
             watchers.push(connection);
             let watcher = self.by_connection.entry(connection).or_default();
-            watcher.keys.push((key.to_vec(), exists));
+            watcher.keys.push((key.owned(), exists));
         }
     }
 
@@ -63,8 +64,8 @@ impl Watches {
     }
 
     /// A key has changed.
-    pub(crate) fn hit(&mut self, key: &[u8]) {
-        let Some(watched) = self.by_key.get(key) else {
+    pub(crate) fn hit(&mut self, key: KeyRef<'_>) {
+        let Some(watched) = self.by_key.get(&key) else {
             return;
         };
         for connection in &watched.watchers {
@@ -75,24 +76,14 @@ impl Watches {
     }
 
     /// What a stream knows beside its entries was changed: that is news only of a stream that was not there.
-    pub(crate) fn hit_beside_entries(&mut self, key: &[u8]) {
-        let Some(watched) = self.by_key.get(key) else {
+    pub(crate) fn hit_beside_entries(&mut self, key: KeyRef<'_>) {
+        let Some(watched) = self.by_key.get(&key) else {
             return;
         };
         for connection in &watched.watchers {
             if let Some(watcher) = self.by_connection.get_mut(connection) {
                 let mut keys = watcher.keys.iter();
-                watcher.hit |= keys.any(|(own, existed)| own == key && !existed);
-            }
-        }
-    }
-
-    /// The key space was emptied: a key that was not there has not changed.
-    pub(crate) fn hit_all_that_existed(&mut self) {
-        let existed = self.by_key.values().filter(|watched| watched.existed);
-        for connection in existed.flat_map(|watched| &watched.watchers) {
-            if let Some(watcher) = self.by_connection.get_mut(connection) {
-                watcher.hit = true;
+                watcher.hit |= keys.any(|(own, existed)| own.borrowed() == key && !existed);
             }
         }
     }
@@ -107,14 +98,31 @@ impl Store {
             .is_some_and(|watcher| {
                 let mut keys = watcher.keys.iter();
                 watcher.hit
-                    || keys.any(|(key, existed)| *existed && !exists(&mut self.keyspace, key, now))
+                    || keys.any(|(key, existed)| {
+                        *existed && !exists(&mut self.keyspace, key.borrowed(), now)
+                    })
             })
     }
 
-    /// Before all keys are removed: notes which of the watched ones exist.
+    /// Before whole databases are emptied or replaced: notes which of the watched ones exist.
     pub(crate) fn prepare_for_flush(&mut self, now: Now) {
         for (key, watched) in &mut self.watches.by_key {
-            watched.existed = exists(&mut self.keyspace, key, now);
+            watched.existed = exists(&mut self.keyspace, key.borrowed(), now);
+        }
+    }
+
+    /// Whole databases were emptied or replaced: a key that was not there, and is not, has not changed.
+    pub(crate) fn hit_replaced(&mut self, is_replaced: impl Fn(u32) -> bool, now: Now) {
+        for (key, watched) in &self.watches.by_key {
+            if is_replaced(key.database)
+                && (watched.existed || exists(&mut self.keyspace, key.borrowed(), now))
+            {
+                for connection in &watched.watchers {
+                    if let Some(watcher) = self.watches.by_connection.get_mut(connection) {
+                        watcher.hit = true;
+                    }
+                }
+            }
         }
     }
 }

@@ -87,8 +87,14 @@ impl FileWriter {
 
     /// Begins database 0, of so many keys, so many of them with a deadline. They are what Redis makes its tables for.
     pub fn database(&mut self, keys: u64, with_deadline: u64) {
-        self.out
-            .extend_from_slice(&[opcode::DATABASE, 0, opcode::SIZES]);
+        self.numbered_database(0, keys, with_deadline);
+    }
+
+    /// The same for any database.
+    pub fn numbered_database(&mut self, number: u32, keys: u64, with_deadline: u64) {
+        self.out.push(opcode::DATABASE);
+        put_length(&mut self.out, number.into());
+        self.out.push(opcode::SIZES);
         put_length(&mut self.out, keys);
         put_length(&mut self.out, with_deadline);
     }

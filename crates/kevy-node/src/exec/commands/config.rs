@@ -74,6 +74,12 @@ fn get(shard: &mut Shard, session: &mut Session, args: Args<'_>, reply: &mut Byt
         .env
         .settings()
         .config_get(&patterns, kevy_engine::glob::matches);
+    for (_, value) in found
+        .iter_mut()
+        .filter(|(name, _)| name.eq_ignore_ascii_case("databases"))
+    {
+        *value = shard.env.databases().to_string();
+    }
     let name = shutdown_timeout::NAME;
     if patterns
         .iter()

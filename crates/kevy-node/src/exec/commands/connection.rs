@@ -1,10 +1,10 @@
 //! Commands about the connection itself.
 
 use super::{ALWAYS, Answered, NodeCommand, Outcome, ROW, client, is, ok, pubsub, text};
-use crate::clients::{Client, ReplyMode, Session};
+use crate::clients::{Client, ReplyMode, Selection, Session};
 use crate::shard::Shard;
 use bytes::BytesMut;
-use kevy_engine::number::database;
+use kevy_engine::number::database_below;
 use kevy_proto::REDIS_VERSION;
 use kevy_proto::command::Flags;
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
@@ -63,7 +63,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         name: "select",
         arity: 2,
         flags: ALWAYS.with(Flags::FAST),
-        summary: "Changes the selected database; kevy has database 0 only.",
+        summary: "Changes the selected database.",
         run: select,
         ..ROW
     },
@@ -181,6 +181,7 @@ fn reset(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut Byte
         .clients
         .stop_tracking(&shard.env, &mut shard.metrics, session);
     shard.clients.remove_monitor(session);
+    session.selection = Selection::default();
     let client = &mut session.client;
     *client = Client {
         name: Vec::new(),
@@ -195,8 +196,18 @@ fn reset(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut Byte
     Ok(Outcome::Replied)
 }
 
-fn select(_: &mut Shard, session: &mut Session, args: Args<'_>, reply: &mut BytesMut) -> Answered {
-    database(args.at(1))?;
+fn select(
+    shard: &mut Shard,
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
+    let database = database_below(args.at(1), shard.env.databases())
+        .inspect_err(|_| session.refuse_selection())?;
+    session.selection = Selection {
+        database,
+        is_refused: false,
+    };
     ok(session, reply)
 }
 

@@ -151,7 +151,12 @@ fn positive(argument: &[u8], max: u64) -> Result<u64, ErrorReply> {
 }
 
 /// `DEBUG POPULATE count [prefix] [size]`.
-fn populate(shard: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
+fn populate(
+    shard: &mut Shard,
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
     if shard.env.has_scopes() {
         return Err(ErrorReply::text(
             "ERR DEBUG POPULATE is not available with [cluster] scopes",
@@ -163,20 +168,20 @@ fn populate(shard: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut
         ));
     }
     let count = positive(args.at(2), MAX_POPULATION)?;
-    let prefix = args.get(3).unwrap_or(b"key").to_vec();
+    let prefix = args.get(3).unwrap_or(b"key");
     let size = args
         .get(4)
         .map(|size| positive(size, LONGEST_TEXT_BYTES))
         .transpose()?;
     let value_bytes = size.map(|size| size as usize).filter(|size| *size > 0);
-    Ok(Outcome::Ask(
-        Query::Observe(Observation::Populate {
-            count,
-            prefix,
-            value_bytes,
-        }),
-        Finish::ok(),
-    ))
+    shard.populate(
+        (None, session.selection.database),
+        count,
+        prefix,
+        value_bytes,
+    );
+    Encoder::new(reply, session.client.version).ok();
+    Ok(Outcome::Replied)
 }
 
 /// `DEBUG RELOAD [MERGE] [NOFLUSH] [NOSAVE]`. What is on disk is always everything, so it makes no difference whether keys in

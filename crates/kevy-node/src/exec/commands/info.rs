@@ -18,6 +18,7 @@ use kevy_proto::resp::Args;
 use persistence::persistence;
 use replication::replication;
 use resources::{cpu, memory};
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
@@ -354,16 +355,20 @@ fn cluster(shard: &Shard, _: &Total) -> String {
 }
 
 fn keyspace(_: &Shard, total: &Total) -> String {
-    let keys = total.sum(|s| s.keys as u64);
-    let expires = total.sum(|s| s.expires as u64);
-    let weighted = total.sum(|s| s.average_ttl_ms.max(0) as u64 * s.expires as u64);
-    let line = format!(
-        "keys={keys},expires={expires},avg_ttl={}",
-        weighted.checked_div(expires).unwrap_or(0)
-    );
-    if keys == 0 {
-        section("Keyspace", &[])
-    } else {
-        section("Keyspace", &[("db0", line)])
+    let mut sums: BTreeMap<u32, (usize, u128, u128)> = BTreeMap::new();
+    for size in total.summaries.iter().flat_map(|of| &of.stats.databases) {
+        let (keys, expires, ttl) = sums.entry(size.database).or_default();
+        *keys += size.keys;
+        *expires += size.expiring as u128;
+        *ttl += size.average_ttl_ms.max(0) as u128 * size.expiring as u128;
     }
+    let mut text = section("Keyspace", &[]);
+    for (database, (keys, expires, ttl)) in sums {
+        let average = ttl.checked_div(expires).unwrap_or(0);
+        let _ = write!(
+            text,
+            "db{database}:keys={keys},expires={expires},avg_ttl={average}\r\n"
+        );
+    }
+    text
 }

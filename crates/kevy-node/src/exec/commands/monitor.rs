@@ -85,19 +85,19 @@ pub(super) fn unpause(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut Bytes
 }
 
 impl Shard {
-    /// Shows a command that was executed for the client at `address`.
-    pub(crate) fn show(&mut self, address: &str, found: Found, args: Args<'_>) {
+    /// Shows a command that was executed in a database, for the client at an address.
+    pub(crate) fn show(&mut self, sender: (u32, &str), found: Found, args: Args<'_>) {
         if self.clients.has_monitors() && !is_hidden(found) {
-            self.clients.show_line(&self.env, address, args);
+            self.clients.show_line(&self.env, sender, args);
         }
     }
 
     /// Shows a script before the commands that it calls.
     #[inline]
-    pub(crate) fn show_before(&mut self, address: &str, found: Found, args: Args<'_>) {
+    pub(crate) fn show_before(&mut self, sender: (u32, &str), found: Found, args: Args<'_>) {
         let flags = found.handler.flags();
         if self.clients.has_monitors() && flags.contains(Flags::RUNS_SCRIPT) && is_hidden(found) {
-            self.clients.show_line(&self.env, address, args);
+            self.clients.show_line(&self.env, sender, args);
         }
     }
 }

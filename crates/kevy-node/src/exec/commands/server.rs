@@ -1,6 +1,6 @@
 //! Commands about the server as a whole.
 
-use super::{ADMIN, ALWAYS, Answered, NodeCommand, Outcome, ROW, help, info, integer, is};
+use super::{ADMIN, ALWAYS, Answered, NodeCommand, Outcome, ROW, help, info, is};
 use crate::clients::Session;
 use crate::exec::control::ControlRequest;
 use crate::exec::scripting::subcommands::busy_error;
@@ -49,15 +49,6 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         flags: ADMIN.with(Flags::NO_MULTI).with(Flags::ALLOW_BUSY),
         summary: "Stops the server.",
         run: shutdown,
-        ..SERVER
-    },
-    NodeCommand {
-        name: "swapdb",
-        arity: 3,
-        flags: Flags::WRITE.with(Flags::FAST),
-        since: "4.0.0",
-        summary: "Refused: there is one database.",
-        run: swap_db,
         ..SERVER
     },
     NodeCommand {
@@ -165,12 +156,6 @@ fn shutdown(
     }
     shard.shut_all_down();
     Ok(Outcome::Silent)
-}
-
-fn swap_db(_: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
-    integer(args.at(1)).map_err(|_| ErrorReply::text("ERR invalid first DB index"))?;
-    integer(args.at(2)).map_err(|_| ErrorReply::text("ERR invalid second DB index"))?;
-    Err(ErrorReply::text("ERR DB index is out of range"))
 }
 
 fn who_am_i(_: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMut) -> Answered {

@@ -4,7 +4,7 @@ use super::{ALWAYS, Answered, NodeCommand, ROW, ok};
 use crate::clients::{Queue, Session};
 use crate::exec::queue::EXEC_ABORTED;
 use crate::shard::Shard;
-use crate::store::WATCHED_KEYS_PER_CONNECTION;
+use crate::store::{KeyRef, WATCHED_KEYS_PER_CONNECTION};
 use bytes::BytesMut;
 use kevy_proto::command::{ALL_KEYS, Flags};
 use kevy_proto::resp::{Args, ErrorReply};
@@ -108,7 +108,8 @@ fn watch(
     let new = args
         .skip(1)
         .iter()
-        .filter(|key| !session.watched.contains(*key));
+        .map(|key| KeyRef::new(session.selection.database, key).owned())
+        .filter(|key| !session.watched.contains(key));
     if new.count() + session.watched.len() > WATCHED_KEYS_PER_CONNECTION {
         return Err(ErrorReply::text("ERR too many watched keys"));
     }

@@ -60,9 +60,6 @@ impl Shard {
             }
         };
         self.metrics.stats().count_call(found.index);
-        if self.clients.has_monitors() {
-            self.show("lua", found, args);
-        }
         self.metrics.measure(&self.env, found.index, args.len());
         let ran = match found.handler {
             Handler::Engine(command) if matches!(command.name, "sort" | "sort_ro") => {
@@ -79,6 +76,9 @@ impl Shard {
             Handler::Node(command) => self.call_node(command.run, args, version, out),
         };
         self.metrics.note_run();
+        if self.clients.has_monitors() {
+            self.show((self.exec.unit.selection.database, "lua"), found, args);
+        }
         let flags = found.handler.flags();
 
         if ran.is_ok() && (flags.contains(Flags::WRITE) || flags.contains(Flags::MAY_REPLICATE)) {
@@ -145,7 +145,10 @@ impl Shard {
         out: &mut BytesMut,
     ) -> Result<(), ErrorReply> {
         let mut session = Session::anonymous(&self.env, version);
-        match run(self, &mut session, args, out) {
+        session.selection = self.exec.unit.selection;
+        let outcome = run(self, &mut session, args, out);
+        self.exec.unit.selection = session.selection;
+        match outcome {
             Ok(Outcome::Replied) => Ok(()),
             Ok(Outcome::Ask(query, finish)) => {
                 let answers = self.answer_script(&query).ok_or(NOT_ALLOWED)?;

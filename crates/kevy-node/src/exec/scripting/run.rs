@@ -40,7 +40,10 @@ impl Shard {
         out: &mut BytesMut,
     ) {
         let (index, mark) = (self.metrics.current_command(), out.len());
+        // A script's `SELECT` ends with it.
+        let selection = self.exec.unit.selection;
         let ran = self.run_script_command(command, args, version, out);
+        self.exec.unit.selection = selection;
 
         if let Err(error) = ran {
             out.truncate(mark);

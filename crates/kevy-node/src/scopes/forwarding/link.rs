@@ -36,6 +36,7 @@ pub(crate) struct Link {
     decoder: ReplyDecoder,
     expected: VecDeque<Expected>,
     version: RespVersion,
+    database: u32,
     scripts: BTreeSet<[u8; 40]>,
     /// The member may still watch keys for this connection.
     is_watching: bool,
@@ -57,6 +58,7 @@ impl Link {
             decoder: ReplyDecoder::new(),
             expected: VecDeque::from([Expected::Greeting]),
             version: RespVersion::V2,
+            database: 0,
             scripts: BTreeSet::new(),
             is_watching: false,
         }
@@ -79,6 +81,13 @@ impl Link {
                 b"2"
             };
             self.send(&[b"HELLO", number], None);
+        }
+    }
+
+    /// Later requests run in this database. A member that refuses it closes the connection.
+    pub(crate) fn use_database(&mut self, database: u32) {
+        if std::mem::replace(&mut self.database, database) != database {
+            self.send(&[b"SELECT", database.to_string().as_bytes()], None);
         }
     }
 

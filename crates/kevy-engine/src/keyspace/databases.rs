@@ -1,0 +1,270 @@
+//! Numbered databases.
+//!
+//! The selected database lies in the keyspace's own fields, so that a lookup costs the same with one database as with many. The
+//! others are kept aside, and only while they hold something.
+
+use super::expiry::Deadlines;
+use super::snapshot::Snapshot;
+use super::{Entry, ExpiryMode, Keyspace};
+use crate::segmented::SegmentedTable;
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::mem::{replace, swap};
+use kevy_proto::log::MAX_DATABASES;
+use kevy_proto::time::Now;
+
+/// What one database holds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DatabaseSize {
+    /// Its number.
+    pub database: u32,
+    /// Its keys.
+    pub keys: usize,
+    /// Those with a deadline.
+    pub expiring: usize,
+    /// Their average time to live.
+    pub average_ttl_ms: i64,
+}
+
+/// A database that is not selected.
+#[derive(Debug)]
+pub(super) struct Database {
+    pub(super) table: SegmentedTable<Entry>,
+    pub(super) deadlines: Deadlines,
+    pub(super) part_deadlines: Deadlines,
+    pub(super) used_bytes: usize,
+    pub(super) snapshot: Option<Box<Snapshot>>,
+}
+
+/// The databases that are not selected.
+#[derive(Debug)]
+pub(super) struct Others {
+    /// Invariant: each has keys or a snapshot.
+    by_number: BTreeMap<u32, Box<Database>>,
+    /// Sums over them.
+    keys: usize,
+    expiring: usize,
+    used_bytes: usize,
+    /// How many databases commands may name.
+    count: u32,
+}
+
+impl Default for Others {
+    fn default() -> Self {
+        Self {
+            by_number: BTreeMap::new(),
+            keys: 0,
+            expiring: 0,
+            used_bytes: 0,
+            count: 1,
+        }
+    }
+}
+
+impl Database {
+    fn new(seed: u64) -> Box<Self> {
+        Box::new(Self {
+            table: SegmentedTable::new(seed),
+            deadlines: Deadlines::default(),
+            part_deadlines: Deadlines::default(),
+            used_bytes: 0,
+            snapshot: None,
+        })
+    }
+}
+
+impl Others {
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_number.is_empty()
+    }
+
+    #[inline]
+    pub(super) fn keys(&self) -> usize {
+        self.keys
+    }
+
+    #[inline]
+    pub(super) fn expiring(&self) -> usize {
+        self.expiring
+    }
+
+    #[inline]
+    pub(super) fn used_bytes(&self) -> usize {
+        self.used_bytes
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (u32, &Database)> {
+        self.by_number.iter().map(|(number, of)| (*number, &**of))
+    }
+
+    /// For changes that leave the sums as they are.
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Database> {
+        self.by_number.values_mut().map(|of| &mut **of)
+    }
+
+    pub(super) fn pop(&mut self) -> Option<(u32, Box<Database>)> {
+        let number = *self.by_number.keys().next()?;
+        Some((number, self.take(number)?))
+    }
+
+    fn take(&mut self, number: u32) -> Option<Box<Database>> {
+        let database = self.by_number.remove(&number)?;
+        self.keys -= database.table.len();
+        self.expiring -= database.deadlines.len();
+        self.used_bytes -= database.used_bytes;
+        Some(database)
+    }
+
+    pub(super) fn put(&mut self, number: u32, database: Box<Database>) {
+        if database.table.len() > 0 || database.snapshot.is_some() {
+            self.keys += database.table.len();
+            self.expiring += database.deadlines.len();
+            self.used_bytes += database.used_bytes;
+            let former = self.by_number.insert(number, database);
+            debug_assert!(former.is_none(), "a number names one database");
+        }
+    }
+}
+
+impl Keyspace {
+    /// Chooses the database that lookups, changes and walks see.
+    #[inline]
+    pub fn select(&mut self, database: u32) {
+        if database != self.database {
+            self.switch_to(database);
+        }
+    }
+
+    /// The selected database: 0 at first.
+    #[inline]
+    pub fn database(&self) -> u32 {
+        self.database
+    }
+
+    /// Runs `work` in `database`, and selects the former one again.
+    pub fn in_database<T>(&mut self, database: u32, work: impl FnOnce(&mut Self) -> T) -> T {
+        let selected = self.database;
+        self.select(database);
+        let result = work(self);
+        self.select(selected);
+        result
+    }
+
+    /// Sets how many databases `MOVE`, `COPY` and `SWAPDB` may name: 1 at first.
+    #[inline]
+    pub fn set_database_count(&mut self, count: u32) {
+        self.others.count = count;
+    }
+
+    /// A log or a primary may name any.
+    pub(crate) fn database_count(&self) -> u32 {
+        match self.expiry_mode {
+            ExpiryMode::Remove | ExpiryMode::Hide => self.others.count,
+            ExpiryMode::Ignore => MAX_DATABASES,
+        }
+    }
+
+    /// Number of keys in the selected database.
+    pub fn database_len(&self) -> usize {
+        self.table.len()
+    }
+
+    /// The databases that have keys, in order.
+    pub fn databases(&self) -> Vec<u32> {
+        self.tables().map(|(number, ..)| number).collect()
+    }
+
+    /// The first database behind `database` that has keys.
+    pub fn database_after(&self, database: u32) -> Option<u32> {
+        let mut numbers = self.tables().map(|(number, ..)| number);
+        numbers.find(|number| *number > database)
+    }
+
+    /// What they hold, in order.
+    pub fn database_sizes(&self, now: Now) -> Vec<DatabaseSize> {
+        let sizes = self
+            .tables()
+            .map(|(database, table, deadlines)| DatabaseSize {
+                database,
+                keys: table.len(),
+                expiring: deadlines.len(),
+                average_ttl_ms: Deadlines::average_ttl_ms([deadlines], now),
+            });
+        sizes.collect()
+    }
+
+    /// All entries of one database, selected or not, as [`Keyspace::iter`] gives them.
+    pub fn entries_of(&self, database: u32) -> impl Iterator<Item = &Entry> {
+        let table = if database == self.database {
+            Some(&self.table)
+        } else {
+            self.others.by_number.get(&database).map(|of| &of.table)
+        };
+        table.into_iter().flat_map(SegmentedTable::iter)
+    }
+
+    /// The database and key of each entry that `selects` accepts.
+    pub fn keys_where(&self, mut selects: impl FnMut(u32, &Entry) -> bool) -> Vec<(u32, Vec<u8>)> {
+        let mut keys = Vec::new();
+        for (number, table, _) in self.tables() {
+            let selected = table.iter().filter(|entry| selects(number, entry));
+            keys.extend(selected.map(|entry| (number, entry.key().to_vec())));
+        }
+        keys
+    }
+
+    /// Of each database with keys, in order.
+    pub(super) fn tables(&self) -> impl Iterator<Item = (u32, &SegmentedTable<Entry>, &Deadlines)> {
+        let aside = |range| {
+            let databases = self.others.by_number.range(range);
+            databases
+                .map(|(number, of): (&u32, &Box<Database>)| (*number, &of.table, &of.deadlines))
+        };
+        aside(0..self.database)
+            .chain([(self.database, &self.table, &self.deadlines)])
+            .chain(aside(self.database..u32::MAX))
+            .filter(|(_, table, _)| table.len() > 0)
+    }
+
+    /// Gives each of two databases the other's keys. A snapshot goes on under the numbers that they had.
+    pub(super) fn exchange_databases(&mut self, one: u32, other: u32) {
+        debug_assert_ne!(one, other);
+        self.in_database(one, |keyspace| {
+            let former = keyspace.take_database();
+            if let Some(mut database) = keyspace.others.take(other) {
+                keyspace.exchange_selected(&mut database);
+            }
+            keyspace.others.put(other, former);
+        });
+    }
+
+    /// Leaves the selected database empty.
+    pub(super) fn take_database(&mut self) -> Box<Database> {
+        let mut database = Database::new(self.seed);
+        self.exchange_selected(&mut database);
+        database
+    }
+
+    pub(super) fn exchange_selected(&mut self, other: &mut Database) {
+        swap(&mut self.table, &mut other.table);
+        swap(&mut self.deadlines, &mut other.deadlines);
+        swap(&mut self.part_deadlines, &mut other.part_deadlines);
+        swap(&mut self.used_bytes, &mut other.used_bytes);
+        swap(&mut self.snapshot, &mut other.snapshot);
+    }
+
+    #[inline(never)]
+    fn switch_to(&mut self, database: u32) {
+        self.events.set_database(database);
+        let former = replace(&mut self.database, database);
+        let mut next = match self.others.take(database) {
+            Some(next) => next,
+            None if self.table.len() == 0 && self.snapshot.is_none() => return,
+            None => Database::new(self.seed),
+        };
+        self.exchange_selected(&mut next);
+        self.others.put(former, next);
+    }
+}

@@ -1,0 +1,60 @@
+//! What an effect concerns: a database, and a key in it.
+//!
+//! An effect in database 0 is a plain request. One in another database has a further first argument, `@` and the number. So each
+//! effect stands alone, and effects can be selected or joined without knowing those before them.
+
+use crate::number::parse_i64;
+use crate::resp::Args;
+
+/// What the argument that names an effect's database begins with.
+pub const DATABASE_TAG: u8 = b'@';
+
+/// How many databases there can be.
+pub const MAX_DATABASES: u32 = 1 << 20;
+
+/// The database of an effect, and its request. An invalid tag stays in the request, where it is no command's name.
+#[inline]
+pub fn split_effect(effect: Args<'_>) -> (u32, Args<'_>) {
+    if let [DATABASE_TAG, digits @ ..] = effect.at(0)
+        && let Some(number) = parse_i64(digits).and_then(|number| u32::try_from(number).ok())
+        && number < MAX_DATABASES
+    {
+        return (number, effect.skip(1));
+    }
+    (0, effect)
+}
+
+/// The key that an effect is about: each is about one, but for those that are about whole databases or about the libraries of
+/// functions, which every shard has.
+pub fn key_of_effect(request: Args<'_>) -> Option<&[u8]> {
+    let (_, request) = split_effect(request);
+    match request.at(0) {
+        b"FLUSHALL" | b"FLUSHDB" | b"SWAPDB" | b"FUNCTION" => None,
+        b"XGROUP" | b"PFDEBUG" => request.get(2),
+        _ => request.get(1),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::resp::RequestBuffer;
+
+    #[test]
+    fn only_a_valid_tag_names_a_database() {
+        for (first, database, name) in [
+            ("@7", 7, "DEL"),
+            ("@1048575", 1_048_575, "DEL"),
+            ("@1048576", 0, "@1048576"),
+            ("@-1", 0, "@-1"),
+            ("@", 0, "@"),
+            ("GET", 0, "GET"),
+        ] {
+            let effect = RequestBuffer::from_slices([first.as_bytes(), b"DEL", b"k"]);
+            let (found, request) = split_effect(effect.args());
+            assert_eq!((found, request.at(0)), (database, name.as_bytes()));
+        }
+        let effect = RequestBuffer::from_slices([&b"@7"[..], b"DEL", b"k"]);
+        assert_eq!(key_of_effect(effect.args()), Some(&b"k"[..]));
+    }
+}
