@@ -1,11 +1,13 @@
 //! Bytes from a stranger as an RDB file: never a panic, never more memory than the bytes account for, the same outcome
 //! however the file is cut into pieces, and what is read can be written and read again.
 //!
-//! The first byte of an input is the size of the pieces and chooses the version; the others follow the file's header.
+//! The first byte of an input is the size of the pieces and chooses the version; the others follow the file's header. They are also
+//! read as what a Redis primary sends around such a file (`psync`).
 
 #![no_main]
 
 mod engine;
+mod psync;
 
 use engine::{Engine, LOW_LIMITS};
 use kevy_engine::keyspace::{Expiry, ExpiryMode};
@@ -31,6 +33,7 @@ fuzz_target!(|data: &[u8]| {
     let Some((&piece, body)) = data.split_first() else {
         return;
     };
+    psync::check(piece, body);
     let file = [HEADERS[usize::from(piece) % HEADERS.len()], body].concat();
     let region = Region::new(ALLOCATOR);
     let mut items = 0;

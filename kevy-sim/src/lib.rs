@@ -7,6 +7,7 @@
 //! * [`trace`] turns a run into a number that must be the same every time; [`marks`] count situations that must be met.
 //! * [`simulation`] puts one run together; [`replication`] one with a primary and its replicas; [`cluster`] one with
 //!   members that elect their primary; [`scopes`] one with members that share out who writes what; [`members`] is the driver of the last two.
+//! * [`migration`] is a run of a node that follows a Redis.
 
 #![forbid(unsafe_code)]
 
@@ -18,6 +19,7 @@ mod faults;
 pub mod history;
 pub mod marks;
 pub mod members;
+pub mod migration;
 mod node_log;
 pub mod replication;
 pub mod reply;

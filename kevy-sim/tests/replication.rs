@@ -5,7 +5,8 @@
 mod mutants;
 mod seeds;
 
-use kevy_sim::marks::Mark;
+use kevy_sim::marks::{Mark, Marks};
+use kevy_sim::migration;
 use kevy_sim::simulation::Run;
 use kevy_sim::swarm::Options;
 use kevy_sim::turmoil_host::Sabotage;
@@ -55,4 +56,42 @@ fn a_rename_that_loses_changes_is_found() {
 fn a_snapshot_holds_nothing_that_a_kill_takes_from_the_primary() {
     let options = |index| replication([9_122_594, 9_135_602][index as usize % 2]);
     seeds::hold(options, 2, &[]);
+}
+
+/// The default sweep of a node that follows a Redis.
+const MIGRATIONS: u64 = 16;
+
+#[test]
+fn a_follower_of_a_redis_shows_only_whole_copies_and_cuts_over() {
+    let (met, asked) = (Marks::default(), std::env::var("KEVY_SIM_SEEDS"));
+    let seeds = asked.map_or(MIGRATIONS, |text| {
+        text.parse().expect("KEVY_SIM_SEEDS is a number")
+    });
+    for seed in 0..seeds.max(MIGRATIONS) {
+        let report = migration::simulate(replication(seed), &Run::default());
+        assert!(
+            report.violation.is_none(),
+            "seed {seed}: {:?}",
+            report.violation
+        );
+        println!("seed {seed}: {:?}", report.simulated);
+        met.add(&report.marks);
+    }
+    assert_eq!(met.missing(&[Mark::RolledBack, Mark::DiskFailed]), []);
+}
+
+#[test]
+fn a_follower_of_a_redis_that_loses_its_copy_or_tears_transactions_is_found() {
+    for sabotage in [Sabotage::NoCheckpoint, Sabotage::UngroupedUpstream] {
+        let run = Run {
+            sabotage: Some(sabotage),
+            ..Run::default()
+        };
+        let fails = |seed| {
+            migration::simulate(replication(seed), &run)
+                .violation
+                .is_some()
+        };
+        assert!((0..MIGRATIONS).any(fails), "{sabotage:?} is not caught");
+    }
 }

@@ -23,6 +23,7 @@ use kevy_node::message::Message;
 use kevy_node::replication::ReplicationConfig;
 use kevy_node::restart::{Restart, keep_shard_count};
 use kevy_node::scopes::{ScopesConfig, read_scopes};
+use kevy_node::settings::credentials::Credentials;
 use kevy_node::settings::{Configuration, Settings, Startup};
 use kevy_node::shard::{Process, Shard, ShardConfig};
 use kevy_proto::ids::ShardId;
@@ -316,6 +317,7 @@ struct Seat {
     doorbells: Arc<[Doorbell]>,
     shutdown_timeout: u64,
     databases: u32,
+    credentials: Credentials,
 }
 
 fn seats(
@@ -370,6 +372,7 @@ fn seats(
             doorbells: Arc::clone(doorbells),
             shutdown_timeout: common.startup.shutdown_timeout,
             databases: common.startup.databases,
+            credentials: common.startup.credentials.clone(),
         });
     }
     seats
@@ -398,6 +401,7 @@ impl Seat {
         let mut shard = Shard::new(self.config);
         shard.set_shutdown_timeout(self.shutdown_timeout);
         shard.set_databases(self.databases);
+        shard.set_credentials(self.credentials);
         shard.set_reclaimer(Box::new(self.reclaimer));
         let preloaded = self
             .preload

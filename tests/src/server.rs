@@ -248,6 +248,11 @@ impl Redis {
         self.directory
     }
 
+    /// The port of its clients.
+    pub fn port(&self) -> u16 {
+        self.ports.first()
+    }
+
     /// A new connection.
     pub fn connect(&self) -> Connection {
         connect(self.ports.first())

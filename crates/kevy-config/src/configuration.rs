@@ -1,5 +1,6 @@
 //! All that the inputs come to: the settings, what only the start of a server needs, and warnings.
 
+use super::credentials::{self, Credentials};
 use super::fault::{Fault, Origin, quoted};
 use super::file::integer_text;
 use super::kind::toml_string;
@@ -49,6 +50,9 @@ pub struct Startup {
     pub shutdown_timeout: u64,
     /// The files of Redis in `dir` that a first start loads; the first that exists counts.
     pub redis_files: Vec<String>,
+    /// The first values of `masterauth` and `masteruser`.
+    #[doc(hidden)]
+    pub credentials: Credentials,
 }
 
 impl Default for Startup {
@@ -58,6 +62,7 @@ impl Default for Startup {
             databases: DEFAULT_DATABASES,
             shutdown_timeout: shutdown_timeout::DEFAULT_SECONDS,
             redis_files: REDIS_FILES.map(String::from).into(),
+            credentials: Credentials::default(),
         }
     }
 }
@@ -109,6 +114,9 @@ impl Configuration {
             }
             if line == "[server]" && startup.databases != DEFAULT_DATABASES {
                 let _ = writeln!(text, "databases = {}", startup.databases);
+            }
+            if line == "[replication]" {
+                text.push_str(&startup.credentials.to_toml());
             }
             if line == "[persistence]" && startup.redis_files != REDIS_FILES {
                 let names: Vec<String> = startup
@@ -170,6 +178,14 @@ impl Draft {
                     ),
                 }
             }
+            (credentials::SECTION, name @ ("masterauth" | "masteruser")) => match value.as_str() {
+                Some(text) => _ = self.startup.credentials.set(name, text),
+                None => self.fault(
+                    origin,
+                    format!("[replication] {name} is not a string"),
+                    "put it in quotes",
+                ),
+            },
             _ => return false,
         }
         true

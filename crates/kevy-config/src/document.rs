@@ -101,7 +101,8 @@ hold for flags and variables too.
 | `appendonly no` | writes nothing if `save` is empty. Otherwise the log stays on, with a warning |
 | `requirepass`, `user`, `aclfile`, `tls-*`, `rename-command` | refuse the start: kevy cannot give that protection. An empty password, `tls-port 0` and an unrestricted default user are accepted |
 | `protected-mode` | `yes` refuses the start if `bind` has an address that is not loopback. `no` in a `redis.conf` without `bind` listens on all addresses |
-| `replicaof host port` | follows the kevy whose clients connect there, at its default replication port (`port` + 10000). Use `replication-upstream` for another |
+| `replicaof host port` | follows the kevy, [Redis or Valkey](REPLICATION.md#following-a-redis-or-a-valkey) whose clients connect there. In `kevy.toml` it is `upstream = \"redis://host:port\"` |
+| `masterauth`, `masteruser` | are the password and the user for a Redis or Valkey that is followed; `primaryauth` and `primaryuser` mean the same. In `kevy.toml` they are keys of `[replication]`. `CONFIG SET` changes them for the next connection, and `CONFIG REWRITE` saves them |
 | `dbfilename`, `appenddirname`, `appendfilename` | name the files that the first start loads. With `appendonly no` only `dbfilename` counts. In `kevy.toml` they are the list `[persistence] redis_files` |
 | `include` | reads other files, at most 64; the last part of the path may have wildcards. `CONFIG REWRITE` refuses such a file |
 | other directives of Redis and Valkey | are ignored, and listed in one warning. kevy stays in the foreground, logs to standard error, and writes no pid file |

@@ -48,6 +48,8 @@ macro_rules! named_choices {
 
 mod configuration;
 pub mod constants;
+#[doc(hidden)]
+pub mod credentials;
 pub mod directive;
 mod discovery;
 pub mod document;

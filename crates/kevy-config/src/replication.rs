@@ -4,7 +4,11 @@ use super::Settings;
 use super::kind::Invalid;
 
 /// From the port to the replication port of shard 0, unless it is set.
-pub(super) const OFFSET_FROM_PORT: u16 = 10_000;
+#[doc(hidden)]
+pub const OFFSET_FROM_PORT: u16 = 10_000;
+/// Before an `upstream` whose port is that of the primary's clients. The server there says whether it is a kevy or a Redis.
+#[doc(hidden)]
+pub const CLIENT_PORT_SCHEME: &str = "redis://";
 /// Longest host name (RFC 1035).
 const HOST_MAX_BYTES: usize = 253;
 
@@ -30,7 +34,7 @@ pub struct Replication {
     pub role: ReplicationRole,
     /// 0: see [`Settings::replication_port_base`].
     pub listen_port_base: u16,
-    /// `host:port`, the port being that of the primary's shard 0; set if and only if the node is a replica. See
+    /// `host:port`, the port being that of the primary's shard 0, or `redis://host:port`; set if and only if the node is a replica. See
     /// [`Settings::upstream_of`].
     pub upstream: Option<String>,
     /// In bytes, all shards together.
@@ -93,7 +97,7 @@ pub(super) fn parse_upstream(text: &str) -> Result<Option<String>, Invalid> {
     if text.is_empty() {
         return Ok(None);
     }
-    match split(text) {
+    match split(text.strip_prefix(CLIENT_PORT_SCHEME).unwrap_or(text)) {
         Some(_) => Ok(Some(text.into())),
         None => Err(Invalid::Because("not host:port")),
     }
@@ -123,7 +127,12 @@ mod tests {
 
     #[test]
     fn an_upstream_is_a_host_and_a_port() {
-        for text in ["kevy.example:16004", "127.0.0.1:1", "[::1]:65535"] {
+        for text in [
+            "kevy.example:16004",
+            "127.0.0.1:1",
+            "[::1]:65535",
+            "redis://a:6379",
+        ] {
             assert_eq!(parse_upstream(text), Ok(Some(text.into())));
         }
         assert_eq!(parse_upstream(""), Ok(None));

@@ -44,7 +44,7 @@ fn rewritten_toml(text: &str, settings: &Settings) -> Result<String, String> {
     Ok(document.to_string())
 }
 
-fn file_of(text: &str) -> ConfigFile {
+pub(super) fn file_of(text: &str) -> ConfigFile {
     ConfigFile {
         name: "line".to_owned(),
         text: text.to_owned(),

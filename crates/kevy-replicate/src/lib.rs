@@ -5,6 +5,7 @@
 //! * [`Sink`]: the replica's side of one shard's stream: when to connect, what to say, what to apply, and when to begin anew.
 //! * [`Together`]: on a replica, the shards' streams side by side: transactions over several shards become visible at once.
 //! * [`Finder`]: on a replica outside of a cluster that elects, asks the members for the primary when its own is gone.
+//! * `psync`: the replica's side of Redis's own protocol, for following a Redis or a Valkey.
 //! * [`client`]: a blocking reader of a stream for other people's programs; the only file here that does I/O.
 //!
 //! Who calls what, and what is promised, is drawn in docs/REPLICATION.md; the bytes in [`kevy_proto::replication`].
@@ -15,6 +16,8 @@ mod backlog;
 mod backoff;
 pub mod client;
 mod finder;
+#[doc(hidden)]
+pub mod psync;
 mod release;
 mod share;
 mod sink;

@@ -59,6 +59,8 @@ pub enum Sabotage {
     LostPublication,
     /// A sorted set is renamed without what was added to it while it was staged.
     UnstagedChanges,
+    /// What a Redis has sent is logged shard by shard.
+    UngroupedUpstream,
     /// A member spreads its keys over a changed thread count.
     RehomedMember,
     /// A primary and its replicas treat `everysec` as `no`.
@@ -91,6 +93,7 @@ impl Sabotage {
             Self::RepeatedPublication => Some(Mutation::RepeatedPublication),
             Self::LostPublication => Some(Mutation::LostPublication),
             Self::UnstagedChanges => Some(Mutation::UnstagedChanges),
+            Self::UngroupedUpstream => Some(Mutation::UngroupedUpstream),
             Self::FixedUpstream => Some(Mutation::FixedUpstream),
             Self::LostReleases | Self::LostReplies | Self::RehomedMember | Self::LateSync => None,
         }

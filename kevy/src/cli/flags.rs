@@ -33,7 +33,10 @@ impl Args for DirectiveFlags {
             }
         }
         command.args(other_names().map(|name| match name {
-            "replicaof" => argument(name).help("Follow the primary at HOST PORT"),
+            "replicaof" => argument(name).help("Follow the kevy, Redis or Valkey at HOST PORT"),
+            "masterauth" => {
+                argument(name).help("The password of the Redis or Valkey that is followed")
+            }
             _ => argument(name).hide(true).overrides_with(name),
         }))
     }

@@ -333,9 +333,11 @@ impl Loader {
         }
         if is(b"XNACK") {
             self.report.requests += 1;
-            return newer::xnack(&mut self.keyspace, self.now, args).map_err(Refusal::Reply);
+            return newer::xnack(&mut self.keyspace, self.now, args, &mut self.effects)
+                .map_err(Refusal::Reply);
         }
         match newer::without_producer(args) {
+            Some(_) if newer::is_repeated_entry(args) => Ok(()),
             Some(plain) => self.run(plain.args()),
             None => self.run(args),
         }

@@ -6,6 +6,7 @@ mod bug_classes;
 mod commands;
 mod discovery;
 mod failures;
+mod from_redis;
 mod links;
 mod publications;
 mod refusals;

@@ -41,10 +41,10 @@ pub(super) static ROWS: [Directive; 10] = [
                 Ok(())
             },
             show: |settings| settings.replication.upstream.clone().unwrap_or_default(),
-            expects: "host:port, the port being listen_port_base of the primary; only if role is replica",
+            expects: "host:port, the port being listen_port_base of the primary, or redis://host:port with the port of its clients; only if role is replica",
         },
         live: Live::Fixed(RESTART),
-        about: "The primary that a replica follows.",
+        about: "The primary that a replica follows: a kevy, or with redis:// also a Redis or a Valkey.",
         ..ROW
     },
     Directive {

@@ -9,14 +9,15 @@ mod rewrite;
 use super::ReplicationRole;
 use super::configuration::is_file_name;
 use super::constants::CONSTANTS;
+use super::credentials;
 use super::directive::{Directive, directives};
 use super::fault::{Origin, nearest, plain, quoted};
 use super::kind::Kind;
-use super::replication::OFFSET_FROM_PORT;
+use super::replication::CLIENT_PORT_SCHEME;
 use super::shutdown_timeout;
 use super::sources::Draft;
 pub(super) use file::is_redis_conf;
-pub(super) use rewrite::rewritten;
+pub(super) use rewrite::{rewritten, with_text};
 
 /// Directives of Redis 7 and 8 and Valkey 9 that have no meaning in kevy.
 const IGNORED: &str = include_str!("ignored.txt");
@@ -58,6 +59,7 @@ pub fn other_names() -> impl Iterator<Item = &'static str> {
     let constants = CONSTANTS.iter().map(|constant| constant.name);
     constants
         .chain([shutdown_timeout::NAME])
+        .chain(credentials::NAMES.into_iter().flatten())
         .chain(PROTECTIONS)
         .chain(FILE_NAMES)
         .chain(IGNORED.split_ascii_whitespace())
@@ -106,6 +108,9 @@ impl Draft {
         }
         if let Some(at) = FILE_NAMES.iter().position(|known| *known == name) {
             return self.name_file(at, value, origin);
+        }
+        if self.startup.credentials.set(name, value) {
+            return;
         }
         let is = |word: &str| value.eq_ignore_ascii_case(word);
         match name {
@@ -171,27 +176,22 @@ impl Draft {
     /// `replicaof host port`, with the port of the primary's clients.
     fn follow(&mut self, value: &str, origin: Origin) {
         let words: Vec<&str> = value.split_ascii_whitespace().collect();
-        let base = |port: &str| {
-            let port = port.parse::<u16>().ok().filter(|port| *port > 0)?;
-            port.checked_add(OFFSET_FROM_PORT)
-        };
         let (role, upstream) = match words[..] {
             [] => return,
             [no, one] if no.eq_ignore_ascii_case("no") && one.eq_ignore_ascii_case("one") => {
                 (ReplicationRole::Standalone, String::new())
             }
-            [host, port] if let Some(base) = base(port) => {
+            [host, port] if let Ok(port @ 1..) = port.parse::<u16>() => {
                 let is_ipv6 = host.contains(':');
                 let host = if is_ipv6 { &format!("[{host}]") } else { host };
-                (ReplicationRole::Replica, format!("{host}:{base}"))
+                (
+                    ReplicationRole::Replica,
+                    format!("{CLIENT_PORT_SCHEME}{host}:{port}"),
+                )
             }
             _ => {
                 let problem = format!("replicaof cannot be {}", quoted(value));
-                let advice = format!(
-                    "give a host and a port up to {}, or no one",
-                    u16::MAX - OFFSET_FROM_PORT
-                );
-                return self.fault(origin, problem, advice);
+                return self.fault(origin, problem, "give a host and a port, or no one");
             }
         };
         self.set_by_name("replication-role", role.name(), origin.clone());

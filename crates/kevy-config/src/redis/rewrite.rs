@@ -5,6 +5,7 @@ use super::takes_several_words;
 use crate::Settings;
 use crate::directive::{Directive, directives};
 use crate::rewrite::resolved;
+use core::fmt::Write as _;
 
 /// As [`rewritten`](crate::rewrite::rewritten), without its last check.
 pub(crate) fn rewritten(text: &str, settings: &Settings) -> Result<String, String> {
@@ -23,6 +24,28 @@ pub(crate) fn rewritten(text: &str, settings: &Settings) -> Result<String, Strin
         }
     }
     Ok(text)
+}
+
+/// `text` with the directive of these names set to any `value`. An empty one is the default.
+pub(crate) fn with_text(text: &str, names: &[&str], value: &str) -> String {
+    let is_it = |line: &&str| names.contains(&&*name_of(line));
+    let old = text
+        .lines()
+        .rfind(is_it)
+        .and_then(|line| split_line(line).ok()?);
+    if old.map(|(_, words)| words.join(" ")).unwrap_or_default() == value {
+        return text.to_owned();
+    }
+    let kept: Vec<&str> = text.lines().filter(|line| !is_it(line)).collect();
+    let mut text = format!("{}\n{} \"", kept.join("\n"), names[0]);
+    for byte in value.bytes() {
+        if byte.is_ascii_graphic() && !b"\"\\".contains(&byte) {
+            text.push(byte.into());
+        } else {
+            let _ = write!(text, "\\x{byte:02x}");
+        }
+    }
+    text.trim_start().to_owned() + "\"\n"
 }
 
 fn name_of(line: &str) -> String {

@@ -85,7 +85,7 @@ fn lines_are_read_as_redis_reads_them() {
     assert_eq!(persistence.save, [(1, 2), (5, 6), (3, 4)].map(point));
     assert_eq!(replication.min_replicas_max_lag_ms, 3000);
     assert_eq!(replication.role, ReplicationRole::Replica);
-    assert_eq!(replication.upstream.as_deref(), Some("[::1]:17000"));
+    assert_eq!(replication.upstream.as_deref(), Some("redis://[::1]:7000"));
     assert_eq!(resolved.startup.optional_addresses, server.bind[1..]);
     assert_eq!(resolved.startup.shutdown_timeout, 0);
 }
@@ -140,10 +140,10 @@ fn the_first_start_loads_the_files_that_redis_would() {
 fn directives_without_meaning_give_one_warning() {
     assert_eq!(
         warnings(
-            "appendonly yes\ndaemonize no\nio-threads 4\ndaemonize yes\nio-threads 2\nmasterauth secret"
+            "appendonly yes\ndaemonize no\nio-threads 4\ndaemonize yes\nio-threads 2\nmasterauth secret\npidfile x"
         ),
         [
-            "redis.conf:3: from here on, directives that kevy does not have are ignored: io-threads, daemonize, masterauth; remove them to silence this warning"
+            "redis.conf:3: from here on, directives that kevy does not have are ignored: io-threads, daemonize, pidfile; remove them to silence this warning"
         ]
     );
 }

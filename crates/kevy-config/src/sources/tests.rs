@@ -332,7 +332,7 @@ const REPLICATION_FAULTS: [(&str, &str); 14] = [
     (
         "role = 'replica'\nupstream = 'a'",
         "3: [replication] upstream cannot be \"a\": not host:port; give host:port, \
-         the port being listen_port_base of the primary; only if role is replica",
+         the port being listen_port_base of the primary, or redis://host:port with the port of its clients; only if role is replica",
     ),
     (
         "role = 'replica'\nupstream = 'a:65533'",

@@ -11,6 +11,8 @@
 //! * [`AofReader`] gives the requests of a file. Those of a transaction are given only once all of it has arrived.
 
 mod manifest;
+#[doc(hidden)]
+pub mod newer;
 mod reader;
 
 pub use manifest::{MANIFEST_MAX_BYTES, Manifest, ManifestFault};

@@ -46,6 +46,8 @@ pub enum Mutation {
     LostPublication,
     /// A sorted set is renamed without what was added to it while it was staged.
     UnstagedChanges,
+    /// What a Redis has sent is logged shard by shard, without a commit group.
+    UngroupedUpstream,
 }
 
 type IsContended = dyn FnMut(&[ShardId]) -> bool;

@@ -27,6 +27,13 @@ impl Shard {
             .is_some_and(Replication::is_replica)
     }
 
+    /// Whether that primary is a Redis or a Valkey.
+    pub(crate) fn follows_redis(&self) -> bool {
+        self.replication
+            .as_deref()
+            .is_some_and(Replication::follows_redis)
+    }
+
     /// Whether this shard writes nothing by itself: it follows a primary, or is about to.
     #[inline]
     pub(super) fn writes_nothing(&self) -> bool {
@@ -60,6 +67,12 @@ impl Shard {
             Handler::Node(command) if command.flags.contains(Flags::LOADING) => None,
             Handler::Node(command) if command.flags.contains(Flags::WRITE) => {
                 self.refusal_of_replication(true)
+            }
+            // After a snapshot that could not be loaded, only this leads on.
+            Handler::Node(command)
+                if matches!(command.name, "replicaof" | "slaveof") && self.follows_redis() =>
+            {
+                None
             }
             Handler::Node(_) => self.refusal_while_hidden(),
         }
@@ -225,9 +238,10 @@ impl Shard {
             && !self.durability.is_starting()
     }
 
-    /// Whether some owner has published that it refuses writes.
+    /// Whether some owner has published that it refuses writes, such as those of the unit at work.
     pub(super) fn refuses_writes(&self) -> bool {
-        self.stores.admission_elsewhere().writes.is_some() || self.writes_nothing()
+        (self.stores.admission_elsewhere().writes.is_some() || self.writes_nothing())
+            && !self.exec.upstream.is_at_work
     }
 
     #[inline]

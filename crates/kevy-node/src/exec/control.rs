@@ -1,7 +1,7 @@
 //! Messages between shards about shutdowns, failovers, links and barriers. They are opaque, so new ones do not change a public enum.
 
 use super::message::Message;
-use crate::replication::Side;
+use crate::replication::{RedisStep, Side};
 use crate::shard::Shard;
 use kevy_proto::ids::{ShardId, TransactionId};
 use std::time::Duration;
@@ -27,6 +27,8 @@ pub(crate) enum ControlMessage {
     BarrierPassed,
     /// Close the replication links to this side.
     CutLinks(Side),
+    /// A step of a node that follows a Redis.
+    Redis(RedisStep),
 }
 
 /// What a client asks of shard 0.

@@ -44,6 +44,7 @@ mod shared;
 mod single_key;
 mod summary;
 mod unit;
+mod upstream;
 
 pub use blocking::AWAITED_KEYS_PER_CONNECTION;
 pub(crate) use command_table::CommandTable;
@@ -83,6 +84,7 @@ pub(crate) struct Exec {
     dispatch: dispatch::Dispatch,
     barrier: barrier::Barrier,
     renames: renames::Renames,
+    upstream: upstream::Applier,
 
     prefetcher: prefetch::Prefetcher,
     /// Kept for its memory.

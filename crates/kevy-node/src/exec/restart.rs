@@ -77,7 +77,7 @@ impl Shard {
             _ if self.env.elects() || self.env.has_scopes() => {}
             Some(running) if running.is_replica() => {
                 replication.role = ReplicationRole::Replica;
-                replication.upstream = running.upstream().map(ToString::to_string);
+                replication.upstream = running.upstream_setting();
             }
             Some(_) if replication.role == ReplicationRole::Replica => {
                 replication.role = ReplicationRole::Primary;

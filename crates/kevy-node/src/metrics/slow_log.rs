@@ -108,6 +108,13 @@ fn shortened(args: Args<'_>) -> Vec<Vec<u8>> {
         count
     };
     let mut arguments: Vec<Vec<u8>> = args.iter().take(kept).map(shortened_argument).collect();
+    if args.at(0).eq_ignore_ascii_case(b"config") {
+        for at in
+            (3..kept).filter(|at| kevy_config::credentials::position(args.at(at - 1)).is_some())
+        {
+            arguments[at] = b"(redacted)".to_vec();
+        }
+    }
     if kept < count {
         arguments.push(format!("... ({} more arguments)", count - kept).into_bytes());
     }
@@ -172,5 +179,9 @@ mod tests {
         );
         assert_eq!(cut(&[&b"x"[..]; 32]).len(), 32);
         assert_eq!(cut(&[b"auth", b"secret"])[1], b"(redacted)");
+        assert_eq!(
+            cut(&[b"config", b"set", b"masterauth", b"secret"])[3],
+            b"(redacted)"
+        );
     }
 }

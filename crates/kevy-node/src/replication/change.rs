@@ -21,7 +21,11 @@ use kevy_proto::election::NodeId;
 use kevy_proto::replication::Epoch;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
+use kevy_replicate::psync::{Identity, identify};
 use std::time::Duration;
+
+/// Why a replica cannot lead.
+pub(super) const INCOMPLETE: &str = "the data is not complete: wait until master_link_status is up, or restart this replica to roll back to its previous copy, and try again";
 
 /// Why a shard's writes are refused for a while.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,6 +71,8 @@ pub(crate) enum Next {
     Lead(Epoch),
     /// They follow this node, in no lower epoch.
     Follow(Upstream, Epoch),
+    /// They follow the Redis or Valkey whose clients connect there.
+    FollowRedis(Upstream),
     /// The election says it.
     Rest,
     /// This member is to be elected.
@@ -232,18 +238,25 @@ impl Replication {
         let (RoleWish::Follow { host, port } | RoleWish::FailOver { host, port, .. }) = wish else {
             return;
         };
-        let Some(port_base) = field(text, "listen_port_base").and_then(|base| base.parse().ok())
-        else {
-            let why = format!(
-                "{host}:{port} accepts no replicas. Give the client port of a kevy server whose [replication] role is not \"standalone\""
-            );
-            return self.fail_change(&why);
-        };
-        let upstream = Upstream {
+        let upstream = |port_base| Upstream {
             host: host.clone(),
             port_base,
         };
         let is_target = matches!(wish, RoleWish::FailOver { .. });
+        let next = match identify(text) {
+            Identity::Kevy(port_base) => Next::Follow(upstream(port_base), Epoch(0)),
+            Identity::Redis if !is_target => Next::FollowRedis(upstream(*port)),
+            Identity::Unknown if let Some(error) = text.strip_prefix(b"-") => {
+                let error = String::from_utf8_lossy(error.trim_ascii_end());
+                return self.fail_change(&format!("{host}:{port} answers {error}"));
+            }
+            Identity::Redis | Identity::StandaloneKevy | Identity::Unknown => {
+                let why = format!(
+                    "{host}:{port} accepts no replicas. Give the client port of a kevy server whose [replication] role is not \"standalone\""
+                );
+                return self.fail_change(&why);
+            }
+        };
         if is_target && field(text, "role") != Some("slave") {
             return self.fail_change(&format!("{host}:{port} is not a replica"));
         }
@@ -251,10 +264,7 @@ impl Replication {
         if !is_target && self.is_replica() {
             if let Some(change) = self.change_mut() {
                 change.until = None;
-                change.step = Step::Stopping {
-                    left: 0,
-                    next: Next::Follow(upstream, Epoch(0)),
-                };
+                change.step = Step::Stopping { left: 0, next };
             }
             return self.stop_following_if_still(env);
         }
@@ -264,10 +274,7 @@ impl Replication {
             Fence::Demotion
         };
         if let Some(change) = self.change_mut() {
-            change.step = Step::Fencing {
-                left: shards,
-                next: Next::Follow(upstream, Epoch(0)),
-            };
+            change.step = Step::Fencing { left: shards, next };
             change.until = change.until.filter(|_| is_target);
         }
         self.tell_shards(ShardMessage::Fence(fence));
@@ -333,6 +340,7 @@ impl Replication {
                 self.follow_another(cx.env, upstream, floor);
             }
             Next::Follow(upstream, floor) => self.begin_following(cx.env, upstream, floor),
+            Next::FollowRedis(upstream) => self.begin_following_redis(cx.env, upstream, followed),
             Next::Rest => self.end_change(Ok(())),
             Next::GiveTo(member) => self.give_to(cx.env, member),
         }
@@ -417,9 +425,7 @@ impl Replication {
         };
         if !node.is_sound_once_stopped() && epoch == Epoch(0) {
             self.tell_shards(ShardMessage::Resume);
-            return self.fail_change(
-                "the data is not complete: wait until master_link_status is up, or restart this replica to roll back to its previous copy, and try again",
-            );
+            return self.fail_change(INCOMPLETE);
         }
         if !node.is_sound_once_stopped() && !has_fetched_all {
             // A voter that had been given up on has sent something after all.

@@ -27,6 +27,8 @@ pub(super) struct Discovery {
     /// Which finder the connections belong to: each numbers its own from 1.
     generation: u64,
     file: UpstreamFile,
+    /// The file names members of the cluster that the given upstream belongs to.
+    knows_cluster: bool,
     /// On a member: when it looks at the election again, and whether it had the lease when it last did.
     refresh_at: Instant,
     leads: bool,
@@ -107,6 +109,7 @@ impl Replication {
         let looks =
             env.id() == ShardId(0) && !env.elects() && !env.is_mutant(Mutation::FixedUpstream);
         self.discovery.generation += 1;
+        self.discovery.knows_cluster = false;
         self.discovery.finder = upstream.filter(|_| looks).map(|upstream| {
             Finder::new(Address {
                 host: upstream.host.clone(),
@@ -132,13 +135,30 @@ impl Replication {
         let now = env.now().monotonic;
         let known = self.discovery.file.handle(result, now);
         if let (Some(known), Some(finder)) = (known, &mut self.discovery.finder) {
-            finder.suggest(known.members_for(finder.given()), now);
+            let members = known.members_for(finder.given());
+            self.discovery.knows_cluster = !members.is_empty();
+            finder.suggest(members, now);
+        }
+    }
+
+    /// The server that was named by its clients' port is down. If it was a member of a cluster, the others know the primary.
+    pub(super) fn look_for_known_cluster(&mut self, env: &Env) {
+        if self.discovery.knows_cluster
+            && !self.is_changing()
+            && self.psync().is_some_and(|psync| !psync.is_identified())
+            && let Some(finder) = &self.discovery.finder
+        {
+            let upstream = Upstream {
+                host: finder.given().host.clone(),
+                port_base: finder.given().port,
+            };
+            self.begin_decided_change(env, Next::Follow(upstream, Epoch(0)));
         }
     }
 
     /// On an outside replica: looks for the primary while the upstream is none. A change of role goes first. Once a turn.
     pub(crate) fn drive_finder(&mut self, env: &mut Env) {
-        if self.is_changing() {
+        if self.is_changing() || self.follows_redis() {
             return;
         }
         let (Some(finder), Role::Replica(following)) = (&mut self.discovery.finder, &mut self.role)
@@ -173,6 +193,8 @@ impl Replication {
     /// When [`Replication::drive_finder`] is due.
     pub(super) fn finder_deadline(&self) -> Option<Instant> {
         let finder = self.discovery.finder.as_ref();
-        finder.filter(|_| !self.is_changing())?.deadline()
+        finder
+            .filter(|_| !self.is_changing() && !self.follows_redis())?
+            .deadline()
     }
 }

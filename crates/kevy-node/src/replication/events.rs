@@ -3,6 +3,7 @@
 
 use super::Replication;
 use super::node::{NodeMessage, ShardMessage};
+use super::redis::RedisStep;
 use crate::base::{Caller, Reply};
 use crate::durability::Commit;
 use crate::store::Waiting;
@@ -42,6 +43,8 @@ pub(crate) enum Event {
     /// Restart with the primary's shard count.
     AdoptShards(u16),
     Election(Notice),
+    /// Tell all shards of a node that follows a Redis.
+    Redis(RedisStep),
 }
 
 /// What the election has to know of replication.

@@ -79,7 +79,10 @@ impl Link {
         while self.output.is_empty() {
             let next = match (self.end, &mut *role) {
                 (End::Replica(id), _) => source.poll_transmit(id, ROOM_BYTES),
-                (End::Primary(_), Role::Replica(following)) => following.sink.poll_transmit(),
+                (End::Primary(_), Role::Replica(following)) => match following.psync_mut() {
+                    Some(psync) => psync.poll_transmit(),
+                    None => following.sink.poll_transmit(),
+                },
                 (End::Primary(_), Role::Primary) | (End::Question(_) | End::Probe(_), _) => None,
             };
             match next {
@@ -104,6 +107,9 @@ impl Replication {
 
     /// Whether more of the primary's stream is welcome.
     fn wants_stream(&self) -> bool {
+        if let Some(psync) = self.psync() {
+            return psync.wants_bytes();
+        }
         let waits = self.pending.len() >= PENDING_ENTRIES || self.budget.is_behind;
         !waits && self.sink().is_some_and(Sink::wants_bytes)
     }
@@ -128,12 +134,17 @@ impl Replication {
         if is_probe(number) {
             return self.discovery.probe_closed(number);
         }
+        let link = self.links.link_of(number);
+        if let (Some(link), Some(psync)) = (link, self.psync_mut()) {
+            psync.handle_closed(link, reason, env.now().monotonic);
+            return self.look_for_known_cluster(env);
+        }
         if !std::mem::replace(&mut self.links.is_unreachable, true) {
             let shard = env.id().0;
             tracing::warn!(shard, "Cannot connect to the primary, retrying: {reason}");
         }
         let now = env.now().monotonic;
-        if let Some(link) = self.links.link_of(number)
+        if let Some(link) = link
             && let Some(sink) = self.sink_mut()
         {
             sink.handle_closed(link, now);
@@ -172,7 +183,9 @@ impl Replication {
                 End::Replica(LinkId(self.links.next_replica))
             }
         };
+        let is_of_redis = matches!(end, End::Primary(id) if self.redis_connected(env, id));
         match (end, &mut self.role) {
+            _ if is_of_redis => {}
             (End::Replica(id), _) => self.source.handle_open(id, &peer.address, now),
             (End::Primary(id), Role::Replica(following)) if following.sink.awaits(id) => {
                 self.links.is_unreachable = false;
@@ -200,9 +213,10 @@ impl Replication {
         };
         match (link.end, &mut self.role) {
             (End::Replica(id), _) => self.source.handle_bytes(id, bytes, now),
-            (End::Primary(id), Role::Replica(following)) => {
-                following.sink.handle_bytes(id, bytes, now);
-            }
+            (End::Primary(id), Role::Replica(following)) => match following.psync_mut() {
+                Some(psync) => psync.handle_bytes(id, bytes, now),
+                None => following.sink.handle_bytes(id, bytes, now),
+            },
             (End::Primary(_), Role::Primary) => {}
             (End::Probe(number), _) => self.discovery.probe_bytes(number, bytes, now),
             (End::Question(number), _) => {
@@ -237,7 +251,9 @@ impl Replication {
         match self.links.by_slot.remove(&slot).map(|link| link.end) {
             Some(End::Replica(id)) => self.source.handle_closed(id, now),
             Some(End::Primary(id)) => {
-                if let Some(sink) = self.sink_mut() {
+                if let Some(psync) = self.psync_mut() {
+                    psync.handle_closed(id, "it closed the connection", now);
+                } else if let Some(sink) = self.sink_mut() {
                     sink.handle_closed(id, now);
                 }
             }

@@ -73,7 +73,10 @@ impl Replication {
     /// Puts what the log has appended into the stream. To be called before any of it can be acknowledged.
     pub(crate) fn stream_appended(&mut self, env: &Env, log: &mut Log) {
         while let Some(Appended { entry, end, part }) = log.poll_appended() {
-            debug_assert!(!self.is_replica(), "a replica writes nothing itself");
+            debug_assert!(
+                !self.is_replica() || self.follows_redis(),
+                "a replica of a kevy writes nothing itself"
+            );
             let offset = self.source.append(entry);
             let is_new_turn = !std::mem::replace(&mut self.has_marked, true);
             self.marks.note(end, offset, is_new_turn);
@@ -102,6 +105,7 @@ impl Replication {
                 let sendable = self.marks.offset_at(log.safe());
                 self.source.set_sendable(sendable);
             }
+            Role::Replica(following) if following.redis.is_some() => {}
             Role::Replica(following) => {
                 self.source.set_sendable(u64::MAX);
                 following
@@ -149,7 +153,7 @@ impl Replication {
     pub(super) fn tell_settled(&mut self, cx: &mut Context<'_>) {
         let synced = cx.log.stable();
         if self.settling_at.take_if(|at| *at <= synced).is_some() {
-            *self.shared.0[cx.env.id().index()].image.lock() = Some(cx.log.pin());
+            *self.shared.by_shard[cx.env.id().index()].image.lock() = Some(cx.log.pin());
             self.tell_node(NodeMessage::Settled);
         }
     }

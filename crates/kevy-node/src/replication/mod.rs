@@ -24,6 +24,7 @@ mod links;
 mod logging;
 mod node;
 mod publications;
+mod redis;
 mod refusal;
 mod release;
 mod report;
@@ -42,6 +43,7 @@ pub(crate) use change::Next;
 pub(crate) use events::Notice;
 pub(crate) use links::Side;
 pub use node::{NodeMessage, ShardMessage};
+pub(crate) use redis::{RedisReport, RedisStep};
 pub(crate) use refusal::{LOADING, NOREPLICAS};
 pub use report::{ReplicationReport, Standing};
 pub use requests::RoleWish;
@@ -68,12 +70,14 @@ use kevy_proto::election::ShardPosition;
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::{Epoch, History, Position};
 use kevy_proto::time::Instant;
+use kevy_replicate::psync::Psync;
 use kevy_replicate::{Incoming, Sink, Source};
 use links::Links;
 use logging::Marks;
 use node::Node;
 use parking_lot::Mutex;
 use publications::{Relaying, Shown};
+use redis::{Redis, SharedRedis};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -135,9 +139,12 @@ pub(crate) struct Replication {
     events: Vec<Event>,
 }
 
-/// What the shards of a replica know of each other without asking, by shard.
+/// What the shards of a replica know of each other without asking.
 #[derive(Debug)]
-pub(crate) struct SharedStreams(Box<[CachePadded<StreamStatus>]>);
+pub(crate) struct SharedStreams {
+    by_shard: Box<[CachePadded<StreamStatus>]>,
+    pub(crate) redis: SharedRedis,
+}
 
 #[derive(Debug, Default)]
 struct StreamStatus {
@@ -150,7 +157,10 @@ struct StreamStatus {
 
 impl SharedStreams {
     pub(crate) fn new(shards: u16) -> Self {
-        Self((0..shards).map(|_| CachePadded::default()).collect())
+        Self {
+            by_shard: (0..shards).map(|_| CachePadded::default()).collect(),
+            redis: SharedRedis::default(),
+        }
     }
 }
 
@@ -189,6 +199,18 @@ struct Following {
     sink: Sink,
     /// Whom it follows; nobody while none is elected.
     upstream: Option<Upstream>,
+    /// Set if that is a Redis or a Valkey. The sink is stopped then.
+    redis: Option<Redis>,
+}
+
+impl Following {
+    fn of_kevy(sink: Sink, upstream: Option<Upstream>) -> Box<Self> {
+        Box::new(Self {
+            sink,
+            upstream,
+            redis: None,
+        })
+    }
 }
 
 impl Replication {
@@ -314,8 +336,10 @@ impl Replication {
 
     /// Takes over what can be set while the node runs.
     pub(crate) fn apply_settings(&mut self, env: &Env) {
-        self.source
-            .set_backlog_bytes(source_config(env).backlog_bytes);
+        if !self.follows_redis() {
+            self.source
+                .set_backlog_bytes(source_config(env).backlog_bytes);
+        }
     }
 
     /// Hands the time and the progress of the log to the machines. Once a turn.
@@ -353,6 +377,7 @@ impl Replication {
             self.finder_deadline(),
             self.source.deadline(),
             self.sink().and_then(Sink::deadline),
+            self.psync().and_then(Psync::deadline),
         ])
     }
 

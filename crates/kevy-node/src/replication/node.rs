@@ -303,6 +303,9 @@ impl Replication {
             ShardMessage::Show => {
                 cx.log.unpin();
                 self.set_shown(true);
+                if let Some(psync) = self.psync_mut() {
+                    psync.installed(cx.env.now().monotonic);
+                }
                 cx.env.emit(NodeEvent::Shown);
                 tracing::info!(
                     shard = cx.env.id().0,
@@ -322,7 +325,7 @@ impl Replication {
             ShardMessage::CatchUp { upstream, epoch } => self.catch_up(cx.env, upstream, epoch),
             // The election's.
             ShardMessage::Lease(_) | ShardMessage::Deposed { .. } => {}
-            ShardMessage::StopFollowing => self.stop_following(),
+            ShardMessage::StopFollowing => self.stop_following(cx.env),
             ShardMessage::Resume => self.resume_following(cx.env),
             ShardMessage::Lead {
                 branch,

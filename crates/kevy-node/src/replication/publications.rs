@@ -108,7 +108,7 @@ impl Replication {
             return;
         };
         let up_to = sink.applied_in_branch().filter(|_| self.is_shown);
-        let mut shown = self.shared.0[env.id().index()].shown.lock();
+        let mut shown = self.shared.by_shard[env.id().index()].shown.lock();
         if std::mem::replace(&mut shown.up_to, up_to) != up_to
             && std::mem::take(&mut shown.is_awaited)
         {
@@ -123,7 +123,7 @@ impl Replication {
         let (streams, is_single) = (&self.shared, share(cx.env).is_some());
         let is_early = cx.env.is_mutant(Mutation::EarlyPublication);
         let is_shown = |branch, after: &[u64]| {
-            streams.0.iter().enumerate().all(|(index, stream)| {
+            streams.by_shard.iter().enumerate().all(|(index, stream)| {
                 let wanted = after.get(if is_single { 0 } else { index });
                 let wanted = wanted.filter(|_| !is_early);
                 let mut shown = stream.shown.lock();

@@ -42,14 +42,16 @@ impl Replication {
             return None;
         }
         let now = env.now().monotonic;
-        let elsewhere = env
-            .other_shards()
-            .map(|id| self.shared.0[id.index()].current_at.load(Ordering::Relaxed));
+        let elsewhere = env.other_shards().map(|id| {
+            self.shared.by_shard[id.index()]
+                .current_at
+                .load(Ordering::Relaxed)
+        });
         // The process is as stale as its stalest stream.
         let staleness = match elsewhere.min().unwrap_or(u64::MAX) {
             0 => None,
             nanos => {
-                let own = self.sink()?.staleness(now);
+                let own = self.following()?.staleness(now);
                 own.map(|own| own.max(now.saturating_since(Instant::from_nanos(nanos))))
             }
         };
@@ -69,12 +71,12 @@ impl Replication {
     /// Tells the other shards when this one last had everything.
     pub(crate) fn publish_staleness(&self, env: &Env) {
         let now = env.now().monotonic;
-        let nanos = self.sink().map_or(u64::MAX, |sink| {
-            sink.staleness(now).map_or(0, |staleness| {
+        let nanos = self.following().map_or(u64::MAX, |following| {
+            following.staleness(now).map_or(0, |staleness| {
                 now.nanos.saturating_sub(staleness.as_nanos() as u64)
             })
         });
-        self.shared.0[env.id().index()]
+        self.shared.by_shard[env.id().index()]
             .current_at
             .store(nanos, Ordering::Relaxed);
     }

@@ -1,6 +1,7 @@
 //! What `INFO replication`, `ROLE` and the clients' errors tell of one shard.
 
 use super::config::{share, sink_config};
+use super::redis::by_client_port;
 use super::upstream::Upstream;
 use super::{Replication, Role};
 use crate::base::Env;
@@ -81,7 +82,8 @@ impl Replication {
         let (standing, offset) = match &self.role {
             Role::Primary => (Standing::Primary, source.last_offset()),
             Role::Replica(following) => {
-                let mut link = following.sink.status(now);
+                let of_redis = self.redis_status(env);
+                let mut link = of_redis.unwrap_or_else(|| following.sink.status(now));
                 if share(env).is_some() && env.id() != ShardId(0) {
                     // All shards count the same entries: the first one tells of them.
                     (link.offset, link.lag_frames) = (0, 0);
@@ -90,7 +92,7 @@ impl Replication {
                 let standing = Standing::Replica {
                     upstream: following.upstream.clone(),
                     link,
-                    staleness: following.sink.staleness(now),
+                    staleness: following.staleness(now),
                     is_shown: self.is_shown,
                 };
                 (standing, offset)
@@ -126,7 +128,8 @@ impl ReplicationReport {
         let now = env.now().monotonic;
         let upstream = env.settings().replication.upstream.as_deref();
         let standing = Standing::Replica {
-            upstream: upstream.and_then(Upstream::parse),
+            upstream: upstream
+                .and_then(|text| by_client_port(text).or_else(|| Upstream::parse(text))),
             link: Sink::new(sink_config(env), None, Rng::from_seed(0), now).status(now),
             staleness: None,
             is_shown: is_readable,

@@ -1,11 +1,13 @@
 //! Role changes that clients ask for: `REPLICAOF host port`, `REPLICAOF NO ONE`, `FAILOVER`.
 
 use super::Replication;
-use super::change::{Change, Next, Step, address};
+use super::change::{Change, INCOMPLETE, Next, Step, address};
 use super::target::address_of;
 use crate::base::{Caller, Env};
 use kevy_proto::replication::Epoch;
+use kevy_proto::resp::ErrorReply;
 use kevy_replicate::ReplicaStatus;
+use kevy_replicate::psync::IDENTIFY;
 use std::cmp::Reverse;
 use std::time::Duration;
 
@@ -47,6 +49,10 @@ impl Replication {
         }
         let now = env.now().monotonic;
         let is_replica = self.is_replica();
+        // Stopping would end a snapshot that is under way.
+        let is_incomplete = self.lacks_redis_snapshot(env);
+        let is_followed =
+            matches!(wish, RoleWish::Follow { host, port } if self.follows_redis_at(host, *port));
         let Some(node) = self.node.as_deref_mut() else {
             return;
         };
@@ -66,6 +72,11 @@ impl Replication {
         };
         match wish {
             RoleWish::Lead if !is_replica => self.reply(caller, Ok(())),
+            RoleWish::Follow { .. } if is_followed => self.reply(caller, Ok(())),
+            RoleWish::Lead if is_incomplete => {
+                let error = ErrorReply::Other(format!("ERR {INCOMPLETE}").into());
+                self.reply(caller, Err(error));
+            }
             RoleWish::Lead => {
                 node.change = Some(change(Step::Stopping {
                     left: 0,
@@ -82,7 +93,7 @@ impl Replication {
             RoleWish::Follow { host, port } | RoleWish::FailOver { host, port, .. } => {
                 node.change = Some(change(Step::Asking));
                 let address = address(host, *port);
-                self.ask_node(env, &address, &["INFO", "replication"]);
+                self.ask_node(env, &address, &IDENTIFY);
             }
             RoleWish::Abort | RoleWish::Decided => {}
         }

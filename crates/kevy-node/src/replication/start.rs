@@ -2,6 +2,7 @@
 
 use super::config::new_sink;
 use super::events::Event;
+use super::redis::by_client_port;
 use super::upstream::Upstream;
 use super::{Context, Following, Replication, Role, SharedStreams};
 use kevy_config::ReplicationRole;
@@ -32,6 +33,11 @@ impl Replication {
             return Some(Self::start_as_primary(cx, shared, recovered));
         }
         let settings = &mut cx.env.settings_mut().replication;
+        if let Some(upstream) = settings.upstream.as_deref().and_then(by_client_port) {
+            let mut replica = Self::start_as_replica(cx, shared, recovered, is_doubtful, None);
+            replica.start_by_client_port(cx.env, upstream);
+            return Some(replica);
+        }
         let upstream = match settings.role {
             ReplicationRole::Replica => {
                 let upstream = settings.upstream.as_deref().and_then(Upstream::parse);
@@ -117,7 +123,7 @@ impl Replication {
         }
         replica.restart_discovery(cx.env, upstream.as_ref());
         replica.recall_members(cx.env);
-        replica.role = Role::Replica(Box::new(Following { sink, upstream }));
+        replica.role = Role::Replica(Following::of_kevy(sink, upstream));
         replica.is_shown = is_known;
         replica.is_diverged = is_doubtful;
         replica.events.push(Event::AdmissionChanged);

@@ -15,6 +15,7 @@ use kevy_log::OpenParts;
 use kevy_proto::replication::{Epoch, HistoryId};
 use kevy_proto::resp::ErrorReply;
 use kevy_replicate::Aim;
+use kevy_replicate::psync::Psync;
 
 impl Replication {
     /// Refuses writes from now on, and says when none is under way.
@@ -89,6 +90,7 @@ impl Replication {
 
     fn become_replica_of(&mut self, env: &mut Env, upstream: Upstream, anew: bool, aim: Aim) {
         let now = env.now().monotonic;
+        self.leave_redis(env);
         self.fence = None;
         self.source.follow(Some(upstream.to_string()));
         if let Role::Replica(following) = &mut self.role {
@@ -106,7 +108,7 @@ impl Replication {
         let mut sink = new_sink(env, self.position());
         sink.set_aim(aim);
         let upstream = Some(upstream);
-        self.role = Role::Replica(Box::new(Following { sink, upstream }));
+        self.role = Role::Replica(Following::of_kevy(sink, upstream));
     }
 
     /// Nothing changes here for the time being. What there is can be fetched by whoever was elected in `epoch`.
@@ -117,7 +119,7 @@ impl Replication {
             let mut sink = new_sink(cx.env, self.position());
             sink.stop();
             let upstream = None;
-            self.role = Role::Replica(Box::new(Following { sink, upstream }));
+            self.role = Role::Replica(Following::of_kevy(sink, upstream));
         }
         self.fence = None;
         self.source.seal(epoch);
@@ -140,7 +142,10 @@ impl Replication {
     }
 
     /// Takes no more from the primary.
-    pub(super) fn stop_following(&mut self) {
+    pub(super) fn stop_following(&mut self, env: &Env) {
+        if let Some(psync) = self.psync_mut() {
+            psync.stop(env.now().monotonic);
+        }
         if let Some(sink) = self.sink_mut() {
             sink.stop();
         }
@@ -149,7 +154,9 @@ impl Replication {
 
     /// Says that what was taken is applied.
     pub(crate) fn tell_stopped(&mut self) {
-        let is_settled = self.pending.is_empty() && self.install.is_none();
+        let is_settled = self.pending.is_empty()
+            && self.install.is_none()
+            && self.psync().is_none_or(Psync::is_at_rest);
         if self.is_stopping && is_settled {
             self.is_stopping = false;
             self.tell_election(Notice::PositionDue);
@@ -160,7 +167,11 @@ impl Replication {
     /// Goes on following whom it followed.
     pub(super) fn resume_following(&mut self, env: &Env) {
         let now = env.now().monotonic;
-        if let Some(sink) = self.sink_mut() {
+        if let Some(psync) = self.psync_mut() {
+            psync.resume(now);
+        } else if !self.follows_redis()
+            && let Some(sink) = self.sink_mut()
+        {
             sink.retarget(now);
         }
     }
@@ -173,6 +184,7 @@ impl Replication {
         epoch: Epoch,
         opening: Option<Commit>,
     ) {
+        self.leave_redis(cx.env);
         self.drop_upstream_links(cx.env);
         self.restart_discovery(cx.env, None);
         self.tell_election(Notice::CatchingUp(false));

@@ -157,7 +157,7 @@ impl Replication {
                 Some(Action::WriteCheckpoint) if cx.env.is_mutant(Mutation::NoCheckpoint) => {}
                 Some(Action::WriteCheckpoint) => {
                     let image = |index| {
-                        self.shared.0[usize::from(index)]
+                        self.shared.by_shard[usize::from(index)]
                             .image
                             .lock()
                             .expect("a shard pins before it answers")

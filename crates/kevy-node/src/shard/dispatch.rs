@@ -28,6 +28,10 @@ impl Shard {
             ControlMessage::DisconnectClients => self.disconnect_clients(),
             ControlMessage::Barrier => self.take_barrier(from),
             ControlMessage::BarrierPassed => self.count_barrier_passed(),
+            ControlMessage::Redis(step) => {
+                self.own_store();
+                self.with_replication(|replication, cx| replication.take_redis_step(cx, step));
+            }
             ControlMessage::CutLinks(side) => {
                 self.with_replication(|replication, cx| replication.cut_links(cx.env, side));
             }

@@ -5,7 +5,7 @@ use crate::base::Env;
 use crate::clients::PauseMode;
 use crate::durability::{Commit, Log, SaveKind};
 use crate::election::{ElectionState, Elector};
-use crate::exec::Message;
+use crate::exec::{ControlMessage, Message};
 use crate::replication::{Context, Replication};
 use crate::scopes::{Control, Scoping};
 use crate::scripting::Scripts;
@@ -200,6 +200,7 @@ impl Shard {
                 .clients
                 .unblock_writers(&mut self.env, &mut self.metrics),
             Event::AdoptShards(shards) => self.adopt_shards(shards),
+            Event::Redis(step) => self.broadcast_control(ControlMessage::Redis(step)),
             Event::Election(notice) => {
                 self.with_election(|election, cx| election.take_notice(cx, notice));
             }

@@ -6,6 +6,7 @@ use crate::durability::Authority;
 use crate::election::ElectionState;
 use crate::replication::{NodeMessage, Replication, RoleWish, ShardMessage};
 use crate::scopes::{ScopeMessage, Scoping};
+use kevy_config::credentials::Credentials;
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::Position;
 use kevy_proto::time::Instant;
@@ -47,6 +48,7 @@ impl Shard {
     pub(super) fn drive_roles(&mut self) {
         self.with_replication(Replication::handle_time);
         self.take_sink_effects();
+        self.follow_redis();
         self.with_replication(Replication::go_on_installing);
         if let Some(Some(mut walk)) = self.with_replication(Replication::drive_full_sync) {
             loop {
@@ -77,6 +79,25 @@ impl Shard {
         self.with_replication(|replication, cx| replication.announce_links(cx.env));
     }
 
+    fn follow_redis(&mut self) {
+        if self.follows_redis() {
+            if self.may_apply_from_redis() {
+                self.apply_from_redis();
+            }
+            self.with_replication(Replication::drive_redis);
+        }
+    }
+
+    fn may_apply_from_redis(&self) -> bool {
+        self.has_work_from_redis() && !self.is_shutting_down()
+    }
+
+    /// Sets `masterauth` and `masteruser` for the process. To be called on every shard before its first turn.
+    #[doc(hidden)]
+    pub fn set_credentials(&mut self, credentials: Credentials) {
+        *self.shared.streams.redis.credentials.lock() = credentials;
+    }
+
     fn drive_scopes(&mut self) {
         self.with_scopes(Scoping::drive);
         if self.work_for_member() {
@@ -95,8 +116,10 @@ impl Shard {
             self.peers.deadline(),
             self.election.as_deref().and_then(ElectionState::deadline),
             self.control().map(|control| control.deadline(&self.env)),
-            (self.has_work_for_member() || replication.has_publications_to_send(&self.clients))
-                .then_some(self.env.now().monotonic),
+            (self.has_work_for_member()
+                || self.may_apply_from_redis()
+                || replication.has_publications_to_send(&self.clients))
+            .then_some(self.env.now().monotonic),
         ])
     }
 
@@ -160,7 +183,8 @@ impl Shard {
         ) {
             self.ensure_replication();
         }
-        if message.needs_store() {
+        // What a Redis has sent may still be in the store's log buffer.
+        if message.needs_store() || self.follows_redis() {
             self.own_store();
         }
         let stops = matches!(message, ShardMessage::StopFollowing);

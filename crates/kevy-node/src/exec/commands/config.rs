@@ -81,15 +81,26 @@ fn get(shard: &mut Shard, session: &mut Session, args: Args<'_>, reply: &mut Byt
         *value = shard.env.databases().to_string();
     }
     let name = shutdown_timeout::NAME;
-    if patterns
-        .iter()
-        .any(|pattern| kevy_engine::glob::matches(&pattern.to_ascii_lowercase(), name.as_bytes()))
-    {
+    let is_asked = |name: &str| {
+        patterns.iter().any(|pattern| {
+            kevy_engine::glob::matches(&pattern.to_ascii_lowercase(), name.as_bytes())
+        })
+    };
+    if is_asked(name) {
         let seconds = shard.shared.shutdown_timeout.load(Ordering::Relaxed);
         found.push((name.into(), seconds.to_string()));
     }
+    let credentials = shard.shared.streams.redis.credentials.lock().clone();
+    let secrets: Vec<_> = credentials
+        .iter()
+        .filter(|(name, _)| is_asked(name))
+        .collect();
     let mut reply = Encoder::new(reply, session.client.version);
-    reply.map(found.len());
+    reply.map(found.len() + secrets.len());
+    for (name, value) in secrets {
+        reply.bulk(name.as_bytes());
+        reply.bulk(value);
+    }
     for (name, value) in found {
         reply.bulk(name.as_bytes());
         reply.bulk(value.as_bytes());
@@ -100,8 +111,13 @@ fn get(shard: &mut Shard, session: &mut Session, args: Args<'_>, reply: &mut Byt
 fn set(shard: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
     let mut arguments: Vec<&[u8]> = args.skip(2).iter().collect();
     let timeout = shutdown_timeout::extract(&mut arguments)?;
+    let mut credentials = shard.shared.streams.redis.credentials.lock().clone();
+    let has_credentials = credentials.extract(&mut arguments)?;
     let change = shard.env.settings().config_set(&arguments)?;
     make_room_for_clients(shard, &change.settings)?;
+    if has_credentials {
+        *shard.shared.streams.redis.credentials.lock() = credentials;
+    }
     if let Some(seconds) = timeout {
         shard
             .shared
@@ -144,7 +160,10 @@ fn rewrite(
         ));
     };
     let settings = &shard.settings_with_role();
-    let outcome = rewrite(&process.config_file, &|text| rewritten(text, settings));
+    let credentials = shard.shared.streams.redis.credentials.lock().clone();
+    let outcome = rewrite(&process.config_file, &|text| {
+        credentials.rewritten(&rewritten(text, settings)?)
+    });
     if let Err(error) = outcome {
         tracing::error!("CONFIG REWRITE failed: {error}");
         let text = format!("ERR Rewriting config file: {error}");

@@ -2,6 +2,7 @@
 
 mod figures;
 mod persistence;
+mod redis_link;
 mod replication;
 mod resources;
 

@@ -210,7 +210,7 @@ fn role(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut Bytes
 
 /// The state of a replica is that of its shard which is least far.
 fn worst_state(reports: &[ReplicationReport]) -> &'static str {
-    let order = ["connect", "connecting", "sync", "connected"];
+    let order = ["connect", "connecting", "handshake", "sync", "connected"];
     let states = reports.iter().filter_map(|report| match &report.standing {
         Standing::Replica { link, .. } => order.iter().position(|state| *state == link.state),
         Standing::Alone | Standing::Primary => None,

@@ -1,8 +1,8 @@
 //! `INFO replication`: Redis's fields; offsets count entries and are added up over the shards.
 
-use super::{Total, section};
+use super::{Total, redis_link, section};
 use crate::exec::commands::replication::replicas_together;
-use crate::replication::{ReplicationReport, Standing};
+use crate::replication::{RedisReport, ReplicationReport, Standing};
 use crate::shard::Shard;
 use kevy_proto::replication::HistoryId;
 use std::fmt::Write;
@@ -14,11 +14,13 @@ pub(super) fn replication(shard: &Shard, total: &Total) -> String {
         .iter()
         .map(|summary| summary.replication.clone())
         .collect();
+    let redis = shard.shared.streams.redis.report();
     let mut text = match reports.first().map(|report| &report.standing) {
-        Some(Standing::Replica { .. }) => of_replica(&reports),
+        Some(Standing::Replica { .. }) => of_replica(&reports, redis.as_ref()),
         Some(Standing::Alone | Standing::Primary) | None => of_primary(shard, &reports),
     };
     for (name, value) in common(shard, &reports) {
+        let value = of_link(redis.as_ref(), name, value);
         // Writing to a string cannot fail.
         let _ = write!(text, "{name}:{value}\r\n");
     }
@@ -51,7 +53,14 @@ fn of_primary(shard: &Shard, reports: &[ReplicationReport]) -> String {
     text
 }
 
-fn of_replica(reports: &[ReplicationReport]) -> String {
+/// `value`, unless the link to a Redis has its own.
+fn of_link(redis: Option<&RedisReport>, name: &str, value: String) -> String {
+    redis
+        .and_then(|redis| redis_link::value_of(redis, name))
+        .unwrap_or(value)
+}
+
+fn of_replica(reports: &[ReplicationReport], redis: Option<&RedisReport>) -> String {
     let mut links = Vec::new();
     for report in reports {
         if let Standing::Replica { link, .. } = &report.standing {
@@ -70,31 +79,32 @@ fn of_replica(reports: &[ReplicationReport]) -> String {
     } else {
         "-1".into()
     };
-    let mut text = section(
-        "Replication",
-        &[
-            ("role", "slave".to_owned()),
-            ("master_host", host),
-            ("master_port", port.to_string()),
-            (
-                "master_link_status",
-                if up { "up" } else { "down" }.to_owned(),
-            ),
-            ("master_last_io_seconds_ago", last_io),
-            ("master_sync_in_progress", u8::from(syncing).to_string()),
-            ("slave_read_repl_offset", offset.to_string()),
-            ("slave_repl_offset", offset.to_string()),
-            ("slave_lag_frames", lag.to_string()),
-        ],
-    );
+    let mut fields = vec![
+        ("role", "slave".to_owned()),
+        ("master_host", host),
+        ("master_port", port.to_string()),
+        (
+            "master_link_status",
+            if up { "up" } else { "down" }.to_owned(),
+        ),
+        ("master_last_io_seconds_ago", last_io),
+        ("master_sync_in_progress", u8::from(syncing).to_string()),
+        ("slave_read_repl_offset", offset.to_string()),
+        ("slave_repl_offset", offset.to_string()),
+        ("slave_lag_frames", lag.to_string()),
+    ];
+    fields.extend(redis.map(redis_link::progress).unwrap_or_default());
     if !up {
         let silence = links.iter().map(|link| link.last_io.as_secs()).max();
-        let _ = write!(
-            text,
-            "master_link_down_since_seconds:{}\r\n",
-            silence.unwrap_or(0)
-        );
+        fields.push((
+            "master_link_down_since_seconds",
+            silence.unwrap_or(0).to_string(),
+        ));
     }
+    for (name, value) in &mut fields {
+        *value = of_link(redis, name, std::mem::take(value));
+    }
+    let mut text = section("Replication", &fields);
     text.push_str(
         "slave_priority:100\r\nslave_read_only:1\r\nreplica_announced:1\r\nconnected_slaves:0\r\n",
     );

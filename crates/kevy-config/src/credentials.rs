@@ -1,0 +1,140 @@
+//! `masterauth` and `masteruser`. They are kept beside [`Settings`](super::Settings), which is shown in many places.
+
+use super::live::failed;
+use super::redis;
+use core::fmt::{self, Write as _};
+use kevy_proto::resp::ErrorReply;
+use toml_edit::{DocumentMut, Item, Table, Value};
+
+/// Redis's names and Valkey's: the password's, then the user's. Redis's are also the keys in `[replication]`.
+pub const NAMES: [[&str; 2]; 2] = [["masterauth", "primaryauth"], ["masteruser", "primaryuser"]];
+pub(super) const SECTION: &str = "replication";
+
+/// What a replica of a Redis or a Valkey logs in with. Empty values are not set.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Credentials([Vec<u8>; 2]);
+
+/// The place in [`NAMES`] of a name in either case.
+pub fn position(name: &[u8]) -> Option<usize> {
+    let is_it = |known: &&str| name.eq_ignore_ascii_case(known.as_bytes());
+    NAMES.iter().position(|names| names.iter().any(is_it))
+}
+
+impl Credentials {
+    pub fn password(&self) -> &[u8] {
+        &self.0[0]
+    }
+
+    pub fn user(&self) -> &[u8] {
+        &self.0[1]
+    }
+
+    /// Each name with its value.
+    pub fn iter(&self) -> impl Iterator<Item = (&'static str, &[u8])> {
+        let all = NAMES.iter().zip(&self.0);
+        all.flat_map(|(names, value)| names.map(|name| (name, &value[..])))
+    }
+
+    /// False if `name` is none of [`NAMES`].
+    pub(super) fn set(&mut self, name: &str, value: &str) -> bool {
+        let at = position(name.as_bytes());
+        at.map(|at| self.0[at] = value.into()).is_some()
+    }
+
+    /// Takes these settings out of the arguments of a `CONFIG SET`; whether there were any.
+    pub fn extract(&mut self, arguments: &mut Vec<&[u8]>) -> Result<bool, ErrorReply> {
+        let (mut seen, mut next) = ([false; 2], 0);
+        while let Some(&[name, value]) = arguments.get(next..next + 2) {
+            let Some(at) = position(name) else {
+                next += 2;
+                continue;
+            };
+            if core::mem::replace(&mut seen[at], true) {
+                return Err(failed(NAMES[at][0], "duplicate parameter"));
+            }
+            self.0[at] = value.to_vec();
+            arguments.drain(next..next + 2);
+        }
+        Ok(seen.contains(&true))
+    }
+
+    /// The lines for `[replication]` of a `kevy.toml`.
+    pub(super) fn to_toml(&self) -> String {
+        let mut text = String::new();
+        for ([key, _], value) in NAMES.iter().zip(&self.0) {
+            if !value.is_empty() {
+                let value = Value::from(&*String::from_utf8_lossy(value));
+                let _ = writeln!(text, "{key} = {value}");
+            }
+        }
+        text
+    }
+
+    /// The text of a configuration file, changed so that it gives these.
+    ///
+    /// # Errors
+    /// If a value is not UTF-8, or the text is no configuration file.
+    pub fn rewritten(&self, text: &str) -> Result<String, String> {
+        let mut text = text.to_owned();
+        for (names, value) in NAMES.iter().zip(&self.0) {
+            let value = str::from_utf8(value).map_err(|_| format!("{} is not UTF-8", names[0]))?;
+            text = if redis::is_redis_conf(&super::rewrite::file_of(&text)) {
+                redis::with_text(&text, names, value)
+            } else {
+                with_toml_key(&text, names[0], value)?
+            };
+        }
+        Ok(text)
+    }
+}
+
+fn with_toml_key(text: &str, key: &str, value: &str) -> Result<String, String> {
+    let mut document: DocumentMut = text.parse().map_err(|_| "not TOML".to_owned())?;
+    let old = document.get(SECTION).and_then(|section| section.get(key));
+    if old.and_then(Item::as_str).unwrap_or_default() == value {
+        return Ok(text.to_owned());
+    }
+    let section = document.entry(SECTION).or_insert(Item::Table(Table::new()));
+    let section = section.as_table_like_mut();
+    let section = section.ok_or_else(|| format!("{SECTION} is not a section"))?;
+    section.insert(key, Item::Value(value.into()));
+    Ok(document.to_string())
+}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Credentials(redacted)")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Configuration, Inputs};
+
+    fn resolved(text: &str) -> Configuration {
+        let inputs = Inputs {
+            file: Some(crate::rewrite::file_of(text)),
+            ..Inputs::default()
+        };
+        Configuration::resolve(&inputs, 1, &|_| Err(String::new())).unwrap()
+    }
+
+    #[test]
+    fn what_is_set_survives_a_rewrite_and_a_conversion() {
+        let mut set = Credentials::default();
+        let mut arguments: Vec<&[u8]> = vec![b"MasterAuth", b"a \"b\"\n\\\xc3\xa9", b"hz", b"5"];
+        assert_eq!(set.extract(&mut arguments), Ok(true));
+        assert_eq!(arguments, [&b"hz"[..], b"5"]);
+        for text in [
+            "primaryauth old\nmasteruser me\n",
+            "[replication]\nmasteruser = 'me'\n",
+        ] {
+            assert_eq!(resolved(text).startup.credentials.user(), b"me");
+            let rewritten = resolved(&set.rewritten(text).unwrap());
+            assert_eq!(rewritten.startup.credentials, set);
+            assert_eq!(resolved(&rewritten.to_toml()).startup.credentials, set);
+        }
+        assert_eq!(Credentials::default().rewritten("hz 5").unwrap(), "hz 5");
+    }
+}

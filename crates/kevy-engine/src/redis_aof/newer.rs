@@ -1,0 +1,230 @@
+//! Requests that Redis logs and replicates, and that kevy has no command for, or whose command does not say everything.
+
+use crate::rdb::UnsupportedType;
+use crate::value::EncodingLimits;
+use crate::value::stream::{Entries, Group, Stream, StreamId};
+use crate::{Effects, Keyspace};
+use alloc::borrow::ToOwned;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::ops::Range;
+use kevy_proto::resp::{Args, ErrorReply, RequestBuffer};
+use kevy_proto::time::Now;
+
+/// The commands that write the types which Redis has without further modules.
+const WRITERS: [(&str, &[&str]); 2] = [
+    (
+        "array",
+        &[
+            "ARSET",
+            "ARMSET",
+            "ARINSERT",
+            "ARRING",
+            "ARDEL",
+            "ARDELRANGE",
+            "ARSEEK",
+        ],
+    ),
+    ("vectorset", &["VADD", "VREM", "VSETATTR"]),
+];
+
+fn is(word: &[u8], name: &str) -> bool {
+    word.eq_ignore_ascii_case(name.as_bytes())
+}
+
+/// The type of the key at argument 1, if the request writes one that kevy does not have.
+pub fn unsupported_type(args: Args<'_>) -> Option<String> {
+    let (name, _key) = (args.at(0), args.get(1)?);
+    if is(name, "RESTORE") {
+        return UnsupportedType::of_payload(args.get(3)?).map(|kind| kind.to_string());
+    }
+    // The commands of a module have its name before a dot: `JSON.SET`.
+    if let Some(dot) = name.iter().position(|byte| *byte == b'.') {
+        return Some(name[..dot].to_ascii_uppercase().escape_ascii().to_string());
+    }
+    let writes = |(_, writers): &(&str, &[&str])| writers.iter().any(|writer| is(name, writer));
+    WRITERS
+        .into_iter()
+        .find(writes)
+        .map(|(kind, _)| kind.to_owned())
+}
+
+/// Where an `XADD` has `IDMP producer id` or `IDMPAUTO producer`, and the entry's id.
+fn producer_of(args: Args<'_>) -> Option<(Range<usize>, &[u8])> {
+    if !is(args.at(0), "XADD") {
+        return None;
+    }
+    let (mut at, mut producer) = (2, None);
+    loop {
+        at += match &args.get(at)?.to_ascii_uppercase()[..] {
+            b"IDMP" => producer.insert(at..at + 3).len(),
+            b"IDMPAUTO" => producer.insert(at..at + 2).len(),
+            b"NOMKSTREAM" | b"KEEPREF" | b"DELREF" | b"ACKED" => 1,
+            b"MAXLEN" | b"MINID" if matches!(args.get(at + 1)?, b"=" | b"~") => 3,
+            b"MAXLEN" | b"MINID" | b"LIMIT" => 2,
+            _ => return Some((producer?, args.at(at))),
+        };
+    }
+}
+
+/// Whether it is an `XADD` that its producer had sent before, and that added nothing. Redis passes it on with the id `*`.
+pub fn is_repeated_entry(args: Args<'_>) -> bool {
+    producer_of(args).is_some_and(|(_, id)| id == b"*")
+}
+
+/// An `XADD` without its producer, if it has one.
+pub fn without_producer(args: Args<'_>) -> Option<RequestBuffer> {
+    let (producer, _) = producer_of(args)?;
+    let words = args
+        .iter()
+        .take(producer.start)
+        .chain(args.iter().skip(producer.end));
+    Some(RequestBuffer::from_slices(words))
+}
+
+/// Whether it is the `XCLAIM` by which Redis 7.0 tells of an entry that `XREADGROUP` has delivered.
+pub fn is_delivery(args: Args<'_>) -> bool {
+    args.len() == 14
+        && is(args.at(0), "XCLAIM")
+        && is(args.at(12), "LASTID")
+        && args.at(13) == args.at(5)
+}
+
+/// Counts [such an entry](is_delivery) as read. The `XCLAIM` alone would leave the group's lag too high for good.
+pub fn count_delivery(keyspace: &mut Keyspace, now: Now, args: Args<'_>, effects: &mut Effects) {
+    let (key, name) = (args.at(1), args.at(2));
+    let Some(id) = id_of(&String::from_utf8_lossy(args.at(5))) else {
+        return;
+    };
+    let advance = |stream: &mut Stream, _: &EncodingLimits| {
+        stream.edit_group(name, |entries, group| {
+            (id > group.last_id).then(|| {
+                group.advance(entries, id);
+                group.entries_read.unwrap_or(-1).to_string()
+            })
+        })
+    };
+    // What is wrong with the key or the group, the `XCLAIM` says.
+    if let Ok(Some(Some(Some(read)))) = keyspace.edit(key, now, effects, advance) {
+        let id = id.text();
+        effects.emit(&[
+            b"XGROUP",
+            b"SETID",
+            key,
+            name,
+            id.as_bytes(),
+            b"ENTRIESREAD",
+            read.as_bytes(),
+        ]);
+    }
+}
+
+fn id_of(text: &str) -> Option<StreamId> {
+    let (ms, seq) = text.split_once('-').unwrap_or((text, "0"));
+    let (ms, seq) = (ms.parse().ok()?, seq.parse().ok()?);
+    Some(StreamId { ms, seq })
+}
+
+/// Carries out `XNACK key group SILENT|FAIL|FATAL IDS count id.. [RETRYCOUNT count] [FORCE]`.
+///
+/// # Errors
+/// The request is malformed, or there is no such group.
+pub fn xnack(
+    keyspace: &mut Keyspace,
+    now: Now,
+    args: Args<'_>,
+    effects: &mut Effects,
+) -> Result<(), ErrorReply> {
+    let nack = Nack::parse(args).ok_or(ErrorReply::Syntax)?;
+    let release = |stream: &mut Stream, _: &EncodingLimits| {
+        stream.edit_group(args.at(2), |entries, group| nack.run(entries, group))
+    };
+    let (key, group) = (args.at(1), args.at(2));
+    let released = keyspace.edit(key, now, effects, release)?.flatten();
+    let released = released.ok_or(ErrorReply::text("NOGROUP No such key or consumer group"))?;
+    if released.iter().any(|one| one.is_deleted) {
+        // `XCLAIM` would drop an entry that is deleted.
+        if let Some(entry) = keyspace.held(key) {
+            entry.emit_effects(effects);
+        }
+        return Ok(());
+    }
+    for Released { id, deliveries, .. } in released {
+        let (id, count) = (id.text(), deliveries.to_string());
+        let head: [&[u8]; 6] = [b"XCLAIM", key, group, b"", b"0", id.as_bytes()];
+        let tail: [&[u8]; 6] = [
+            b"TIME",
+            b"0",
+            b"RETRYCOUNT",
+            count.as_bytes(),
+            b"FORCE",
+            b"JUSTID",
+        ];
+        effects.emit_with_tail(&head, tail);
+    }
+    Ok(())
+}
+
+/// An entry that anybody may claim now.
+struct Released {
+    id: StreamId,
+    deliveries: i64,
+    is_deleted: bool,
+}
+
+#[derive(Debug, Default)]
+struct Nack {
+    ids: Vec<StreamId>,
+    /// The count of deliveries, if it is set.
+    deliveries: Option<i64>,
+    /// The last delivery does not count.
+    is_silent: bool,
+    force: bool,
+}
+
+impl Nack {
+    fn parse(args: Args<'_>) -> Option<Self> {
+        let mode = args.get(3)?;
+        let mut nack = Self {
+            deliveries: is(mode, "FATAL").then_some(i64::MAX),
+            is_silent: is(mode, "SILENT"),
+            ..Self::default()
+        };
+        let mut words = args.iter().skip(4).map(String::from_utf8_lossy);
+        while let Some(word) = words.next() {
+            match &*word.to_ascii_uppercase() {
+                "FORCE" => nack.force = true,
+                "RETRYCOUNT" => {
+                    nack.deliveries = Some(words.next()?.parse().ok().filter(|count| *count >= 0)?);
+                }
+                "IDS" => {
+                    for _ in 0..words.next()?.parse::<usize>().ok()? {
+                        nack.ids.push(id_of(&words.next()?)?);
+                    }
+                }
+                _ => return None,
+            }
+        }
+        Some(nack)
+    }
+
+    fn run(&self, entries: &Entries, group: &mut Group) -> Vec<Released> {
+        let mut released = Vec::new();
+        for &id in &self.ids {
+            let before = match group.pending(id) {
+                Some(pending) => pending.deliveries,
+                None if self.force && entries.get(id).is_some() => 0,
+                None => continue,
+            };
+            let counted = (before - i64::from(self.is_silent)).max(0);
+            let deliveries = self.deliveries.unwrap_or(counted);
+            group.assign_to_nobody(id, deliveries);
+            released.push(Released {
+                id,
+                deliveries,
+                is_deleted: entries.get(id).is_none(),
+            });
+        }
+        released
+    }
+}

@@ -1,0 +1,204 @@
+//! What is said before the snapshot or the stream: one request at a time, each with its reply.
+
+use super::{Offset, request};
+use bytes::{Buf, Bytes, BytesMut};
+use std::collections::VecDeque;
+
+/// The longest reply, and the longest line before a snapshot.
+const REPLY_BYTES: usize = 64 * 1024;
+/// How much of an unexpected reply is quoted.
+const QUOTED_BYTES: usize = 200;
+/// The length of a replication ID.
+const ID_BYTES: usize = 40;
+/// Valkey sends deadlines of hash fields only to a replica of at least this version.
+const VALKEY_VERSION: &[u8] = b"9.0.0";
+
+/// The request whose reply [`identify`] reads.
+pub const IDENTIFY: [&str; 3] = ["INFO", "server", "replication"];
+
+/// How a replica introduces itself.
+#[derive(Clone, Copy)]
+pub struct Login<'a> {
+    /// `masteruser`; empty for the default user.
+    pub user: &'a [u8],
+    /// `masterauth`; empty for none.
+    pub password: &'a [u8],
+    /// The port of its own clients.
+    pub port: u16,
+}
+
+/// What kind of server has answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Identity {
+    /// A kevy whose replicas connect from this port on.
+    Kevy(u16),
+    /// A kevy that accepts no replicas.
+    StandaloneKevy,
+    /// A Redis or a Valkey.
+    Redis,
+    /// It does not say.
+    Unknown,
+}
+
+/// Reads the whole reply to [`IDENTIFY`].
+pub fn identify(reply: &[u8]) -> Identity {
+    // A kevy has no passwords, and answers INFO. Redis 6 takes only one section.
+    const REFUSALS: [&str; 4] = ["-NOAUTH", "-NOPERM", "-ERR unknown command", "-ERR syntax"];
+    let text = String::from_utf8_lossy(reply);
+    let field = |name: &str| {
+        let mut lines = text.lines();
+        lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+    };
+    if let Some(base) = field("listen_port_base").and_then(|base| base.parse().ok()) {
+        Identity::Kevy(base)
+    } else if field("kevy_version").is_some() {
+        Identity::StandaloneKevy
+    } else if field("redis_version").is_some() || REFUSALS.iter().any(|it| text.starts_with(it)) {
+        Identity::Redis
+    } else {
+        Identity::Unknown
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Identify,
+    Auth,
+    /// A `REPLCONF`, which a primary need not know.
+    Offer,
+    Psync,
+}
+
+/// What a reply has settled.
+#[derive(Debug)]
+pub(super) enum Outcome {
+    IsRedis,
+    IsKevy(u16),
+    Full(Offset),
+    /// With the primary's replication ID, if it names one.
+    Continue(Option<String>),
+}
+
+/// The requests that are left. The first is empty once it is sent.
+pub(super) struct Greeting(VecDeque<(Step, Bytes)>);
+
+impl Greeting {
+    pub(super) fn new(login: &Login<'_>, is_identified: bool, from: Option<&Offset>) -> Self {
+        let mut steps = VecDeque::new();
+        if !is_identified {
+            steps.push_back((Step::Identify, request(&IDENTIFY.map(str::as_bytes))));
+        }
+        match (login.user, login.password) {
+            (_, []) => {}
+            ([], password) => steps.push_back((Step::Auth, request(&[b"AUTH", password]))),
+            (user, password) => steps.push_back((Step::Auth, request(&[b"AUTH", user, password]))),
+        }
+        let port = login.port.to_string();
+        let offers: [&[&[u8]]; 3] = [
+            &[b"REPLCONF", b"listening-port", port.as_bytes()],
+            &[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"],
+            &[b"REPLCONF", b"version", VALKEY_VERSION],
+        ];
+        steps.extend(offers.map(|words| (Step::Offer, request(words))));
+        let next = from.map_or("-1".into(), |from| (from.bytes + 1).to_string());
+        let id = from.map_or("?", |from| &from.id);
+        let psync = request(&[b"PSYNC", id.as_bytes(), next.as_bytes()]);
+        steps.push_back((Step::Psync, psync));
+        Self(steps)
+    }
+
+    pub(super) fn poll_transmit(&mut self) -> Option<Bytes> {
+        let (_, request) = self.0.front_mut()?;
+        Some(std::mem::take(request)).filter(|request| !request.is_empty())
+    }
+
+    /// Takes replies until one settles something.
+    pub(super) fn advance(&mut self, input: &mut BytesMut) -> Result<Option<Outcome>, String> {
+        while let Some(reply) = take_reply(input)?
+            && let Some((step, _)) = self.0.pop_front()
+        {
+            match step {
+                Step::Identify => return identified(&reply).map(Some),
+                Step::Auth if !reply.starts_with(b"+") => return Err(refused_password(&reply)),
+                Step::Auth | Step::Offer => {}
+                Step::Psync => return synchronized(&reply).map(Some),
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// The requests hold the password.
+impl std::fmt::Debug for Greeting {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let steps = self.0.iter().map(|(step, _)| step);
+        f.debug_list().entries(steps).finish()
+    }
+}
+
+fn identified(reply: &[u8]) -> Result<Outcome, String> {
+    match identify(reply) {
+        Identity::Kevy(port_base) => Ok(Outcome::IsKevy(port_base)),
+        Identity::Redis => Ok(Outcome::IsRedis),
+        Identity::StandaloneKevy => Err(
+            "it is a kevy that accepts no replicas: its [replication] role is \"standalone\""
+                .into(),
+        ),
+        Identity::Unknown => Err(format!("it answers INFO with {}", quoted(reply))),
+    }
+}
+
+/// The reply is not quoted: it may repeat the password.
+fn refused_password(reply: &[u8]) -> String {
+    if reply.starts_with(b"-WRONGPASS") {
+        "it refuses the password (WRONGPASS): check masterauth and masteruser".into()
+    } else {
+        "it refuses AUTH: if it has no password, clear masterauth".into()
+    }
+}
+
+fn synchronized(reply: &[u8]) -> Result<Outcome, String> {
+    let text = String::from_utf8_lossy(reply);
+    let is_id = |id: &str| id.len() == ID_BYTES && id.bytes().all(|it| it.is_ascii_alphanumeric());
+    match text.split_ascii_whitespace().collect::<Vec<_>>()[..] {
+        ["+FULLRESYNC", id, offset, ..]
+            if is_id(id)
+                && let Ok(bytes @ 0..) = offset.parse::<i64>() =>
+        {
+            let (id, bytes) = (id.into(), bytes as u64);
+            Ok(Outcome::Full(Offset { id, bytes }))
+        }
+        ["+CONTINUE"] => Ok(Outcome::Continue(None)),
+        ["+CONTINUE", id, ..] if is_id(id) => Ok(Outcome::Continue(Some(id.into()))),
+        ["-NOAUTH", ..] => Err("it wants a password (NOAUTH): set masterauth".into()),
+        _ => Err(format!("it answers PSYNC with {}", quoted(reply))),
+    }
+}
+
+pub(super) fn quoted(reply: &[u8]) -> String {
+    let shown = reply[..reply.len().min(QUOTED_BYTES)].trim_ascii_end();
+    format!("\"{}\"", shown.escape_ascii())
+}
+
+/// The length of the first line with its end, behind the newlines by which a busy primary keeps the connection alive.
+pub(super) fn first_line(input: &mut BytesMut) -> Result<Option<usize>, String> {
+    let newlines = input.iter().take_while(|byte| **byte == b'\n').count();
+    input.advance(newlines);
+    match input.iter().take(REPLY_BYTES).position(|it| *it == b'\n') {
+        None if input.len() >= REPLY_BYTES => Err("its reply is too long".into()),
+        end => Ok(end.map(|end| end + 1)),
+    }
+}
+
+/// A line, or a bulk string with its header.
+fn take_reply(input: &mut BytesMut) -> Result<Option<BytesMut>, String> {
+    let Some(mut length) = first_line(input)? else {
+        return Ok(None);
+    };
+    if let Some(digits) = input[..length].strip_prefix(b"$") {
+        let body = String::from_utf8_lossy(digits).trim_end().parse::<usize>();
+        let body = body.ok().filter(|body| *body <= REPLY_BYTES);
+        length += body.ok_or("its reply is too long")? + 2;
+    }
+    Ok((input.len() >= length).then(|| input.split_to(length)))
+}

@@ -1,0 +1,468 @@
+//! The replica's side of Redis's replication protocol, for following a Redis or a Valkey.
+//!
+//! ```text
+//! resting -> connecting -> greeting --+--> streaming <-------------------------+
+//!    ^                                +--> awaiting -> loading -> installing --+
+//!    +--- whatever goes wrong with the connection, from anywhere
+//! ```
+//!
+//! The owner pulls [`Work`] when it can apply it. Until then the bytes wait here, and beyond [`INPUT_BYTES`] in the socket.
+
+mod handshake;
+mod status;
+mod stream;
+#[cfg(test)]
+mod tests;
+mod transfer;
+
+pub use handshake::{IDENTIFY, Identity, Login, identify};
+pub use status::{Offset, Progress, Status};
+pub use stream::LONGEST_STEP_BYTES;
+
+use crate::LinkId;
+use crate::backoff::Backoff;
+use bytes::{Bytes, BytesMut};
+use handshake::{Greeting, Outcome};
+use kevy_proto::resp::{RequestBuffer, encode_request};
+use kevy_proto::rng::Rng;
+use kevy_proto::time::Instant;
+use std::collections::VecDeque;
+use std::time::Duration;
+use stream::{Parsed, Stream};
+use transfer::Transfer;
+
+/// How many bytes are read ahead of what is applied, unless one request or transaction is longer.
+pub const INPUT_BYTES: usize = 1 << 20;
+/// For how long the primary may be silent: Redis's default `repl-timeout`.
+pub const TIMEOUT: Duration = Duration::from_mins(1);
+const HEARTBEAT: Duration = Duration::from_secs(1);
+const RECONNECT_MIN: Duration = Duration::from_millis(100);
+const RECONNECT_MAX: Duration = Duration::from_secs(2);
+
+/// What the owner has to do with connections, or to tell its operator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// Make a connection.
+    Connect(LinkId),
+    /// Close it.
+    Disconnect(LinkId),
+    /// The other server is a kevy, whose replicas connect from this port on. This machine has stopped.
+    IsKevy(u16),
+    /// The primary sends all of its keys.
+    FullSync,
+    /// The primary goes on where this replica is.
+    PartialSync,
+    /// The link has failed for another reason than the last time. It is made again.
+    Failed(String),
+    /// The link has stopped for good.
+    Halted(String),
+}
+
+/// What the owner has to apply. It confirms with [`Psync::applied`], or calls [`Psync::halt`].
+#[derive(Clone, Debug)]
+pub enum Work {
+    /// An RDB file begins, which replaces everything.
+    SnapshotBegin,
+    /// More of it.
+    Chunk(Bytes),
+    /// That was all. Nothing follows before [`Psync::installed`].
+    SnapshotEnd,
+    /// One request, or those of a transaction.
+    Requests(Vec<RequestBuffer>),
+}
+
+#[derive(Debug)]
+enum State {
+    Stopped,
+    Halted,
+    Resting(Instant),
+    Connecting,
+    Greeting(Greeting),
+    /// The primary prepares the snapshot of this offset.
+    Awaiting(Offset),
+    Loading(Offset, Transfer),
+    Installing(Progress),
+    Streaming(Stream),
+}
+
+/// Follows one primary.
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
+#[derive(Debug)]
+pub struct Psync {
+    state: State,
+    /// What is applied; nothing before the first snapshot and during a later one.
+    position: Option<Offset>,
+    /// Where the primary's former history ended.
+    former: Option<Offset>,
+    /// The position once the work that was handed out is applied.
+    handed: Option<u64>,
+    /// Up to where the owner has logged what is applied. No more is acknowledged.
+    logged_bytes: u64,
+    /// The offset of the last `GETACK`.
+    asked_bytes: u64,
+    link: LinkId,
+    /// What was received is still applied after the connection has ended.
+    is_open: bool,
+    is_stopping: bool,
+    /// It is known that the other server is no kevy.
+    is_identified: bool,
+    /// The input holds no whole work.
+    is_starved: bool,
+    is_heartbeat_due: bool,
+    input: BytesMut,
+    effects: VecDeque<Effect>,
+    backoff: Backoff,
+    heard_at: Instant,
+    heartbeat_at: Instant,
+    /// When everything received was last applied.
+    fresh_at: Option<Instant>,
+    down_since: Option<Instant>,
+    error: Option<String>,
+}
+
+impl Psync {
+    /// A machine that connects at once. Unless `is_identified`, it first asks what kind of server is there.
+    pub fn new(is_identified: bool, rng: Rng, now: Instant) -> Self {
+        Self {
+            state: State::Resting(now),
+            position: None,
+            former: None,
+            handed: None,
+            logged_bytes: 0,
+            asked_bytes: 0,
+            link: LinkId(0),
+            is_open: false,
+            is_stopping: false,
+            is_identified,
+            is_starved: true,
+            is_heartbeat_due: false,
+            input: BytesMut::new(),
+            effects: VecDeque::new(),
+            backoff: Backoff::new(RECONNECT_MIN, RECONNECT_MAX, rng),
+            heard_at: now,
+            heartbeat_at: now,
+            fresh_at: None,
+            down_since: None,
+            error: None,
+        }
+    }
+
+    /// Whether this connection is the one that it waits for.
+    pub fn awaits(&self, link: LinkId) -> bool {
+        link == self.link && matches!(self.state, State::Connecting)
+    }
+
+    /// The connection that it [awaits](Self::awaits) was made.
+    pub fn handle_connected(&mut self, login: &Login<'_>, now: Instant) {
+        let greeting = Greeting::new(login, self.is_identified, self.position.as_ref());
+        (self.state, self.is_open, self.heard_at) = (State::Greeting(greeting), true, now);
+    }
+
+    /// Bytes came.
+    pub fn handle_bytes(&mut self, link: LinkId, bytes: &[u8], now: Instant) {
+        if link != self.link || !self.is_open {
+            return;
+        }
+        (self.heard_at, self.is_starved) = (now, false);
+        self.input.extend_from_slice(bytes);
+        if let Err(reason) = self.greet(now) {
+            self.fail(reason, now);
+        }
+    }
+
+    /// Reads what precedes the snapshot or the stream.
+    fn greet(&mut self, now: Instant) -> Result<(), String> {
+        while let State::Greeting(greeting) = &mut self.state {
+            match greeting.advance(&mut self.input)? {
+                None => return Ok(()),
+                Some(Outcome::IsRedis) => self.is_identified = true,
+                Some(Outcome::IsKevy(port_base)) => {
+                    self.leave(State::Stopped, now);
+                    self.effects.push_back(Effect::IsKevy(port_base));
+                }
+                Some(Outcome::Full(offset)) => {
+                    self.state = State::Awaiting(offset);
+                    self.effects.push_back(Effect::FullSync);
+                }
+                Some(Outcome::Continue(id)) => {
+                    let position = self.position.as_mut();
+                    let position = position.ok_or("it continues what was not asked for")?;
+                    if let Some(id) = id.filter(|id| *id != position.id) {
+                        self.former = Some(position.clone());
+                        position.id = id;
+                    }
+                    self.effects.push_back(Effect::PartialSync);
+                    self.begin_streaming(now);
+                }
+            }
+        }
+        if let State::Awaiting(offset) = &self.state
+            && let Some(transfer) = Transfer::begin(&mut self.input)?
+        {
+            self.state = State::Loading(offset.clone(), transfer);
+        }
+        Ok(())
+    }
+
+    fn begin_streaming(&mut self, now: Instant) {
+        self.state = State::Streaming(Stream::default());
+        // After a diskless transfer the primary sends nothing before the first acknowledgement.
+        (self.is_heartbeat_due, self.is_starved) = (true, false);
+        (self.heard_at, self.error, self.asked_bytes) = (now, None, 0);
+        self.backoff.reset();
+    }
+
+    /// A connection has ended, or could not be made.
+    pub fn handle_closed(&mut self, link: LinkId, reason: &str, now: Instant) {
+        if link != self.link || !(self.is_open || self.awaits(link)) {
+            return;
+        }
+        self.is_open = false;
+        match self.state {
+            State::Loading(..) | State::Installing(_) | State::Streaming(_) => {
+                self.is_starved = false
+            }
+            State::Connecting | State::Greeting(_) | State::Awaiting(_) => {
+                self.fail(reason.into(), now);
+            }
+            State::Stopped | State::Halted | State::Resting(_) => {}
+        }
+    }
+
+    /// Does what is due.
+    pub fn handle_time(&mut self, now: Instant) {
+        if matches!(self.state, State::Resting(until) if until <= now) {
+            self.link.0 += 1;
+            self.state = State::Connecting;
+            self.effects.push_back(Effect::Connect(self.link));
+        }
+        if !self.is_open || now < self.heartbeat_at {
+            return;
+        }
+        (self.heartbeat_at, self.is_heartbeat_due) = (now + HEARTBEAT, true);
+        if !self.wants_bytes() || matches!(self.state, State::Installing(_)) {
+            // The silence is this side's doing.
+            self.heard_at = now;
+        } else if self.heard_at + TIMEOUT <= now {
+            self.fail(format!("it was silent for {} s", TIMEOUT.as_secs()), now);
+        }
+    }
+
+    /// When [`Self::handle_time`] is due.
+    pub fn deadline(&self) -> Option<Instant> {
+        if let State::Resting(until) = self.state {
+            return Some(until);
+        }
+        self.is_open.then_some(self.heartbeat_at)
+    }
+
+    /// Whether more bytes are welcome.
+    pub fn wants_bytes(&self) -> bool {
+        self.is_starved || self.input.len() < INPUT_BYTES
+    }
+
+    /// Whether the next work is part of a snapshot.
+    pub fn is_loading(&self) -> bool {
+        matches!(self.state, State::Loading(..))
+    }
+
+    /// Whether [`Self::poll_work`] may have something.
+    pub fn has_work(&self) -> bool {
+        !self.is_starved && matches!(self.state, State::Loading(..) | State::Streaming(_))
+    }
+
+    /// The next thing to apply.
+    pub fn poll_work(&mut self, now: Instant) -> Option<Work> {
+        let work = match &mut self.state {
+            State::Loading(offset, transfer) => {
+                let work = transfer.next(&mut self.input);
+                (self.position, self.former) = (None, None);
+                if matches!(work, Some(Work::SnapshotEnd)) {
+                    (self.position, self.logged_bytes) = (Some(offset.clone()), offset.bytes);
+                    self.state = State::Installing(transfer.progress());
+                }
+                work
+            }
+            State::Streaming(_) => self.poll_stream(now),
+            State::Stopped
+            | State::Halted
+            | State::Resting(_)
+            | State::Connecting
+            | State::Greeting(_)
+            | State::Awaiting(_)
+            | State::Installing(_) => return None,
+        };
+        if work.is_none() && self.has_work() {
+            self.is_starved = true;
+            if self.is_stopping {
+                self.leave(State::Stopped, now);
+            } else if !self.is_open {
+                self.fail("it closed the connection".into(), now);
+            }
+        }
+        work
+    }
+
+    fn poll_stream(&mut self, now: Instant) -> Option<Work> {
+        let (State::Streaming(stream), Some(position)) = (&mut self.state, &mut self.position)
+        else {
+            return None;
+        };
+        loop {
+            match stream.next(&mut self.input) {
+                Ok(Some(Parsed {
+                    requests,
+                    bytes,
+                    wants_ack,
+                })) => {
+                    if wants_ack {
+                        self.asked_bytes = position.bytes + bytes;
+                    }
+                    if !requests.is_empty() {
+                        self.handed = Some(position.bytes + bytes);
+                        return Some(Work::Requests(requests));
+                    }
+                    position.bytes += bytes;
+                }
+                Ok(None) => {
+                    self.fresh_at = Some(self.heard_at);
+                    return None;
+                }
+                // A partial resync would bring the same bytes again.
+                Err(reason) => {
+                    self.halt(reason, now);
+                    return None;
+                }
+            }
+        }
+    }
+
+    /// The last work is applied.
+    pub fn applied(&mut self) {
+        if let (Some(bytes), Some(position)) = (self.handed.take(), &mut self.position) {
+            position.bytes = bytes;
+        }
+    }
+
+    /// The offset that is applied, if there is one.
+    pub fn applied_bytes(&self) -> Option<u64> {
+        self.position.as_ref().map(|position| position.bytes)
+    }
+
+    /// All up to this offset is in the owner's log.
+    pub fn logged(&mut self, bytes: u64) {
+        self.is_heartbeat_due |= self.logged_bytes < self.asked_bytes.min(bytes);
+        self.logged_bytes = bytes;
+    }
+
+    /// The snapshot is in place, if one was waiting for that: the stream goes on.
+    pub fn installed(&mut self, now: Instant) {
+        if matches!(self.state, State::Installing(_)) {
+            self.begin_streaming(now);
+        }
+    }
+
+    /// The last work cannot be applied. The link stays down until [`Self::restart`].
+    pub fn halt(&mut self, reason: String, now: Instant) {
+        self.leave(State::Halted, now);
+        self.effects.push_back(Effect::Halted(reason.clone()));
+        self.error = Some(reason);
+    }
+
+    /// Reads no more. Whole requests that were received are still handed out.
+    pub fn stop(&mut self, now: Instant) {
+        if matches!(self.state, State::Streaming(_)) {
+            self.disconnect();
+            (self.is_stopping, self.is_starved) = (true, false);
+        } else if !self.is_halted() {
+            self.leave(State::Stopped, now);
+        }
+    }
+
+    /// Whether it neither connects nor hands anything out, and all that it has handed out is logged.
+    pub fn is_at_rest(&self) -> bool {
+        matches!(self.state, State::Stopped | State::Halted)
+            && self
+                .applied_bytes()
+                .is_none_or(|bytes| bytes <= self.logged_bytes)
+    }
+
+    /// Whether it has met something that cannot be applied.
+    pub fn is_halted(&self) -> bool {
+        matches!(self.state, State::Halted)
+    }
+
+    /// Whether the other server has turned out to be a Redis or a Valkey.
+    pub fn is_identified(&self) -> bool {
+        self.is_identified
+    }
+
+    /// Connects anew, to a Redis or a Valkey. It asks for a snapshot if `anew`, and after a halt.
+    pub fn restart(&mut self, anew: bool, now: Instant) {
+        if anew || self.is_halted() {
+            (self.position, self.former) = (None, None);
+        }
+        (self.is_identified, self.error) = (true, None);
+        self.backoff.reset();
+        self.leave(State::Resting(now), now);
+    }
+
+    /// Connects again after [`Self::stop`].
+    pub fn resume(&mut self, now: Instant) {
+        if matches!(self.state, State::Stopped) {
+            self.leave(State::Resting(now), now);
+        }
+    }
+
+    fn fail(&mut self, reason: String, now: Instant) {
+        let until = now + self.backoff.next();
+        self.leave(State::Resting(until), now);
+        if self.error.as_ref() != Some(&reason) {
+            self.effects.push_back(Effect::Failed(reason.clone()));
+            self.error = Some(reason);
+        }
+    }
+
+    fn leave(&mut self, next: State, now: Instant) {
+        self.disconnect();
+        if matches!(self.state, State::Streaming(_)) {
+            self.down_since = Some(now);
+        }
+        (self.state, self.input, self.handed) = (next, BytesMut::new(), None);
+        (self.is_stopping, self.is_starved) = (false, true);
+    }
+
+    fn disconnect(&mut self) {
+        if std::mem::take(&mut self.is_open) {
+            self.effects.push_back(Effect::Disconnect(self.link));
+        }
+    }
+
+    /// The next thing to do.
+    pub fn poll_effect(&mut self) -> Option<Effect> {
+        self.effects.pop_front()
+    }
+
+    /// The next bytes to send.
+    pub fn poll_transmit(&mut self) -> Option<Bytes> {
+        let is_due = self.is_open && std::mem::take(&mut self.is_heartbeat_due);
+        match (&mut self.state, &self.position) {
+            (State::Greeting(greeting), _) => greeting.poll_transmit(),
+            // A primary that has sent everything times out a replica which is still loading, unless it hears from it.
+            (State::Loading(..) | State::Installing(_), _) if is_due => {
+                Some(Bytes::from_static(b"\n"))
+            }
+            (State::Streaming(_), Some(position)) if is_due => {
+                let bytes = position.bytes.min(self.logged_bytes).to_string();
+                Some(request(&[b"REPLCONF", b"ACK", bytes.as_bytes()]))
+            }
+            _ => None,
+        }
+    }
+}
+
+fn request(words: &[&[u8]]) -> Bytes {
+    let mut encoded = BytesMut::new();
+    encode_request(words.iter().copied(), &mut encoded);
+    encoded.freeze()
+}

@@ -1,0 +1,86 @@
+//! What is shown of the link.
+
+use super::{Psync, State};
+use kevy_proto::time::Instant;
+use std::time::Duration;
+
+/// A place in a primary's stream.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Offset {
+    /// The primary's replication ID.
+    pub id: String,
+    /// How many bytes precede it.
+    pub bytes: u64,
+}
+
+/// How much of a snapshot is loaded.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Progress {
+    /// So far.
+    pub read_bytes: u64,
+    /// In all, if the primary has said so.
+    pub total_bytes: Option<u64>,
+}
+
+/// The link as `INFO replication` and `ROLE` show it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Status {
+    /// `connect`, `connecting`, `handshake`, `sync` or `connected`, as `ROLE` says.
+    pub state: &'static str,
+    /// What is applied.
+    pub position: Option<Offset>,
+    /// Where the primary's former history ended.
+    pub former: Option<Offset>,
+    /// Bytes of the stream that are received and not applied.
+    pub unapplied_bytes: u64,
+    /// Of the snapshot that arrives.
+    pub progress: Progress,
+    /// How long the primary has said nothing.
+    pub last_io: Duration,
+    /// How long ago the stream last flowed, if it ever did.
+    pub down_for: Option<Duration>,
+    /// Why the link last failed, unless it has recovered.
+    pub error: Option<String>,
+    /// Whether it has stopped for good.
+    pub is_halted: bool,
+}
+
+impl Psync {
+    /// What is shown.
+    pub fn status(&self, now: Instant) -> Status {
+        let mut status = Status {
+            position: self.position.clone(),
+            former: self.former.clone(),
+            last_io: now.saturating_since(self.heard_at),
+            down_for: self.down_since.map(|since| now.saturating_since(since)),
+            error: self.error.clone(),
+            is_halted: self.is_halted(),
+            ..Status::default()
+        };
+        status.state = match &self.state {
+            State::Stopped | State::Halted | State::Resting(_) => "connect",
+            State::Connecting => "connecting",
+            State::Greeting(_) => "handshake",
+            State::Awaiting(_) => "sync",
+            State::Loading(_, transfer) => {
+                status.progress = transfer.progress();
+                "sync"
+            }
+            State::Installing(progress) => {
+                status.progress = *progress;
+                "sync"
+            }
+            State::Streaming(stream) => {
+                status.unapplied_bytes = stream.held_bytes() + self.input.len() as u64;
+                "connected"
+            }
+        };
+        status
+    }
+
+    /// How long ago the last bytes came behind which nothing was left to apply; `None` if that was never so.
+    pub fn staleness(&self, now: Instant) -> Option<Duration> {
+        self.fresh_at.map(|at| now.saturating_since(at))
+    }
+}
