@@ -106,6 +106,25 @@ impl Client {
         })
     }
 
+    /// As [`Client::connect`], in the database that the seed has chosen.
+    pub(crate) async fn connect_to_database(
+        context: Context,
+        number: u32,
+        rng: &mut Rng,
+    ) -> Result<Self, Failure> {
+        let database = context.options.database();
+        let mut client = Self::connect(context, number, rng).await?;
+        if database != 0 {
+            let reply = client
+                .call(request(["SELECT", &database.to_string()]))
+                .await?;
+            if matches!(reply, Reply::Error(_)) {
+                return Err(Failure::Refused);
+            }
+        }
+        Ok(client)
+    }
+
     /// As [`Client::connect`], but waits until the node is there and serves.
     ///
     /// # Errors

@@ -202,6 +202,11 @@ impl Options {
         (has_collections && self.has_small_pieces).then_some(16)
     }
 
+    /// The database of the clients of several nodes.
+    pub(crate) fn database(&self) -> u32 {
+        if self.seed.is_multiple_of(3) { 3 } else { 0 }
+    }
+
     /// A primary with replicas, as the seed decides.
     #[must_use]
     pub fn with_replication(mut self) -> Self {

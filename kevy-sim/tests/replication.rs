@@ -51,6 +51,20 @@ fn a_rename_that_loses_changes_is_found() {
     );
 }
 
+#[test]
+fn a_replica_that_skips_a_swap_of_databases_is_found() {
+    let run = Run {
+        sabotage: Some(Sabotage::SkippedSwap),
+        ..Run::default()
+    };
+    // Every third seed has several databases.
+    mutants::catch(
+        |number| replication(3 * number),
+        SEEDS / 3,
+        &[("skipped-swap", run)],
+    );
+}
+
 /// In these runs the primary is killed right after a full sync, with a slow write to its log under way.
 #[test]
 fn a_snapshot_holds_nothing_that_a_kill_takes_from_the_primary() {

@@ -205,6 +205,30 @@ fn a_store_follows_a_server_under_load_and_after_its_crash() {
     }
 }
 
+#[test]
+fn a_store_keeps_its_primarys_other_databases_and_shows_database_0() {
+    let primary = Node::primary(3, "replication_buffer_size = \"16kb\"\n");
+    let mut client = primary.connect();
+    for database in [0, 4] {
+        contents::run(&mut client, &format!("SELECT {database}"));
+        contents::fill(&mut client, "", 200);
+        contents::run(&mut client, &format!("SET which {database}"));
+    }
+    let upstream = format!("127.0.0.1:{}", primary.port_base());
+    let store = Store::open(Config::default().with_replica_upstream(&upstream)).unwrap();
+    for (line, which) in [
+        ("SET other v", "0"),
+        ("MOVE other 0", "0"),
+        ("SWAPDB 0 4", "4"),
+        ("FLUSHDB", "4"),
+    ] {
+        contents::run(&mut client, line);
+        await_same(&primary, &store);
+        assert_eq!(store.get(b"which").unwrap(), Some(which.into()), "{line}");
+    }
+    assert_eq!(store.info().replica.unwrap().last_error, None);
+}
+
 /// Moves 1 from `a` to `b`, which are on different shards, in one of three atomic ways. `a` is the negative of `b` throughout.
 fn transfer(connection: &mut Connection, round: i64) {
     match round % 3 {

@@ -17,8 +17,13 @@ const SHARDS: u16 = 2;
 /// What every key held, one line each.
 const CONTENTS: &str = "contents.txt";
 
-fn samples() -> PathBuf {
-    repository().join("tests/data/format-1")
+/// The format that is written.
+const FORMAT: u32 = 2;
+/// The databases that its sample uses beside 0.
+const DATABASES: [u32; 2] = [3, 7];
+
+fn samples(format: u32) -> PathBuf {
+    repository().join(format!("tests/data/format-{format}"))
 }
 
 /// Longest text that is kept as it is.
@@ -44,6 +49,16 @@ fn contents(connection: &mut Connection) -> String {
         .collect();
     let fields = connection.run("HPEXPIRETIME deadlines FIELDS 2 a b");
     lines.push(format!("deadlines of fields {fields:?}\n"));
+    for database in DATABASES {
+        run(connection, &format!("SELECT {database}"));
+        for (key, seen) in state(connection) {
+            lines.push(format!(
+                "@{database} {} {}\n",
+                key.escape_ascii(),
+                shown(&seen.join(" "))
+            ));
+        }
+    }
     lines.concat()
 }
 
@@ -54,7 +69,14 @@ fn make(directory: &Path) {
         .start_in(TempDir::new().expect("a temporary directory"));
     let mut connection = server.connect();
     fill(&mut connection, "", 40);
-    run(&mut connection, "SAVE");
+    for line in [
+        "COPY 3:hash hash DB 3",
+        "COPY 3:list list DB 5",
+        "COPY 3:set set DB 7",
+        "SAVE",
+    ] {
+        run(&mut connection, line);
+    }
     let pair = key_on_each_shard("pair:", SHARDS);
     for line in [
         "SET after snapshot".to_owned(),
@@ -65,6 +87,12 @@ fn make(directory: &Path) {
         "DEL 3:set".to_owned(),
         format!("MSET {} one {} two", pair[0], pair[1]),
         "RENAME string renamed".to_owned(),
+        "SELECT 7".to_owned(),
+        "FLUSHDB".to_owned(),
+        "SET moved v".to_owned(),
+        "MOVE moved 3".to_owned(),
+        "SWAPDB 5 7".to_owned(),
+        "SELECT 0".to_owned(),
     ] {
         run(&mut connection, &line);
     }
@@ -92,15 +120,24 @@ fn copy(from: &Path, to: &Path, wanted: impl Fn(&str) -> bool) {
 
 #[test]
 fn files_of_format_1_are_read() {
+    read(1);
+}
+
+#[test]
+fn files_of_format_2_are_read() {
     if std::env::var_os("KEVY_BLESS").is_some() {
-        make(&samples());
+        make(&samples(FORMAT));
     }
-    let expected = fs::read_to_string(samples().join(CONTENTS)).expect("the sample");
+    read(2);
+}
+
+fn read(format: u32) {
+    let expected = fs::read_to_string(samples(format).join(CONTENTS)).expect("the sample");
     assert!(expected.lines().count() > 20, "a sample of every type");
     // As many shards as it was written by, and others: then the keys are placed anew.
     for threads in [SHARDS, 3] {
         let directory = TempDir::new().expect("a temporary directory");
-        copy(&samples(), directory.path(), |name| name != CONTENTS);
+        copy(&samples(format), directory.path(), |name| name != CONTENTS);
         let server = Spec::threads(threads).durable().start_in(directory);
         let found = contents(&mut server.connect());
         for (found, expected) in found.lines().zip(expected.lines()) {

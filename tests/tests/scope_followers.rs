@@ -92,6 +92,45 @@ fn members_follow_several_writers_whatever_their_shard_counts() {
 }
 
 #[test]
+fn a_scope_has_its_prefix_in_every_database() {
+    let mut members = start("forward = true", "");
+    members.kill(C);
+    let mut client = members.connect(B);
+    let fields: Vec<String> = (0..20_000).map(|field| format!("{field} value")).collect();
+    for database in [2, 5, 9] {
+        client.run(&format!("SELECT {database}"));
+        assert_eq!(
+            client.run(&format!("SET bill:which {database}")),
+            Reply::ok()
+        );
+    }
+    let fill = format!("HSET bill:large {}", fields.join(" "));
+    assert_eq!(client.run(&fill), Reply::Integer(20_000));
+    assert_eq!(client.run("MOVE bill:large 5"), Reply::Integer(1));
+    let mut writer = members.connect(A);
+    for line in ["SWAPDB 0 5", "SELECT 9", "FLUSHDB"] {
+        assert_eq!(writer.run(line), Reply::ok(), "{line}");
+    }
+    members.start_again(C);
+    let digest = writer.run("DEBUG DIGEST");
+    for follower in [B, C] {
+        members.await_reply(follower, "DEBUG DIGEST", |reply| *reply == digest);
+    }
+    for (database, value) in [
+        (0, Reply::bulk("5")),
+        (2, Reply::bulk("2")),
+        (9, Reply::Null),
+    ] {
+        client.run(&format!("SELECT {database}"));
+        assert_eq!(client.run("GET bill:which"), value, "{database}");
+    }
+    assert_eq!(
+        members.connect(C).run("HLEN bill:large"),
+        Reply::Integer(20_000)
+    );
+}
+
+#[test]
 fn the_setting_follow_chooses_what_a_member_reads() {
     let mut members = start("", "");
     members.kill(C);
@@ -175,6 +214,7 @@ fn a_returning_writer_saves_the_writes_that_were_not_replicated() {
     assert_eq!(a.run("WAIT 2 0"), Reply::Integer(2));
     members.kill(B);
     members.write(A, "MSET bill:changed tail bill:new tail");
+    assert_eq!(a.run("COPY bill:same bill:same DB 3"), Reply::Integer(1));
     assert_eq!(
         members.connect(A).run("HSET bill:large-changed last tail"),
         Reply::Integer(1)
@@ -210,6 +250,10 @@ fn a_returning_writer_saves_the_writes_that_were_not_replicated() {
         saved.contains("SET bill:changed tail") && saved.contains("SET bill:new tail"),
         "{saved}"
     );
+    assert!(
+        saved.contains("SELECT 3 SET bill:same 1 SELECT 0"),
+        "{saved}"
+    );
     assert!(saved.contains(" last tail") && !saved.contains("bill:large-same"));
     assert_eq!(saved.matches(" value").count(), 20_000);
     for key in ["bill:large-same", "bill:large-changed"] {
@@ -220,12 +264,12 @@ fn a_returning_writer_saves_the_writes_that_were_not_replicated() {
     }
     assert_eq!(
         members.info(A, "scope_unreplicated_keys").as_deref(),
-        Some("3")
+        Some("4")
     );
     assert!(
         members
             .words(A)
-            .contains("3 keys of scope 'bill:' differed"),
+            .contains("4 keys of scope 'bill:' differed"),
         "{}",
         members.words(A)
     );

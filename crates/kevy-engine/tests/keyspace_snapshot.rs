@@ -3,7 +3,7 @@
 
 mod runner;
 
-use kevy_engine::keyspace::SnapshotProgress;
+use kevy_engine::keyspace::{RenameByName, SnapshotProgress};
 use kevy_engine::rdb::Encoded;
 use kevy_engine::{Effects, Keyspace};
 use kevy_proto::resp::RequestBuffer;
@@ -12,16 +12,23 @@ use kevy_proto::time::UnixMillis;
 use runner::{NOW, empty, replay, run_args};
 use std::collections::BTreeMap;
 
+type State = BTreeMap<(u32, Vec<u8>), (Vec<u8>, Option<UnixMillis>)>;
+
 /// Every key with what `DUMP` says, of sets and hashes the elements in order, and its deadline.
-fn state(keyspace: &Keyspace) -> BTreeMap<Vec<u8>, (Vec<u8>, Option<UnixMillis>)> {
-    let entries = keyspace.iter().map(|entry| {
+fn state(keyspace: &Keyspace) -> State {
+    let databases = keyspace.databases().into_iter();
+    let entries = databases.flat_map(|of| keyspace.entries_of(of).map(move |entry| (of, entry)));
+    let entries = entries.map(|(database, entry)| {
         let encoded = Encoded::of(entry, NOW.unix.0).expect("no entry is vacant");
         let mut payload = encoded.into_payload();
         if ["set", "hash"].contains(&entry.type_name()) {
             payload.truncate(payload.len() - 10);
             payload.sort_unstable();
         }
-        (entry.key().to_vec(), (payload.clone(), entry.deadline()))
+        (
+            (database, entry.key().to_vec()),
+            (payload.clone(), entry.deadline()),
+        )
     });
     entries.collect()
 }
@@ -54,17 +61,37 @@ fn random_request(rng: &mut Rng) -> RequestBuffer {
     RequestBuffer::from_slices(words.iter().map(|word| word.as_bytes()))
 }
 
+/// Runs a request in one of `databases`; now and then one that concerns two, or all keys of one.
+fn change(keyspace: &mut Keyspace, effects: &mut Effects, databases: u64, rng: &mut Rng) {
+    keyspace.select(rng.below(databases) as u32);
+    let [one, other] = [0; 2].map(|_| rng.below(databases).to_string());
+    let key = format!("l{}", rng.below(60));
+    let words = match rng.below(100) {
+        // A flush of the last database with keys gives the snapshot up.
+        0 if keyspace.databases().len() > 1 => vec!["FLUSHDB"],
+        1 | 2 => vec!["SWAPDB", &one, &other],
+        3..10 => vec!["MOVE", &key, &one],
+        10..15 => vec!["COPY", &key, "l1", "DB", &one, "REPLACE"],
+        _ => return _ = run_args(keyspace, effects, random_request(rng).args()),
+    };
+    let request = RequestBuffer::from_slices(words.iter().map(|word| word.as_bytes()));
+    run_args(keyspace, effects, request.args());
+}
+
 #[test]
 fn a_snapshot_is_of_one_moment_and_the_effects_since_lead_to_the_next() {
-    for seed in 0..150 {
-        let mut rng = Rng::from_seed(seed);
+    for seed in 0..300 {
+        let (mut rng, databases) = (Rng::from_seed(seed), [1, 3][seed as usize % 2]);
         let mut keyspace = Keyspace::new(seed);
+        keyspace.set_database_count(databases as u32);
+        if seed % 3 == 0 {
+            keyspace.set_rename_by_name(RenameByName::WithinPartition);
+        }
+        if seed % 5 == 0 {
+            keyspace.set_large_value_bytes(16);
+        }
         for _ in 0..rng.below(400) {
-            run_args(
-                &mut keyspace,
-                &mut Effects::off(),
-                random_request(&mut rng).args(),
-            );
+            change(&mut keyspace, &mut Effects::off(), databases, &mut rng);
         }
         let before = state(&keyspace);
         keyspace.begin_snapshot();
@@ -72,7 +99,7 @@ fn a_snapshot_is_of_one_moment_and_the_effects_since_lead_to_the_next() {
         let mut since = Effects::on();
         loop {
             for _ in 0..rng.below(20) {
-                run_args(&mut keyspace, &mut since, random_request(&mut rng).args());
+                change(&mut keyspace, &mut since, databases, &mut rng);
             }
             let mut effects = Effects::on();
             let progress = keyspace.advance_snapshot(1 + rng.below(20) as usize, &mut effects);
@@ -90,6 +117,7 @@ fn a_snapshot_is_of_one_moment_and_the_effects_since_lead_to_the_next() {
         assert_eq!(state(&restored), before, "seed {seed}");
         replay(&mut restored, &since);
         assert_eq!(state(&restored), state(&keyspace), "seed {seed}");
+        assert_eq!(keyspace.len(), state(&keyspace).len(), "seed {seed}");
     }
 }
 

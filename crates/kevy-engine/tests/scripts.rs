@@ -369,7 +369,7 @@ fn check_keys(effect: Args<'_>) -> Result<(), String> {
         [first, others @ ..] if others.iter().all(|at| effect.at(*at) == effect.at(*first)) => {
             Ok(())
         }
-        [] if effect.at(0) == b"FLUSHALL" => Ok(()),
+        [] if matches!(effect.at(0), b"FLUSHALL" | b"FLUSHDB") => Ok(()),
         _ => Err(format!("{} has keys at {positions:?}", request())),
     }
 }

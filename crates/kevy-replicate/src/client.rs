@@ -1,4 +1,5 @@
 //! A blocking reader of one shard's stream, for other people's programs: backups, change feeds, caches.
+//! [`split_effect`](kevy_proto::log::split_effect) tells the database of an effect.
 //!
 //! ```no_run
 //! use kevy_replicate::client::{ReplicaClient, ReplicaEvent};
@@ -29,8 +30,8 @@ use bytes::{Bytes, BytesMut};
 use error::is_end;
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::{
-    Answer, EntryFrame, Epoch, Handshake, History, SnapshotDigest, SnapshotTotals, StreamLimits,
-    StreamMessage, Terms, decode_message, push_ack,
+    Answer, Capabilities, EntryFrame, Epoch, Handshake, History, SnapshotDigest, SnapshotTotals,
+    StreamLimits, StreamMessage, Terms, decode_message, push_ack,
 };
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -203,7 +204,9 @@ impl ReplicaClient {
             ..Handshake::new(&self.options.id, *offset)
         };
         let mut out = BytesMut::new();
-        handshake.encode(&mut out);
+        let mut capabilities = Capabilities::default();
+        capabilities.databases = true;
+        handshake.encode_with(capabilities, &mut out);
         self.stream.write_all(&out)?;
         loop {
             if let Some((message, _)) = self.take_message()? {

@@ -12,6 +12,8 @@ pub struct Capabilities {
     pub publications: bool,
     /// `members`: it is no member of a cluster that elects, and wants to hear of the members.
     pub members: bool,
+    /// `databases`: it applies effects in other databases than 0.
+    pub databases: bool,
 }
 
 impl Capabilities {
@@ -23,13 +25,18 @@ impl Capabilities {
         for name in values.flat_map(|at| request.at(at).split(|byte| *byte == b',')) {
             capabilities.publications |= name == b"publish";
             capabilities.members |= name == b"members";
+            capabilities.databases |= name == b"databases";
         }
         capabilities
     }
 
     /// The value of `CAPA`, unless it would be empty.
     pub(super) fn names(self) -> Option<String> {
-        let all = [(self.publications, "publish"), (self.members, "members")];
+        let all = [
+            (self.publications, "publish"),
+            (self.members, "members"),
+            (self.databases, "databases"),
+        ];
         let names: Vec<_> = all.iter().filter(|(is, _)| *is).map(|of| of.1).collect();
         (!names.is_empty()).then(|| names.join(","))
     }

@@ -83,7 +83,8 @@ impl<P: Scene> Visitor<P> {
                 node: name_of(self.node),
                 ..self.play.context().clone()
             };
-            let mut client = Client::connect(context, self.number, &mut self.rng).await?;
+            let mut client =
+                Client::connect_to_database(context, self.number, &mut self.rng).await?;
             if let Some(greeting) = &self.greeting {
                 client.call_all(vec![greeting.clone()]).await?;
             }

@@ -81,7 +81,10 @@ impl Visitor {
     async fn try_to_ask(&mut self, requests: Vec<Request>) -> Result<Vec<Reply>, Failure> {
         let mut client = match self.client.take() {
             Some(client) => client,
-            None => Client::connect(self.context.clone(), self.number, &mut self.rng).await?,
+            None => {
+                Client::connect_to_database(self.context.clone(), self.number, &mut self.rng)
+                    .await?
+            }
         };
         let replies = client.call_all(requests).await?;
         self.client = Some(client);

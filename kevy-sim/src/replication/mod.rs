@@ -8,6 +8,7 @@
 
 mod actors;
 mod convergence;
+mod databases;
 mod flaps;
 mod observer;
 mod options;
@@ -102,14 +103,22 @@ impl Play {
         self.violations.borrow_mut().push(violation);
     }
 
-    /// Clients: writers, a reader for each node, one that waits at queues, an administrator, and those that rename.
+    /// Clients: writers, a reader for each node, one that waits at queues, an administrator, those that rename, and one that swaps.
     fn clients(&self) -> u32 {
         let renaming = if self.has_renames() {
             renames::CLIENTS
         } else {
             0
         };
-        self.options().writers + self.options().replicas as u32 + 3 + renaming
+        self.options().writers
+            + self.options().replicas as u32
+            + 3
+            + renaming
+            + u32::from(self.has_swaps())
+    }
+
+    fn has_swaps(&self) -> bool {
+        self.context.options.database() != 0
     }
 
     fn has_renames(&self) -> bool {
@@ -335,6 +344,11 @@ async fn run_clients(play: Rc<Play>) {
             renames::change(its, number + 3, renaming),
             "changing",
         ));
+    }
+    if play.has_swaps() {
+        let (one, its) = start(&play);
+        let swapping = databases::swap(its, play.clients() - 1);
+        clients.spawn(actors::work(one, swapping, "swapping"));
     }
     clients.join_all().await;
 }

@@ -67,7 +67,7 @@ pub(super) async fn change(play: Rc<Play>, client: u32, renaming: Rc<Bell>) -> R
     Ok(())
 }
 
-fn transaction(requests: Vec<Request>) -> Vec<Request> {
+pub(super) fn transaction(requests: Vec<Request>) -> Vec<Request> {
     [vec![request(["MULTI"])], requests, vec![request(["EXEC"])]].concat()
 }
 

@@ -61,6 +61,8 @@ pub enum Sabotage {
     UnstagedChanges,
     /// What a Redis has sent is logged shard by shard.
     UngroupedUpstream,
+    /// A replica skips `SWAPDB`.
+    SkippedSwap,
     /// A member spreads its keys over a changed thread count.
     RehomedMember,
     /// A primary and its replicas treat `everysec` as `no`.
@@ -85,6 +87,7 @@ impl Sabotage {
             Self::StaleDiscovery => Some(Mutation::StaleDiscovery),
             Self::RefusedUnknown => Some(Mutation::RefusedUnknown),
             Self::OvertakingRead => Some(Mutation::OvertakingRead),
+            Self::SkippedSwap => Some(Mutation::SkippedSwap),
             Self::NoCheckpoint => Some(Mutation::NoCheckpoint),
             Self::ShownAbandoned => Some(Mutation::ShownAbandoned),
             Self::CountedOutsider => Some(Mutation::CountedOutsider),

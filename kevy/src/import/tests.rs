@@ -301,7 +301,7 @@ fn a_key_that_is_left_out_is_followed_through_the_requests() {
     loader
         .load(&source.path().join("file"), true, &mut progress)
         .unwrap();
-    let outcome = loader.finish().unwrap();
+    let outcome = loader.finish();
     assert_eq!(keys(&outcome.keyspace), ["reused=1"]);
     let expected = [
         ("keys of the type JSON".into(), 1),

@@ -316,6 +316,34 @@ fn an_append_only_directory_of_requests_is_imported() {
 // ---- what is refused -------------------------------------------------------------------------------------------------
 
 #[test]
+fn databases_keep_their_numbers_there_and_back() {
+    let redis = Redis::start();
+    let mut connection = redis.connect();
+    let states = |connection: &mut Connection| {
+        [0, 5, 15].map(|database| {
+            run(connection, &format!("SELECT {database}"));
+            state(connection)
+        })
+    };
+    for database in [0, 5, 15] {
+        run(&mut connection, &format!("SELECT {database}"));
+        fill(&mut connection, "", 20 + database);
+    }
+    run(&mut connection, "SAVE");
+    let expected = states(&mut connection);
+    let server = Spec::threads(3).durable().start_in(redis.stop());
+    let imported = states(&mut server.connect());
+    let (data, files) = (server.stop(Signal::TERM).1, directory());
+    let rdb = text(&files.path().join("dump.rdb"));
+    succeeds(&["export", "--rdb", &rdb, "--dir", &text(data.path())]);
+    let exported = states(&mut Redis::start_in(files, &[]).connect());
+    for (at, expected) in expected.iter().enumerate() {
+        assert_same(&imported[at], expected);
+        assert_same(&exported[at], expected);
+    }
+}
+
+#[test]
 fn one_database_can_be_chosen() {
     let redis = Redis::start_in(directory(), &["--databases", "16"]);
     let mut connection = redis.connect();

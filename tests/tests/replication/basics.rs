@@ -188,3 +188,32 @@ fn both_sides_tell_who_they_are() {
     );
     assert_eq!(replica.info("master_replid"), primary.info("master_replid"));
 }
+
+#[test]
+fn a_replica_has_every_database() {
+    for config in ["", SHORT] {
+        let primary = Node::primary(3, config);
+        let mut client = primary.connect();
+        for database in [0, 2, 7] {
+            run(&mut client, &format!("SELECT {database}"));
+            fill(&mut client, &format!("{database}:"), 300);
+        }
+        let replica = Node::replica_of(&primary, "");
+        await_same(&primary, &replica);
+        for line in [
+            "MOVE 7:300:hash 2",
+            "COPY 7:300:list copy DB 9",
+            "SWAPDB 0 7",
+            "FLUSHDB",
+            "SET last v",
+        ] {
+            run(&mut client, line);
+            await_same(&primary, &replica);
+        }
+        let mut reader = replica.connect();
+        for (database, key) in [(0, "7:300:list"), (2, "7:300:hash"), (9, "copy")] {
+            run(&mut reader, &format!("SELECT {database}"));
+            assert_eq!(reader.ask(&["EXISTS", key]), Reply::Integer(1), "{key}");
+        }
+    }
+}

@@ -1,5 +1,6 @@
 //! What a replica refuses, and what a primary refuses a replica.
 
+use kevy_tests::connection::Connection;
 use kevy_tests::contents::run;
 use kevy_tests::load::Stopped;
 use kevy_tests::process::poll;
@@ -98,4 +99,22 @@ fn a_replica_of_a_replica_is_refused() {
     assert_eq!(third.info("master_link_status"), "down");
     assert_eq!(third.connect().run("DBSIZE"), Reply::Integer(0));
     assert_eq!(replica.info("connected_slaves"), "0");
+}
+
+#[test]
+fn a_replica_that_knows_no_databases_is_refused_while_they_have_keys() {
+    let primary = Node::primary(1, "");
+    let is_refused = || {
+        let mut link = Connection::connect(primary.port_base()).expect("it listens");
+        let answer = link.run("REPLICATE FROM 0 ID old");
+        matches!(answer, Reply::Error(text) if text.ends_with("upgrade this replica"))
+    };
+    let mut client = primary.connect();
+    run(&mut client, "SET k v");
+    assert!(!is_refused());
+    run(&mut client, "MOVE k 1");
+    assert!(poll(|| is_refused().then_some(())).is_some());
+    await_same(&primary, &Node::replica_of(&primary, ""));
+    run(&mut client, "SWAPDB 0 1");
+    assert!(poll(|| (!is_refused()).then_some(())).is_some());
 }

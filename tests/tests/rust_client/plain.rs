@@ -103,3 +103,15 @@ fn a_subscriber_may_switch_to_resp3() {
     assert_eq!(connect(&server).publish(b"d", b"m").unwrap(), 1);
     assert!(subscriber.recv_message().unwrap().is_message());
 }
+
+#[test]
+fn a_url_names_the_database() {
+    let server = kevy_tests::server::Spec::threads(2).start();
+    let open = |database: u32| {
+        kevy_client::Connection::connect(&format!("redis://127.0.0.1:{}/{database}", server.port()))
+    };
+    open(3).unwrap().set(b"k", b"v").unwrap();
+    assert_eq!(open(0).unwrap().get(b"k").unwrap(), None);
+    assert_eq!(open(3).unwrap().get(b"k").unwrap(), Some(b"v".to_vec()));
+    assert!(open(16).is_err());
+}

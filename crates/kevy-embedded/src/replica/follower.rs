@@ -66,6 +66,7 @@ impl<'a> Follower<'a> {
             let mut capabilities = Capabilities::default();
             capabilities.publications = index == 0;
             capabilities.members = true;
+            capabilities.databases = true;
             sink.set_capabilities(capabilities);
             self.streams.push(Stream {
                 sink,

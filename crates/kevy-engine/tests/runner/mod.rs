@@ -4,6 +4,7 @@ use bytes::BytesMut;
 use kevy_engine::commands::CommandIndex;
 use kevy_engine::keyspace::ExpiryMode;
 use kevy_engine::{Context, Effects, Keyspace};
+use kevy_proto::log::split_effect;
 use kevy_proto::resp::{Args, Encoder, RespVersion};
 use kevy_proto::time::{Instant, Now, UnixMillis};
 use std::sync::LazyLock;
@@ -31,6 +32,8 @@ pub(crate) fn run_args(keyspace: &mut Keyspace, effects: &mut Effects, args: Arg
 
 pub(crate) fn replay(keyspace: &mut Keyspace, effects: &Effects) {
     for effect in effects.iter() {
+        let (database, effect) = split_effect(effect);
+        keyspace.select(database);
         let is_done = run_args(keyspace, &mut Effects::off(), effect);
         assert!(is_done, "{effect:?}");
     }

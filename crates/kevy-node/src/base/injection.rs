@@ -22,6 +22,8 @@ pub enum Mutation {
     IgnoredLedger,
     /// Under `everysec` and `no` a reply does not wait until the kernel has its entry.
     ReplyBeforeWrite,
+    /// A replica skips `SWAPDB`.
+    SkippedSwap,
     /// A replica does not keep its old copy during a resync.
     NoCheckpoint,
     /// A primary shows writes that it gave up on, although no majority has them.

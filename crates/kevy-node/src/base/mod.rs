@@ -101,7 +101,7 @@ impl Env {
     }
 
     pub(crate) fn set_databases(&mut self, count: u32) {
-        self.databases = count;
+        self.databases = count.max(1);
     }
 
     #[inline]

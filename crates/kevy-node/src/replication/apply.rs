@@ -4,7 +4,7 @@ use super::config::share;
 use super::events::Event;
 use super::node::NodeMessage;
 use super::{Context, Replication, Role};
-use crate::base::{Env, NodeEvent};
+use crate::base::{Env, Mutation, NodeEvent};
 use crate::durability::Log;
 use crate::store::{Dependencies, Waiting, key_of};
 use bytes::BytesMut;
@@ -226,6 +226,9 @@ impl Replication {
             return cx.scripts.replay_libraries(args);
         }
         if key_of(args).is_none() {
+            if cx.env.is_mutant(Mutation::SkippedSwap) && args.at(0) == b"SWAPDB" {
+                return true;
+            }
             cx.stores.own().prepare_for_flush(cx.env.now());
             cx.clients.invalidate_all_caches(cx.env);
         }

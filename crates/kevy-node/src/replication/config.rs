@@ -39,6 +39,7 @@ pub(super) fn new_sink(env: &mut Env, position: Option<Position>) -> Sink {
     let mut capabilities = Capabilities::default();
     capabilities.publications = env.id() == ShardId(0);
     capabilities.members = !env.elects();
+    capabilities.databases = true;
     sink.set_capabilities(capabilities);
     sink
 }

@@ -103,6 +103,11 @@ impl Replication {
         self.source.set_members(members);
     }
 
+    /// Says whether replicas must know other databases than 0.
+    pub(crate) fn set_has_databases(&mut self, has_databases: bool) {
+        self.source.set_has_databases(has_databases);
+    }
+
     /// Forgets the members that were learned of: this node was told to follow `upstream`, or to lead.
     pub(super) fn restart_discovery(&mut self, env: &mut Env, upstream: Option<&Upstream>) {
         self.close_probes(env, |_| true);

@@ -31,6 +31,7 @@ impl Shard {
         }
         self.expire();
         self.wake_claimers();
+        self.look_after_databases();
         let keyspace = &self.own_store().keyspace;
         let (keys, used_bytes) = (keyspace.len(), keyspace.used_bytes());
         self.plan_compaction();
@@ -39,6 +40,23 @@ impl Shard {
         self.with_log(|log, env, stores, _| log.want_snapshot_if_due(env, stores));
         self.metrics.stats().mark_stale();
         self.stores.release();
+    }
+
+    fn look_after_databases(&mut self) {
+        let count = self.env.databases();
+        let keyspace = &self.own_store().keyspace;
+        let has_databases = keyspace.database_after(0).is_some();
+        let hidden = keyspace.database_after(count - 1);
+        if let Some(replication) = &mut self.replication {
+            replication.set_has_databases(has_databases);
+        }
+        let was_told = std::mem::replace(&mut self.lifecycle.has_hidden_database, hidden.is_some());
+        if let Some(database) = hidden.filter(|_| !was_told) {
+            tracing::warn!(
+                shard = self.env.id().0,
+                "Database {database} has keys, which are kept, but clients can select only {count} databases. Raise the setting databases"
+            );
+        }
     }
 
     /// How often the shard looks after what nobody asked for: expired keys, idle clients (`hz`).

@@ -83,6 +83,8 @@ struct Lifecycle {
     /// Messages that wait until this shard serves.
     early: Vec<(ShardId, Message)>,
     next_cron: Instant,
+    /// A database has keys that clients cannot select, and the log has said so.
+    has_hidden_database: bool,
     memory: memory::Memory,
     shutdown: Shutdown,
     departure: Option<Departure>,

@@ -106,6 +106,11 @@ impl Source {
         }
     }
 
+    /// While there are keys in other databases than 0, a replica that cannot apply them is refused.
+    pub fn set_has_databases(&mut self, has_databases: bool) {
+        self.has_databases = has_databases;
+    }
+
     /// A replica asks for the stream.
     pub fn handle_handshake(&mut self, link: LinkId, handshake: &Handshake, now: Instant) {
         let greets = |open: &Link| matches!(open.state, LinkState::Greeting);
@@ -120,6 +125,11 @@ impl Source {
             .is_some_and(|open| open.capabilities.members)
         {
             self.tell_members(link);
+        }
+        let lacks_databases = |open: &Link| !open.capabilities.databases;
+        if self.has_databases && self.links.get(&link).is_some_and(lacks_databases) {
+            let text = "ERR the primary has keys in other databases than 0: upgrade this replica";
+            return self.refuse(link, text, CloseReason::Refused);
         }
         if let Err(text) = self.admit(handshake) {
             return self.refuse(link, &text, CloseReason::Refused);

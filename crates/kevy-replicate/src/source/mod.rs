@@ -209,6 +209,8 @@ pub struct Source {
     members: Option<Members>,
     /// How many members must have a write before other replicas count.
     members_needed: usize,
+    /// There are keys in other databases than 0.
+    has_databases: bool,
 }
 
 #[derive(Debug)]
@@ -236,6 +238,7 @@ impl Source {
             events: VecDeque::new(),
             members: None,
             members_needed: 0,
+            has_databases: false,
         }
     }
 
