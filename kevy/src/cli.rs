@@ -103,6 +103,13 @@ pub(crate) fn task() -> Task {
 
 fn parse(words: impl IntoIterator<Item = OsString>) -> Result<CommandLine, clap::Error> {
     let is_subcommand = |word: &str| word == "help" || Subtask::has_subcommand(word);
+    let mut words: Vec<OsString> = words.into_iter().collect();
+    // The flags of the settings belong to the main command, so the subcommand goes behind them.
+    let is_setting =
+        |word: &OsString| word.as_encoded_bytes().starts_with(b"--") && word != "--help";
+    if words.get(1).is_some_and(|word| word == "check-config") && words.iter().any(is_setting) {
+        words[1..].rotate_left(1);
+    }
     CommandLine::try_parse_from(join_values(words, is_subcommand))
 }
 

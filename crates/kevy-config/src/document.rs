@@ -106,7 +106,7 @@ hold for flags and variables too.
 | `dbfilename`, `appenddirname`, `appendfilename` | name the files that the first start loads. With `appendonly no` only `dbfilename` counts. In `kevy.toml` they are the list `[persistence] redis_files` |
 | `include` | reads other files, at most 64; the last part of the path may have wildcards. `CONFIG REWRITE` refuses such a file |
 | other directives of Redis and Valkey | are ignored, and listed in one warning. kevy stays in the foreground, logs to standard error, and writes no pid file |
-| an unknown directive, or a value that kevy does not have, such as `port 0` | is a fault |
+| an unknown directive, or a value that kevy does not have | is a fault |
 ";
 
 const TABLE_HEAD: &str = "

@@ -95,6 +95,7 @@ mod tests {
     /// A value that the row does not have by default.
     fn other_value(row: &Directive) -> String {
         match &row.kind {
+            Kind::Integer { .. } if row.name == "port" => "1".into(),
             Kind::Integer { min, .. } => {
                 let default: i64 = row.default_toml().map_or(0, |text| text.parse().unwrap());
                 let other = if default == *min { min + 1 } else { *min };

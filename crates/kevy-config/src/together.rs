@@ -9,6 +9,7 @@ impl Draft {
     /// Judges the settings as a whole, once `threads` is known.
     pub(super) fn check_together(&mut self) {
         self.check_accept_shards();
+        self.check_no_port();
         self.check_cluster_ports();
         self.check_replication();
         self.check_membership();
@@ -25,6 +26,22 @@ impl Draft {
                 format!("give an integer from 1 to {threads}, or more threads"),
             ),
             Some(_) | None => {}
+        }
+    }
+
+    fn check_no_port(&mut self) {
+        let settings = &self.settings;
+        let needs_port = settings.server.unixsocket.is_none()
+            || settings.cluster.enabled
+            || settings.replicates()
+            || settings.has_scopes();
+        if settings.server.port == 0 && needs_port && !self.any_faulty(&["unixsocket"]) {
+            self.fault(
+                self.origin_of(&["port"]),
+                "port 0 turns TCP off, which only a standalone server with a unixsocket can do"
+                    .into(),
+                "give a port from 1 to 65535",
+            );
         }
     }
 

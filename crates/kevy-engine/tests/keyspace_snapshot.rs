@@ -72,7 +72,10 @@ fn change(keyspace: &mut Keyspace, effects: &mut Effects, databases: u64, rng: &
         1 | 2 => vec!["SWAPDB", &one, &other],
         3..10 => vec!["MOVE", &key, &one],
         10..15 => vec!["COPY", &key, "l1", "DB", &one, "REPLACE"],
-        _ => return _ = run_args(keyspace, effects, random_request(rng).args()),
+        _ => {
+            run_args(keyspace, effects, random_request(rng).args());
+            return;
+        }
     };
     let request = RequestBuffer::from_slices(words.iter().map(|word| word.as_bytes()));
     run_args(keyspace, effects, request.args());

@@ -29,7 +29,8 @@ pub(crate) type ListenersByShard = Vec<Vec<Listener>>;
 pub(crate) fn bind(settings: &Settings) -> Result<ListenersByShard, StartError> {
     let mut by_shard: ListenersByShard = (0..settings.server.threads).map(|_| Vec::new()).collect();
     let accepting = usize::from(settings.accepting_shards());
-    for &ip in &settings.server.bind {
+    let has_port = settings.server.port != 0;
+    for &ip in settings.server.bind.iter().filter(|_| has_port) {
         let address = SocketAddr::new(ip, settings.server.port);
         bind_shared(settings, address, &mut by_shard[..accepting])?;
     }
@@ -271,6 +272,17 @@ mod tests {
     use kevy_node::settings::ReplicationRole;
     use std::net::{TcpListener, TcpStream};
     use std::time::Duration;
+
+    #[test]
+    fn port_0_leaves_only_the_unix_socket() {
+        let (directory, mut settings) = (tempfile::tempdir().unwrap(), settings(2));
+        let path = directory.path().join("socket");
+        settings.server.port = 0;
+        settings.server.unixsocket = Some(path.to_str().unwrap().into());
+        let listeners = bind(&settings).unwrap();
+        assert_eq!(listeners.iter().map(Vec::len).collect::<Vec<_>>(), [1, 0]);
+        UnixStream::connect(path).unwrap();
+    }
 
     /// Settings for a port that was free a moment ago.
     fn settings(threads: u16) -> Settings {

@@ -221,3 +221,50 @@ fn a_message_to_oneself_in_a_transaction_follows_its_reply() {
         b">3\r\n$7\r\nmessage\r\n$7\r\nchannel\r\n$1\r\nm\r\n"
     );
 }
+
+#[test]
+fn a_message_to_oneself_precedes_later_replies_also_after_unsubscribing() {
+    let server = Spec::threads(2).start();
+    let mut client = server.connect();
+    client.run("HELLO 3");
+    client.run("SUBSCRIBE channel");
+    let lines = b"MULTI\r\nPUBLISH channel m\r\nUNSUBSCRIBE\r\nEXEC\r\nGET k\r\n";
+    client.send(lines).expect("sent");
+    let frames = [0; 6].map(|_| client.read_bytes().expect("a frame"));
+    assert!(frames[4].starts_with(b">3\r\n$7\r\nmessage"), "{frames:?}");
+    assert_eq!(frames[5], b"_\r\n");
+}
+
+#[test]
+fn processed_commands_are_those_that_ran_also_in_scripts() {
+    let server = Spec::threads(2).start();
+    let mut client = server.connect();
+    for line in [
+        "CONFIG RESETSTAT",
+        "NOSUCH",
+        "GET",
+        "MULTI",
+        "SET a 1",
+        "EXEC",
+    ] {
+        client.run(line);
+    }
+    client.ask(&["EVAL", "return redis.call('GET', 'a')", "0"]);
+    assert_eq!(
+        crate::info(&mut client, "stats", "total_commands_processed"),
+        "6"
+    );
+}
+
+#[test]
+fn cjson_can_keep_empty_arrays() {
+    let script = r#"cjson.decode_array_with_array_mt(true)
+        local value = cjson.decode('[[],{},[1]]')
+        value[1].x = 1
+        return cjson.encode(value) .. tostring(pcall(function() getmetatable(value).x = 1 end))"#;
+    let reply = Spec::threads(1)
+        .start()
+        .connect()
+        .ask(&["EVAL", script, "0"]);
+    assert_eq!(reply.text(), "[[],{},[1]]false");
+}

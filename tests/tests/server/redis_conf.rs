@@ -103,3 +103,16 @@ fn authentication_is_answered_as_by_a_redis_without_a_password() {
     );
     assert_eq!(kevy.run("CLIENT GETNAME").text(), "a");
 }
+
+#[test]
+fn check_config_takes_settings_behind_it() {
+    let files = [(
+        "redis.conf",
+        "appendonly yes\nloglevel nothing\nport 0\nunixsocket s",
+    )];
+    let converted = run_kevy(&["check-config", "redis.conf", "--hz", "30"], &files);
+    for line in ["hz = 30", "loglevel = \"warning\"", "port = 0"] {
+        let mut lines = converted.stdout.lines();
+        assert!(lines.any(|found| found == line), "{line}: {converted:?}");
+    }
+}

@@ -21,13 +21,13 @@ pub(super) static ROWS: [Directive; 19] = [
         env: Some("KEVY_PORT"),
         name: "port",
         kind: Kind::Integer {
-            min: 1,
+            min: 0,
             max: 65535,
             unit: "",
             field: number!(server.port: u16),
         },
         live: Live::Fixed("Unable to listen on this port before a restart"),
-        about: "TCP port for every client and every command.",
+        about: "TCP port for every client and every command. 0: none, for a standalone server with a unixsocket.",
         ..ROW
     },
     Directive {

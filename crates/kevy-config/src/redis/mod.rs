@@ -99,6 +99,9 @@ pub(super) fn is_known(name: &str) -> bool {
 impl Draft {
     /// Takes over one directive; `name` is in lower case, and the words of `value` are separated by spaces.
     pub(super) fn set_by_name(&mut self, name: &str, value: &str, origin: Origin) {
+        // kevy always logs what needs attention.
+        let is_silent = name == "loglevel" && value.eq_ignore_ascii_case("nothing");
+        let value = if is_silent { "warning" } else { value };
         if let Some(row) = Directive::by_name(name.as_bytes()) {
             self.set_as(row, name, &row.in_own_units(value, name), origin.clone());
             if row.name == "appendonly" {

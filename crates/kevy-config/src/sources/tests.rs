@@ -154,11 +154,11 @@ const FILE_FAULTS: [(&str, &str); 15] = [
     ),
     (
         "[server]\nport = 0",
-        "2: [server] port cannot be \"0\"; give an integer from 1 to 65535",
+        "2: port 0 turns TCP off, which only a standalone server with a unixsocket can do; give a port from 1 to 65535",
     ),
     (
         "[server]\nport = \"6004\"",
-        "2: [server] port cannot be a string; give an integer from 1 to 65535",
+        "2: [server] port cannot be a string; give an integer from 0 to 65535",
     ),
     (
         "[cluster]\nenabled = 1",
@@ -227,7 +227,7 @@ fn all_faults_of_all_sources_come_at_once() {
     assert_eq!(
         faults(&inputs),
         [
-            "kevy.toml:2: [server] port cannot be \"70000\"; give an integer from 1 to 65535",
+            "kevy.toml:2: [server] port cannot be \"70000\"; give an integer from 0 to 65535",
             "kevy.toml:3: unknown key [server] maxclient; did you mean maxclients?",
             "KEVY_PROT: unknown environment variable; did you mean KEVY_PORT?",
             "KEVY_THREADS: [server] threads cannot be \"many\"; give an integer from 0 to 1024",

@@ -357,6 +357,33 @@ impl<'a> Stack<'a> {
         Ok(())
     }
 
+    /// Pops a table, and makes it the metatable of a writable table.
+    pub(crate) fn set_metatable(&mut self, table: Slot) -> Result<(), Raised> {
+        assert!(self.is_table(self.top));
+        self.begin_store(table, 1)?;
+        // SAFETY: both slots have tables, and `begin_store` has checked the rest. It allocates nothing.
+        unsafe { ffi::lua_setmetatable(self.raw, table) };
+        Ok(())
+    }
+
+    /// Pushes the metatable of a table, if it has one.
+    #[inline]
+    pub(crate) fn push_metatable(&mut self, table: Slot) -> Result<Option<Slot>, Raised> {
+        assert!(self.is_table(table));
+        self.reserve(1)?;
+        // SAFETY: the slot has a table, and there is room for the one value that may be pushed.
+        let has_one = unsafe { ffi::lua_getmetatable(self.raw, table) } != 0;
+        self.top += c_int::from(has_one);
+        Ok(has_one.then_some(self.top))
+    }
+
+    /// What `#` says of a table.
+    pub(crate) fn length(&self, table: Slot) -> usize {
+        assert!(self.is_table(table));
+        // SAFETY: the slot has a table.
+        unsafe { ffi::lua_objlen(self.raw, table) }
+    }
+
     pub(crate) fn set_read_only(&mut self, table: Slot, is_read_only: bool) {
         assert!(self.has(table));
         // SAFETY: the slot exists.

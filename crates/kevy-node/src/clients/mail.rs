@@ -93,7 +93,8 @@ impl Clients {
 
     /// The session is about to change its subscriptions within `EXEC`. Of what that has published so far it gets what it
     /// listens to now.
-    pub(crate) fn address_own_messages(&mut self, env: &Env, session: &Session) {
+    pub(crate) fn address_own_messages(&mut self, env: &Env, session: &mut Session) {
+        session.has_own_mail = true;
         let mut messages = BytesMut::new();
         for (to, mail) in &mut self.post.outgoing {
             if *to == env.id()

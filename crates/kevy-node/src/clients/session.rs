@@ -66,6 +66,8 @@ pub struct Session {
     pub(crate) queue: Option<Box<Queue>>,
     /// What it wants to hear of for its cache, if it tracks.
     pub(crate) tracking: Option<Box<Tracking>>,
+    /// Its last `EXEC` may have mailed it messages, which precede later replies although it has unsubscribed.
+    pub(crate) has_own_mail: bool,
     /// Whether it sees every command (`MONITOR`).
     pub(crate) is_monitor: bool,
     /// The keys it watches, whoever owns them.
@@ -186,6 +188,7 @@ impl Session {
             input: BytesMut::new(),
             queue: None,
             tracking: None,
+            has_own_mail: false,
             is_monitor: false,
             watched: BTreeSet::new(),
             blocked: None,
@@ -266,7 +269,7 @@ impl Session {
     /// Whether other clients' commands add to its output.
     #[inline]
     pub(crate) fn is_listening(&self) -> bool {
-        self.tracking.is_some() || self.is_monitor || self.subscribed.any()
+        self.tracking.is_some() || self.is_monitor || self.has_own_mail || self.subscribed.any()
     }
 
     /// Whether a request blocks it until there is something for it.

@@ -88,6 +88,7 @@ impl Shard {
             self.clients
                 .deliver_mail_beside(&mut self.env, &self.metrics, &self.stores, session);
         }
+        session.has_own_mail = false;
         next
     }
 

@@ -243,7 +243,6 @@ impl Shard {
     ) {
         session.client.last_request = self.env.now().monotonic;
         session.client.requests += 1;
-        self.metrics.stats().commands_processed += 1;
         if found.is_err() && is_cross_protocol(args) {
             tracing::warn!(
                 address = session.peer.address,

@@ -127,7 +127,6 @@ impl Shard {
         session.client.last_request = self.env.now().monotonic;
         session.client.requests += 1;
         session.client.last_command = command.name;
-        self.metrics.stats().commands_processed += 1;
         self.metrics.stats().count_call(index);
         self.metrics.measure(&self.env, index, args.len());
         let call = Call {

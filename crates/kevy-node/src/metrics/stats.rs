@@ -152,6 +152,7 @@ impl Stats {
     /// Counts a call of the command with this number.
     #[inline]
     pub fn count_call(&mut self, index: usize) {
+        self.commands_processed += 1;
         if let Some(command) = self.command(index) {
             command.calls += 1;
         }

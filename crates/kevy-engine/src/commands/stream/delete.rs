@@ -69,6 +69,8 @@ pub(super) struct Removal {
     pub(super) left: u64,
     /// Entries that were deleted one by one, after the trim.
     deleted: Vec<StreamId>,
+    /// If a trim has deleted them: the last id, and the highest deleted one, which a trim leaves as it is.
+    kept_ids: Option<(StreamId, StreamId)>,
     /// Groups, and what no longer pends in each.
     released: Vec<(Vec<u8>, Vec<StreamId>)>,
 }
@@ -99,7 +101,12 @@ impl Removal {
         }
         let entries = stream.entries_mut();
         (removal.trimmed, removal.left) = (entries.trim(trim), entries.len());
+        let highest = entries.max_deleted_id();
         removal.deleted.retain(|id| entries.delete(*id));
+        if entries.max_deleted_id() != highest {
+            entries.restore_max_deleted_id(highest);
+            removal.kept_ids = Some((entries.last_id(), highest));
+        }
         removal
     }
 
@@ -118,6 +125,16 @@ impl Removal {
             emit_with_ids(effects, &[b"XACK", key, name], ids);
         }
         emit_with_ids(effects, &[b"XDEL", key], &self.deleted);
+        if let Some((last, deleted)) = self.kept_ids {
+            let (last, deleted) = (last.text(), deleted.text());
+            effects.emit(&[
+                b"XSETID",
+                key,
+                last.as_bytes(),
+                b"MAXDELETEDID",
+                deleted.as_bytes(),
+            ]);
+        }
     }
 }
 

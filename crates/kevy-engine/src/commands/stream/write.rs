@@ -377,6 +377,8 @@ fn xsetid(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let last_id = id::parse(args.at(2))?;
     let (added, max_deleted_id) = setid_options(args, last_id)?;
     let is_replayed = is_replayed(cx.keyspace);
+    // From a client the id 0-0 says nothing.
+    let max_deleted_id = max_deleted_id.filter(|id| *id != StreamId::MIN || is_replayed);
     let set = |stream: &mut Stream, _: &EncodingLimits| {
         if last_id < stream.entries().max_deleted_id() && !is_replayed {
             return Err(ErrorReply::text(
@@ -408,12 +410,12 @@ fn xsetid(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// Reads `[ENTRIESADDED n] [MAXDELETEDID id]`; the id 0-0 says nothing.
+/// Reads `[ENTRIESADDED n] [MAXDELETEDID id]`.
 fn setid_options(
     args: Args<'_>,
     last_id: StreamId,
 ) -> Result<(Option<i64>, Option<StreamId>), ErrorReply> {
-    let (mut added, mut max_deleted_id) = (None, StreamId::MIN);
+    let (mut added, mut max_deleted_id) = (None, None);
     let mut at = 3;
     while at < args.len() {
         if at + 1 == args.len() {
@@ -427,8 +429,8 @@ fn setid_options(
             }
             added = Some(count);
         } else if is_option(args, at, "maxdeletedid") {
-            max_deleted_id = id::parse(value)?;
-            if last_id < max_deleted_id {
+            max_deleted_id = Some(id::parse(value)?);
+            if Some(last_id) < max_deleted_id {
                 return Err(ErrorReply::text(
                     "ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id",
                 ));
@@ -438,6 +440,5 @@ fn setid_options(
         }
         at += 2;
     }
-    let max_deleted_id = Some(max_deleted_id).filter(|id| *id != StreamId::MIN);
     Ok((added, max_deleted_id))
 }

@@ -195,6 +195,11 @@ impl Entries {
         }
     }
 
+    /// Takes back that deletions have raised the highest deleted id.
+    pub(crate) fn restore_max_deleted_id(&mut self, id: StreamId) {
+        self.max_deleted_id = id;
+    }
+
     /// Removes an entry; says whether it was there.
     pub fn delete(&mut self, id: StreamId) -> bool {
         let Some(place) = self.get(id).map(|entry| entry.place) else {

@@ -243,6 +243,19 @@ impl<'a> Decoder<'a> {
     }
 
     fn array(&mut self, stack: &mut Stack<'_>, depth: usize) -> Result<Slot, Raised> {
+        let table = self.elements(stack, depth)?;
+        if self.options.marks_arrays {
+            let metatable = stack.push_table(0, 1)?;
+            stack.set_field_with(metatable, super::ARRAY_MARK, |stack| {
+                stack.push(Value::Boolean(true))
+            })?;
+            stack.set_read_only(metatable, true);
+            stack.set_metatable(table)?;
+        }
+        Ok(table)
+    }
+
+    fn elements(&mut self, stack: &mut Stack<'_>, depth: usize) -> Result<Slot, Raised> {
         let mut token = self.token();
         if matches!(token.0, Token::ArrayEnd) {
             return stack.push(Value::Table);

@@ -29,6 +29,16 @@ fn refused(value: Value<'_>, why: &str) -> Raised {
     Raised::text(format!("Cannot serialise {}: {why}", value.type_name()))
 }
 
+fn is_marked_array(stack: &mut Stack<'_>, table: Slot) -> Result<bool, Raised> {
+    let Some(metatable) = stack.push_metatable(table)? else {
+        return Ok(false);
+    };
+    let mark = stack.push_field(metatable, super::ARRAY_MARK)?;
+    let is_marked = !matches!(stack.get(mark), Value::Nil | Value::Boolean(false));
+    stack.truncate(metatable - 1);
+    Ok(is_marked)
+}
+
 impl Encoder<'_> {
     fn value(&mut self, stack: &mut Stack<'_>, slot: Slot, depth: usize) -> Result<(), Raised> {
         match stack.get(slot) {
@@ -37,10 +47,7 @@ impl Encoder<'_> {
             Value::Boolean(false) => self.json.extend_from_slice(b"false"),
             Value::Number(number) => self.number(number)?,
             Value::String(text) => self.string(text)?,
-            Value::Table => match self.array_length(stack, slot, depth + 1)? {
-                0 => self.object(stack, slot, depth + 1)?,
-                length => self.array(stack, slot, length, depth + 1)?,
-            },
+            Value::Table => self.table(stack, slot, depth + 1)?,
             other => return Err(refused(other, "type not supported")),
         }
         check_size(self.json.len())
@@ -88,20 +95,26 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    /// The length of an array, whose keys are all whole and positive with not too many holes; 0 for an object.
-    #[inline(never)]
-    fn array_length(
-        &self,
-        stack: &mut Stack<'_>,
-        table: Slot,
-        depth: usize,
-    ) -> Result<usize, Raised> {
-        let options = self.options;
-        if depth > options.encode_depth.min(MAX_DEPTH) {
+    #[inline]
+    fn table(&mut self, stack: &mut Stack<'_>, table: Slot, depth: usize) -> Result<(), Raised> {
+        if depth > self.options.encode_depth.min(MAX_DEPTH) {
             return Err(Raised::text(format!(
                 "Cannot serialise, excessive nesting ({depth})"
             )));
         }
+        if is_marked_array(stack, table)? {
+            return self.array(stack, table, stack.length(table), depth);
+        }
+        match self.array_length(stack, table)? {
+            0 => self.object(stack, table, depth),
+            length => self.array(stack, table, length, depth),
+        }
+    }
+
+    /// The length of an array, whose keys are all whole and positive with not too many holes; 0 for an object.
+    #[inline(never)]
+    fn array_length(&self, stack: &mut Stack<'_>, table: Slot) -> Result<usize, Raised> {
+        let options = self.options;
         let (mut items, mut largest) = (0usize, 0);
         stack.for_each_pair(table, |stack, key| {
             largest = index_of(stack.get(key)).map_or(0, |index| index.max(largest));
@@ -128,8 +141,11 @@ impl Encoder<'_> {
         length: usize,
         depth: usize,
     ) -> Result<(), Raised> {
+        self.json.push(b'[');
         for index in 1..=length as i32 {
-            self.json.push(if index == 1 { b'[' } else { b',' });
+            if index > 1 {
+                self.json.push(b',');
+            }
             let element = stack.push_element(table, index)?;
             self.value(stack, element, depth)?;
             stack.pop();

@@ -16,6 +16,7 @@ const MAX_PRECISION: i32 = 14;
 
 /// What may be configured.
 #[derive(Clone, Copy, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent switches")]
 pub(crate) struct Options {
     /// Whether an array with too many holes is written as an object.
     convert_sparse: bool,
@@ -27,7 +28,12 @@ pub(crate) struct Options {
     keep_buffer: bool,
     encode_invalid: InvalidNumbers,
     decode_invalid: bool,
+    /// Whether a decoded array gets a metatable with [`ARRAY_MARK`].
+    marks_arrays: bool,
 }
+
+/// A table whose metatable has this field is written as an array, also if it is empty.
+const ARRAY_MARK: &str = "__is_cjson_array";
 
 /// What becomes of numbers that JSON does not have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,13 +55,14 @@ impl Default for Options {
             keep_buffer: true,
             encode_invalid: InvalidNumbers::Refused,
             decode_invalid: true,
+            marks_arrays: false,
         }
     }
 }
 
 impl Options {
     /// As the table of an instance of `cjson.new` holds them.
-    fn to_numbers(self) -> [usize; 9] {
+    fn to_numbers(self) -> [usize; 10] {
         [
             self.convert_sparse.into(),
             self.sparse_ratio,
@@ -66,10 +73,11 @@ impl Options {
             self.keep_buffer.into(),
             self.encode_invalid as usize,
             self.decode_invalid.into(),
+            self.marks_arrays.into(),
         ]
     }
 
-    fn from_numbers(numbers: [usize; 9]) -> Self {
+    fn from_numbers(numbers: [usize; 10]) -> Self {
         Self {
             convert_sparse: numbers[0] != 0,
             sparse_ratio: numbers[1],
@@ -84,6 +92,7 @@ impl Options {
                 _ => InvalidNumbers::Null,
             },
             decode_invalid: numbers[8] != 0,
+            marks_arrays: numbers[9] != 0,
         }
     }
 
@@ -93,7 +102,7 @@ impl Options {
         if stack.get(table) != Value::Table {
             return Ok((context.run.json, None));
         }
-        let mut numbers = [0; 9];
+        let mut numbers = [0; 10];
         for (index, number) in (1..).zip(&mut numbers) {
             let element = stack.push_element(table, index)?;
             *number = stack.number(element).unwrap_or_default() as usize;
@@ -146,6 +155,11 @@ const FUNCTIONS: &[(&str, Callback)] = &[
     ("decode_invalid_numbers", |stack, context| {
         configure(stack, context, |options, given| {
             Ok(vec![switch(given, &mut options.decode_invalid)?])
+        })
+    }),
+    ("decode_array_with_array_mt", |stack, context| {
+        configure(stack, context, |options, given| {
+            Ok(vec![switch(given, &mut options.marks_arrays)?])
         })
     }),
     ("encode_invalid_numbers", |stack, context| {
