@@ -4,6 +4,7 @@
 
 mod flags;
 
+use crate::backup::Backup;
 use crate::check::Check;
 use crate::export::Export;
 use crate::import::Import;
@@ -25,6 +26,8 @@ pub(crate) enum Task {
     Import(Import),
     /// Make an RDB file of a data directory.
     Export(Export),
+    /// Make an RDB file of a running server.
+    Backup(Backup),
     /// Look through a data directory.
     Check(Check),
     /// Everything asked for is done, or faults were reported.
@@ -58,6 +61,8 @@ enum Subtask {
     Import(Import),
     /// Make a Redis RDB file of a data directory
     Export(Export),
+    /// Make a Redis RDB file of a running server, as it is at one moment
+    Backup(Backup),
     /// Look through the data directory of a stopped server: exit code 0 if it is whole, 1 if not
     Check(Check),
 }
@@ -80,11 +85,14 @@ pub(crate) fn task() -> Task {
     let file = line.file.or(line.config);
     let is_plain = file.is_none() && line.directives.0.is_empty();
     let checked = match line.command {
-        Some(Subtask::Import(_) | Subtask::Export(_) | Subtask::Check(_)) if !is_plain => {
+        Some(Subtask::Import(_) | Subtask::Export(_) | Subtask::Backup(_) | Subtask::Check(_))
+            if !is_plain =>
+        {
             return Task::Leave(misplaced_flags());
         }
         Some(Subtask::Import(import)) => return Task::Import(import),
         Some(Subtask::Export(export)) => return Task::Export(export),
+        Some(Subtask::Backup(backup)) => return Task::Backup(backup),
         Some(Subtask::Check(check)) => return Task::Check(check),
         Some(Subtask::CheckConfig { path }) => Some(path),
         None => None,
@@ -116,7 +124,7 @@ fn parse(words: impl IntoIterator<Item = OsString>) -> Result<CommandLine, clap:
 /// Flags of a server stand before a subcommand that starts none: they would do nothing.
 fn misplaced_flags() -> ExitCode {
     eprintln!(
-        "kevy: check, import and export take their flags after the subcommand, and no server flags"
+        "kevy: backup, check, import and export take their flags after the subcommand, and no server flags"
     );
     ExitCode::from(EXIT_FAULTS)
 }

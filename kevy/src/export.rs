@@ -38,7 +38,7 @@ pub(crate) struct Export {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
-enum Target {
+pub(crate) enum Target {
     #[default]
     Redis,
     Valkey,
@@ -149,18 +149,26 @@ struct Written {
     version: FileVersion,
 }
 
-/// Writes the keys whose time has not come at `now` to a new file at `path`. It has that name once it is whole and durable.
+/// Writes the keys whose time has not come at `now` to a new file at `path`.
 fn write_rdb(contents: &Contents, path: &Path, now: UnixMillis) -> Result<Written, TransferError> {
+    write_new_file(path, |mut file| write_keys(contents, &mut file, path, now))
+}
+
+/// Lets `write` fill a new file, compressed if its name says so. It has that name once it is whole and durable.
+pub(crate) fn write_new_file<T>(
+    path: &Path,
+    write: impl FnOnce(&mut dyn Write) -> Result<T, TransferError>,
+) -> Result<T, TransferError> {
     let fault = TransferError::writing(path);
     let partial = partial_name(path);
     // What an export that was interrupted has left is of no use.
     let mut file = File::create(&partial).map_err(&fault)?;
     let written = if path.extension().is_some_and(|end| end == "gz") {
         let mut compressed = GzEncoder::new(&mut file, Compression::default());
-        write_keys(contents, &mut compressed, path, now)
+        write(&mut compressed)
             .and_then(|written| compressed.try_finish().map(|()| written).map_err(&fault))
     } else {
-        write_keys(contents, &mut file, path, now)
+        write(&mut file)
     };
     let written = written.and_then(|written| file.sync_all().map(|()| written).map_err(&fault));
     match written.and_then(|written| publish(&partial, path).map(|()| written)) {
@@ -217,7 +225,7 @@ fn write_keys(
         _ => version.unwrap_or(FileVersion::Redis7_0),
     };
     let mut writer = FileWriter::new(version);
-    about(&mut writer, now);
+    writer.origin(now);
     contents
         .libraries
         .codes()
@@ -247,13 +255,6 @@ fn write_keys(
         libraries,
         version,
     })
-}
-
-/// Says where the file comes from; Redis reads such lines and keeps none of them.
-fn about(writer: &mut FileWriter, now: UnixMillis) {
-    writer.aux(b"kevy-ver", env!("CARGO_PKG_VERSION").as_bytes());
-    writer.aux(b"redis-bits", b"64");
-    writer.aux(b"ctime", (now.0 / 1000).to_string().as_bytes());
 }
 
 #[cfg(test)]

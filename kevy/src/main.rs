@@ -2,6 +2,7 @@
 
 #![deny(unsafe_code)]
 
+mod backup;
 mod check;
 mod cli;
 mod export;
@@ -23,6 +24,7 @@ fn main() -> ExitCode {
         Task::Serve(configuration, file) => server::run(*configuration, file),
         Task::Import(import) => import.run(),
         Task::Export(export) => export.run(),
+        Task::Backup(backup) => backup.run(),
         Task::Check(check) => check.run(),
         Task::Leave(code) => code,
     }

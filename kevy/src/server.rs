@@ -6,12 +6,13 @@ use crate::glommio_host::entropy::HostEntropy;
 use crate::glommio_host::mesh::{Doorbell, MeshPort, mesh};
 use crate::glommio_host::network::{ConnectionCount, DOORBELL};
 use crate::glommio_host::{GlommioHost, HostParts, probe};
-use crate::import::{Preload, load_redis_files};
+use crate::import::{Preload, load_at_start};
 use crate::memory::BackgroundReclaimer;
 use crate::startup::cores::Plan;
 use crate::startup::ports::{self, ListenersByShard};
+use crate::startup::server_directory::ServerDirectory;
 use crate::startup::service_manager::{State, notify};
-use crate::startup::{StartError, config_file, data_directory, logging, signals, usage};
+use crate::startup::{StartError, config_file, logging, signals, usage};
 use futures_lite::future::block_on;
 use glommio::{ExecutorJoinHandle, LocalExecutorBuilder};
 use kevy_log::fs::FileDisk;
@@ -77,19 +78,22 @@ fn serve(mut settings: Settings, startup: Startup, process: Process) -> Result<(
     signals::ignore_harmless().map_err(StartError::while_doing("ignore signals"))?;
     let reclaimer = BackgroundReclaimer::start(settings.server.threads)
         .map_err(StartError::while_doing("start a thread"))?;
+    let directory = ServerDirectory::new(Path::new(&settings.server.dir), &startup.dbfilename);
     let common = Common {
+        directory: Arc::new(directory),
         startup,
         process,
         reclaimer,
     };
     probe::check_uring()?;
 
-    let _lock = if settings.persistence.aof {
-        Some(data_directory::lock(Path::new(&settings.server.dir))?)
-    } else {
-        // Nothing is written, so servers without a log may share a directory.
-        None
-    };
+    // Servers that write nothing may share a directory.
+    if settings.persistence.aof || !settings.persistence.save.is_empty() {
+        common.directory.lock()?;
+    }
+    if settings.persistence.aof {
+        common.directory.note_log_loaded();
+    }
     warn_if_open(&settings);
     let directory = PathBuf::from(&settings.server.dir);
     block_on(keep_shard_count(
@@ -108,6 +112,7 @@ fn serve(mut settings: Settings, startup: Startup, process: Process) -> Result<(
 
 /// What every shard gets of the process.
 struct Common {
+    directory: Arc<ServerDirectory>,
     startup: Startup,
     process: Process,
     reclaimer: BackgroundReclaimer,
@@ -121,7 +126,7 @@ fn open_and_run(mut settings: Settings, common: &Common) -> Result<Option<Restar
         &common.startup.optional_addresses,
     ))?;
     // Only now: a Redis that still has the port may still be writing its files.
-    let preload = load_redis_files(&settings, &common.startup.redis_files)?;
+    let preload = load_at_start(&settings, &common.startup, &common.directory)?;
     let journals = open_data(&settings)?;
     let member = Memories {
         election: remember_elections(&settings)?,
@@ -215,7 +220,7 @@ fn run_shards(
     settings: &Arc<Settings>,
     common: &Common,
     listeners: ListenersByShard,
-    (journals, preload): (Vec<JournalConfig>, Option<Preload>),
+    (journals, preload): (Vec<JournalConfig>, Vec<Preload>),
     member: &Memories,
 ) -> Result<Option<Restart>, StartError> {
     let addresses_for_replicas = addresses(&listeners, |door| door == Door::Replication);
@@ -234,7 +239,6 @@ fn run_shards(
         seat.config.scopes.clone_from(&member.scopes);
     }
     for (seat, journal) in seats.iter_mut().zip(journals) {
-        seat.parts.directory = Some(PathBuf::from(&settings.server.dir));
         seat.config.journal = Some(journal);
     }
     seats[0].preload = preload;
@@ -312,7 +316,9 @@ fn doorbells(shards: u16) -> io::Result<(Vec<Poll>, Arc<[Doorbell]>)> {
 struct Seat {
     parts: HostParts,
     config: ShardConfig,
-    preload: Option<Preload>,
+    preload: Vec<Preload>,
+    directory: Arc<ServerDirectory>,
+    stops_writes: bool,
     reclaimer: BackgroundReclaimer,
     doorbells: Arc<[Doorbell]>,
     shutdown_timeout: u64,
@@ -352,7 +358,7 @@ fn seats(
                 mesh,
                 clock,
                 may_spin: plan.may_spin(),
-                directory: None,
+                directory: Some(PathBuf::from(&settings.server.dir)),
                 segment: Arc::clone(&segments[usize::from(id)]),
                 segments: Arc::clone(&segments),
             },
@@ -367,7 +373,9 @@ fn seats(
                 election: None,
                 scopes: None,
             },
-            preload: None,
+            preload: Vec::new(),
+            directory: Arc::clone(&common.directory),
+            stops_writes: common.startup.stop_writes_on_bgsave_error,
             reclaimer: common.reclaimer.clone(),
             doorbells: Arc::clone(doorbells),
             shutdown_timeout: common.startup.shutdown_timeout,
@@ -403,9 +411,11 @@ impl Seat {
         shard.set_databases(self.databases);
         shard.set_credentials(self.credentials);
         shard.set_reclaimer(Box::new(self.reclaimer));
+        shard.set_data_directory(self.directory, self.stops_writes);
         let preloaded = self
             .preload
-            .map_or(Ok(()), |preload| preload.put_into(&mut shard));
+            .into_iter()
+            .try_for_each(|preload| preload.put_into(&mut shard));
         let result = match preloaded.and_then(|()| GlommioHost::new(self.parts)) {
             Ok(host) => {
                 let say_ready = move || {

@@ -42,6 +42,14 @@ pub(crate) enum TransferError {
         /// What the system says.
         error: io::Error,
     },
+    /// A server does not send its keys.
+    #[error("no backup from {address}: {error}")]
+    Server {
+        /// Where it was looked for.
+        address: String,
+        /// What the system or the server says.
+        error: io::Error,
+    },
     /// The data directory cannot be used.
     #[error(transparent)]
     Directory(#[from] StartError),

@@ -126,10 +126,7 @@ const LACKING: &[(&[&str], &str)] = &[
         ],
         "no modules",
     ),
-    (
-        &["psync", "replconf", "sync"],
-        "streams of replication have ports of their own",
-    ),
+    (&["psync"], "streams of replication have ports of their own"),
 ];
 
 fn lists(table: &[(&'static [&'static str], &'static str)]) -> BTreeSet<String> {

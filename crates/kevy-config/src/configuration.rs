@@ -6,7 +6,7 @@ use super::file::integer_text;
 use super::kind::toml_string;
 use super::redis::is_redis_conf;
 use super::sources::{ConfigFile, Draft, Inputs};
-use super::{Settings, shutdown_timeout};
+use super::{Settings, saving, shutdown_timeout};
 use core::fmt::Write as _;
 use core::net::IpAddr;
 use kevy_proto::log::MAX_DATABASES;
@@ -53,6 +53,10 @@ pub struct Startup {
     /// The first values of `masterauth` and `masteruser`.
     #[doc(hidden)]
     pub credentials: Credentials,
+    /// The RDB file in `dir` that a server without a log saves.
+    pub dbfilename: String,
+    /// The first value of `stop-writes-on-bgsave-error`.
+    pub stop_writes_on_bgsave_error: bool,
 }
 
 impl Default for Startup {
@@ -63,6 +67,8 @@ impl Default for Startup {
             shutdown_timeout: shutdown_timeout::DEFAULT_SECONDS,
             redis_files: REDIS_FILES.map(String::from).into(),
             credentials: Credentials::default(),
+            dbfilename: saving::DEFAULT_FILE.into(),
+            stop_writes_on_bgsave_error: true,
         }
     }
 }
@@ -118,6 +124,17 @@ impl Configuration {
             if line == "[replication]" {
                 text.push_str(&startup.credentials.to_toml());
             }
+            if line == "[persistence]" && startup.dbfilename != saving::DEFAULT_FILE {
+                let _ = writeln!(
+                    text,
+                    "{} = {}",
+                    saving::FILE_NAME,
+                    toml_string(&startup.dbfilename)
+                );
+            }
+            if line == "[persistence]" && !startup.stop_writes_on_bgsave_error {
+                let _ = writeln!(text, "{} = false", saving::STOP_WRITES_KEY);
+            }
             if line == "[persistence]" && startup.redis_files != REDIS_FILES {
                 let names: Vec<String> = startup
                     .redis_files
@@ -160,6 +177,24 @@ impl Draft {
                 let text = integer_text(value);
                 self.set_databases(text.as_deref().unwrap_or(value.type_str()), origin);
             }
+            ("persistence", saving::FILE_NAME) => {
+                match value.as_str().filter(|name| is_file_name(name)) {
+                    Some(name) => self.startup.dbfilename = name.into(),
+                    None => self.fault(
+                        origin,
+                        "[persistence] dbfilename is not the name of a file in dir".into(),
+                        "give a name such as \"dump.rdb\"",
+                    ),
+                }
+            }
+            ("persistence", saving::STOP_WRITES_KEY) => match value.as_bool() {
+                Some(stops) => self.startup.stop_writes_on_bgsave_error = stops,
+                None => self.fault(
+                    origin,
+                    format!("[persistence] {} is not a switch", saving::STOP_WRITES_KEY),
+                    "give true or false",
+                ),
+            },
             ("persistence", REDIS_FILES_KEY) => {
                 let names = value.as_array().and_then(|items| {
                     let names = items.iter().map(|item| item.get_ref().as_str());

@@ -98,12 +98,14 @@ hold for flags and variables too.
 
 | directive | in kevy |
 | --- | --- |
-| `appendonly no` | writes nothing if `save` is empty. Otherwise the log stays on, with a warning |
+| `appendonly no` | no log. With save points the data is saved as an RDB file ([PERSISTENCE.md](PERSISTENCE.md#without-the-log)); a server that replicates then keeps its log instead, with a warning |
 | `requirepass`, `user`, `aclfile`, `tls-*`, `rename-command` | refuse the start: kevy cannot give that protection. An empty password, `tls-port 0` and an unrestricted default user are accepted |
 | `protected-mode` | `yes` refuses the start if `bind` has an address that is not loopback. `no` in a `redis.conf` without `bind` listens on all addresses |
 | `replicaof host port` | follows the kevy, [Redis or Valkey](REPLICATION.md#following-a-redis-or-a-valkey) whose clients connect there. In `kevy.toml` it is `upstream = \"redis://host:port\"` |
 | `masterauth`, `masteruser` | are the password and the user for a Redis or Valkey that is followed; `primaryauth` and `primaryuser` mean the same. In `kevy.toml` they are keys of `[replication]`. `CONFIG SET` changes them for the next connection, and `CONFIG REWRITE` saves them |
 | `dbfilename`, `appenddirname`, `appendfilename` | name the files that the first start loads. With `appendonly no` only `dbfilename` counts. In `kevy.toml` they are the list `[persistence] redis_files` |
+| `dbfilename` | also names the file that a server without a log saves. In `kevy.toml` it is `[persistence] dbfilename` |
+| `stop-writes-on-bgsave-error` | `yes`, the default, refuses writes after a failed save of that file while there are save points. `CONFIG SET` changes it, but `CONFIG REWRITE` does not write it. In `kevy.toml` it is `[persistence] stop_writes_on_bgsave_error` |
 | `include` | reads other files, at most 64; the last part of the path may have wildcards. `CONFIG REWRITE` refuses such a file |
 | other directives of Redis and Valkey | are ignored, and listed in one warning. kevy stays in the foreground, logs to standard error, and writes no pid file |
 | an unknown directive, or a value that kevy does not have | is a fault |

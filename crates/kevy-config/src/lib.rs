@@ -66,6 +66,8 @@ pub mod replication;
 pub mod rewrite;
 pub mod save_points;
 #[doc(hidden)]
+pub mod saving;
+#[doc(hidden)]
 pub mod shutdown_timeout;
 pub mod sources;
 mod together;

@@ -382,9 +382,9 @@ mod tests {
             POLICIES,
         ),
         (
-            &["appendonly", "no"],
-            "appendonly",
-            "it applies at startup only; change the setting and restart kevy",
+            &["lfu-log-factor", "3"],
+            "lfu-log-factor",
+            "kevy supports only the default factor",
         ),
         (&["save", "900 1 5"], "save", "Invalid save parameters"),
         (

@@ -1,10 +1,12 @@
 //! A snapshot holds what was there when it began, whatever happens while it is taken; with the effects of what happened
-//! since it gives the state now.
+//! since it gives the state now. A dump holds the same as an RDB file.
 
 mod runner;
 
-use kevy_engine::keyspace::{RenameByName, SnapshotProgress};
+use kevy_engine::keyspace::{DumpProgress, DumpReader, RenameByName, SnapshotProgress};
 use kevy_engine::rdb::Encoded;
+use kevy_engine::rdb::file::{FileReader, FileVersion, FileWriter, Item, Step};
+use kevy_engine::value::EncodingLimits;
 use kevy_engine::{Effects, Keyspace};
 use kevy_proto::resp::RequestBuffer;
 use kevy_proto::rng::Rng;
@@ -138,4 +140,128 @@ fn a_snapshot_ends_with_the_keys_it_was_of() {
     keyspace.clear();
     let progress = keyspace.advance_snapshot(10, &mut Effects::on());
     assert_eq!(progress, SnapshotProgress::Gone);
+}
+
+/// A random request in one of three databases; now and then one that concerns whole databases.
+fn change_databases(keyspace: &mut Keyspace, rng: &mut Rng, flushes: bool) {
+    keyspace.select(rng.below(3) as u32);
+    let other = rng.below(3).to_string();
+    let request = |words: &[&str]| RequestBuffer::from_slices(words.iter().map(|it| it.as_bytes()));
+    let request = match rng.below(200) {
+        0 if flushes => request(&["FLUSHALL"]),
+        1..=3 if flushes => request(&["FLUSHDB"]),
+        4..=9 => request(&["SWAPDB", "1", &other]),
+        10..=19 => request(&["MOVE", "s1", &other]),
+        _ => random_request(rng),
+    };
+    run_args(keyspace, &mut Effects::off(), request.args());
+}
+
+/// Each key of a file with its database, deadline and value, in order.
+fn keys_of(file: &[u8]) -> Vec<(u64, Vec<u8>, Option<UnixMillis>, Vec<u8>)> {
+    let (mut reader, mut database, mut keys) =
+        (FileReader::new(EncodingLimits::default()), 0, Vec::new());
+    reader.push(file);
+    loop {
+        let start = reader.offset() as usize;
+        let (key, deadline) = match reader.next().expect("it is whole") {
+            Step::Item(Item::Key(found)) => (found.key.to_vec(), found.deadline),
+            Step::Item(Item::Database(number)) => {
+                database = number;
+                continue;
+            }
+            Step::Item(_) => continue,
+            Step::NeedsMore | Step::Ended => break,
+        };
+        keys.push((
+            database,
+            key,
+            deadline,
+            file[start..reader.offset() as usize].to_vec(),
+        ));
+    }
+    reader.end().expect("it is whole");
+    keys.sort();
+    keys
+}
+
+fn exported(keyspace: &Keyspace) -> Vec<u8> {
+    let mut writer = FileWriter::new(FileVersion::Redis7_4);
+    for database in keyspace.databases() {
+        writer.numbered_database(database, 0, 0);
+        for entry in keyspace.entries_of(database) {
+            writer.key(entry, NOW.unix.0).expect("the version suits");
+        }
+    }
+    writer.finish()
+}
+
+#[test]
+fn dumps_are_of_their_moments_beside_each_other_a_snapshot_and_flushes() {
+    for seed in 0..60 {
+        let (mut rng, mut keyspace) = (Rng::from_seed(seed), Keyspace::new(seed));
+        keyspace.set_database_count(3);
+        keyspace.set_large_value_bytes(1 + rng.below(40) as usize);
+        let mut dumps = Vec::new();
+        for _ in 0..2 {
+            (0..rng.below(400)).for_each(|_| change_databases(&mut keyspace, &mut rng, false));
+            let reader = DumpReader::new(FileVersion::Redis7_4, NOW.unix, usize::MAX);
+            keyspace.begin_dump(&reader);
+            dumps.push((
+                reader,
+                FileWriter::new(FileVersion::Redis7_4),
+                exported(&keyspace),
+            ));
+        }
+        keyspace.begin_snapshot();
+        while !dumps.is_empty() {
+            (0..rng.below(12)).for_each(|_| change_databases(&mut keyspace, &mut rng, true));
+            keyspace.advance_snapshot(rng.below(20) as usize, &mut Effects::on());
+            let at = rng.below(dumps.len() as u64) as usize;
+            let (records, progress) = keyspace.advance_dump(&dumps[at].0);
+            records
+                .iter()
+                .for_each(|records| dumps[at].1.records(records, None));
+            if progress != DumpProgress::Running {
+                let (_, writer, expected) = dumps.remove(at);
+                assert_eq!(keys_of(&writer.finish()), keys_of(&expected), "seed {seed}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_dump_takes_large_values_few_at_a_time_and_is_outrun_by_too_many() {
+    let (mut keyspace, value) = (Keyspace::new(1), vec![b'v'; 100_000]);
+    let set_all = |keyspace: &mut Keyspace, count: u8| {
+        for key in 0..count {
+            let request = RequestBuffer::from_slices([&b"SET"[..], &[key], &value]);
+            run_args(keyspace, &mut Effects::off(), request.args());
+        }
+    };
+    set_all(&mut keyspace, 30);
+    let expected = keys_of(&exported(&keyspace));
+    let reader = DumpReader::new(FileVersion::Redis7_0, NOW.unix, 50_000);
+    keyspace.begin_dump(&reader);
+    // One record may be larger than the limit.
+    set_all(&mut keyspace, 1);
+    let (mut writer, mut file, mut progress) = (
+        FileWriter::new(FileVersion::Redis7_0),
+        Vec::new(),
+        DumpProgress::Running,
+    );
+    while progress == DumpProgress::Running {
+        let records;
+        (records, progress) = keyspace.advance_dump(&reader);
+        records
+            .iter()
+            .for_each(|records| writer.records(records, None));
+        assert!(writer.waiting_bytes() < 500_000);
+        file.extend(writer.take());
+    }
+    file.extend(writer.finish());
+    assert_eq!(keys_of(&file), expected);
+    keyspace.begin_dump(&reader);
+    set_all(&mut keyspace, 2);
+    assert_eq!(keyspace.advance_dump(&reader).1, DumpProgress::Outrun);
 }

@@ -16,7 +16,8 @@ use super::manifest::{Manifest, ManifestFault, sealed, unsealed};
 use std::fmt::{self, Write};
 use std::str::FromStr;
 
-pub(super) const CHECKPOINT_FILE: &str = "kevy.checkpoint";
+/// The name of its file.
+pub const CHECKPOINT_FILE: &str = "kevy.checkpoint";
 const TITLE: &str = "kevy checkpoint 1";
 
 /// The durable files of one shard at some moment.

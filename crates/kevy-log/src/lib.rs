@@ -40,7 +40,7 @@ mod texts;
 mod writer;
 
 #[doc(hidden)]
-pub use checkpoint::{Checkpoint, ShardImage};
+pub use checkpoint::{CHECKPOINT_FILE, Checkpoint, ShardImage};
 pub use directory::{
     DirectoryFault, Opener, load_directory, load_with_libraries, open_directory, run_pass,
 };
@@ -52,6 +52,8 @@ pub use inspection::{Inspection, Leftover, ShardInspection, inspect_directory};
 pub use journal::{Journal, JournalConfig, JournalNews, SEGMENT_BYTES};
 pub use load_fault::{LoadFault, LoadReason};
 pub use loader::{Loader, PIECE_BYTES};
+#[doc(hidden)]
+pub use manifest::is_shard_file;
 pub use manifest::{Files, LAYOUT_FILE, Layout, Manifest, ManifestFault, SnapshotFile};
 pub use operation::{DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask, TEMPORARY_SUFFIX};
 pub use piece::{LoadProgress, Piece, TornTail};

@@ -118,6 +118,13 @@ impl Files {
     }
 }
 
+/// Whether a file is a manifest, a segment or a snapshot, and not a copy that was kept for people.
+pub fn is_shard_file(name: &str) -> bool {
+    let name = name.strip_suffix(crate::TEMPORARY_SUFFIX).unwrap_or(name);
+    let kind = name.rsplit('.').next();
+    Files::generation_of(name).is_some() && matches!(kind, Some("manifest" | "log" | "snapshot"))
+}
+
 impl fmt::Display for Layout {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { generation, shards } = self;

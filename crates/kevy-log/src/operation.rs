@@ -35,7 +35,8 @@ pub enum DiskTask {
     Load,
     /// What this node must not forget of elections: its ballot, or outside of the cluster the members' addresses.
     Ballot,
-    /// The same of scopes, or keys of one that is on its way here.
+    /// The same of scopes, or keys of one that is on its way here. Without scopes: an RDB file that is saved, or a step
+    /// in switching the log.
     Scopes,
 }
 

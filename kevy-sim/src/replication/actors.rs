@@ -17,7 +17,7 @@ use std::time::Duration;
 /// How long a client stays away from a node that it could not reach.
 const AWAY: Duration = Duration::from_millis(20);
 /// Keys over several shards that one transaction writes.
-const GROUP: [&str; 3] = ["a", "b", "c"];
+pub(super) const GROUP: [&str; 3] = ["a", "b", "c"];
 /// How many of a writer's keys with deadlines are looked at: the last ones.
 const TIMED_KEYS: u64 = 4;
 /// The longest time that such a key lives, unless it outlives the simulation.
@@ -116,7 +116,7 @@ pub(super) async fn work(
 
 // ---- writers -------------------------------------------------------------------------------------------------------------
 
-fn group_key(writer: u32, part: &str) -> String {
+pub(super) fn group_key(writer: u32, part: &str) -> String {
     format!("group:{writer}:{part}")
 }
 

@@ -7,6 +7,7 @@
 //! ```
 
 mod actors;
+mod backups;
 mod convergence;
 mod databases;
 mod flaps;
@@ -103,10 +104,11 @@ impl Play {
         self.violations.borrow_mut().push(violation);
     }
 
-    /// Clients: writers, a reader for each node, one that waits at queues, an administrator, those that rename, and one that swaps.
+    /// Clients: writers, a reader for each node, one that waits at queues, an administrator, those that rename and with them one
+    /// that takes backups, and one that swaps.
     fn clients(&self) -> u32 {
         let renaming = if self.has_renames() {
-            renames::CLIENTS
+            renames::CLIENTS + 1
         } else {
             0
         };
@@ -343,6 +345,12 @@ async fn run_clients(play: Rc<Play>) {
             one,
             renames::change(its, number + 3, renaming),
             "changing",
+        ));
+        let (one, its) = start(&play);
+        clients.spawn(actors::work(
+            one,
+            backups::back_up(its, number + 4),
+            "backing up",
         ));
     }
     if play.has_swaps() {

@@ -67,6 +67,8 @@ pub enum Sabotage {
     RehomedMember,
     /// A primary and its replicas treat `everysec` as `no`.
     LateSync,
+    /// A backup begins in each store only when its walk comes there.
+    StaggeredDump,
 }
 
 impl Sabotage {
@@ -97,6 +99,7 @@ impl Sabotage {
             Self::LostPublication => Some(Mutation::LostPublication),
             Self::UnstagedChanges => Some(Mutation::UnstagedChanges),
             Self::UngroupedUpstream => Some(Mutation::UngroupedUpstream),
+            Self::StaggeredDump => Some(Mutation::StaggeredDump),
             Self::FixedUpstream => Some(Mutation::FixedUpstream),
             Self::LostReleases | Self::LostReplies | Self::RehomedMember | Self::LateSync => None,
         }

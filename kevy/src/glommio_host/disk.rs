@@ -110,6 +110,12 @@ impl GlommioDisk {
         segment.write(&self.shared.directory, operation)
     }
 
+    /// Lets go of the files that are kept open, so that removing them frees their space.
+    pub(crate) fn close_all(&self) {
+        self.shared.segment.close_any();
+        self.shared.open.borrow_mut().clear();
+    }
+
     /// Appends the ends of operations to `events`.
     pub(crate) fn collect(&self, events: &mut Vec<Event>) {
         events.extend(self.shared.done.borrow_mut().events.drain(..));

@@ -387,6 +387,12 @@ impl Storage for GlommioHost {
         matches!(written, Some(Ok(())))
     }
 
+    fn close_log_files(&mut self) {
+        if let Some(disk) = &self.disk {
+            disk.close_all();
+        }
+    }
+
     fn await_sync(&mut self) {
         if let Some(syncer) = &mut self.syncer {
             syncer.wait();

@@ -52,6 +52,10 @@ impl OpenSegment {
         self.lock().take_if(|(open, _)| **open == *name);
     }
 
+    pub(crate) fn close_any(&self) {
+        self.lock().take();
+    }
+
     fn lock(&self) -> MutexGuard<'_, Option<Named>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

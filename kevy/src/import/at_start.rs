@@ -23,6 +23,13 @@ pub(crate) struct Preload {
 }
 
 impl Preload {
+    pub(super) fn new(keyspace: Keyspace, libraries: Vec<RequestBuffer>) -> Self {
+        Self {
+            keyspace,
+            libraries,
+        }
+    }
+
     /// Hands all of it to shard 0, which has not had a turn yet.
     pub(crate) fn put_into(mut self, shard: &mut Shard) -> io::Result<()> {
         for request in &self.libraries {
@@ -38,7 +45,7 @@ impl Preload {
 
 /// Loads the first of Redis's files `names`, if the data directory has any and no data. With a log they become the directory's data, and the
 /// directory must be locked; without one they are returned.
-pub(crate) fn load_redis_files(
+pub(super) fn load_redis_files(
     settings: &Settings,
     names: &[String],
 ) -> Result<Option<Preload>, StartError> {
@@ -64,7 +71,7 @@ pub(crate) fn load_redis_files(
             return Ok(None);
         }
         (Contents::Interrupted, source) if has_log && (follows || source.is_none()) => {
-            return Err(refusal("an import into it was interrupted: run `kevy import` again, or use an empty directory".into()));
+            return Err(refusal("an import into it was interrupted, or the switch to a log: run `kevy import` again, or use an empty directory".into()));
         }
         (Contents::Data, _) | (_, None) => return Ok(None),
         (_, Some(source)) if follows => {
@@ -112,7 +119,7 @@ fn warn_of_newer_files(directory: &Path, names: &[String]) {
 }
 
 /// When a file was written, or the newest file of a directory.
-fn last_change(path: &Path) -> Option<SystemTime> {
+pub(super) fn last_change(path: &Path) -> Option<SystemTime> {
     match path.read_dir() {
         Ok(entries) => entries
             .filter_map(|entry| entry.ok()?.metadata().ok()?.modified().ok())
@@ -129,11 +136,8 @@ fn is_there(path: &Path) -> bool {
     }
 }
 
-fn load(settings: &Settings, source: PathBuf) -> Result<Option<Preload>, TransferError> {
-    tracing::info!(
-        "Loading {}, since the directory holds no kevy data",
-        source.display()
-    );
+pub(super) fn load(settings: &Settings, source: PathBuf) -> Result<Option<Preload>, TransferError> {
+    tracing::info!("Loading {}", source.display());
     let import = Import {
         source,
         dir: PathBuf::from(&settings.server.dir),

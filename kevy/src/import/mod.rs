@@ -8,11 +8,12 @@
 //! * [`loader`]: what their bytes do to a keyspace;
 //! * [`newer`]: requests of Redis 8 that kevy has no command for;
 //! * [`target`]: the data directory, and what a crash leaves of it;
-//! * [`at_start`]: the same for a server that finds such files in its directory;
+//! * [`at_start`]: the same for a server that finds such files in its directory; [`choosing`]: whether it does;
 //! * [`placing`]: keys on their way into the data directory;
 //! * [`report`]: what was read, what was left out, in words.
 
 mod at_start;
+mod choosing;
 mod loader;
 mod newer;
 mod placing;
@@ -22,7 +23,8 @@ mod target;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use at_start::{Preload, load_redis_files};
+pub(crate) use at_start::Preload;
+pub(crate) use choosing::load_at_start;
 
 use crate::glommio_host::clock::HostClock;
 use crate::glommio_host::entropy::HostEntropy;

@@ -3,12 +3,12 @@
 use crate::startup::StartError;
 use crate::transfer::TransferError;
 use kevy_log::fs::LOCK_FILE;
-use kevy_node::log::{Files, LAYOUT_FILE, TEMPORARY_SUFFIX};
+use kevy_node::durability::UNFINISHED_FILE as MARKER_FILE;
+use kevy_node::log::{LAYOUT_FILE, TEMPORARY_SUFFIX, is_shard_file};
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-const MARKER_FILE: &str = "kevy.importing";
 /// What is in a new volume, or in a directory that no server has written to.
 const HARMLESS: [&str; 2] = [LOCK_FILE, "lost+found"];
 
@@ -33,10 +33,7 @@ impl Contents {
             Self::Data
         } else if has(MARKER_FILE) {
             Self::Interrupted
-        } else if names
-            .iter()
-            .any(|name| Files::generation_of(name).is_some())
-        {
+        } else if names.iter().any(|name| is_shard_file(name)) {
             Self::Orphans
         } else {
             Self::NoData
@@ -94,7 +91,7 @@ fn remove_data(directory: &Path) -> io::Result<()> {
     names.sort_by_key(|name| name != LAYOUT_FILE);
     for name in names {
         let is_layout = name.strip_suffix(TEMPORARY_SUFFIX).unwrap_or(&name) == LAYOUT_FILE;
-        if is_layout || Files::generation_of(&name).is_some() {
+        if is_layout || is_shard_file(&name) {
             fs::remove_file(directory.join(name))?;
         }
     }

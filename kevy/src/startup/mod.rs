@@ -7,6 +7,7 @@ pub(crate) mod cores;
 pub(crate) mod data_directory;
 pub(crate) mod logging;
 pub(crate) mod ports;
+pub(crate) mod server_directory;
 pub(crate) mod service_manager;
 pub(crate) mod signals;
 pub(crate) mod usage;

@@ -3,7 +3,9 @@
 #![forbid(unsafe_code)]
 
 mod at_start;
+mod backup;
 mod newer;
+mod saving;
 
 use std::collections::BTreeSet;
 use std::fs;

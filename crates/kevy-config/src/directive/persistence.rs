@@ -4,7 +4,7 @@ use super::super::AppendFsync;
 use super::super::kind::{Field, Kind};
 use super::super::save_points::{parse_save_points, save_points_text};
 use super::fields::{choice, number, plain};
-use super::{Directive, I32_MAX, I64_MAX, Live, ROW};
+use super::{Directive, I32_MAX, I64_MAX, ROW};
 
 /// The rows.
 pub(super) static ROWS: [Directive; 5] = [
@@ -15,8 +15,7 @@ pub(super) static ROWS: [Directive; 5] = [
         env: Some("KEVY_AOF"),
         name: "appendonly",
         kind: Kind::Switch(plain!(persistence.aof)),
-        live: Live::Fixed("it applies at startup only; change the setting and restart kevy"),
-        about: "Log every write to disk, in `dir`. Without it everything is gone after a restart.",
+        about: "Log every write to disk, in `dir`. Without it only what was saved is there after a restart.",
         ..ROW
     },
     Directive {
@@ -64,7 +63,7 @@ pub(super) static ROWS: [Directive; 5] = [
             show: |settings| save_points_text(&settings.persistence.save),
             expects: "pairs \"<seconds> <changes>\", or nothing",
         },
-        about: "After how many seconds with how many changes a snapshot is due. The log needs none: this only bounds how long a start takes.",
+        about: "After how many seconds with how many changes a snapshot is due. Without a log that is the RDB file, which a shutdown then saves too. With one it only bounds how long a start takes.",
         ..ROW
     },
 ];

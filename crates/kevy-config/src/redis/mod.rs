@@ -14,8 +14,8 @@ use super::directive::{Directive, directives};
 use super::fault::{Origin, nearest, plain, quoted};
 use super::kind::Kind;
 use super::replication::CLIENT_PORT_SCHEME;
-use super::shutdown_timeout;
 use super::sources::Draft;
+use super::{saving, shutdown_timeout};
 pub(super) use file::is_redis_conf;
 pub(super) use rewrite::{rewritten, with_text};
 
@@ -58,7 +58,7 @@ pub(super) struct Said {
 pub fn other_names() -> impl Iterator<Item = &'static str> {
     let constants = CONSTANTS.iter().map(|constant| constant.name);
     constants
-        .chain([shutdown_timeout::NAME])
+        .chain([shutdown_timeout::NAME, saving::STOP_WRITES_NAME])
         .chain(credentials::NAMES.into_iter().flatten())
         .chain(PROTECTIONS)
         .chain(FILE_NAMES)
@@ -120,6 +120,14 @@ impl Draft {
             "replicaof" | "slaveof" => self.follow(value, origin),
             "databases" => self.set_databases(value, origin),
             shutdown_timeout::NAME => self.set_shutdown_timeout(value, origin),
+            saving::STOP_WRITES_NAME => match saving::parse_switch(value.as_bytes()) {
+                Some(stops) => self.startup.stop_writes_on_bgsave_error = stops,
+                None => self.fault(
+                    origin,
+                    format!("{name} cannot be {}", quoted(value)),
+                    "give yes or no",
+                ),
+            },
             "protected-mode" if is("yes") => self.said.protected_mode = Some(origin),
             "protected-mode" if is("no") => self.said.protected_mode = None,
             "protected-mode" => {
@@ -209,12 +217,14 @@ impl Draft {
         if let Some((false, origin)) = said.appendonly
             && self.origin_of(&["appendonly"]) == origin
             && !self.settings.persistence.save.is_empty()
+            && (self.settings.replication.role != ReplicationRole::Standalone
+                || self.settings.cluster.peers.is_some())
         {
             self.settings.persistence.aof = true;
             self.warn(
                 origin,
-                "with appendonly no and save points Redis keeps snapshots; kevy keeps its log instead".into(),
-                "set save to \"\" to write nothing",
+                "replication needs the log, so it stays on in place of the snapshots that the save points ask for".into(),
+                "set appendonly yes to silence this warning",
             );
         }
         match said.protected_mode {
@@ -238,6 +248,9 @@ impl Draft {
     }
 
     fn choose_redis_files(&mut self, said: &Said) {
+        if let [.., Some(name)] = &said.files {
+            self.startup.dbfilename.clone_from(name);
+        }
         let files = &mut self.startup.redis_files;
         for (file, named) in files.iter_mut().zip(&said.files) {
             if let Some(named) = named {

@@ -13,12 +13,14 @@ pub(crate) fn rewritten(text: &str, settings: &Settings) -> Result<String, Strin
         return Err("the file includes others; convert it with `kevy check-config`".into());
     }
     let before = resolved(text, settings)?;
-    // Without save points `appendonly no` would turn the log off.
-    let loses_save = settings.persistence.save.is_empty() && !before.persistence.save.is_empty();
+    // A server that replicates keeps its log under `appendonly no` only while it has save points.
+    let may_lose_log = before.persistence.aof
+        && (before.persistence.save != settings.persistence.save
+            || before.replication.role != settings.replication.role);
     let mut text = text.to_owned();
     for row in directives() {
         if row.kind.toml_text(settings) != row.kind.toml_text(&before)
-            || loses_save && row.name == "appendonly"
+            || may_lose_log && row.name == "appendonly"
         {
             text = with_row(&text, row, settings);
         }

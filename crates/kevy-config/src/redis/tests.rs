@@ -45,7 +45,7 @@ fn warnings(text: &str) -> Vec<String> {
 fn a_file_has_the_defaults_of_redis() {
     let settings = read("# nothing").settings;
     assert_eq!((settings.server.port, &*settings.server.dir), (6379, "."));
-    assert!(settings.persistence.aof && !settings.reachable_from_outside());
+    assert!(!settings.persistence.aof && !settings.reachable_from_outside());
     assert_eq!(settings.persistence.save.len(), 3);
 }
 
@@ -115,10 +115,11 @@ fn other_save_points_leave_appendonly_as_it_is() {
 }
 
 #[test]
-fn data_that_redis_would_keep_is_kept() {
+fn the_log_is_on_if_that_is_asked_for_or_a_replica_would_save() {
     for (text, is_logged) in [
-        ("appendonly no", true),
-        ("save \"\"\nsave 60 1", true),
+        ("appendonly no", false),
+        ("save \"\"\nsave 60 1", false),
+        ("appendonly no\nreplication-role primary", true),
         ("save 60 1\nsave \"\"", false),
         ("save ''\nappendonly yes", true),
     ] {

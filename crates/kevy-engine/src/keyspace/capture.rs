@@ -14,7 +14,7 @@ pub(super) struct Capture {
     /// What comes before all keys.
     head: Effects,
     /// Databases that were flushed before they were written.
-    flushed: Vec<Database>,
+    pub(super) flushed: Vec<Database>,
 }
 
 impl Keyspace {
@@ -118,7 +118,8 @@ impl Keyspace {
             return self.discard_all();
         }
         self.cancel_stagings_of_flushed();
-        let database = self.take_database();
+        let mut database = self.take_database();
+        self.note_flush_for_dumps(self.database, &mut database);
         match &mut self.capture {
             Some(capture) if database.snapshot.is_some() => capture.flushed.push(*database),
             Some(_) | None => self.throw_away_database(database),
@@ -128,9 +129,11 @@ impl Keyspace {
     /// Removes all keys, and gives up a snapshot of them.
     pub(super) fn discard_all(&mut self) {
         self.cancel_all_stagings();
-        let selected = self.take_database();
+        let mut selected = self.take_database();
+        self.note_flush_for_dumps(self.database, &mut selected);
         self.throw_away_database(selected);
-        while let Some((_, database)) = self.others.pop() {
+        while let Some((number, mut database)) = self.others.pop() {
+            self.note_flush_for_dumps(number, &mut database);
             self.throw_away_database(database);
         }
         self.abandon_snapshot();

@@ -36,6 +36,8 @@ pub(super) struct Database {
     pub(super) part_deadlines: Deadlines,
     pub(super) used_bytes: usize,
     pub(super) snapshot: Option<Box<Snapshot>>,
+    /// The name by which dumps find it once it is flushed; 0 before.
+    pub(super) flush: u64,
 }
 
 /// The databases that are not selected.
@@ -71,6 +73,7 @@ impl Database {
             part_deadlines: Deadlines::default(),
             used_bytes: 0,
             snapshot: None,
+            flush: 0,
         })
     }
 }
@@ -197,12 +200,16 @@ impl Keyspace {
 
     /// All entries of one database, selected or not, as [`Keyspace::iter`] gives them.
     pub fn entries_of(&self, database: u32) -> impl Iterator<Item = &Entry> {
-        let table = if database == self.database {
-            Some(&self.table)
-        } else {
-            self.others.by_number.get(&database).map(|of| &of.table)
-        };
-        table.into_iter().flat_map(SegmentedTable::iter)
+        self.table_of(database)
+            .into_iter()
+            .flat_map(SegmentedTable::iter)
+    }
+
+    pub(super) fn table_of(&self, database: u32) -> Option<&SegmentedTable<Entry>> {
+        if database == self.database {
+            return Some(&self.table);
+        }
+        self.others.by_number.get(&database).map(|of| &of.table)
     }
 
     /// The database and key of each entry that `selects` accepts.
@@ -231,6 +238,7 @@ impl Keyspace {
     /// Gives each of two databases the other's keys. A snapshot goes on under the numbers that they had.
     pub(super) fn exchange_databases(&mut self, one: u32, other: u32) {
         debug_assert_ne!(one, other);
+        self.note_exchange_for_dumps(one, other);
         self.in_database(one, |keyspace| {
             let former = keyspace.take_database();
             if let Some(mut database) = keyspace.others.take(other) {

@@ -91,6 +91,9 @@ impl Keyspace {
 
     /// Frees a database that nothing needs any more, now or later.
     pub(super) fn throw_away_database(&mut self, database: Box<Database>) {
+        let Some(database) = self.keep_for_dumps(database) else {
+            return;
+        };
         let bytes = database.used_bytes;
         if bytes >= LARGE_VALUE_BYTES {
             self.collect(Content::Keys(database), bytes);

@@ -11,7 +11,8 @@
 //! * Changing: [`Keyspace::lookup_for_write`] gives a [`KeyAccess`]: one hash and one probe for reading and writing a key.
 //! * Moving: [`Keyspace::take`] and [`Keyspace::put`] carry an entry to another keyspace as it is.
 //! * Walking: [`Keyspace::scan`], [`Keyspace::iter`], [`Keyspace::random_entry`].
-//! * Keeping: [`Keyspace::begin_snapshot`], [`Keyspace::advance_snapshot`]; for one key [`Keyspace::begin_transfer`].
+//! * Keeping: [`Keyspace::begin_snapshot`], [`Keyspace::advance_snapshot`]; for one key [`Keyspace::begin_transfer`];
+//!   as an RDB file [`Keyspace::begin_dump`].
 
 mod access;
 mod blob;
@@ -20,6 +21,7 @@ mod collections;
 mod compaction;
 mod databases;
 mod detached;
+mod dump;
 mod entry;
 mod eviction;
 mod exchange;
@@ -43,6 +45,7 @@ pub use access::AccessTracking;
 pub use blob::Blob;
 pub use databases::DatabaseSize;
 pub use detached::Detached;
+pub use dump::{DumpProgress, DumpReader};
 pub(crate) use entry::allocated;
 pub use entry::{EMBSTR_LIMIT_BYTES, Encoding, Entry, Value};
 pub use eviction::EvictionPolicy;
@@ -128,6 +131,8 @@ pub struct Keyspace {
     snapshot: Option<Box<Snapshot>>,
     /// Set while a snapshot is taken.
     capture: Option<Box<capture::Capture>>,
+    dumps: Vec<dump::Dump>,
+    flushed: dump::Flushed,
     bin: garbage::Bin,
     rename_by_name: RenameByName,
     large_value_bytes: usize,
@@ -170,6 +175,8 @@ impl Keyspace {
             eviction_samples: eviction::DEFAULT_SAMPLES,
             snapshot: None,
             capture: None,
+            dumps: Vec::new(),
+            flushed: dump::Flushed::default(),
             bin: garbage::Bin::default(),
             rename_by_name: RenameByName::default(),
             large_value_bytes: garbage::LARGE_VALUE_BYTES,
@@ -428,6 +435,9 @@ impl Keyspace {
     /// Takes an entry out of the table. A snapshot may still need it: it must be discarded, renamed or finished next.
     fn unlink(&mut self, hash: u64, place: Place) -> Option<Entry> {
         let mut entry = self.table.remove(hash, place)?;
+        if !self.dumps.is_empty() {
+            self.unlink_from_dumps(hash, &entry);
+        }
         if let Some(snapshot) = &mut self.snapshot {
             snapshot.write_ahead(hash, &mut entry);
         }

@@ -172,6 +172,9 @@ impl Keyspace {
     /// To be called before an entry is changed.
     #[inline]
     pub(super) fn preserve(&mut self, hash: u64, place: Place) {
+        if !self.dumps.is_empty() {
+            self.preserve_for_dumps(hash, place);
+        }
         if let Some(snapshot) = &mut self.snapshot
             && let Some(entry) = self.table.get_mut(place)
         {
@@ -183,6 +186,9 @@ impl Keyspace {
     /// To be called before an entry is added.
     #[inline]
     pub(super) fn leave_out(&mut self, hash: u64, key: &[u8]) {
+        if !self.dumps.is_empty() {
+            self.leave_out_of_dumps(hash, key);
+        }
         if let Some(snapshot) = &mut self.snapshot
             && position(hash) >= snapshot.next
             && !snapshot.left_out.contains(key)

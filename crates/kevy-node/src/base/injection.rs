@@ -50,6 +50,8 @@ pub enum Mutation {
     UnstagedChanges,
     /// What a Redis has sent is logged shard by shard, without a commit group.
     UngroupedUpstream,
+    /// A backup begins in each store only when its walk comes there.
+    StaggeredDump,
 }
 
 type IsContended = dyn FnMut(&[ShardId]) -> bool;

@@ -85,6 +85,9 @@ impl Clients {
 fn limit_of(session: &Session, limits: &OutputLimits) -> OutputLimit {
     if session.subscribed.any() {
         limits.pubsub
+    } else if session.sync.is_sending {
+        // A backup is produced only as fast as it is read.
+        OutputLimit::default()
     } else {
         limits.normal
     }

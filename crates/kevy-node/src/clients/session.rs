@@ -70,6 +70,7 @@ pub struct Session {
     pub(crate) has_own_mail: bool,
     /// Whether it sees every command (`MONITOR`).
     pub(crate) is_monitor: bool,
+    pub(crate) sync: SyncWish,
     /// The keys it watches, whoever owns them.
     pub(crate) watched: BTreeSet<DatabaseKey>,
     /// What it waits for, if its last request blocks it.
@@ -121,6 +122,19 @@ pub(crate) struct Selection {
     pub(crate) database: u32,
     /// The last one was refused. A client that has ignored this takes `database` for another.
     pub(crate) is_refused: bool,
+}
+
+/// What a client has said with `REPLCONF`, and whether its `SYNC` runs.
+#[derive(Clone, Copy, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
+pub(crate) struct SyncWish {
+    /// It finds the end of a file by a mark.
+    pub(crate) knows_mark: bool,
+    /// It wants no stream of changes behind the file.
+    pub(crate) is_for_backup: bool,
+    pub(crate) omits_keys: bool,
+    pub(crate) is_for_valkey: bool,
+    pub(crate) is_sending: bool,
 }
 
 /// A request that waits for other shards.
@@ -190,6 +204,7 @@ impl Session {
             tracking: None,
             has_own_mail: false,
             is_monitor: false,
+            sync: SyncWish::default(),
             watched: BTreeSet::new(),
             blocked: None,
             state: State::Open,

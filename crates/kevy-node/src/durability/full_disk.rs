@@ -37,6 +37,7 @@ impl Startup {
 impl Durability {
     /// Before the first turn: no file may grow beyond this size.
     pub(crate) fn limit_files(&mut self, largest_bytes: u64) {
+        self.largest_file_bytes = largest_bytes;
         if let Some(loading) = &mut self.loading {
             loading.largest_file_bytes = largest_bytes;
         }

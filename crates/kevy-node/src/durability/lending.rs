@@ -49,7 +49,7 @@ impl Durability {
         };
         let Some(log) = self
             .log
-            .take_if(|log| env.shards() > 1 && needs_only_writes(log))
+            .take_if(|log| env.shards() > 1 && self.closing.is_none() && needs_only_writes(log))
         else {
             return false;
         };
@@ -65,6 +65,7 @@ impl Durability {
     pub(crate) fn reclaim_log(&mut self, env: &Env) -> Option<DiskOperation> {
         let loan = std::mem::take(&mut *self.shared.lent[env.id().index()].0.lock());
         self.log = loan.log;
+        self.journal_operations += usize::from(loan.unwritten.is_some());
         loan.unwritten
     }
 

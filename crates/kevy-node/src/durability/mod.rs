@@ -6,7 +6,10 @@
 //! * While a log cannot be written, writes are refused.
 //!
 //! `loading` reads it all back at the start, `reloading` while the shard serves, and `snapshots` keeps the log short.
+//! `switching` begins and ends it. A `dump` is an RDB file of all stores, for `backups` and for `saving` without a log.
 
+mod backups;
+mod dump;
 mod full_disk;
 mod gate;
 mod lending;
@@ -14,12 +17,15 @@ mod loading;
 mod log;
 mod reloading;
 mod replicated;
+mod saving;
 mod settle;
 mod snapshots;
+mod switching;
 
 use crate::base::{Caller, Env, Reply, ShardConfig};
 use crate::store::{Stores, Waiting};
 use crossbeam_utils::CachePadded;
+pub(crate) use dump::{Dump, DumpOptions};
 use full_disk::Startup;
 pub(crate) use gate::Authority;
 use gate::Gate;
@@ -30,6 +36,8 @@ use loading::Loading;
 pub(crate) use log::{Appended, Log};
 use std::sync::Arc;
 
+#[doc(hidden)]
+pub use saving::{DataDirectory, Listing, SWITCHED_FILE, UNFINISHED_FILE};
 pub use settle::Commit;
 pub use snapshots::{SaveKind, SaveReport};
 
@@ -54,11 +62,16 @@ pub(crate) enum Event {
 pub(crate) struct SharedLogs {
     startup: Startup,
     lent: Box<[CachePadded<LentLog>]>,
+    saving: saving::Saving,
+    /// Each backup under way has a clone.
+    backup_seats: Arc<()>,
 }
 
 impl SharedLogs {
-    pub(crate) fn new(shards: u16) -> Self {
+    pub(crate) fn new(config: &ShardConfig, shards: u16) -> Self {
         Self {
+            saving: saving::Saving::new(config),
+            backup_seats: Arc::default(),
             startup: Startup::default(),
             lent: (0..shards).map(|_| CachePadded::default()).collect(),
         }
@@ -73,6 +86,13 @@ pub(crate) struct Durability {
     loading: Option<Box<Loading>>,
     /// Set once it is open, unless it is lent.
     log: Option<Box<Log>>,
+    /// Set while it is switched off.
+    closing: Option<switching::Closing>,
+    /// Operations of the journal that have not ended.
+    journal_operations: usize,
+    /// The host's limit on the size of a file.
+    largest_file_bytes: u64,
+    backups: Vec<backups::Backup>,
     gate: Gate,
     events: Vec<Event>,
 }
@@ -80,9 +100,13 @@ pub(crate) struct Durability {
 impl Durability {
     pub(crate) fn new(config: &ShardConfig, shards: u16) -> Self {
         Self {
-            shared: Arc::new(SharedLogs::new(0)),
+            shared: Arc::new(SharedLogs::new(config, 0)),
             loading: Loading::begin(config, shards),
             log: None,
+            closing: None,
+            journal_operations: 0,
+            largest_file_bytes: u64::MAX,
+            backups: Vec::new(),
             gate: Gate::default(),
             events: Vec::new(),
         }
@@ -121,13 +145,22 @@ impl Durability {
 
     /// The next operation of the journal.
     pub(crate) fn poll_journal(&mut self, env: &Env) -> Option<DiskOperation> {
-        if self.loading.as_deref().is_some_and(Loading::has_torn_tail) {
+        if self.loading.as_deref().is_some_and(Loading::has_torn_tail) || self.is_journal_stopped()
+        {
             return None;
         }
-        self.log
+        let operation = self
+            .log
             .as_mut()?
             .journal
-            .poll_operation(env.now().monotonic)
+            .poll_operation(env.now().monotonic)?;
+        self.journal_operations += 1;
+        Some(operation)
+    }
+
+    /// An operation of the journal has ended.
+    pub(crate) fn count_journal_end(&mut self) {
+        self.journal_operations -= 1;
     }
 
     /// What is wrong with the disk, if something is.
@@ -164,10 +197,13 @@ impl Durability {
             self.events.is_empty(),
             "events are taken in the turn that made them"
         );
-        assert_eq!(
-            self.has_log() || self.is_starting(),
-            env.config().journal.is_some()
-        );
+        if self.saving().directory.get().is_none() {
+            assert_eq!(
+                self.has_log() || self.is_starting(),
+                env.config().journal.is_some()
+            );
+        }
+        assert!(self.has_log() || !self.is_closing());
         if let Some(log) = &self.log {
             assert_eq!(log.is_serving, !self.is_starting());
             log.check();

@@ -261,6 +261,16 @@ impl Log {
         }
     }
 
+    /// The log is ending: no snapshot is taken, and who waits for one is told that it failed. This shard's store is latched.
+    pub(super) fn cancel_snapshots(&mut self, stores: &mut Stores) {
+        self.journal.abandon_snapshot();
+        stores.own().keyspace.abandon_snapshot();
+        let control = &mut self.snapshots;
+        (control.wanted, control.running) = (None, None);
+        let failure = |caller| Event::Reply(caller, Reply::Count(1));
+        self.events.extend(control.callers.drain(..).map(failure));
+    }
+
     /// Writes some entries of this shard's store, which is latched, and releases it. Returns whether the walk goes on in this turn.
     pub(crate) fn write_entries(
         &mut self,

@@ -258,8 +258,21 @@ impl Shard {
             Some(fault) => Some(misconf(fault)),
             None => self
                 .refusal_when_stopped()
-                .or_else(|| self.refusal_when_standalone()),
+                .or_else(|| self.refusal_when_standalone())
+                .or_else(|| self.refusal_of_failed_save()),
         }
+    }
+
+    /// Shard 0 saves, and publishes this for all.
+    #[inline]
+    fn refusal_of_failed_save(&self) -> Option<ErrorReply> {
+        let saves = self.env.id() == ShardId(0) && !self.durability.has_log();
+        saves.then(|| self.durability.refusal_of_failed_save(&self.env))?
+    }
+
+    /// Whether the stores together are a state that clients could read. The permit is held.
+    pub(crate) fn is_whole(&self) -> bool {
+        !self.is_closed() && self.read_refusal().is_none()
     }
 
     /// False if neither reads nor writes are refused. Quicker to ask than why.

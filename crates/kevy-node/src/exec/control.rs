@@ -29,6 +29,8 @@ pub(crate) enum ControlMessage {
     CutLinks(Side),
     /// A step of a node that follows a Redis.
     Redis(RedisStep),
+    /// Take this step; `Told` answers.
+    Keep(TransactionId, KeepPhase),
 }
 
 /// What a client asks of shard 0.
@@ -39,6 +41,31 @@ pub(crate) enum ControlRequest {
     /// `FAILOVER` without a target, with its timeout.
     FailOver(Duration),
     SentinelFailover,
+    Keep(KeepRequest),
+}
+
+/// What shard 0 is to do with the data directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum KeepRequest {
+    /// Write the RDB file.
+    Save,
+    /// The same with writes paused, and then shut down; if that is forced, also after a failure.
+    Shutdown { is_forced: bool },
+    /// Switch the log on or off.
+    Log(bool),
+}
+
+/// What every shard does for that.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum KeepPhase {
+    /// Let writes wait.
+    Pause,
+    Resume,
+    BeginLog {
+        generation: u64,
+        run: u64,
+    },
+    EndLog,
 }
 
 impl Shard {

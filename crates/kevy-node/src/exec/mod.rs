@@ -48,7 +48,7 @@ mod upstream;
 
 pub use blocking::AWAITED_KEYS_PER_CONNECTION;
 pub(crate) use command_table::CommandTable;
-pub(crate) use control::{Control, ControlMessage, ControlRequest};
+pub(crate) use control::{Control, ControlMessage, ControlRequest, KeepPhase, KeepRequest};
 pub use expiry::EXPIRED_PER_TURN;
 pub(crate) use message::{Lent, Lock, Message};
 pub use outbox::OUTBOX_MESSAGES;
@@ -90,6 +90,8 @@ pub(crate) struct Exec {
     /// Kept for its memory.
     batch: lookahead::Batch,
     questions: questions::Questions,
+    /// What the end of a question wants asked next, in place of a reply.
+    follow_up: Option<(ControlRequest, query::Finish)>,
 
     /// Sessions that have used up their time slice, and go on in the next turn.
     yielded: Vec<Slot>,

@@ -188,7 +188,7 @@ impl Shard {
             }
             // The permit orders them with scripts and transactions.
             _ if command.flags.contains(Flags::PUBSUB)
-                || matches!(command.name, "flush" | "resetstat" | "populate") =>
+                || matches!(command.name, "flush" | "resetstat" | "populate" | "sync") =>
             {
                 self.acquire_with_permit()?;
             }

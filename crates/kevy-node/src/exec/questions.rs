@@ -138,6 +138,14 @@ impl Shard {
             pending.reply.unsplit(asking.before);
             let mut reply = Encoder::new(&mut pending.reply, asking.version);
             asking.finish.call(self, pending.slot, answers, &mut reply);
+            if let Some((request, finish)) = self.exec.follow_up.take() {
+                pending.questions.push_front(Asking {
+                    before: BytesMut::new(),
+                    question: Question::Control(request),
+                    finish,
+                    version: asking.version,
+                });
+            }
             self.limit_pending(&mut pending);
             self.ask_next(pending);
         }

@@ -45,7 +45,7 @@ impl Shared {
             slow_log: Arc::default(),
             scripts: Arc::default(),
             clients: Arc::new(SharedClients::new(shards)),
-            logs: Arc::new(SharedLogs::new(shards)),
+            logs: Arc::new(SharedLogs::new(config, shards)),
             streams: Arc::new(SharedStreams::new(shards)),
             group: Group::new(&config.settings),
             shutdown_timeout: AtomicU64::new(shutdown_timeout::DEFAULT_SECONDS),

@@ -225,6 +225,13 @@ impl Shard {
     /// Whether a snapshot is under way here, or about to be.
     pub(super) fn is_saving(&self) -> bool {
         self.durability.log().is_some_and(Log::is_saving)
+            || self
+                .durability
+                .saving()
+                .status
+                .lock()
+                .running_since
+                .is_some()
     }
 
     /// Whether the shard's data is still being loaded.

@@ -190,7 +190,7 @@ impl Shard {
     }
 
     /// Outside of units: takes the permit in place of whatever is held.
-    pub(super) fn take_permit(&mut self) {
+    pub(crate) fn take_permit(&mut self) {
         self.stores.release();
         if !self.stores.try_permit() {
             self.wait_attending(Stores::wait_for_permit);

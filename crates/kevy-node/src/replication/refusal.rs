@@ -68,6 +68,12 @@ impl Replication {
         Some(ErrorReply::Other(text.into()))
     }
 
+    /// Whether this is a replica of which some stream has not had everything since the start.
+    pub(crate) fn was_never_current(&self) -> bool {
+        let mut shards = self.shared.by_shard.iter();
+        self.is_replica() && shards.any(|of| of.current_at.load(Ordering::Relaxed) == 0)
+    }
+
     /// Tells the other shards when this one last had everything.
     pub(crate) fn publish_staleness(&self, env: &Env) {
         let now = env.now().monotonic;

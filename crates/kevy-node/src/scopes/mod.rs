@@ -114,6 +114,21 @@ impl Scoping {
         self.router.check(view, command, args, now)
     }
 
+    /// A backup needs a complete copy of every scope: it would hold a part of any other, or nothing.
+    pub(crate) fn refusal_of_backup(&self) -> Option<ErrorReply> {
+        let Some(view) = &self.view else {
+            return Some(STARTING);
+        };
+        let mut scopes = self.router.table().iter();
+        let (_, lacking) =
+            scopes.find(|(scope, _)| view.answer_read(*scope) != kevy_scope::Answer::Here)?;
+        let text = format!(
+            "ERR this member has no complete copy of scope '{}': a backup needs a member that writes or follows every scope",
+            lacking.prefix
+        );
+        Some(ErrorReply::Other(text.into()))
+    }
+
     /// The place in the table of the other member that writes all of `keys`, if there is one.
     pub(crate) fn foreign_writer(&self, keys: &[&[u8]]) -> Option<usize> {
         let touched = self.router.table().touched(keys.iter().copied());

@@ -4,7 +4,7 @@ use super::Shard;
 use crate::base::{Caller, Slot};
 use crate::clients::Session;
 use crate::durability::SaveKind;
-use crate::exec::{Answer, ClientFilter, Query, Summary};
+use crate::exec::{Answer, ClientFilter, KeepRequest, Query, Summary};
 use crate::replication::ReplicaQuestion;
 use crate::scopes::ScopeRequest;
 use bytes::Bytes;
@@ -99,7 +99,13 @@ impl Shard {
     }
 
     fn save(&mut self, kind: SaveKind, caller: Option<Caller>) {
-        if self
+        if kind == SaveKind::Save && self.durability.saves_dumps() {
+            if self.env.id() == ShardId(0) {
+                self.request_job(KeepRequest::Save, caller);
+            } else if let Some(caller) = caller {
+                self.reply(caller, Answer::Done);
+            }
+        } else if self
             .with_log(|log, _, _, _| log.want_snapshot(kind, caller))
             .is_none()
             && let Some(caller) = caller

@@ -9,6 +9,7 @@ impl Shard {
         self.lifecycle.next_cron = now.monotonic + self.cron_interval();
         if self.stores.has_joined() {
             self.look_after_store();
+            self.save_if_due();
         }
         self.durability.look_again();
         for slot in self.clients.idle_clients(&self.env) {
@@ -32,6 +33,7 @@ impl Shard {
         self.expire();
         self.wake_claimers();
         self.look_after_databases();
+        self.own_store().keyspace.end_abandoned_dumps();
         let keyspace = &self.own_store().keyspace;
         let (keys, used_bytes) = (keyspace.len(), keyspace.used_bytes());
         self.plan_compaction();

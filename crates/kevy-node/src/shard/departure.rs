@@ -6,7 +6,7 @@
 use super::Shard;
 use crate::base::Caller;
 use crate::election::{Elector, Succession};
-use crate::exec::{Answer, ControlMessage};
+use crate::exec::{Answer, ControlMessage, KeepRequest};
 use crate::replication::Replication;
 use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::resp::ErrorReply;
@@ -55,7 +55,12 @@ impl Shard {
 
     /// The process got SIGTERM or SIGINT. Every shard is told.
     pub(super) fn request_shutdown(&mut self) {
-        if self.replication.is_none() || self.lifecycle.stop_flags.must_not_wait {
+        if self.durability.has_save_points(&self.env) && !self.lifecycle.stop_flags.must_not_wait {
+            if self.env.id() == ShardId(0) {
+                self.request_job(KeepRequest::Shutdown { is_forced: false }, None);
+                self.handle_local();
+            }
+        } else if self.replication.is_none() || self.lifecycle.stop_flags.must_not_wait {
             self.handle_shutdown();
         } else if self.env.id() == ShardId(0) {
             self.depart(None);

@@ -24,6 +24,7 @@ impl Shard {
             .and_then(|elector| elector.poll_ballot(&self.env))
             .or_else(|| control.and_then(|control| control.poll_disk(&self.env)))
             .or_else(|| self.durability.poll_journal(&self.env))
+            .or_else(|| self.lifecycle.keeper.poll_disk())
             .or_else(|| self.replication.as_mut()?.poll_upstream_file(&self.env))
     }
 
@@ -38,6 +39,8 @@ impl Shard {
             self.with_replication(|of, cx| of.handle_upstream_file(cx.env, &result));
         } else if task == DiskTask::Ballot {
             self.with_elector(|elector, cx| elector.handle_ballot(cx.env, &result));
+        } else if task == DiskTask::Scopes && self.scopes.is_none() {
+            self.handle_keeper_disk(&result);
         } else if task == DiskTask::Scopes {
             self.with_control(|control, env| control.member().handle_disk(&result, env.clock()));
         } else {
@@ -62,6 +65,7 @@ impl Shard {
     }
 
     fn handle_journal(&mut self, task: DiskTask, result: DiskResult) {
+        self.durability.count_journal_end();
         let Some(log) = self.durability.log_mut() else {
             return;
         };
@@ -204,6 +208,23 @@ impl Shard {
             {
                 return;
             }
+        }
+    }
+
+    /// Goes on with backups, and with what shard 0 does with the data directory. Once a turn.
+    pub(super) fn drive_dumps(&mut self) {
+        if self.durability.has_backups() {
+            self.stores.release();
+            let (env, stores) = (&mut self.env, &mut self.stores);
+            for slot in self
+                .durability
+                .drive_backups(env, stores, &mut self.clients)
+            {
+                self.close(slot);
+            }
+        }
+        if self.lifecycle.keeper.is_busy() {
+            self.drive_keeper();
         }
     }
 

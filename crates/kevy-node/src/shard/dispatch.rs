@@ -17,9 +17,13 @@ impl Shard {
                         return self.fail_over_to_any((from, id), timeout);
                     }
                     ControlRequest::SentinelFailover => return self.request_failover((from, id)),
+                    ControlRequest::Keep(request) => {
+                        return self.request_job(request, Some((from, id)));
+                    }
                 };
                 self.reply((from, id), answer);
             }
+            ControlMessage::Keep(id, phase) => self.take_phase((from, id), phase),
             ControlMessage::PrepareShutdown(id) => self.prepare_shutdown(id),
             ControlMessage::ShutdownPrepared(id, is_behind) => {
                 self.note_shutdown_prepared(id, is_behind);
@@ -91,6 +95,9 @@ impl Shard {
                 self.lifecycle.early.push((from, message));
             }
             Message::Ask(id, query) => self.answer((from, id), query),
+            Message::Told(id, answer) if self.lifecycle.keeper.has_asked(id) => {
+                self.note_phase_done(&answer)
+            }
             Message::Told(id, answer) => self.told(id, from, *answer),
             Message::Invalidate(all) => all
                 .into_iter()

@@ -75,6 +75,9 @@ pub async fn drive<H: Host + 'static>(
         if std::mem::take(&mut shard.lifecycle.stop_flags.is_aborted) {
             host.borrow_mut().shutdown_aborted();
         }
+        if std::mem::take(&mut shard.lifecycle.has_ended_log) {
+            host.borrow_mut().close_log_files();
+        }
         if shard.is_shutting_down() {
             host.borrow_mut().stop_accepting();
         }
@@ -155,6 +158,10 @@ fn attend_to<H: Host>(
             if !read_while_busy(shard, host, slot, buffer) {
                 return Some(Event::Readable(slot));
             }
+        }
+        // What a script has half done cannot be saved, so it runs to its end, as in Redis.
+        Event::ShutdownRequested if shard.durability.has_save_points(&shard.env) => {
+            return Some(event);
         }
         Event::ShutdownRequested => {
             shard.end_slow_scripts();

@@ -187,6 +187,9 @@ pub trait Storage {
     /// new requests gather for the next sync instead of waking the shard one by one.
     fn await_sync(&mut self) {}
 
+    /// The log has ended, and no operation on it is under way: files that are kept open can be closed.
+    fn close_log_files(&mut self) {}
+
     /// How large a file may grow, in bytes. Asked once.
     fn largest_file_bytes(&self) -> u64 {
         u64::MAX

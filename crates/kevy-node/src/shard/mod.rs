@@ -18,6 +18,7 @@ mod dispatch;
 pub mod drive;
 mod events;
 pub mod host;
+mod keeper;
 mod memory;
 mod roles;
 mod shutdown;
@@ -88,6 +89,10 @@ struct Lifecycle {
     memory: memory::Memory,
     shutdown: Shutdown,
     departure: Option<Departure>,
+    /// At work only on shard 0.
+    keeper: keeper::Keeper,
+    /// The host is still to close the files of a log that has ended.
+    has_ended_log: bool,
     stop_flags: StopFlags,
     /// On shard 0: what the shared view of the group was made of.
     group_status: Status,
@@ -153,6 +158,7 @@ impl Shard {
         self.resume_yielded();
         self.drive_renames();
         self.drive_snapshots();
+        self.drive_dumps();
         if now.monotonic >= self.lifecycle.next_cron {
             self.run_cron();
         } else {
@@ -184,6 +190,13 @@ impl Shard {
         self.durability
             .wake_log_owners(&mut self.env, &mut self.stores);
         self.collect_messages();
+        self.open_gate();
+        if self.durability.is_closing() {
+            self.advance_closing();
+        }
+    }
+
+    fn open_gate(&mut self) {
         let authority = self.authority();
         for slot in
             self.durability
@@ -242,6 +255,8 @@ impl Shard {
             log.and_then(|log| log.disk_deadline(&self.env)),
             self.roles_deadline(),
             self.renames_deadline(),
+            self.durability.backups_deadline(&self.clients),
+            self.lifecycle.keeper.deadline(),
         ];
         let cron = self.lifecycle.next_cron;
         Instant::earliest(&others).map_or(cron, |due| due.min(cron))

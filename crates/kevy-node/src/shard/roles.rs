@@ -223,10 +223,12 @@ impl Shard {
 
     /// `REPLICAOF` and `FAILOVER`, on shard 0.
     pub(super) fn change_role(&mut self, caller: Caller, wish: &RoleWish) {
-        if !self.durability.has_log() {
+        if self.durability.has_save_points(&self.env) {
+            self.change_role_with_log(caller, wish);
+        } else if !self.durability.has_log() || self.durability.saves_dumps() {
             self.refuse_caller(
                 caller,
-                "ERR replication needs the log ([persistence] aof = true)",
+                "ERR replication needs the log ([persistence] aof = true, or CONFIG SET appendonly yes)",
             );
         } else if let (true, RoleWish::FailOver { host, port, .. }) = (self.env.has_scopes(), wish)
         {

@@ -68,6 +68,15 @@ impl Ledger {
         self.settled_below() + groups.len() as u64 - 1
     }
 
+    /// Counts all groups as settled, because there is no log any more.
+    pub(crate) fn settle_all(&self) {
+        let mut groups = self.groups.lock();
+        let next = self.settled_below() + groups.len() as u64;
+        groups.clear();
+        self.settled_below.store(next, Ordering::Release);
+        self.written_below.store(next, Ordering::Release);
+    }
+
     /// Admits no further store to a group. Returns its participants.
     pub(crate) fn seal(&self, number: u64) -> Vec<ShardId> {
         let mut groups = self.groups.lock();

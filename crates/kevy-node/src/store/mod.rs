@@ -166,6 +166,17 @@ impl Stores {
         self.get(id).log.sequence()
     }
 
+    /// All logs have ended: no reply and no commit group waits for them. The permit is held.
+    pub(crate) fn forget_logs(&mut self, ids: impl Iterator<Item = ShardId>) {
+        for id in ids {
+            let sequence = self.take_commits(id, &mut Records::default());
+            self.get(id).log.set_unstable_keys(None);
+            // Every shard looks at its replies afterwards, so nobody has to be woken.
+            self.watermark(id).settle(sequence);
+        }
+        self.ledger().settle_all();
+    }
+
     /// The log of `owner` has something to write or to acknowledge.
     pub(crate) fn ask_to_log(&mut self, owner: ShardId) {
         if owner != self.own && !self.due_logs.contains(&owner) {

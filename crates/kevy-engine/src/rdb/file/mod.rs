@@ -32,7 +32,7 @@ mod writer;
 pub use fault::{Fault, FaultKind, ModuleId};
 pub use item::{Item, KeyItem, Step, UnsupportedKey};
 pub use reader::{FileReader, LONGEST_RECORD_BYTES};
-pub use writer::{FileVersion, FileWriter, NeedsNewer};
+pub use writer::{FileVersion, FileWriter, NeedsNewer, Records};
 
 /// The byte before a record that is no key.
 mod opcode {

@@ -6,6 +6,7 @@ use crate::keyspace::{Entry, Value};
 use crate::value::Collection;
 use alloc::vec::Vec;
 use core::mem;
+use kevy_proto::time::UnixMillis;
 
 /// The version of a file that is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,6 +56,8 @@ pub struct FileWriter {
     version: FileVersion,
     out: Vec<u8>,
     digest: crc_fast::Digest,
+    /// The database of the last [`Records`].
+    selected: Option<u32>,
 }
 
 impl FileWriter {
@@ -69,6 +72,7 @@ impl FileWriter {
             version,
             out: header.to_vec(),
             digest: crc_fast::Digest::new(payload::CHECKSUM),
+            selected: None,
         }
     }
 
@@ -77,6 +81,16 @@ impl FileWriter {
         self.out.push(opcode::AUX);
         put_string(&mut self.out, name);
         put_string(&mut self.out, value);
+    }
+
+    /// Says that kevy wrote the file, and when.
+    pub fn origin(&mut self, now: UnixMillis) {
+        self.aux(b"kevy-ver", env!("CARGO_PKG_VERSION").as_bytes());
+        self.aux(b"redis-bits", b"64");
+        self.aux(
+            b"ctime",
+            itoa::Buffer::new().format(now.0 / 1000).as_bytes(),
+        );
     }
 
     /// Writes the code of a library of functions.
@@ -104,26 +118,21 @@ impl FileWriter {
     /// # Errors
     /// The key cannot be written in the file's version; nothing of it was.
     pub fn key(&mut self, entry: &Entry, fields_now_ms: i64) -> Result<bool, NeedsNewer> {
-        let encoded = match self.version {
-            FileVersion::Redis7_0 | FileVersion::Redis7_4 => Encoded::of(entry, fields_now_ms),
-            FileVersion::Valkey9 => Encoded::for_valkey(entry, fields_now_ms),
-        };
-        let Some(encoded) = encoded else {
-            return Ok(false);
-        };
-        if encoded.kind.version() > self.version as u16 {
-            return Err(NeedsNewer {
-                key: entry.key().to_vec(),
-            });
+        put_key(&mut self.out, self.version, entry, fields_now_ms)
+    }
+
+    /// Writes keys that were encoded for this file's version. `sizes` are those of their database, if they are its first.
+    pub fn records(&mut self, records: &Records, sizes: Option<(u64, u64)>) {
+        if self.selected.replace(records.database) != Some(records.database) {
+            self.out.push(opcode::DATABASE);
+            put_length(&mut self.out, records.database.into());
         }
-        if let Some(at) = entry.deadline() {
-            self.out.push(opcode::DEADLINE_MS);
-            self.out.extend_from_slice(&at.0.to_le_bytes());
+        if let Some((keys, with_deadline)) = sizes {
+            self.out.push(opcode::SIZES);
+            put_length(&mut self.out, keys);
+            put_length(&mut self.out, with_deadline);
         }
-        self.out.push(encoded.kind.to_byte());
-        put_string(&mut self.out, entry.key());
-        self.out.extend_from_slice(&encoded.bytes);
-        Ok(true)
+        self.out.extend_from_slice(&records.bytes);
     }
 
     /// Bytes that wait to be taken.
@@ -145,4 +154,58 @@ impl FileWriter {
         last.extend_from_slice(&self.digest.finalize().to_le_bytes());
         last
     }
+}
+
+/// Keys of one database, encoded apart from their file.
+#[derive(Debug)]
+pub struct Records {
+    database: u32,
+    bytes: Vec<u8>,
+}
+
+impl Records {
+    pub(crate) fn new(database: u32) -> Self {
+        let bytes = Vec::new();
+        Self { database, bytes }
+    }
+
+    /// The database that the keys are in.
+    pub fn database(&self) -> u32 {
+        self.database
+    }
+
+    /// Adds a key that `version` can hold. Returns the size of its record.
+    pub(crate) fn push(&mut self, version: FileVersion, entry: &Entry, now_ms: i64) -> usize {
+        let before = self.bytes.len();
+        put_key(&mut self.bytes, version, entry, now_ms).expect("the version suits the keys");
+        self.bytes.len() - before
+    }
+}
+
+fn put_key(
+    out: &mut Vec<u8>,
+    version: FileVersion,
+    entry: &Entry,
+    fields_now_ms: i64,
+) -> Result<bool, NeedsNewer> {
+    let encoded = match version {
+        FileVersion::Redis7_0 | FileVersion::Redis7_4 => Encoded::of(entry, fields_now_ms),
+        FileVersion::Valkey9 => Encoded::for_valkey(entry, fields_now_ms),
+    };
+    let Some(encoded) = encoded else {
+        return Ok(false);
+    };
+    if encoded.kind.version() > version as u16 {
+        return Err(NeedsNewer {
+            key: entry.key().to_vec(),
+        });
+    }
+    if let Some(at) = entry.deadline() {
+        out.push(opcode::DEADLINE_MS);
+        out.extend_from_slice(&at.0.to_le_bytes());
+    }
+    out.push(encoded.kind.to_byte());
+    put_string(out, entry.key());
+    out.extend_from_slice(&encoded.bytes);
+    Ok(true)
 }

@@ -75,6 +75,13 @@ impl Log {
         self.advance_stable(env, stores);
     }
 
+    /// The log has ended: nobody waits for it to become stable.
+    pub(in crate::durability) fn answer_all_callers(&mut self) {
+        let callers = self.unsettled.callers.drain(..);
+        self.events
+            .extend(callers.map(|(_, caller)| Event::Reply(caller, Reply::Done)));
+    }
+
     /// Whether the watermark may stand for long, because a log fails or replicas are missing.
     pub(crate) fn is_stalled(&self, stores: &Stores) -> bool {
         self.replicated

@@ -2,12 +2,14 @@
 
 use super::{ADMIN, Answered, HELP, NodeCommand, Outcome, ROW, help, ok};
 use crate::clients::Session;
-use crate::exec::query::{Finish, Query};
+use crate::exec::control::{ControlRequest, KeepRequest};
+use crate::exec::message::Message;
+use crate::exec::query::{Answer, Finish, Query};
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_config::live::failed;
 use kevy_config::rewrite::rewritten;
-use kevy_config::{Settings, shutdown_timeout};
+use kevy_config::{Settings, saving, shutdown_timeout};
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use std::sync::atomic::Ordering;
@@ -80,15 +82,15 @@ fn get(shard: &mut Shard, session: &mut Session, args: Args<'_>, reply: &mut Byt
     {
         *value = shard.env.databases().to_string();
     }
-    let name = shutdown_timeout::NAME;
     let is_asked = |name: &str| {
         patterns.iter().any(|pattern| {
             kevy_engine::glob::matches(&pattern.to_ascii_lowercase(), name.as_bytes())
         })
     };
-    if is_asked(name) {
-        let seconds = shard.shared.shutdown_timeout.load(Ordering::Relaxed);
-        found.push((name.into(), seconds.to_string()));
+    for (name, value) in settings_of_process(shard) {
+        if is_asked(name) {
+            found.push((name.into(), value));
+        }
     }
     let credentials = shard.shared.streams.redis.credentials.lock().clone();
     let secrets: Vec<_> = credentials
@@ -108,12 +110,38 @@ fn get(shard: &mut Shard, session: &mut Session, args: Args<'_>, reply: &mut Byt
     Ok(Outcome::Replied)
 }
 
+/// The settings that are kept beside [`Settings`].
+fn settings_of_process(shard: &Shard) -> [(&'static str, String); 3] {
+    let seconds = shard.shared.shutdown_timeout.load(Ordering::Relaxed);
+    let saving = shard.durability.saving();
+    let file = saving
+        .directory
+        .get()
+        .map_or(saving::DEFAULT_FILE, |of| of.dump_file());
+    let stops = if saving.stops_writes.load(Ordering::SeqCst) {
+        "yes"
+    } else {
+        "no"
+    };
+    [
+        (shutdown_timeout::NAME, seconds.to_string()),
+        (saving::FILE_NAME, file.into()),
+        (saving::STOP_WRITES_NAME, stops.into()),
+    ]
+}
+
 fn set(shard: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
     let mut arguments: Vec<&[u8]> = args.skip(2).iter().collect();
     let timeout = shutdown_timeout::extract(&mut arguments)?;
     let mut credentials = shard.shared.streams.redis.credentials.lock().clone();
     let has_credentials = credentials.extract(&mut arguments)?;
+    let stops_writes = saving::extract(&mut arguments)?;
     let change = shard.env.settings().config_set(&arguments)?;
+    let finish = if change.names.contains(&"appendonly") {
+        switch_log(shard, change.settings.persistence.aof)?
+    } else {
+        Finish::ok()
+    };
     make_room_for_clients(shard, &change.settings)?;
     if has_credentials {
         *shard.shared.streams.redis.credentials.lock() = credentials;
@@ -124,10 +152,47 @@ fn set(shard: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> 
             .shutdown_timeout
             .store(seconds, Ordering::Relaxed);
     }
+    if let Some(stops) = stops_writes {
+        shard
+            .durability
+            .saving()
+            .stops_writes
+            .store(stops, Ordering::SeqCst);
+    }
     Ok(Outcome::Ask(
         Query::Configure(Box::new(change.settings)),
-        Finish::ok(),
+        finish,
     ))
+}
+
+/// Lets shard 0 switch the log once the other settings are in force. If that fails, they are taken back.
+fn switch_log(shard: &Shard, is_on: bool) -> Result<Finish, ErrorReply> {
+    let before = Box::new(shard.env.settings().clone());
+    let hindrance = if shard.durability.saving().directory.get().is_none() {
+        Some("this server's host has no data directory to switch it in")
+    } else {
+        shard
+            .durability
+            .is_starting()
+            .then_some("the log is not loaded and open yet")
+    };
+    match hindrance {
+        Some(_) if is_on == before.persistence.aof => return Ok(Finish::ok()),
+        Some(reason) => return Err(failed("appendonly", reason)),
+        None => {}
+    }
+    let finish = Finish::new(move |shard, _, answers, reply| {
+        let Some(error) = answers.into_iter().find_map(Answer::failure) else {
+            return reply.ok();
+        };
+        let id = shard.env.new_transaction_id();
+        shard.broadcast(|| Message::Ask(id, Query::Configure(before.clone())));
+        reply.error(&error);
+    });
+    let request = ControlRequest::Keep(KeepRequest::Log(is_on));
+    Ok(Finish::new(move |shard, _, _, _| {
+        shard.exec.follow_up = Some((request, finish))
+    }))
 }
 
 fn make_room_for_clients(shard: &Shard, settings: &Settings) -> Result<(), ErrorReply> {
@@ -183,7 +248,9 @@ fn reset_stat(shard: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut)
 
 impl Shard {
     /// Takes settings that `CONFIG SET` changed on some shard, but for those of stores.
-    pub(crate) fn configure(&mut self, settings: Settings) {
+    pub(crate) fn configure(&mut self, mut settings: Settings) {
+        // That changes when the log begins or ends.
+        settings.persistence.aof = self.env.settings().persistence.aof;
         let log_level = settings.server.loglevel;
         if log_level != self.env.settings().server.loglevel
             && let Some(set) = self.env.config().process.set_log_level

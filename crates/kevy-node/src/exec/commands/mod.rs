@@ -5,6 +5,7 @@
     reason = "all commands have one signature, whether they can fail or not"
 )]
 
+mod backup;
 mod blocking;
 mod categories;
 mod client;
@@ -66,6 +67,7 @@ pub type NodeCommand = Row<Run>;
 pub fn families() -> impl Iterator<Item = &'static [NodeCommand]> {
     [
         connection::COMMANDS,
+        backup::COMMANDS,
         client::COMMANDS,
         cluster::COMMANDS,
         command::COMMANDS,

@@ -24,7 +24,7 @@ const SAVING: NodeCommand = NodeCommand {
 pub(super) const COMMANDS: &[NodeCommand] = &[
     NodeCommand {
         name: "save",
-        summary: "Writes a snapshot of every shard and replies once they are complete; others are served meanwhile.",
+        summary: "Writes a snapshot of every shard, or without a log the RDB file, and replies once they are complete; others are served meanwhile.",
         run: save,
         ..SAVING
     },
@@ -35,7 +35,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
             .with(Flags::NOSCRIPT)
             .with(Flags::NO_ASYNC_LOADING),
         complexity: "O(1)",
-        summary: "Begins a snapshot of every shard.",
+        summary: "Begins a snapshot of every shard, or without a log the RDB file.",
         run: background_save,
         ..SAVING
     },
@@ -59,29 +59,37 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
     },
 ];
 
-const OFF: ErrorReply =
-    ErrorReply::text("ERR this server keeps its data in memory only ([persistence] aof = false)");
+const OFF: ErrorReply = ErrorReply::text(
+    "ERR this server has no log: between saves its data is in memory only ([persistence] aof = false)",
+);
 
 impl Shard {
     pub(super) fn must_be_durable(&self) -> Result<(), ErrorReply> {
-        if self.env.config().journal.is_some() {
+        if self.durability.has_log() || self.durability.is_starting() {
             Ok(())
         } else {
             Err(OFF)
         }
     }
+
+    pub(super) fn must_be_able_to_save(&self) -> Result<(), ErrorReply> {
+        if self.durability.saving().directory.get().is_some() {
+            return Ok(());
+        }
+        self.must_be_durable()
+    }
 }
 
 fn save(shard: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {
-    shard.must_be_durable()?;
+    shard.must_be_able_to_save()?;
     if shard.is_saving() {
         return Err(ErrorReply::text("ERR Background save already in progress"));
     }
     let finish = Finish::new(|_, _, answers, reply| {
-        if Answer::total(&answers) == 0 {
-            reply.ok();
-        } else {
-            reply.error(&ErrorReply::text("ERR"));
+        let failed = (Answer::total(&answers) > 0).then_some(ErrorReply::text("ERR"));
+        match answers.into_iter().find_map(Answer::failure).or(failed) {
+            Some(error) => reply.error(&error),
+            None => reply.ok(),
         }
     });
     Ok(Outcome::Ask(Query::Save(SaveKind::Save, true), finish))
@@ -98,7 +106,7 @@ fn background_save(
         Some(word) if is(word, "schedule") && args.len() == 2 => true,
         Some(_) => return Err(ErrorReply::Syntax),
     };
-    shard.must_be_durable()?;
+    shard.must_be_able_to_save()?;
     if shard.is_saving() && !schedules {
         return Err(ErrorReply::text("ERR Background save already in progress"));
     }
@@ -125,11 +133,16 @@ fn rewrite(shard: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) ->
 }
 
 fn last_save(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {
-    let finish = Finish::new(|_, _, answers, reply| {
+    let finish = Finish::new(|shard, _, answers, reply| {
         // Complete is what is complete everywhere.
         let reports = answers.into_iter().filter_map(Answer::save_report);
         let seconds = reports.map(|report| report.last_save_seconds).min();
-        reply.integer(seconds.unwrap_or_default());
+        let without_log = shard
+            .durability
+            .dump_report(&shard.env, 0)
+            .last_save_seconds;
+        let has_log = !shard.durability.saves_dumps();
+        reply.integer(seconds.filter(|_| has_log).unwrap_or(without_log));
     });
     Ok(Outcome::Ask(Query::Summary { histograms: false }, finish))
 }

@@ -2,7 +2,7 @@
 
 use super::{ADMIN, ALWAYS, Answered, NodeCommand, Outcome, ROW, help, info, is};
 use crate::clients::Session;
-use crate::exec::control::ControlRequest;
+use crate::exec::control::{ControlRequest, KeepRequest};
 use crate::exec::scripting::subcommands::busy_error;
 use crate::shard::Shard;
 use bytes::BytesMut;
@@ -144,12 +144,17 @@ fn shutdown(
         // What the script has half done must not reach a replica in a full sync.
         is_now = true;
     }
-    if save == Some(true) && shard.env.config().journal.is_none() {
-        return Err(ErrorReply::text(
-            "ERR SHUTDOWN SAVE is not possible: this server keeps its data in memory only",
-        ));
+    if save == Some(true) {
+        shard.must_be_able_to_save()?;
     }
     tracing::warn!(client = %session.id, "a client asked for SHUTDOWN");
+    let saves = save.unwrap_or_else(|| shard.durability.has_save_points(&shard.env));
+    if saves && shard.durability.saves_dumps() {
+        let is_forced = args.skip(1).iter().any(|option| is(option, "force"));
+        let request = ControlRequest::Keep(KeepRequest::Shutdown { is_forced });
+        shard.request_control(session, request, b"");
+        return Ok(Outcome::Later);
+    }
     if !is_now {
         shard.request_control(session, ControlRequest::Shutdown, b"");
         return Ok(Outcome::Later);

@@ -17,13 +17,14 @@ type Fields = Vec<(&'static str, String)>;
 
 fn snapshot_fields(shard: &Shard, total: &Total, reports: &[SaveReport]) -> Fields {
     let is_loading = total.sum(|s| u64::from(s.is_loading)) > 0;
-    let changes = if reports.is_empty() {
-        total.sum(|s| s.changes).to_string()
-    } else {
-        sum(reports, |report| report.changes_since)
-    };
+    let of_dumps = [shard
+        .durability
+        .dump_report(&shard.env, total.sum(|s| s.changes))];
+    let has_log = !reports.is_empty() && !shard.durability.saves_dumps();
+    let reports = if has_log { reports } else { &of_dumps };
+    let changes = sum(reports, |report| report.changes_since);
     let last_save = reports.iter().map(|report| report.last_save_seconds).min();
-    let last_save = last_save.unwrap_or(shard.env.config().now.unix.0 / 1000);
+    let last_save = last_save.unwrap_or_default();
     vec![
         ("loading", flag(is_loading)),
         ("async_loading", "0".to_owned()),

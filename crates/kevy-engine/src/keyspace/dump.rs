@@ -1,0 +1,305 @@
+//! All keys as they were at one moment, as records of an RDB file, while they go on changing.
+//!
+//! It works as a [snapshot](super::snapshot) does, and beside one: a walk in the order of hashes, and an entry that is about to
+//! change is written first. A record cannot be interleaved with others, so a value is written in one step whatever its size.
+//! A database that is flushed stays in memory while a dump needs it.
+
+use super::databases::Database;
+use super::{Entry, Keyspace};
+use crate::rdb::file::{FileVersion, Records};
+use crate::segmented::{Place, SegmentedTable, position};
+use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
+use alloc::sync::{Arc, Weak};
+use alloc::vec::Vec;
+use kevy_proto::time::UnixMillis;
+
+/// How many entries a step looks at.
+const ENTRIES_PER_STEP: usize = 128;
+/// After how many bytes a step writes no further entry.
+const BYTES_PER_STEP: usize = 256 * 1024;
+
+/// Names one dump in any number of keyspaces. Dropping it gives the dump up.
+#[derive(Debug)]
+pub struct DumpReader(Arc<Terms>);
+
+#[derive(Clone, Copy, Debug)]
+struct Terms {
+    version: FileVersion,
+    now: UnixMillis,
+    backlog_bytes: usize,
+}
+
+impl DumpReader {
+    /// A dump of what is alive at `now`. It is [outrun](DumpProgress::Outrun) if more than `backlog_bytes` wait for it in one
+    /// keyspace, not counting the largest record.
+    pub fn new(version: FileVersion, now: UnixMillis, backlog_bytes: usize) -> Self {
+        Self(Arc::new(Terms {
+            version,
+            now,
+            backlog_bytes,
+        }))
+    }
+}
+
+/// How far a dump is in one keyspace.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DumpProgress {
+    /// There is more to come.
+    Running,
+    /// All records were handed out.
+    Complete,
+    /// It was given up, because keys changed faster than their records were taken.
+    Outrun,
+}
+
+/// A dump being taken.
+#[derive(Debug)]
+pub(super) struct Dump {
+    reader: Weak<Terms>,
+    /// One for each database that is not written to its end. The last goes first.
+    walks: Vec<Walk>,
+    backlog: Backlog,
+}
+
+#[derive(Debug)]
+struct Walk {
+    /// The database that the keys were in.
+    database: u32,
+    table: Table,
+    /// The position that the walk comes to next.
+    next: u64,
+    /// Keys from `next` on that are written already, or younger than the dump. Each is in the table.
+    left_out: BTreeSet<Box<[u8]>>,
+}
+
+/// Where the keys of a walk are now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Table {
+    Database(u32),
+    /// By [`Database::flush`]. While a snapshot needs it too, it lies with that.
+    Flushed(u64),
+}
+
+/// Databases that were flushed.
+#[derive(Debug, Default)]
+pub(super) struct Flushed {
+    count: u64,
+    /// Those that only dumps still need.
+    kept: Vec<Database>,
+}
+
+/// Records that were not taken yet.
+#[derive(Debug)]
+struct Backlog {
+    terms: Terms,
+    records: Vec<Records>,
+    bytes: usize,
+    largest_bytes: usize,
+}
+
+impl Keyspace {
+    /// Whether a field of some hash has a deadline, which RDB version 10 cannot hold.
+    pub fn has_field_deadlines(&self) -> bool {
+        let aside = self.others.iter().map(|(_, of)| &of.part_deadlines);
+        aside.chain([&self.part_deadlines]).any(|of| of.len() > 0)
+    }
+
+    /// Begins a dump of all keys as they are now.
+    pub fn begin_dump(&mut self, reader: &DumpReader) {
+        let walks = self.databases().into_iter().rev().map(|database| Walk {
+            database,
+            table: Table::Database(database),
+            next: 0,
+            left_out: BTreeSet::new(),
+        });
+        self.dumps.push(Dump {
+            reader: Arc::downgrade(&reader.0),
+            walks: walks.collect(),
+            backlog: Backlog {
+                terms: *reader.0,
+                records: Vec::new(),
+                bytes: 0,
+                largest_bytes: 0,
+            },
+        });
+    }
+
+    /// Hands out some more records, and those that had to be written ahead.
+    pub fn advance_dump(&mut self, reader: &DumpReader) -> (Vec<Records>, DumpProgress) {
+        let is_meant = |dump: &Dump| dump.reader.as_ptr() == Arc::as_ptr(&reader.0);
+        let Some(at) = self.dumps.iter().position(is_meant) else {
+            return (Vec::new(), DumpProgress::Outrun);
+        };
+        let mut dump = self.dumps.swap_remove(at);
+        dump.walks.pop_if(|walk| walk.step(self, &mut dump.backlog));
+        let (records, mut progress) = (dump.backlog.take(), DumpProgress::Complete);
+        if !dump.walks.is_empty() {
+            progress = DumpProgress::Running;
+            self.dumps.push(dump);
+        }
+        self.end_abandoned_dumps();
+        (records, progress)
+    }
+
+    /// Frees what is kept for dumps that were given up.
+    pub fn end_abandoned_dumps(&mut self) {
+        self.dumps.retain(|dump| !dump.is_abandoned());
+        for database in core::mem::take(&mut self.flushed.kept) {
+            self.throw_away_database(Box::new(database));
+        }
+    }
+
+    fn walked_table(&self, table: Table) -> Option<&SegmentedTable<Entry>> {
+        match table {
+            Table::Database(database) => self.table_of(database),
+            Table::Flushed(flush) => {
+                let of_snapshot = self.capture.iter().flat_map(|of| &of.flushed);
+                let mut all = self.flushed.kept.iter().chain(of_snapshot);
+                all.find(|of| of.flush == flush).map(|of| &of.table)
+            }
+        }
+    }
+
+    /// To be called before the entry at `place` is changed.
+    #[cold]
+    pub(super) fn preserve_for_dumps(&mut self, hash: u64, place: Place) {
+        if let Some(entry) = self.table.get(place) {
+            for (walk, backlog) in walks_before(&mut self.dumps, self.database, hash) {
+                if !walk.left_out.contains(entry.key()) {
+                    walk.left_out.insert(entry.key().into());
+                    backlog.write(walk.database, entry);
+                }
+            }
+        }
+        self.dumps.retain(|dump| !dump.is_abandoned());
+    }
+
+    /// To be called with an entry that has left the table.
+    #[cold]
+    pub(super) fn unlink_from_dumps(&mut self, hash: u64, entry: &Entry) {
+        for (walk, backlog) in walks_before(&mut self.dumps, self.database, hash) {
+            if !walk.left_out.remove(entry.key()) {
+                backlog.write(walk.database, entry);
+            }
+        }
+        self.dumps.retain(|dump| !dump.is_abandoned());
+    }
+
+    /// To be called before an entry is added.
+    #[cold]
+    pub(super) fn leave_out_of_dumps(&mut self, hash: u64, key: &[u8]) {
+        for (walk, _) in walks_before(&mut self.dumps, self.database, hash) {
+            walk.left_out.insert(key.into());
+        }
+    }
+
+    /// To be called with what the database `number` held, when it is flushed.
+    pub(super) fn note_flush_for_dumps(&mut self, number: u32, database: &mut Database) {
+        self.flushed.count += 1;
+        database.flush = self.flushed.count;
+        for walk in all_walks(&mut self.dumps).filter(|walk| walk.is_in(number)) {
+            walk.table = Table::Flushed(database.flush);
+        }
+    }
+
+    /// Two databases get each other's keys.
+    pub(super) fn note_exchange_for_dumps(&mut self, one: u32, other: u32) {
+        for walk in all_walks(&mut self.dumps) {
+            if walk.is_in(one) {
+                walk.table = Table::Database(other);
+            } else if walk.is_in(other) {
+                walk.table = Table::Database(one);
+            }
+        }
+    }
+
+    /// Keeps a flushed database that a dump needs, and gives any other back.
+    pub(super) fn keep_for_dumps(&mut self, database: Box<Database>) -> Option<Box<Database>> {
+        if all_walks(&mut self.dumps).all(|walk| walk.table != Table::Flushed(database.flush)) {
+            return Some(database);
+        }
+        self.flushed.kept.push(*database);
+        None
+    }
+}
+
+fn all_walks(dumps: &mut [Dump]) -> impl Iterator<Item = &mut Walk> {
+    dumps.iter_mut().flat_map(|dump| &mut dump.walks)
+}
+
+/// The walks that have yet to come to `hash` in `database`.
+fn walks_before(
+    dumps: &mut [Dump],
+    database: u32,
+    hash: u64,
+) -> impl Iterator<Item = (&mut Walk, &mut Backlog)> {
+    dumps.iter_mut().filter_map(move |dump| {
+        let walk = dump.walks.iter_mut().find(|walk| walk.is_in(database))?;
+        (position(hash) >= walk.next).then_some((walk, &mut dump.backlog))
+    })
+}
+
+impl Dump {
+    fn is_abandoned(&self) -> bool {
+        let backlog = &self.backlog;
+        self.reader.strong_count() == 0
+            || backlog.bytes - backlog.largest_bytes > backlog.terms.backlog_bytes
+    }
+}
+
+impl Walk {
+    fn is_in(&self, database: u32) -> bool {
+        self.table == Table::Database(database)
+    }
+
+    /// Writes some entries; says whether they were the last.
+    fn step(&mut self, keyspace: &Keyspace, backlog: &mut Backlog) -> bool {
+        let Some(table) = keyspace.walked_table(self.table) else {
+            debug_assert!(
+                matches!(self.table, Table::Database(_)),
+                "a flushed one is kept"
+            );
+            return true;
+        };
+        // Simulations let small values count as large, and want small steps as well.
+        let count = ENTRIES_PER_STEP.min(keyspace.large_value_bytes);
+        let (entries, next) = table.scan(self.next, count);
+        let end_bytes = backlog.bytes + BYTES_PER_STEP;
+        for (at, entry) in entries.iter().enumerate() {
+            if backlog.bytes >= end_bytes {
+                // The next step meets these again.
+                let written = entries[..at].iter().map(|entry| entry.key().into());
+                self.left_out.extend(written);
+                return false;
+            }
+            if !self.left_out.remove(entry.key()) {
+                backlog.write(self.database, entry);
+            }
+        }
+        self.next = next.unwrap_or(u64::MAX);
+        next.is_none()
+    }
+}
+
+impl Backlog {
+    fn write(&mut self, database: u32, entry: &Entry) {
+        let Terms { version, now, .. } = self.terms;
+        if entry.deadline().is_some_and(|at| at < now) {
+            return;
+        }
+        let known = self.records.iter().position(|of| of.database() == database);
+        let at = known.unwrap_or_else(|| {
+            self.records.push(Records::new(database));
+            self.records.len() - 1
+        });
+        let bytes = self.records[at].push(version, entry, now.0);
+        self.bytes += bytes;
+        self.largest_bytes = self.largest_bytes.max(bytes);
+    }
+
+    fn take(&mut self) -> Vec<Records> {
+        (self.bytes, self.largest_bytes) = (0, 0);
+        core::mem::take(&mut self.records)
+    }
+}

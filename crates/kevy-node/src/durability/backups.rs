@@ -1,0 +1,132 @@
+//! Dumps on their way to clients that have sent `SYNC`. A client sets the pace of its own, and holds up nothing else.
+
+use super::Durability;
+use super::dump::{Dump, Outrun, WAITING_BYTES};
+use crate::base::{Env, Slot};
+use crate::clients::{Clients, Session, State};
+use crate::store::Stores;
+use bytes::{Bytes, BytesMut};
+use kevy_proto::ids::ConnectionId;
+use kevy_proto::time::Instant;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How many backups a process sends at a time.
+const BACKUPS_MAX: usize = 4;
+/// How long a client may read nothing: Redis's default `repl-timeout`.
+const STALL_MAX: Duration = Duration::from_mins(1);
+
+/// One backup.
+#[derive(Debug)]
+pub(super) struct Backup {
+    connection: ConnectionId,
+    slot: Slot,
+    dump: Dump,
+    /// What follows the last byte of the file.
+    mark: String,
+    /// How much output the session had when it was last seen to read, and when that was.
+    last_read: (usize, Instant),
+    /// Counts it among those of the process.
+    _seat: Arc<()>,
+}
+
+impl Durability {
+    /// Whether another backup may begin. The permit is held.
+    pub(crate) fn has_room_for_backup(&self) -> bool {
+        Arc::strong_count(&self.shared.backup_seats) <= BACKUPS_MAX
+    }
+
+    /// From now on the session gets `dump`, as Redis sends a file whose length it does not know, and then it ends.
+    pub(crate) fn begin_backup(&mut self, env: &mut Env, session: &mut Session, dump: Dump) {
+        let mut random = || env.rng().next_u64();
+        let mark = format!("{:016x}{:016x}{:08x}", random(), random(), random() as u32);
+        let header = format!("$EOF:{mark}\r\n");
+        session.replies.push(BytesMut::from(header.as_bytes()));
+        session.state = State::Blocked;
+        session.sync.is_sending = true;
+        tracing::info!(client = %session.id, address = session.peer.address, "Sending a backup");
+        self.backups.push(Backup {
+            connection: session.id,
+            slot: session.slot,
+            dump,
+            mark,
+            last_read: (0, env.now().monotonic),
+            _seat: Arc::clone(&self.shared.backup_seats),
+        });
+    }
+
+    #[inline]
+    pub(crate) fn has_backups(&self) -> bool {
+        !self.backups.is_empty()
+    }
+
+    /// Goes on with all backups. Once a turn, without a latch. Returns the sessions that must be closed.
+    pub(crate) fn drive_backups(
+        &mut self,
+        env: &mut Env,
+        stores: &mut Stores,
+        clients: &mut Clients,
+    ) -> Vec<Slot> {
+        let mut failed = Vec::new();
+        self.backups.retain_mut(|backup| {
+            let session = clients.session_mut(backup.slot);
+            let Some(session) = session.filter(|session| session.id == backup.connection) else {
+                tracing::warn!(client = %backup.connection, "Backup failed: the connection was closed");
+                return false;
+            };
+            let result = backup.advance(env, stores, session);
+            match result {
+                Ok(()) => clients.announce_output(env, backup.slot),
+                Err(reason) => {
+                    tracing::warn!(client = %backup.connection, "Backup failed: {reason}");
+                    failed.push(backup.slot);
+                }
+            }
+            result.is_ok() && !backup.dump.is_complete()
+        });
+        failed
+    }
+
+    /// When [`Durability::drive_backups`] is due. A client that reads wakes the shard.
+    pub(crate) fn backups_deadline(&self, clients: &Clients) -> Option<Instant> {
+        let has_room = |backup: &&Backup| clients.session(backup.slot).is_none_or(has_room);
+        let with_room = self.backups.iter().filter(has_room);
+        with_room.filter_map(|backup| backup.dump.deadline()).min()
+    }
+}
+
+fn has_room(session: &Session) -> bool {
+    session.replies.len_bytes() < WAITING_BYTES
+}
+
+impl Backup {
+    fn advance(
+        &mut self,
+        env: &Env,
+        stores: &mut Stores,
+        session: &mut Session,
+    ) -> Result<(), &'static str> {
+        if session.is_output_closed || session.state == State::Draining {
+            return Err("the connection was closed");
+        }
+        let (now, (before, since)) = (env.now().monotonic, self.last_read);
+        if has_room(session) {
+            let bytes = self.dump.advance(env, stores).map_err(|Outrun| {
+                "the client reads more slowly than keys change. Read faster, or raise the class replica of client_output_buffer_limit"
+            })?;
+            session.replies.push(Bytes::from(bytes).into());
+        } else if session.replies.len_bytes() == before {
+            let is_patient = now < since + STALL_MAX;
+            return is_patient
+                .then_some(())
+                .ok_or("the client has read nothing for a minute");
+        }
+        self.last_read = (session.replies.len_bytes(), now);
+        if self.dump.is_complete() {
+            tracing::info!(client = %session.id, "Backup complete");
+            session.replies.push(self.mark.as_bytes().into());
+            session.drain();
+        }
+        Ok(())
+    }
+}

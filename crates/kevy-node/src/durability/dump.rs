@@ -1,0 +1,172 @@
+//! The keys of all stores and the libraries of functions at one moment, as the bytes of an RDB file.
+//!
+//! It begins with every store latched. Then one shard walks over all stores in turn, a few keys under each latch.
+
+use crate::base::{Env, Mutation};
+use crate::scripting::Scripts;
+use crate::store::Stores;
+use kevy_engine::keyspace::{DumpProgress, DumpReader};
+use kevy_engine::rdb::file::{FileVersion, FileWriter};
+use kevy_proto::ids::ShardId;
+use kevy_proto::time::Instant;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+/// How many bytes may wait for the reader before the walk pauses.
+pub(super) const WAITING_BYTES: usize = 1024 * 1024;
+/// How long a turn walks, unless turns are long anyway: then for a share of the time since the last walk, up to a limit.
+const TIME_PER_TURN: Duration = Duration::from_micros(300);
+const SHARE_OF_TIME: u32 = 4;
+const LONGEST_TIME_PER_TURN: Duration = Duration::from_millis(3);
+/// How many steps a turn takes at most.
+const STEPS_PER_TURN: usize = 128;
+/// How long the walk rests when a slow script keeps a store.
+const REST: Duration = Duration::from_millis(5);
+
+/// What a dump is to hold.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct DumpOptions {
+    pub(crate) omits_keys: bool,
+    /// Deadlines of hash fields are written as Valkey does it.
+    pub(crate) is_for_valkey: bool,
+    /// How many bytes may be written ahead of the walk in all stores together; 0: as many as the keys take.
+    pub(crate) backlog_bytes: u64,
+}
+
+/// Keys have changed faster than their records were taken.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Outrun;
+
+/// A dump under way. Dropping it gives it up.
+#[derive(Debug)]
+pub(crate) struct Dump {
+    reader: DumpReader,
+    /// `None` once the last byte was handed out.
+    writer: Option<FileWriter>,
+    unfinished: VecDeque<ShardId>,
+    /// For each database that is not in the file yet: its keys, and those with a deadline.
+    sizes: BTreeMap<u32, (u64, u64)>,
+    next_walk: Instant,
+    /// Stores in which a mutant begins only when the walk comes to them.
+    late: Vec<ShardId>,
+}
+
+impl Dump {
+    /// Latches all stores, which needs the permit, and begins.
+    pub(crate) fn begin(
+        env: &Env,
+        stores: &mut Stores,
+        scripts: &mut Scripts,
+        options: DumpOptions,
+    ) -> Self {
+        let ids: Vec<_> = env.all_shards().filter(|_| !options.omits_keys).collect();
+        let (mut has_field_deadlines, mut sizes) = (false, BTreeMap::<_, (u64, u64)>::new());
+        for id in &ids {
+            let keyspace = &stores.get(*id).keyspace;
+            has_field_deadlines |= keyspace.has_field_deadlines();
+            for size in keyspace.database_sizes(env.now()) {
+                let sum = sizes.entry(size.database).or_default();
+                *sum = (sum.0 + size.keys as u64, sum.1 + size.expiring as u64);
+            }
+        }
+        let version = match (has_field_deadlines, options.is_for_valkey) {
+            (false, _) => FileVersion::Redis7_0,
+            (true, false) => FileVersion::Redis7_4,
+            (true, true) => FileVersion::Valkey9,
+        };
+        let backlog_bytes = match options.backlog_bytes {
+            0 => usize::MAX,
+            bytes => (bytes / u64::from(env.shards())) as usize,
+        };
+        let reader = DumpReader::new(version, env.now().unix, backlog_bytes);
+        let is_late = |id: &ShardId| id.0 > 0 && env.is_mutant(Mutation::StaggeredDump);
+        for id in ids.iter().filter(|id| !is_late(id)) {
+            stores.get(*id).keyspace.begin_dump(&reader);
+        }
+        let mut writer = FileWriter::new(version);
+        writer.origin(env.now().unix);
+        scripts.sync_libraries();
+        for (_, library) in scripts.libraries().iter() {
+            writer.function(&library.code);
+        }
+        Self {
+            reader,
+            writer: Some(writer),
+            late: ids.iter().copied().filter(is_late).collect(),
+            unfinished: ids.into(),
+            sizes,
+            next_walk: env.now().monotonic,
+        }
+    }
+
+    /// Whether the last byte was handed out.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.writer.is_none()
+    }
+
+    /// When [`Dump::advance`] has something to do.
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.writer.as_ref().map(|_| self.next_walk)
+    }
+
+    /// Walks for one turn's share of the time, and returns the next bytes of the file. No latch is held before or after.
+    pub(crate) fn advance(&mut self, env: &Env, stores: &mut Stores) -> Result<Vec<u8>, Outrun> {
+        let began = env.clock();
+        let Some(mut writer) = self.writer.take_if(|_| began >= self.next_walk) else {
+            return Ok(Vec::new());
+        };
+        let time = (began.saturating_since(self.next_walk) / SHARE_OF_TIME)
+            .clamp(TIME_PER_TURN, LONGEST_TIME_PER_TURN);
+        let mut rest = Duration::ZERO;
+        // A simulation wants its few keys to take many turns.
+        for _ in 0..env.large_value_bytes().map_or(STEPS_PER_TURN, |_| 1) {
+            if !self.step(env, stores, &mut writer)? {
+                rest = REST;
+                break;
+            }
+            let is_over = self.unfinished.is_empty() || writer.waiting_bytes() >= WAITING_BYTES;
+            if is_over || env.clock().saturating_since(began) >= time {
+                break;
+            }
+        }
+        if self.unfinished.is_empty() {
+            return Ok(writer.finish());
+        }
+        self.next_walk = env.clock() + rest;
+        Ok(self.writer.insert(writer).take())
+    }
+
+    /// Takes records of the next store. False if that could not be latched.
+    fn step(
+        &mut self,
+        env: &Env,
+        stores: &mut Stores,
+        writer: &mut FileWriter,
+    ) -> Result<bool, Outrun> {
+        let Some(id) = self.unfinished.pop_front() else {
+            return Ok(true);
+        };
+        let may_wait = || !env.config().process.scripts.is_busy();
+        if !(stores.try_latch(id) || (may_wait() && stores.wait_for(id))) {
+            self.unfinished.push_back(id);
+            return Ok(false);
+        }
+        let keyspace = &mut stores.get(id).keyspace;
+        if self.late.contains(&id) {
+            self.late.retain(|other| *other != id);
+            keyspace.begin_dump(&self.reader);
+        }
+        let (records, progress) = keyspace.advance_dump(&self.reader);
+        stores.release();
+        match progress {
+            DumpProgress::Running => self.unfinished.push_back(id),
+            DumpProgress::Complete => {}
+            DumpProgress::Outrun => return Err(Outrun),
+        }
+        for records in records {
+            let sizes = self.sizes.remove(&records.database());
+            writer.records(&records, sizes);
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,125 @@
+//! What all shards know of saving without a log, and what that needs of the host.
+
+use super::{Durability, SaveKind, SaveReport};
+use crate::base::{Env, ShardConfig};
+use kevy_proto::resp::ErrorReply;
+use kevy_proto::time::Instant;
+use parking_lot::Mutex;
+use std::fmt::Debug;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+const SAVE_FAILS: ErrorReply = ErrorReply::text(
+    "MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to disk. Commands that may modify the \
+     data set are disabled, because this instance is configured to report errors during writes if RDB snapshotting fails \
+     (stop-writes-on-bgsave-error option). Please check the Redis logs for details about the RDB error.",
+);
+
+/// While this file is in a directory, files of shards that no layout names are unfinished work and not lost data.
+#[doc(hidden)]
+pub const UNFINISHED_FILE: &str = "kevy.importing";
+/// This file says that the log was switched on while a server ran, so a start without a log loads it.
+#[doc(hidden)]
+pub const SWITCHED_FILE: &str = "kevy.switched";
+
+/// The data directory, for a server that may begin to write while it runs. Without one it cannot save or switch its log.
+#[doc(hidden)]
+pub trait DataDirectory: Debug + Send + Sync {
+    /// The name of the RDB file that is saved.
+    fn dump_file(&self) -> &str;
+
+    /// Makes the directory this process's, unless it is, and lists it. A log that is in it afterwards holds nothing that the
+    /// server has not seen.
+    ///
+    /// # Errors
+    /// Why it cannot be used, for the operator.
+    fn claim(&self) -> Result<Listing, String>;
+}
+
+/// What a data directory holds.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Listing {
+    /// The names of its files.
+    pub names: Vec<String>,
+    /// The generation that its layout names, if it has one.
+    pub generation: Option<u64>,
+}
+
+/// Written by shard 0, but for the setting.
+#[derive(Debug)]
+pub(crate) struct Saving {
+    pub(crate) directory: OnceLock<Arc<dyn DataDirectory>>,
+    /// Every shard has a log, and a start would load them.
+    pub(crate) is_logged: AtomicBool,
+    /// `stop-writes-on-bgsave-error`.
+    pub(crate) stops_writes: AtomicBool,
+    pub(crate) status: Mutex<SaveStatus>,
+}
+
+/// How saves of the RDB file have gone.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct SaveStatus {
+    /// When the data was last on disk as a whole, in Unix seconds; at first the start of the process.
+    pub(crate) last_save_seconds: i64,
+    /// The changes that all stores had counted then.
+    pub(crate) changes_saved: u64,
+    pub(crate) saves: u64,
+    pub(crate) has_failed: bool,
+    pub(crate) last_took: Option<Duration>,
+    pub(crate) running_since: Option<Instant>,
+}
+
+impl Saving {
+    pub(super) fn new(config: &ShardConfig) -> Self {
+        Self {
+            is_logged: config.journal.is_some().into(),
+            stops_writes: true.into(),
+            status: Mutex::new(SaveStatus {
+                last_save_seconds: config.now.unix.0 / 1000,
+                ..SaveStatus::default()
+            }),
+            directory: OnceLock::new(),
+        }
+    }
+}
+
+impl Durability {
+    pub(crate) fn saving(&self) -> &Saving {
+        &self.shared.saving
+    }
+
+    /// Whether the data is kept in an RDB file, if at all.
+    pub(crate) fn saves_dumps(&self) -> bool {
+        let saving = self.saving();
+        saving.directory.get().is_some() && !saving.is_logged.load(SeqCst)
+    }
+
+    /// Whether the data is kept in an RDB file by save points, and so at a shutdown.
+    pub(crate) fn has_save_points(&self, env: &Env) -> bool {
+        !env.settings().persistence.save.is_empty() && self.saves_dumps()
+    }
+
+    /// Why writes are refused because saves fail, if they are.
+    pub(crate) fn refusal_of_failed_save(&self, env: &Env) -> Option<ErrorReply> {
+        let saving = self.saving();
+        let is_on = self.has_save_points(env) && saving.stops_writes.load(SeqCst);
+        (is_on && saving.status.lock().has_failed).then_some(SAVE_FAILS)
+    }
+
+    /// What `INFO` and `LASTSAVE` tell without a log, given the changes that all stores have counted.
+    pub(crate) fn dump_report(&self, env: &Env, changes: u64) -> SaveReport {
+        let status = *self.saving().status.lock();
+        let running = |since| (SaveKind::Save, env.now().monotonic.saturating_since(since));
+        SaveReport {
+            last_save_seconds: status.last_save_seconds,
+            saves: status.saves,
+            last_save_failed: status.has_failed,
+            last_save_took: status.last_took,
+            changes_since: changes.saturating_sub(status.changes_saved),
+            running: status.running_since.map(running),
+            ..SaveReport::default()
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! `REPLCONF` and `SYNC`, as far as `redis-cli --rdb` and `kevy backup` use them.
+
+use super::{Answered, NodeCommand, Outcome, ROW, integer, is, ok};
+use crate::clients::Session;
+use crate::durability::{Dump, DumpOptions};
+use crate::replication::Replication;
+use crate::shard::Shard;
+use bytes::BytesMut;
+use kevy_proto::command::Flags;
+use kevy_proto::resp::{Args, ErrorReply};
+
+const ONLY_BACKUPS: ErrorReply = ErrorReply::text(
+    "ERR SYNC serves only backups here, after REPLCONF capa eof and REPLCONF rdb-only 1: Redis cannot follow kevy",
+);
+
+const NO_COPY: ErrorReply =
+    ErrorReply::text("NOMASTERLINK Can't SYNC while not connected with my master");
+
+/// The commands of this family.
+pub(super) const COMMANDS: &[NodeCommand] = &[
+    NodeCommand {
+        name: "replconf",
+        arity: -1,
+        flags: super::ADMIN.with(Flags::ALLOW_BUSY),
+        group: "server",
+        since: "3.0.0",
+        summary: "Says what SYNC is to send.",
+        run: configure,
+        ..ROW
+    },
+    NodeCommand {
+        name: "sync",
+        arity: 1,
+        flags: Flags::ADMIN
+            .with(Flags::NOSCRIPT)
+            .with(Flags::NO_ASYNC_LOADING)
+            .with(Flags::NO_MULTI),
+        group: "server",
+        complexity: "O(N) where N is the total number of keys in all databases",
+        summary: "Sends an RDB file of this moment and closes the connection; only for backups.",
+        run: sync,
+        ..ROW
+    },
+];
+
+fn configure(_: &mut Shard, session: &mut Session, args: Args<'_>, out: &mut BytesMut) -> Answered {
+    if args.len().is_multiple_of(2) {
+        return Err(ErrorReply::Syntax);
+    }
+    let wish = &mut session.sync;
+    for at in (1..args.len()).step_by(2) {
+        let (option, value) = (args.at(at), args.at(at + 1));
+        match &option.to_ascii_lowercase()[..] {
+            b"capa" => wish.knows_mark |= is(value, "eof"),
+            b"rdb-only" => {
+                wish.is_for_backup = match integer(value)? {
+                    number @ 0..=1 => number == 1,
+                    _ => {
+                        let text = "ERR value is out of range, value must between 0 and 1";
+                        return Err(ErrorReply::text(text));
+                    }
+                };
+            }
+            b"rdb-filter-only" if is(value, "functions") => wish.omits_keys = true,
+            b"rdb-filter-only" => {
+                let before = "ERR Unsupported rdb-filter-only option: ";
+                return Err(ErrorReply::quoting(before, value, ""));
+            }
+            b"rdb-target" if is(value, "redis") || is(value, "valkey") => {
+                wish.is_for_valkey = is(value, "valkey");
+            }
+            b"rdb-target" => return Err(ErrorReply::Syntax),
+            _ => {
+                let before = "ERR Unrecognized REPLCONF option: ";
+                return Err(ErrorReply::quoting(before, option, ""));
+            }
+        }
+    }
+    ok(session, out)
+}
+
+/// Runs as a unit with the permit, so no transaction is half done, on a replica either.
+fn sync(shard: &mut Shard, session: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {
+    let wish = session.sync;
+    if !wish.knows_mark || !wish.is_for_backup {
+        return Err(ONLY_BACKUPS);
+    }
+    if session.is_listening() {
+        let text = "ERR SYNC is not possible on a connection that gets messages";
+        return Err(ErrorReply::text(text));
+    }
+    if let Some(error) = shard.refusal_of_backup() {
+        return Err(error);
+    }
+    let limits = shard.env.settings().server.client_output_buffer_limit;
+    let options = DumpOptions {
+        omits_keys: wish.omits_keys,
+        is_for_valkey: wish.is_for_valkey,
+        backlog_bytes: limits.replica.hard_bytes,
+    };
+    let dump = Dump::begin(&shard.env, &mut shard.stores, &mut shard.scripts, options);
+    // As any read, it shows nothing that a crash or a failover could still undo.
+    for id in shard.env.all_shards() {
+        shard.depend_on(id);
+    }
+    shard.durability.begin_backup(&mut shard.env, session, dump);
+    Ok(Outcome::Later)
+}
+
+impl Shard {
+    fn refusal_of_backup(&mut self) -> Option<ErrorReply> {
+        let is_full = !self.durability.has_room_for_backup();
+        let too_many = ErrorReply::text("ERR too many backups are under way; try again later");
+        self.read_refusal()
+            .or_else(|| self.scopes.as_ref()?.refusal_of_backup())
+            .or(is_full.then_some(too_many))
+            .or_else(|| self.awaits_first_copy().then_some(NO_COPY))
+    }
+
+    /// The backup of a replica that has no data yet would pass for that of an empty primary.
+    fn awaits_first_copy(&mut self) -> bool {
+        self.replication
+            .as_deref()
+            .is_some_and(Replication::was_never_current)
+            && self
+                .env
+                .all_shards()
+                .all(|id| self.stores.get(id).keyspace.is_empty())
+    }
+}

@@ -1,0 +1,215 @@
+//! The steps of jobs that concern files.
+
+use super::{Job, Step};
+use crate::durability::{Dump, Listing, SWITCHED_FILE, UNFINISHED_FILE};
+use crate::exec::{Answer, KeepPhase, KeepRequest};
+use crate::shard::Shard;
+use bytes::Bytes;
+use kevy_log::{DiskAction, Files, LAYOUT_FILE, Layout, TEMPORARY_SUFFIX, is_shard_file};
+use kevy_proto::resp::ErrorReply;
+use kevy_proto::time::Instant;
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// How many bytes of a dump may wait for the disk before the walk pauses.
+const UNWRITTEN_BYTES: usize = 4 * 1024 * 1024;
+/// How long save points wait after a failure, as in Redis.
+const RETRY_AFTER_FAILURE: Duration = Duration::from_secs(5);
+/// How long a dump waits for stores that are in the middle of a change.
+const RETRY_AFTER_CHANGE: Duration = Duration::from_millis(1);
+
+/// A dump on its way into the temporary file.
+#[derive(Debug)]
+pub(super) struct DumpFile {
+    dump: Dump,
+    unwritten: Vec<u8>,
+    offset: u64,
+}
+
+impl DumpFile {
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        let has_room = self.unwritten.len() < UNWRITTEN_BYTES;
+        self.dump.deadline().filter(|_| has_room)
+    }
+}
+
+/// Without its layout a log does not count. The same step marks what is left of it as unfinished work.
+pub(super) fn retirement(listing: &Listing) -> Vec<Step> {
+    let to = UNFINISHED_FILE.to_owned();
+    let rename = Step::File(LAYOUT_FILE.into(), DiskAction::Rename { to });
+    Vec::from_iter(listing.generation.map(|_| rename))
+}
+
+pub(super) fn sweep(listing: &Listing) -> Vec<Step> {
+    let is_stale = |name: &&String| match listing.generation {
+        Some(generation) => is_shard_file(name) && Files::generation_of(name) != Some(generation),
+        None => is_shard_file(name) || *name == SWITCHED_FILE,
+    };
+    let stale = listing.names.iter().filter(is_stale);
+    let mut steps: Vec<_> = stale.map(|name| remove(name)).collect();
+    if listing.names.iter().any(|name| name == UNFINISHED_FILE) {
+        // Writing it syncs the directory, so the marker outlives what it marks.
+        steps.extend([create(UNFINISHED_FILE), remove(UNFINISHED_FILE)]);
+    }
+    steps
+}
+
+fn create(name: &str) -> Step {
+    Step::File(name.into(), DiskAction::Replace(Bytes::new()))
+}
+
+fn remove(name: &str) -> Step {
+    Step::File(name.into(), DiskAction::Remove)
+}
+
+impl Shard {
+    pub(super) fn claim_directory(&self) -> Result<Listing, String> {
+        let directory = self.durability.saving().directory.get();
+        directory.ok_or("there is no data directory")?.claim()
+    }
+
+    fn dump_file(&self) -> &str {
+        let directory = self.durability.saving().directory.get();
+        directory.map_or("", |directory| directory.dump_file())
+    }
+
+    fn temporary_file(&self) -> String {
+        format!("{}{TEMPORARY_SUFFIX}", self.dump_file())
+    }
+
+    pub(super) fn steps_of_save(&self) -> [Step; 7] {
+        let (temporary, to) = (self.temporary_file(), self.dump_file().to_owned());
+        [
+            Step::BeginDump,
+            remove(&temporary),
+            Step::WriteDump,
+            Step::File(temporary.clone(), DiskAction::Sync),
+            Step::File(temporary, DiskAction::Rename { to }),
+            Step::RetireLog,
+            Step::Sweep,
+        ]
+    }
+
+    pub(super) fn steps_after_failed_save(&self, job: &Job) -> VecDeque<Step> {
+        // In another server's directory the file may be that server's.
+        let is_ours = self.claim_directory().is_ok();
+        let mut steps = VecDeque::from_iter(is_ours.then(|| remove(&self.temporary_file())));
+        if job.request == (KeepRequest::Shutdown { is_forced: false }) {
+            steps.push_back(Step::All(KeepPhase::Resume));
+        }
+        steps
+    }
+
+    /// False if it has to be tried again.
+    pub(super) fn begin_dump(&mut self, job: &mut Job) -> Result<bool, String> {
+        let now = self.env.now().monotonic;
+        let status = &self.durability.saving().status;
+        status.lock().running_since.get_or_insert(now);
+        self.claim_directory()?;
+        let Some((dump, changes)) = self.dump_now() else {
+            self.lifecycle.keeper.retry_at = now + RETRY_AFTER_CHANGE;
+            return Ok(false);
+        };
+        job.changes = changes;
+        job.dump = Some(DumpFile {
+            dump,
+            unwritten: Vec::new(),
+            offset: 0,
+        });
+        Ok(true)
+    }
+
+    /// Walks, and writes what there is. Says whether all of the dump is with the host.
+    pub(super) fn write_dump(&mut self, job: &mut Job) -> bool {
+        let Some(file) = &mut job.dump else {
+            return true;
+        };
+        if file.deadline().is_some() {
+            self.stores.release();
+            let bytes = file.dump.advance(&self.env, &mut self.stores);
+            let mut bytes = bytes.expect("a dump without a limit is not outrun");
+            if file.unwritten.is_empty() {
+                file.unwritten = bytes;
+            } else {
+                file.unwritten.append(&mut bytes);
+            }
+        }
+        if !self.lifecycle.keeper.is_disk_busy && !file.unwritten.is_empty() {
+            let (offset, bytes) = (file.offset, std::mem::take(&mut file.unwritten));
+            file.offset += bytes.len() as u64;
+            let (name, bytes) = (self.temporary_file(), bytes.into());
+            let keeper = &mut self.lifecycle.keeper;
+            keeper.start(&name, DiskAction::Write { offset, bytes });
+        }
+        let is_done = |file: &mut DumpFile| file.dump.is_complete() && file.unwritten.is_empty();
+        job.dump.take_if(is_done).is_some()
+    }
+
+    /// A save has ended.
+    pub(super) fn note_saved(&mut self, job: &Job) {
+        let now = self.env.now();
+        let mut status = self.durability.saving().status.lock();
+        let Some(since) = status.running_since.take() else {
+            return;
+        };
+        status.last_took = Some(now.monotonic.saturating_since(since));
+        status.has_failed = job.fault.is_some();
+        if let Some(fault) = &job.fault {
+            tracing::error!("Saving {} failed: {fault}", self.dump_file());
+            self.lifecycle.keeper.retry_at = now.monotonic + RETRY_AFTER_FAILURE;
+        } else {
+            tracing::info!("DB saved on disk: {}", self.dump_file());
+            status.last_save_seconds = now.unix.0 / 1000;
+            status.changes_saved = job.changes;
+            status.saves += 1;
+        }
+        drop(status);
+        self.publish_admission();
+    }
+
+    /// The save before a shutdown has ended. As in Redis, the server stays if it has failed.
+    pub(super) fn end_last_save(&mut self, job: &Job, is_forced: bool) -> Option<ErrorReply> {
+        self.note_saved(job);
+        if job.fault.is_some() && !is_forced {
+            tracing::error!(
+                "Not shutting down, since the data could not be saved. SHUTDOWN NOSAVE stops the server without it"
+            );
+            self.lifecycle.stop_flags.is_aborted = true;
+            let text = "ERR Errors trying to SHUTDOWN. Check logs.";
+            return Some(ErrorReply::text(text));
+        }
+        self.shut_all_down();
+        for (request, caller) in std::mem::take(&mut self.lifecycle.keeper.waiting) {
+            match (request, caller) {
+                (KeepRequest::Shutdown { .. }, Some(caller)) => self.reply(caller, Answer::Done),
+                (_, Some(caller)) => self.refuse_caller(caller, "ERR The server is shutting down"),
+                (_, None) => {}
+            }
+        }
+        None
+    }
+
+    /// The new log is a generation of its own. Whatever the directory held counts until the layout is replaced.
+    pub(super) fn plan_log(&mut self) -> Result<Vec<Step>, String> {
+        let listing = self.claim_directory()?;
+        let names = listing.names.iter();
+        let newest = names.filter_map(|name| Files::generation_of(name)).max();
+        let keeper = &mut self.lifecycle.keeper;
+        // Generation 1 is that of a log with which the process may have started.
+        let last = keeper.generation.max(newest.unwrap_or(0)).max(1);
+        keeper.generation = last.saturating_add(1);
+        let (generation, run) = (keeper.generation, self.env.rng().next_u64());
+        let shards = self.shards();
+        let layout = Layout { generation, shards }.to_string();
+        Ok(vec![
+            create(UNFINISHED_FILE),
+            create(SWITCHED_FILE),
+            Step::All(KeepPhase::BeginLog { generation, run }),
+            // Only now does every shard log what it writes to the stores of others.
+            Step::Snapshots,
+            Step::File(LAYOUT_FILE.into(), DiskAction::Replace(layout.into())),
+            Step::AdoptLog,
+            Step::Sweep,
+        ])
+    }
+}

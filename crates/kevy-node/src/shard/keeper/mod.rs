@@ -1,0 +1,269 @@
+//! What shard 0 does for the whole process with its data directory: saves without a log, also before a shutdown, and switching
+//! the log on or off. One job runs at a time, as a list of steps.
+//!
+//! A layout in the directory always names the newest data: a save removes it, and a log that is switched on gets it last.
+
+mod files;
+mod phases;
+mod requests;
+
+use super::Shard;
+use crate::base::Caller;
+use crate::durability::Dump;
+use crate::exec::{Answer, KeepPhase, KeepRequest};
+use crate::replication::RoleWish;
+use files::DumpFile;
+use kevy_log::{DiskAction, DiskOperation, DiskResult, DiskTask};
+use kevy_proto::ids::TransactionId;
+use kevy_proto::resp::ErrorReply;
+use kevy_proto::time::Instant;
+use std::collections::VecDeque;
+use std::sync::atomic::Ordering::SeqCst;
+
+/// The jobs of the process.
+#[derive(Debug, Default)]
+pub(super) struct Keeper {
+    job: Option<Job>,
+    waiting: VecDeque<(KeepRequest, Option<Caller>)>,
+    /// Clients whose `REPLICAOF` waits for the log.
+    followers: Vec<(Caller, RoleWish)>,
+    /// An operation on a file that the host has not taken yet.
+    operation: Option<DiskOperation>,
+    /// One has not ended.
+    is_disk_busy: bool,
+    /// No save point counts before this, after a failure.
+    retry_at: Instant,
+    /// The last generation that this process has begun. Hosts keep files open by name, so none is used twice.
+    generation: u64,
+}
+
+#[derive(Debug)]
+struct Job {
+    request: KeepRequest,
+    callers: Vec<Caller>,
+    steps: VecDeque<Step>,
+    /// The question that all shards were asked, and how many have not answered.
+    asked: Option<(TransactionId, u16)>,
+    /// Some shard has answered it with a failure.
+    has_failed_answer: bool,
+    dump: Option<DumpFile>,
+    /// The changes that all stores had counted when the dump began.
+    changes: u64,
+    fault: Option<String>,
+}
+
+#[derive(Debug)]
+enum Step {
+    /// Every shard does this.
+    All(KeepPhase),
+    File(String, DiskAction),
+    BeginDump,
+    WriteDump,
+    /// The layout goes, since the dump is newer.
+    RetireLog,
+    /// Files of shards that do not count are removed.
+    Sweep,
+    /// Adds the steps that begin a log.
+    PlanLog,
+    /// Every shard takes a snapshot.
+    Snapshots,
+    /// The layout names the new log.
+    AdoptLog,
+    /// All logs have ended: nothing waits for them any more.
+    ForgetLogs,
+}
+
+impl Keeper {
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        let job = self.job.as_ref().filter(|job| job.asked.is_none())?;
+        match job.steps.front()? {
+            Step::BeginDump => Some(self.retry_at),
+            Step::WriteDump => job.dump.as_ref()?.deadline(),
+            Step::All(_)
+            | Step::File(..)
+            | Step::RetireLog
+            | Step::Sweep
+            | Step::PlanLog
+            | Step::Snapshots
+            | Step::AdoptLog
+            | Step::ForgetLogs => None,
+        }
+    }
+
+    #[inline]
+    pub(super) fn is_busy(&self) -> bool {
+        self.job.is_some()
+    }
+
+    #[inline]
+    pub(super) fn poll_disk(&mut self) -> Option<DiskOperation> {
+        self.operation.take()
+    }
+
+    /// Whether the answers to this question are for a job.
+    pub(super) fn has_asked(&self, id: TransactionId) -> bool {
+        let asked = self.job.as_ref().and_then(|job| job.asked);
+        asked.is_some_and(|(asked, _)| asked == id)
+    }
+
+    fn start(&mut self, file: &str, action: DiskAction) {
+        self.is_disk_busy = true;
+        // A server with scopes always has a log that stays on, so their task is free here.
+        self.operation = Some(DiskOperation {
+            task: DiskTask::Scopes,
+            file: file.into(),
+            action,
+        });
+    }
+}
+
+impl Shard {
+    /// Takes the steps that are due.
+    pub(super) fn drive_keeper(&mut self) {
+        while !self.is_shutting_down() {
+            let job = self.lifecycle.keeper.job.take();
+            let Some(mut job) = job.or_else(|| self.next_job()) else {
+                return;
+            };
+            if self.advance_job(&mut job) {
+                self.lifecycle.keeper.job = Some(job);
+                return;
+            }
+            self.end_job(job);
+        }
+    }
+
+    /// Returns whether the job has to wait. If not, it is over.
+    fn advance_job(&mut self, job: &mut Job) -> bool {
+        if let Some(fault) = self.fault_of_new_log(job) {
+            job.asked = None;
+            self.fail_job(job, fault);
+        }
+        while job.asked.is_none() {
+            let is_writing = matches!(job.steps.front(), Some(Step::WriteDump));
+            if self.lifecycle.keeper.is_disk_busy && !is_writing {
+                return true;
+            }
+            let Some(step) = job.steps.pop_front() else {
+                return false;
+            };
+            match self.take_step(job, step) {
+                Ok(None) => {}
+                Ok(Some(again)) => {
+                    job.steps.push_front(again);
+                    return true;
+                }
+                Err(fault) => self.fail_job(job, fault),
+            }
+        }
+        true
+    }
+
+    /// Returns the step if it is to be taken again later.
+    fn take_step(&mut self, job: &mut Job, step: Step) -> Result<Option<Step>, String> {
+        match step {
+            Step::All(phase) => self.ask_all_for(job, Some(phase)),
+            Step::Snapshots => self.ask_all_for(job, None),
+            Step::File(file, action) => self.lifecycle.keeper.start(&file, action),
+            Step::BeginDump => return Ok((!self.begin_dump(job)?).then_some(step)),
+            Step::WriteDump => return Ok((!self.write_dump(job)).then_some(step)),
+            Step::RetireLog => job.prepend(files::retirement(&self.claim_directory()?)),
+            Step::Sweep => job.prepend(files::sweep(&self.claim_directory()?)),
+            Step::PlanLog => job.prepend(self.plan_log()?),
+            Step::AdoptLog => {
+                self.durability.saving().is_logged.store(true, SeqCst);
+                self.publish_admission();
+            }
+            Step::ForgetLogs => self.forget_logs(job),
+        }
+        Ok(None)
+    }
+
+    /// Gives up the remaining steps for those that undo the job. A failure of these only ends it.
+    fn fail_job(&mut self, job: &mut Job, fault: String) {
+        job.dump = None;
+        let is_log_on = job.request == KeepRequest::Log(true);
+        if job.fault.is_some() || (is_log_on && !self.durability.saves_dumps()) {
+            tracing::warn!("Cleaning up the data directory: {fault}");
+            job.steps.retain(|step| matches!(step, Step::All(_)));
+            return;
+        }
+        job.fault = Some(fault);
+        job.steps = if is_log_on {
+            phases::end_of_log().chain([Step::Sweep]).collect()
+        } else {
+            self.steps_after_failed_save(job)
+        };
+    }
+
+    fn end_job(&mut self, job: Job) {
+        let error = match (job.request, &job.fault) {
+            (KeepRequest::Log(is_on), None) => {
+                tracing::info!("The log is switched {}", if is_on { "on" } else { "off" });
+                self.publish_admission();
+                None
+            }
+            (KeepRequest::Log(_), Some(fault)) => {
+                tracing::error!("The log cannot be switched on: {fault}");
+                let reason = format!("Unable to turn on AOF: {fault}");
+                Some(kevy_config::live::failed("appendonly", &reason))
+            }
+            (KeepRequest::Save, _) => {
+                self.note_saved(&job);
+                job.fault.as_ref().map(|_| ErrorReply::text("ERR"))
+            }
+            (KeepRequest::Shutdown { is_forced }, _) => self.end_last_save(&job, is_forced),
+        };
+        for caller in job.callers {
+            self.reply(caller, error.clone().map_or(Answer::Done, Answer::Failed));
+        }
+        if job.request == KeepRequest::Log(true) {
+            for (caller, wish) in std::mem::take(&mut self.lifecycle.keeper.followers) {
+                match &error {
+                    None => self.change_role(caller, &wish),
+                    Some(_) => self.refuse_caller(caller, "ERR replication needs the log, which cannot be switched on. Check server logs"),
+                }
+            }
+        }
+    }
+
+    /// An operation of a job has ended.
+    pub(super) fn handle_keeper_disk(&mut self, result: &DiskResult) {
+        self.lifecycle.keeper.is_disk_busy = false;
+        if let Err(fault) = result
+            && let Some(mut job) = self.lifecycle.keeper.job.take()
+        {
+            let dir = &self.env.settings().server.dir;
+            self.fail_job(&mut job, format!("data directory {dir}: {fault}"));
+            self.lifecycle.keeper.job = Some(job);
+        }
+        self.drive_keeper();
+    }
+
+    /// Begins a dump of a moment at which no command is at work, and counts the changes that it holds.
+    fn dump_now(&mut self) -> Option<(Dump, u64)> {
+        self.take_permit();
+        self.stores.refresh_admission();
+        let dump = self.is_whole().then(|| {
+            let options = crate::durability::DumpOptions::default();
+            let dump = Dump::begin(&self.env, &mut self.stores, &mut self.scripts, options);
+            (dump, self.changes_of_all_stores())
+        });
+        self.stores.release();
+        dump
+    }
+
+    /// The permit is held.
+    fn changes_of_all_stores(&mut self) -> u64 {
+        let ids = self.env.all_shards();
+        ids.map(|id| self.stores.get(id).changes()).sum()
+    }
+}
+
+impl Job {
+    fn prepend(&mut self, steps: Vec<Step>) {
+        for step in steps.into_iter().rev() {
+            self.steps.push_front(step);
+        }
+    }
+}

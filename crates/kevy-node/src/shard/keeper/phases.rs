@@ -1,0 +1,108 @@
+//! The steps of jobs that all shards take together, and each shard's part in them.
+
+use super::{Job, Step};
+use crate::base::Caller;
+use crate::durability::SaveKind;
+use crate::exec::{Answer, ControlMessage, KeepPhase, KeepRequest, Message, Query};
+use crate::shard::Shard;
+use kevy_proto::ids::ShardId;
+
+/// Writes pause while the logs end, so that all of them end at one moment.
+pub(super) fn end_of_log() -> impl Iterator<Item = Step> {
+    [
+        Step::All(KeepPhase::Pause),
+        Step::All(KeepPhase::EndLog),
+        Step::ForgetLogs,
+        Step::All(KeepPhase::Resume),
+    ]
+    .into_iter()
+}
+
+impl Shard {
+    /// Asks every shard for a phase, or without one for a snapshot.
+    pub(super) fn ask_all_for(&mut self, job: &mut Job, phase: Option<KeepPhase>) {
+        let id = self.env.new_transaction_id();
+        (job.asked, job.has_failed_answer) = (Some((id, self.shards())), false);
+        match phase {
+            Some(phase) => self.broadcast_control(ControlMessage::Keep(id, phase)),
+            None => self.broadcast(|| Message::Ask(id, Query::Save(SaveKind::Rewrite, true))),
+        }
+    }
+
+    /// A shard has answered that.
+    pub(in crate::shard) fn note_phase_done(&mut self, answer: &Answer) {
+        if let Some(job) = &mut self.lifecycle.keeper.job {
+            job.has_failed_answer |= matches!(answer, Answer::Count(1..));
+            job.asked = job
+                .asked
+                .and_then(|(id, left)| (left > 1).then_some((id, left - 1)));
+        }
+        self.drive_keeper();
+    }
+
+    /// Why a log that is being switched on will not come to count. A log that fails would retry for ever.
+    pub(super) fn fault_of_new_log(&mut self, job: &Job) -> Option<String> {
+        let is_beginning = job.request == KeepRequest::Log(true)
+            && job.fault.is_none()
+            && self.durability.saves_dumps()
+            && !self.lifecycle.keeper.is_disk_busy
+            && !matches!(job.steps.front(), Some(Step::AdoptLog));
+        if !is_beginning {
+            return None;
+        }
+        self.stores.refresh_admission();
+        let has_failed = job.has_failed_answer
+            || self.durability.log_fault(&self.env).is_some()
+            || self.stores.admission_elsewhere().has_log_fault;
+        has_failed.then(|| "its files cannot be written. Check server logs".to_owned())
+    }
+
+    pub(super) fn forget_logs(&mut self, job: &Job) {
+        self.take_permit();
+        self.stores.forget_logs(self.env.all_shards());
+        let changes = self.changes_of_all_stores();
+        self.stores.release();
+        if job.fault.is_none() && !job.has_failed_answer {
+            let mut status = self.durability.saving().status.lock();
+            status.last_save_seconds = self.env.now().unix.0 / 1000;
+            (status.changes_saved, status.has_failed) = (changes, false);
+        }
+    }
+
+    /// This shard's part in a phase.
+    pub(in crate::shard) fn take_phase(&mut self, caller: Caller, phase: KeepPhase) {
+        match phase {
+            KeepPhase::Pause => self.pause_for_shutdown(true),
+            KeepPhase::Resume => {
+                self.stores.refresh_admission();
+                self.durability.look_again();
+                self.open_gate();
+                self.pause_for_shutdown(false);
+            }
+            KeepPhase::BeginLog { generation, run } => {
+                self.durability.begin_log(&mut self.env, generation, run);
+            }
+            KeepPhase::EndLog if self.durability.has_log() => {
+                return self.durability.close_log(caller);
+            }
+            KeepPhase::EndLog => {}
+        }
+        self.reply(caller, Answer::Done);
+    }
+
+    /// Goes on with the end of this shard's log. Once a turn.
+    #[cold]
+    pub(in crate::shard) fn advance_closing(&mut self) {
+        self.own_store();
+        let durability = &mut self.durability;
+        let has_ended = durability.advance_closing(&mut self.env, &mut self.stores);
+        self.dispatch_events();
+        if has_ended {
+            self.lifecycle.has_ended_log = true;
+            self.stores.retain_due_logs(|_| false);
+            self.publish_state();
+            self.env.wake(ShardId(0));
+        }
+        self.stores.release();
+    }
+}

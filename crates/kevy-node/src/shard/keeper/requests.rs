@@ -1,0 +1,135 @@
+//! How jobs come about: commands, save points and signals.
+
+use super::{Job, Step, phases};
+use crate::base::Caller;
+use crate::durability::DataDirectory;
+use crate::exec::{Answer, KeepPhase, KeepRequest};
+use crate::replication::RoleWish;
+use crate::shard::Shard;
+use kevy_config::live::failed;
+use kevy_proto::ids::ShardId;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+
+/// How many clients may wait for jobs that have not begun.
+const WAITING_JOBS: usize = 64;
+
+impl Shard {
+    /// Lets the server save without a log, and switch its log. `stops_writes` is the first value of
+    /// `stop-writes-on-bgsave-error`. To be called on every shard before its first turn.
+    #[doc(hidden)]
+    pub fn set_data_directory(&mut self, directory: Arc<dyn DataDirectory>, stops_writes: bool) {
+        let saving = self.durability.saving();
+        saving.directory.get_or_init(|| directory);
+        saving.stops_writes.store(stops_writes, SeqCst);
+    }
+
+    /// On shard 0: wants a job. `caller` is told how it has ended.
+    pub(in crate::shard) fn request_job(&mut self, request: KeepRequest, caller: Option<Caller>) {
+        let is_shutting_down = self.is_shutting_down();
+        let keeper = &mut self.lifecycle.keeper;
+        match caller {
+            Some(caller) if is_shutting_down => {
+                return self.refuse_caller(caller, "ERR The server is shutting down");
+            }
+            Some(caller) if keeper.waiting.len() >= WAITING_JOBS => {
+                return self.refuse_caller(caller, "ERR too many clients wait for a save");
+            }
+            None if keeper.waiting.contains(&(request, None)) => return,
+            Some(_) | None => keeper.waiting.push_back((request, caller)),
+        }
+        // The last save makes one that nobody waits for needless.
+        if matches!(request, KeepRequest::Shutdown { .. }) {
+            let is_needless = |job: &mut Job| job.callers.is_empty() && job.dump.is_some();
+            keeper
+                .job
+                .take_if(|job| job.request == KeepRequest::Save && is_needless(job));
+        }
+        self.drive_keeper();
+    }
+
+    /// A server with save points is meant to keep its data. It switches its log on to become a replica, as it does at a start.
+    pub(in crate::shard) fn change_role_with_log(&mut self, caller: Caller, wish: &RoleWish) {
+        let followers = &mut self.lifecycle.keeper.followers;
+        match wish {
+            RoleWish::Lead if followers.is_empty() => self.reply(caller, Answer::Done),
+            _ if followers.len() >= WAITING_JOBS => {
+                self.refuse_caller(caller, "ERR too many clients wait for the log")
+            }
+            RoleWish::Lead | RoleWish::Follow { .. } => {
+                followers.push((caller, wish.clone()));
+                self.request_job(KeepRequest::Log(true), None);
+            }
+            RoleWish::FailOver { .. } | RoleWish::Abort | RoleWish::Decided => {
+                self.refuse_caller(caller, "ERR FAILOVER requires connected replicas.");
+            }
+        }
+    }
+
+    pub(super) fn next_job(&mut self) -> Option<Job> {
+        loop {
+            let (request, caller) = self.lifecycle.keeper.waiting.pop_front()?;
+            if request == KeepRequest::Log(false) && self.replication.is_some() {
+                let reason = "replication needs the log, and this server replicates or has done so since its start";
+                if let Some(caller) = caller {
+                    self.reply(caller, Answer::Failed(failed("appendonly", reason)));
+                }
+                continue;
+            }
+            return Some(Job {
+                request,
+                callers: caller.into_iter().collect(),
+                steps: self.plan_job(request),
+                asked: None,
+                has_failed_answer: false,
+                dump: None,
+                changes: 0,
+                fault: None,
+            });
+        }
+    }
+
+    fn plan_job(&mut self, request: KeepRequest) -> VecDeque<Step> {
+        match (request, self.durability.saves_dumps()) {
+            (KeepRequest::Save, true) => self.steps_of_save().into(),
+            (KeepRequest::Shutdown { .. }, true) => {
+                let pause = [Step::All(KeepPhase::Pause)].into_iter();
+                pause.chain(self.steps_of_save()).collect()
+            }
+            (KeepRequest::Log(true), true) => [Step::PlanLog].into(),
+            (KeepRequest::Log(false), false) => {
+                self.durability.saving().is_logged.store(false, SeqCst);
+                phases::end_of_log().collect()
+            }
+            (KeepRequest::Log(false), true) | (_, false) => VecDeque::new(),
+        }
+    }
+
+    /// Begins a save if a save point is reached. Part of the cron.
+    pub(in crate::shard) fn save_if_due(&mut self) {
+        let (keeper, now) = (&self.lifecycle.keeper, self.env.now());
+        if self.env.id() != ShardId(0)
+            || !self.durability.has_save_points(&self.env)
+            || keeper.is_busy()
+            || now.monotonic < keeper.retry_at
+        {
+            return;
+        }
+        let status = *self.durability.saving().status.lock();
+        let seconds = u64::try_from(now.unix.0 / 1000 - status.last_save_seconds).unwrap_or(0);
+        let points = self.env.settings().persistence.save.iter();
+        let reached = points.filter(|point| seconds >= point.seconds);
+        let Some(least) = reached.map(|point| point.changes).min() else {
+            return;
+        };
+        let mut changes = 0;
+        for id in self.env.all_shards() {
+            changes += self.latch_alone(id).changes();
+        }
+        self.stores.release();
+        if changes.saturating_sub(status.changes_saved) >= least {
+            self.request_job(KeepRequest::Save, None);
+        }
+    }
+}
