@@ -204,7 +204,11 @@ impl Options {
 
     /// The database of the clients of several nodes.
     pub(crate) fn database(&self) -> u32 {
-        if self.seed.is_multiple_of(3) { 3 } else { 0 }
+        if matches!(self.seed % 11, 4..=6) {
+            3
+        } else {
+            0
+        }
     }
 
     /// A primary with replicas, as the seed decides.

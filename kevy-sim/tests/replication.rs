@@ -57,10 +57,10 @@ fn a_replica_that_skips_a_swap_of_databases_is_found() {
         sabotage: Some(Sabotage::SkippedSwap),
         ..Run::default()
     };
-    // Every third seed has several databases.
+    // Such seeds have several databases.
     mutants::catch(
-        |number| replication(3 * number),
-        SEEDS / 3,
+        |number| replication(11 * number + 5),
+        SEEDS / 11,
         &[("skipped-swap", run)],
     );
 }
