@@ -1,11 +1,8 @@
 # Build from the root of the repository: docker build -f docs/deploy/Dockerfile -t kevy .
 #
-# Run:  docker run --ulimit memlock=67108864 --security-opt seccomp=unconfined \
-#           -p 127.0.0.1:6004:6004 -v kevy-data:/data kevy
+# Run:  docker run -p 127.0.0.1:6004:6004 -v kevy-data:/data kevy
 #
-# * seccomp: Docker's default profile forbids io_uring, which kevy needs. Better than `unconfined` is a copy of that
-#   profile with io_uring_setup, io_uring_enter and io_uring_register allowed.
-# * memlock: io_uring locks memory per shard.
+# * Docker's default seccomp profile forbids io_uring. kevy then runs on plain threads, and logs that.
 # * -p 127.0.0.1:...: kevy has no AUTH and no TLS by design. Publish the port only to where everyone may read and write.
 
 FROM rust:1.95-slim-bookworm AS build

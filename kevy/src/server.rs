@@ -5,6 +5,7 @@ use crate::glommio_host::clock::HostClock;
 use crate::glommio_host::entropy::HostEntropy;
 use crate::glommio_host::mesh::{Doorbell, MeshPort, mesh};
 use crate::glommio_host::network::{ConnectionCount, DOORBELL};
+use crate::glommio_host::runtime::{Running, Runtime};
 use crate::glommio_host::{GlommioHost, HostParts, probe};
 use crate::import::{Preload, load_at_start};
 use crate::memory::BackgroundReclaimer;
@@ -14,7 +15,6 @@ use crate::startup::server_directory::ServerDirectory;
 use crate::startup::service_manager::{State, notify};
 use crate::startup::{StartError, config_file, logging, signals, usage};
 use futures_lite::future::block_on;
-use glommio::{ExecutorJoinHandle, LocalExecutorBuilder};
 use kevy_log::fs::FileDisk;
 use kevy_node::drive::drive;
 use kevy_node::election::{MemberConfig, read_ballot};
@@ -35,9 +35,6 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
-
-/// Memory that each executor locks for direct I/O, which kevy does not use: glommio's least.
-const IO_MEMORY_BYTES: usize = 64 * 1024;
 
 /// Runs the server until it is told to stop. Exit code 0 after a clean shutdown, 1 if it did not start or had to stop.
 ///
@@ -84,8 +81,8 @@ fn serve(mut settings: Settings, startup: Startup, process: Process) -> Result<(
         startup,
         process,
         reclaimer,
+        runtime: Runtime::choose(),
     };
-    probe::check_uring()?;
 
     // Servers that write nothing may share a directory.
     if settings.persistence.aof || !settings.persistence.save.is_empty() {
@@ -112,6 +109,7 @@ fn serve(mut settings: Settings, startup: Startup, process: Process) -> Result<(
 
 /// What every shard gets of the process.
 struct Common {
+    runtime: Runtime,
     directory: Arc<ServerDirectory>,
     startup: Startup,
     process: Process,
@@ -227,7 +225,9 @@ fn run_shards(
     let addresses = addresses(&listeners, Door::is_for_clients);
     let plan = Plan::new(settings.server.threads, settings.server.port);
     if !plan.is_pinned() {
-        tracing::info!("More shards than usable cores: shards are not pinned");
+        tracing::info!(
+            "Shards are not pinned: there are more of them than usable cores, or a CPU quota"
+        );
     }
     let (polls, doorbells) =
         doorbells(settings.server.threads).map_err(StartError::while_doing("create pollers"))?;
@@ -274,16 +274,14 @@ fn all_are_ready(ready: &Receiver<()>, shards: usize) -> bool {
     ready.iter().take(shards).count() == shards
 }
 
-fn end(
-    executor: ExecutorJoinHandle<io::Result<()>>,
-    shard: u16,
-) -> Result<Option<Restart>, StartError> {
-    let fault = |error| StartError::Executor { shard, error };
+fn end(executor: Running, shard: u16) -> Result<Option<Restart>, StartError> {
     match executor.join() {
-        Ok(Ok(())) => Ok(None),
-        Ok(Err(ref error)) if let Some(restart) = Restart::of(error) => Ok(Some(restart.clone())),
-        Ok(Err(error)) => Err(fault(error.to_string())),
-        Err(error) => Err(fault(error.to_string())),
+        Ok(()) => Ok(None),
+        Err(ref error) if let Some(restart) = Restart::of(error) => Ok(Some(restart.clone())),
+        Err(error) => Err(StartError::Executor {
+            shard,
+            error: error.to_string(),
+        }),
     }
 }
 
@@ -350,6 +348,7 @@ fn seats(
     for (((id, mesh), poll), listeners) in (0..).zip(ports).zip(polls).zip(listeners) {
         seats.push(Seat {
             parts: HostParts {
+                runtime: common.runtime,
                 poll,
                 listeners,
                 count: count.clone(),
@@ -388,16 +387,13 @@ fn seats(
 
 impl Seat {
     /// Starts the shard's executor. The shard says `ready` once it serves.
-    fn start(
-        self,
-        plan: &Plan,
-        ready: Sender<()>,
-    ) -> Result<ExecutorJoinHandle<io::Result<()>>, StartError> {
+    fn start(self, plan: &Plan, ready: Sender<()>) -> Result<Running, StartError> {
         let id = self.config.id;
-        LocalExecutorBuilder::new(plan.placement(id.index()))
-            .name(&format!("shard-{id}"))
-            .io_memory(IO_MEMORY_BYTES)
-            .spawn(move || self.run(ready))
+        let runtime = self.parts.runtime;
+        runtime
+            .spawn(&format!("shard-{id}"), plan.core(id.index()), move || {
+                self.run(ready)
+            })
             .map_err(|error| StartError::Executor {
                 shard: id.0,
                 error: error.to_string(),

@@ -172,6 +172,15 @@ fn audit(connection: &mut Connection, writer: &str, known: &Known) {
 
 /// A directory whose server is killed again and again.
 fn kill_again_and_again(appendfsync: &str, threads: &[u16], rounds: u32) {
+    kill_as(Spec::threads, appendfsync, threads, rounds);
+}
+
+/// glommio does not start without memory to lock.
+fn on_plain_threads(shards: u16) -> Spec {
+    Spec::threads(shards).ulimit("-l 0")
+}
+
+fn kill_as(spec: fn(u16) -> Spec, appendfsync: &str, threads: &[u16], rounds: u32) {
     let mut directory = TempDir::new().expect("a temporary directory");
     let config = format!(
         "[persistence]\nappendfsync = \"{appendfsync}\"\nauto_aof_rewrite_min_size = \"64kb\"\n"
@@ -182,7 +191,7 @@ fn kill_again_and_again(appendfsync: &str, threads: &[u16], rounds: u32) {
     let mut known: Vec<(String, Known)> = Vec::new();
     for round in 0..rounds {
         let shards = threads[round as usize % threads.len()];
-        let spec = Spec::threads(shards).durable().arg("--config").arg(&path);
+        let spec = spec(shards).durable().arg("--config").arg(&path);
         // Some are killed while they load, or place the keys anew.
         if round % 2 == 1 {
             let after = Duration::from_millis(u64::from(round * 13 % 120));
@@ -235,4 +244,21 @@ fn a_kill_loses_nothing_under_everysec() {
 #[test]
 fn nothing_is_lost_when_the_number_of_shards_changes() {
     kill_again_and_again("always", &[2, 3, 1, 4], rounds(8));
+}
+
+#[test]
+fn always_loses_nothing_on_plain_threads() {
+    let mut server = on_plain_threads(1).start();
+    assert!(
+        server
+            .process()
+            .words()
+            .contains("Running on plain threads")
+    );
+    kill_as(on_plain_threads, "always", &[4, 1, 3], rounds(8));
+}
+
+#[test]
+fn a_kill_loses_nothing_under_everysec_on_plain_threads() {
+    kill_as(on_plain_threads, "everysec", &[4], rounds(8));
 }

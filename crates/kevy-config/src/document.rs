@@ -73,8 +73,8 @@ A setting comes from the command line, else from the environment, else from the 
 * **Command line**: `kevy --help` lists the flags. `--cluster` and `--no-aof` take no value (`--cluster=false` overrides the environment).
   Every setting has a flag and a variable under Redis's name, as in `--appendonly yes --save 60 1000 --bind 127.0.0.1 -::1` or `KEVY_APPENDFSYNC=always`.
 * **Environment**: an empty variable counts as unset. Switches are `1`, `yes`, `true`, `on` or `0`, `no`, `false`, `off`. A variable that
-  starts with `KEVY_` and is not listed here is a fault, so that a typing error is not silently ignored. Exceptions: `KEVY_CONFIG`,
-  `KEVY_BLESS`, `KEVY_TEST_*`, and what Kubernetes sets for a service called `kevy` (`KEVY_SERVICE_*`, `KEVY_PORT=tcp://...`, `KEVY_PORT_6004_TCP` and so on).
+  starts with `KEVY_` and is not listed here gives a warning, since it may be a typing error. None is given for `KEVY_CONFIG`,
+  `KEVY_BLESS`, `KEVY_TEST_*`, and what Kubernetes sets for a service called `kevy` (`KEVY_SERVICE_*`, `*_PORT=tcp://...`, `KEVY_PORT_6004_TCP` and so on).
 * **File**: `kevy PATH` or `--config PATH`, else `KEVY_CONFIG`, else `kevy.toml` in the working directory if there is one. It is TOML or a
   [`redis.conf`](#redisconf); `kevy.toml.example` holds every key with its default.
 

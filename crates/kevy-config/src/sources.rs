@@ -169,7 +169,8 @@ impl Draft {
             || "unset it; docs/CONFIGURATION.md lists the variables".into(),
             |near| format!("did you mean KEVY_{near}?"),
         );
-        self.fault(origin, "unknown environment variable".into(), advice);
+        // No fault: Kubernetes sets such variables for a service named kevy-primary.
+        self.warn(origin, "unknown environment variable".into(), &advice);
     }
 
     fn read_flags(&mut self, flags: &[(&'static str, String)]) {
@@ -203,7 +204,7 @@ fn is_foreign(name: &str, value: &str) -> bool {
     let starts = |prefix| name.starts_with(prefix);
     match name {
         "KEVY_CONFIG" | "KEVY_BLESS" => true,
-        "KEVY_PORT" => value.contains("://"),
+        _ if name.ends_with("_PORT") && value.contains("://") => true,
         _ if starts("KEVY_TEST_") || starts("KEVY_SERVICE_") => true,
         _ => name
             .strip_prefix("KEVY_PORT_")

@@ -1,4 +1,4 @@
-//! The host in production: one glommio executor per shard, on Linux.
+//! The host in production: one glommio executor per shard, on Linux, or one plain thread ([`runtime`]).
 //!
 //! * [`network`]: connections; [`listener`]: where they come from; [`connecting`]: those that a shard asks for;
 //! * [`mesh`]: messages between shards; [`park`]: how none is missed by a shard that sleeps;
@@ -15,6 +15,7 @@ pub(crate) mod contention;
 mod count;
 mod descriptors;
 pub(crate) mod disk;
+mod disk_thread;
 pub(crate) mod entropy;
 pub(crate) mod executor;
 pub(crate) mod listener;
@@ -23,6 +24,7 @@ pub(crate) mod moderation;
 pub(crate) mod network;
 pub(crate) mod park;
 pub(crate) mod probe;
+pub(crate) mod runtime;
 pub(crate) mod segment;
 mod socket;
 pub(crate) mod spin;
@@ -33,6 +35,7 @@ use clock::HostClock;
 use connecting::Connecting;
 use contention::Contention;
 use disk::GlommioDisk;
+use disk_thread::DiskThread;
 use executor::Outstanding;
 use futures_lite::future::or;
 use kevy_node::host::{
@@ -47,6 +50,7 @@ use mesh::MeshPort;
 use mio::Poll;
 use moderation::Moderation;
 use network::{Arrival, ConnectionCount, Network};
+use runtime::Runtime;
 use rustix::process::{Resource, getrlimit};
 use segment::OpenSegment;
 use spin::Spin;
@@ -69,6 +73,8 @@ const MESH_LOOKS_PER_SPIN: u32 = 8;
 
 /// What a shard's host is made of before it is on its executor. It can go to another thread; the host cannot.
 pub(crate) struct HostParts {
+    /// What the shard runs on.
+    pub(crate) runtime: Runtime,
     /// The poller that the shard's doorbell rings.
     pub(crate) poll: Poll,
     /// The sockets this shard accepts from.
@@ -99,7 +105,9 @@ pub(crate) struct GlommioHost {
     mesh: MeshPort<Message>,
     clock: HostClock,
     outstanding: Outstanding,
+    /// At most one of these two.
     disk: Option<GlommioDisk>,
+    disk_thread: Option<DiskThread>,
     syncer: Option<Syncer>,
     segment: Arc<OpenSegment>,
     segments: Arc<[Arc<OpenSegment>]>,
@@ -125,9 +133,15 @@ impl GlommioHost {
         let directory = parts.directory.as_deref();
         let connecting = Connecting::new(parts.mesh.bell(), parts.tcp_keepalive);
         Ok(Self {
-            disk: directory.map(|directory| {
-                GlommioDisk::new(directory, Arc::clone(&parts.segment), outstanding.clone())
-            }),
+            disk_thread: directory
+                .filter(|_| parts.runtime == Runtime::Threads)
+                .map(|path| DiskThread::start(path, Arc::clone(&parts.segment), parts.mesh.bell()))
+                .transpose()?,
+            disk: directory
+                .filter(|_| parts.runtime == Runtime::Glommio)
+                .map(|directory| {
+                    GlommioDisk::new(directory, Arc::clone(&parts.segment), outstanding.clone())
+                }),
             syncer: directory
                 .map(|_| Syncer::start(parts.mesh.bell()))
                 .transpose()?,
@@ -210,7 +224,9 @@ impl GlommioHost {
     }
 
     fn awaits_disk(&self) -> bool {
-        self.outstanding.any() || self.syncer.as_ref().is_some_and(Syncer::is_busy)
+        self.outstanding.any()
+            || self.disk_thread.as_ref().is_some_and(DiskThread::is_busy)
+            || self.syncer.as_ref().is_some_and(Syncer::is_busy)
     }
 
     fn spin_for(&mut self, patience: Patience) -> &mut Spin {
@@ -380,16 +396,21 @@ impl Storage for GlommioHost {
     }
 
     fn write_for(&mut self, owner: ShardId, operation: &DiskOperation) -> bool {
-        let written = self
-            .disk
-            .as_ref()
-            .and_then(|disk| disk.write_to(&self.segments[owner.index()], operation));
+        let segment = &self.segments[owner.index()];
+        let written = match (&self.disk, &self.disk_thread) {
+            (Some(disk), _) => disk.write_to(segment, operation),
+            (None, thread) => thread
+                .as_ref()
+                .and_then(|of| of.write_to(segment, operation)),
+        };
         matches!(written, Some(Ok(())))
     }
 
     fn close_log_files(&mut self) {
         if let Some(disk) = &self.disk {
             disk.close_all();
+        } else if let Some(thread) = &self.disk_thread {
+            thread.close_all();
         }
     }
 
@@ -402,6 +423,8 @@ impl Storage for GlommioHost {
     fn poll_ended(&mut self, events: &mut Vec<Event>) {
         if let Some(disk) = &self.disk {
             disk.collect(events);
+        } else if let Some(thread) = &mut self.disk_thread {
+            thread.collect(events);
         }
         events.extend(self.syncer.as_mut().and_then(Syncer::poll));
     }
@@ -412,9 +435,10 @@ impl Storage for GlommioHost {
         {
             return syncer.sync(file);
         }
-        match &self.disk {
-            Some(disk) => disk.start(operation),
-            None => debug_assert!(false, "a shard without files asks for {operation:?}"),
+        match (&self.disk, &mut self.disk_thread) {
+            (Some(disk), _) => disk.start(operation),
+            (None, Some(thread)) => thread.begin(operation),
+            (None, None) => debug_assert!(false, "a shard without files asks for {operation:?}"),
         }
     }
 }

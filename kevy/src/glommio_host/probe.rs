@@ -13,17 +13,14 @@ const DESCRIPTORS_OF_SHARD: u64 = 24;
 /// Descriptors that one shard of a replicated server needs besides: its listener, replicas, its primary, attempts to connect.
 const DESCRIPTORS_OF_REPLICATION: u64 = 32;
 
-/// Why kevy cannot run here, and what to do.
+/// Why kevy or glommio cannot run here, and what to do.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Unfit {
     /// No `io_uring`.
-    #[error(
-        "io_uring is not available ({0}): kevy needs Linux 5.8 or newer with io_uring allowed; see \
-         /proc/sys/kernel/io_uring_disabled and, in a container, its seccomp profile"
-    )]
+    #[error("io_uring is not available ({0})")]
     NoUring(io::Error),
     /// An `io_uring` that lacks operations.
-    #[error("io_uring is too old on this kernel: kevy needs Linux 5.8 or newer")]
+    #[error("io_uring is too old; it needs Linux 5.8 or newer")]
     OldUring,
     /// Too little memory may be locked.
     #[error(
@@ -49,6 +46,15 @@ pub(crate) enum Unfit {
 /// # Errors
 /// What is missing.
 pub(crate) fn check_uring() -> Result<(), Unfit> {
+    // The rings of all shards count against it.
+    let maximum = getrlimit(Resource::Memlock).maximum;
+    let _ = setrlimit(
+        Resource::Memlock,
+        Rlimit {
+            current: maximum,
+            maximum,
+        },
+    );
     if let Some(limit) = getrlimit(Resource::Memlock).current
         && limit < MEMLOCK_NEEDED_BYTES
     {

@@ -18,6 +18,11 @@ use std::time::{Duration, Instant};
 /// For how long after the start of a sync the shard may wait for nothing else.
 const LONGEST_WAIT: Duration = Duration::from_millis(1);
 
+/// For a thread that a shard has started: its core may be busy, so this one uses all of the process. Failing that it stays.
+pub(super) fn leave_core_of_shard() {
+    let _ = sched_getaffinity(Some(getpid())).map(|all| sched_setaffinity(None, &all));
+}
+
 /// The shard's end of its thread, which ends when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Syncer {
@@ -38,8 +43,7 @@ impl Syncer {
         let (requests, requested) = sync_channel::<Arc<File>>(1);
         let (done, results) = sync_channel(1);
         let work = move || {
-            // The shard's core may be busy, so it uses all cores of the process. Failing that it stays on the shard's.
-            let _ = sched_getaffinity(Some(getpid())).map(|all| sched_setaffinity(None, &all));
+            leave_core_of_shard();
             for file in requested {
                 if done.send(file.sync_data()).is_ok() {
                     bell.ring();

@@ -31,6 +31,7 @@ fn parts(listeners: Vec<Vec<Listener>>) -> (Vec<HostParts>, Arc<[Doorbell]>, Con
         .zip(listeners)
         .zip(mesh(&doorbells))
         .map(|((poll, listeners), mesh)| HostParts {
+            runtime: Runtime::Glommio,
             directory: None,
             segment: Arc::default(),
             segments: Arc::default(),

@@ -1,6 +1,5 @@
 //! Which core each shard runs on.
 
-use glommio::Placement;
 use rustix::thread::{CpuSet, sched_getaffinity};
 use std::path::Path;
 
@@ -43,17 +42,15 @@ impl Plan {
                 .collect()
         };
         Self {
-            cores: (shards <= usable.len()).then(chosen),
+            // Under a quota many containers share the cores, and all would choose the same.
+            cores: (shards <= usable.len() && parallelism >= usable.len()).then(chosen),
             may_spin: shards <= parallelism,
         }
     }
 
-    /// Where the executor of `shard` is placed.
-    pub(crate) fn placement(&self, shard: usize) -> Placement {
-        match &self.cores {
-            Some(cores) => Placement::Fixed(cores[shard]),
-            None => Placement::Unbound,
-        }
+    /// The core of `shard`, if it has one.
+    pub(crate) fn core(&self, shard: usize) -> Option<usize> {
+        self.cores.as_ref().map(|cores| cores[shard])
     }
 
     /// Whether each shard has a core of its own.
@@ -95,7 +92,13 @@ mod tests {
     }
 
     #[test]
+    fn under_a_quota_no_shard_is_pinned() {
+        let plan = Plan::among(&[0, 1, 2, 3], 2, 2, 0);
+        assert!(!plan.is_pinned() && plan.may_spin());
+    }
+
+    #[test]
     fn the_cores_of_this_machine_are_found() {
-        assert!(Plan::new(1, 0).is_pinned());
+        assert!(!usable_cores().is_empty());
     }
 }

@@ -229,7 +229,6 @@ fn all_faults_of_all_sources_come_at_once() {
         [
             "kevy.toml:2: [server] port cannot be \"70000\"; give an integer from 0 to 65535",
             "kevy.toml:3: unknown key [server] maxclient; did you mean maxclients?",
-            "KEVY_PROT: unknown environment variable; did you mean KEVY_PORT?",
             "KEVY_THREADS: [server] threads cannot be \"many\"; give an integer from 0 to 1024",
             "--maxclients: [server] maxclients cannot be \"all\"; give an integer from 1 to 4294967295",
         ]
@@ -405,18 +404,15 @@ fn the_environment_is_searched_for_typing_errors_but_not_for_other_peoples_varia
         ("KEVY_PORT_6004_TCP_ADDR", "10.0.0.1"),
     ]);
     assert_eq!(resolved(&quiet), resolved(&Inputs::default()));
+    let unknown = environment(&[
+        ("KEVY_PROT", "1"),
+        ("KEVY_CLUSTER_SENTINEL_PORT", "tcp://10.0.0.1:1"),
+    ]);
+    let started = crate::Configuration::resolve(&unknown, 4, &|_| Err(String::new())).unwrap();
+    let warnings: Vec<String> = started.warnings.iter().map(ToString::to_string).collect();
     assert_eq!(
-        faults(&environment(&[
-            ("KEVY_PORT_BASE", "1"),
-            ("KEVY_CONFIGS", "1")
-        ]))
-        .len(),
-        2
-    );
-    assert_eq!(
-        faults(&environment(&[("KEVY_COLOUR", "red")])),
-        ["KEVY_COLOUR: unknown environment variable; \
-          unset it; docs/CONFIGURATION.md lists the variables"]
+        warnings,
+        ["KEVY_PROT: unknown environment variable; did you mean KEVY_PORT?"]
     );
 }
 

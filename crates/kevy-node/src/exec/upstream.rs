@@ -336,7 +336,6 @@ impl Shard {
         };
         self.metrics.set_current_command(found.index);
         self.metrics.stats().count_call(found.index);
-        self.metrics.stats().commands_processed += 1;
         let mut reply = BytesMut::new();
         self.run_command(command, args, RespVersion::V2, &mut reply);
         self.show((self.exec.upstream.database, "primary"), found, args);

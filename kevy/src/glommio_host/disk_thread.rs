@@ -1,0 +1,121 @@
+//! The files of the data directory where glommio cannot run: a thread for each shard does one operation after the other.
+
+use super::mesh::Bell;
+use super::segment::OpenSegment;
+use super::syncer::leave_core_of_shard;
+use bytes::Bytes;
+use kevy_log::fs::FileDisk;
+use kevy_node::host::Event;
+use kevy_node::log::{DiskAction, DiskFault, DiskOperation};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
+
+/// The shard's end of its thread, which ends when this is dropped. Each task has one operation at a time, which bounds the queues.
+#[derive(Debug)]
+pub(super) struct DiskThread {
+    directory: PathBuf,
+    segment: Arc<OpenSegment>,
+    requests: Sender<Request>,
+    ends: (Sender<Event>, Receiver<Event>),
+    under_way: usize,
+}
+
+#[derive(Debug)]
+enum Request {
+    Perform(DiskOperation),
+    CloseFiles,
+}
+
+impl DiskThread {
+    /// Starts the thread. It rings `bell` after each operation.
+    pub(super) fn start(
+        directory: &Path,
+        segment: Arc<OpenSegment>,
+        bell: Bell,
+    ) -> io::Result<Self> {
+        let ((requests, requested), ends) = (channel(), channel());
+        let (path, done) = (directory.to_owned(), ends.0.clone());
+        let work = move || {
+            leave_core_of_shard();
+            let mut disk = FileDisk::new(&path);
+            for request in requested {
+                let Request::Perform(DiskOperation { task, file, action }) = request else {
+                    disk = FileDisk::new(&path);
+                    continue;
+                };
+                let result = disk.act(&file, action);
+                if done.send(Event::Disk { task, result }).is_ok() {
+                    bell.ring();
+                }
+            }
+        };
+        std::thread::Builder::new()
+            .name("disk".into())
+            .spawn(work)?;
+        Ok(Self {
+            directory: directory.to_owned(),
+            segment,
+            requests,
+            ends,
+            under_way: 0,
+        })
+    }
+
+    /// Begins an operation; its end is collected with [`DiskThread::collect`].
+    pub(super) fn begin(&mut self, operation: DiskOperation) {
+        self.under_way += 1;
+        if let Some(written) = self.write_to(&self.segment, &operation) {
+            let result = written.map(|()| Bytes::new()).map_err(DiskFault::from);
+            let task = operation.task;
+            return (self.ends.0.send(Event::Disk { task, result })).expect("this has both ends");
+        }
+        // The name may stand for another file afterwards.
+        if let DiskAction::Rename { to } = &operation.action {
+            self.segment.close(to);
+        }
+        if matches!(
+            operation.action,
+            DiskAction::Remove | DiskAction::Rename { .. }
+        ) {
+            self.segment.close(&operation.file);
+        }
+        self.send(Request::Perform(operation));
+    }
+
+    /// As [`OpenSegment::write`], in this directory.
+    pub(super) fn write_to(
+        &self,
+        segment: &OpenSegment,
+        operation: &DiskOperation,
+    ) -> Option<io::Result<()>> {
+        segment.write(&self.directory, operation)
+    }
+
+    /// Lets go of the files that are kept open.
+    pub(super) fn close_all(&self) {
+        self.segment.close_any();
+        self.send(Request::CloseFiles);
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        self.under_way > 0
+    }
+
+    /// Appends the ends of operations to `events`.
+    pub(super) fn collect(&mut self, events: &mut Vec<Event>) {
+        while self.is_busy()
+            && let Ok(end) = self.ends.1.try_recv()
+        {
+            self.under_way -= 1;
+            events.push(end);
+        }
+    }
+
+    fn send(&self, request: Request) {
+        self.requests
+            .send(request)
+            .expect("the thread outlives this");
+    }
+}

@@ -1,0 +1,85 @@
+//! What a shard runs on: a glommio executor, or a plain thread where glommio cannot start.
+
+use super::probe;
+use futures_lite::future::block_on;
+use glommio::{ExecutorJoinHandle, LocalExecutorBuilder, Placement};
+use rustix::thread::{CpuSet, sched_setaffinity};
+use std::io;
+use std::thread::JoinHandle;
+
+/// Memory that each executor locks for direct I/O, which kevy does not use: glommio's least.
+const IO_MEMORY_BYTES: usize = 64 * 1024;
+
+/// Sockets are served by epoll on both. They differ in who does the operations on files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Runtime {
+    Glommio,
+    Threads,
+}
+
+/// A shard's thread.
+pub(crate) enum Running {
+    Executor(ExecutorJoinHandle<io::Result<()>>),
+    Thread(JoinHandle<io::Result<()>>),
+}
+
+impl Runtime {
+    /// glommio, if it will run here.
+    pub(crate) fn choose() -> Self {
+        match probe::check_uring() {
+            Ok(()) => Self::Glommio,
+            Err(reason) => {
+                tracing::warn!("Running on plain threads instead of glommio: {reason}");
+                Self::Threads
+            }
+        }
+    }
+
+    /// Starts a thread for `shard`, on one core if it is given.
+    pub(crate) fn spawn<F: Future<Output = io::Result<()>> + 'static>(
+        self,
+        name: &str,
+        core: Option<usize>,
+        shard: impl FnOnce() -> F + Send + 'static,
+    ) -> io::Result<Running> {
+        match self {
+            Self::Glommio => {
+                LocalExecutorBuilder::new(core.map_or(Placement::Unbound, Placement::Fixed))
+                    .name(name)
+                    .io_memory(IO_MEMORY_BYTES)
+                    .spawn(shard)
+                    .map(Running::Executor)
+                    .map_err(|error| io::Error::other(error.to_string()))
+            }
+            Self::Threads => std::thread::Builder::new()
+                .name(name.into())
+                .spawn(move || {
+                    if let Some(Err(error)) = core.map(pin) {
+                        tracing::warn!("A shard is not pinned to its core: {error}");
+                    }
+                    block_on(shard())
+                })
+                .map(Running::Thread),
+        }
+    }
+}
+
+fn pin(core: usize) -> io::Result<()> {
+    let mut cores = CpuSet::new();
+    cores.set(core);
+    Ok(sched_setaffinity(None, &cores)?)
+}
+
+impl Running {
+    /// Waits for the shard's end.
+    pub(crate) fn join(self) -> io::Result<()> {
+        match self {
+            Self::Executor(executor) => executor
+                .join()
+                .map_err(|error| io::Error::other(error.to_string()))?,
+            Self::Thread(thread) => thread
+                .join()
+                .map_err(|_| io::Error::other("it has panicked"))?,
+        }
+    }
+}
