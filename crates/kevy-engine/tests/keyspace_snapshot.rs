@@ -157,8 +157,11 @@ fn change_databases(keyspace: &mut Keyspace, rng: &mut Rng, flushes: bool) {
     run_args(keyspace, &mut Effects::off(), request.args());
 }
 
-/// Each key of a file with its database, deadline and value, in order.
-fn keys_of(file: &[u8]) -> Vec<(u64, Vec<u8>, Option<UnixMillis>, Vec<u8>)> {
+/// Database, key, deadline, and the bytes of the record.
+type Record = (u64, Vec<u8>, Option<UnixMillis>, Vec<u8>);
+
+/// The keys of a file, sorted.
+fn keys_of(file: &[u8]) -> Vec<Record> {
     let (mut reader, mut database, mut keys) =
         (FileReader::new(EncodingLimits::default()), 0, Vec::new());
     reader.push(file);

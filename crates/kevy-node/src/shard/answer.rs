@@ -69,11 +69,7 @@ impl Shard {
                 self.unpause();
                 Answer::Done
             }
-            Query::Save(kind, true) => return self.save(kind, Some(caller)),
-            Query::Save(kind, false) => {
-                self.save(kind, None);
-                Answer::Done
-            }
+            Query::Save(kind, waits) => return self.answer_save(kind, waits, caller),
             Query::Reload { saves } => return self.reload(saves, caller),
             // Shard 0 decides; the others only answer that they were asked.
             Query::ChangeRole(_) | Query::Scopes(_) if self.env.id() != ShardId(0) => Answer::Done,
@@ -96,6 +92,13 @@ impl Shard {
 
     pub(super) fn refuse_caller(&mut self, caller: Caller, text: &'static str) {
         self.reply(caller, Answer::Failed(ErrorReply::text(text)));
+    }
+
+    fn answer_save(&mut self, kind: SaveKind, waits: bool, caller: Caller) {
+        self.save(kind, waits.then_some(caller));
+        if !waits {
+            self.reply(caller, Answer::Done);
+        }
     }
 
     fn save(&mut self, kind: SaveKind, caller: Option<Caller>) {

@@ -3,7 +3,7 @@
 use super::Shard;
 use crate::exec::{Answer, Control, ControlMessage, ControlRequest, Message};
 use crate::replication::Replication;
-use kevy_proto::ids::ShardId;
+use kevy_proto::ids::{ShardId, TransactionId};
 
 impl Shard {
     fn take_control(&mut self, from: ShardId, control: &Control) {
@@ -39,6 +39,14 @@ impl Shard {
             ControlMessage::CutLinks(side) => {
                 self.with_replication(|replication, cx| replication.cut_links(cx.env, side));
             }
+        }
+    }
+
+    fn take_answer(&mut self, id: TransactionId, from: ShardId, answer: Answer) {
+        if self.lifecycle.keeper.has_asked(id) {
+            self.note_phase_done(&answer);
+        } else {
+            self.told(id, from, answer);
         }
     }
 
@@ -95,10 +103,7 @@ impl Shard {
                 self.lifecycle.early.push((from, message));
             }
             Message::Ask(id, query) => self.answer((from, id), query),
-            Message::Told(id, answer) if self.lifecycle.keeper.has_asked(id) => {
-                self.note_phase_done(&answer)
-            }
-            Message::Told(id, answer) => self.told(id, from, *answer),
+            Message::Told(id, answer) => self.take_answer(id, from, *answer),
             Message::Invalidate(all) => all
                 .into_iter()
                 .for_each(|one| self.clients.take_invalidation(&mut self.env, one)),

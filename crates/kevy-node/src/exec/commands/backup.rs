@@ -53,13 +53,12 @@ fn configure(_: &mut Shard, session: &mut Session, args: Args<'_>, out: &mut Byt
         match &option.to_ascii_lowercase()[..] {
             b"capa" => wish.knows_mark |= is(value, "eof"),
             b"rdb-only" => {
-                wish.is_for_backup = match integer(value)? {
-                    number @ 0..=1 => number == 1,
-                    _ => {
-                        let text = "ERR value is out of range, value must between 0 and 1";
-                        return Err(ErrorReply::text(text));
-                    }
-                };
+                let number = integer(value)?;
+                if !(0..=1).contains(&number) {
+                    let text = "ERR value is out of range, value must between 0 and 1";
+                    return Err(ErrorReply::text(text));
+                }
+                wish.is_for_backup = number == 1;
             }
             b"rdb-filter-only" if is(value, "functions") => wish.omits_keys = true,
             b"rdb-filter-only" => {

@@ -191,7 +191,7 @@ fn switch_log(shard: &Shard, is_on: bool) -> Result<Finish, ErrorReply> {
     });
     let request = ControlRequest::Keep(KeepRequest::Log(is_on));
     Ok(Finish::new(move |shard, _, _, _| {
-        shard.exec.follow_up = Some((request, finish))
+        shard.exec.follow_up = Some((request, finish));
     }))
 }
 

@@ -55,7 +55,7 @@ impl Shard {
         match wish {
             RoleWish::Lead if followers.is_empty() => self.reply(caller, Answer::Done),
             _ if followers.len() >= WAITING_JOBS => {
-                self.refuse_caller(caller, "ERR too many clients wait for the log")
+                self.refuse_caller(caller, "ERR too many clients wait for the log");
             }
             RoleWish::Lead | RoleWish::Follow { .. } => {
                 followers.push((caller, wish.clone()));
