@@ -70,7 +70,7 @@ pub fn simulate(mut options: Options, run: &Run) -> Report {
         settings.replication.role = ReplicationRole::Replica;
         settings.replication.upstream = Some(format!("redis://{PRIMARY}:{PRIMARY_PORT}"));
         seat.run(settings, |config| {
-            config.replication.replica_id = NODE.into()
+            config.replication.replica_id = NODE.into();
         })
     });
     let (options, trace) = (Rc::clone(&context.options), Rc::clone(&context.trace));

@@ -16,7 +16,10 @@ redis.register_function{function_name='seven', callback=function() return 7 end,
 
 fn redis(arguments: &[&str]) -> (Redis, Connection) {
     let usual = ["--databases", "32", "--repl-diskless-sync-delay", "0"];
-    let redis = Redis::start_in(TempDir::new().unwrap(), &[&usual, arguments].concat());
+    let redis = Redis::start_in(
+        TempDir::new().expect("a directory"),
+        &[&usual, arguments].concat(),
+    );
     let client = redis.connect();
     (redis, client)
 }
@@ -79,7 +82,10 @@ fn everything_moves(diskless: &str, threads: u16) {
     );
     primary.ask(&["FUNCTION", "LOAD", &LIBRARY.replace('7', "8")]);
     await_replica(&mut primary);
-    assert_eq!(subscriber.read().unwrap().items()[2], Reply::bulk("hello"));
+    assert_eq!(
+        subscriber.read().expect("a message").items()[2],
+        Reply::bulk("hello")
+    );
     assert_same_databases(&mut replica, &mut primary);
     assert_eq!(
         kevy.info("master_replid"),
@@ -302,8 +308,8 @@ struct Scripted {
 
 impl Scripted {
     fn listen() -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        listener.set_nonblocking(true).unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").expect("loopback works");
+        listener.set_nonblocking(true).expect("loopback works");
         Self {
             listener,
             link: None,
@@ -311,24 +317,28 @@ impl Scripted {
     }
 
     fn port(&self) -> u16 {
-        self.listener.local_addr().unwrap().port()
+        self.listener.local_addr().expect("loopback works").port()
     }
 
     /// Accepts a connection, and answers its requests up to the one named `last`.
     fn answer(&self, last: &str, reply: &[u8]) -> TcpStream {
         let (mut stream, _) = process::poll(|| self.listener.accept().ok()).expect("kevy connects");
-        stream.set_read_timeout(Some(LIMIT)).unwrap();
-        let mut lines = BufReader::new(stream.try_clone().unwrap())
+        stream
+            .set_read_timeout(Some(LIMIT))
+            .expect("loopback works");
+        let mut lines = BufReader::new(stream.try_clone().expect("loopback works"))
             .lines()
             .map(Result::unwrap);
         loop {
-            let count: usize = lines.next().unwrap()[1..].parse().unwrap();
+            let count: usize = lines.next().expect("a request")[1..]
+                .parse()
+                .expect("a count");
             let words: Vec<String> = lines.by_ref().take(2 * count).collect();
             if words[1] == last {
-                stream.write_all(reply).unwrap();
+                stream.write_all(reply).expect("loopback works");
                 return stream;
             }
-            stream.write_all(b"+OK\r\n").unwrap();
+            stream.write_all(b"+OK\r\n").expect("loopback works");
         }
     }
 
@@ -340,9 +350,9 @@ impl Scripted {
                 "127.0.0.1",
                 &self.port().to_string(),
             ]))
-            .unwrap();
+            .expect("loopback works");
         self.answer("INFO", b"$19\r\nredis_version:8.0.0\r\n");
-        assert_eq!(client.read().unwrap(), Reply::ok());
+        assert_eq!(client.read().expect("loopback works"), Reply::ok());
         self.greet();
     }
 
@@ -363,6 +373,10 @@ impl Scripted {
     }
 
     fn write(&mut self, bytes: &[u8]) {
-        self.link.as_ref().unwrap().write_all(bytes).unwrap();
+        self.link
+            .as_ref()
+            .expect("a link")
+            .write_all(bytes)
+            .expect("loopback works");
     }
 }

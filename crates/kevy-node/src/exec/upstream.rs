@@ -294,7 +294,7 @@ impl Shard {
         match action {
             Action::Select(database) => self.exec.upstream.database = *database,
             Action::Publish { sharded } => {
-                _ = self.clients.publish(args.at(1), args.at(2), *sharded)
+                _ = self.clients.publish(args.at(1), args.at(2), *sharded);
             }
             Action::Nothing => {}
             Action::Nack => self

@@ -220,7 +220,7 @@ impl Psync {
         self.is_open = false;
         match self.state {
             State::Loading(..) | State::Installing(_) | State::Streaming(_) => {
-                self.is_starved = false
+                self.is_starved = false;
             }
             State::Connecting | State::Greeting(_) | State::Awaiting(_) => {
                 self.fail(reason.into(), now);
