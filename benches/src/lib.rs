@@ -11,6 +11,7 @@ mod application;
 pub mod control;
 pub mod cores;
 pub mod error;
+mod eviction;
 mod expiry;
 pub mod gate;
 pub mod idle;

@@ -7,6 +7,7 @@ use clap::Parser;
 
 use crate::cores::{self, Cores};
 use crate::error::{Doing, Error};
+use crate::eviction::EvictionOptions;
 use crate::expiry::ExpiryOptions;
 use crate::gate::{Floor, Metric};
 use crate::launch::{KevyArgs, Launch, Target};
@@ -195,6 +196,8 @@ pub(crate) struct CommandLine {
     pub(crate) instructions: bool,
     #[command(flatten)]
     pub(crate) expiry: ExpiryOptions,
+    #[command(flatten)]
+    pub(crate) eviction: EvictionOptions,
     #[command(flatten)]
     pub(crate) scope_move: ScopeMoveOptions,
 }

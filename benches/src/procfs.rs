@@ -35,6 +35,20 @@ pub fn resident_bytes(pid: u32) -> Result<u64, Error> {
     Ok(pages * page_size() as u64)
 }
 
+/// As [`resident_bytes`], with the pages that its child processes do not share with it.
+pub(crate) fn resident_bytes_with_children(pid: u32) -> Result<u64, Error> {
+    // A child may end at any time.
+    let read = |path: String| fs::read_to_string(path).unwrap_or_default();
+    let mut bytes = resident_bytes(pid)?;
+    for child in read(format!("/proc/{pid}/task/{pid}/children")).split_ascii_whitespace() {
+        let sizes = read(format!("/proc/{child}/smaps_rollup"));
+        let private = sizes.lines().filter(|line| line.starts_with("Private_"));
+        let kib = private.filter_map(|line| line.split_ascii_whitespace().nth(1));
+        bytes += kib.flat_map(str::parse::<u64>).sum::<u64>() * 1024;
+    }
+    Ok(bytes)
+}
+
 /// The model name of the first processor, or `unknown`.
 pub fn cpu_model() -> String {
     let text = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();

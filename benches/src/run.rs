@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 
 use crate::error::{Doing, Error};
+use crate::eviction::{self, EvictionOptions};
 use crate::expiry::{self, ExpiryOptions};
 use crate::measure::{Sample, Setup, measure};
 use crate::options::{CommandLine, Options};
@@ -18,6 +19,9 @@ use crate::{gate, idle, instructions, interrupt, memory, persistence, plot, proc
 pub(crate) fn dispatch(mut line: CommandLine) -> Result<Vec<String>, Error> {
     if line.expiry.is_on {
         return run_expiry(&line.options, &line.expiry);
+    }
+    if line.eviction.is_on {
+        return run_eviction(&line.options, &line.eviction);
     }
     if line.scope_move.is_on {
         return run_scope_move(&line.options, &line.scope_move);
@@ -224,6 +228,14 @@ fn run_expiry(options: &Options, expiry: &ExpiryOptions) -> Result<Vec<String>, 
     println!("{}", expiry::table(&results));
     write_json(options.json.as_deref(), &results)?;
     Ok(expiry::findings(&results, expiry))
+}
+
+fn run_eviction(options: &Options, eviction: &EvictionOptions) -> Result<Vec<String>, Error> {
+    let (plan, setup) = prepare(options)?;
+    let results = eviction::measure(&plan.cells[0].targets, &plan.baseline, &setup, eviction)?;
+    println!("{}", eviction::table(&results));
+    write_json(options.json.as_deref(), &results)?;
+    Ok(eviction::findings(&results, eviction))
 }
 
 fn run_scope_move(options: &Options, moving: &ScopeMoveOptions) -> Result<Vec<String>, Error> {

@@ -164,6 +164,25 @@ fn expiry_reports_each_server() {
 }
 
 #[test]
+fn eviction_reports_memory_and_keys_with_and_without_the_log() {
+    let output = perfgate(&["--no-kevy", "--eviction", "--eviction-mib", "4"]);
+    assert!(output.status.success(), "{}", text(&output.stderr));
+    let table = text(&output.stdout);
+    let rows = table.lines().skip(1).filter(|line| !line.is_empty());
+    let rows: Vec<Vec<_>> = rows.map(|row| row.split_whitespace().collect()).collect();
+    assert_eq!(rows.len(), 2, "{table}");
+    for (row, log) in rows.iter().zip(["no", "yes"]) {
+        assert_eq!(
+            [row[0], row[1], row[3], row[6]],
+            ["redis", log, "1.000", "1.000"]
+        );
+        // Of about 11,000 that were written, with 2 KB each.
+        let keys: u32 = row[5].parse().unwrap();
+        assert!((500..2100).contains(&keys), "{table}");
+    }
+}
+
+#[test]
 fn redis_benchmark_can_make_the_load() {
     let mut args = vec!["--no-kevy", "--generator", "redis-benchmark", "-P", "4"];
     args.extend(SHORT);
