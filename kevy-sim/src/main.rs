@@ -92,7 +92,8 @@ struct Arguments {
     /// Break the node on purpose (stale-discovery, refused-unknown, overtaking-read, fixed-upstream, counted-outsider,
     /// forgotten-members, early-publication, repeated-publication, lost-publication,
     /// reordered-pipeline, half-run-script, ignored-ledger, unordered, lost-releases, lost-replies,
-    /// forged-grants, lost-entries, reply-before-write, no-checkpoint, shown-abandoned, rehomed-member or late-sync):
+    /// forged-grants, lost-entries, reply-before-write, no-checkpoint, shown-abandoned, rehomed-member, unobserved-write,
+    /// overdrawn-budget or late-sync):
     /// then a violation is what should come.
     #[arg(long, value_parser = sabotage)]
     sabotage: Option<Sabotage>,

@@ -78,6 +78,20 @@ fn a_backup_that_is_of_several_moments_is_found() {
     );
 }
 
+#[test]
+fn a_replica_that_skips_what_exceeds_its_budget_is_found() {
+    let run = Run {
+        sabotage: Some(Sabotage::OverdrawnBudget),
+        ..Run::default()
+    };
+    // The budget is small in the seeds with large values.
+    mutants::catch(
+        |number| replication(5 * number + 1),
+        SEEDS / 5,
+        &[("overdrawn-budget", run)],
+    );
+}
+
 /// In these runs the primary is killed right after a full sync, with a slow write to its log under way.
 #[test]
 fn a_snapshot_holds_nothing_that_a_kill_takes_from_the_primary() {

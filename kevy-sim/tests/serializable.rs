@@ -57,6 +57,11 @@ fn a_reordered_pipeline_is_caught() {
 }
 
 #[test]
+fn a_short_path_that_ignores_watchers_and_waiters_is_caught() {
+    assert!(is_caught(Sabotage::UnobservedWrite));
+}
+
+#[test]
 fn a_half_run_script_is_caught() {
     assert!(is_caught(Sabotage::HalfRunScript));
 }

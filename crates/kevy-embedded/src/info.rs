@@ -59,8 +59,9 @@ impl Info {
         };
         for index in 0..core.shards.len() {
             let shard = core.lock_shard(index);
-            info.keys += shard.keyspace.len();
-            info.expiring_keys += shard.keyspace.expires_len();
+            let hidden = shard.keyspace.hidden_len();
+            info.keys += shard.keyspace.len() - hidden;
+            info.expiring_keys += shard.keyspace.expires_len() - hidden;
             info.used_memory_bytes += shard.keyspace.used_bytes();
             info.changes += shard.effects.changes();
             for stats in [shard.keyspace.stats(), shard.meeting.stats()] {

@@ -1,8 +1,7 @@
 //! The effects of commands: what the log keeps and replicas apply.
 
 use alloc::vec::Vec;
-use bytes::BytesMut;
-use kevy_proto::log::DATABASE_TAG;
+use kevy_proto::log::{DATABASE_TAG, RequestList, Requests};
 use kevy_proto::resp::{Args, Span};
 
 /// Collects the effects of commands as canonical requests, in order.
@@ -17,7 +16,7 @@ pub struct Effects {
     wanted: bool,
     /// The database of the next effects.
     database: u32,
-    bytes: BytesMut,
+    list: RequestList,
     spans: Vec<Span>,
     /// For each effect, how many spans come before it.
     starts: Vec<usize>,
@@ -109,27 +108,42 @@ impl Effects {
         if !self.wanted {
             return;
         }
-        self.starts.push(self.spans.len());
+        let (first, begin) = (self.spans.len(), self.list.begin_request());
+        self.starts.push(first);
         if self.database != 0 {
             self.keep_tag();
         }
         for arg in request {
-            self.spans.push(Span {
-                start: self.bytes.len(),
-                length: arg.len(),
-            });
-            self.bytes.extend_from_slice(arg);
+            self.spans.push(self.list.push_word(arg));
         }
+        self.list.end_request(begin, &mut self.spans[first..]);
+    }
+
+    /// The effects kept, as the log has them.
+    #[doc(hidden)]
+    #[inline]
+    pub fn encoded(&self) -> Requests<'_> {
+        self.list.requests()
+    }
+
+    /// Takes the effects kept with their buffer, unless that is much larger than they are.
+    #[doc(hidden)]
+    pub fn take_encoded(&mut self) -> Option<RequestList> {
+        if self.list.is_sparse() {
+            return None;
+        }
+        let list = core::mem::take(&mut self.list);
+        self.clear();
+        Some(list)
     }
 
     #[inline(never)]
     fn keep_tag(&mut self) {
-        let (start, mut digits) = (self.bytes.len(), itoa::Buffer::new());
-        self.bytes.extend_from_slice(&[DATABASE_TAG]);
-        self.bytes
-            .extend_from_slice(digits.format(self.database).as_bytes());
-        let length = self.bytes.len() - start;
-        self.spans.push(Span { start, length });
+        let mut digits = itoa::Buffer::new();
+        let digits = digits.format(self.database).as_bytes();
+        let mut tag = [DATABASE_TAG; 11];
+        tag[1..=digits.len()].copy_from_slice(digits);
+        self.spans.push(self.list.push_word(&tag[..=digits.len()]));
     }
 
     /// Number of effects kept.
@@ -156,7 +170,7 @@ impl Effects {
     pub fn iter(&self) -> impl ExactSizeIterator<Item = Args<'_>> {
         self.starts.iter().enumerate().map(|(i, &start)| {
             let end = self.starts.get(i + 1).copied().unwrap_or(self.spans.len());
-            Args::new(&self.bytes, &self.spans[start..end])
+            Args::new(self.list.bytes(), &self.spans[start..end])
         })
     }
 
@@ -169,7 +183,7 @@ impl Effects {
 
     /// Forgets the effects kept; the count of changes goes on.
     pub fn clear(&mut self) {
-        self.bytes.clear();
+        self.list.clear();
         self.spans.clear();
         self.starts.clear();
         self.unnoticed.clear();

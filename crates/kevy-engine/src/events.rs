@@ -4,6 +4,7 @@
 //! The keyspace notes what happens to a key by itself (`expired`, `evicted`, `keymiss`, `new`), commands note the rest. An
 //! event whose class nobody wants costs one branch.
 
+use crate::keyspace::is_staging_key;
 use alloc::vec::Vec;
 use core::fmt;
 
@@ -158,7 +159,7 @@ impl Events {
     }
 
     fn push(&mut self, class: EventClasses, name: &'static str, key: &[u8]) {
-        if self.wanted.any(class) {
+        if self.wanted.any(class) && !is_staging_key(key) {
             let key = key.to_vec();
             self.noted.push((self.database, Event { name, key }));
         }

@@ -10,6 +10,7 @@
 
 mod backoff;
 mod endings;
+mod long_entries;
 mod pinning;
 mod recovery;
 #[cfg(test)]

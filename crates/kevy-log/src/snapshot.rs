@@ -14,10 +14,13 @@ use kevy_proto::resp::Args;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// About how many bytes of entries a frame has.
+/// How many bytes of entries are worth a write.
 const FRAME_BYTES: usize = 256 * 1024;
-/// How many bytes may wait to be written before the walk over the keys pauses.
-const WAITING_BYTES: usize = 2 * 1024 * 1024;
+/// How many bytes may wait behind a write before the walk over the keys pauses. They gather in one frame: a shard completes one
+/// write per turn at most, so a busy one must write much at once.
+const WAITING_BYTES: usize = 1024 * 1024;
+/// What the encoding adds to a word at most.
+const WORD_HEAD_BYTES: usize = 10;
 
 /// A snapshot's file.
 #[derive(Debug)]
@@ -88,11 +91,12 @@ impl SnapshotWriter {
     /// Adds what rebuilds entries.
     pub fn push<'a>(&mut self, effects: impl Iterator<Item = Args<'a>>) {
         for effect in effects {
+            let bytes = effect.iter().map(|word| word.len() + WORD_HEAD_BYTES);
+            self.next_frame.reserve(bytes.sum());
             self.next_frame
                 .append(|out| push_effects(out, std::iter::once(effect)));
-            if self.next_frame.entries().len() >= FRAME_BYTES {
+            if self.next_frame.entries().len() >= WAITING_BYTES {
                 self.seal_frame();
-                self.next_frame.reserve(FRAME_BYTES);
             }
         }
     }
@@ -106,8 +110,9 @@ impl SnapshotWriter {
 
     /// Whether entries are welcome, or enough of them wait.
     pub fn wants_entries(&self) -> bool {
-        self.state == State::Open
-            && self.waiting_bytes + self.next_frame.len_bytes() < WAITING_BYTES
+        let writing = self.waiting.front().filter(|_| self.is_busy);
+        let waiting_bytes = self.waiting_bytes - writing.map_or(0, Bytes::len);
+        self.state == State::Open && waiting_bytes + self.next_frame.len_bytes() < WAITING_BYTES
     }
 
     /// Whether all is durable.
@@ -147,7 +152,10 @@ impl SnapshotWriter {
         if self.is_busy {
             return None;
         }
-        self.join_waiting();
+        if self.waiting.is_empty() && self.next_frame.entries().len() >= FRAME_BYTES {
+            self.seal_frame();
+            self.next_frame.reserve(FRAME_BYTES);
+        }
         let action = match (self.waiting.front(), self.state) {
             (Some(bytes), _) => DiskAction::Write {
                 offset: self.written,
@@ -158,20 +166,6 @@ impl SnapshotWriter {
         };
         self.is_busy = true;
         Some(action)
-    }
-
-    /// A shard completes one write per turn at most, so a busy one must write many frames at once.
-    fn join_waiting(&mut self) {
-        let mut total = 0;
-        let fitting = self.waiting.iter().take_while(|frame| {
-            total += frame.len();
-            total <= WAITING_BYTES
-        });
-        let count = fitting.count();
-        if count > 1 {
-            let frames: Vec<Bytes> = self.waiting.drain(..count).collect();
-            self.waiting.push_front(frames.concat().into());
-        }
     }
 
     /// What was asked for last has been done.

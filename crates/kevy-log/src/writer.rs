@@ -7,7 +7,7 @@
 use super::frame_buffer::FrameBuffer;
 use super::pieces::{FRAME_BYTES, framed, in_frames};
 use bytes::{Bytes, BytesMut};
-use kevy_proto::log::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
+use kevy_proto::log::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES, encode_frame};
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -186,6 +186,22 @@ impl LogWriter {
         } else {
             self.collecting_since.get_or_insert(now);
         }
+    }
+
+    /// Appends the entry that stands in `frame` behind room for a header, as a frame of its own. Returns the entry.
+    pub(crate) fn append_frame(&mut self, epoch: u64, mut frame: BytesMut) -> Bytes {
+        self.seal();
+        self.epoch = epoch;
+        let (header, entry) = frame.split_at_mut(FRAME_HEADER_BYTES);
+        if entry.len() > self.frame_bytes {
+            self.copy_to_frames(entry);
+            return frame.freeze().slice(FRAME_HEADER_BYTES..);
+        }
+        header.copy_from_slice(&encode_frame(self.sealed, self.synced, epoch, entry));
+        let frame = frame.freeze();
+        self.sealed += frame.len() as u64;
+        self.frames.push_back(frame.clone());
+        frame.slice(FRAME_HEADER_BYTES..)
     }
 
     /// Where in the log the segment begins that is being written.
@@ -432,6 +448,27 @@ mod tests {
             push_effects(out, [request.args()].into_iter());
         });
         log.end()
+    }
+
+    #[test]
+    fn a_frame_that_is_handed_in_keeps_its_place_in_the_order_and_in_memory() {
+        for frame_bytes in [FRAME_BYTES, 10] {
+            let mut log = writer(SyncPolicy::Never);
+            log.frame_bytes = frame_bytes;
+            append(&mut log, 1);
+            let request = RequestBuffer::from_slices([&b"SET"[..], &2_u64.to_le_bytes()]);
+            let mut frame = BytesMut::zeroed(FRAME_HEADER_BYTES);
+            push_effects(&mut frame, [request.args()].into_iter());
+            let place = frame.as_ptr();
+            log.append_frame(1, frame);
+            let is_kept = log.frames.iter().any(|frame| frame.as_ptr() == place);
+            assert_eq!(is_kept, frame_bytes == FRAME_BYTES);
+            append(&mut log, 3);
+            let Some(Operation::Write { bytes, .. }) = log.poll_write(at(0)) else {
+                panic!("nothing is written");
+            };
+            assert_eq!(read_back(&bytes), [1, 2, 3]);
+        }
     }
 
     /// The numbers that can be read back from the file's bytes behind the segment's header.

@@ -1,7 +1,9 @@
 //! Entries: what one command, or one shard's part of a transaction, did.
 
+mod request_list;
 mod requests;
 
+pub use request_list::RequestList;
 pub use requests::{Requests, push_request};
 
 use crate::ids::{ShardId, TransactionId};

@@ -30,10 +30,10 @@ mod segment;
 
 pub use effect::{DATABASE_TAG, MAX_DATABASES, key_of_effect, split_effect};
 pub use entry::{
-    Entries, Entry, EntryFault, Piece, Requests, SurveyedRun, TransactionPart, push_dropped,
-    push_earlier_runs_settled, push_effects, push_encoded_effects, push_encoded_part, push_part,
-    push_piece, push_position, push_reached, push_request, push_selected_effects, push_skipped,
-    push_snapshot_begin, push_snapshot_end,
+    Entries, Entry, EntryFault, Piece, RequestList, Requests, SurveyedRun, TransactionPart,
+    push_dropped, push_earlier_runs_settled, push_effects, push_encoded_effects, push_encoded_part,
+    push_part, push_piece, push_position, push_reached, push_request, push_selected_effects,
+    push_skipped, push_snapshot_begin, push_snapshot_end,
 };
 pub use frame::{
     FRAME_HEADER_BYTES, Frame, FrameFault, Verdict, decode_frame, encode_frame, judge_fault,

@@ -63,6 +63,10 @@ pub enum Sabotage {
     UngroupedUpstream,
     /// A replica skips `SWAPDB`.
     SkippedSwap,
+    /// The short path runs writes as if nobody watched or waited for keys.
+    UnobservedWrite,
+    /// A replica counts but skips the entry that exceeds its budget for a turn.
+    OverdrawnBudget,
     /// A member spreads its keys over a changed thread count.
     RehomedMember,
     /// A primary and its replicas treat `everysec` as `no`.
@@ -100,6 +104,8 @@ impl Sabotage {
             Self::UnstagedChanges => Some(Mutation::UnstagedChanges),
             Self::UngroupedUpstream => Some(Mutation::UngroupedUpstream),
             Self::StaggeredDump => Some(Mutation::StaggeredDump),
+            Self::UnobservedWrite => Some(Mutation::UnobservedWrite),
+            Self::OverdrawnBudget => Some(Mutation::OverdrawnBudget),
             Self::FixedUpstream => Some(Mutation::FixedUpstream),
             Self::LostReleases | Self::LostReplies | Self::RehomedMember | Self::LateSync => None,
         }

@@ -1,7 +1,8 @@
 //! Transparent huge pages, for a large heap only.
 //!
 //! They spare lookups in a large keyspace most misses of the TLB. But each thread's first use of a size class may then take
-//! 2 MB, which is many times what a small keyspace needs.
+//! 2 MB, which is many times what a small keyspace needs. Near `maxmemory` they are off again, so that neither a buffer nor a gap
+//! takes a whole one. Those that hold keys by then stay.
 
 use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
 use std::sync::atomic::AtomicBool;
@@ -10,6 +11,8 @@ use std::sync::atomic::Ordering::Relaxed;
 /// From how much resident memory on they are used: so much, and [`SHARD_BYTES`] for each shard.
 const BASE_BYTES: u64 = 40 << 20;
 const SHARD_BYTES: u64 = 8 << 20;
+/// How far below `maxmemory` they go off: so much, and [`SHARD_BYTES`] for each shard.
+const MARGIN_BYTES: u64 = 48 << 20;
 
 /// Whether this program has turned them off. If whoever started it had, they stay off.
 static IS_SWITCHED: AtomicBool = AtomicBool::new(false);
@@ -37,8 +40,10 @@ pub(super) struct HugePages {
 
 impl HugePages {
     /// Turns them on or off, as the size of the process asks.
-    pub(super) fn adjust(&mut self, resident_bytes: u64, shards: u16) {
-        if are_wanted(self.are_on, resident_bytes, shards) != self.are_on {
+    pub(super) fn adjust(&mut self, resident_bytes: u64, limit_bytes: u64, shards: u16) {
+        let wanted = are_wanted(self.are_on, resident_bytes, shards)
+            && !is_near(limit_bytes, resident_bytes, shards);
+        if wanted != self.are_on {
             self.are_on = !self.are_on;
             allow_huge_pages(self.are_on);
         }
@@ -51,6 +56,11 @@ fn are_wanted(are_on: bool, resident_bytes: u64, shards: u16) -> bool {
     resident_bytes >= if are_on { limit / 4 * 3 } else { limit }
 }
 
+/// `limit_bytes` is 0 if there is none.
+fn is_near(limit_bytes: u64, resident_bytes: u64, shards: u16) -> bool {
+    limit_bytes > 0 && resident_bytes + MARGIN_BYTES + SHARD_BYTES * u64::from(shards) > limit_bytes
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -61,5 +71,12 @@ mod tests {
         assert!(!wanted(false, 47, 1) && wanted(false, 48, 1));
         assert!(wanted(true, 36, 1) && !wanted(true, 35, 1));
         assert!(!wanted(false, 167, 16) && wanted(false, 168, 16));
+    }
+
+    #[test]
+    fn they_end_before_the_heap_reaches_maxmemory() {
+        let near = |limit: u64, megabytes: u64| is_near(limit << 20, megabytes << 20, 2);
+        assert!(!near(200, 136) && near(200, 137) && near(200, 300));
+        assert!(!near(0, 300));
     }
 }

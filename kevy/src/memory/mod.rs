@@ -3,7 +3,7 @@
 mod allocator;
 mod huge_pages;
 
-use crate::startup::usage::resident_bytes;
+use crate::startup::usage::anonymous_bytes;
 use huge_pages::HugePages;
 pub(crate) use huge_pages::allow_huge_pages;
 use kevy_node::host::{Garbage, Reclaimer};
@@ -25,7 +25,15 @@ const PURGE_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Clone, Debug)]
 pub(crate) struct BackgroundReclaimer {
     queue: SyncSender<Garbage>,
-    resident_bytes: Arc<AtomicU64>,
+    sizes: Arc<Sizes>,
+}
+
+/// What the thread and the shards tell each other.
+#[derive(Debug, Default)]
+struct Sizes {
+    resident_bytes: AtomicU64,
+    /// `maxmemory`.
+    limit_bytes: AtomicU64,
 }
 
 impl BackgroundReclaimer {
@@ -36,19 +44,16 @@ impl BackgroundReclaimer {
     pub(crate) fn start(shards: u16) -> io::Result<Self> {
         allocator::configure();
         let (queue, queued) = sync_channel(GARBAGE_QUEUE_VALUES);
-        let resident_bytes = Arc::default();
-        let published = Arc::clone(&resident_bytes);
+        let sizes = Arc::default();
+        let shared = Arc::clone(&sizes);
         std::thread::Builder::new()
             .name("lazy free".into())
-            .spawn(move || reclaim(&queued, &published, shards))?;
-        Ok(Self {
-            queue,
-            resident_bytes,
-        })
+            .spawn(move || reclaim(&queued, &shared, shards))?;
+        Ok(Self { queue, sizes })
     }
 }
 
-fn reclaim(queued: &Receiver<Garbage>, published: &AtomicU64, shards: u16) {
+fn reclaim(queued: &Receiver<Garbage>, sizes: &Sizes, shards: u16) {
     let mut huge_pages = HugePages::default();
     let (mut next_look, mut next_purge) = (Instant::now(), Instant::now());
     loop {
@@ -64,9 +69,9 @@ fn reclaim(queued: &Receiver<Garbage>, published: &AtomicU64, shards: u16) {
         }
         if now >= next_look {
             next_look = now + LOOK_INTERVAL;
-            let resident_bytes = resident_bytes();
-            published.store(resident_bytes, Relaxed);
-            huge_pages.adjust(resident_bytes, shards);
+            let resident_bytes = anonymous_bytes();
+            sizes.resident_bytes.store(resident_bytes, Relaxed);
+            huge_pages.adjust(resident_bytes, sizes.limit_bytes.load(Relaxed), shards);
         }
     }
 }
@@ -86,6 +91,10 @@ impl Reclaimer for BackgroundReclaimer {
     }
 
     fn resident_bytes(&self) -> u64 {
-        self.resident_bytes.load(Relaxed)
+        self.sizes.resident_bytes.load(Relaxed)
+    }
+
+    fn note_limit(&self, limit_bytes: u64) {
+        self.sizes.limit_bytes.store(limit_bytes, Relaxed);
     }
 }

@@ -19,8 +19,14 @@ pub(crate) fn usage() -> Usage {
 }
 
 /// Resident memory, in bytes; zero if it cannot be read.
-pub(crate) fn resident_bytes() -> u64 {
+fn resident_bytes() -> u64 {
     field(&read("/proc/self/statm"), 1) * PAGE_BYTES
+}
+
+/// The part of it that no file backs: the heap and the stacks, without the code.
+pub(crate) fn anonymous_bytes() -> u64 {
+    let sizes = read("/proc/self/statm");
+    field(&sizes, 1).saturating_sub(field(&sizes, 2)) * PAGE_BYTES
 }
 
 fn read(path: &str) -> String {

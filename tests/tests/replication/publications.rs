@@ -29,6 +29,32 @@ fn hear(subscriber: &mut Connection) -> String {
 }
 
 #[test]
+fn a_replica_has_no_events_for_the_hidden_key_of_a_staged_rename() {
+    let (primary, replica) = pair(2, "");
+    let (mut client, keys) = (primary.connect(), key_on_each_shard("k", 2));
+    let fill = "for i = 1, 20000 do redis.call('SADD', KEYS[1], 'member:' .. i) end";
+    client.ask(&["EVAL", fill, "1", &keys[0]]);
+    await_same(&primary, &replica);
+    replica
+        .connect()
+        .run("CONFIG SET notify-keyspace-events EA");
+    let mut events = subscriber(&replica, "PSUBSCRIBE __keyevent@0__:*");
+    assert_eq!(client.ask(&["RENAME", &keys[0], &keys[1]]), Reply::ok());
+    await_same(&primary, &replica);
+    client.ask(&["DEL", &keys[1]]);
+    let mut heard = [(); 3].map(|()| hear(&mut events));
+    // Two shards have the first two.
+    heard[..2].sort();
+    let event = |name, key| format!("pmessage __keyevent@0__:* __keyevent@0__:{name} {key}");
+    let expected = [
+        ("del", &keys[0]),
+        ("rename_to", &keys[1]),
+        ("del", &keys[1]),
+    ];
+    assert_eq!(heard, expected.map(|(name, key)| event(name, key)));
+}
+
+#[test]
 fn every_way_to_publish_reaches_a_replica_and_only_local_subscribers_are_counted() {
     let (primary, replica) = pair(4, "");
     let mut channel = subscriber(&replica, "SUBSCRIBE news");

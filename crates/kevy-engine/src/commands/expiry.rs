@@ -3,7 +3,7 @@
 //! Whatever a client says, an expiry is stored and logged as an absolute Unix time in milliseconds.
 
 use super::columns::in_group;
-use crate::keyspace::{ExpiryMode, KeyAccess};
+use crate::keyspace::{ExpiryMode, HIDDEN_AT, KeyAccess};
 use crate::number::integer;
 use crate::{Command, Context, EventClasses};
 use alloc::string::String;
@@ -165,8 +165,7 @@ fn expire(cx: &mut Context<'_>, args: Args<'_>, given: Given) -> Result<(), Erro
         access.note_event(EventClasses::GENERIC, "del");
         cx.effects.emit(&[b"DEL", key]);
     } else if changes {
-        access.set_expiry(Some(deadline));
-        access.note_event(EventClasses::GENERIC, "expire");
+        change_deadline(&mut access, Some(deadline), "expire");
         let mut digits = itoa::Buffer::new();
         let at = digits.format(deadline.0).as_bytes();
         cx.effects.emit(&[b"PEXPIREAT", key, at]);
@@ -256,12 +255,20 @@ fn persist(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let mut access = cx.keyspace.lookup_for_write(key, cx.now, cx.effects);
     let changes = access.expiry().is_some();
     if changes {
-        access.set_expiry(None);
-        access.note_event(EventClasses::GENERIC, "persist");
+        change_deadline(&mut access, None, "persist");
         cx.effects.emit(&[b"PERSIST", key]);
     }
     cx.reply.integer(i64::from(changes));
     Ok(())
+}
+
+/// A transferred value that gets its own deadline back causes no event.
+fn change_deadline(access: &mut KeyAccess<'_>, deadline: Option<UnixMillis>, event: &'static str) {
+    let was_hidden = access.expiry() == Some(HIDDEN_AT);
+    access.set_expiry(deadline);
+    if !was_hidden {
+        access.note_event(EventClasses::GENERIC, event);
+    }
 }
 
 fn ttl(cx: &mut Context<'_>, args: Args<'_>, given: Given) -> Result<(), ErrorReply> {

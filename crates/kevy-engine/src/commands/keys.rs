@@ -3,7 +3,7 @@
 use super::columns::in_group;
 use super::is_option;
 use crate::glob;
-use crate::keyspace::{Cursor, Entry, ExpiryMode, Keyspace};
+use crate::keyspace::{Cursor, Entry, ExpiryMode, HIDDEN_AT, Keyspace};
 use crate::number::{database_below, integer};
 use crate::{Command, Context};
 use alloc::vec::Vec;
@@ -203,12 +203,13 @@ pub(super) fn parse_cursor(text: &[u8]) -> Option<u64> {
 
 fn randomkey(cx: &mut Context<'_>, _args: Args<'_>) -> Result<(), ErrorReply> {
     for tries_left in (0..RANDOM_KEY_TRIES).rev() {
-        let Some(key) = cx.keyspace.random_entry().map(|entry| entry.key().to_vec()) else {
+        let Some(entry) = cx.keyspace.random_entry() else {
             break;
         };
+        let (key, is_hidden) = (entry.key().to_vec(), entry.deadline() == Some(HIDDEN_AT));
         // A replica may hold nothing but expired keys, which it must not remove: then one of these is the answer.
         let last_resort = tries_left == 0 && cx.keyspace.expiry_mode() == ExpiryMode::Hide;
-        if cx.keyspace.is_alive(&key, cx.now, cx.effects) || last_resort {
+        if cx.keyspace.is_alive(&key, cx.now, cx.effects) || (last_resort && !is_hidden) {
             cx.reply.bulk(&key);
             return Ok(());
         }

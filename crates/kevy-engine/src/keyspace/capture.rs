@@ -38,6 +38,14 @@ impl Keyspace {
         self.capture.is_some()
     }
 
+    /// How many bytes a snapshot has written ahead of its walk that [`Keyspace::advance_snapshot`] has not handed out.
+    #[doc(hidden)]
+    pub fn snapshot_backlog_bytes(&self) -> usize {
+        let snapshots = self.others.iter().map(|(_, of)| &of.snapshot);
+        let snapshots = snapshots.chain([&self.snapshot]).flatten();
+        snapshots.map(|of| of.backlog_bytes()).sum()
+    }
+
     /// Gives a snapshot up.
     pub fn abandon_snapshot(&mut self) {
         let Some(capture) = self.capture.take() else {

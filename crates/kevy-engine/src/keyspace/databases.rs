@@ -169,9 +169,9 @@ impl Keyspace {
         }
     }
 
-    /// Number of keys in the selected database.
+    /// Number of keys in the selected database, without the [hidden](Keyspace::hidden_len) ones.
     pub fn database_len(&self) -> usize {
-        self.table.len()
+        self.table.len() - self.deadlines.hidden()
     }
 
     /// The databases that have keys, in order.
@@ -191,11 +191,11 @@ impl Keyspace {
             .tables()
             .map(|(database, table, deadlines)| DatabaseSize {
                 database,
-                keys: table.len(),
-                expiring: deadlines.len(),
+                keys: table.len() - deadlines.hidden(),
+                expiring: deadlines.len() - deadlines.hidden(),
                 average_ttl_ms: Deadlines::average_ttl_ms([deadlines], now),
             });
-        sizes.collect()
+        sizes.filter(|size| size.keys > 0).collect()
     }
 
     /// All entries of one database, selected or not, as [`Keyspace::iter`] gives them.

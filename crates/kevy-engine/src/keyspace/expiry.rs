@@ -1,6 +1,6 @@
 //! Absolute deadlines, in their order: which keys go next, and when.
 
-use super::{Keyspace, is_due};
+use super::{HIDDEN_AT, Keyspace, is_due};
 use crate::segmented::Place;
 use crate::{Effects, EventClasses};
 use alloc::collections::BTreeSet;
@@ -43,18 +43,22 @@ pub(super) struct Deadlines {
     parked: BTreeSet<(i64, u64)>,
     /// The sum of all deadlines, for their average.
     sum: i128,
+    /// How many of them hide a value that is still being transferred.
+    hidden: usize,
 }
 
 impl Deadlines {
     pub(super) fn add(&mut self, deadline: i64, hash: u64) {
         if !self.parked.contains(&(deadline, hash)) && self.order.insert((deadline, hash)) {
             self.sum += i128::from(deadline);
+            self.hidden += usize::from(deadline == HIDDEN_AT.0);
         }
     }
 
     pub(super) fn remove(&mut self, deadline: i64, hash: u64) {
         if self.order.remove(&(deadline, hash)) || self.parked.remove(&(deadline, hash)) {
             self.sum -= i128::from(deadline);
+            self.hidden -= usize::from(deadline == HIDDEN_AT.0);
         }
     }
 
@@ -68,7 +72,10 @@ impl Deadlines {
 
     /// The average time to live over `all`; 0 if there is no deadline.
     pub(super) fn average_ttl_ms<'a>(all: impl IntoIterator<Item = &'a Self>, now: Now) -> i64 {
-        let add = |(sum, count), of: &Self| (sum + of.sum, count + of.len() as i128);
+        let add = |(sum, count), of: &Self| {
+            let shown_sum = of.sum - of.hidden as i128 * i128::from(HIDDEN_AT.0);
+            (sum + shown_sum, count + (of.len() - of.hidden) as i128)
+        };
         let (sum, count): (i128, i128) = all.into_iter().fold((0, 0), add);
         let average = sum.checked_div(count).map(|at| at - i128::from(now.unix.0));
         i64::try_from(average.unwrap_or(0).max(0)).unwrap_or(i64::MAX)
@@ -76,6 +83,10 @@ impl Deadlines {
 
     pub(super) fn len(&self) -> usize {
         self.order.len() + self.parked.len()
+    }
+
+    pub(super) fn hidden(&self) -> usize {
+        self.hidden
     }
 
     pub(super) fn first(&self) -> Option<(i64, u64)> {
@@ -146,6 +157,12 @@ impl Keyspace {
     /// Number of keys that have a deadline.
     pub fn expires_len(&self) -> usize {
         self.deadlines.len() + self.others.expiring()
+    }
+
+    /// How many of them, and of [`Keyspace::len`], hold a value that is still being transferred. Clients are not told of these.
+    #[doc(hidden)]
+    pub fn hidden_len(&self) -> usize {
+        self.tables().map(|(.., of)| of.hidden).sum()
     }
 
     /// The average time to live of the keys that have a deadline, in milliseconds; 0 if there are none.

@@ -59,9 +59,9 @@ pub use object::Object;
 pub use prefetch::Prefetch;
 pub use rename::RenameByName;
 pub use snapshot::SnapshotProgress;
-pub use staging::Staging;
-pub(crate) use transfer::HIDDEN;
-pub use transfer::{Transfer, TransferProgress};
+pub use staging::{Staging, is_staging_key};
+pub(crate) use transfer::{HIDDEN, HIDDEN_AT};
+pub use transfer::{Transfer, TransferProgress, is_hidden_piece};
 pub use walk::{Cursor, Partition, ScanStep};
 
 use crate::events::Events;
@@ -439,7 +439,7 @@ impl Keyspace {
             self.unlink_from_dumps(hash, &entry);
         }
         if let Some(snapshot) = &mut self.snapshot {
-            snapshot.write_ahead(hash, &mut entry);
+            snapshot.write_removed(hash, &mut entry);
         }
         self.used_bytes -= entry.memory_bytes();
         if let Some(deadline) = entry.deadline_ms() {

@@ -217,6 +217,10 @@ impl Keyspace {
 }
 
 impl Snapshot {
+    pub(super) fn backlog_bytes(&self) -> usize {
+        self.effects.encoded().bytes().len()
+    }
+
     /// Moves what was written ahead to `effects`.
     pub(super) fn hand_out(&mut self, effects: &mut Effects) {
         effects.append(&mut self.effects);
@@ -224,12 +228,23 @@ impl Snapshot {
 
     /// Writes an entry, or begins to, unless that was done or it is younger than the snapshot.
     #[cold]
-    pub(super) fn write_ahead(&mut self, hash: u64, entry: &mut Entry) {
+    fn write_ahead(&mut self, hash: u64, entry: &mut Entry) {
         if position(hash) >= self.next && !self.left_out.contains(entry.key()) {
             self.left_out.insert(entry.key().into());
             if !self.write_small(entry) {
                 self.begin_large(entry);
             }
+        }
+    }
+
+    /// As [`Snapshot::write_ahead`], for an entry that has left the table. The walk will not meet its key, unless that is added again.
+    #[cold]
+    pub(super) fn write_removed(&mut self, hash: u64, entry: &mut Entry) {
+        if position(hash) >= self.next
+            && !self.left_out.remove(entry.key())
+            && !self.write_small(entry)
+        {
+            self.begin_large(entry);
         }
     }
 

@@ -18,6 +18,8 @@ use kevy_proto::log::{Requests, key_of_effect, push_request, split_effect};
 use kevy_proto::resp::Args;
 use kevy_proto::slot::slot_of;
 
+/// What stands before the random digits in the name of a staging key.
+const STAGING_MARK: &str = ":kevy:renaming:";
 /// How many staging keys the log of one keyspace may hold.
 const STAGING_KEYS: usize = 256;
 /// How many bytes of changes may wait for the pieces of a value, unless the value is larger.
@@ -379,9 +381,18 @@ impl Outgoing {
     }
 }
 
+/// Whether `key` has the name of a staging key. No event or invalidation tells of such a key.
+#[doc(hidden)]
+pub fn is_staging_key(key: &[u8]) -> bool {
+    let parts = key.split_last_chunk::<32>();
+    parts.is_some_and(|(name, digits)| {
+        name.ends_with(STAGING_MARK.as_bytes()) && digits.iter().all(u8::is_ascii_hexdigit)
+    })
+}
+
 /// A key of the same slot as `to`, so that every follower keeps both in one keyspace.
 fn staging_name(to: &[u8], random: u128) -> Box<[u8]> {
-    let suffix = format!(":renaming:{random:032x}");
+    let suffix = format!("{STAGING_MARK}{random:032x}");
     // Some keys have no hash tag and cannot be one. Every slot has a number below 110,000.
     let mut prefixes = [to.to_vec(), [b"{", to, b"}"].concat()].into_iter();
     let slot = slot_of(to);
@@ -404,6 +415,7 @@ mod tests {
         for to in ["plain", "{tag}ged", "", "a}b", "a{}b", "{", "{}{x}"] {
             let name = staging_name(to.as_bytes(), 7);
             assert_eq!(slot_of(&name), slot_of(to.as_bytes()), "{to}");
+            assert!(is_staging_key(&name) && !is_staging_key(to.as_bytes()));
         }
     }
 }

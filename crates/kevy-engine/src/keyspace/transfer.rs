@@ -4,11 +4,15 @@ use super::{Entry, Keyspace};
 use crate::Effects;
 use crate::value::capture::{Capturable, Piece, Reader};
 use alloc::boxed::Box;
+use kevy_proto::log::{Requests, key_of_effect, split_effect};
+use kevy_proto::time::UnixMillis;
 
 /// How many times the size of a large value a piece has.
 const PIECE_FACTOR: usize = 8;
 /// A deadline that has passed for every clock. A log and a follower keep such a key, but show it to nobody.
 pub(crate) const HIDDEN: &[u8] = b"1";
+/// The same as a number.
+pub(crate) const HIDDEN_AT: UnixMillis = UnixMillis(1);
 
 /// A collection on its way into effects. Dropping this gives it up.
 #[derive(Debug)]
@@ -150,6 +154,23 @@ impl Keyspace {
         let place = self.find(self.table.hash(key), key)?;
         self.table.get_mut(place)
     }
+}
+
+/// Whether these effects, as one atomic write, only add to a value that is hidden before and after.
+#[doc(hidden)]
+pub fn is_hidden_piece(effects: Requests<'_>) -> bool {
+    let (mut is_piece, mut ends_hidden, mut first) = (true, false, None);
+    if effects.bytes().ends_with(HIDDEN) {
+        effects.for_each(|effect| {
+            let (database, request) = split_effect(effect);
+            let key = key_of_effect(effect).unwrap_or_default();
+            let first = first.get_or_insert_with(|| (database, key.to_vec()));
+            // A transfer begins with `DEL`, which may remove what clients have seen.
+            is_piece &= (first.0, &first.1[..]) == (database, key) && request.at(0) != b"DEL";
+            ends_hidden = request.at(0) == b"PEXPIREAT" && request.get(2) == Some(HIDDEN);
+        });
+    }
+    is_piece && ends_hidden
 }
 
 /// Gives `emit` the effect after which `key` has this deadline, or none.

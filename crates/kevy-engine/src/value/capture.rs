@@ -9,7 +9,6 @@ use crate::keyspace::Value;
 use crate::segmented::{Keyed, SegmentedTable, position};
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
-use alloc::collections::BTreeSet;
 use alloc::sync::{Arc, Weak};
 use alloc::vec::Vec;
 
@@ -194,8 +193,8 @@ pub(super) struct TableCapture {
     key: Box<[u8]>,
     /// The position that the walk comes to next.
     next: u64,
-    /// Elements from `next` on that the walk is to leave out: replaced, or younger than the capture.
-    left_out: BTreeSet<Box<[u8]>>,
+    /// Elements from `next` on that the walk is to leave out: replaced, or younger than the capture. There may be millions.
+    left_out: Option<SegmentedTable<Box<[u8]>>>,
     /// What rebuilds the elements that were replaced.
     replaced: Effects,
 }
@@ -211,7 +210,7 @@ impl TableCapture {
         Self {
             key: key.into(),
             next: 0,
-            left_out: BTreeSet::new(),
+            left_out: None,
             replaced: Effects::on(),
         }
     }
@@ -225,8 +224,14 @@ impl TableCapture {
         name: &[u8],
         emit: impl FnOnce(&[u8], &E, &mut Effects),
     ) {
-        if position(table.hash(name)) >= self.next && !self.left_out.contains(name) {
-            self.left_out.insert(name.into());
+        if position(table.hash(name)) < self.next {
+            return;
+        }
+        // Its seed is as secret as the table's, and differs: these names all lie at one end of that.
+        let new = || SegmentedTable::new(table.hash(&self.key));
+        let left_out = self.left_out.get_or_insert_with(new);
+        if let (hash, None) = left_out.place_of(name) {
+            left_out.insert(hash, name.into());
             if let Some(element) = table.get_by_key(name) {
                 emit(&self.key, element, &mut self.replaced);
             }
@@ -240,7 +245,9 @@ impl TableCapture {
         count: usize,
     ) -> (Vec<&'a E>, bool) {
         let (mut elements, next) = table.scan(self.next, count);
-        elements.retain(|element| !self.left_out.remove(element.key()));
+        if let Some(left_out) = &mut self.left_out {
+            elements.retain(|element| left_out.remove_by_key(element.key()).is_none());
+        }
         self.next = next.unwrap_or(u64::MAX);
         (elements, next.is_none())
     }

@@ -2,7 +2,7 @@
 
 use super::*;
 use kevy_engine::digest::TransferDigest;
-use kevy_engine::keyspace::TransferProgress;
+use kevy_engine::keyspace::{TransferProgress, is_hidden_piece};
 
 const ELEMENTS: u64 = 600;
 /// A little more than a piece.
@@ -122,6 +122,8 @@ fn a_staged_rename_gives_a_log_the_changed_value_and_shows_no_part_of_it() {
                 .filter(|entry| keyspace.held(entry.key()).is_none());
             assert!(others.all(|entry| entry.deadline() == Some(UnixMillis(1))));
             drop(others);
+            assert_eq!(log.database_len(), keyspace.len());
+            assert_eq!(log.database_sizes(NOW), keyspace.database_sizes(NOW));
             write(&mut keyspace, &mut log, None);
         }
         let renaming = write(&mut keyspace, &mut log, Some(&format!("RENAME {kind} new")));
@@ -136,6 +138,23 @@ fn a_staged_rename_gives_a_log_the_changed_value_and_shows_no_part_of_it() {
         assert!(!keyspace.has_stagings());
     }
     assert!((20..40).contains(&completed), "{completed}");
+}
+
+#[test]
+fn only_a_piece_behind_the_first_changes_nothing_for_readers() {
+    let is_hidden = |lines: &[&str]| {
+        let mut effects = Effects::on();
+        for line in lines {
+            effects.emit(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+        }
+        is_hidden_piece(effects.encoded())
+    };
+    assert!(is_hidden(&["SADD k a", "SADD k b", "PEXPIREAT k 1"]));
+    assert!(!is_hidden(&["DEL k", "SADD k a", "PEXPIREAT k 1"]));
+    assert!(!is_hidden(&["SET other v", "SADD k a", "PEXPIREAT k 1"]));
+    assert!(!is_hidden(&["@1 SADD k a", "PEXPIREAT k 1"]));
+    assert!(!is_hidden(&["SADD k a", "PEXPIREAT k 11"]));
+    assert!(!is_hidden(&["PEXPIREAT k 1", "SET k 1"]) && !is_hidden(&[]));
 }
 
 #[test]

@@ -52,6 +52,10 @@ pub enum Mutation {
     UngroupedUpstream,
     /// A backup begins in each store only when its walk comes there.
     StaggeredDump,
+    /// The short path runs writes as if nobody watched or waited for keys.
+    UnobservedWrite,
+    /// A replica counts but skips the entry that exceeds its budget for a turn.
+    OverdrawnBudget,
 }
 
 type IsContended = dyn FnMut(&[ShardId]) -> bool;

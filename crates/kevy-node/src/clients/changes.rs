@@ -7,6 +7,7 @@ use crate::base::Env;
 use crate::store::{KeyRef, Stores, key_of};
 use bytes::Bytes;
 use kevy_engine::Command;
+use kevy_engine::keyspace::is_staging_key;
 use kevy_engine::number::parse_i64;
 use kevy_proto::command::Flags;
 use kevy_proto::ids::{ConnectionId, ShardId};
@@ -130,7 +131,7 @@ impl Clients {
             return store.watches.hit_beside_entries(key);
         }
         store.watches.hit(key);
-        if store.tracking.is_idle() {
+        if store.tracking.is_idle() || is_staging_key(key.key) {
             return;
         }
 

@@ -4,6 +4,7 @@
 //! as much as the writes. So a shard writes the log of an idle owner itself. Syncs, snapshots and failures stay the owner's.
 
 use super::Durability;
+use super::backlog::Backlog;
 use super::log::Log;
 use crate::base::Env;
 use crate::store::Stores;
@@ -110,6 +111,10 @@ impl Loan {
         let Some(log) = self.log.as_mut().filter(|_| stores.try_latch(owner)) else {
             return false;
         };
+        if log.journal.has_snapshot() && Backlog::is_at_limit(env, stores.get(owner)) {
+            stores.release();
+            return false;
+        }
         log.collect_latched(env, stores, owner);
         let (journal, now) = (&mut log.journal, env.now().monotonic);
         while let Some(operation) = journal.poll_write(now) {

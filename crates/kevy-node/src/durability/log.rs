@@ -147,9 +147,10 @@ impl Log {
         self.journal.fault()
     }
 
-    /// Whether the log holds so much back that clients must wait.
+    /// Whether the log or a snapshot holds so much back that clients must wait.
     pub(crate) fn is_congested(&self) -> bool {
         self.journal.held_bytes() > HELD_BYTES
+            || (self.snapshots.backlog.is_full && self.journal.has_snapshot())
     }
 
     /// From now on [`Log::poll_appended`] hands out every entry.

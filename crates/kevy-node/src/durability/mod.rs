@@ -8,6 +8,7 @@
 //! `loading` reads it all back at the start, `reloading` while the shard serves, and `snapshots` keeps the log short.
 //! `switching` begins and ends it. A `dump` is an RDB file of all stores, for `backups` and for `saving` without a log.
 
+mod backlog;
 mod backups;
 mod dump;
 mod full_disk;

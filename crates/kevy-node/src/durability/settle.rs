@@ -4,11 +4,13 @@ mod progress;
 
 use super::log::{Appended, Log};
 use crate::base::{Caller, Env};
-use crate::store::{Records, Stores, key_of};
+use crate::store::{Recorded, Records, Stores, key_of};
 use bytes::BytesMut;
 use kevy_config::AppendFsync;
 use kevy_proto::ids::{ShardId, TransactionId};
-use kevy_proto::log::{Requests, TransactionPart, push_encoded_effects, push_encoded_part};
+use kevy_proto::log::{
+    RequestList, Requests, TransactionPart, push_encoded_effects, push_encoded_part,
+};
 use kevy_proto::resp::RequestBuffer;
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
@@ -215,17 +217,33 @@ impl Log {
     }
 
     fn log_records(&mut self, env: &Env, stores: &Stores, taken: Option<(Records, u64)>) {
-        let Some((records, sequence)) = taken else {
+        let Some((mut records, sequence)) = taken else {
             return;
         };
         self.journal.reserve(records.entry_bytes());
-        for (group, effects) in records.iter() {
-            let commit =
-                group.map(|group| self.commit_of_group(stores, group, stores.ledger().seal(group)));
-            self.log_effects(env, commit.as_ref(), &effects);
+        for recorded in records.hand_out() {
+            match recorded {
+                Recorded::Shared(group, effects) => {
+                    let commit = group.map(|group| {
+                        self.commit_of_group(stores, group, stores.ledger().seal(group))
+                    });
+                    self.log_effects(env, commit.as_ref(), &effects);
+                }
+                Recorded::Long(effects) => self.log_long(effects),
+            }
         }
         self.unsettled.new_keys.unread = records;
         self.note_logged(env, sequence);
+    }
+
+    /// Logs and streams plain effects from their own buffer.
+    fn log_long(&mut self, effects: RequestList) {
+        self.note_keys(&effects.requests());
+        let entry = self.journal.append_long(self.commit_epoch, effects);
+        if self.is_streamed {
+            let (end, part) = (self.end(), None);
+            self.appended.push_back(Appended { entry, end, part });
+        }
     }
 
     /// Logs one entry of a primary: a part of `commit`, or plain effects.

@@ -4,11 +4,11 @@
 //! each turn writes some entries, and whatever is about to be changed first.
 
 use super::Event;
+use super::backlog::Backlog;
 use super::log::Log;
 use crate::base::{Caller, Env, NodeEvent, Reply};
 use crate::scripting::Scripts;
 use crate::store::{Store, Stores, Waiting};
-use kevy_engine::Effects;
 use kevy_engine::keyspace::SnapshotProgress;
 use kevy_log::DiskFault;
 
@@ -62,6 +62,7 @@ pub(crate) struct SnapshotControl {
     last_turn: Duration,
     /// When the walk over the keys goes on.
     next_walk: Instant,
+    pub(super) backlog: Backlog,
 }
 
 /// One turn's share of the walk over the keys.
@@ -122,6 +123,7 @@ impl SnapshotControl {
             changes_saved: 0,
             last_turn: Duration::ZERO,
             next_walk: now.monotonic,
+            backlog: Backlog::default(),
         }
     }
 
@@ -278,11 +280,13 @@ impl Log {
         stores: &mut Stores,
         walk: &mut Walk,
     ) -> bool {
-        // If the disk is slow the walk pauses; what is written ahead meanwhile is as much as clients touch.
+        // If the disk is slow the walk pauses, and what clients touch meanwhile is written ahead.
+        let backlog = &mut self.snapshots.backlog;
+        backlog.is_full = !self.journal.wants_entries() && Backlog::is_at_limit(env, stores.own());
         if !self.journal.wants_entries() {
             return false;
         }
-        let mut effects = Effects::on();
+        let mut effects = backlog.take_buffer();
         let progress = stores
             .own()
             .keyspace
@@ -292,12 +296,14 @@ impl Log {
         }
         stores.release();
         self.journal.push_entries(effects.iter());
+        self.snapshots.backlog.keep_buffer(effects);
         match progress {
             SnapshotProgress::Running => {
                 let clock = env.clock();
                 let took = clock.saturating_since(walk.began);
                 if took >= walk.time {
-                    self.snapshots.next_walk = clock + took * REST_FACTOR;
+                    // A backlog takes long to write, and would grow again during as long a rest.
+                    self.snapshots.next_walk = clock + took.min(2 * walk.time) * REST_FACTOR;
                 }
                 walk.steps_left -= 1;
                 return took < walk.time && walk.steps_left > 0;
@@ -315,6 +321,7 @@ impl Log {
             return;
         }
         let control = &mut self.snapshots;
+        control.backlog = Backlog::default();
         if let Some((kind, _)) = control.running.take() {
             control.wanted.get_or_insert(kind);
         }
@@ -330,6 +337,7 @@ impl Log {
         let now = env.now();
         stores.own().keyspace.abandon_snapshot();
         let control = &mut self.snapshots;
+        control.backlog = Backlog::default();
         let Some((kind, since)) = control.running.take() else {
             return;
         };

@@ -2,7 +2,7 @@
 
 use crate::clients::Asker;
 use crate::shard::Shard;
-use crate::store::{DatabaseKey, Dependencies, eviction_policy};
+use crate::store::{DatabaseKey, Dependencies, Store, eviction_policy};
 use kevy_engine::keyspace::EvictionPolicy;
 use kevy_proto::ids::ShardId;
 
@@ -10,11 +10,13 @@ use kevy_proto::ids::ShardId;
 const MAX_SAMPLES: u32 = 1000;
 
 impl Shard {
-    /// Whether keys and values take more than `maxmemory`, by estimate.
+    /// Whether keys and values cost more than `maxmemory`, by estimate.
     #[inline]
     pub(crate) fn exceeds_maxmemory(&self) -> bool {
         let limit = self.env.settings().server.maxmemory;
-        limit > 0 && self.stores.used_bytes() > limit
+        // Even an empty server is above a limit of a few bytes, as Redis is.
+        let least_bytes = size_of::<Store>() as u64;
+        limit > 0 && least_bytes + self.footprint_bytes(self.stores.used_bytes()) > limit
     }
 
     /// Between units: evicts keys while memory is short. False if it is short and nothing can be evicted.

@@ -7,6 +7,10 @@ use crate::store::Dependencies;
 use kevy_engine::keyspace::ForeignKeys;
 use kevy_engine::{Effects, Keyspace};
 use kevy_proto::ids::ShardId;
+use std::time::Duration;
+
+/// After so much time for the member a turn takes no further step. The log is written several times a turn, and each would allow one.
+const TIME_PER_TURN: Duration = Duration::from_millis(1);
 
 /// A shard that holds the permit, and so may latch any store.
 struct Lent<'a>(&'a mut Shard);
@@ -28,9 +32,10 @@ impl Shard {
 
     /// Lets the member take one step. Behind a slow script it takes none, and heartbeats go on. Returns whether it had work.
     pub(crate) fn work_for_member(&mut self) -> bool {
-        if !self.has_work_for_member() {
+        if !self.has_work_for_member() || self.exec.member_time >= TIME_PER_TURN {
             return false;
         }
+        let began = self.env.clock();
         self.stores.release();
         if (self.stores.try_permit() || self.stores.wait_for_permit())
             && self.begin_unit()
@@ -46,7 +51,12 @@ impl Shard {
             }
         }
         self.stores.release();
+        self.exec.member_time += self.env.clock().saturating_since(began);
         true
+    }
+
+    pub(crate) fn begin_turn_for_member(&mut self) {
+        self.exec.member_time = Duration::ZERO;
     }
 }
 
@@ -73,6 +83,13 @@ impl kevy_member::Stores for Lent<'_> {
     }
 
     fn commit(&mut self) {
+        let stores = &self.0.stores;
+        let is_piece = matches!(*stores.held(), [id] if stores.latched(id).log.has_staged_piece());
+        if is_piece {
+            let shown = self.0.held_store(0).log.shown();
+            self.0.commit_staged();
+            self.0.held_store(0).log.hide_behind(shown);
+        }
         self.0.end_unit(&mut Dependencies::default());
     }
 

@@ -14,6 +14,7 @@ mod dispatch;
 mod eviction;
 mod expiry;
 mod following;
+mod footprint;
 mod forward;
 mod join;
 mod keys;
@@ -85,6 +86,8 @@ pub(crate) struct Exec {
     barrier: barrier::Barrier,
     renames: renames::Renames,
     upstream: upstream::Applier,
+    /// How long the member has worked on keys in this turn.
+    member_time: std::time::Duration,
 
     prefetcher: prefetch::Prefetcher,
     /// Kept for its memory.

@@ -247,8 +247,10 @@ impl Shard {
             is_ready &= self.stage_piece(rename, (source, destination), &mut effects);
             if !effects.is_empty() {
                 let log = &mut self.stores.get(destination).log;
-                effects.iter().for_each(|effect| log.stage(effect));
+                let shown = log.shown();
+                log.stage_all(effects.encoded());
                 self.stores.commit(destination, None);
+                self.stores.get(destination).log.hide_behind(shown);
                 if waiter.pieces.len() == UNSETTLED_PIECES {
                     waiter.pieces.pop_front();
                 }

@@ -7,7 +7,7 @@
 use super::keys::Call;
 use super::lookahead::{Batch, SingleKey};
 use super::request::Slice;
-use crate::base::Door;
+use crate::base::{Door, Mutation};
 use crate::clients::{Session, State};
 use crate::shard::Shard;
 use kevy_proto::ids::ShardId;
@@ -87,7 +87,7 @@ impl Shard {
         slice: Slice,
     ) -> usize {
         let (store, effects) = self.stores.with_effects(id);
-        let is_observed = store.is_observed();
+        let is_observed = store.is_observed() && !self.env.is_mutant(Mutation::UnobservedWrite);
         // Blocked clients are served, and keys evicted, between units.
         let ends_at_write = is_observed || self.env.settings().server.maxmemory > 0;
         effects.want(is_observed || self.durability.has_log());

@@ -96,10 +96,11 @@ pub(crate) struct StoreFigures {
 
 impl StoreFigures {
     pub(crate) fn of(store: &Store, now: Now) -> Self {
+        let hidden = store.keyspace.hidden_len();
         Self {
             keyspace: store.keyspace.stats(),
-            keys: store.keyspace.len(),
-            expires: store.keyspace.expires_len(),
+            keys: store.keyspace.len() - hidden,
+            expires: store.keyspace.expires_len() - hidden,
             bytes: store.keyspace.used_bytes(),
             average_ttl_ms: store.keyspace.average_ttl_ms(now),
             changes: store.changes(),

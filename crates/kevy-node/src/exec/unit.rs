@@ -77,10 +77,9 @@ impl Shard {
     /// Stages and announces the effects collected, which concern the store `id`.
     #[inline]
     pub(super) fn record_effects(&mut self, id: ShardId) {
-        let (store, effects) = self.stores.with_effects(id);
-        if !effects.is_empty() && self.durability.has_log() {
-            effects.iter().for_each(|effect| store.log.stage(effect));
-            if store.keyspace.has_stagings() {
+        if !self.stores.effects().is_empty() && self.durability.has_log() {
+            self.stores.stage_effects(&self.env, id);
+            if self.stores.get(id).keyspace.has_stagings() {
                 self.note_for_stagings(id);
             }
             self.stores.stage_for_followers();
@@ -246,7 +245,7 @@ impl Shard {
 
     /// Commits the staged effects. Stores that were only read get an empty part, so that no log or replica keeps a write
     /// without what it was computed from.
-    fn commit_staged(&mut self) {
+    pub(super) fn commit_staged(&mut self) {
         let count = self.stores.held().len();
         let has_written = std::mem::take(&mut self.exec.unit.has_written);
         if !(0..count).any(|at| self.held_store(at).log.has_staged()) {
@@ -353,7 +352,7 @@ impl Shard {
     }
 
     pub(super) fn depend_on(&mut self, id: ShardId) {
-        let sequence = self.stores.get(id).log.sequence();
+        let sequence = self.stores.get(id).log.shown();
         if !self.stores.watermark(id).is_settled(sequence) {
             let view = self.leased_view();
             self.exec.unit.dependencies.add(id, sequence, view);

@@ -8,7 +8,7 @@ use crate::base::{Env, Mutation, NodeEvent};
 use crate::durability::Log;
 use crate::store::{Dependencies, Waiting, key_of};
 use bytes::BytesMut;
-use kevy_engine::keyspace::ExpiryMode;
+use kevy_engine::keyspace::{ExpiryMode, is_hidden_piece};
 use kevy_log::changes_libraries;
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::{push_encoded_effects, split_effect};
@@ -91,8 +91,10 @@ impl Replication {
                     );
                 }
             }
-            SinkEffect::Apply(entry) => {
+            SinkEffect::Apply(mut entry) => {
                 self.budget.spent_bytes += entry.payload.len();
+                entry.void |=
+                    cx.env.is_mutant(Mutation::OverdrawnBudget) && !self.may_take_entries(cx.env);
                 self.pending.push_back(entry);
             }
             SinkEffect::Part(notice) => self.tell_node(NodeMessage::Part(notice)),
@@ -161,7 +163,11 @@ impl Replication {
                 .append(cx.env, |out| push_encoded_effects(out, &entry.requests()));
             self.mirror(entry);
         }
+        let shown = cx.stores.own().log.shown();
         self.end_applying(cx, last);
+        if pending.iter().all(|of| is_hidden_piece(of.requests())) {
+            cx.stores.own().log.hide_behind(shown);
+        }
     }
 
     /// What was applied can be seen, and is told.

@@ -70,7 +70,8 @@ impl Shard {
     /// Looks whether this shard's store, which is latched, is to be compacted.
     pub(super) fn plan_compaction(&mut self) {
         let limit = self.env.settings().server.maxmemory;
-        let resident = self.stores.reclaimer().map_or(0, Reclaimer::resident_bytes);
+        let reclaimer = self.stores.reclaimer().inspect(|of| of.note_limit(limit));
+        let resident = reclaimer.map_or(0, Reclaimer::resident_bytes);
         let grown = resident.saturating_sub(self.env.config().process.startup_bytes);
         let is_fragmented = limit > 0 && grown.saturating_sub(limit) > limit / FRAGMENTED_PART;
         let keyspace = &self.stores.own().keyspace;

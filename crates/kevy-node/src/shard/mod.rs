@@ -150,6 +150,7 @@ impl Shard {
     pub fn handle_time(&mut self, now: Now) {
         if let Some(replication) = &mut self.replication {
             replication.begin_turn();
+            self.begin_turn_for_member();
         }
         self.set_time(now);
         self.end_pause_if_due();

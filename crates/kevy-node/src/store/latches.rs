@@ -47,8 +47,7 @@ impl Table {
             by_shard: stores,
             permit: Arc::default(),
             pinned_time: AtomicI64::new(i64::MAX).into(),
-            // Even an empty server is above a limit of a few bytes, as Redis is.
-            used_bytes: AtomicUsize::new(size_of::<Store>()).into(),
+            used_bytes: CachePadded::default(),
         }
     }
 
@@ -66,7 +65,7 @@ impl Table {
 }
 
 impl Stores {
-    /// What `maxmemory` is compared with.
+    /// Memory of all keys and values, while `maxmemory` is set.
     pub(crate) fn used_bytes(&self) -> u64 {
         self.shared.table.used_bytes.load(Relaxed) as u64
     }

@@ -1,7 +1,8 @@
 //! Effects on their way from the shard that ran a command to the log of the store's owner.
 
 use bytes::BytesMut;
-use kevy_proto::log::{Requests, push_request};
+use kevy_engine::keyspace::is_hidden_piece;
+use kevy_proto::log::{RequestList, Requests, push_request};
 use kevy_proto::resp::Args;
 use std::collections::BTreeSet;
 
@@ -16,8 +17,12 @@ pub(crate) struct LogBuffer {
     records: Records,
     /// How many effects stand behind the last record: those of the command at work.
     staged: u64,
+    /// All of those effects, if they came in a buffer of their own.
+    staged_long: Option<RequestList>,
     /// Counts commits. Replies wait for these numbers.
     sequence: u64,
+    /// The last commit that a client could see. The pieces of a hidden value hold up no reader.
+    shown: u64,
     /// The group after the last one that has a part here.
     next_group: u64,
     /// While a log fails: the keys whose last change a crash could undo. Reads of others need not wait.
@@ -29,6 +34,18 @@ pub(crate) struct LogBuffer {
 pub(crate) struct Records {
     bytes: BytesMut,
     records: Vec<Record>,
+    /// The effects of those records that have a buffer of their own, by the record's number.
+    long: Vec<(usize, RequestList)>,
+    long_bytes: usize,
+}
+
+/// A future log entry.
+#[derive(Debug)]
+pub(crate) enum Recorded<'a> {
+    /// Effects, and their commit group if they have one.
+    Shared(Option<u64>, Requests<'a>),
+    /// Effects in a buffer that can become a frame.
+    Long(RequestList),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -41,7 +58,19 @@ struct Record {
 }
 
 impl Records {
-    /// Each entry's commit group, if it has one, and its effects.
+    /// Each entry in order. The long ones are given away.
+    pub(crate) fn hand_out(&mut self) -> impl Iterator<Item = Recorded<'_>> {
+        self.long_bytes = 0;
+        let mut long = std::mem::take(&mut self.long).into_iter().peekable();
+        self.iter().enumerate().map(move |(at, (group, effects))| {
+            match long.next_if(|(number, _)| *number == at) {
+                Some((_, effects)) => Recorded::Long(effects),
+                None => Recorded::Shared(group, effects),
+            }
+        })
+    }
+
+    /// Each entry's commit group, if it has one, and its effects; none for a long one.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Option<u64>, Requests<'_>)> {
         self.records.iter().map(|record| {
             let bytes = &self.bytes[record.start..record.end];
@@ -50,17 +79,23 @@ impl Records {
     }
 
     pub(crate) fn len_bytes(&self) -> usize {
+        self.end() + self.long_bytes
+    }
+
+    /// Where the last record ends in the shared buffer.
+    fn end(&self) -> usize {
         self.records.last().map_or(0, |record| record.end)
     }
 
-    /// About how long their log entries are.
+    /// About how long their log entries are, without the long ones.
     pub(crate) fn entry_bytes(&self) -> usize {
         /// A kind and a count, as most entries have them.
         const HEAD_BYTES: usize = 2;
-        self.len_bytes() + self.records.len() * HEAD_BYTES
+        self.end() + self.records.len() * HEAD_BYTES
     }
 
     pub(crate) fn clear(&mut self) {
+        debug_assert!(self.long.is_empty(), "they were handed out");
         if self.bytes.capacity() > KEPT_BYTES {
             *self = Self::default();
         }
@@ -73,8 +108,52 @@ impl LogBuffer {
     /// Adds an effect of the command at work.
     #[inline]
     pub(crate) fn stage(&mut self, effect: Args<'_>) {
-        push_request(&mut self.records.bytes, effect);
+        push_request(self.shared_buffer(), effect);
         self.staged += 1;
+    }
+
+    /// Adds effects of the command at work.
+    #[inline]
+    pub(crate) fn stage_all(&mut self, effects: Requests<'_>) {
+        self.shared_buffer().extend_from_slice(effects.bytes());
+        self.staged += effects.len();
+    }
+
+    /// Adds the first effects of a unit. They are not copied if they get an entry of their own.
+    pub(crate) fn stage_long(&mut self, effects: RequestList) {
+        debug_assert!(!self.has_staged());
+        self.staged = effects.requests().len();
+        self.staged_long = Some(effects);
+    }
+
+    /// The buffer of all records, with all that is staged at its end.
+    #[inline]
+    fn shared_buffer(&mut self) -> &mut BytesMut {
+        if self.staged_long.is_some() {
+            self.copy_long();
+        }
+        &mut self.records.bytes
+    }
+
+    #[cold]
+    fn copy_long(&mut self) {
+        if let Some(long) = self.staged_long.take() {
+            let bytes = long.requests().bytes();
+            self.records.bytes.extend_from_slice(bytes);
+        }
+    }
+
+    /// Gives the long effects that are staged a record of their own, unless they belong to a part.
+    #[cold]
+    fn place_long(&mut self, group: Option<u64>) {
+        if group.or(self.open_part()).is_some() {
+            self.copy_long();
+        } else if let Some(long) = self.staged_long.take() {
+            let records = &mut self.records;
+            records.long_bytes += long.requests().bytes().len();
+            records.long.push((records.records.len(), long));
+            self.staged = 0;
+        }
     }
 
     #[inline]
@@ -83,8 +162,8 @@ impl LogBuffer {
     }
 
     pub(crate) fn discard_staged(&mut self) {
-        self.records.bytes.truncate(self.records.len_bytes());
-        self.staged = 0;
+        self.records.bytes.truncate(self.records.end());
+        (self.staged, self.staged_long) = (0, None);
     }
 
     /// The group whose part is the last record and has room for more.
@@ -101,7 +180,10 @@ impl LogBuffer {
     /// Commits what is staged, as part of `group` if there is one. A command on this store alone extends an open part, so
     /// that the part stays open.
     pub(crate) fn commit(&mut self, group: Option<u64>) {
-        let (start, end) = (self.records.len_bytes(), self.records.bytes.len());
+        if self.staged_long.is_some() {
+            self.place_long(group);
+        }
+        let (start, end) = (self.records.end(), self.records.bytes.len());
         let effects = std::mem::take(&mut self.staged);
         let extends = self
             .open_part()
@@ -127,11 +209,27 @@ impl LogBuffer {
     /// Counts a commit. The owner calls it for what it logs directly.
     pub(crate) fn advance(&mut self) {
         self.sequence += 1;
+        self.shown = self.sequence;
         self.unstable_keys = None;
     }
 
     pub(crate) fn sequence(&self) -> u64 {
         self.sequence
+    }
+
+    pub(crate) fn shown(&self) -> u64 {
+        self.shown
+    }
+
+    /// The commits behind `shown` have changed nothing that a client can see.
+    pub(crate) fn hide_behind(&mut self, shown: u64) {
+        self.shown = shown;
+    }
+
+    /// Whether all that is staged is a piece of a hidden value.
+    pub(crate) fn has_staged_piece(&self) -> bool {
+        let bytes = &self.records.bytes[self.records.end()..];
+        is_hidden_piece(Requests::encoded(self.staged, bytes))
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -162,6 +260,7 @@ impl LogBuffer {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use kevy_engine::Effects;
     use kevy_proto::resp::RequestBuffer;
 
     fn write(log: &mut LogBuffer, key: &[u8], group: Option<u64>) {
@@ -169,13 +268,44 @@ mod tests {
         log.commit(group);
     }
 
-    fn entries(log: &LogBuffer) -> Vec<(Option<u64>, String)> {
-        let entries = log.records.iter().map(|(group, requests)| {
+    fn stage_long(log: &mut LogBuffer, key: &[u8]) {
+        let mut effects = Effects::on();
+        effects.emit(&[b"SET", key, &[0; 5000]]);
+        log.stage_long(effects.take_encoded().expect("it fills its buffer"));
+    }
+
+    /// The keys of a long entry are in upper case.
+    fn entries(log: &mut LogBuffer) -> Vec<(Option<u64>, String)> {
+        let keys = |requests: Requests<'_>| {
             let mut keys = String::new();
             requests.for_each(|effect| keys.push(char::from(effect.at(1)[0])));
-            (group, keys)
+            keys
+        };
+        let entries = log.records.hand_out().map(|recorded| match recorded {
+            Recorded::Shared(group, requests) => (group, keys(requests)),
+            Recorded::Long(effects) => (None, keys(effects.requests()).to_uppercase()),
         });
         entries.collect()
+    }
+
+    #[test]
+    fn long_effects_keep_their_buffer_unless_they_share_an_entry() {
+        let mut log = LogBuffer::default();
+        write(&mut log, b"a", None);
+        stage_long(&mut log, b"b");
+        log.commit(None);
+        assert_eq!(log.len_bytes(), 7 + 5009);
+        stage_long(&mut log, b"x");
+        log.discard_staged();
+        stage_long(&mut log, b"c");
+        write(&mut log, b"d", None);
+        for (key, group) in [(b"e", None), (b"f", Some(3)), (b"g", None)] {
+            stage_long(&mut log, key);
+            log.commit(group);
+        }
+        let plain = ["a", "B", "cd", "E"].map(|keys| (None, keys.to_owned()));
+        let expected = [&plain[..], &[(Some(3), "fg".into())]].concat();
+        assert_eq!(entries(&mut log), expected);
     }
 
     #[test]
@@ -187,7 +317,7 @@ mod tests {
         write(&mut log, b"d", Some(3));
         write(&mut log, b"e", Some(4));
         assert_eq!(
-            entries(&log),
+            entries(&mut log),
             [
                 (None, "a".into()),
                 (Some(3), "bcd".into()),
@@ -203,6 +333,9 @@ mod tests {
         write(&mut log, &vec![b'a'; PART_BYTES], Some(3));
         assert_eq!(log.earliest_group(), 4);
         write(&mut log, b"b", None);
-        assert_eq!(entries(&log), [(Some(3), "a".into()), (None, "b".into())]);
+        assert_eq!(
+            entries(&mut log),
+            [(Some(3), "a".into()), (None, "b".into())]
+        );
     }
 }

@@ -19,7 +19,7 @@ mod waiters;
 mod watches;
 mod watermark;
 
-use crate::base::ShardConfig;
+use crate::base::{Env, ShardConfig};
 pub(crate) use admission::Admission;
 use admission::AdmissionView;
 use claims::Claims;
@@ -34,7 +34,7 @@ use kevy_proto::ids::ShardId;
 use kevy_proto::time::UnixMillis;
 use ledger::Ledger;
 pub(crate) use lock_table::{Access, Claim, Ticket};
-pub(crate) use log_buffer::Records;
+pub(crate) use log_buffer::{Recorded, Records};
 use parking_lot::{ArcMutexGuard, RawMutex};
 pub use reclaiming::{Garbage, Reclaimer};
 use shared::Backpressure;
@@ -124,6 +124,23 @@ impl Stores {
     /// Takes this shard's new reading of the wall clock, and the one before.
     pub(crate) fn note_time(&self, before: UnixMillis, now: UnixMillis) {
         self.shared.clock.note(before, now);
+    }
+
+    /// Stages the effects of the command at work in a latched store. Long ones move there with their buffer if nobody else reads them.
+    #[inline]
+    pub(crate) fn stage_effects(&mut self, env: &Env, id: ShardId) {
+        let (store, effects) = self.with_effects(id);
+        // From this size on they would be written alone anyway.
+        let long_bytes = env.large_value_bytes().unwrap_or(EARLY_LOG_BYTES);
+        if effects.encoded().bytes().len() >= long_bytes
+            && !(store.log.has_staged() || store.is_observed())
+            && !(store.keyspace.has_stagings() || env.has_scopes())
+            && let Some(long) = effects.take_encoded()
+        {
+            store.log.stage_long(long);
+        } else {
+            store.log.stage_all(effects.encoded());
+        }
     }
 
     /// Commits what is staged in a latched store, as part of `group` if there is one.

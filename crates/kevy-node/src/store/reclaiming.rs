@@ -18,8 +18,11 @@ pub trait Reclaimer {
     /// Returns all unused memory to the system, now (`MEMORY PURGE`).
     fn purge(&self);
 
-    /// The resident memory of the process, as it was a moment ago.
+    /// The resident memory of the process without its code, as it was a moment ago.
     fn resident_bytes(&self) -> u64;
+
+    /// Takes `maxmemory`, several times a second.
+    fn note_limit(&self, _limit_bytes: u64) {}
 }
 
 /// Removed values. Dropping this frees them, and then counts them as freed.

@@ -36,6 +36,12 @@ impl<'a> Requests<'a> {
         self.count == 0
     }
 
+    /// Their encoding, without their number.
+    #[doc(hidden)]
+    pub fn bytes(&self) -> &'a [u8] {
+        self.bytes
+    }
+
     /// Hands each request to `run`, in order.
     pub fn for_each(&self, mut run: impl FnMut(Args<'_>)) {
         self.walk(|args, _| run(args));

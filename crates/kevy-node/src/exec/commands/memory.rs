@@ -120,8 +120,8 @@ fn figures(shard: &Shard, total: &Total) -> Vec<(&'static str, Figure)> {
         .unwrap_or_default();
     let resident = usage.resident_bytes;
     let startup = shard.env.config().process.startup_bytes;
-    let overhead = startup + clients;
-    let (used, peak) = (data + overhead, peak + overhead);
+    let overhead = shard.overhead(data, clients).bytes;
+    let (used, peak) = (data + overhead, peak + shard.overhead(peak, clients).bytes);
     let part = |part: u64, whole: u64| {
         if whole == 0 {
             0.0

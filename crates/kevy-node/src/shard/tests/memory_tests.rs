@@ -102,6 +102,81 @@ fn eviction_from_a_fragmented_heap_begins_compaction() {
 }
 
 #[test]
+fn eviction_keeps_used_memory_at_the_limit() {
+    let mut process = Process::new(2, 2);
+    let client = process.connect(0, 0, Door::Main);
+    process.ask(client, "DEBUG POPULATE 1000 key 1000");
+    process.ask(
+        client,
+        "CONFIG SET maxmemory 500000 maxmemory-policy allkeys-lru",
+    );
+    process.ask(client, "SET last v\r\nGET last");
+    let [used, uncounted, dataset] = [
+        "used_memory",
+        "mem_not_counted_for_evict",
+        "used_memory_dataset",
+    ]
+    .map(|name| field(&mut process, client, name));
+    assert!((497_000..=500_000).contains(&(used - uncounted)), "{used}");
+    assert!((472_000..=476_000).contains(&dataset), "{dataset}");
+}
+
+#[test]
+fn clients_are_not_read_while_a_snapshot_cannot_write_its_backlog() {
+    let mut durable = Durable::start(1, AppendFsync::Everysec, MemoryDisk::default(), 2);
+    let client = durable.process.connect(0, 0, Door::Main);
+    durable.ask(
+        client,
+        "CONFIG SET maxmemory 1gb\r\nDEBUG POPULATE 400 key 10000",
+    );
+    let digest = durable.ask(client, "DEBUG DIGEST");
+    durable.process.ask(client, "BGSAVE");
+    // Turns in which the disk does nothing.
+    let mut is_read = |request: &str| {
+        durable.process.ask(client, request);
+        let now = durable.process.shards[0].env.now();
+        (0..3).for_each(|_| durable.process.shards[0].handle_time(now));
+        durable.process.settle();
+        durable.process.shards[0].wants_bytes(Slot(0))
+    };
+    assert!(is_read("PING"));
+    let touched = (0..400).take_while(|n| is_read(&format!("SETRANGE key:{n} 0 v")));
+    // Half a megabyte, of the keys that the walk has not passed.
+    let touched = touched.count();
+    assert!((52..100).contains(&touched), "{touched}");
+    durable.run();
+    assert!(durable.process.shards[0].wants_bytes(Slot(0)));
+    durable.received(client);
+    assert_eq!(
+        durable.ask(client, "DEBUG LOADAOF\r\nDEBUG DIGEST"),
+        format!("+OK\r\n{digest}")
+    );
+}
+
+#[test]
+fn a_long_value_is_recovered_from_a_frame_of_its_own() {
+    let mut durable = Durable::start(2, AppendFsync::Always, MemoryDisk::default(), 2);
+    let client = durable.process.connect(0, 0, Door::Main);
+    let value = "v".repeat(70_000);
+    let set = |key| format!("*3\r\n$3\r\nSET\r\n$1\r\n{key}\r\n$70000\r\n{value}\r\n");
+    let requests = format!(
+        "SET a 1\r\n{}{}APPEND a !\r\nAPPEND b !",
+        set("a"),
+        set("b")
+    );
+    assert!(
+        durable
+            .ask(client, &requests)
+            .ends_with(":70001\r\n:70001\r\n")
+    );
+    let digest = durable.ask(client, "DEBUG DIGEST");
+    assert_eq!(
+        durable.ask(client, "DEBUG LOADAOF\r\nDEBUG DIGEST"),
+        format!("+OK\r\n{digest}")
+    );
+}
+
+#[test]
 fn a_rename_within_a_shard_logs_no_value_and_tells_of_both_keys() {
     let (settings, disk) = (Settings::default(), MemoryDisk::default());
     let mut durable = Durable::start_with(settings, 2, AppendFsync::Always, disk, 2);

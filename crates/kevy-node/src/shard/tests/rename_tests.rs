@@ -78,6 +78,18 @@ fn a_crash_at_any_turn_leaves_the_value_whole_under_one_name() {
 }
 
 #[test]
+fn a_read_does_not_wait_until_pieces_are_written() {
+    let (mut durable, [client, other]) = start();
+    durable.process.send(client, b"RENAME a b\r\n");
+    let destination = |durable: &Durable| durable.process.shards[0].look(|of| of.log.sequence());
+    let (before, now) = (destination(&durable), durable.process.shards[0].env.now());
+    durable.process.shards[0].handle_time(now);
+    assert!(destination(&durable) > before);
+    assert_eq!(durable.process.ask(other, "GET b"), "$3\r\nold\r\n");
+    assert_eq!(durable.process.ask(other, "SET b new"), "");
+}
+
+#[test]
 fn others_change_the_value_while_it_is_staged() {
     for request in ["RENAME a b", "MULTI\r\nHSET a last 1\r\nRENAME a b\r\nEXEC"] {
         let (mut durable, [client, other]) = start();

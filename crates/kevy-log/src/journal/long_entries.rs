@@ -1,0 +1,13 @@
+//! Entries that are too long to be copied into a frame.
+
+use super::Journal;
+use bytes::Bytes;
+use kevy_proto::log::RequestList;
+
+impl Journal {
+    /// Appends `effects` as one entry of `epoch`. Their buffer becomes a frame. Returns the entry, which shares it.
+    #[doc(hidden)]
+    pub fn append_long(&mut self, epoch: u64, effects: RequestList) -> Bytes {
+        self.writer.append_frame(epoch, effects.into_frame())
+    }
+}

@@ -1,0 +1,156 @@
+//! Requests that are encoded for the log as they are collected.
+
+use super::{EFFECTS, Requests, push_number};
+use crate::log::FRAME_HEADER_BYTES;
+use crate::resp::Span;
+use alloc::vec::Vec;
+use bytes::{Buf, BytesMut};
+use unsigned_varint::encode;
+
+/// The room before the first request: for the header of a frame, the kind of an entry and the longest count.
+const ROOM_BYTES: usize = FRAME_HEADER_BYTES + 1 + 10;
+/// Behind a long word there is room for so many bytes, so that the options of a `SET` do not move its value.
+const TAIL_BYTES: usize = 128;
+const LONG_WORD_BYTES: usize = 4096;
+
+/// Encoded requests that can become a frame without being copied.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct RequestList {
+    /// Invariant: empty, or [`ROOM_BYTES`] and then `count` requests.
+    bytes: BytesMut,
+    count: u64,
+}
+
+impl RequestList {
+    /// Begins a request. Returns what [`RequestList::end_request`] needs.
+    #[inline]
+    pub fn begin_request(&mut self) -> usize {
+        if self.bytes.is_empty() {
+            self.bytes.extend_from_slice(&[0; ROOM_BYTES]);
+        }
+        self.count += 1;
+        // The number of its words, which usually takes one byte.
+        self.bytes.extend_from_slice(&[0]);
+        self.bytes.len()
+    }
+
+    /// Appends a word to the request. Returns its place in [`RequestList::bytes`].
+    #[inline]
+    pub fn push_word(&mut self, word: &[u8]) -> Span {
+        let length = word.len();
+        push_number(&mut self.bytes, length as u64);
+        if length >= LONG_WORD_BYTES {
+            self.bytes.reserve(length + TAIL_BYTES);
+        }
+        let start = self.bytes.len();
+        self.bytes.extend_from_slice(word);
+        Span { start, length }
+    }
+
+    /// Ends the request that has these `words`, which may move.
+    #[inline]
+    pub fn end_request(&mut self, begin: usize, words: &mut [Span]) {
+        match words.len() {
+            count @ ..0x80 => self.bytes[begin - 1] = count as u8,
+            _ => self.end_long_request(begin, words),
+        }
+    }
+
+    #[inline(never)]
+    fn end_long_request(&mut self, begin: usize, words: &mut [Span]) {
+        let count = Vec::from(encode::usize(words.len(), &mut encode::usize_buffer()));
+        let (shift, end) = (count.len() - 1, self.bytes.len());
+        self.bytes.resize(end + shift, 0);
+        self.bytes.copy_within(begin..end, begin + shift);
+        self.bytes[begin - 1..begin + shift].copy_from_slice(&count);
+        for word in words {
+            word.start += shift;
+        }
+    }
+
+    /// What the spans of words refer to.
+    #[inline]
+    pub fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    /// All requests.
+    #[inline]
+    pub fn requests(&self) -> Requests<'_> {
+        Requests::encoded(self.count, self.bytes.get(ROOM_BYTES..).unwrap_or_default())
+    }
+
+    /// Whether more than half of its memory is unused.
+    pub fn is_sparse(&self) -> bool {
+        self.bytes.capacity() / 2 > self.bytes.len()
+    }
+
+    /// Forgets the requests, and keeps the memory.
+    #[inline]
+    pub fn clear(&mut self) {
+        self.bytes.truncate(ROOM_BYTES);
+        self.count = 0;
+    }
+
+    /// Room for the header of a frame, and behind it the requests as one entry of effects.
+    pub fn into_frame(mut self) -> BytesMut {
+        self.bytes.resize(self.bytes.len().max(ROOM_BYTES), 0);
+        let mut digits = encode::u64_buffer();
+        let count = encode::u64(self.count, &mut digits);
+        let entry_start = ROOM_BYTES - count.len() - 1;
+        self.bytes[entry_start] = EFFECTS;
+        self.bytes[entry_start + 1..ROOM_BYTES].copy_from_slice(count);
+        self.bytes.advance(entry_start - FRAME_HEADER_BYTES);
+        self.bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::push_effects;
+    use crate::resp::{Args, RequestBuffer};
+    use alloc::vec;
+
+    fn push(list: &mut RequestList, request: Args<'_>) -> Vec<Span> {
+        let begin = list.begin_request();
+        let mut words: Vec<_> = request.iter().map(|word| list.push_word(word)).collect();
+        list.end_request(begin, &mut words);
+        words
+    }
+
+    #[test]
+    fn it_encodes_as_the_log_does_for_any_number_of_words_and_requests() {
+        for (words, count) in [(1, 1), (127, 2), (128, 127), (3, 128), (16_384, 2), (3, 0)] {
+            let word = vec![b'w'; words % 200];
+            let request = RequestBuffer::from_slices(vec![&word[..]; words]);
+            let mut list = RequestList::default();
+            push(&mut list, request.args());
+            list.clear();
+            for _ in 0..count {
+                let spans = push(&mut list, request.args());
+                assert!(
+                    Args::new(list.bytes(), &spans)
+                        .iter()
+                        .eq(request.args().iter())
+                );
+            }
+            let mut expected = BytesMut::new();
+            push_effects(&mut expected, (0..count).map(|_| request.args()));
+            assert_eq!(list.into_frame()[FRAME_HEADER_BYTES..], expected);
+        }
+    }
+
+    #[test]
+    fn a_long_value_stays_where_it_was_first_copied() {
+        let mut list = RequestList::default();
+        let begin = list.begin_request();
+        let value = list.push_word(&vec![7; 100_000]);
+        let place = list.bytes()[value.start..].as_ptr();
+        let mut words = [value, list.push_word(b"PXAT"), list.push_word(b"1")];
+        list.end_request(begin, &mut words);
+        let frame = list.into_frame();
+        assert_eq!(frame[frame.len() - 100_007..].as_ptr(), place);
+    }
+}
