@@ -19,6 +19,7 @@ mod sentence;
 mod shrink;
 mod side;
 mod skipped;
+mod state;
 mod strings;
 mod syntax;
 mod values;

@@ -93,7 +93,7 @@ async fn connect(play: &Play, node: usize) -> Result<Client, Failure> {
         ..play.context().clone()
     };
     let mut rng = Rng::from_seed(context.options.seed ^ node as u64);
-    Client::connect(context, CLIENT + 1 + node as u32, &mut rng).await
+    Client::connect_to_database(context, CLIENT + 1 + node as u32, &mut rng).await
 }
 
 async fn subscribe(play: &Play, node: usize, channel: &str) -> Result<Client, Failure> {

@@ -8,6 +8,7 @@ use std::io;
 
 use super::administration;
 use super::canonical::{canonical, sorted};
+use super::state::state;
 use crate::connection::{Args, Connection, quoted};
 use crate::reply::{self, Reply};
 
@@ -32,7 +33,7 @@ pub(super) struct Side {
 /// The databases that commands name.
 pub(super) const DATABASES: [&str; 3] = ["0", "1", "15"];
 
-type Answers = io::Result<Vec<Answer>>;
+pub(super) type Answers = io::Result<Vec<Answer>>;
 
 impl Side {
     /// Three connections that `connect` makes, in protocol version `protocol`; the keyspace is emptied.
@@ -153,7 +154,11 @@ fn left_out_of_transactions(name: &[u8], args: &Args) -> bool {
 }
 
 /// The bytes to be compared where one command and its reply will not do.
-fn special(connection: &mut Connection, args: &Args, name: &[u8]) -> Option<io::Result<Vec<u8>>> {
+pub(super) fn special(
+    connection: &mut Connection,
+    args: &Args,
+    name: &[u8],
+) -> Option<io::Result<Vec<u8>>> {
     let is_start = |at: usize| args.get(at).is_some_and(|cursor| cursor == b"0");
     Some(match name {
         b"SCAN" if is_start(1) => scan(connection, args, 1),
@@ -225,63 +230,7 @@ fn without_count(bytes: &[u8]) -> Vec<u8> {
     bytes[..end.unwrap_or(bytes.len())].to_vec()
 }
 
-fn state(connection: &mut Connection) -> Answers {
-    let mut answers = Vec::new();
-    for database in DATABASES {
-        connection.try_ask_bytes(&["SELECT", database])?;
-        answers.extend(state_of_database(connection)?);
-    }
-    Ok(answers)
-}
-
-/// Every key with its type, encoding, remaining time and contents.
-fn state_of_database(connection: &mut Connection) -> Answers {
-    let keys = vec![b"KEYS".to_vec(), b"*".to_vec()];
-    let bytes = connection.try_ask_bytes(&keys)?;
-    let mut names: Vec<_> = parsed(&bytes).items().iter().map(raw).collect();
-    names.sort();
-    let mut answers = vec![(keys.clone(), canonical(&keys, bytes))];
-    for key in names {
-        let kind = parsed(&connection.try_ask_bytes(&[b"TYPE", key.as_slice()])?).text();
-        for words in looks(&kind) {
-            let args: Args = words
-                .iter()
-                .map(|word| {
-                    if *word == "KEY" {
-                        key.clone()
-                    } else {
-                        word.as_bytes().to_vec()
-                    }
-                })
-                .collect();
-            let special = special(connection, &args, words[0].as_bytes());
-            let bytes = special.unwrap_or_else(|| connection.try_ask_bytes(&args))?;
-            answers.push((args.clone(), canonical(&args, bytes)));
-        }
-    }
-    Ok(answers)
-}
-
-/// What to ask about a key of type `kind`.
-fn looks(kind: &str) -> Vec<&'static [&'static str]> {
-    let mut looks: Vec<&[&str]> = vec![&["TYPE", "KEY"]];
-    looks.extend::<Vec<&[&str]>>(match kind {
-        "string" => vec![&["GET", "KEY"]],
-        "list" => vec![&["LRANGE", "KEY", "0", "-1"]],
-        "hash" => vec![&["HGETALL", "KEY"]],
-        "set" => vec![&["SMEMBERS", "KEY"]],
-        "zset" => vec![&["ZRANGE", "KEY", "0", "-1", "WITHSCORES"]],
-        "stream" => vec![
-            &["XRANGE", "KEY", "-", "+"],
-            &["XINFO", "STREAM", "KEY", "FULL", "COUNT", "0"],
-        ],
-        _ => vec![],
-    });
-    looks.extend([&["OBJECT", "ENCODING", "KEY"][..], &["PTTL", "KEY"]]);
-    looks
-}
-
-fn raw(reply: &Reply) -> Vec<u8> {
+pub(super) fn raw(reply: &Reply) -> Vec<u8> {
     if let Reply::Bulk(bytes) = reply {
         bytes.clone()
     } else {

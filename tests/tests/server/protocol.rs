@@ -258,10 +258,10 @@ fn processed_commands_are_those_that_ran_also_in_scripts() {
 
 #[test]
 fn cjson_can_keep_empty_arrays() {
-    let script = r#"cjson.decode_array_with_array_mt(true)
+    let script = "cjson.decode_array_with_array_mt(true)
         local value = cjson.decode('[[],{},[1]]')
         value[1].x = 1
-        return cjson.encode(value) .. tostring(pcall(function() getmetatable(value).x = 1 end))"#;
+        return cjson.encode(value) .. tostring(pcall(function() getmetatable(value).x = 1 end))";
     let reply = Spec::threads(1)
         .start()
         .connect()

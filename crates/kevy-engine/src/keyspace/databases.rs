@@ -224,10 +224,9 @@ impl Keyspace {
 
     /// Of each database with keys, in order.
     pub(super) fn tables(&self) -> impl Iterator<Item = (u32, &SegmentedTable<Entry>, &Deadlines)> {
-        let aside = |range| {
+        let aside = |range: core::ops::Range<u32>| {
             let databases = self.others.by_number.range(range);
-            databases
-                .map(|(number, of): (&u32, &Box<Database>)| (*number, &of.table, &of.deadlines))
+            databases.map(|(number, of)| (*number, &of.table, &of.deadlines))
         };
         aside(0..self.database)
             .chain([(self.database, &self.table, &self.deadlines)])

@@ -274,7 +274,7 @@ impl Resync {
         };
         if !entries.is_empty() {
             entries_of(entries).for_each(|requests| {
-                requests.for_each(|effect| comparison.new.add(split_effect(effect).1))
+                requests.for_each(|effect| comparison.new.add(split_effect(effect).1));
             });
             self.comparison = Some(comparison);
         } else if comparison.old == comparison.new {

@@ -359,7 +359,7 @@ impl Subscriber {
             }
             // The records that wait might not fit the part that was sent. They are left out, and the key is read again.
             TransferProgress::Lost => effects.in_database(transfer.database(), |effects| {
-                effects.emit(&[b"DEL", transfer.key()])
+                effects.emit(&[b"DEL", transfer.key()]);
             }),
         }
         let mut entries = BytesMut::new();

@@ -367,8 +367,8 @@ impl Shard {
         let host = keys[0].1;
         let foreign = || keys.iter().filter(|(_, id)| *id != host);
         // Of the two keys of a `COPY`, the second is the borrowed one.
-        let named = (call.command.name == "copy").then(|| copy_database(call.args));
-        let database = named.flatten().unwrap_or(self.exec.unit.selection.database);
+        let other = (call.command.name == "copy").then(|| copy_database(call.args));
+        let database = other.flatten().unwrap_or(self.exec.unit.selection.database);
         self.stores.get(host).keyspace.select(database);
         let mut is_observed = self.stores.get(host).is_observed();
         for &(position, id) in foreign() {
