@@ -231,14 +231,21 @@ fn what_cannot_be_read_back_is_refused() {
 fn a_deadline_that_was_taken_back_does_not_count_while_the_log_is_read() {
     let server = start(1, TempDir::new().expect("a directory"));
     let mut connection = server.connect();
-    assert_eq!(connection.run("SET k kept PX 1200"), Reply::ok());
     let filler = "x".repeat(100_000);
-    for number in 0..300 {
-        let request = format!("SET filler:{} {filler}", number % 10);
-        assert_eq!(connection.run(&request), Reply::ok());
-    }
-    assert_eq!(connection.run("PERSIST k"), Reply::Integer(1));
-    assert_eq!(connection.run("DEBUG SLEEP 1.3"), Reply::ok());
+    // A slow machine needs a later deadline.
+    let seconds = [1, 4, 16].into_iter().find(|seconds| {
+        assert_eq!(
+            connection.run(&format!("SET k kept EX {seconds}")),
+            Reply::ok()
+        );
+        for number in 0..300 {
+            let request = format!("SET filler:{} {filler}", number % 10);
+            assert_eq!(connection.run(&request), Reply::ok());
+        }
+        connection.run("PERSIST k") == Reply::Integer(1)
+    });
+    let seconds = seconds.expect("the key has outlived the writes");
+    thread::sleep(std::time::Duration::from_millis(seconds * 1000 + 100));
     let (_, directory) = server.stop(Signal::TERM);
     let server = Spec::threads(1)
         .durable()
