@@ -101,10 +101,11 @@ fn churn(target: &Target, setup: &Setup, limit_bytes: u64) -> Result<EvictionRes
 }
 
 fn set(control: &mut Control, name: &str, value: &str) -> Result<(), Error> {
-    match control.call(&["CONFIG", "SET", name, value])? {
-        Value::Text(text) if text == b"OK" => Ok(()),
-        other => Err(Error::Reply(format!("CONFIG SET {name}: {other}"))),
+    let reply = control.call(&["CONFIG", "SET", name, value])?;
+    if matches!(&reply, Value::Text(text) if text == b"OK") {
+        return Ok(());
     }
+    Err(Error::Reply(format!("CONFIG SET {name}: {reply}")))
 }
 
 /// Fills the server and goes on writing. Returns its resident MiB and its keys at even steps of the bytes written since.

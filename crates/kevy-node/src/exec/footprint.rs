@@ -12,14 +12,6 @@ const GAPS: (u64, u64) = (32, 8 << 20);
 /// What the logs keep until their next syncs, and their other buffers. A part, and the most bytes for each log.
 const LOG_BUFFERS: (u64, u64) = (24, 5 << 20);
 
-/// The figures of `INFO memory` and `MEMORY STATS` beside those of the keys.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Overhead {
-    pub(super) bytes: u64,
-    /// The part of it that `maxmemory` leaves out.
-    pub(super) uncounted_bytes: u64,
-}
-
 fn allowance_bytes(dataset_bytes: u64, logs: u16) -> u64 {
     dataset_bytes / PAGES_PART
         + (dataset_bytes / GAPS.0).min(GAPS.1)
@@ -34,14 +26,13 @@ impl Shard {
         dataset_bytes + allowance_bytes(dataset_bytes, logs)
     }
 
+    /// What `used_memory` has beside the keys, and the part of that which `maxmemory` leaves out.
+    ///
     /// The allowance includes what the process began with, once it is that large. So a small limit still holds keys.
-    pub(super) fn overhead(&self, dataset_bytes: u64, client_bytes: u64) -> Overhead {
+    pub(super) fn overhead_bytes(&self, dataset_bytes: u64, client_bytes: u64) -> (u64, u64) {
         let allowance_bytes = self.footprint_bytes(dataset_bytes) - dataset_bytes;
         let bytes = allowance_bytes.max(self.env.config().process.startup_bytes) + client_bytes;
-        Overhead {
-            bytes,
-            uncounted_bytes: bytes - allowance_bytes,
-        }
+        (bytes, bytes - allowance_bytes)
     }
 }
 

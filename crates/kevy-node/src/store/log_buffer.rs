@@ -33,7 +33,7 @@ pub(crate) struct LogBuffer {
 #[derive(Debug, Default)]
 pub(crate) struct Records {
     bytes: BytesMut,
-    records: Vec<Record>,
+    list: Vec<Record>,
     /// The effects of those records that have a buffer of their own, by the record's number.
     long: Vec<(usize, RequestList)>,
     long_bytes: usize,
@@ -72,7 +72,7 @@ impl Records {
 
     /// Each entry's commit group, if it has one, and its effects; none for a long one.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Option<u64>, Requests<'_>)> {
-        self.records.iter().map(|record| {
+        self.list.iter().map(|record| {
             let bytes = &self.bytes[record.start..record.end];
             (record.group, Requests::encoded(record.effects, bytes))
         })
@@ -84,14 +84,14 @@ impl Records {
 
     /// Where the last record ends in the shared buffer.
     fn end(&self) -> usize {
-        self.records.last().map_or(0, |record| record.end)
+        self.list.last().map_or(0, |record| record.end)
     }
 
     /// About how long their log entries are, without the long ones.
     pub(crate) fn entry_bytes(&self) -> usize {
         /// A kind and a count, as most entries have them.
         const HEAD_BYTES: usize = 2;
-        self.end() + self.records.len() * HEAD_BYTES
+        self.end() + self.list.len() * HEAD_BYTES
     }
 
     pub(crate) fn clear(&mut self) {
@@ -100,7 +100,7 @@ impl Records {
             *self = Self::default();
         }
         self.bytes.clear();
-        self.records.clear();
+        self.list.clear();
     }
 }
 
@@ -151,7 +151,7 @@ impl LogBuffer {
         } else if let Some(long) = self.staged_long.take() {
             let records = &mut self.records;
             records.long_bytes += long.requests().bytes().len();
-            records.long.push((records.records.len(), long));
+            records.long.push((records.list.len(), long));
             self.staged = 0;
         }
     }
@@ -168,7 +168,7 @@ impl LogBuffer {
 
     /// The group whose part is the last record and has room for more.
     pub(crate) fn open_part(&self) -> Option<u64> {
-        let last = self.records.records.last()?;
+        let last = self.records.list.last()?;
         last.group.filter(|_| last.end - last.start < PART_BYTES)
     }
 
@@ -188,14 +188,14 @@ impl LogBuffer {
         let extends = self
             .open_part()
             .is_some_and(|open| group.is_none_or(|group| group == open));
-        match self.records.records.last_mut() {
+        match self.records.list.last_mut() {
             Some(last) if extends => (last.end, last.effects) = (end, last.effects + effects),
             Some(_) | None => {
                 if let Some(group) = group {
                     debug_assert!(group >= self.next_group, "a log has its parts in order");
                     self.next_group = group + 1;
                 }
-                self.records.records.push(Record {
+                self.records.list.push(Record {
                     start,
                     end,
                     effects,
@@ -233,7 +233,7 @@ impl LogBuffer {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.records.records.is_empty()
+        self.records.list.is_empty()
     }
 
     /// Bytes that are committed.

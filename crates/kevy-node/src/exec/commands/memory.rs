@@ -120,8 +120,11 @@ fn figures(shard: &Shard, total: &Total) -> Vec<(&'static str, Figure)> {
         .unwrap_or_default();
     let resident = usage.resident_bytes;
     let startup = shard.env.config().process.startup_bytes;
-    let overhead = shard.overhead(data, clients).bytes;
-    let (used, peak) = (data + overhead, peak + shard.overhead(peak, clients).bytes);
+    let (overhead, _) = shard.overhead_bytes(data, clients);
+    let (used, peak) = (
+        data + overhead,
+        peak + shard.overhead_bytes(peak, clients).0,
+    );
     let part = |part: u64, whole: u64| {
         if whole == 0 {
             0.0

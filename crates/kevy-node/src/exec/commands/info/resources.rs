@@ -1,7 +1,6 @@
 //! `INFO memory` and `INFO cpu`.
 
 use super::{Total, section};
-use crate::exec::footprint::Overhead;
 use crate::shard::Shard;
 
 /// Keys and values by estimate, what clients left in buffers, what the process began with, and what the operating system
@@ -10,13 +9,10 @@ pub(super) fn memory(shard: &Shard, total: &Total) -> String {
     let dataset = total.sum(|s| s.keyspace_bytes as u64);
     let clients = total.sum(|s| s.client_bytes as u64);
     let startup = shard.env.config().process.startup_bytes;
-    let Overhead {
-        bytes: overhead,
-        uncounted_bytes,
-    } = shard.overhead(dataset, clients);
+    let (overhead, uncounted) = shard.overhead_bytes(dataset, clients);
     let used = dataset + overhead;
     let peak = total.sum(|s| s.peak_bytes as u64).max(dataset);
-    let peak = peak + shard.overhead(peak, clients).bytes;
+    let peak = peak + shard.overhead_bytes(peak, clients).0;
     let usage = shard.env.config().process.usage.map(|usage| usage());
     let usage = usage.unwrap_or_default();
     let resident = usage.resident_bytes;
@@ -70,7 +66,7 @@ pub(super) fn memory(shard: &Shard, total: &Total) -> String {
             "mem_fragmentation_bytes",
             plain(resident.saturating_sub(used)),
         ),
-        ("mem_not_counted_for_evict", plain(uncounted_bytes)),
+        ("mem_not_counted_for_evict", plain(uncounted)),
         ("mem_replication_backlog", plain(backlog)),
         ("mem_clients_slaves", plain(0)),
         ("mem_clients_normal", plain(clients)),
