@@ -54,7 +54,7 @@ pub(crate) enum TransferError {
     #[error(transparent)]
     Directory(#[from] StartError),
     /// There is no data directory to read.
-    #[error("{} holds no kevy data", .0.display())]
+    #[error("{} holds no kevy data. A server without the log keeps its data in an RDB file (dump.rdb), which needs no export", .0.display())]
     NoData(PathBuf),
     /// A file that is to be made is there already.
     #[error("{} exists already: choose another file name", .0.display())]

@@ -355,6 +355,10 @@ impl Transport for GlommioHost {
         self.network.close(slot);
     }
 
+    fn close_at_exit(&mut self, slot: Slot) {
+        self.network.close_at_exit(slot);
+    }
+
     fn connect(&mut self, number: u64, address: &str) {
         self.network.connect(number, address);
     }

@@ -238,6 +238,12 @@ impl Network {
         }
     }
 
+    /// Forgets a connection and leaves its socket to the kernel. The slot is not used again.
+    pub(crate) fn close_at_exit(&mut self, slot: Slot) {
+        let connection = self.connections.get_mut(slot.index());
+        std::mem::forget(connection.and_then(Option::take).map(|of| of.socket));
+    }
+
     /// As [`Transport::connect`](kevy_node::host::Transport::connect).
     pub(crate) fn connect(&mut self, number: u64, address: &str) {
         if !self.connecting.has_room() {

@@ -6,6 +6,9 @@ use crate::glommio_host::entropy::HostEntropy;
 use crate::startup::StartError;
 use crate::startup::server_directory::ServerDirectory;
 use futures_lite::future::block_on;
+use kevy_engine::number::parse_i64;
+use kevy_engine::rdb::file::{FileReader, Item, Step};
+use kevy_engine::value::EncodingLimits;
 use kevy_log::fs::FileDisk;
 use kevy_log::{CHECKPOINT_FILE, LAYOUT_FILE, Opener, is_shard_file, load_with_libraries};
 use kevy_node::durability::SWITCHED_FILE;
@@ -14,10 +17,10 @@ use kevy_node::settings::{Settings, Startup};
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// What follows the 9 bytes of an RDB file's header if kevy has written it.
-const OWN_ORIGIN: &[u8] = b"\xfa\x08kevy-ver";
+/// The auxiliary records that kevy begins an RDB file with lie within so many bytes.
+const HEAD_BYTES: u64 = 256;
 
 /// With a log, makes the directory's data of the files that count, if it has none. Without one, returns what the server begins with.
 pub(crate) fn load_at_start(
@@ -26,14 +29,14 @@ pub(crate) fn load_at_start(
     directory: &ServerDirectory,
 ) -> Result<Vec<Preload>, StartError> {
     let path = Path::new(&settings.server.dir);
-    if settings.persistence.aof || !path.join(LAYOUT_FILE).exists() {
-        let preload = load_redis_files(settings, &by_precedence(path, startup))?;
-        return Ok(Vec::from_iter(preload));
-    }
     let refusal = |error: String| StartError::Data {
         directory: path.to_owned(),
         error,
     };
+    if settings.persistence.aof || !path.join(LAYOUT_FILE).exists() {
+        let preload = load_redis_files(settings, &by_precedence(path, startup).map_err(refusal)?)?;
+        return Ok(Vec::from_iter(preload));
+    }
     let dump = path.join(&startup.dbfilename);
     if last_change(&dump) > last_change_of_log(path) {
         tracing::warn!("Not loading the log: {} is newer", dump.display());
@@ -41,6 +44,10 @@ pub(crate) fn load_at_start(
         return Ok(Vec::from_iter(preload));
     }
     if settings.persistence.save.is_empty() && !path.join(SWITCHED_FILE).exists() {
+        tracing::warn!(
+            "Starting empty: {} holds a log, but this server has neither the log nor save points. To load it, start with --appendonly yes",
+            path.display()
+        );
         return Ok(Vec::new());
     }
     directory.lock()?;
@@ -67,23 +74,51 @@ pub(crate) fn load_at_start(
 }
 
 /// Redis prefers its append-only files. But kevy does not keep those up, so a file that it has saved since comes first.
-fn by_precedence(directory: &Path, startup: &Startup) -> Vec<String> {
-    let mut names = startup.redis_files.clone();
-    let saved = last_change(&directory.join(&startup.dbfilename));
-    let is_newest = names
-        .iter()
-        .all(|name| last_change(&directory.join(name)) <= saved);
-    if is_newest && is_own(&directory.join(&startup.dbfilename)) {
-        names.retain(|name| *name != startup.dbfilename);
-        names.insert(0, startup.dbfilename.clone());
+fn by_precedence(directory: &Path, startup: &Startup) -> Result<Vec<String>, String> {
+    let (mut names, dump) = (
+        startup.redis_files.clone(),
+        directory.join(&startup.dbfilename),
+    );
+    let others = names.iter().filter(|name| **name != startup.dbfilename);
+    let newest = others
+        .map(|name| (last_change(&directory.join(name)), name))
+        .max();
+    let (changed, other) = newest.map_or((None, ""), |(changed, name)| (changed, name.as_str()));
+    let Some(saved) = saved_by_kevy(&dump).filter(|_| changed <= last_change(&dump)) else {
+        return Ok(names);
+    };
+    // A copy has new modification times, in any order.
+    if changed > Some(saved) && !directory.join(LAYOUT_FILE).exists() {
+        return Err(format!(
+            "it is not clear whether {} or {other} has the newer data: move the older one away",
+            startup.dbfilename
+        ));
     }
-    names
+    names.retain(|name| *name != startup.dbfilename);
+    names.insert(0, startup.dbfilename.clone());
+    Ok(names)
 }
 
-fn is_own(dump: &Path) -> bool {
-    let mut start = [0; 9 + OWN_ORIGIN.len()];
-    let read = File::open(dump).and_then(|mut file| file.read_exact(&mut start));
-    read.is_ok() && start.ends_with(OWN_ORIGIN)
+/// The end of the second in which kevy began an RDB file, unless another program wrote it.
+fn saved_by_kevy(dump: &Path) -> Option<SystemTime> {
+    let mut start = Vec::new();
+    File::open(dump)
+        .ok()?
+        .take(HEAD_BYTES)
+        .read_to_end(&mut start)
+        .ok()?;
+    let (mut reader, mut is_own) = (FileReader::new(EncodingLimits::default()), false);
+    reader.push(&start);
+    while let Ok(Step::Item(item)) = reader.next() {
+        if let Item::Aux { name, value } = item {
+            is_own |= *name == *b"kevy-ver";
+            if is_own && *name == *b"ctime" {
+                let seconds = u64::try_from(parse_i64(&value)?).ok()?;
+                return UNIX_EPOCH.checked_add(Duration::from_secs(seconds + 1));
+            }
+        }
+    }
+    None
 }
 
 fn last_change_of_log(directory: &Path) -> Option<SystemTime> {

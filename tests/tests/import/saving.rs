@@ -253,3 +253,38 @@ fn a_saved_file_counts_before_an_older_log_of_redis() {
         .start_in(server.stop(Signal::TERM).1);
     assert_eq!(server.connect().run("GET k").text(), "new");
 }
+
+#[test]
+fn the_directory_is_free_when_the_connection_of_a_shutdown_ends() {
+    let server = Spec::threads(4).durable().start();
+    let mut client = server.connect();
+    fill(&mut client, "", 300);
+    client.send(b"SHUTDOWN\r\n").expect("sent");
+    assert_eq!(client.read_to_end().expect("an end"), b"");
+    let lock = fs::File::open(server.directory().join("kevy.lock")).expect("a lock file");
+    lock.try_lock().expect("nobody has it");
+}
+
+#[test]
+fn a_start_does_not_guess_between_a_copied_dump_and_a_copied_append_only_file() {
+    let server = saving().start();
+    run(&mut server.connect(), "SET k saved");
+    let data = server.stop(Signal::TERM).1;
+    let aof = data.path().join("appendonly.aof");
+    fs::write(&aof, "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nw\r\n").expect("writable");
+    let touch = |path: &Path, time| {
+        let file = fs::File::options().write(true).open(path).expect("a file");
+        file.set_modified(time).expect("it is ours");
+    };
+    let copied = std::time::SystemTime::now() + std::time::Duration::from_mins(1);
+    touch(&aof, copied);
+    touch(&data.path().join("dump.rdb"), copied);
+    let spec = Spec::threads(2).durable();
+    let refused = spec.end_in(data.path());
+    assert!(
+        refused.stderr.contains("move the older one away"),
+        "{refused:?}"
+    );
+    touch(&aof, std::time::UNIX_EPOCH);
+    assert_eq!(spec.start_in(data).connect().run("GET k").text(), "saved");
+}

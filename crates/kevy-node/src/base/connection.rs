@@ -68,6 +68,8 @@ pub type FitClients = fn(&Settings) -> u32;
 #[derive(Debug, Default)]
 pub(crate) struct Sockets {
     with_output: VecDeque<Slot>,
+    /// The connection that has sent `SHUTDOWN`.
+    stopper: Option<Slot>,
     to_close: VecDeque<Slot>,
     readable: VecDeque<Slot>,
 }
@@ -81,6 +83,15 @@ impl Sockets {
 
     pub(crate) fn close(&mut self, slot: Slot) {
         self.to_close.push_back(slot);
+    }
+
+    pub(crate) fn note_stopper(&mut self, slot: Slot) {
+        self.stopper = Some(slot);
+    }
+
+    /// Whether a connection that ends has sent `SHUTDOWN`.
+    pub(crate) fn take_stopper(&mut self, slot: Slot) -> bool {
+        self.stopper.take_if(|stopper| *stopper == slot).is_some()
     }
 
     /// The connection was not read for a while, and is to be read again.

@@ -271,6 +271,8 @@ impl Replication {
             *self.shared.redis.report.lock() = None;
             if psync.is_halted() {
                 tracing::warn!("The link had stopped: the primary's later writes are not here");
+            } else if psync.status(env.now().monotonic).state != "connected" {
+                tracing::warn!("The link was down: the primary may have writes that are not here");
             }
         }
     }

@@ -407,7 +407,12 @@ fn send_replies<H: Host>(shard: &mut Shard, host: &RefCell<H>) {
         send(shard, host, slot);
     }
     while let Some(slot) = shard.poll_close() {
-        host.borrow_mut().close(slot);
+        // Whoever has sent `SHUTDOWN` takes the end of the connection for the end of the server, and may use its files next.
+        if shard.env.sockets().take_stopper(slot) && shard.is_shutting_down() {
+            host.borrow_mut().close_at_exit(slot);
+        } else {
+            host.borrow_mut().close(slot);
+        }
     }
 }
 

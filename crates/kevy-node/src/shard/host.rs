@@ -133,6 +133,11 @@ pub trait Transport {
     /// Closes the connection: the peer sees the end of the stream after what was sent. The slot is free from the next turn on.
     fn close(&mut self, slot: Slot);
 
+    /// As [`Transport::close`], but the peer sees the end of the stream only when the process has ended.
+    fn close_at_exit(&mut self, slot: Slot) {
+        self.close(slot);
+    }
+
     /// Begins to connect to `address`: `host:port`, where the host is a name, an IPv4 address or an IPv6 address in brackets.
     /// It ends as [`Event::Connected`] with [`Door::Upstream`] of `number`, or as [`Event::NotConnected`], within
     /// [`CONNECT_TIMEOUT`].

@@ -148,6 +148,7 @@ fn shutdown(
         shard.must_be_able_to_save()?;
     }
     tracing::warn!(client = %session.id, "a client asked for SHUTDOWN");
+    shard.env.sockets().note_stopper(session.slot);
     let saves = save.unwrap_or_else(|| shard.durability.has_save_points(&shard.env));
     if saves && shard.durability.saves_dumps() {
         let is_forced = args.skip(1).iter().any(|option| is(option, "force"));

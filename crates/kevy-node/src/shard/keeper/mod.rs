@@ -200,6 +200,11 @@ impl Shard {
         let error = match (job.request, &job.fault) {
             (KeepRequest::Log(is_on), None) => {
                 tracing::info!("The log is switched {}", if is_on { "on" } else { "off" });
+                if is_on && !self.env.settings().persistence.save.is_empty() {
+                    tracing::warn!(
+                        "While the log is on, no RDB file is saved. Take backups with `kevy backup`"
+                    );
+                }
                 self.publish_admission();
                 None
             }

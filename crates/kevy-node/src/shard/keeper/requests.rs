@@ -71,7 +71,7 @@ impl Shard {
         loop {
             let (request, caller) = self.lifecycle.keeper.waiting.pop_front()?;
             if request == KeepRequest::Log(false) && self.replication.is_some() {
-                let reason = "replication needs the log, and this server replicates or has done so since its start";
+                let reason = "replication needs the log, and this server replicates or has done so since its start; restart it without the log";
                 if let Some(caller) = caller {
                     self.reply(caller, Answer::Failed(failed("appendonly", reason)));
                 }
