@@ -20,4 +20,7 @@ USER kevy
 ENV KEVY_BIND=0.0.0.0 KEVY_DIR=/data
 VOLUME /data
 EXPOSE 6004
+# The start period covers the load of a large data set, during which PING gets -LOADING. Set another port with KEVY_PORT.
+HEALTHCHECK --interval=10s --timeout=5s --start-period=1h \
+    CMD ["bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/${KEVY_PORT:-6004} && echo PING >&3 && read -r reply <&3 && [[ $reply == +PONG* ]]"]
 ENTRYPOINT ["/usr/local/bin/kevy"]
