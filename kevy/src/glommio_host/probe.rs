@@ -17,7 +17,9 @@ const DESCRIPTORS_OF_REPLICATION: u64 = 32;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Unfit {
     /// No `io_uring`.
-    #[error("io_uring is not available ({0})")]
+    #[error(
+        "io_uring is not available ({0}); see /proc/sys/kernel/io_uring_disabled and, in a container, its seccomp profile"
+    )]
     NoUring(io::Error),
     /// An `io_uring` that lacks operations.
     #[error("io_uring is too old; it needs Linux 5.8 or newer")]
