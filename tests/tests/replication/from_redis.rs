@@ -205,7 +205,7 @@ fn keys_expire_when_the_primary_says_so_and_again_after_the_cut_over() {
     let (kevy, mut primary) = (Node::primary(4, ""), Scripted::listen());
     primary.attach(&kevy);
     primary.send_snapshot(SNAPSHOT.len());
-    primary.send("SADD a x; PEXPIREAT a 1; SET b 1 PXAT 1; SUNIONSTORE c b2 a; INCR b; PERSIST b");
+    primary.send("SADD a x; PEXPIREAT a 2; SET b 1 PXAT 1; SUNIONSTORE c b2 a; INCR b; PERSIST b");
     let mut client = kevy.connect();
     process::poll(|| (client.run("GET b") == Reply::bulk("2")).then_some(())).unwrap();
     assert_eq!(client.run("SCARD c"), Reply::Integer(1));
