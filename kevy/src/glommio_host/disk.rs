@@ -118,7 +118,10 @@ impl GlommioDisk {
 
     /// Appends the ends of operations to `events`.
     pub(crate) fn collect(&self, events: &mut Vec<Event>) {
-        events.extend(self.shared.done.borrow_mut().events.drain(..));
+        let mut done = self.shared.done.borrow_mut();
+        if !done.events.is_empty() {
+            events.extend(done.events.drain(..));
+        }
     }
 
     /// Ready once there is an end to collect.

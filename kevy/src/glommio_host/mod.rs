@@ -430,7 +430,9 @@ impl Storage for GlommioHost {
         } else if let Some(thread) = &mut self.disk_thread {
             thread.collect(events);
         }
-        events.extend(self.syncer.as_mut().and_then(Syncer::poll));
+        if let Some(event) = self.syncer.as_mut().and_then(Syncer::poll) {
+            events.push(event);
+        }
     }
 
     fn start(&mut self, operation: DiskOperation) {

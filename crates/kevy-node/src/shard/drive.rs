@@ -216,7 +216,7 @@ impl Driver {
     #[inline(never)]
     fn turn<H: Host>(&mut self, shard: &mut Shard, host: &RefCell<H>) {
         // First of all: a slow script may begin, or be waited for, in any handler.
-        self.pending.borrow_mut().extend(self.events.drain(..));
+        self.queue_events();
         shard.note_polled();
         let now = host.borrow().now();
         shard.handle_time(now);
@@ -263,7 +263,7 @@ impl Driver {
         self.start_operations(shard, host);
         host.borrow_mut().poll_ended(&mut self.events);
         let has_ended = !self.events.is_empty();
-        self.pending.borrow_mut().extend(self.events.drain(..));
+        self.queue_events();
         while let Some(event) = self.next_event(is_due) {
             self.handle(shard, host, event);
         }
@@ -278,6 +278,16 @@ impl Driver {
         if has_ended || has_borrowed {
             shard.replicate();
             self.start_operations(shard, host);
+        }
+    }
+
+    fn queue_events(&mut self) {
+        if self.events.is_empty() {
+            return;
+        }
+        let mut pending = self.pending.borrow_mut();
+        for event in self.events.drain(..) {
+            pending.push_back(event);
         }
     }
 
