@@ -14,6 +14,9 @@ use manifest::sealed;
 use std::fmt::{Debug, Display};
 use std::str::FromStr;
 
+/// What `manifest` takes from the root of its crate.
+const TEMPORARY_SUFFIX: &str = ".tmp";
+
 fn round_trip<T: FromStr + Display + Debug + PartialEq>(text: &str) {
     if let Ok(value) = text.parse::<T>() {
         assert_eq!(value.to_string().parse().ok(), Some(value));
