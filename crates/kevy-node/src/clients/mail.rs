@@ -128,7 +128,9 @@ impl Clients {
         stores: &Stores,
         dependencies: &Dependencies,
     ) {
-        self.mail_broadcasts(env);
+        if !self.broadcasts.is_empty() {
+            self.mail_broadcasts(env);
+        }
         self.post_mail(env, stores, dependencies);
     }
 

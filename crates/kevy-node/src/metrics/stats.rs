@@ -220,8 +220,10 @@ impl Stats {
 
     /// Brings the published copy up to date.
     pub(crate) fn publish_to(&mut self, copy: &mut Self) {
-        copy.commands
-            .resize(self.commands.len(), CommandStats::default());
+        if copy.commands.len() != self.commands.len() {
+            copy.commands
+                .resize(self.commands.len(), CommandStats::default());
+        }
         while self.changed_blocks != 0 {
             let start = self.changed_blocks.trailing_zeros() as usize * BLOCK_COMMANDS;
             let block = start..self.commands.len().min(start + BLOCK_COMMANDS);

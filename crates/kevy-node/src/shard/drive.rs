@@ -282,12 +282,11 @@ impl Driver {
     }
 
     fn queue_events(&mut self) {
-        if self.events.is_empty() {
-            return;
-        }
-        let mut pending = self.pending.borrow_mut();
-        for event in self.events.drain(..) {
-            pending.push_back(event);
+        // Most turns have one event or none.
+        if self.events.len() > 1 {
+            self.pending.borrow_mut().extend(self.events.drain(..));
+        } else if let Some(event) = self.events.pop() {
+            self.pending.borrow_mut().push_back(event);
         }
     }
 
