@@ -60,6 +60,14 @@ const REDIS_7_0: &[Rule] = &[
     (Known::Reply, |case| {
         case.redis.starts_with(b"-ERR Unbalanced XREAD") && case.kevy_says("-ERR Unbalanced 'xread")
     }),
+    // It takes a checksum of zero for none, and so finds the fault behind it.
+    (Known::Reply, |case| {
+        case.args.iter().any(|word| word.ends_with(&[0; 8]))
+            && case
+                .redis
+                .ends_with(b"payload version or checksum are wrong\r\n")
+            && case.kevy_says("-ERR")
+    }),
     // It counts what a group has read in another way.
     (Known::Reply, |case| {
         case.is(&["XINFO"]) && without_counters(case.redis) == without_counters(case.kevy)
