@@ -48,8 +48,10 @@ fn open_with_version(payload: &[u8]) -> Result<(&[u8], u16), ErrorReply> {
     let (covered, sum) = payload.split_last_chunk::<8>().ok_or(BAD)?;
     let (value, version) = covered.split_last_chunk::<2>().ok_or(BAD)?;
     let version = u16::from_le_bytes(*version);
+    let sum = u64::from_le_bytes(*sum);
+    // As in Redis 8, zero means that there is no checksum.
     let whole = (version <= REDIS_VERSION || version == VALKEY_VERSION)
-        && u64::from_le_bytes(*sum) == checksum(covered);
+        && (sum == 0 || sum == checksum(covered));
     if whole {
         Ok((value, version))
     } else {
@@ -97,6 +99,12 @@ mod tests {
         let payload = seal(b"\x00\x01v".to_vec(), 10);
         assert_eq!(payload, b"\x00\x01v\n\x00\x91\x08\xce\xb2\x198\x8a\xce");
         assert_eq!(open(&payload).unwrap(), b"\x00\x01v");
+    }
+
+    #[test]
+    fn a_checksum_of_zero_is_not_compared() {
+        let payload = b"\x00\x01v\n\x00\0\0\0\0\0\0\0\0";
+        assert_eq!(open(payload).unwrap(), b"\x00\x01v");
     }
 
     #[test]
