@@ -102,11 +102,6 @@ const REDIS_8: &[Rule] = &[
     (Known::State, |case| {
         case.is(&["CONFIG"]) && case.redis.ends_with(b"between 1 and 64 inclusive\r\n")
     }),
-    // What a trim with ACKED takes from between other entries counts as deleted.
-    (Known::State, |case| {
-        let trims = |args: &Args| has(args, "ACKED") && (has(args, "MAXLEN") || has(args, "MINID"));
-        case.is(&["XINFO", "XSETID"]) && case.before.iter().any(trims)
-    }),
     // Which entries are idle the longest, and for how long, depends on the millisecond of each delivery.
     (Known::State, |case| {
         let is_served = |reply: &[u8]| !reply.starts_with(b"-");
