@@ -432,8 +432,13 @@ fn check_identity(target: &Target, running: &Running, control: &mut Control) -> 
     }
 }
 
-/// The first of `count` consecutive ports that nobody listens on now.
+/// The first of `count` consecutive ports that nobody listens on now. Another process may take one at any time.
 pub(crate) fn free_ports(count: u16) -> Result<u16, Error> {
+    bind_run(count).map(|(first, _)| first)
+}
+
+/// Listens on `count` consecutive ports, and returns the first.
+fn bind_run(count: u16) -> Result<(u16, Vec<TcpListener>), Error> {
     for _ in 0..PORT_ATTEMPTS {
         let first = bind(0)?;
         let port = first
@@ -443,8 +448,9 @@ pub(crate) fn free_ports(count: u16) -> Result<u16, Error> {
         let Some(last) = port.checked_add(count - 1) else {
             continue;
         };
-        if (port..=last).skip(1).all(|next| bind(next).is_ok()) {
-            return Ok(port);
+        let others = (port..=last).skip(1).map(bind);
+        if let Ok(listeners) = std::iter::once(Ok(first)).chain(others).collect() {
+            return Ok((port, listeners));
         }
     }
     Err(Error::Usage(format!("no {count} consecutive free ports")))
@@ -551,10 +557,9 @@ mod tests {
     }
 
     #[test]
-    fn runs_of_ports_are_free() {
-        let first = free_ports(3).unwrap();
-        for port in first..first + 3 {
-            assert!(bind(port).is_ok());
-        }
+    fn a_run_of_ports_is_consecutive() {
+        let (first, listeners) = bind_run(3).unwrap();
+        let ports = listeners.iter().map(|of| of.local_addr().unwrap().port());
+        assert!(ports.eq(first..=first + 2));
     }
 }
