@@ -409,3 +409,29 @@ fn a_sort_does_not_take_the_keys_of_another_member_for_missing() {
         assert_eq!(client.run(line).error(), refusal);
     }
 }
+
+#[test]
+fn a_large_value_is_renamed_in_pieces_that_fit_the_backlog() {
+    // The value has 10 MB. As one record it would push all others out of the backlog.
+    let mut members = start("", "replication_buffer_size = \"4mb\"\n");
+    let mut a = members.connect(A);
+    let fill = "for i = ARGV[1], ARGV[1] + 999 do redis.call('HSET', KEYS[1], i, string.rep('v', 500)) end";
+    for first in (0..20_000).step_by(1000) {
+        a.ask(&["EVAL", fill, "1", "bill:old", &first.to_string()]);
+        assert_eq!(a.run("WAIT 2 0"), Reply::Integer(2));
+    }
+    let digest = a.run("DEBUG DIGEST-VALUE bill:old");
+    assert_eq!(a.run("RENAME bill:old bill:new"), Reply::ok());
+    assert_eq!(a.run("SET bill:after 1"), Reply::ok());
+    assert_eq!(a.run("WAIT 2 0"), Reply::Integer(2));
+    for member in [A, B, C] {
+        let mut client = members.connect(member);
+        assert_eq!(client.run("DEBUG DIGEST-VALUE bill:new"), digest);
+        assert_eq!(client.run("DBSIZE"), Reply::Integer(3));
+        assert!(!members.words(member).contains("fell behind"));
+    }
+    members.kill(A);
+    members.write(B, "SET bill:later 1");
+    let mut b = members.connect(B);
+    assert_eq!(b.run("DEBUG DIGEST-VALUE bill:new"), digest);
+}

@@ -36,6 +36,8 @@ pub(crate) struct Feed {
     /// The member has sent everything, and is to be woken by the next record.
     is_awaited: bool,
     acks: Acks,
+    /// The least offset that a connected follower has reached, also in a full sync.
+    slowest: Option<u64>,
 }
 
 /// What the followers of a scope have acknowledged.
@@ -132,6 +134,14 @@ impl Feeds {
         counts.min().unwrap_or(0)
     }
 
+    /// Whether no connected follower still needs `written`. A writer of much data waits for that, or the backlog would overflow.
+    pub fn is_consumed(&self, written: &Written) -> bool {
+        written.0.iter().all(|(scope, end)| {
+            let slowest = self.lock(*scope).slowest;
+            slowest.is_none_or(|offset| offset >= *end)
+        })
+    }
+
     /// Whether `written` is on `count` followers, and on every member that may take over. Of a scope that this member does not
     /// write any more, the view decides.
     pub fn is_replicated(&self, written: &Written, count: usize) -> bool {
@@ -160,7 +170,7 @@ impl Feed {
     /// The caller holds all locks of the keys.
     pub(crate) fn close(&mut self) {
         self.trim(self.end, 0);
-        (self.is_open, self.acks.good) = (false, 0);
+        (self.is_open, self.acks.good, self.slowest) = (false, 0, None);
     }
 
     pub(crate) fn end(&self) -> u64 {
@@ -199,6 +209,10 @@ impl Feed {
     /// Returns whether they have changed.
     pub(crate) fn set_acks(&mut self, acks: Acks) -> bool {
         std::mem::replace(&mut self.acks, acks) != self.acks
+    }
+
+    pub(crate) fn set_slowest(&mut self, offset: Option<u64>) {
+        self.slowest = offset;
     }
 
     /// Asks to be woken by the next record.

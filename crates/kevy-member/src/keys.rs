@@ -1,7 +1,7 @@
 //! What a member does with its host's keys: walking over a scope, encoding keys, and applying entries.
 
 use bytes::BytesMut;
-use kevy_engine::keyspace::{self, Entry, ExpiryMode, ForeignKeys, Transfer};
+use kevy_engine::keyspace::{self, Entry, ExpiryMode, ForeignKeys, Transfer, key_of_staged_rename};
 use kevy_engine::{Context, Effects, Keyspace};
 use kevy_log::COMMANDS;
 use kevy_proto::log::{self, Entries, Requests, key_of_effect, push_effects, split_effect};
@@ -205,6 +205,15 @@ impl Keys<'_> {
         }
     }
 
+    /// Locks all stores, and cancels the renames into this scope whose values are being staged.
+    pub(crate) fn cancel_stagings(&mut self) {
+        for index in 0..self.stores.count() {
+            let (keyspace, effects) = self.stores.get(index);
+            keyspace.cancel_stagings(|key| self.table.lookup(key) == Some(self.scope), effects);
+            self.stores.record(index);
+        }
+    }
+
     /// Applies the effects of another member.
     ///
     /// # Errors
@@ -254,7 +263,8 @@ pub(crate) fn replay(keyspace: &mut Keyspace, effect: Args<'_>, now: Now) -> boo
     keyspace.select(database);
     let mut positions = Vec::new();
     command.keys.positions(effect, &mut positions);
-    if positions.is_empty() || positions.iter().any(|at| effect.at(*at) != key) {
+    let has_one_key = !positions.is_empty() && positions.iter().all(|at| effect.at(*at) == key);
+    if !has_one_key && key_of_staged_rename(effect).is_none() {
         return false;
     }
     let (mode, mut reply) = (keyspace.expiry_mode(), BytesMut::new());

@@ -139,4 +139,6 @@ pub enum Mutation {
     SkipRecordsInSync,
     /// A full sync omits the last piece of a large collection.
     SkipLastPiece,
+    /// A full sync lets a `RENAME` go on whose first pieces the follower lacks.
+    KeepStagingsInSync,
 }

@@ -8,6 +8,7 @@ pub mod moves;
 pub mod order;
 pub mod queues;
 pub mod register;
+pub(crate) mod renames;
 pub mod replica;
 pub mod scan;
 pub(crate) mod serializable;

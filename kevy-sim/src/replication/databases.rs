@@ -4,8 +4,8 @@
 
 use super::Play;
 use super::actors::Visitor;
-use super::renames::transaction;
 use crate::checks::Violation;
+use crate::checks::renames::transaction;
 use crate::client::Failure;
 use crate::reply::{Reply, Request, elements, number, request};
 use std::rc::Rc;

@@ -15,6 +15,7 @@ mod forwarding;
 mod mutants;
 mod observer;
 mod options;
+mod renames;
 mod takeovers;
 mod troubles;
 mod values;
@@ -181,6 +182,10 @@ impl Scene for Play {
     async fn work(self: Rc<Self>, number: u32) {
         if forwarding::is_on(&self.context().options) {
             spawn(forwarding::work(Rc::clone(&self), number));
+        }
+        if number == 0 && self.context().options.large_value_bytes().is_some() {
+            let scope = self.context().options.seed as usize % self.prefixes.len();
+            spawn(renames::work(Rc::clone(&self), scope));
         }
         clients::work(self, number).await;
     }

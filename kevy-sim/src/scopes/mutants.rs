@@ -17,13 +17,14 @@ pub const MUTATIONS: [(Mutation, &str); 10] = [
 ];
 
 /// Those of the replication of scopes.
-pub const COPY_MUTATIONS: [(Mutation, &str); 6] = [
+pub const COPY_MUTATIONS: [(Mutation, &str); 7] = [
     (Mutation::TakeOverEmpty, "take-over-empty"),
     (Mutation::TakeOverStale, "take-over-stale"),
     (Mutation::SkipStandbys, "skip-standbys"),
     (Mutation::DiscardTail, "discard-tail"),
     (Mutation::SkipRecordsInSync, "skip-records-in-sync"),
     (Mutation::SkipLastPiece, "skip-last-piece"),
+    (Mutation::KeepStagingsInSync, "keep-stagings-in-sync"),
 ];
 
 /// All of them.

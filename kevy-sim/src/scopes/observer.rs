@@ -176,7 +176,12 @@ impl Observer {
                     self.marks.meet(Mark::FollowerResumed);
                 }
             }
-            Notice::Effect(_) | Notice::MoveBegan(..) | Notice::Diverged(_) => {}
+            Notice::Diverged(scope) => {
+                let prefix = &self.table.scope(scope).prefix;
+                let what = format!("n{member} cannot apply a write to '{prefix}'");
+                self.findings.accuse("followers_match", &what);
+            }
+            Notice::Effect(_) | Notice::MoveBegan(..) => {}
         }
     }
 

@@ -16,10 +16,14 @@ use bytes::BytesMut;
 use core::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use kevy_proto::log::{Requests, key_of_effect, push_request, split_effect};
 use kevy_proto::resp::Args;
-use kevy_proto::slot::slot_of;
+use kevy_proto::slot::{hash_part, slot_of};
 
-/// What stands before the random digits in the name of a staging key.
-const STAGING_MARK: &str = ":kevy:renaming:";
+/// What stands between the new key and the digits in the name of a staging key. No prefix of a scope contains `=`, so both keys
+/// are in one scope.
+const STAGING_MARK: &str = "=kevy:renaming:";
+/// How many hexadecimal digits end the name, and how many of those choose its slot.
+const DIGITS: usize = 32;
+const SLOT_DIGITS: usize = 6;
 /// How many staging keys the log of one keyspace may hold.
 const STAGING_KEYS: usize = 256;
 /// How many bytes of changes may wait for the pieces of a value, unless the value is larger.
@@ -200,6 +204,14 @@ impl Keyspace {
             incoming.key.cancel();
         }
         self.forget_ended_stagings();
+    }
+
+    /// Cancels the stagings into this keyspace whose staging key `selects` accepts, and emits the removal of those keys.
+    pub fn cancel_stagings(&mut self, selects: impl Fn(&[u8]) -> bool, effects: &mut Effects) {
+        let incoming = self.stagings.iter().flat_map(|of| &of.incoming);
+        let incoming = incoming.filter(|of| selects(&of.key.name));
+        incoming.for_each(|of| of.key.cancel());
+        self.remove_cancelled_stagings(effects);
     }
 
     /// Emits the removal of staging keys that are of no more use.
@@ -384,31 +396,47 @@ impl Outgoing {
 /// Whether `key` has the name of a staging key. No event or invalidation tells of such a key.
 #[doc(hidden)]
 pub fn is_staging_key(key: &[u8]) -> bool {
-    let parts = key.split_last_chunk::<32>();
+    let parts = key.split_last_chunk::<DIGITS>();
     parts.is_some_and(|(name, digits)| {
         name.ends_with(STAGING_MARK.as_bytes()) && digits.iter().all(u8::is_ascii_hexdigit)
     })
 }
 
+/// The key that `effect` gives a staged value, if it is the `RENAME` that does so.
+#[doc(hidden)]
+pub fn key_of_staged_rename(effect: Args<'_>) -> Option<&[u8]> {
+    let (_, request) = split_effect(effect);
+    let (name, to) = (request.get(1)?, request.get(2)?);
+    let is_staged = request.at(0) == b"RENAME"
+        && is_staging_key(name)
+        && name[..name.len() - STAGING_MARK.len() - DIGITS] == *to
+        && slot_of(name) == slot_of(to);
+    is_staged.then_some(to)
+}
+
 /// A key of the same slot as `to`, so that every follower keeps both in one keyspace.
 fn staging_name(to: &[u8], random: u128) -> Box<[u8]> {
-    let suffix = format!("{STAGING_MARK}{random:032x}");
-    // Some keys have no hash tag and cannot be one. Every slot has a number below 110,000.
-    let mut prefixes = [to.to_vec(), [b"{", to, b"}"].concat()].into_iter();
-    let slot = slot_of(to);
-    let has_slot = |prefix: &Vec<u8>| slot_of(&[prefix, suffix.as_bytes()].concat()) == slot;
-    let prefix = prefixes.find(has_slot).unwrap_or_else(|| {
-        let mut numbers = 0..u32::MAX;
-        let tag =
-            numbers.find(|number| slot_of(itoa::Buffer::new().format(*number).as_bytes()) == slot);
-        format!("{{{}}}", tag.unwrap_or_default()).into_bytes()
-    });
-    [&prefix, suffix.as_bytes()].concat().into()
+    let mut name = [to, format!("{STAGING_MARK}{random:032x}").as_bytes()].concat();
+    if hash_part(to).len() == to.len() {
+        // The checksum is linear: the slot is that of the name with zero bytes for its last digits, XOR that of those digits.
+        let at = name.len() - SLOT_DIGITS;
+        name[at..].fill(0);
+        let wanted = slot_of(to) ^ slot_of(&name);
+        let digits = |number: usize| -> [u8; SLOT_DIGITS] {
+            core::array::from_fn(|place| b"0123456789abcdef"[(number >> (4 * place)) & 0xf])
+        };
+        let mut all = (0..1 << (4 * SLOT_DIGITS)).map(digits);
+        let found = all.find(|digits| slot_of(digits) == wanted);
+        name[at..].copy_from_slice(&found.expect("these digits reach every slot"));
+    }
+    name.into()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use kevy_proto::resp::RequestBuffer;
+    use kevy_proto::slot::SLOTS;
 
     #[test]
     fn a_staging_key_has_the_slot_of_the_new_key() {
@@ -416,6 +444,33 @@ mod tests {
             let name = staging_name(to.as_bytes(), 7);
             assert_eq!(slot_of(&name), slot_of(to.as_bytes()), "{to}");
             assert!(is_staging_key(&name) && !is_staging_key(to.as_bytes()));
+            assert!(name.starts_with(format!("{to}=").as_bytes()));
         }
+    }
+
+    #[test]
+    fn the_last_digits_reach_every_slot() {
+        let (mut is_reached, mut left) = ([false; SLOTS as usize], SLOTS);
+        for number in 0..1_u32 << (4 * SLOT_DIGITS) {
+            let digits: Vec<u8> = format!("{number:06x}").bytes().rev().collect();
+            let slot = usize::from(slot_of(&digits));
+            left -= u16::from(!core::mem::replace(&mut is_reached[slot], true));
+            if left == 0 {
+                return;
+            }
+        }
+        panic!("{left} slots have no digits");
+    }
+
+    #[test]
+    fn only_the_rename_of_a_staging_key_to_its_own_key_is_staged() {
+        let name = staging_name(b"new", 7);
+        let is_staged = |words: [&[u8]; 3]| {
+            key_of_staged_rename(RequestBuffer::from_slices(words).args()).is_some()
+        };
+        assert!(is_staged([b"RENAME", &name, b"new"]));
+        assert!(!is_staged([b"RENAME", &name, b"{new}"]));
+        assert!(!is_staged([b"RENAME", b"{new}", b"new"]));
+        assert!(!is_staged([b"COPY", &name, b"new"]));
     }
 }

@@ -338,7 +338,7 @@ impl Member {
     /// Takes one step of everything that needs the keys.
     pub fn work(&mut self, stores: &mut dyn Stores, may_write: bool, now: Now) {
         if self.scopes.iter().any(|scope| self.is_changing(scope)) {
-            self.change_roles(stores);
+            self.change_roles(stores, now);
         }
         let router = Arc::clone(&self.cx.router);
         for scope in &mut self.scopes {
@@ -384,7 +384,7 @@ impl Member {
     }
 
     /// Opens and closes feeds while all stores are locked, so that every change of a key is recorded or comes from a stream.
-    fn change_roles(&mut self, stores: &mut dyn Stores) {
+    fn change_roles(&mut self, stores: &mut dyn Stores, now: Now) {
         let plan = |scope| {
             (
                 self.should_be_own(scope),
@@ -396,7 +396,17 @@ impl Member {
         let cx = &mut self.cx;
         stores.set_foreign_keys(&cx.router.foreign_keys(|scope| plans[scope.index()].0));
         for (scope, (is_own, opens, closes)) in self.scopes.iter_mut().zip(plans) {
-            scope.is_own = is_own;
+            if std::mem::replace(&mut scope.is_own, is_own) && !is_own {
+                let router = Arc::clone(&cx.router);
+                let mut keys = Keys {
+                    stores,
+                    table: router.table(),
+                    scope: scope.index,
+                    now,
+                };
+                // The next writer expires their staging keys.
+                keys.cancel_stagings();
+            }
             if let Some(generation) = cx.ownership.generation(scope.index).filter(|_| opens) {
                 let parent = scope.follower.replace_position(None);
                 scope.source = Some(Source::open(cx, scope.index, generation, parent));

@@ -193,6 +193,8 @@ impl Source {
             .followers
             .iter()
             .filter_map(|follower| follower.resumes_at);
+        let connected = self.followers.iter().filter(|of| of.subscriber.is_some());
+        feed.set_slowest(connected.filter_map(|of| of.resumes_at).min());
         feed.trim(needed.min().unwrap_or(end), cx.policy.backlog_bytes);
     }
 

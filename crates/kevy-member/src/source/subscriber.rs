@@ -4,14 +4,17 @@
 //! that the walk has not passed: those are read later, with the effects in them. So the copy is exact when the walk ends.
 //!
 //! A large collection is sent in pieces, as it was at one offset. The records behind that offset wait until it has ended.
+//!
+//! The staging key of a `RENAME` is in the records only, so no walk finds it. A full sync cancels the stagings that are under way,
+//! and sends all effects of later ones.
 
 use crate::context::Context;
 use crate::keys::{Cursor, Keys, Name, entries_of, first_key, push_entry};
 use crate::{Durability, LinkId};
 use bytes::{Bytes, BytesMut};
 use kevy_engine::Effects;
-use kevy_engine::keyspace::{Transfer, TransferProgress};
-use kevy_proto::log::{push_effects, push_selected_effects};
+use kevy_engine::keyspace::{Transfer, TransferProgress, is_staging_key, key_of_staged_rename};
+use kevy_proto::log::{Requests, push_effects, push_selected_effects};
 use kevy_proto::scope::{Generation, LinkFrame, MoveId, StreamPosition};
 use kevy_scope::{Mutation, ScopeIndex};
 use std::collections::VecDeque;
@@ -38,6 +41,7 @@ pub(crate) struct Subscriber {
     keys: u64,
     bytes: u64,
     steps: u64,
+    has_cancelled_stagings: bool,
     large: LargeKeys,
 }
 
@@ -97,6 +101,7 @@ impl Subscriber {
             keys: 0,
             bytes: 0,
             steps: 0,
+            has_cancelled_stagings: false,
             large: LargeKeys::default(),
         }
     }
@@ -254,7 +259,13 @@ impl Subscriber {
     }
 
     fn scan(&mut self, cx: &mut Context, keys: &mut Keys<'_>, cursor: Cursor) -> Result<(), End> {
-        if let Some(transfer) = self.large.transfer.take() {
+        if !std::mem::replace(&mut self.has_cancelled_stagings, true) {
+            if !cx.is_mutant(Mutation::KeepStagingsInSync) {
+                keys.cancel_stagings();
+            }
+            // No key was sent yet, so the records so far have nothing for the follower.
+            self.sent = cx.feeds.lock(self.scope).end();
+        } else if let Some(transfer) = self.large.transfer.take() {
             self.send_piece(cx, keys, transfer, Effects::on());
         } else if !self.send_records(cx, keys, cursor)? {
             return Ok(());
@@ -292,18 +303,44 @@ impl Subscriber {
             let mut entries = BytesMut::new();
             for record in self.take_records(cx)? {
                 for requests in entries_of(&record) {
-                    push_selected_effects(&mut entries, &requests, |effect| {
-                        let is_due = Name::of_effect(effect).is_some_and(|key| {
-                            cursor.has_passed(keys.stores, &key) && !self.large.keys.contains(&key)
-                        });
-                        is_due && !cx.is_mutant(Mutation::SkipRecordsInSync)
-                    });
+                    if !cx.is_mutant(Mutation::SkipRecordsInSync) {
+                        self.select_effects(keys, cursor, &requests, &mut entries);
+                    }
                 }
             }
             cx.links
                 .send(self.link, &LinkFrame::Records(self.sent, entries.freeze()));
         }
         Ok(self.sent >= end && cx.has_window(self.link))
+    }
+
+    /// Appends the effects of one write on keys that were sent, and on staging keys.
+    fn select_effects(
+        &self,
+        keys: &mut Keys<'_>,
+        cursor: Cursor,
+        requests: &Requests<'_>,
+        entries: &mut BytesMut,
+    ) {
+        let mut was_sent =
+            |key: &Name| cursor.has_passed(keys.stores, key) && !self.large.keys.contains(key);
+        let mut unused = Effects::on();
+        push_selected_effects(entries, requests, |effect| {
+            let Some(name) = Name::of_effect(effect) else {
+                return false;
+            };
+            match key_of_staged_rename(effect) {
+                // The walk will find the value under its new name.
+                Some(to) if !was_sent(&Name::new(name.database, to)) => {
+                    unused.in_database(name.database, |of| of.emit(&[b"DEL", &name.key]));
+                    false
+                }
+                Some(_) | None => is_staging_key(&name.key) || was_sent(&name),
+            }
+        });
+        if !unused.is_empty() {
+            push_effects(entries, unused.iter());
+        }
     }
 
     fn send_keys(&mut self, cx: &mut Context, entries: BytesMut) {

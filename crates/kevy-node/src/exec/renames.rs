@@ -11,8 +11,9 @@ use crate::store::KeyRef;
 use kevy_engine::keyspace::{Staging, TransferProgress};
 use kevy_engine::number::database_below;
 use kevy_engine::{Command, Effects};
+use kevy_member::Written;
 use kevy_proto::ids::{ConnectionId, ShardId};
-use kevy_proto::resp::Args;
+use kevy_proto::resp::{Args, RequestBuffer};
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -25,6 +26,9 @@ const RENAMES_PER_REQUEST: usize = 8;
 const ATTEMPTS: u32 = 3;
 /// How many pieces of a session may wait for the disk or for replicas. Other clients' replies wait behind them.
 const UNSETTLED_PIECES: usize = 4;
+/// How many pieces of a session the followers of its scope may lack, and how long it waits for them before it stops doing so.
+const UNFOLLOWED_PIECES: usize = 8;
+const FOLLOWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a turn copies, and how many steps it takes at most.
 const TIME_PER_TURN: Duration = Duration::from_micros(500);
 const STEPS_PER_TURN: usize = 4;
@@ -48,16 +52,26 @@ struct Waiter {
     renames: Vec<Rename>,
     /// The store and the commit of its last pieces.
     pieces: VecDeque<(ShardId, u64)>,
+    /// The last pieces in the feeds of scopes, with their times; none once a follower was too slow.
+    fed: Option<VecDeque<(Written, Instant)>>,
     rests_until: Instant,
 }
 
 #[derive(Debug)]
 struct Rename {
+    command: &'static Command,
     database: u32,
-    from: Vec<u8>,
-    to: Vec<u8>,
+    request: RequestBuffer,
     staging: Option<Staging>,
     attempts: u32,
+}
+
+impl Rename {
+    /// The old and the new key.
+    fn keys(&self) -> (&[u8], &[u8]) {
+        let args = self.request.args();
+        (args.at(1), args.at(2))
+    }
 }
 
 impl Renames {
@@ -106,11 +120,7 @@ impl Shard {
         args: Args<'_>,
     ) -> bool {
         let admitted = &mut self.exec.renames.admitted;
-        // The streams of scopes select effects key by key.
-        if admitted.take_if(|id| *id == session.id).is_some()
-            || !self.durability.has_log()
-            || self.env.has_scopes()
-        {
+        if admitted.take_if(|id| *id == session.id).is_some() || !self.durability.has_log() {
             return false;
         }
         let mut database = session.selection.database;
@@ -139,6 +149,7 @@ impl Shard {
                     slot: session.slot,
                     renames,
                     pieces: VecDeque::new(),
+                    fed: self.env.has_scopes().then(VecDeque::new),
                     rests_until: Instant::default(),
                 });
             }
@@ -159,11 +170,12 @@ impl Shard {
             && source.exists(KeyRef::new(database, from), now);
         let destination = self.stores.get(map.owner_of_key(to));
         (is_large
-            && (command.name == "rename" || !destination.exists(KeyRef::new(database, to), now)))
+            && (command.name == "rename" || !destination.exists(KeyRef::new(database, to), now))
+            && self.refusal_of_keys(command, args).is_none())
         .then(|| Rename {
+            command,
             database,
-            from: from.to_vec(),
-            to: to.to_vec(),
+            request: RequestBuffer::from_slices(args.iter()),
             staging: None,
             attempts: 0,
         })
@@ -209,6 +221,21 @@ impl Shard {
         })
     }
 
+    /// Lets a session rest while followers lack too many of its pieces. They apply a value more slowly than it is read.
+    fn waits_for_followers(&self, waiter: &mut Waiter) -> bool {
+        let (Some(fed), Some(feeds)) = (&mut waiter.fed, self.stores.feeds()) else {
+            return false;
+        };
+        while fed.pop_front_if(|(of, _)| feeds.is_consumed(of)).is_some() {}
+        if fed.len() < UNFOLLOWED_PIECES {
+            return false;
+        }
+        let now = self.env.now().monotonic;
+        waiter.rests_until = now + REST;
+        waiter.fed.take_if(|fed| fed[0].1 + FOLLOWER_TIMEOUT < now);
+        true
+    }
+
     fn drive_waiter(&mut self, at: usize) {
         let Some(mut waiter) = self.exec.renames.waiting.remove(at) else {
             return;
@@ -217,8 +244,9 @@ impl Shard {
         if session.is_none_or(|session| session.state != State::Parked) {
             return;
         }
-        let is_due =
-            waiter.rests_until <= self.env.now().monotonic && self.has_room_for_piece(&waiter);
+        let is_due = waiter.rests_until <= self.env.now().monotonic
+            && self.has_room_for_piece(&waiter)
+            && !self.waits_for_followers(&mut waiter);
         let is_over = !self.may_stage() || (is_due && self.stage_pieces(&mut waiter));
         self.stores.release();
         if !is_over {
@@ -236,12 +264,17 @@ impl Shard {
     fn stage_pieces(&mut self, waiter: &mut Waiter) -> bool {
         let (map, mut is_ready, mut is_idle) = (self.env.map(), true, true);
         for rename in &mut waiter.renames {
-            let (source, destination) =
-                (map.owner_of_key(&rename.from), map.owner_of_key(&rename.to));
+            let (from, to) = rename.keys();
+            let (source, destination) = (map.owner_of_key(from), map.owner_of_key(to));
             // Both at once: a `RENAME` of another client must find in the log all that the staging has emitted.
             if !self.latch_for_staging(source, destination) {
                 is_ready = false;
                 break;
+            }
+            // A piece is a write to its scope. The request gets the same refusal.
+            let refusal = self.refusal_of_keys(rename.command, rename.request.args());
+            if refusal.is_some() {
+                return true;
             }
             let mut effects = Effects::on();
             is_ready &= self.stage_piece(rename, (source, destination), &mut effects);
@@ -257,6 +290,13 @@ impl Shard {
                 waiter
                     .pieces
                     .push_back((destination, self.stores.get(destination).log.sequence()));
+                let (written, wakes) = self.stores.commit_piece_for_followers(&effects);
+                if wakes {
+                    self.env.wake(ShardId(0));
+                }
+                if let Some(fed) = &mut waiter.fed {
+                    fed.push_back((written, self.env.now().monotonic));
+                }
                 is_idle = false;
             }
         }
@@ -303,7 +343,8 @@ impl Shard {
                 TransferProgress::Lost => rename.staging = None,
             }
         }
-        let (from, to) = (&rename.from[..], &rename.to[..]);
+        let args = rename.request.args();
+        let (from, to) = (args.at(1), args.at(2));
         if rename.attempts == ATTEMPTS || !self.stores.get(source).keyspace.needs_staging(from, to)
         {
             return true;

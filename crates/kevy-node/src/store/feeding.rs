@@ -1,6 +1,7 @@
 //! On a member with scopes each unit's effects also go to the feeds, from which followers get them.
 
 use super::Stores;
+use kevy_engine::Effects;
 use kevy_member::{Feeds, Recorder, Written};
 use kevy_scope::ScopeIndex;
 use std::sync::Arc;
@@ -46,6 +47,17 @@ impl Stores {
                 .iter()
                 .for_each(|effect| recorder.stage(feeds, effect));
         }
+    }
+
+    /// Commits a piece of a staged value, whose store is latched. No reply waits for it. Returns where it stands, and whether
+    /// shard 0 has to be woken.
+    pub(crate) fn commit_piece_for_followers(&mut self, piece: &Effects) -> (Written, bool) {
+        let (mut written, recorder) = (Written::default(), &mut self.feeding.recorder);
+        let wakes = self.shared.feeds.as_ref().is_some_and(|feeds| {
+            piece.iter().for_each(|of| recorder.stage(feeds, of));
+            recorder.commit(feeds, &mut written)
+        });
+        (written, wakes)
     }
 
     pub(crate) fn discard_for_followers(&mut self) {

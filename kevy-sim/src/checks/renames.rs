@@ -1,0 +1,96 @@
+//! A list and a sorted set that are renamed to and fro while they change, in seeds where they count as large.
+//!
+//! One transaction changes both and counts that. So on every node each is under exactly one name, as the count says.
+
+use super::Violation;
+use crate::reply::{Reply, Request, bulk, number, request};
+use kevy_proto::rng::Rng;
+
+const ELEMENTS: i64 = 8;
+
+/// The keys, under one prefix.
+pub(crate) struct Renamed {
+    lists: [String; 2],
+    sorted_sets: [String; 2],
+    /// Exists together with the collections; `FLUSHALL` and a power loss may take them.
+    made: String,
+    count: String,
+}
+
+pub(crate) fn transaction(requests: Vec<Request>) -> Vec<Request> {
+    [vec![request(["MULTI"])], requests, vec![request(["EXEC"])]].concat()
+}
+
+impl Renamed {
+    pub(crate) fn new(prefix: &str) -> Self {
+        let key = |name: &str| format!("{prefix}{name}");
+        Self {
+            lists: ["ring:a", "ring:b"].map(key),
+            sorted_sets: ["ranks:a", "ranks:b"].map(key),
+            made: key("renamed:made"),
+            count: key("renamed:count"),
+        }
+    }
+
+    pub(crate) fn making(&self) -> Vec<Request> {
+        let (lists, sets) = (&self.lists, &self.sorted_sets);
+        let mut all = vec![
+            request(["DEL", &lists[0], &lists[1], &sets[0], &sets[1]]),
+            request(["MSET", &self.made, "1", &self.count, "0"]),
+            request(["ZADD", &sets[0], "0", "top"]),
+        ];
+        for element in (0..ELEMENTS).map(|element| element.to_string()) {
+            all.push(request(["RPUSH", &lists[0], &element]));
+            all.push(request(["ZADD", &sets[0], "-1", &element]));
+        }
+        transaction(all)
+    }
+
+    pub(crate) fn renaming(&self, rng: &mut Rng) -> Vec<Request> {
+        let [a, b] = [&self.lists, &self.sorted_sets][rng.below(2) as usize];
+        match rng.below(4) {
+            0 => transaction(vec![request(["RENAME", a, b])]),
+            1 => vec![request(["RENAMENX", b, a])],
+            _ => vec![request(["RENAME", a, b]), request(["RENAME", b, a])],
+        }
+    }
+
+    pub(crate) fn changing(&self) -> Vec<Request> {
+        let (lists, sets) = (self.lists.iter(), self.sorted_sets.iter());
+        let mut all = vec![request(["INCR", &self.count])];
+        all.extend(lists.map(|key| request(["LMOVE", key, key, "LEFT", "RIGHT"])));
+        all.extend(sets.map(|key| request(["ZADD", key, "XX", "INCR", "1", "top"])));
+        transaction(all)
+    }
+
+    pub(crate) fn reading(&self) -> Vec<Request> {
+        let (lists, sets) = (self.lists.iter(), self.sorted_sets.iter());
+        let mut all = vec![request(["GET", &self.made]), request(["GET", &self.count])];
+        all.extend(lists.map(|key| request(["LRANGE", key, "0", "-1"])));
+        all.extend(sets.map(|key| request(["ZRANGE", key, "0", "-1", "WITHSCORES"])));
+        all.push(request(["KEYS", "*:renaming:*"]));
+        transaction(all)
+    }
+}
+
+/// Checks the replies to [`Renamed::reading`].
+pub(crate) fn check(seen: &[Reply]) -> Result<(), Violation> {
+    let nothing = Reply::Array(Vec::new());
+    let (mut list, mut sorted_set) = (nothing.clone(), nothing.clone());
+    if let (Some(_), Some(count)) = (number(&seen[0]), number(&seen[1])) {
+        let rotated = (0..ELEMENTS).map(|at| bulk(((at + count) % ELEMENTS).to_string()));
+        list = Reply::Array(rotated.collect());
+        let low = (0..ELEMENTS).flat_map(|element| [bulk(element.to_string()), bulk("-1")]);
+        sorted_set = Reply::Array(low.chain([bulk("top"), bulk(count.to_string())]).collect());
+    }
+    let is_once = |names: &[Reply], value: &Reply| {
+        (names[0] == *value && names[1] == nothing) || (names[0] == nothing && names[1] == *value)
+    };
+    let is_refused = seen.iter().any(|reply| matches!(reply, Reply::Error(_)));
+    if is_refused
+        || (is_once(&seen[2..4], &list) && is_once(&seen[4..6], &sorted_set) && seen[6] == nothing)
+    {
+        return Ok(());
+    }
+    Err(Violation::new("rename_is_atomic", format!("{seen:?}")))
+}
