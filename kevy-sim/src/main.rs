@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 use clap::Parser;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use kevy_elect::Mutation;
 use kevy_sim::cluster::{Aim, MUTATIONS, mutation_named, name_of_mutation};
 use kevy_sim::marks::{Mark, Marks};
@@ -19,6 +20,7 @@ use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
+use strum::VariantNames;
 
 /// A simulation makes and drops small objects all the time.
 #[global_allocator]
@@ -89,13 +91,8 @@ struct Arguments {
     /// Write the trace of a single seed to this file.
     #[arg(long, requires = "seed")]
     trace: Option<PathBuf>,
-    /// Break the node on purpose (stale-discovery, refused-unknown, overtaking-read, fixed-upstream, counted-outsider,
-    /// forgotten-members, early-publication, repeated-publication, lost-publication,
-    /// reordered-pipeline, half-run-script, ignored-ledger, unordered, lost-releases, lost-replies,
-    /// forged-grants, lost-entries, reply-before-write, no-checkpoint, shown-abandoned, rehomed-member, unobserved-write,
-    /// overdrawn-budget or late-sync):
-    /// then a violation is what should come.
-    #[arg(long, value_parser = sabotage)]
+    /// Break the node on purpose: then a violation is what should come.
+    #[arg(long, value_parser = PossibleValuesParser::new(Sabotage::VARIANTS).try_map(|name| name.parse::<Sabotage>()))]
     sabotage: Option<Sabotage>,
 }
 
@@ -234,10 +231,6 @@ fn aim(name: &str) -> Result<Aim, String> {
     Aim::from_name(name).ok_or_else(|| format!("there is no aim {name}"))
 }
 
-fn sabotage(name: &str) -> Result<Sabotage, String> {
-    Sabotage::from_name(name).ok_or_else(|| format!("there is no sabotage {name}"))
-}
-
 thread_local! {
     /// The simulation at work, for the report of a panic: release builds abort.
     static REPLAY: RefCell<String> = const { RefCell::new(String::new()) };
@@ -245,10 +238,10 @@ thread_local! {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let standard = std::panic::take_hook();
+    let (standard, flags) = (std::panic::take_hook(), mutant_flags(&arguments));
     std::panic::set_hook(Box::new(move |panic| {
         standard(panic);
-        REPLAY.with_borrow(|replay| eprintln!("replay: {replay}"));
+        REPLAY.with_borrow(|replay| eprintln!("replay: {replay}{flags}"));
     }));
     match arguments.seed {
         Some(seed) => run_one(&arguments, seed),
@@ -363,6 +356,16 @@ fn verdict(arguments: &Arguments, options: &Options, report: &Report) -> ExitCod
         return ExitCode::SUCCESS;
     };
     eprintln!("{violation}");
+    let flags = mutant_flags(arguments);
+    eprintln!("replay: {}{flags}", replay_command(options));
+    ExitCode::FAILURE
+}
+
+/// The flags that break the node on purpose, which a replay needs too.
+fn mutant_flags(arguments: &Arguments) -> String {
+    let sabotage = arguments.sabotage.map_or(String::new(), |sabotage| {
+        format!(" --sabotage {}", <&str>::from(sabotage))
+    });
     let mutation = arguments.mutation.map_or(String::new(), |mutation| {
         format!(" --mutation {}", name_of_mutation(mutation))
     });
@@ -370,11 +373,7 @@ fn verdict(arguments: &Arguments, options: &Options, report: &Report) -> ExitCod
         format!(" --scope-mutation {}", scopes::name_of_mutation(mutation))
     });
     let deaf = if arguments.deaf { " --deaf" } else { "" };
-    eprintln!(
-        "replay: {}{mutation}{scope_mutation}{deaf}",
-        replay_command(options)
-    );
-    ExitCode::FAILURE
+    format!("{sabotage}{mutation}{scope_mutation}{deaf}")
 }
 
 fn write_timeline(path: &Path, timeline: &Timeline) {

@@ -30,7 +30,8 @@ const REFUSALS: [&[u8]; 4] = [
 
 /// Whether the members of this seed forward.
 pub(super) fn is_on(options: &Options) -> bool {
-    options.seed % 8 == 7
+    // A run of all kinds has scopes only in the seeds that leave 4.
+    options.seed % 8 == 7 || options.seed % 64 == 60
 }
 
 fn is_refusal(reply: &Reply) -> bool {

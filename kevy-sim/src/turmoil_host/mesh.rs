@@ -14,7 +14,9 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 /// Ways to break the mesh or the shards on purpose: a check that stays silent under sabotage checks nothing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::EnumString)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, strum::EnumString, strum::IntoStaticStr, strum::VariantNames,
+)]
 #[strum(serialize_all = "kebab-case")]
 pub enum Sabotage {
     /// Of the messages that wait between two shards the last comes first, and sessions do not wait for their pipelines.
