@@ -94,7 +94,7 @@ pub async fn load_with_libraries(
 ) -> Result<(Vec<Keyspace>, Vec<RequestBuffer>), DirectoryFault> {
     let layout = read_layout(disk).await?;
     let layout = layout.ok_or_else(|| DirectoryFault::Missing(LAYOUT_FILE.to_owned()))?;
-    let loaded = load(disk, layout, opener).await?;
+    let loaded = load(disk, layout, opener, |_, _| {}).await?;
     Ok((loaded.keyspaces, loaded.libraries))
 }
 
@@ -241,10 +241,12 @@ struct Loaded {
     libraries: Vec<RequestBuffer>,
 }
 
+/// Calls `report` with a shard's number and the keys that are loaded of it so far.
 async fn load(
     disk: &mut impl Disk,
     layout: Layout,
     opener: &Opener,
+    mut report: impl FnMut(usize, usize),
 ) -> Result<Loaded, DirectoryFault> {
     let images = read_checkpoint(disk, layout).await?;
     let end_of = |index: usize| {
@@ -275,7 +277,8 @@ async fn load(
         keyspace.set_expiry_mode(ExpiryMode::Ignore);
         loader.begin_load(&judgement);
         let target = Some((&mut keyspace, opener.now));
-        loaded.libraries = run_pass(disk, loader, end_of(index), target, |_, _| {}).await?;
+        let report = |_, keys| report(index, keys);
+        loaded.libraries = run_pass(disk, loader, end_of(index), target, report).await?;
         loaded.keyspaces.push(keyspace);
     }
     Ok(loaded)
@@ -337,6 +340,9 @@ pub async fn run_pass(
 
 // ---- re-homing -------------------------------------------------------------------------------------------------------
 
+/// After so many keys, read or written, the progress is logged.
+const KEYS_PER_REPORT: usize = 250_000;
+
 async fn rehome(
     disk: &mut impl Disk,
     old: Layout,
@@ -351,18 +357,34 @@ async fn rehome(
         old.shards,
         layout.shards
     );
-    let loaded = load(disk, old, opener).await?;
+    let mut reported = None;
+    let report = |shard: usize, keys: usize| {
+        let step = Some((shard, keys / KEYS_PER_REPORT));
+        if std::mem::replace(&mut reported, step) != step {
+            let (shard, count) = (shard + 1, old.shards);
+            tracing::info!("Redistributing: reading shard {shard} of {count}, {keys} keys so far");
+        }
+    };
+    let loaded = load(disk, old, opener, report).await?;
+    let total: usize = loaded.keyspaces.iter().map(Keyspace::len).sum();
+    let mut written = 0;
     let mut writer = DirectoryWriter::with_layout(layout, &loaded.libraries, opener.run);
     for mut keyspace in loaded.keyspaces {
         for (database, key) in keyspace.keys_where(|_, _| true) {
             keyspace.select(database);
             if let Some(entry) = keyspace.take(&key) {
                 writer.put(disk, &entry).await?;
+                written += 1;
+                if written % KEYS_PER_REPORT == 0 {
+                    let percent = written * 100 / total;
+                    tracing::info!("Redistributing: wrote {written} of {total} keys ({percent}%)");
+                }
             }
         }
     }
     writer.finish(disk).await?;
     set_aside(disk, layout, opener.now).await?;
+    tracing::info!("Redistributed {written} keys to {} shards", layout.shards);
     Ok(layout)
 }
 
