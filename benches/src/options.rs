@@ -24,7 +24,7 @@ use crate::workload::{Command, Fsync, Workload};
 #[command(
     name = "perfgate",
     version,
-    after_help = "docs/PERFGATE.md has the acceptance commands."
+    after_help = "docs/PERFGATE.md has examples and gates."
 )]
 #[allow(
     clippy::struct_excessive_bools,

@@ -1,12 +1,9 @@
 //! `kevy backup`: an RDB file of one moment, from a running server. It asks as `redis-cli --rdb` does.
 
+use crate::endpoint::{Connection, Endpoint, call, unexpected};
 use crate::export::{Target, write_new_file};
 use crate::transfer::{STANDARD_STREAM, TransferError, say};
-use bytes::BytesMut;
-use kevy_proto::resp::{Encoder, RespVersion};
-use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
-use std::os::unix::net::UnixStream;
+use std::io::{self, BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -15,8 +12,6 @@ use std::time::Duration;
 const PIECE_BYTES: usize = 1 << 20;
 /// The length of the mark that ends the file.
 const MARK_BYTES: usize = 40;
-/// The longest line that is taken for a reply.
-const LINE_BYTES: u64 = 4096;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the server may send nothing.
 const READ_TIMEOUT: Duration = Duration::from_mins(1);
@@ -27,23 +22,12 @@ pub(crate) struct Backup {
     /// The RDB file to make; it must not exist. A name that ends in .gz is compressed, and - is standard output
     #[arg(long, value_name = "FILE")]
     rdb: PathBuf,
-    /// The server's host
-    #[arg(long, default_value = "127.0.0.1")]
-    host: String,
-    /// The server's port
-    #[arg(long, default_value_t = 6004)]
-    port: u16,
-    /// The server's Unix socket, in place of host and port
-    #[arg(long, value_name = "PATH", conflicts_with_all = ["host", "port"])]
-    unixsocket: Option<PathBuf>,
+    #[command(flatten)]
+    server: Endpoint,
     /// Who is to load the file. It matters only if fields of hashes expire, which each writes in its own way
     #[arg(long, value_enum, default_value_t)]
     target: Target,
 }
-
-trait Connection: Read + Write {}
-
-impl<T: Read + Write> Connection for T {}
 
 impl Backup {
     /// Takes the backup; exit code 1 if it fails.
@@ -72,13 +56,11 @@ impl Backup {
     /// Writes the file to `out`, and returns its size.
     fn receive(&self, out: &mut dyn Write) -> Result<u64, TransferError> {
         let fault = |error| TransferError::Server {
-            address: match &self.unixsocket {
-                Some(path) => path.display().to_string(),
-                None => format!("{}:{}", self.host, self.port),
-            },
+            address: self.server.to_string(),
             error,
         };
-        let mut server = BufReader::with_capacity(PIECE_BYTES, self.connect().map_err(fault)?);
+        let connection = self.server.connect(CONNECT_TIMEOUT, READ_TIMEOUT);
+        let mut server = BufReader::with_capacity(PIECE_BYTES, connection.map_err(fault)?);
         let mark = ask(&mut server, self.target).map_err(fault)?;
         // The server closes the connection behind the mark, so the last bytes are held back until then.
         let (mut held, mut bytes) = (Vec::new(), 0);
@@ -99,22 +81,6 @@ impl Backup {
         out.flush().map_err(TransferError::writing(&self.rdb))?;
         Ok(bytes)
     }
-
-    fn connect(&self) -> io::Result<Box<dyn Connection>> {
-        if let Some(path) = &self.unixsocket {
-            let stream = UnixStream::connect(path)?;
-            stream.set_read_timeout(Some(READ_TIMEOUT))?;
-            return Ok(Box::new(stream));
-        }
-        let mut connected = Err(io::Error::other("the host has no address"));
-        for address in (&*self.host, self.port).to_socket_addrs()? {
-            connected =
-                connected.or_else(|_| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT));
-        }
-        let stream = connected?;
-        stream.set_read_timeout(Some(READ_TIMEOUT))?;
-        Ok(Box::new(stream))
-    }
 }
 
 /// Asks for the file, and returns the mark that will end it.
@@ -132,27 +98,4 @@ fn ask(server: &mut BufReader<impl Connection>, target: Target) -> io::Result<Ve
         .strip_prefix(b"$EOF:")
         .filter(|mark| mark.len() == MARK_BYTES);
     mark.map(<[u8]>::to_vec).ok_or_else(|| unexpected(&line))
-}
-
-/// Sends a request, and returns the first line of its reply.
-fn call(server: &mut BufReader<impl Connection>, words: &[&str]) -> io::Result<Vec<u8>> {
-    let mut request = BytesMut::new();
-    let mut encoder = Encoder::new(&mut request, RespVersion::V2);
-    encoder.array(words.len());
-    words.iter().for_each(|word| encoder.bulk(word.as_bytes()));
-    server.get_mut().write_all(&request)?;
-    let (mut line, mut limited) = (Vec::new(), server.take(LINE_BYTES));
-    // Redis sends empty lines while it prepares.
-    while line.trim_ascii().is_empty() {
-        if limited.read_until(b'\n', &mut line)? == 0 {
-            return Err(io::Error::other("the server has sent no reply"));
-        }
-    }
-    Ok(line.trim_ascii().to_vec())
-}
-
-fn unexpected(line: &[u8]) -> io::Error {
-    let text = String::from_utf8_lossy(line.strip_prefix(b"-").unwrap_or(line));
-    let text = text.replace(char::is_control, "?");
-    io::Error::other(format!("the server replied: {text}"))
 }

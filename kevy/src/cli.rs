@@ -3,11 +3,13 @@
 //! clap's own errors and faults both exit with 2.
 
 mod flags;
+mod manual;
 
 use crate::backup::Backup;
 use crate::check::Check;
 use crate::export::Export;
 use crate::import::Import;
+use crate::top::Top;
 use clap::{Parser, Subcommand};
 use flags::{DirectiveFlags, join_values};
 use kevy_engine::glob;
@@ -30,6 +32,8 @@ pub(crate) enum Task {
     Backup(Backup),
     /// Look through a data directory.
     Check(Check),
+    /// Show running servers in the terminal.
+    Top(Top),
     /// Everything asked for is done, or faults were reported.
     Leave(ExitCode),
 }
@@ -65,6 +69,18 @@ enum Subtask {
     Backup(Backup),
     /// Look through the data directory of a stopped server: exit code 0 if it is whole, 1 if not
     Check(Check),
+    /// Show the shards of a running server and the members of its group, live
+    Top(Top),
+    /// Print completions for a shell
+    Completions {
+        /// The shell that is to read them
+        shell: clap_complete::Shell,
+    },
+    /// Write the manual pages, kevy.1 and one for each subcommand
+    Man {
+        /// An existing directory
+        dir: PathBuf,
+    },
 }
 
 const AFTER_HELP: &str = "Every setting has a flag, a key in kevy.toml and a variable KEVY_*: docs/CONFIGURATION.md. \
@@ -85,16 +101,15 @@ pub(crate) fn task() -> Task {
     let file = line.file.or(line.config);
     let is_plain = file.is_none() && line.directives.0.is_empty();
     let checked = match line.command {
-        Some(Subtask::Import(_) | Subtask::Export(_) | Subtask::Backup(_) | Subtask::Check(_))
-            if !is_plain =>
-        {
-            return Task::Leave(misplaced_flags());
-        }
+        Some(Subtask::CheckConfig { path }) => Some(path),
+        Some(_) if !is_plain => return Task::Leave(misplaced_flags()),
+        Some(Subtask::Top(top)) => return Task::Top(top),
+        Some(Subtask::Completions { shell }) => return Task::Leave(manual::completions(shell)),
+        Some(Subtask::Man { dir }) => return Task::Leave(manual::pages(&dir)),
         Some(Subtask::Import(import)) => return Task::Import(import),
         Some(Subtask::Export(export)) => return Task::Export(export),
         Some(Subtask::Backup(backup)) => return Task::Backup(backup),
         Some(Subtask::Check(check)) => return Task::Check(check),
-        Some(Subtask::CheckConfig { path }) => Some(path),
         None => None,
     };
     let only_check = checked.is_some();
@@ -124,7 +139,7 @@ fn parse(words: impl IntoIterator<Item = OsString>) -> Result<CommandLine, clap:
 /// Flags of a server stand before a subcommand that starts none: they would do nothing.
 fn misplaced_flags() -> ExitCode {
     eprintln!(
-        "kevy: backup, check, import and export take their flags after the subcommand, and no server flags"
+        "kevy: subcommands other than check-config take their flags after the subcommand, and no server flags"
     );
     ExitCode::from(EXIT_FAULTS)
 }

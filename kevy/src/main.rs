@@ -5,12 +5,16 @@
 mod backup;
 mod check;
 mod cli;
+mod endpoint;
 mod export;
 mod glommio_host;
 mod import;
+mod info;
 mod memory;
+mod metrics;
 mod server;
 mod startup;
+mod top;
 mod transfer;
 
 use cli::Task;
@@ -25,6 +29,7 @@ fn main() -> ExitCode {
         Task::Import(import) => import.run(),
         Task::Export(export) => export.run(),
         Task::Backup(backup) => backup.run(),
+        Task::Top(top) => top.run(),
         Task::Check(check) => check.run(),
         Task::Leave(code) => code,
     }

@@ -9,6 +9,7 @@ use crate::glommio_host::runtime::{Running, Runtime};
 use crate::glommio_host::{GlommioHost, HostParts, probe};
 use crate::import::{Preload, load_at_start};
 use crate::memory::BackgroundReclaimer;
+use crate::metrics::{self, Board};
 use crate::startup::cores::Plan;
 use crate::startup::ports::{self, ListenersByShard};
 use crate::startup::server_directory::ServerDirectory;
@@ -77,6 +78,7 @@ fn serve(mut settings: Settings, startup: Startup, process: Process) -> Result<(
         .map_err(StartError::while_doing("start a thread"))?;
     let directory = ServerDirectory::new(Path::new(&settings.server.dir), &startup.dbfilename);
     let common = Common {
+        board: startup.metrics_listen.map(metrics::serve).transpose()?,
         directory: Arc::new(directory),
         startup,
         process,
@@ -114,10 +116,14 @@ struct Common {
     startup: Startup,
     process: Process,
     reclaimer: BackgroundReclaimer,
+    board: Option<Board>,
 }
 
 /// Serves from the locked directory until the shards stop. They may ask to be started again.
 fn open_and_run(mut settings: Settings, common: &Common) -> Result<Option<Restart>, StartError> {
+    if let Some(board) = &common.board {
+        board.reset(settings.server.threads);
+    }
     limit_clients(&mut settings)?;
     let listeners = ports::bind(&ports::without_missing(
         &settings,
@@ -322,6 +328,7 @@ struct Seat {
     shutdown_timeout: u64,
     databases: u32,
     credentials: Credentials,
+    board: Option<Board>,
 }
 
 fn seats(
@@ -380,6 +387,7 @@ fn seats(
             shutdown_timeout: common.startup.shutdown_timeout,
             databases: common.startup.databases,
             credentials: common.startup.credentials.clone(),
+            board: common.board.clone(),
         });
     }
     seats
@@ -408,6 +416,9 @@ impl Seat {
         shard.set_credentials(self.credentials);
         shard.set_reclaimer(Box::new(self.reclaimer));
         shard.set_data_directory(self.directory, self.stops_writes);
+        if let Some(board) = self.board {
+            shard.report_to(Box::new(board));
+        }
         let preloaded = self
             .preload
             .into_iter()

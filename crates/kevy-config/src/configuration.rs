@@ -6,9 +6,9 @@ use super::file::integer_text;
 use super::kind::toml_string;
 use super::redis::is_redis_conf;
 use super::sources::{ConfigFile, Draft, Inputs};
-use super::{Settings, saving, shutdown_timeout};
+use super::{Settings, metrics, saving, shutdown_timeout};
 use core::fmt::Write as _;
-use core::net::IpAddr;
+use core::net::{IpAddr, SocketAddr};
 use kevy_proto::log::MAX_DATABASES;
 use toml::de::DeValue;
 
@@ -57,6 +57,8 @@ pub struct Startup {
     pub dbfilename: String,
     /// The first value of `stop-writes-on-bgsave-error`.
     pub stop_writes_on_bgsave_error: bool,
+    /// Where metrics and probes are served over HTTP, if anywhere.
+    pub metrics_listen: Option<SocketAddr>,
 }
 
 impl Default for Startup {
@@ -69,6 +71,7 @@ impl Default for Startup {
             credentials: Credentials::default(),
             dbfilename: saving::DEFAULT_FILE.into(),
             stop_writes_on_bgsave_error: true,
+            metrics_listen: None,
         }
     }
 }
@@ -144,6 +147,10 @@ impl Configuration {
                 let _ = writeln!(text, "{REDIS_FILES_KEY} = [{}]", names.join(", "));
             }
         }
+        if let Some(address) = startup.metrics_listen {
+            let (section, key) = (metrics::SECTION, metrics::KEY);
+            let _ = writeln!(text, "\n[{section}]\n{key} = \"{address}\"");
+        }
         text
     }
 
@@ -172,6 +179,9 @@ impl Draft {
             ("server", shutdown_timeout::KEY) => {
                 let text = integer_text(value);
                 self.set_shutdown_timeout(text.as_deref().unwrap_or(value.type_str()), origin);
+            }
+            (metrics::SECTION, metrics::KEY) => {
+                self.set_metrics_listen(value.as_str().unwrap_or(value.type_str()), origin);
             }
             ("server", "databases") => {
                 let text = integer_text(value);

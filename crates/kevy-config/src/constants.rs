@@ -60,7 +60,7 @@ pub const CONSTANTS: [Constant; 12] = [
         name: "supervised",
         value: "no",
         live: Live::Immutable,
-        about: "No supervisor is told anything.",
+        about: "It has no effect: systemd is notified whenever it sets `NOTIFY_SOCKET`.",
         ..CONSTANT
     },
     Constant {

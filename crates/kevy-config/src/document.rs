@@ -44,7 +44,7 @@ pub fn example_toml() -> String {
             let _ = writeln!(text, "# {} = {value}{unset}", row.key);
         }
     }
-    text
+    text + EXAMPLE_METRICS
 }
 
 impl Settings {
@@ -122,6 +122,11 @@ const CONSTANTS_HEAD: &str = "
 `databases` (`[server] databases`, `--databases`, `KEVY_DATABASES`) sets how many numbered databases clients may name: 16 by default, at most
 1,048,576. A database without keys takes no memory. Give all members of a group the same number.
 
+## Metrics
+
+`[metrics] listen` (`--metrics-listen`, `KEVY_METRICS_LISTEN`, `metrics-listen` in a `redis.conf`) is the IP address and port at which kevy serves
+[Prometheus metrics and probes](MONITORING.md) over HTTP, such as `127.0.0.1:9121`. It is off by default, and a change needs a restart.
+
 ## Stopping
 
 `shutdown-timeout` (`[server] shutdown_timeout`) bounds for how many seconds a primary waits for its replicas when it is
@@ -147,6 +152,15 @@ const EXAMPLE_HEAD: &str = "\
 # Every setting of kevy with its default. Copy this file to kevy.toml and uncomment what you change.
 # The command line and the environment override it; docs/CONFIGURATION.md says how. `kevy check-config` checks it.
 # Generated from the table of directives; `KEVY_BLESS=1 cargo test -p kevy` rewrites it.
+";
+
+const EXAMPLE_METRICS: &str = "
+[metrics]
+# Prometheus metrics and probes over HTTP.
+
+# The address of /metrics, /healthz, /readyz and /primary.
+# Give an IP address and a port.
+# listen = \"127.0.0.1:9121\"  # unset by default
 ";
 
 /// Width of the example's comments, in characters.

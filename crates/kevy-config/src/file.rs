@@ -3,6 +3,7 @@
 use super::directive::{Directive, SECTIONS, directives};
 use super::fault::{Origin, nearest, plain};
 use super::kind::Kind;
+use super::metrics;
 use super::sources::{ConfigFile, Draft, key_of};
 use core::ops::Range;
 use std::collections::BTreeSet;
@@ -34,7 +35,7 @@ impl Draft {
 
     fn read_top(&mut self, key: &Key<'_>, value: &DeValue<'_>, lines: &Lines<'_>) {
         let (line, name) = (lines.number(key.span()), key.get_ref());
-        let is_section = SECTIONS.iter().any(|(section, _)| section == name);
+        let is_section = sections().any(|section| section == name);
         match value {
             DeValue::Table(entries) if is_section => self.read_section(name, entries, lines),
             _ if lines.broken.contains(&line) => {}
@@ -76,8 +77,7 @@ impl Draft {
     }
 
     fn unknown_section(&mut self, section: &str, origin: Origin) {
-        let known = SECTIONS.iter().map(|(name, _)| *name);
-        let near = nearest(section, known).map(|near| format!("did you mean [{near}]?"));
+        let near = nearest(section, sections()).map(|near| format!("did you mean [{near}]?"));
         let problem = format!("unknown section [{}]", plain(section));
         self.fault(origin, problem, near.unwrap_or_else(list_of_sections));
     }
@@ -96,13 +96,15 @@ impl Draft {
     fn unknown_key(&mut self, section: &str, key: &str, origin: Origin) {
         let problem = format!("unknown key [{section}] {}", plain(key));
         let here = directives().filter(|row| row.section == section);
+        let here = here.map(|row| row.key);
+        let here = here.chain((section == metrics::SECTION).then_some(metrics::KEY));
         let elsewhere = directives().find(|row| row.key == key);
         let advice = if let Some(row) = elsewhere {
             format!("{} belongs below [{}]", row.key, row.section)
-        } else if let Some(near) = nearest(key, here.clone().map(|row| row.key)) {
+        } else if let Some(near) = nearest(key, here.clone()) {
             format!("did you mean {near}?")
         } else {
-            let keys: Vec<&str> = here.map(|row| row.key).collect();
+            let keys: Vec<&str> = here.collect();
             format!("the keys of [{section}] are {}", keys.join(", "))
         };
         self.fault(origin, problem, advice);
@@ -111,8 +113,13 @@ impl Draft {
 
 type Key<'a> = toml::Spanned<std::borrow::Cow<'a, str>>;
 
+fn sections() -> impl Iterator<Item = &'static str> + Clone {
+    let of_settings = SECTIONS.into_iter().map(|(name, _)| name);
+    of_settings.chain([metrics::SECTION])
+}
+
 fn list_of_sections() -> String {
-    let sections = SECTIONS.map(|(name, _)| format!("[{name}]"));
+    let sections: Vec<String> = sections().map(|name| format!("[{name}]")).collect();
     format!("the sections are {}", sections.join(", "))
 }
 

@@ -58,6 +58,7 @@ mod file;
 pub mod kind;
 pub mod live;
 mod membership;
+pub mod metrics;
 pub mod monitoring;
 mod notification;
 #[doc(hidden)]

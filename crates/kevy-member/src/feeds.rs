@@ -211,6 +211,12 @@ impl Feed {
         std::mem::replace(&mut self.acks, acks) != self.acks
     }
 
+    /// How many records the slowest connected follower lacks.
+    pub(crate) fn lag(&self) -> u64 {
+        self.slowest
+            .map_or(0, |offset| self.end.saturating_sub(offset))
+    }
+
     pub(crate) fn set_slowest(&mut self, offset: Option<u64>) {
         self.slowest = offset;
     }

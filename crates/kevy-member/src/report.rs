@@ -220,6 +220,7 @@ impl Member {
         };
         let files: Vec<_> = saved().map(|saved| saved.file.as_str()).collect();
         let copy = unscoped.and_then(|scope| self.copy_state(&self.scopes[scope.index()]));
+        let lags = self.scopes.iter().map(|of| cx.feeds.lock(of.index).lag());
         let mut fields = vec![
             ("scopes", named().count().to_string()),
             ("scopes_open", open.count().to_string()),
@@ -230,6 +231,7 @@ impl Member {
             ),
             ("scopes_primary_copy", copy.unwrap_or_default().into()),
             ("scope_followers", followers.collect::<Vec<_>>().join(",")),
+            ("scope_follower_lag", lags.sum::<u64>().to_string()),
             (
                 "scope_unreplicated_keys",
                 saved().map(|saved| saved.keys).sum::<u64>().to_string(),

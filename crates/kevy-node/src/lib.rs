@@ -43,6 +43,12 @@ pub mod stats {
     pub use crate::metrics::stats::*;
 }
 
+/// What the shards tell a host that serves metrics and probes.
+#[doc(hidden)]
+pub mod reporting {
+    pub use crate::shard::reporting::{Durations, Health, Receiver};
+}
+
 /// Limits of clients that wait for keys.
 pub mod blocking {
     pub use crate::exec::AWAITED_KEYS_PER_CONNECTION;

@@ -38,6 +38,7 @@ impl Args for DirectiveFlags {
                 argument(name).help("The password of the Redis or Valkey that is followed")
             }
             "masteruser" => argument(name).help("The user for that password").overrides_with(name),
+            "metrics-listen" => argument(name).value_name("ADDRESS:PORT").help("Serve Prometheus metrics and probes over HTTP there").overrides_with(name),
             "databases" => argument(name).help("How many numbered databases there are [default: 16]").overrides_with(name),
             "dbfilename" => argument(name).help("The RDB file that a first start loads, and a server without the log saves [default: dump.rdb]").overrides_with(name),
             _ => argument(name).hide(true).overrides_with(name),

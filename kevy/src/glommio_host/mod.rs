@@ -13,7 +13,7 @@ pub(crate) mod clock;
 pub(crate) mod connecting;
 pub(crate) mod contention;
 mod count;
-mod descriptors;
+pub(crate) mod descriptors;
 pub(crate) mod disk;
 mod disk_thread;
 pub(crate) mod entropy;

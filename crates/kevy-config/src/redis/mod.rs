@@ -15,7 +15,7 @@ use super::fault::{Origin, nearest, plain, quoted};
 use super::kind::Kind;
 use super::replication::CLIENT_PORT_SCHEME;
 use super::sources::Draft;
-use super::{saving, shutdown_timeout};
+use super::{metrics, saving, shutdown_timeout};
 pub(super) use file::is_redis_conf;
 pub(super) use rewrite::{rewritten, with_text};
 
@@ -58,7 +58,11 @@ pub(super) struct Said {
 pub fn other_names() -> impl Iterator<Item = &'static str> {
     let constants = CONSTANTS.iter().map(|constant| constant.name);
     constants
-        .chain([shutdown_timeout::NAME, saving::STOP_WRITES_NAME])
+        .chain([
+            shutdown_timeout::NAME,
+            saving::STOP_WRITES_NAME,
+            metrics::NAME,
+        ])
         .chain(credentials::NAMES.into_iter().flatten())
         .chain(PROTECTIONS)
         .chain(FILE_NAMES)
@@ -119,6 +123,7 @@ impl Draft {
         match name {
             "replicaof" | "slaveof" => self.follow(value, origin),
             "databases" => self.set_databases(value, origin),
+            metrics::NAME => self.set_metrics_listen(value, origin),
             shutdown_timeout::NAME => self.set_shutdown_timeout(value, origin),
             saving::STOP_WRITES_NAME => match saving::parse_switch(value.as_bytes()) {
                 Some(stops) => self.startup.stop_writes_on_bgsave_error = stops,

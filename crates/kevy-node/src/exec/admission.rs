@@ -292,14 +292,14 @@ impl Shard {
 
     /// Why writes are refused now, if they are.
     #[inline]
-    pub(super) fn write_refusal(&self) -> Option<ErrorReply> {
+    pub(crate) fn write_refusal(&self) -> Option<ErrorReply> {
         self.own_write_refusal()
             .or_else(|| self.stores.admission_elsewhere().writes.clone())
     }
 
     /// Why reads are refused now, if they are.
     #[inline]
-    pub(super) fn read_refusal(&self) -> Option<ErrorReply> {
+    pub(crate) fn read_refusal(&self) -> Option<ErrorReply> {
         self.refusal_of_replication(false)
             .or_else(|| self.refusal_when_stopped())
             .or_else(|| self.stores.admission_elsewhere().reads.clone())

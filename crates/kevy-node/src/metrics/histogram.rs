@@ -38,6 +38,12 @@ impl Histogram {
         self.0.as_ref().map_or(0, |buckets| buckets.len())
     }
 
+    /// How many of them did not exceed `nanos`, to a hundredth of that.
+    pub fn count_up_to(&self, nanos: u64) -> u64 {
+        let buckets = self.0.as_ref();
+        buckets.map_or(0, |buckets| buckets.count_between(0, nanos))
+    }
+
     /// The duration, in nanoseconds, that `percentile` percent of all did not exceed: the end of its bucket. 0 if nothing
     /// was recorded.
     pub fn percentile_nanos(&self, percentile: f64) -> u64 {

@@ -102,6 +102,12 @@ pub struct Stats {
     pub(crate) blocking_keys: (usize, usize),
     /// Filled in for a summary, too.
     pub(crate) databases: Vec<kevy_engine::keyspace::DatabaseSize>,
+    /// How long all turns took together.
+    pub(crate) busy: Duration,
+    /// For how long the oldest write that is not durable has waited, as of the last sample.
+    pub(crate) sync_lag: Duration,
+    /// Where the log ended when it was found to have such a write, and when that was.
+    unsynced: Option<(u64, Instant)>,
     sampled: Sampled,
     /// A bit for each block of `commands` that has changed since the counters were published.
     changed_blocks: u128,
@@ -142,6 +148,9 @@ impl Stats {
             is_stale: true,
             blocking_keys: (0, 0),
             databases: Vec::new(),
+            busy: Duration::ZERO,
+            sync_lag: Duration::ZERO,
+            unsynced: None,
             sampled: Sampled {
                 at: now.monotonic,
                 ..Sampled::default()
@@ -242,6 +251,16 @@ impl Stats {
         };
     }
 
+    /// Takes a sample of a log that is durable up to `stable` and ends at `end`, once a cron.
+    pub(crate) fn sample_log(&mut self, now: Instant, stable: u64, end: u64) {
+        self.unsynced.take_if(|(of, _)| *of <= stable || *of > end);
+        if stable < end {
+            self.unsynced.get_or_insert((end, now));
+        }
+        let since = self.unsynced.map_or(now, |(_, since)| since);
+        self.sync_lag = now.saturating_since(since);
+    }
+
     /// Takes a sample for what `INFO` tells per second, once a cron.
     pub fn sample(&mut self, now: Now, used_bytes: usize) {
         self.peak_bytes = self.peak_bytes.max(used_bytes);
@@ -260,5 +279,29 @@ impl Stats {
             input_bytes: self.input_bytes,
             output_bytes: self.output_bytes,
         };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_sync_lag_grows_until_the_oldest_write_is_durable() {
+        let mut stats = Stats::new(Now::default());
+        let samples = [
+            (0, 0, 0),
+            (0, 5, 0),
+            (0, 9, 1),
+            (4, 9, 2),
+            (5, 9, 0),
+            (5, 9, 1),
+            (9, 9, 0),
+        ];
+        for (second, (stable, end, lag)) in (0..).zip(samples) {
+            let now = Instant::default() + Duration::from_secs(second);
+            stats.sample_log(now, stable, end);
+            assert_eq!(stats.sync_lag, Duration::from_secs(lag), "second {second}");
+        }
     }
 }

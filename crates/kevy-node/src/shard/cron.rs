@@ -40,7 +40,11 @@ impl Shard {
         self.note_key_count(keys);
         self.metrics.stats().sample(self.env.now(), used_bytes);
         self.with_log(|log, env, stores, _| log.want_snapshot_if_due(env, stores));
+        let ends = self.durability.log().map(|log| (log.stable(), log.end()));
+        let ((stable, end), now) = (ends.unwrap_or_default(), self.env.now().monotonic);
+        self.metrics.stats().sample_log(now, stable, end);
         self.metrics.stats().mark_stale();
+        self.report();
         self.stores.release();
     }
 

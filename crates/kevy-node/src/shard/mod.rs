@@ -20,6 +20,7 @@ mod events;
 pub mod host;
 mod keeper;
 mod memory;
+pub(crate) mod reporting;
 mod roles;
 mod shutdown;
 
@@ -96,6 +97,7 @@ struct Lifecycle {
     stop_flags: StopFlags,
     /// On shard 0: what the shared view of the group was made of.
     group_status: Status,
+    reporting: Option<reporting::Reporting>,
 }
 
 impl Shard {
@@ -213,6 +215,7 @@ impl Shard {
         let took = self.env.clock().saturating_since(self.env.now().monotonic);
         let stats = self.metrics.stats();
         stats.longest_turn = stats.longest_turn.max(took);
+        stats.busy += took;
         if let Some(log) = self.durability.log_mut() {
             log.note_turn(took);
         }

@@ -5,6 +5,7 @@ mod persistence;
 mod redis_link;
 mod replication;
 mod resources;
+mod topology;
 
 use super::{Answered, Outcome};
 use crate::clients::{Session, Topic};
@@ -15,6 +16,7 @@ use crate::shard::Shard;
 use bytes::BytesMut;
 use figures::{command_stats, error_stats, latency_stats};
 use kevy_proto::REDIS_VERSION;
+use kevy_proto::ids::ShardId;
 use kevy_proto::resp::Args;
 use persistence::persistence;
 use replication::replication;
@@ -26,7 +28,7 @@ use std::fmt::Write;
 type Section = fn(&Shard, &Total) -> String;
 
 /// Name, whether it is shown without being asked for, and what it says.
-const SECTIONS: [(&str, bool, Section); 13] = [
+const SECTIONS: [(&str, bool, Section); 15] = [
     ("server", true, server),
     ("clients", true, clients),
     ("memory", true, memory),
@@ -40,6 +42,8 @@ const SECTIONS: [(&str, bool, Section); 13] = [
     ("latencystats", false, latency_stats),
     ("cluster", true, cluster),
     ("keyspace", true, keyspace),
+    ("shards", false, topology::shards),
+    ("members", false, topology::members),
 ];
 
 /// Those of the Sentinel port.
@@ -93,6 +97,25 @@ pub(super) fn info(
         reply.verbatim(b"txt", sections.join("\r\n").as_bytes());
     });
     Ok(Outcome::Ask(Query::Summary { histograms }, finish))
+}
+
+impl Shard {
+    /// All sections, of what the shards have last published; none before all have. The own store is latched.
+    pub(crate) fn published_info(&self) -> Option<String> {
+        let summaries = (0..self.shards()).map(ShardId).map(|id| {
+            if id == self.env.id() {
+                Some(self.counters())
+            } else {
+                self.shared.summary(id).lock().clone()
+            }
+        });
+        let total = Total {
+            summaries: summaries.collect::<Option<_>>()?,
+            is_for_sentinel: false,
+        };
+        let sections = SECTIONS.iter().map(|(_, _, section)| section(self, &total));
+        Some(sections.collect())
+    }
 }
 
 /// The shards' summaries, added up where adding makes sense.
@@ -155,7 +178,8 @@ fn lines(fields: &[(&str, String)]) -> String {
     fields
         .iter()
         .fold(String::new(), |mut text, (name, value)| {
-            let _ = write!(text, "{name}:{value}\r\n");
+            // Some values hold text of users or of other servers.
+            let _ = write!(text, "{name}:{}\r\n", value.replace(['\r', '\n'], " "));
             text
         })
 }

@@ -31,9 +31,11 @@ pub(super) fn command_stats(shard: &Shard, total: &Total) -> String {
 
 /// Errors by their codes.
 pub(super) fn error_stats(_: &Shard, total: &Total) -> String {
-    let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
+    let mut counts: BTreeMap<String, u64> = BTreeMap::new();
     let errors = total.summaries.iter().flat_map(|s| &s.stats.errors);
     for (code, count) in errors {
+        // A script chooses its code. Redis replaces the same characters.
+        let code = code.replace(['#', ':', '\r', '\n'], "_");
         *counts.entry(code).or_default() += count;
     }
     let mut text = "# Errorstats\r\n".to_owned();

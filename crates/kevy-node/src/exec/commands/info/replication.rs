@@ -1,6 +1,6 @@
 //! `INFO replication`: Redis's fields; offsets count entries and are added up over the shards.
 
-use super::{Total, redis_link, section};
+use super::{Total, lines, redis_link, section};
 use crate::exec::commands::replication::replicas_together;
 use crate::replication::{RedisReport, ReplicationReport, Standing};
 use crate::shard::Shard;
@@ -21,8 +21,7 @@ pub(super) fn replication(shard: &Shard, total: &Total) -> String {
     };
     for (name, value) in common(shard, &reports) {
         let value = of_link(redis.as_ref(), name, value);
-        // Writing to a string cannot fail.
-        let _ = write!(text, "{name}:{value}\r\n");
+        text += &lines(&[(name, value)]);
     }
     text
 }
@@ -42,13 +41,9 @@ fn of_primary(shard: &Shard, reports: &[ReplicationReport]) -> String {
     }
     for (at, replica) in replicas.values().enumerate() {
         let (host, port) = &replica.address;
-        let _ = write!(
-            text,
-            "slave{at}:ip={host},port={port},state={},offset={},lag={}\r\n",
-            replica.state,
-            replica.offset,
-            replica.lag.as_secs()
-        );
+        let (state, offset, lag) = (replica.state, replica.offset, replica.lag.as_secs());
+        let row = format!("ip={host},port={port},state={state},offset={offset},lag={lag}");
+        text += &lines(&[(&format!("slave{at}"), row)]);
     }
     text
 }

@@ -1,0 +1,52 @@
+//! `INFO shards` and `INFO members`, which Redis does not have.
+
+use super::{Total, section};
+use crate::group::Group;
+use crate::shard::Shard;
+use std::fmt::Write;
+
+/// A line for each shard. Commands count where they ran, keys where they are stored.
+pub(super) fn shards(_: &Shard, total: &Total) -> String {
+    let mut text = section("Shards", &[]);
+    for (index, summary) in total.summaries.iter().enumerate() {
+        let (stats, log) = (&summary.stats, summary.persistence.as_ref());
+        let fields = [
+            ("busy_usec", stats.busy.as_micros() as u64),
+            ("longest_turn_usec", stats.longest_turn.as_micros() as u64),
+            ("commands", stats.commands_processed),
+            ("cross_shard", stats.transactions),
+            ("latch_conflicts", stats.locks_refused),
+            ("clients", summary.clients as u64),
+            ("keys", summary.keys as u64),
+            ("dataset_bytes", summary.keyspace_bytes as u64),
+            ("unsynced_bytes", log.map_or(0, |log| log.held_bytes)),
+            ("sync_lag_ms", stats.sync_lag.as_millis() as u64),
+        ];
+        let fields = fields.map(|(name, number)| format!("{name}={number}"));
+        let _ = write!(text, "shard{index}:{}\r\n", fields.join(","));
+    }
+    text
+}
+
+/// A line for each member of `[cluster] peers`, as this one sees it.
+pub(super) fn members(shard: &Shard, _: &Total) -> String {
+    let mut text = section("Members", &[]);
+    let Some(view) = shard.shared.group.as_ref().map(Group::view) else {
+        return text;
+    };
+    let _ = write!(text, "members_epoch:{}\r\n", view.epoch());
+    for (index, member) in view.members().iter().enumerate() {
+        let is_primary = view.primary().is_some_and(|of| of.id == member.id);
+        let _ = write!(
+            text,
+            "member{index}:id={},address={},myself={},up={},primary={},embedded={}\r\n",
+            member.id,
+            member.address(),
+            u8::from(member.id == view.own().id),
+            u8::from(member.is_up),
+            u8::from(is_primary),
+            u8::from(member.is_embedded),
+        );
+    }
+    text
+}

@@ -1,0 +1,137 @@
+//! What a shard tells a host that serves metrics and probes. It reports by itself, so a scrape takes no turn and no connection,
+//! and is answered also while the shard is stuck.
+
+use super::Shard;
+use crate::metrics::Histogram;
+use crate::replication::Standing;
+use kevy_proto::ids::ShardId;
+use kevy_proto::time::Instant;
+use std::fmt::Debug;
+use std::time::Duration;
+
+/// How often figures are reported.
+const FIGURES_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Gets the reports of all shards, each on the shard's thread. It must not wait.
+pub trait Receiver: Debug + Send {
+    /// Called in every cron.
+    fn health(&self, shard: ShardId, health: Health);
+
+    /// How long the commands of a shard have taken.
+    fn durations(&self, shard: ShardId, durations: Vec<Durations>);
+
+    /// The text of `INFO` for the process, from shard 0.
+    fn info(&self, text: String);
+}
+
+/// Whether clients can use a shard.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Health {
+    /// Why it should get no clients, if it should not.
+    pub not_ready: Option<String>,
+    /// Why it is not a primary that accepts writes, if it is not.
+    pub not_primary: Option<String>,
+}
+
+/// How long the calls of one command took.
+#[derive(Clone, Debug)]
+pub struct Durations {
+    /// As in `INFO commandstats`.
+    pub command: &'static str,
+    /// Each of them.
+    pub histogram: Histogram,
+    /// All together.
+    pub total: Duration,
+}
+
+#[derive(Debug)]
+pub(super) struct Reporting {
+    receiver: Box<dyn Receiver>,
+    figures_due: Instant,
+    /// It has been a primary or has followed one. It stays ready through a failover, since it still answers reads.
+    has_joined: bool,
+}
+
+impl Shard {
+    /// Has the shard report to `receiver` from now on.
+    #[doc(hidden)]
+    pub fn report_to(&mut self, receiver: Box<dyn Receiver>) {
+        self.lifecycle.reporting = Some(Reporting {
+            receiver,
+            figures_due: Instant::default(),
+            has_joined: false,
+        });
+    }
+
+    /// Once a cron, with the own store latched.
+    pub(super) fn report(&mut self) {
+        let Some(mut reporting) = self.lifecycle.reporting.take() else {
+            return;
+        };
+        let (id, now) = (self.env.id(), self.env.now().monotonic);
+        self.stores.refresh_admission();
+        let health = self.health(&mut reporting.has_joined);
+        reporting.receiver.health(id, health);
+        if reporting.figures_due <= now && !self.is_loading() {
+            reporting.figures_due = now + FIGURES_INTERVAL;
+            reporting.receiver.durations(id, self.durations());
+            if id == ShardId(0) {
+                match self.published_info() {
+                    Some(text) => reporting.receiver.info(text),
+                    None => reporting.figures_due = now,
+                }
+            }
+        }
+        self.lifecycle.reporting = Some(reporting);
+    }
+
+    fn health(&self, has_joined: &mut bool) -> Health {
+        let is_stopping = self.is_shutting_down() || self.lifecycle.departure.is_some();
+        if is_stopping || self.is_loading() {
+            let state = if is_stopping { "stopping" } else { "loading" };
+            return Health {
+                not_ready: Some(state.into()),
+                not_primary: Some(state.into()),
+            };
+        }
+        let view = self.shared.group.as_ref().map(crate::group::Group::view);
+        let primary = view.as_ref().map(|view| {
+            let primary = view.primary();
+            primary.map(|member| (member.id, member.id == view.own().id))
+        });
+        let has_synced = match self.standing() {
+            Standing::Alone | Standing::Primary => true,
+            Standing::Replica { link, .. } => link.up && !link.syncing,
+        };
+        *has_joined |= has_synced && primary != Some(None);
+        let not_primary = match primary {
+            Some(None) => Some("no primary is elected".to_owned()),
+            Some(Some((id, false))) => Some(format!("the primary is {id}")),
+            Some(Some((_, true))) | None => self.write_refusal().map(|error| error.to_string()),
+        };
+        let not_ready = self.read_refusal().map(|error| error.to_string());
+        Health {
+            not_ready: not_ready.or_else(|| (!*has_joined).then(|| "waiting for a primary".into())),
+            not_primary,
+        }
+    }
+
+    fn standing(&self) -> Standing {
+        let replication = self.replication.as_ref();
+        let report = replication.map(|replication| replication.report(&self.env, Vec::new()));
+        report.map_or(Standing::Alone, |report| report.standing)
+    }
+
+    fn durations(&self) -> Vec<Durations> {
+        let counted = self.metrics.read_stats().commands.iter();
+        let commands = self.commands.all().iter().zip(counted).enumerate();
+        let durations = commands.filter_map(|(index, (named, counted))| {
+            Some(Durations {
+                command: named.full_name,
+                histogram: self.metrics.histograms().of(index)?.clone(),
+                total: Duration::from_nanos(counted.nanos),
+            })
+        });
+        durations.collect()
+    }
+}

@@ -1,0 +1,97 @@
+//! A running server as the subcommands reach it.
+
+use bytes::BytesMut;
+use kevy_proto::resp::{Encoder, RespVersion};
+use std::fmt;
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{TcpStream, ToSocketAddrs};
+use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// The longest line that is taken for a reply.
+const LINE_BYTES: u64 = 4096;
+
+/// Where a server listens.
+#[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
+pub(crate) struct Endpoint {
+    /// The server's host
+    #[arg(long, default_value = "127.0.0.1")]
+    host: String,
+    /// The server's port
+    #[arg(long, default_value_t = 6004)]
+    port: u16,
+    /// The server's Unix socket, in place of host and port
+    #[arg(long, value_name = "PATH", conflicts_with_all = ["host", "port"])]
+    unixsocket: Option<PathBuf>,
+}
+
+pub(crate) trait Connection: Read + Write + Send {}
+
+impl<T: Read + Write + Send> Connection for T {}
+
+impl Endpoint {
+    /// An IPv6 address may be in brackets.
+    pub(crate) fn tcp(host: &str, port: &str) -> Option<Self> {
+        Some(Self {
+            host: host.trim_matches(['[', ']']).into(),
+            port: port.parse().ok().filter(|port| *port != 0)?,
+            unixsocket: None,
+        })
+    }
+
+    /// The timeouts are those of connecting, and of each read.
+    pub(crate) fn connect(
+        &self,
+        connect_timeout: Duration,
+        read_timeout: Duration,
+    ) -> io::Result<Box<dyn Connection>> {
+        if let Some(path) = &self.unixsocket {
+            let stream = UnixStream::connect(path)?;
+            stream.set_read_timeout(Some(read_timeout))?;
+            return Ok(Box::new(stream));
+        }
+        let mut connected = Err(io::Error::other("the host has no address"));
+        for address in (&*self.host, self.port).to_socket_addrs()? {
+            connected =
+                connected.or_else(|_| TcpStream::connect_timeout(&address, connect_timeout));
+        }
+        let stream = connected?;
+        stream.set_read_timeout(Some(read_timeout))?;
+        Ok(Box::new(stream))
+    }
+}
+
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.unixsocket {
+            Some(path) => write!(f, "{}", path.display()),
+            None if self.host.contains(':') => write!(f, "[{}]:{}", self.host, self.port),
+            None => write!(f, "{}:{}", self.host, self.port),
+        }
+    }
+}
+
+/// Sends a request, and returns the first line of its reply.
+pub(crate) fn call(server: &mut BufReader<impl Connection>, words: &[&str]) -> io::Result<Vec<u8>> {
+    let mut request = BytesMut::new();
+    let mut encoder = Encoder::new(&mut request, RespVersion::V2);
+    encoder.array(words.len());
+    words.iter().for_each(|word| encoder.bulk(word.as_bytes()));
+    server.get_mut().write_all(&request)?;
+    let (mut line, mut limited) = (Vec::new(), server.take(LINE_BYTES));
+    // Redis sends empty lines while it prepares.
+    while line.trim_ascii().is_empty() {
+        if limited.read_until(b'\n', &mut line)? == 0 {
+            return Err(io::Error::other("the server has sent no reply"));
+        }
+    }
+    Ok(line.trim_ascii().to_vec())
+}
+
+/// The error for a reply that begins with this line.
+pub(crate) fn unexpected(line: &[u8]) -> io::Error {
+    let text = String::from_utf8_lossy(line.strip_prefix(b"-").unwrap_or(line));
+    let text = text.replace(char::is_control, "?");
+    io::Error::other(format!("the server replied: {text}"))
+}

@@ -1,0 +1,77 @@
+//! The text of `INFO`, read back: for metrics and for `kevy top`.
+
+use std::collections::BTreeMap;
+
+/// The fields of a reply, or the `name=value` pairs of one field.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Info(BTreeMap<String, String>);
+
+impl Info {
+    /// What is not a field is left out.
+    pub(crate) fn parse(text: &str) -> Self {
+        Self::of_pairs(text.lines().filter(|line| !line.starts_with('#')), ':')
+    }
+
+    fn of_pairs<'a>(pairs: impl Iterator<Item = &'a str>, separator: char) -> Self {
+        let pairs = pairs.filter_map(|pair| pair.split_once(separator));
+        Self(pairs.map(|(name, of)| (name.into(), of.into())).collect())
+    }
+
+    pub(crate) fn text(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str)
+    }
+
+    /// A finite number. Words for a state count as 1 if it is healthy, else as 0.
+    pub(crate) fn number(&self, name: &str) -> Option<f64> {
+        match self.text(name)? {
+            "ok" | "up" | "online" => Some(1.0),
+            "err" | "down" | "wait_bgsave" | "send_bulk" => Some(0.0),
+            text => text.parse().ok().filter(|number: &f64| number.is_finite()),
+        }
+    }
+
+    pub(crate) fn is_set(&self, name: &str) -> bool {
+        self.text(name) == Some("1")
+    }
+
+    /// The fields whose names begin with `prefix`, each with the rest of its name.
+    pub(crate) fn named_rows<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = (&'a str, Self)> {
+        self.0.iter().filter_map(move |(name, row)| {
+            Some((
+                name.strip_prefix(prefix)?,
+                Self::of_pairs(row.split(','), '='),
+            ))
+        })
+    }
+
+    /// The fields `<prefix><number>`, by their numbers.
+    pub(crate) fn rows(&self, prefix: &str) -> BTreeMap<u32, Self> {
+        let rows = self.named_rows(prefix);
+        rows.filter_map(|(number, row)| Some((number.parse().ok()?, row)))
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rows_are_in_the_order_of_their_numbers() {
+        let info = Info::parse("# A:b\r\nshards:2\r\nshard10:keys=1\r\nshard2:id=a=b,keys=7\r\n");
+        let rows = info.rows("shard");
+        let keys: Vec<_> = rows.values().map(|row| row.number("keys")).collect();
+        assert_eq!(keys, [Some(7.0), Some(1.0)]);
+        assert_eq!((rows[&2].text("id"), info.text("# A")), (Some("a=b"), None));
+    }
+
+    #[test]
+    fn states_are_numbers_and_other_words_are_not() {
+        let info = Info::parse("a:ok\nb:down\nc:nan\nd:1.5\ne:x");
+        let numbers = ["a", "b", "c", "d", "e"].map(|name| info.number(name));
+        assert_eq!(numbers, [Some(1.0), Some(0.0), None, Some(1.5), None]);
+    }
+}

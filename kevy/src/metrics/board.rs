@@ -1,0 +1,155 @@
+//! The last reports of the shards, and what the probes conclude from them.
+
+use kevy_node::reporting::{Durations, Health, Receiver};
+use kevy_proto::ids::ShardId;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+/// A shard reports at least once a second. After this long its report does not show that it serves. It is less than a lease, so a
+/// primary that stood still is never shown beside its successor.
+const STALE_AFTER: Duration = Duration::from_secs(3);
+/// After this long a shard is taken to be stuck.
+const STUCK_AFTER: Duration = Duration::from_mins(1);
+
+/// Shared by the shards and the thread that serves. Its lock is held only to exchange or copy reports.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Board(Arc<Mutex<Reports>>);
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Reports {
+    pub(super) shards: Vec<ShardReports>,
+    pub(super) info: Arc<String>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct ShardReports {
+    health: Option<(Instant, Health)>,
+    pub(super) durations: Arc<Vec<Durations>>,
+}
+
+/// The reports at one moment.
+pub(super) struct State {
+    pub(super) reports: Reports,
+    now: Instant,
+}
+
+impl Board {
+    /// So many shards are about to start. Earlier ones have ended.
+    pub(crate) fn reset(&self, shards: u16) {
+        *self.lock() = Reports {
+            shards: vec![ShardReports::default(); shards.into()],
+            info: Arc::default(),
+        };
+    }
+
+    pub(super) fn shards(&self) -> usize {
+        self.lock().shards.len()
+    }
+
+    pub(super) fn state(&self, now: Instant) -> State {
+        let reports = self.lock().clone();
+        State { reports, now }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Reports> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Receiver for Board {
+    fn health(&self, shard: ShardId, health: Health) {
+        self.lock().shards[shard.index()].health = Some((Instant::now(), health));
+    }
+
+    fn durations(&self, shard: ShardId, durations: Vec<Durations>) {
+        self.lock().shards[shard.index()].durations = Arc::new(durations);
+    }
+
+    fn info(&self, text: String) {
+        self.lock().info = Arc::new(text);
+    }
+}
+
+impl State {
+    /// The shards that have reported, each with the time since it last did.
+    pub(super) fn ages(&self) -> impl Iterator<Item = (usize, Duration)> {
+        let shards = self.reports.shards.iter().enumerate();
+        shards.filter_map(|(index, shard)| {
+            let (at, _) = shard.health.as_ref()?;
+            Some((index, self.now.saturating_duration_since(*at)))
+        })
+    }
+
+    pub(super) fn not_alive(&self) -> Option<String> {
+        self.silence(STUCK_AFTER)
+    }
+
+    pub(super) fn not_ready(&self) -> Option<String> {
+        self.fault(|health| health.not_ready.clone())
+    }
+
+    pub(super) fn not_primary(&self) -> Option<String> {
+        self.fault(|health| health.not_primary.clone())
+    }
+
+    fn silence(&self, limit: Duration) -> Option<String> {
+        let (shard, age) = self.ages().find(|(_, age)| *age > limit)?;
+        Some(format!(
+            "shard {shard} has been busy for {} s",
+            age.as_secs()
+        ))
+    }
+
+    fn fault(&self, of: impl Fn(&Health) -> Option<String>) -> Option<String> {
+        let shards = &self.reports.shards;
+        if shards.is_empty() || shards.iter().any(|shard| shard.health.is_none()) {
+            return Some("loading".into());
+        }
+        let mut healths = shards.iter().filter_map(|shard| shard.health.as_ref());
+        self.silence(STALE_AFTER)
+            .or_else(|| healths.find_map(|(_, health)| of(health)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WELL: Health = Health {
+        not_ready: None,
+        not_primary: None,
+    };
+
+    /// Whether it is alive, ready and primary after so many seconds.
+    fn probes(board: &Board, seconds: u64) -> [bool; 3] {
+        let reported = board
+            .lock()
+            .shards
+            .iter()
+            .filter_map(|of| Some(of.health.as_ref()?.0))
+            .min();
+        let state =
+            board.state(reported.unwrap_or_else(Instant::now) + Duration::from_secs(seconds));
+        [state.not_alive(), state.not_ready(), state.not_primary()].map(|fault| fault.is_none())
+    }
+
+    #[test]
+    fn a_server_that_loads_for_an_hour_is_alive_and_not_ready() {
+        let board = Board::default();
+        assert_eq!(probes(&board, 3600), [true, false, false]);
+        board.reset(2);
+        assert_eq!(probes(&board, 3600), [true, false, false]);
+        board.health(ShardId(0), WELL);
+        assert_eq!(probes(&board, 0), [true, false, false]);
+    }
+
+    #[test]
+    fn a_silent_shard_ends_readiness_and_later_liveness() {
+        let board = Board::default();
+        board.reset(1);
+        board.health(ShardId(0), WELL);
+        assert_eq!(probes(&board, 3), [true, true, true]);
+        assert_eq!(probes(&board, 4), [true, false, false]);
+        assert_eq!(probes(&board, 61), [false, false, false]);
+    }
+}

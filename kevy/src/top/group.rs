@@ -1,0 +1,169 @@
+//! The servers that `kevy top` asks: the first one, and those that it names. Any of them may go away and come back.
+
+use crate::endpoint::{Connection, Endpoint, call, unexpected};
+use crate::info::Info;
+use std::io::{self, BufReader, Read};
+use std::time::{Duration, Instant};
+
+/// All members and replicas that a group can have.
+const SERVERS: usize = 128;
+/// The longest reply to `INFO`; 1,024 shards take 200 KB.
+const INFO_BYTES: usize = 4 << 20;
+/// A server that takes longer to accept or to answer is shown as down.
+const TIMEOUT: Duration = Duration::from_secs(1);
+const SECTIONS: [&str; 4] = ["INFO", "default", "shards", "members"];
+
+pub(super) struct Group(Vec<Server>);
+
+struct Server {
+    endpoint: Endpoint,
+    /// Its `node_id`, if it is a member.
+    name: Option<String>,
+    /// An embedded store has no port for clients.
+    is_embedded: bool,
+    connection: Option<BufReader<Box<dyn Connection>>>,
+    last: Option<(Instant, Info)>,
+}
+
+/// What one server has said.
+#[derive(Clone, Debug)]
+pub(super) struct Sample {
+    pub(super) name: Option<String>,
+    pub(super) address: String,
+    /// Or why it has not answered.
+    pub(super) info: Result<Info, String>,
+    /// The answer before, from the same process, and how long before it came.
+    pub(super) before: Option<(Duration, Info)>,
+}
+
+impl Group {
+    /// # Errors
+    /// If `first` does not answer.
+    pub(super) fn open(first: Endpoint) -> io::Result<Self> {
+        let mut group = Self(vec![Server::new(first, None)]);
+        if let Err(reason) = &group.sample()[0].info {
+            let first = &group.0[0].endpoint;
+            return Err(io::Error::other(format!(
+                "cannot ask {first}: {reason}. Name a running server with --host and --port"
+            )));
+        }
+        // Rates need two answers of each server that was found.
+        group.sample();
+        Ok(group)
+    }
+
+    /// Asks all servers at once.
+    pub(super) fn sample(&mut self) -> Vec<Sample> {
+        let mut samples: Vec<Sample> = std::thread::scope(|scope| {
+            let servers = self.0.iter_mut();
+            let threads: Vec<_> = servers.map(|of| scope.spawn(|| of.sample())).collect();
+            let samples = threads.into_iter().map(|thread| thread.join().ok());
+            samples.flatten().collect()
+        });
+        for info in samples
+            .iter()
+            .filter_map(|sample| sample.info.as_ref().ok())
+        {
+            self.discover(info);
+        }
+        // A server may be known under two addresses.
+        let mut runs = Vec::new();
+        samples.retain(|sample| {
+            let run = sample.info.as_ref().ok().and_then(|of| of.text("run_id"));
+            run.is_none_or(|run| {
+                runs.push(run.to_owned());
+                runs.iter().filter(|known| *known == run).count() == 1
+            })
+        });
+        samples.sort_by(|one, other| one.name.cmp(&other.name));
+        samples
+    }
+
+    fn discover(&mut self, info: &Info) {
+        let members = info.rows("member");
+        for member in members.values() {
+            let name = member.text("id").map(String::from);
+            let address = member.text("address").and_then(|of| of.rsplit_once(':'));
+            if let Some(known) = self.0.iter_mut().find(|known| known.name == name) {
+                known.is_embedded |= member.is_set("embedded");
+            } else {
+                self.add(address, name);
+            }
+        }
+        if members.is_empty() {
+            self.add(info.text("master_host").zip(info.text("master_port")), None);
+            for replica in info.rows("slave").values() {
+                self.add(replica.text("ip").zip(replica.text("port")), None);
+            }
+        }
+    }
+
+    fn add(&mut self, address: Option<(&str, &str)>, name: Option<String>) {
+        if let Some(endpoint) = address.and_then(|(host, port)| Endpoint::tcp(host, port))
+            && self.0.len() < SERVERS
+            && self.0.iter().all(|known| known.endpoint != endpoint)
+        {
+            self.0.push(Server::new(endpoint, name));
+        }
+    }
+}
+
+impl Server {
+    fn new(endpoint: Endpoint, name: Option<String>) -> Self {
+        Self {
+            endpoint,
+            name,
+            is_embedded: false,
+            connection: None,
+            last: None,
+        }
+    }
+
+    fn sample(&mut self) -> Sample {
+        let info = if self.is_embedded {
+            Err("embedded store".into())
+        } else {
+            self.ask().map_err(|error| match error.kind() {
+                io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => "no answer".into(),
+                io::ErrorKind::ConnectionRefused => "connection refused".into(),
+                _ => error.to_string(),
+            })
+        };
+        let (now, mut before) = (Instant::now(), None);
+        if let Ok(info) = &info {
+            let members = info.rows("member");
+            if let Some(own) = members.values().find(|member| member.is_set("myself")) {
+                self.name = own.text("id").map(String::from);
+            }
+            before = self.last.replace((now, info.clone()));
+            before.take_if(|(_, before)| before.text("run_id") != info.text("run_id"));
+        }
+        Sample {
+            name: self.name.clone(),
+            address: self.endpoint.to_string(),
+            info,
+            before: before.map(|(at, info)| (now - at, info)),
+        }
+    }
+
+    fn ask(&mut self) -> io::Result<Info> {
+        // The server may have closed an idle connection, or restarted.
+        if let Some(connection) = self.connection.take()
+            && let Ok(info) = self.ask_on(connection)
+        {
+            return Ok(info);
+        }
+        self.ask_on(BufReader::new(self.endpoint.connect(TIMEOUT, TIMEOUT)?))
+    }
+
+    fn ask_on(&mut self, mut connection: BufReader<Box<dyn Connection>>) -> io::Result<Info> {
+        let line = call(&mut connection, &SECTIONS)?;
+        let digits = line.strip_prefix(b"$").map(String::from_utf8_lossy);
+        let length = digits.and_then(|digits| digits.parse::<usize>().ok());
+        let length = length.filter(|length| *length <= INFO_BYTES);
+        let mut text = vec![0; length.ok_or_else(|| unexpected(&line))? + b"\r\n".len()];
+        connection.read_exact(&mut text)?;
+        self.connection = Some(connection);
+        Ok(Info::parse(&String::from_utf8_lossy(&text)))
+    }
+}

@@ -1,0 +1,57 @@
+//! `kevy top`: the members of a group and the shards of one of them, refreshed in place.
+
+mod group;
+mod screen;
+mod terminal;
+
+use crate::endpoint::Endpoint;
+use group::Group;
+use std::io::{self, IsTerminal, Write};
+use std::process::ExitCode;
+use std::time::Duration;
+
+/// Which server to begin with, and how often to ask.
+#[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
+pub(crate) struct Top {
+    #[command(flatten)]
+    server: Endpoint,
+    /// Seconds between two updates
+    #[arg(long, value_name = "SECONDS", default_value = "1", value_parser = interval)]
+    interval: Duration,
+    /// Print so many updates as plain text, and exit. Without a terminal the default is 1
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    count: Option<u64>,
+}
+
+fn interval(text: &str) -> Result<Duration, &'static str> {
+    let seconds = text.parse().ok().filter(|of| (0.1..=3600.0).contains(of));
+    let interval = seconds.map(Duration::from_secs_f64);
+    interval.ok_or("give a number from 0.1 to 3600")
+}
+
+impl Top {
+    /// Exit code 1 if the first server does not answer at the start.
+    pub(crate) fn run(&self) -> ExitCode {
+        let result = Group::open(self.server.clone()).and_then(|group| match self.count {
+            None if io::stdout().is_terminal() => terminal::show(group, self.interval),
+            count => print(group, self.interval, count.unwrap_or(1)),
+        });
+        match result {
+            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+                eprintln!("kevy: {error}");
+                ExitCode::FAILURE
+            }
+            Ok(()) | Err(_) => ExitCode::SUCCESS,
+        }
+    }
+}
+
+fn print(mut group: Group, interval: Duration, count: u64) -> io::Result<()> {
+    for _ in 0..count {
+        std::thread::sleep(interval);
+        let lines = screen::lines(&group.sample(), None);
+        let text: Vec<_> = lines.into_iter().map(|line| line.text).collect();
+        writeln!(io::stdout(), "{}\n", text.join("\n"))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,275 @@
+//! The lines that `kevy top` shows for one round of samples. They fit 80 columns with short names and addresses.
+
+use super::group::Sample;
+use crate::info::Info;
+
+const UNKNOWN: &str = "-";
+/// How many characters the bar of a shard's load has.
+const BAR: usize = 10;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Style {
+    Plain,
+    Heading,
+    /// The server whose shards are shown.
+    Chosen,
+    Trouble,
+}
+
+/// Without control characters, whatever a server has said.
+#[derive(Debug)]
+pub(super) struct Line {
+    pub(super) text: String,
+    pub(super) style: Style,
+}
+
+/// Whose shards are shown: the chosen server's, else the primary's, else those of any that answers.
+pub(super) fn shown(samples: &[Sample], chosen: Option<&str>) -> usize {
+    let mut all = samples.iter();
+    let find = |wanted: fn(&Info) -> bool| {
+        let mut all = samples.iter();
+        all.position(|sample| sample.info.as_ref().is_ok_and(wanted))
+    };
+    all.position(|sample| Some(&*sample.address) == chosen)
+        .or_else(|| find(|info| role(info) == "primary"))
+        .or_else(|| find(|_| true))
+        .unwrap_or(0)
+}
+
+/// `chosen` is the address of a server.
+pub(super) fn lines(samples: &[Sample], chosen: Option<&str>) -> Vec<Line> {
+    let shown = shown(samples, chosen);
+    let rows = samples.iter().enumerate().map(|(index, sample)| {
+        let (cells, is_well) = server_cells(sample);
+        let style = match (is_well, index == shown) {
+            (false, _) => Style::Trouble,
+            (true, true) => Style::Chosen,
+            (true, false) => Style::Plain,
+        };
+        (cells, style)
+    });
+    let heading = "<NAME,<ADDRESS,<ROLE,EPOCH,LAG,OPS/S,CLIENTS,KEYS,MEMORY,<STATE";
+    let mut lines = table(heading, rows.collect());
+    if let Some(sample) = samples.get(shown) {
+        let title = format!(
+            "Shards of {}",
+            sample.name.as_ref().unwrap_or(&sample.address)
+        );
+        lines.extend(["", &title].map(|text| line(text, Style::Plain)));
+        let heading = "SHARD,<LOAD,OPS/S,CROSS,CLIENTS,KEYS,MEMORY,SYNC LAG";
+        lines.extend(table(heading, shard_rows(sample)));
+    }
+    lines
+}
+
+fn role(info: &Info) -> &str {
+    let members = info.rows("member");
+    let own = members.values().find(|member| member.is_set("myself"));
+    match (info.text("election_role"), own, info.text("role")) {
+        (Some("follower"), ..) | (None, None, Some("slave")) => "replica",
+        (Some(role), ..) => role,
+        (None, Some(own), _) if !own.is_set("primary") => "member",
+        (None, ..) => "primary",
+    }
+}
+
+/// What is wrong with a server that answers, if anything.
+fn trouble(info: &Info) -> Option<String> {
+    let is = |name, value| info.text(name) == Some(value);
+    let members = info.rows("member");
+    let down = members.values().filter(|member| !member.is_set("up"));
+    let down: Vec<_> = down.filter_map(|member| member.text("id")).collect();
+    let has_primary = members.is_empty() || members.values().any(|of| of.is_set("primary"));
+    let troubles = [
+        (info.is_set("loading"), "loading"),
+        (is("aof_last_write_status", "err"), "log fails"),
+        (
+            is("election_role", "primary") && is("election_lease", "0"),
+            "fenced",
+        ),
+        (!has_primary, "no primary"),
+        (info.is_set("master_sync_in_progress"), "full sync"),
+        (is("master_link_status", "down"), "link down"),
+    ];
+    let first = troubles.iter().find(|(holds, _)| *holds);
+    first
+        .map(|(_, words)| (*words).to_owned())
+        .or_else(|| (!down.is_empty()).then(|| format!("{} down", down.join(","))))
+}
+
+/// With whether the server is well.
+fn server_cells(sample: &Sample) -> (Vec<String>, bool) {
+    let name = sample.name.clone().unwrap_or_else(|| UNKNOWN.into());
+    let mut cells = vec![name, sample.address.clone()];
+    let info = match &sample.info {
+        Ok(info) => info,
+        Err(reason) => {
+            cells.extend([UNKNOWN; 7].map(String::from));
+            cells.push(reason.clone());
+            return (cells, false);
+        }
+    };
+    let before = sample.before.as_ref();
+    let commands = before.and_then(|(time, before)| {
+        Some(growth(info, before, "total_commands_processed")? / time.as_secs_f64())
+    });
+    let databases = info.rows("db");
+    let keys = databases.values().filter_map(|of| of.number("keys"));
+    let lag = info.number("slave_lag_frames");
+    let trouble = trouble(info);
+    cells.extend([
+        role(info).into(),
+        info.text("members_epoch").unwrap_or(UNKNOWN).into(),
+        count(lag.or_else(|| info.number("scope_follower_lag"))),
+        count(commands),
+        count(info.number("connected_clients")),
+        count(Some(keys.fold(0.0, |sum, keys| sum + keys))),
+        size(info.number("used_memory")),
+        trouble
+            .clone()
+            .unwrap_or_else(|| match info.text("scopes_open") {
+                Some(open) => format!("ok, writes {open}"),
+                None => "ok".into(),
+            }),
+    ]);
+    (cells, trouble.is_none())
+}
+
+fn shard_rows(sample: &Sample) -> Vec<(Vec<String>, Style)> {
+    let shards = sample.info.iter().flat_map(|info| info.rows("shard"));
+    let before = sample.before.as_ref();
+    let before = before.map(|(time, info)| (time.as_secs_f64(), info.rows("shard")));
+    let rows = shards.map(|(number, shard)| {
+        let rate = |name| {
+            let (seconds, shards) = before.as_ref()?;
+            Some(growth(&shard, shards.get(&number)?, name)? / seconds)
+        };
+        let load = rate("busy_usec").map(|micros| (micros / 1e6).min(1.0));
+        let bar = "#".repeat((load.unwrap_or(0.0) * BAR as f64).round() as usize);
+        let commands = rate("commands").filter(|commands| *commands > 0.0);
+        let cross = rate("cross_shard").zip(commands);
+        let cells = vec![
+            number.to_string(),
+            format!("[{bar:BAR$}] {:>4}", percent(load)),
+            count(rate("commands")),
+            percent(cross.map(|(cross, all)| (cross / all).min(1.0))),
+            count(shard.number("clients")),
+            count(shard.number("keys")),
+            size(shard.number("dataset_bytes")),
+            format!("{} ms", shard.text("sync_lag_ms").unwrap_or(UNKNOWN)),
+        ];
+        (cells, Style::Plain)
+    });
+    rows.collect()
+}
+
+/// By how much a counter has grown; none if it was reset.
+fn growth(now: &Info, before: &Info, name: &str) -> Option<f64> {
+    Some(now.number(name)? - before.number(name)?).filter(|growth| *growth >= 0.0)
+}
+
+fn percent(share: Option<f64>) -> String {
+    share.map_or_else(|| UNKNOWN.into(), |share| format!("{:.0}%", share * 100.0))
+}
+
+fn count(number: Option<f64>) -> String {
+    scaled(number, 1000.0, ["", "k", "M", "G", "T"])
+}
+
+fn size(bytes: Option<f64>) -> String {
+    scaled(bytes, 1024.0, ["B", "K", "M", "G", "T"])
+}
+
+fn scaled(number: Option<f64>, step: f64, units: [&str; 5]) -> String {
+    let Some(mut number) = number else {
+        return UNKNOWN.into();
+    };
+    let mut at = 0;
+    while number >= step && at + 1 < units.len() {
+        (number, at) = (number / step, at + 1);
+    }
+    let decimals = usize::from(at > 0 && number < 100.0);
+    format!("{number:.decimals$}{}", units[at])
+}
+
+/// `heading` names the columns; those marked with `<` are aligned left.
+fn table(heading: &str, mut rows: Vec<(Vec<String>, Style)>) -> Vec<Line> {
+    let names = || heading.split(',');
+    let titles = names().map(|name| name.trim_start_matches('<').to_owned());
+    rows.insert(0, (titles.collect(), Style::Heading));
+    let width = |column: usize| rows.iter().map(|(of, _)| of[column].chars().count()).max();
+    // A format's width has 16 bits.
+    let widths = (0..names().count()).map(|column| width(column).unwrap_or(0).min(255));
+    let widths: Vec<usize> = widths.collect();
+    let lines = rows.iter().map(|(cells, style)| {
+        let cells = cells.iter().zip(names().zip(&widths));
+        let cells = cells.map(|(cell, (name, width))| {
+            if name.starts_with('<') {
+                format!("{cell:<width$}")
+            } else {
+                format!("{cell:>width$}")
+            }
+        });
+        line(cells.collect::<Vec<_>>().join("  ").trim_end(), *style)
+    });
+    lines.collect()
+}
+
+fn line(text: &str, style: Style) -> Line {
+    let text = text.replace(char::is_control, "?");
+    Line { text, style }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    fn sample(name: &str, info: Result<&str, &str>, before: &str) -> Sample {
+        Sample {
+            name: Some(name.into()),
+            address: format!("{name}:1"),
+            info: info.map(Info::parse).map_err(String::from),
+            before: Some((Duration::from_secs(2), Info::parse(before))),
+        }
+    }
+
+    #[test]
+    fn rates_come_from_two_samples_and_the_primary_is_shown() {
+        let now = "election_role:primary\nmembers_epoch:3\ntotal_commands_processed:5000\nconnected_clients:2\n\
+                   used_memory:3145728\ndb0:keys=7\ndb3:keys=1\n\
+                   shard0:busy_usec=1600000,commands=4100,cross_shard=1000,clients=2,keys=8,dataset_bytes=900,sync_lag_ms=40";
+        let before =
+            "total_commands_processed:1000\nshard0:busy_usec=600000,commands=100,cross_shard=0";
+        let samples = [
+            sample("a", Err("no\x1b[2J"), ""),
+            sample("b", Ok(now), before),
+        ];
+        let text: Vec<_> = lines(&samples, None)
+            .into_iter()
+            .map(|of| of.text)
+            .collect();
+        assert_eq!(
+            text,
+            [
+                "NAME  ADDRESS  ROLE     EPOCH  LAG  OPS/S  CLIENTS  KEYS  MEMORY  STATE",
+                "a     a:1      -            -    -      -        -     -       -  no?[2J",
+                "b     b:1      primary      3    -   2.0k        2     8    3.0M  ok",
+                "",
+                "Shards of b",
+                "SHARD  LOAD               OPS/S  CROSS  CLIENTS  KEYS  MEMORY  SYNC LAG",
+                "    0  [#####     ]  50%   2.0k    25%        2     8    900B     40 ms",
+            ]
+        );
+    }
+
+    #[test]
+    fn a_counter_that_was_reset_has_no_rate() {
+        let reset = sample(
+            "a",
+            Ok("total_commands_processed:1"),
+            "total_commands_processed:9",
+        );
+        assert_eq!(server_cells(&reset).0[5], UNKNOWN);
+    }
+}
