@@ -13,7 +13,7 @@ COPY . .
 RUN cargo build --release --locked -p kevy
 
 FROM debian:bookworm-slim
-RUN useradd --system --user-group --no-create-home kevy && install -d -o kevy -g kevy /data
+RUN groupadd --system --gid 999 kevy && useradd --system --uid 999 --gid kevy --no-create-home kevy && install -d -o kevy -g kevy /data
 COPY --from=build /kevy/target/release/kevy /usr/local/bin/kevy
 USER kevy
 # Within the container's own network every address is meant; the environment yields to flags.

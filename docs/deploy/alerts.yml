@@ -1,0 +1,107 @@
+# Prometheus alert rules for kevy, scraped as job "kevy". With several groups that have scopes, give each group's targets a label
+# of its own.
+groups:
+  - name: kevy
+    rules:
+      - alert: KevyDown
+        expr: up{job="kevy"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Prometheus cannot scrape {{ $labels.instance }}."
+      - alert: KevyNotReady
+        expr: kevy_ready == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is not ready. /readyz says why."
+      - alert: KevyShardStalled
+        expr: kevy_shard_report_age_seconds > 5
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "One command or script holds up shard {{ $labels.shard }} of {{ $labels.instance }}."
+      - alert: KevyShardSaturated
+        expr: rate(kevy_shard_busy_seconds_total[5m]) > 0.9
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Shard {{ $labels.shard }} of {{ $labels.instance }} works more than 90 % of the time."
+      - alert: KevyLogFailing
+        expr: kevy_log_write_ok == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its log, and refuses writes. Check the disk."
+      - alert: KevySnapshotFailing
+        expr: kevy_snapshot_ok == 0 or kevy_save_ok == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last snapshot of {{ $labels.instance }} failed. Its log has the reason."
+      - alert: KevySyncLag
+        expr: kevy_shard_sync_lag_seconds > 60
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Writes to shard {{ $labels.shard }} of {{ $labels.instance }} are not durable after a minute."
+      - alert: KevyMemoryFull
+        expr: increase(kevy_errors_total{code="OOM"}[5m]) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} refuses writes because of maxmemory."
+      - alert: KevyMemoryNearLimit
+        expr: (kevy_memory_used_bytes - kevy_memory_not_counted_bytes) / (kevy_memory_max_bytes > 0) > 0.9 unless kevy_evicted_keys_total > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses over 90 % of maxmemory, and has evicted nothing."
+      - alert: KevyRejectingClients
+        expr: increase(kevy_rejected_connections_total[5m]) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} refuses connections. Raise maxclients."
+      - alert: KevyReplicaLinkDown
+        expr: kevy_replication_link_up == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not follow its primary."
+      - alert: KevyReplicaLag
+        expr: kevy_replication_lag_entries > 100000 or kevy_scope_follower_lag_records > 100000
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Replication at {{ $labels.instance }} is more than 100,000 writes behind."
+      - alert: KevyNoPrimary
+        expr: sum without (member) (kevy_member_primary) == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} knows no primary. Is a majority of the members up?"
+      - alert: KevyMemberDown
+        expr: kevy_member_up == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not hear member {{ $labels.member }}."
+      - alert: KevyFrequentElections
+        expr: changes(kevy_election_epoch[15m]) > 3
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has seen more than three failovers in 15 minutes."
+      - alert: KevyScopeWithoutWriter
+        expr: sum without (instance) (kevy_scopes_open) < max without (instance) (kevy_scopes)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "A scope has no writer among the scraped servers. See SCOPE LIST."
+      - alert: KevyUnreplicatedKeys
+        expr: kevy_scope_unreplicated_keys > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A resync of {{ $labels.instance }} saved keys in an unreplicated file. Review it."

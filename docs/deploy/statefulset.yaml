@@ -1,0 +1,106 @@
+# Three members that elect their primary. Build the Dockerfile beside this file, push the image, and name it below.
+#
+#   kubectl apply -f docs/deploy/statefulset.yaml
+#
+# Applications in the same namespace use kevy-0.kevy:6004, kevy-1.kevy:6004 and kevy-2.kevy:6004 as Sentinels of the service
+# "mymaster". For other namespaces, write the full names into KEVY_CLUSTER_PEERS. kevy has no authentication: add a NetworkPolicy.
+apiVersion: v1
+kind: Service
+metadata:
+  name: kevy
+spec:
+  clusterIP: None
+  # Members must find each other before they are ready.
+  publishNotReadyAddresses: true
+  selector: {app: kevy}
+  ports:
+    - {name: clients, port: 6004}
+    - {name: metrics, port: 9121}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: kevy
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app: kevy}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: kevy
+spec:
+  serviceName: kevy
+  # The number of entries in KEVY_CLUSTER_PEERS.
+  replicas: 3
+  # No member is ready before a primary is elected.
+  podManagementPolicy: Parallel
+  # A restarted member votes again after 5 s.
+  minReadySeconds: 10
+  selector:
+    matchLabels: {app: kevy}
+  template:
+    metadata:
+      labels: {app: kevy}
+    spec:
+      enableServiceLinks: false
+      # A primary hands over before it exits.
+      terminationGracePeriodSeconds: 60
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 999
+        fsGroup: 999
+        seccompProfile: {type: RuntimeDefault}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app: kevy}
+      containers:
+        - name: kevy
+          # Replace this. The domain does not exist, so that no other project's image is pulled.
+          image: registry.invalid/kevy:0.1.0
+          env:
+            - name: KEVY_CLUSTER_NODE_ID
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+            - name: KEVY_CLUSTER_PEERS
+              value: kevy-0@kevy-0.kevy:6204:6004,kevy-1@kevy-1.kevy:6204:6004,kevy-2@kevy-2.kevy:6204:6004
+            - {name: KEVY_BIND, value: 0.0.0.0}
+            - {name: KEVY_PORT, value: "6004"}
+            - {name: KEVY_DIR, value: /data}
+            - {name: KEVY_THREADS, value: "2"}
+            - {name: KEVY_REPLICATION_LISTEN_PORT_BASE, value: "16004"}
+            # A failover loses no acknowledged write.
+            - {name: KEVY_MIN_REPLICAS_TO_WRITE, value: "1"}
+            # The limit below also has to cover backlogs, full syncs and clients' buffers.
+            - {name: KEVY_MAXMEMORY, value: 1gb}
+            - {name: KEVY_METRICS_LISTEN, value: "0.0.0.0:9121"}
+          ports:
+            - {name: clients, containerPort: 6004}
+            - {name: metrics, containerPort: 9121}
+          resources:
+            requests: {cpu: "2", memory: 3Gi}
+            limits: {memory: 3Gi}
+          # It succeeds while the data is loaded, so no startup probe is needed.
+          livenessProbe:
+            httpGet: {path: /healthz, port: metrics}
+            timeoutSeconds: 5
+          readinessProbe:
+            httpGet: {path: /readyz, port: metrics}
+            periodSeconds: 2
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /data}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 10Gi}
