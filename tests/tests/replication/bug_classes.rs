@@ -1,5 +1,5 @@
 //! Kinds of faults that others had, as far as only real processes can show them. The rest is tested beside the machines
-//! (`crates/kevy-replicate/tests/conversations`); docs/REPLICATION.md has the list.
+//! (`crates/kevy-replicate/tests/conversations`).
 
 use kevy_tests::connection::Connection;
 use kevy_tests::contents::{fill, run};

@@ -1,0 +1,170 @@
+//! `/metrics` and the probes.
+
+use super::{ANY_PORT, await_response, metrics_port, try_get};
+use kevy_tests::clients::{succeed, tool};
+use kevy_tests::members::Members;
+use kevy_tests::process::Signal;
+use kevy_tests::reply::Reply;
+use kevy_tests::server::{Server, Spec, run_kevy};
+use std::net::TcpStream;
+use std::process::Command;
+
+fn start(spec: Spec) -> (Server, u16) {
+    let mut server = spec.arg("--metrics-listen").arg("127.0.0.1:0").start();
+    let port = metrics_port(&server.process().words());
+    (server, port)
+}
+
+#[test]
+fn metrics_count_what_clients_did_and_promtool_accepts_them() {
+    let (server, port) = start(Spec::threads(2).durable());
+    let mut client = server.connect();
+    // The keys belong to both shards.
+    for line in [
+        "MSET a 1 b 2",
+        "GET a",
+        "GET a",
+        "GET c",
+        "SELECT 3",
+        "SET a 1",
+        "LPOP a",
+    ] {
+        client.run(line);
+    }
+    client.ask(&["EVAL", r#"return {err='A"}\\\nkeyspace_hits:9'}"#, "0"]);
+    client.ask(&["EVAL", r#"return {err='B"}\\'}"#, "0"]);
+    let mut body = String::new();
+    for line in [
+        r#"kevy_errors_total{code="B\"}\\"} 1"#,
+        r#"kevy_errors_total{code="A\"}\\_keyspace_hits_9"} 1"#,
+        r#"kevy_errors_total{code="WRONGTYPE"} 1"#,
+        r#"kevy_command_calls_total{command="get"} 3"#,
+        r#"kevy_command_duration_seconds_bucket{command="get",le="+Inf"} 3"#,
+        r#"kevy_database_keys{database="3"} 1"#,
+        r#"kevy_shard_keys{shard="0"} 1"#,
+        r#"kevy_shard_keys{shard="1"} 2"#,
+        r#"kevy_shard_unsynced_bytes{shard="1"} 0"#,
+        "kevy_keyspace_hits_total 2",
+        "kevy_connected_clients 1",
+        "kevy_primary 1",
+    ] {
+        body = await_response(port, "/metrics", 200, &format!("\n{line}\n"));
+    }
+    let file = server.directory().join("metrics");
+    std::fs::write(&file, body).unwrap();
+    let mut check = Command::new("sh");
+    check.args(["-c", "\"$0\" check metrics < \"$1\""]);
+    check.arg(tool("promtool")).arg(file);
+    succeed(check);
+}
+
+#[test]
+fn probes_are_answered_beside_idle_connections_full_maxclients_and_a_slow_script() {
+    let (server, port) = start(Spec::threads(2));
+    let mut client = server.connect();
+    assert_eq!(client.run("CONFIG SET maxclients 1"), Reply::ok());
+    let idle = (0..100).map(|_| TcpStream::connect(("127.0.0.1", port)).unwrap());
+    let _idle: Vec<_> = idle.collect();
+    await_response(port, "/primary", 200, "ok");
+    assert_eq!(try_get(port, "/nothing").unwrap().0, 404);
+    assert_eq!(
+        client.run("CONFIG SET maxclients 9 busy-reply-threshold 10"),
+        Reply::ok()
+    );
+    let mut other = server.connect();
+    client
+        .send(b"EVAL \"while true do redis.call('time') end\" 0\r\n")
+        .unwrap();
+    await_response(port, "/readyz", 503, "has been busy");
+    await_response(port, "/healthz", 200, "ok");
+    assert_eq!(other.run("SCRIPT KILL"), Reply::ok());
+    await_response(port, "/readyz", 200, "ok");
+}
+
+#[test]
+fn the_primary_probe_follows_a_failover_and_fails_without_a_majority() {
+    let mut members = Members::start(3, 2, ANY_PORT);
+    let ports = [0, 1, 2].map(|index| metrics_port(&members.words(index)));
+    let old = members.primary();
+    await_response(ports[old], "/primary", 200, "ok");
+    for other in (0..3).filter(|other| *other != old) {
+        await_response(ports[other], "/readyz", 200, "ok");
+        let reason = format!("the primary is {}", Members::name(old));
+        await_response(ports[other], "/primary", 503, &reason);
+    }
+    members.signal(old, Signal::STOP);
+    let new = members.primary_but(old);
+    await_response(ports[new], "/primary", 200, "ok");
+    members.signal(old, Signal::CONT);
+    assert_eq!(try_get(ports[old], "/primary").unwrap().0, 503);
+    for other in (0..3).filter(|other| *other != new) {
+        members.kill(other);
+    }
+    await_response(ports[new], "/primary", 503, "");
+    await_response(ports[new], "/healthz", 200, "ok");
+}
+
+#[test]
+fn a_member_is_not_ready_before_it_has_found_a_primary() {
+    let mut members = Members::new(3, 1, ANY_PORT);
+    members.start_again(0);
+    let port = metrics_port(&members.words(0));
+    await_response(port, "/readyz", 503, "waiting for a primary");
+    await_response(port, "/healthz", 200, "ok");
+}
+
+#[test]
+fn the_address_comes_from_any_source_and_a_bad_one_is_refused() {
+    for (name, text) in [
+        ("kevy.toml", ANY_PORT),
+        ("redis.conf", "metrics-listen 127.0.0.1:0"),
+    ] {
+        let checked = run_kevy(&["check-config", name], &[(name, text)]);
+        assert!(checked.stdout.ends_with(ANY_PORT), "{checked:?}");
+    }
+    assert!(
+        !run_kevy(&["check-config"], &[])
+            .stdout
+            .contains("[metrics]")
+    );
+    for (text, advice) in [
+        ("listen = 9121", "such as 127.0.0.1:9121"),
+        ("listn = ''", "did you mean listen?"),
+    ] {
+        let refused = run_kevy(
+            &["check-config"],
+            &[("kevy.toml", &format!("[metrics]\n{text}"))],
+        );
+        assert!(
+            refused.code == Some(2) && refused.stderr.contains(advice),
+            "{refused:?}"
+        );
+    }
+    let (_server, taken) = start(Spec::threads(1));
+    let second = Spec::threads(1).arg(format!("--metrics-listen=127.0.0.1:{taken}"));
+    let refused = second.end_in(tempfile::tempdir().unwrap().path());
+    assert!(
+        refused.code == Some(1) && refused.stderr.contains("[metrics] listen"),
+        "{refused:?}"
+    );
+}
+
+#[test]
+fn another_shard_count_logs_its_progress() {
+    let server = Spec::threads(1).durable().start();
+    let fill = "for i = 1, 300000 do redis.call('set', i, i) end";
+    server.connect().ask(&["EVAL", fill, "0"]);
+    let (_, directory) = server.stop(Signal::TERM);
+    let log = Spec::threads(2)
+        .durable()
+        .start_in(directory)
+        .process()
+        .words();
+    for words in [
+        "reading shard 1 of 1",
+        "wrote 250000 of 300000 keys (83%)",
+        "Redistributed 300000 keys",
+    ] {
+        assert!(log.contains(words), "{log}");
+    }
+}
