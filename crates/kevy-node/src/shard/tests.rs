@@ -18,6 +18,7 @@ use std::sync::Arc;
 mod administration_tests;
 mod blocking_tests;
 mod digest_tests;
+mod gate_tests;
 mod gather_tests;
 mod hold_tests;
 mod limit_tests;

@@ -1,0 +1,29 @@
+//! Replies that wait for the log.
+
+use super::reload_tests::Durable;
+use super::*;
+use crate::log::memory_disk::MemoryDisk;
+use crate::settings::AppendFsync;
+
+#[test]
+fn a_read_does_not_show_a_write_before_it_is_logged() {
+    // The first takes the path of commands with one key.
+    for (read, reply) in [("GET a", "$1\r\n1\r\n"), ("EXISTS a b", ":1\r\n")] {
+        for (shards, fsync) in [(1, AppendFsync::Always), (2, AppendFsync::Everysec)] {
+            let mut durable = Durable::start(shards, fsync, MemoryDisk::default(), 2);
+            let [writer, reader] =
+                [0, 0].map(|shard| durable.process.connect(shard, 0, Door::Main));
+            // Only requests in arrays are decoded ahead.
+            let words = read.split(' ');
+            let array = words
+                .clone()
+                .fold(format!("*{}", words.count()), |text, word| {
+                    format!("{text}\r\n${}\r\n{word}", word.len())
+                });
+            assert_eq!(durable.process.ask(writer, "SET a 1"), "");
+            assert_eq!(durable.process.ask(reader, &array), "", "{read}");
+            durable.run();
+            assert_eq!(durable.received(reader), reply);
+        }
+    }
+}
