@@ -311,8 +311,10 @@ mod bites {
                 "[dev-dependencies]\nbytes = { version = \"1\", features = [\"std\"] }\n",
                 "[dependencies.bytes]\nversion = \"1\"\n",
                 "[package]\nversion = \"0.1.0\"\n",
+                "[dev-dependencies]\nkevy = { path = \".\", version = \"1\" }\n",
             ],
             &[
+                "[dev-dependencies]\nkevy = { path = \".\" }\n",
                 "[package]\nversion.workspace = true\n[dependencies]\nbytes.workspace = true\nmio = { workspace = true, features = [\"net\"] }\n",
             ],
         );
