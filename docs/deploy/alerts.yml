@@ -1,5 +1,5 @@
-# Prometheus alert rules for kevy, scraped as job "kevy". With several groups that have scopes, give each group's targets a label
-# of its own.
+# Prometheus alert rules for kevy, scraped as job "kevy". If several groups in one namespace have scopes, tell them apart by a
+# target label "group". Remove KevyScopeWithoutWriter if an embedded store writes a scope, since it is not scraped.
 groups:
   - name: kevy
     rules:
@@ -52,11 +52,11 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses writes because of maxmemory."
       - alert: KevyMemoryNearLimit
-        expr: (kevy_memory_used_bytes - kevy_memory_not_counted_bytes) / (kevy_memory_max_bytes > 0) > 0.9 unless kevy_evicted_keys_total > 0
+        expr: (kevy_memory_used_bytes - kevy_memory_not_counted_bytes) / (kevy_memory_max_bytes > 0) > 0.9 unless increase(kevy_evicted_keys_total[1h]) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} uses over 90 % of maxmemory, and has evicted nothing."
+          summary: "{{ $labels.instance }} uses over 90 % of maxmemory, and has evicted nothing for an hour."
       - alert: KevyRejectingClients
         expr: increase(kevy_rejected_connections_total[5m]) > 0
         for: 1m
@@ -94,7 +94,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has seen more than three failovers in 15 minutes."
       - alert: KevyScopeWithoutWriter
-        expr: sum without (instance) (kevy_scopes_open) < max without (instance) (kevy_scopes)
+        expr: sum by (job, namespace, group) (kevy_scopes_open) < max by (job, namespace, group) (kevy_scopes)
         for: 1m
         labels: {severity: critical}
         annotations:

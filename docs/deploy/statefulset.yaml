@@ -43,6 +43,8 @@ spec:
   template:
     metadata:
       labels: {app: kevy}
+      # alerts.yml expects these targets to get the label job="kevy".
+      annotations: {prometheus.io/scrape: "true", prometheus.io/port: "9121"}
     spec:
       enableServiceLinks: false
       # A primary hands over before it exits.
@@ -50,12 +52,13 @@ spec:
       securityContext:
         runAsNonRoot: true
         runAsUser: 999
+        runAsGroup: 999
         fsGroup: 999
         seccompProfile: {type: RuntimeDefault}
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
-          whenUnsatisfiable: ScheduleAnyway
+          whenUnsatisfiable: DoNotSchedule
           labelSelector:
             matchLabels: {app: kevy}
       containers:

@@ -70,6 +70,7 @@ enum Subtask {
     /// Look through the data directory of a stopped server: exit code 0 if it is whole, 1 if not
     Check(Check),
     /// Show the shards of a running server and the members of its group, live
+    #[command(after_help = TOP_KEYS)]
     Top(Top),
     /// Print completions for a shell
     Completions {
@@ -85,6 +86,8 @@ enum Subtask {
 
 const AFTER_HELP: &str = "Every setting has a flag, a key in kevy.toml and a variable KEVY_*: docs/CONFIGURATION.md. \
                           Flags override the environment, which overrides the file.";
+
+const TOP_KEYS: &str = "Keys: q quits, Tab shows the shards of the next server, p those of the primary, Up and Down scroll.";
 
 /// Exit code for a configuration that cannot be run, as clap's for a command line that cannot be read.
 const EXIT_FAULTS: u8 = 2;

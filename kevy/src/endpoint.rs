@@ -19,7 +19,7 @@ pub(crate) struct Endpoint {
     #[arg(long, default_value = "127.0.0.1")]
     host: String,
     /// The server's port
-    #[arg(long, default_value_t = 6004)]
+    #[arg(short, long, default_value_t = 6004)]
     port: u16,
     /// The server's Unix socket, in place of host and port
     #[arg(long, value_name = "PATH", conflicts_with_all = ["host", "port"])]

@@ -32,6 +32,7 @@ use kevy_proto::ids::ShardId;
 use mio::{Poll, Waker};
 use std::fmt::Write;
 use std::io;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -328,7 +329,7 @@ struct Seat {
     shutdown_timeout: u64,
     databases: u32,
     credentials: Credentials,
-    board: Option<Board>,
+    board: Option<(Board, SocketAddr)>,
 }
 
 fn seats(
@@ -387,7 +388,7 @@ fn seats(
             shutdown_timeout: common.startup.shutdown_timeout,
             databases: common.startup.databases,
             credentials: common.startup.credentials.clone(),
-            board: common.board.clone(),
+            board: common.board.clone().zip(common.startup.metrics_listen),
         });
     }
     seats
@@ -416,8 +417,8 @@ impl Seat {
         shard.set_credentials(self.credentials);
         shard.set_reclaimer(Box::new(self.reclaimer));
         shard.set_data_directory(self.directory, self.stops_writes);
-        if let Some(board) = self.board {
-            shard.report_to(Box::new(board));
+        if let Some((board, address)) = self.board {
+            shard.report_to(Box::new(board), address.to_string());
         }
         let preloaded = self
             .preload

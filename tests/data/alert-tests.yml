@@ -22,7 +22,8 @@ tests:
       - {series: 'kevy_member_primary{job="kevy",instance="x",member="a"}', values: 1x30}
       - {series: 'kevy_member_up{job="kevy",instance="x",member="a"}', values: 1x30}
       - {series: 'kevy_election_epoch{job="kevy",instance="x"}', values: 1x20 2x10}
-      - {series: 'kevy_scopes_open{job="kevy",instance="x"}', values: 2x30}
+      - {series: 'kevy_scopes_open{job="kevy",instance="x"}', values: 1x30}
+      - {series: 'kevy_scopes_open{job="kevy",instance="y",pod="y"}', values: 1x30}
       - {series: 'kevy_scopes{job="kevy",instance="x"}', values: 2x30}
       - {series: 'kevy_scope_unreplicated_keys{job="kevy",instance="x"}', values: 0x30}
     promql_expr_test:

@@ -181,7 +181,9 @@ impl Draft {
                 self.set_shutdown_timeout(text.as_deref().unwrap_or(value.type_str()), origin);
             }
             (metrics::SECTION, metrics::KEY) => {
-                self.set_metrics_listen(value.as_str().unwrap_or(value.type_str()), origin);
+                let number = integer_text(value);
+                let text = value.as_str().or(number.as_deref());
+                self.set_metrics_listen(text.unwrap_or(value.type_str()), origin);
             }
             ("server", "databases") => {
                 let text = integer_text(value);

@@ -2,9 +2,10 @@
 
 use super::live::failed;
 use super::redis;
+use super::rewrite::with_toml_key;
 use core::fmt::{self, Write as _};
 use kevy_proto::resp::ErrorReply;
-use toml_edit::{DocumentMut, Item, Table, Value};
+use toml_edit::Value;
 
 /// Redis's names and Valkey's: the password's, then the user's. Redis's are also the keys in `[replication]`.
 pub const NAMES: [[&str; 2]; 2] = [["masterauth", "primaryauth"], ["masteruser", "primaryuser"]];
@@ -81,24 +82,11 @@ impl Credentials {
             text = if redis::is_redis_conf(&super::rewrite::file_of(&text)) {
                 redis::with_text(&text, names, value)
             } else {
-                with_toml_key(&text, names[0], value)?
+                with_toml_key(&text, (SECTION, names[0]), value)?
             };
         }
         Ok(text)
     }
-}
-
-fn with_toml_key(text: &str, key: &str, value: &str) -> Result<String, String> {
-    let mut document: DocumentMut = text.parse().map_err(|_| "not TOML".to_owned())?;
-    let old = document.get(SECTION).and_then(|section| section.get(key));
-    if old.and_then(Item::as_str).unwrap_or_default() == value {
-        return Ok(text.to_owned());
-    }
-    let section = document.entry(SECTION).or_insert(Item::Table(Table::new()));
-    let section = section.as_table_like_mut();
-    let section = section.ok_or_else(|| format!("{SECTION} is not a section"))?;
-    section.insert(key, Item::Value(value.into()));
-    Ok(document.to_string())
 }
 
 impl fmt::Debug for Credentials {

@@ -120,7 +120,7 @@ const CONSTANTS_HEAD: &str = "
 ## Databases
 
 `databases` (`[server] databases`, `--databases`, `KEVY_DATABASES`) sets how many numbered databases clients may name: 16 by default, at most
-1,048,576. A database without keys takes no memory. Give all members of a group the same number.
+1,048,576. A database without keys takes no memory. Give all members of a group the same number. `CONFIG REWRITE` does not save it.
 
 ## Metrics
 

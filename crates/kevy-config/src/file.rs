@@ -98,7 +98,7 @@ impl Draft {
         let here = directives().filter(|row| row.section == section);
         let here = here.map(|row| row.key);
         let here = here.chain((section == metrics::SECTION).then_some(metrics::KEY));
-        let elsewhere = directives().find(|row| row.key == key);
+        let elsewhere = directives().find(|row| row.key == key && section != metrics::SECTION);
         let advice = if let Some(row) = elsewhere {
             format!("{} belongs below [{}]", row.key, row.section)
         } else if let Some(near) = nearest(key, here.clone()) {

@@ -1,6 +1,8 @@
 //! `[metrics] listen`. It is kept beside [`Settings`](super::Settings), where a new field would break programs' struct literals.
 
 use super::fault::{Origin, quoted};
+use super::redis;
+use super::rewrite::{file_of, with_toml_key};
 use super::sources::Draft;
 
 /// Its name as a flag and in a `redis.conf`.
@@ -9,7 +11,32 @@ pub const NAME: &str = "metrics-listen";
 pub(super) const SECTION: &str = "metrics";
 pub(super) const KEY: &str = "listen";
 
+/// The text of a configuration file, changed so that it gives this address, or none for an empty one.
+///
+/// # Errors
+/// If the text is no configuration file.
+#[doc(hidden)]
+pub fn rewritten(text: &str, address: &str) -> Result<String, String> {
+    if redis::is_redis_conf(&file_of(text)) {
+        Ok(redis::with_text(text, &[NAME], address))
+    } else {
+        with_toml_key(text, (SECTION, KEY), address)
+    }
+}
+
 impl Draft {
+    pub(super) fn check_metrics_port(&mut self) {
+        let port = self.settings.server.port;
+        let listen = self.startup.metrics_listen;
+        if port != 0 && listen.is_some_and(|address| address.port() == port) {
+            self.fault(
+                self.origin_of(&["port"]),
+                format!("[{SECTION}] {KEY} has the port of the clients, {port}"),
+                "give the metrics a port of their own",
+            );
+        }
+    }
+
     /// An empty text turns the endpoint off.
     pub(super) fn set_metrics_listen(&mut self, value: &str, origin: Origin) {
         match value.parse() {

@@ -44,6 +44,24 @@ fn rewritten_toml(text: &str, settings: &Settings) -> Result<String, String> {
     Ok(document.to_string())
 }
 
+/// Sets a key whose value is text. A missing key stands for the empty text.
+pub(super) fn with_toml_key(
+    text: &str,
+    (section, key): (&str, &str),
+    value: &str,
+) -> Result<String, String> {
+    let mut document: DocumentMut = text.parse().map_err(|_| "not TOML".to_owned())?;
+    let old = document.get(section).and_then(|section| section.get(key));
+    if old.and_then(Item::as_str).unwrap_or_default() == value {
+        return Ok(text.to_owned());
+    }
+    let table = document.entry(section).or_insert(Item::Table(Table::new()));
+    let table = table.as_table_like_mut();
+    let table = table.ok_or_else(|| format!("{section} is not a section"))?;
+    table.insert(key, Item::Value(value.into()));
+    Ok(document.to_string())
+}
+
 pub(super) fn file_of(text: &str) -> ConfigFile {
     ConfigFile {
         name: "line".to_owned(),

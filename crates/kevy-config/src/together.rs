@@ -10,6 +10,7 @@ impl Draft {
     pub(super) fn check_together(&mut self) {
         self.check_accept_shards();
         self.check_no_port();
+        self.check_metrics_port();
         self.check_cluster_ports();
         self.check_replication();
         self.check_membership();

@@ -68,6 +68,14 @@ impl Families {
 
     fn add_info(&mut self, info: &Info) {
         self.add_fields(fields::PROCESS, info, &Vec::new());
+        if info.is_set("aof_enabled") {
+            self.add_fields(fields::LOG, info, &Vec::new());
+        }
+        // `increase` does not see the first errors of a series that begins with them.
+        let none = Info::parse("count:0");
+        for code in ["OOM", "MISCONF", "NOREPLICAS"] {
+            self.add_fields(fields::ERROR, &none, &vec![("code", code.into())]);
+        }
         for (prefix, label, table) in [
             ("shard", "shard", fields::SHARD),
             ("db", "database", fields::DATABASE),

@@ -23,7 +23,7 @@ pub(super) const PROCESS: &[Field] = &[
     Field("used_cpu_user", "cpu_user_seconds_total", 1.0, "CPU time of the process in user mode, polling included."),
     Field("used_cpu_sys", "cpu_system_seconds_total", 1.0, "CPU time of the process in the kernel."),
     Field("used_memory", "memory_used_bytes", 1.0, "Memory in use, by kevy's estimate."),
-    Field("mem_not_counted_for_evict", "memory_not_counted_bytes", 1.0, "The part of it that maxmemory does not count."),
+    Field("mem_not_counted_for_evict", "memory_not_counted_bytes", 1.0, "Memory in use that maxmemory does not count."),
     Field("used_memory_rss", "memory_resident_bytes", 1.0, "Resident memory of the process."),
     Field("maxmemory", "memory_max_bytes", 1.0, "The setting maxmemory; 0 without a limit."),
     Field("keyspace_hits", "keyspace_hits_total", 1.0, "Lookups that found their key."),
@@ -31,10 +31,6 @@ pub(super) const PROCESS: &[Field] = &[
     Field("expired_keys", "expired_keys_total", 1.0, "Keys removed because they expired."),
     Field("evicted_keys", "evicted_keys_total", 1.0, "Keys removed because of maxmemory."),
     Field("aof_enabled", "log_enabled", 1.0, "Whether writes are logged."),
-    Field("aof_last_write_status", "log_write_ok", 1.0, "Whether the log can be written."),
-    Field("aof_current_size", "log_size_bytes", 1.0, "Size of the snapshots and the log on disk."),
-    Field("aof_rewrite_in_progress", "snapshot_in_progress", 1.0, "Whether a snapshot that shortens the log is being written."),
-    Field("aof_last_bgrewrite_status", "snapshot_ok", 1.0, "Whether the last such snapshot succeeded."),
     Field("rdb_last_bgsave_status", "save_ok", 1.0, "Whether the last save succeeded."),
     Field("rdb_last_save_time", "last_save_timestamp_seconds", 1.0, "When the last save was complete."),
     Field("connected_slaves", "connected_replicas", 1.0, "Replicas that follow this server."),
@@ -43,7 +39,7 @@ pub(super) const PROCESS: &[Field] = &[
     Field("sync_partial_ok", "partial_syncs_total", 1.0, "Partial resyncs served, counted for each shard."),
     Field("master_link_status", "replication_link_up", 1.0, "On a replica: whether it follows its primary."),
     Field("master_sync_in_progress", "replication_sync_in_progress", 1.0, "On a replica: whether a full sync is running."),
-    Field("slave_lag_frames", "replication_lag_entries", 1.0, "On a replica: entries that it knows of and has not applied."),
+    Field("slave_lag_frames", "replication_lag_entries", 1.0, "On a replica: entries that it knows of and has not applied. Without a link it knows of none."),
     Field("master_last_io_seconds_ago", "replication_last_io_seconds", 1.0, "On a replica: time since the primary was heard; -1 without a link."),
     Field("members_epoch", "election_epoch", 1.0, "The epoch of the last known primary; with scopes, the term of the keys under no scope."),
     Field("election_lease", "election_lease", 1.0, "Whether this member is the primary and hears a majority."),
@@ -56,17 +52,26 @@ pub(super) const PROCESS: &[Field] = &[
     Field("scope_move_bytes", "scope_move_copied_bytes", 1.0, "During a MOVE-SCOPE from this member: bytes copied."),
 ];
 
+/// Those of a server with a log.
+#[rustfmt::skip]
+pub(super) const LOG: &[Field] = &[
+    Field("aof_last_write_status", "log_write_ok", 1.0, "Whether the log can be written."),
+    Field("aof_current_size", "log_size_bytes", 1.0, "Size of the snapshots and the log on disk."),
+    Field("aof_rewrite_in_progress", "snapshot_in_progress", 1.0, "Whether a snapshot that shortens the log is being written."),
+    Field("aof_last_bgrewrite_status", "snapshot_ok", 1.0, "Whether the last snapshot that shortens the log succeeded."),
+];
+
 /// Of `shard<n>`.
 #[rustfmt::skip]
 pub(super) const SHARD: &[Field] = &[
     Field("busy_usec", "shard_busy_seconds_total", 1e6, "Time that the shard has worked, without polling and sleeping."),
     Field("longest_turn_usec", "shard_longest_turn_seconds", 1e6, "The longest turn of the shard's event loop."),
     Field("commands", "shard_commands_total", 1.0, "Commands that the shard has run."),
-    Field("cross_shard", "shard_cross_shard_total", 1.0, "Commands, transactions and scripts that it has run on the keys of several shards."),
-    Field("latch_conflicts", "shard_latch_conflicts_total", 1.0, "Times that it found another shard using the keys that it needed."),
+    Field("cross_shard", "shard_cross_shard_total", 1.0, "Commands, transactions and scripts that the shard has run on the keys of several shards."),
+    Field("latch_conflicts", "shard_latch_conflicts_total", 1.0, "Times that the shard found another shard using the keys that it needed."),
     Field("clients", "shard_clients", 1.0, "Client connections of the shard."),
     Field("keys", "shard_keys", 1.0, "Keys in the shard's slots."),
-    Field("dataset_bytes", "shard_dataset_bytes", 1.0, "Memory of these keys and their values."),
+    Field("dataset_bytes", "shard_dataset_bytes", 1.0, "Memory of the shard's keys and values."),
     Field("unsynced_bytes", "shard_unsynced_bytes", 1.0, "Bytes of the shard's log that are not durable."),
     Field("sync_lag_ms", "shard_sync_lag_seconds", 1e3, "Age of the oldest write that is not durable."),
 ];
@@ -75,7 +80,7 @@ pub(super) const SHARD: &[Field] = &[
 #[rustfmt::skip]
 pub(super) const DATABASE: &[Field] = &[
     Field("keys", "database_keys", 1.0, "Keys in the database."),
-    Field("expires", "database_expiring_keys", 1.0, "Those that have a deadline."),
+    Field("expires", "database_expiring_keys", 1.0, "Keys in the database that have a deadline."),
 ];
 
 /// Of `cmdstat_<name>`.
@@ -97,7 +102,7 @@ pub(super) const ERROR: &[Field] = &[
 pub(super) const REPLICA: &[Field] = &[
     Field("state", "replica_online", 1.0, "Whether the replica has finished its full sync."),
     Field("offset", "replica_offset", 1.0, "Entries that the replica has acknowledged."),
-    Field("lag", "replica_last_ack_seconds", 1.0, "Time since its last acknowledgement."),
+    Field("lag", "replica_last_ack_seconds", 1.0, "Time since the replica's last acknowledgement."),
 ];
 
 /// Of `member<n>`.

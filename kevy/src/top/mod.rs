@@ -49,7 +49,7 @@ impl Top {
 fn print(mut group: Group, interval: Duration, count: u64) -> io::Result<()> {
     for _ in 0..count {
         std::thread::sleep(interval);
-        let lines = screen::lines(&group.sample(), None);
+        let lines = screen::lines(&group.sample(), None, usize::MAX);
         let text: Vec<_> = lines.into_iter().map(|line| line.text).collect();
         writeln!(io::stdout(), "{}\n", text.join("\n"))?;
     }

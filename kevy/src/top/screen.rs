@@ -1,9 +1,10 @@
-//! The lines that `kevy top` shows for one round of samples. They fit 80 columns with short names and addresses.
+//! The lines that `kevy top` shows for one round of samples.
 
 use super::group::Sample;
 use crate::info::Info;
 
 const UNKNOWN: &str = "-";
+const GAP: &str = "  ";
 /// How many characters the bar of a shard's load has.
 const BAR: usize = 10;
 
@@ -36,8 +37,8 @@ pub(super) fn shown(samples: &[Sample], chosen: Option<&str>) -> usize {
         .unwrap_or(0)
 }
 
-/// `chosen` is the address of a server.
-pub(super) fn lines(samples: &[Sample], chosen: Option<&str>) -> Vec<Line> {
+/// `chosen` is the address of a server. Columns are left out until the lines have `width` characters, but never the state.
+pub(super) fn lines(samples: &[Sample], chosen: Option<&str>, width: usize) -> Vec<Line> {
     let shown = shown(samples, chosen);
     let rows = samples.iter().enumerate().map(|(index, sample)| {
         let (cells, is_well) = server_cells(sample);
@@ -49,7 +50,14 @@ pub(super) fn lines(samples: &[Sample], chosen: Option<&str>) -> Vec<Line> {
         (cells, style)
     });
     let heading = "<NAME,<ADDRESS,<ROLE,EPOCH,LAG,OPS/S,CLIENTS,KEYS,MEMORY,<STATE";
-    let mut lines = table(heading, rows.collect());
+    let has_names = samples.iter().all(|sample| sample.name.is_some());
+    let optional: &[&str] = if has_names {
+        &["ADDRESS", "CLIENTS", "MEMORY", "KEYS", "EPOCH"]
+    } else {
+        &["NAME", "EPOCH", "CLIENTS", "MEMORY", "KEYS"]
+    };
+    let mut lines = table(heading, rows.collect(), (width, optional));
+    lines.extend(unwritten_scopes(samples).map(|text| line(&text, Style::Trouble)));
     if let Some(sample) = samples.get(shown) {
         let title = format!(
             "Shards of {}",
@@ -57,9 +65,33 @@ pub(super) fn lines(samples: &[Sample], chosen: Option<&str>) -> Vec<Line> {
         );
         lines.extend(["", &title].map(|text| line(text, Style::Plain)));
         let heading = "SHARD,<LOAD,OPS/S,CROSS,CLIENTS,KEYS,MEMORY,SYNC LAG";
-        lines.extend(table(heading, shard_rows(sample)));
+        match shard_rows(sample) {
+            rows if rows.is_empty() => lines.push(line("This server reports none.", Style::Plain)),
+            rows => lines.extend(table(
+                heading,
+                rows,
+                (width, &["CLIENTS", "MEMORY", "KEYS"]),
+            )),
+        }
     }
     lines
+}
+
+/// Says how many scopes none of the servers that answer accepts writes for. An embedded store cannot be asked.
+fn unwritten_scopes(samples: &[Sample]) -> Option<String> {
+    let infos = || {
+        samples
+            .iter()
+            .filter_map(|sample| sample.info.as_ref().ok())
+    };
+    let all = infos().find_map(|info| info.number("scopes"))?;
+    let open: f64 = infos().filter_map(|of| of.number("scopes_open")).sum();
+    (open < all).then(|| {
+        format!(
+            "{} of {all} scopes have no writer among these servers",
+            all - open
+        )
+    })
 }
 
 fn role(info: &Info) -> &str {
@@ -80,6 +112,9 @@ fn trouble(info: &Info) -> Option<String> {
     let down = members.values().filter(|member| !member.is_set("up"));
     let down: Vec<_> = down.filter_map(|member| member.text("id")).collect();
     let has_primary = members.is_empty() || members.values().any(|of| of.is_set("primary"));
+    let number = |name| info.number(name).unwrap_or(0.0);
+    let counted = number("used_memory") - number("mem_not_counted_for_evict");
+    let is_full = number("maxmemory") > 0.0 && counted > number("maxmemory");
     let troubles = [
         (info.is_set("loading"), "loading"),
         (is("aof_last_write_status", "err"), "log fails"),
@@ -90,6 +125,12 @@ fn trouble(info: &Info) -> Option<String> {
         (!has_primary, "no primary"),
         (info.is_set("master_sync_in_progress"), "full sync"),
         (is("master_link_status", "down"), "link down"),
+        (is("write_refusal", "NOREPLICAS"), "lacks replicas"),
+        (is("write_refusal", "MISCONF"), "save fails"),
+        (
+            is_full && is("maxmemory_policy", "noeviction"),
+            "out of memory",
+        ),
     ];
     let first = troubles.iter().find(|(holds, _)| *holds);
     first
@@ -156,7 +197,9 @@ fn shard_rows(sample: &Sample) -> Vec<(Vec<String>, Style)> {
             count(shard.number("clients")),
             count(shard.number("keys")),
             size(shard.number("dataset_bytes")),
-            format!("{} ms", shard.text("sync_lag_ms").unwrap_or(UNKNOWN)),
+            shard
+                .text("sync_lag_ms")
+                .map_or_else(|| UNKNOWN.into(), |lag| format!("{lag} ms")),
         ];
         (cells, Style::Plain)
     });
@@ -192,25 +235,37 @@ fn scaled(number: Option<f64>, step: f64, units: [&str; 5]) -> String {
     format!("{number:.decimals$}{}", units[at])
 }
 
-/// `heading` names the columns; those marked with `<` are aligned left.
-fn table(heading: &str, mut rows: Vec<(Vec<String>, Style)>) -> Vec<Line> {
-    let names = || heading.split(',');
-    let titles = names().map(|name| name.trim_start_matches('<').to_owned());
+/// `heading` names the columns; those marked with `<` are aligned left. The `optional` ones go, in their order, until it fits.
+fn table(
+    heading: &str,
+    mut rows: Vec<(Vec<String>, Style)>,
+    (most, optional): (usize, &[&str]),
+) -> Vec<Line> {
+    let titles = heading
+        .split(',')
+        .map(|name| name.trim_start_matches('<').to_owned());
     rows.insert(0, (titles.collect(), Style::Heading));
-    let width = |column: usize| rows.iter().map(|(of, _)| of[column].chars().count()).max();
-    // A format's width has 16 bits.
-    let widths = (0..names().count()).map(|column| width(column).unwrap_or(0).min(255));
-    let widths: Vec<usize> = widths.collect();
+    let columns = heading.split(',').enumerate().map(|(index, name)| {
+        let width = rows.iter().map(|(of, _)| of[index].chars().count()).max();
+        // A format's width has 16 bits.
+        (index, name.starts_with('<'), width.unwrap_or(0).min(255))
+    });
+    let mut columns: Vec<_> = columns.collect();
+    for title in optional {
+        let widths = columns.iter().map(|(.., width)| width + GAP.len());
+        if widths.sum::<usize>() - GAP.len() > most {
+            columns.retain(|(index, ..)| rows[0].0[*index] != *title);
+        }
+    }
     let lines = rows.iter().map(|(cells, style)| {
-        let cells = cells.iter().zip(names().zip(&widths));
-        let cells = cells.map(|(cell, (name, width))| {
-            if name.starts_with('<') {
-                format!("{cell:<width$}")
+        let cells = columns.iter().map(|&(index, is_left, width)| {
+            if is_left {
+                format!("{:<width$}", cells[index])
             } else {
-                format!("{cell:>width$}")
+                format!("{:>width$}", cells[index])
             }
         });
-        line(cells.collect::<Vec<_>>().join("  ").trim_end(), *style)
+        line(cells.collect::<Vec<_>>().join(GAP).trim_end(), *style)
     });
     lines.collect()
 }
@@ -245,7 +300,7 @@ mod tests {
             sample("a", Err("no\x1b[2J"), ""),
             sample("b", Ok(now), before),
         ];
-        let text: Vec<_> = lines(&samples, None)
+        let text: Vec<_> = lines(&samples, None, 80)
             .into_iter()
             .map(|of| of.text)
             .collect();
@@ -261,6 +316,28 @@ mod tests {
                 "    0  [#####     ]  50%   2.0k    25%        2     8    900B     40 ms",
             ]
         );
+    }
+
+    #[test]
+    fn a_narrow_screen_keeps_the_state() {
+        let member = "role:master\nwrite_refusal:NOREPLICAS\nscopes:2\nscopes_open:1";
+        let samples = [
+            sample("a", Err("connection refused"), ""),
+            sample("b", Ok(member), ""),
+        ];
+        let lines = lines(&samples, None, 60);
+        let ends = [
+            "STATE",
+            "connection refused",
+            "lacks replicas",
+            "1 of 2 scopes have no writer among these servers",
+        ];
+        for (line, end) in lines.iter().zip(ends) {
+            assert!(
+                line.text.len() <= 60 && line.text.ends_with(end),
+                "{line:?}"
+            );
+        }
     }
 
     #[test]

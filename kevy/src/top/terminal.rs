@@ -94,7 +94,7 @@ impl View {
 
     fn draw(&mut self) -> io::Result<()> {
         let (columns, rows) = terminal::size()?;
-        let lines = screen::lines(&self.samples, self.chosen.as_deref());
+        let lines = screen::lines(&self.samples, self.chosen.as_deref(), columns.into());
         let head = [HELP, ""].map(|text| Line {
             text: text.into(),
             style: Style::Plain,

@@ -44,6 +44,7 @@ fn metrics_count_what_clients_did_and_promtool_accepts_them() {
         r#"kevy_shard_keys{shard="0"} 1"#,
         r#"kevy_shard_keys{shard="1"} 2"#,
         r#"kevy_shard_unsynced_bytes{shard="1"} 0"#,
+        r#"kevy_errors_total{code="OOM"} 0"#,
         "kevy_keyspace_hits_total 2",
         "kevy_connected_clients 1",
         "kevy_primary 1",
@@ -130,6 +131,7 @@ fn the_address_comes_from_any_source_and_a_bad_one_is_refused() {
     for (text, advice) in [
         ("listen = 9121", "such as 127.0.0.1:9121"),
         ("listn = ''", "did you mean listen?"),
+        ("listen = '127.0.0.1:6004'", "a port of their own"),
     ] {
         let refused = run_kevy(
             &["check-config"],
@@ -166,5 +168,35 @@ fn another_shard_count_logs_its_progress() {
         "Redistributed 300000 keys",
     ] {
         assert!(log.contains(words), "{log}");
+    }
+}
+
+#[test]
+fn a_server_that_does_not_sync_reports_no_sync_lag() {
+    let never = Spec::threads(1).durable().arg("--appendfsync=no");
+    for (spec, has_log) in [(never, true), (Spec::threads(1), false)] {
+        let (_server, port) = start(spec);
+        let body = await_response(port, "/metrics", 200, "kevy_shard_keys");
+        assert!(
+            !body.contains("sync_lag") && !body.contains("unsynced"),
+            "{body}"
+        );
+        assert_eq!(body.contains("kevy_log_write_ok"), has_log);
+    }
+}
+
+#[test]
+fn config_rewrite_saves_the_address() {
+    for (name, text) in [("a.toml", "[server]\nhz = 10\n"), ("a.conf", "hz 10\n")] {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join(name);
+        std::fs::write(&file, text).unwrap();
+        let (server, _) = start(Spec::threads(1).arg("--config").arg(&file));
+        let mut client = server.connect();
+        let found = client.run("CONFIG GET metrics-listen");
+        assert_eq!(found.at("metrics-listen").text(), "127.0.0.1:0");
+        assert_eq!(client.run("CONFIG REWRITE"), Reply::ok());
+        let checked = run_kevy(&["check-config", file.to_str().unwrap()], &[]);
+        assert!(checked.stdout.ends_with(ANY_PORT), "{checked:?}");
     }
 }

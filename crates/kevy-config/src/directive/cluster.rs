@@ -127,7 +127,7 @@ pub(super) static ROWS: [Directive; 14] = [
             field: optional_text!(cluster.scopes),
         },
         live: Live::Fixed(RESTART),
-        about: "Who of peers writes the keys with which prefix, the same everywhere: prefix=writer or prefix=writer, a bar and its fallback, with commas between. The elected primary writes all other keys.",
+        about: "The writer of each key prefix, as a comma-separated list of prefix=writer. A vertical bar and the name of a fallback may follow each writer. It must be the same on all members. The elected primary writes all other keys.",
         ..ROW
     },
     Directive {
@@ -136,7 +136,7 @@ pub(super) static ROWS: [Directive; 14] = [
         name: "cluster-handback",
         kind: choice!(cluster.handback: HandbackChoice),
         live: Live::Fixed(RESTART),
-        about: "What becomes of a scope whose fallback has accepted writes when its writer is back: it stays with the fallback (manual), or the fallback moves it back (auto).",
+        about: "What happens when a writer returns after its fallback has accepted writes: the scope stays with the fallback (manual) or moves back (auto).",
         ..ROW
     },
     Directive {

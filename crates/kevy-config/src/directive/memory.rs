@@ -19,7 +19,7 @@ pub(super) static ROWS: [Directive; 10] = [
             field: plain!(server.maxmemory),
         },
         live: Live::Yes,
-        about: "Memory for data, over all shards; above it maxmemory_policy decides. 0: no limit.",
+        about: "Memory limit for data, over all shards; maxmemory_policy applies above it. 0: no limit.",
         ..ROW
     },
     Directive {
@@ -30,7 +30,7 @@ pub(super) static ROWS: [Directive; 10] = [
         name: "maxmemory-policy",
         kind: choice!(server.maxmemory_policy: MaxmemoryPolicy),
         live: Live::Yes,
-        about: "What gives way at maxmemory.",
+        about: "Which keys are evicted at maxmemory.",
         ..ROW
     },
     Directive {
@@ -43,7 +43,7 @@ pub(super) static ROWS: [Directive; 10] = [
             unit: "",
             field: number!(memory.maxmemory_samples: u32),
         },
-        about: "How many keys are compared to find the one that gives way: more are slower and closer to the true LRU or LFU.",
+        about: "How many keys are sampled for each eviction. More samples are slower, and closer to true LRU or LFU.",
         ..ROW
     },
     Directive {
@@ -69,7 +69,7 @@ pub(super) static ROWS: [Directive; 10] = [
             unit: "",
             field: number!(memory.active_expire_effort: u32),
         },
-        about: "How eagerly keys are removed that have expired and that nobody asks for: up to 200 times so many in one turn.",
+        about: "The effort spent on removing expired keys in the background. Each turn of a shard removes up to 200 times this many.",
         ..ROW
     },
     Directive {

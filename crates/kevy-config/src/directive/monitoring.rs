@@ -44,7 +44,7 @@ pub(super) static ROWS: [Directive; 6] = [
             unit: "milliseconds",
             field: number!(monitoring.latency_monitor_threshold: u64),
         },
-        about: "Events that took so long or longer are remembered for LATENCY. 0: none.",
+        about: "LATENCY records events that took at least this long. 0: none.",
         ..ROW
     },
     Directive {

@@ -23,7 +23,7 @@ pub(super) static ROWS: [Directive; 5] = [
         key: "appendfsync",
         name: "appendfsync",
         kind: choice!(persistence.appendfsync: AppendFsync),
-        about: "When what was logged is made durable: before the reply, every second, or when the system likes to.",
+        about: "When the log is synced to disk: before each reply, every second, or when the kernel decides.",
         ..ROW
     },
     Directive {
@@ -36,7 +36,7 @@ pub(super) static ROWS: [Directive; 5] = [
             unit: " percent",
             field: number!(persistence.auto_aof_rewrite_percentage: u32),
         },
-        about: "By how many percent of the last snapshot's size the log grows until a snapshot takes its place. 0: never.",
+        about: "A snapshot replaces the log when the log has grown by this percentage of the last snapshot's size. 0: never.",
         ..ROW
     },
     Directive {
@@ -48,7 +48,7 @@ pub(super) static ROWS: [Directive; 5] = [
             max: I64_MAX as u64,
             field: plain!(persistence.auto_aof_rewrite_min_size),
         },
-        about: "A log below this size is left alone. All shards together.",
+        about: "The minimum size of the log, over all shards, for an automatic snapshot.",
         ..ROW
     },
     Directive {
@@ -63,7 +63,7 @@ pub(super) static ROWS: [Directive; 5] = [
             show: |settings| save_points_text(&settings.persistence.save),
             expects: "pairs \"<seconds> <changes>\", or nothing",
         },
-        about: "After how many seconds with how many changes a snapshot is due. Without a log that is the RDB file, which a shutdown then saves too. With one it only bounds how long a start takes.",
+        about: "Save points: pairs of seconds and changes after which a snapshot is taken. Without the log, the snapshot is the RDB file, and a shutdown saves it too. With the log, snapshots only shorten the next start.",
         ..ROW
     },
 ];

@@ -14,7 +14,7 @@ pub(super) static ROWS: [Directive; 10] = [
         name: "replication-role",
         kind: choice!(replication.role: ReplicationRole),
         live: Live::Fixed(RESTART),
-        about: "What the server is: alone, a primary that replicas may follow, or a replica of upstream.",
+        about: "The server's role: standalone, a primary that accepts replicas, or a replica of upstream.",
         ..ROW
     },
     Directive {
@@ -71,7 +71,7 @@ pub(super) static ROWS: [Directive; 10] = [
             field: number!(replication.reconnect_window_ms: u64),
         },
         live: Live::Fixed(RESTART),
-        about: "For how long a replica that is not connected is remembered.",
+        about: "How long a primary remembers a disconnected replica.",
         ..ROW
     },
     Directive {
@@ -81,7 +81,7 @@ pub(super) static ROWS: [Directive; 10] = [
         alias: Some("slave-read-only"),
         kind: Kind::Switch(plain!(replication.replica_read_only)),
         live: Live::Fixed(NOT_WRITABLE),
-        about: "A replica refuses writes of clients. It cannot be told otherwise.",
+        about: "A replica refuses writes from clients. This cannot be turned off.",
         ..ROW
     },
     Directive {
@@ -94,7 +94,7 @@ pub(super) static ROWS: [Directive; 10] = [
             unit: "milliseconds",
             field: number!(replication.replica_max_staleness_ms: u64),
         },
-        about: "A replica that may be further behind its primary than this refuses reads. 0: it never does.",
+        about: "A replica refuses reads when it may be further behind its primary than this. 0: no limit.",
         ..ROW
     },
     Directive {
@@ -108,7 +108,7 @@ pub(super) static ROWS: [Directive; 10] = [
             unit: "",
             field: number!(replication.min_replicas_to_write: u32),
         },
-        about: "A primary with fewer replicas that keep up refuses writes. 0: it never does.",
+        about: "A primary refuses writes with fewer up-to-date replicas than this. 0: no minimum.",
         ..ROW
     },
     Directive {
@@ -123,7 +123,7 @@ pub(super) static ROWS: [Directive; 10] = [
             unit: "milliseconds",
             field: number!(replication.min_replicas_max_lag_ms: u64),
         },
-        about: "A replica keeps up if it had, at most that long ago, everything there was then.",
+        about: "The largest lag at which a replica counts for min_replicas_to_write.",
         ..ROW
     },
     Directive {
@@ -132,7 +132,7 @@ pub(super) static ROWS: [Directive; 10] = [
         name: "replication-single-source",
         kind: Kind::Switch(plain!(replication.single_source)),
         live: Live::Fixed(RESTART),
-        about: "A replica takes everything from the one stream at upstream, in place of a stream for each shard: upstream is the address of an embedded writer (or of a primary with one thread), and there may be any number of threads here.",
+        about: "A replica reads one stream from upstream instead of one for each shard. Use it to follow an embedded writer or a primary with one thread; the replica may have any number of threads.",
         ..ROW
     },
 ];

@@ -194,7 +194,7 @@ pub(super) static ROWS: [Directive; 19] = [
             field: plain!(server.client_query_buffer_limit),
         },
         live: Live::Yes,
-        about: "Close a client of which so much unprocessed input has gathered.",
+        about: "Close a client whose unprocessed input exceeds this size.",
         ..ROW
     },
     Directive {
@@ -254,7 +254,7 @@ pub(super) static ROWS: [Directive; 19] = [
         name: "loglevel",
         kind: choice!(server.loglevel: LogLevel),
         live: Live::Yes,
-        about: "How much is logged.",
+        about: "The level of the server's log.",
         ..ROW
     },
     Directive {
@@ -265,7 +265,7 @@ pub(super) static ROWS: [Directive; 19] = [
         name: "logformat",
         kind: choice!(server.logformat: LogFormat),
         live: Live::Fixed(RESTART),
-        about: "How a log line looks.",
+        about: "The format of the server's log.",
         ..ROW
     },
     Directive {

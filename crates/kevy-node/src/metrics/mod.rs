@@ -28,6 +28,8 @@ pub(crate) struct Metrics {
     speeds: Box<[Speed]>,
     /// The process has one.
     slow_log: Arc<Mutex<SlowLog>>,
+    /// Where the host serves metrics; empty if it does not.
+    address: String,
 }
 
 impl Metrics {
@@ -39,6 +41,7 @@ impl Metrics {
             latencies: Latencies::default(),
             speeds,
             slow_log: Arc::default(),
+            address: String::new(),
         }
     }
 
@@ -49,6 +52,14 @@ impl Metrics {
     #[inline]
     pub(crate) fn stats(&mut self) -> &mut Stats {
         &mut self.stats
+    }
+
+    pub(crate) fn address(&self) -> &str {
+        &self.address
+    }
+
+    pub(crate) fn set_address(&mut self, address: String) {
+        self.address = address;
     }
 
     pub(crate) fn read_stats(&self) -> &Stats {

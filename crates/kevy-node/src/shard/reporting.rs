@@ -53,9 +53,10 @@ pub(super) struct Reporting {
 }
 
 impl Shard {
-    /// Has the shard report to `receiver` from now on.
+    /// Has the shard report to `receiver` from now on. `address` is the setting `metrics-listen`.
     #[doc(hidden)]
-    pub fn report_to(&mut self, receiver: Box<dyn Receiver>) {
+    pub fn report_to(&mut self, receiver: Box<dyn Receiver>, address: String) {
+        self.metrics.set_address(address);
         self.lifecycle.reporting = Some(Reporting {
             receiver,
             figures_due: Instant::default(),

@@ -9,7 +9,7 @@ use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_config::live::failed;
 use kevy_config::rewrite::rewritten;
-use kevy_config::{Settings, saving, shutdown_timeout};
+use kevy_config::{Settings, metrics, saving, shutdown_timeout};
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use std::sync::atomic::Ordering;
@@ -111,7 +111,7 @@ fn get(shard: &mut Shard, session: &mut Session, args: Args<'_>, reply: &mut Byt
 }
 
 /// The settings that are kept beside [`Settings`].
-fn settings_of_process(shard: &Shard) -> [(&'static str, String); 3] {
+fn settings_of_process(shard: &Shard) -> [(&'static str, String); 4] {
     let seconds = shard.shared.shutdown_timeout.load(Ordering::Relaxed);
     let saving = shard.durability.saving();
     let file = saving
@@ -125,6 +125,7 @@ fn settings_of_process(shard: &Shard) -> [(&'static str, String); 3] {
     };
     [
         (shutdown_timeout::NAME, seconds.to_string()),
+        (metrics::NAME, shard.metrics.address().into()),
         (saving::FILE_NAME, file.into()),
         (saving::STOP_WRITES_NAME, stops.into()),
     ]
@@ -227,7 +228,8 @@ fn rewrite(
     let settings = &shard.settings_with_role();
     let credentials = shard.shared.streams.redis.credentials.lock().clone();
     let outcome = rewrite(&process.config_file, &|text| {
-        credentials.rewritten(&rewritten(text, settings)?)
+        let text = credentials.rewritten(&rewritten(text, settings)?)?;
+        metrics::rewritten(&text, shard.metrics.address())
     });
     if let Err(error) = outcome {
         tracing::error!("CONFIG REWRITE failed: {error}");

@@ -11,8 +11,7 @@ fn a_read_does_not_show_a_write_before_it_is_logged() {
     for (read, reply) in [("GET a", "$1\r\n1\r\n"), ("EXISTS a b", ":1\r\n")] {
         for (shards, fsync) in [(1, AppendFsync::Always), (2, AppendFsync::Everysec)] {
             let mut durable = Durable::start(shards, fsync, MemoryDisk::default(), 2);
-            let [writer, reader] =
-                [0, 0].map(|shard| durable.process.connect(shard, 0, Door::Main));
+            let [writer, reader] = [0, 1].map(|slot| durable.process.connect(0, slot, Door::Main));
             // Only requests in arrays are decoded ahead.
             let words = read.split(' ');
             let array = words

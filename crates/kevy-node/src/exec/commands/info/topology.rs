@@ -3,11 +3,16 @@
 use super::{Total, section};
 use crate::group::Group;
 use crate::shard::Shard;
+use kevy_config::AppendFsync;
 use std::fmt::Write;
 
 /// A line for each shard. Commands count where they ran, keys where they are stored.
-pub(super) fn shards(_: &Shard, total: &Total) -> String {
-    let mut text = section("Shards", &[]);
+pub(super) fn shards(shard: &Shard, total: &Total) -> String {
+    let refusal = shard.write_refusal();
+    let code = refusal.as_ref().map_or("", |error| error.code());
+    let mut text = section("Shards", &[("write_refusal", code.into())]);
+    // Only the kernel knows when it writes back.
+    let syncs = shard.env.settings().persistence.appendfsync != AppendFsync::No;
     for (index, summary) in total.summaries.iter().enumerate() {
         let (stats, log) = (&summary.stats, summary.persistence.as_ref());
         let fields = [
@@ -19,10 +24,13 @@ pub(super) fn shards(_: &Shard, total: &Total) -> String {
             ("clients", summary.clients as u64),
             ("keys", summary.keys as u64),
             ("dataset_bytes", summary.keyspace_bytes as u64),
-            ("unsynced_bytes", log.map_or(0, |log| log.held_bytes)),
-            ("sync_lag_ms", stats.sync_lag.as_millis() as u64),
         ];
-        let fields = fields.map(|(name, number)| format!("{name}={number}"));
+        let of_log = log.filter(|_| syncs).map(|log| {
+            let lag = stats.sync_lag.as_millis() as u64;
+            [("unsynced_bytes", log.held_bytes), ("sync_lag_ms", lag)]
+        });
+        let fields = fields.into_iter().chain(of_log.into_iter().flatten());
+        let fields: Vec<_> = fields.map(|(name, of)| format!("{name}={of}")).collect();
         let _ = write!(text, "shard{index}:{}\r\n", fields.join(","));
     }
     text
