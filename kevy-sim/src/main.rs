@@ -92,7 +92,7 @@ struct Arguments {
     #[arg(long, requires = "seed")]
     trace: Option<PathBuf>,
     /// Break the node on purpose: then a violation is what should come.
-    #[arg(long, value_parser = PossibleValuesParser::new(Sabotage::VARIANTS).try_map(|name| name.parse::<Sabotage>()))]
+    #[arg(long, value_parser = PossibleValuesParser::new(Sabotage::VARIANTS).try_map(|name| Sabotage::from_name(&name).ok_or("no such sabotage")))]
     sabotage: Option<Sabotage>,
 }
 

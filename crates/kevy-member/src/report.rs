@@ -238,6 +238,12 @@ impl Member {
             ),
             ("scope_unreplicated_files", files.join(",")),
         ];
+        fields.extend(self.info_of_moves());
+        fields
+    }
+
+    fn info_of_moves(&self) -> Vec<(&'static str, String)> {
+        let (cx, mut fields) = (&self.cx, Vec::new());
         if let Some(status) = self.moving.as_ref().map(|moving| moving.status(cx)) {
             fields.extend([
                 ("scope_move_prefix", cx.prefix(status.scope).into()),
