@@ -119,6 +119,10 @@ impl Server {
         }
     }
 
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "other errors keep their own words"
+    )]
     fn sample(&mut self) -> Sample {
         let info = if self.is_embedded {
             Err("embedded store".into())
