@@ -146,7 +146,7 @@ const FILE_FAULTS: [(&str, &str); 15] = [
     ),
     (
         "[colours]",
-        "1: unknown section [colours]; the sections are [server], [encoding], [monitoring], [cluster], [persistence], [replication]",
+        "1: unknown section [colours]; the sections are [server], [encoding], [monitoring], [cluster], [persistence], [replication], [metrics]",
     ),
     (
         "port = 1",
