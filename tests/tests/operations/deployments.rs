@@ -90,7 +90,9 @@ fn fail_over(containers: &[Container]) {
     assert_eq!(connect(old).run("SET kept 1"), Reply::ok());
     members[old].process.signal(Signal::TERM);
     assert!(members[old].process.wait().success());
-    assert_eq!(connect(primary()).run("INCR kept"), Reply::Integer(2));
+    // The new primary refuses writes until the third member follows it.
+    let count = process::poll(|| connect(primary()).run("INCR kept").as_integer());
+    assert_eq!(count, Some(2));
 }
 
 #[test]

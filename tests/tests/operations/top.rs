@@ -25,7 +25,8 @@ fn it_follows_a_failover_away_from_the_server_that_it_began_with() {
     let new = members.primary_but(old);
     await_row(new, " primary ");
     let shards = format!("Shards of {}\nSHARD", Members::name(new));
-    assert!(top.stdout().contains(&shards), "{}", top.words());
+    let found = process::poll(|| top.stdout().contains(&shards).then_some(()));
+    assert!(found.is_some(), "{}", top.words());
 }
 
 #[test]

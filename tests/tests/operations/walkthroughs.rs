@@ -13,7 +13,7 @@ const PORTS: [&str; 12] = [
 
 /// Ends what a script has started, and defines `await PORT`.
 const PRELUDE: &str = "set -e
-trap 'jobs -p | xargs -r kill -9 2>/dev/null; wait' EXIT
+trap 'code=$?; set +e; jobs -p | xargs -r kill -9 2>/dev/null; wait; exit $code' EXIT
 await() { until redis-cli -p $1 ping 2>/dev/null | grep -q PONG; do sleep 0.1; done; }
 ";
 
