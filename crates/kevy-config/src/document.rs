@@ -186,7 +186,7 @@ fn markdown_row(row: &Directive) -> String {
         code(row.env, variable(row.name)),
         row.default_toml()
             .map_or("unset".into(), |value| format!("`{value}`")),
-        row.expects().replace('*', "\\*"),
+        row.expects().replace('*', "\\*").replace('|', "\\|"),
         row.name,
         row.about,
     )
