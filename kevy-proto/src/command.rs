@@ -36,6 +36,7 @@ pub struct Row<H: 'static> {
 
 impl<H> Row<H> {
     /// Whether `count` arguments (names included) suit the arity.
+    #[inline]
     pub fn accepts(&self, count: usize) -> bool {
         let wanted = self.arity.unsigned_abs() as usize;
         if self.arity < 0 {

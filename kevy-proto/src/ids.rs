@@ -8,6 +8,7 @@ pub struct ShardId(pub u16);
 
 impl ShardId {
     /// The shard's position in an array that holds one element per shard.
+    #[inline]
     pub fn index(self) -> usize {
         usize::from(self.0)
     }

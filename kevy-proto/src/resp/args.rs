@@ -22,6 +22,7 @@ pub struct Args<'a> {
 
 impl<'a> Args<'a> {
     /// Views `spans` of `bytes`. Every span must lie within `bytes`.
+    #[inline]
     pub fn new(bytes: &'a [u8], spans: &'a [Span]) -> Self {
         debug_assert!(
             spans
@@ -33,6 +34,7 @@ impl<'a> Args<'a> {
     }
 
     /// Number of arguments, names included.
+    #[inline]
     pub fn len(self) -> usize {
         self.spans.len()
     }
@@ -43,12 +45,14 @@ impl<'a> Args<'a> {
     }
 
     /// The argument at `position`, if there is one.
+    #[inline]
     pub fn get(self, position: usize) -> Option<&'a [u8]> {
         let span = self.spans.get(position)?;
         self.bytes.get(span.start..span.start + span.length)
     }
 
     /// The argument at `position`; empty if there is none. For positions that the arity guarantees.
+    #[inline]
     pub fn at(self, position: usize) -> &'a [u8] {
         self.get(position).unwrap_or_default()
     }
