@@ -10,6 +10,7 @@
 
 use crate::keyspace::{Entry, HIDDEN, Value};
 use crate::value::stream::{Group, StreamId};
+use crate::value::string::BLOCK_BYTES;
 use crate::value::{Hash, List, Set, SortedSet, Stream};
 use core::fmt;
 use core::ops::BitXorAssign;
@@ -89,6 +90,14 @@ impl TransferDigest {
         let (words, is_ordered) = match name {
             b"DEL" => return *self = Self::default(),
             b"PEXPIREAT" if effect.get(2) == Some(HIDDEN) => return,
+            // Blocks are the same however a string is cut.
+            b"APPEND" => {
+                for block in effect.get(2).unwrap_or_default().chunks(BLOCK_BYTES) {
+                    self.ordered += 1;
+                    self.digest ^= Form::default().number(self.ordered).bytes(block).finish();
+                }
+                return;
+            }
             b"HSET" | b"ZADD" => (2, false),
             b"SADD" => (1, false),
             b"RPUSH" => (1, true),

@@ -3,9 +3,10 @@
 
 mod runner;
 
-use kevy_engine::keyspace::{DumpProgress, DumpReader, RenameByName, SnapshotProgress};
-use kevy_engine::rdb::Encoded;
+use kevy_engine::digest::Digest;
+use kevy_engine::keyspace::{DumpProgress, DumpReader, Expiry, RenameByName, SnapshotProgress};
 use kevy_engine::rdb::file::{FileReader, FileVersion, FileWriter, Item, Step};
+use kevy_engine::rdb::{Decoded, Encoded};
 use kevy_engine::value::EncodingLimits;
 use kevy_engine::{Effects, Keyspace};
 use kevy_proto::resp::RequestBuffer;
@@ -157,8 +158,8 @@ fn change_databases(keyspace: &mut Keyspace, rng: &mut Rng, flushes: bool) {
     run_args(keyspace, &mut Effects::off(), request.args());
 }
 
-/// Database, key, deadline, and the bytes of the record.
-type Record = (u64, Vec<u8>, Option<UnixMillis>, Vec<u8>);
+/// Database, key, deadline, and the digest of the value, whose encoding depends on whether it was written in pieces.
+type Record = (u64, Vec<u8>, Option<UnixMillis>, String);
 
 /// The keys of a file, sorted.
 fn keys_of(file: &[u8]) -> Vec<Record> {
@@ -166,9 +167,8 @@ fn keys_of(file: &[u8]) -> Vec<Record> {
         (FileReader::new(EncodingLimits::default()), 0, Vec::new());
     reader.push(file);
     loop {
-        let start = reader.offset() as usize;
-        let (key, deadline) = match reader.next().expect("it is whole") {
-            Step::Item(Item::Key(found)) => (found.key.to_vec(), found.deadline),
+        let found = match reader.next().expect("it is whole") {
+            Step::Item(Item::Key(found)) => found,
             Step::Item(Item::Database(number)) => {
                 database = number;
                 continue;
@@ -176,11 +176,18 @@ fn keys_of(file: &[u8]) -> Vec<Record> {
             Step::Item(_) => continue,
             Step::NeedsMore | Step::Ended => break,
         };
+        let mut keyspace = empty();
+        let mut access = keyspace.lookup_for_write(b"", NOW, &mut Effects::off());
+        match found.value {
+            Decoded::String(bytes) => access.set_string(&bytes, Expiry::Never),
+            Decoded::Collection(value) => access.set_value(value, None),
+        }
+        let digest = Digest::of_value(access.entry().expect("it was set"), NOW);
         keys.push((
             database,
-            key,
-            deadline,
-            file[start..reader.offset() as usize].to_vec(),
+            found.key.to_vec(),
+            found.deadline,
+            digest.to_string(),
         ));
     }
     reader.end().expect("it is whole");
@@ -225,7 +232,7 @@ fn dumps_are_of_their_moments_beside_each_other_a_snapshot_and_flushes() {
             records
                 .iter()
                 .for_each(|records| dumps[at].1.records(records, None));
-            if progress != DumpProgress::Running {
+            if !matches!(progress, DumpProgress::Running | DumpProgress::InRecord) {
                 let (_, writer, expected) = dumps.remove(at);
                 assert_eq!(keys_of(&writer.finish()), keys_of(&expected), "seed {seed}");
             }

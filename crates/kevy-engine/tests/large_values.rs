@@ -1,5 +1,7 @@
 //! Large values are written to snapshots in pieces, renamed by name, and left to the host to free.
 
+#[path = "large_values/dumps.rs"]
+mod dumps;
 #[path = "large_values/pieces.rs"]
 mod pieces;
 mod runner;
@@ -18,8 +20,9 @@ const LATER: Now = Now {
     unix: UnixMillis(1_900_000_000_000),
     ..NOW
 };
-/// Each is also the key of a collection of its type.
-const TYPES: [&str; 5] = ["list", "hash", "set", "zset", "stream"];
+/// Each is also the key of a value of its type.
+const TYPES: [&str; 6] = ["list", "hash", "set", "zset", "stream", "string"];
+const COLLECTIONS: &[&str] = TYPES.split_last().unwrap().1;
 
 fn run_into(keyspace: &mut Keyspace, effects: &mut Effects, line: &str) -> bool {
     let request = RequestBuffer::from_slices(line.split(' ').map(str::as_bytes));
@@ -57,6 +60,7 @@ fn addition(kind: &str, key: &str, number: u64) -> String {
         "hash" => format!("HSET {key} {element} {number}"),
         "set" => format!("SADD {key} {element}"),
         "zset" => format!("ZADD {key} {} {element}", number / 3),
+        "string" => format!("APPEND {key} {element}"),
         _ => format!("XADD {key} {}-0 f {element}", number + 1),
     }
 }
@@ -93,6 +97,13 @@ fn change(kind: &str, key: &str, elements: u64, rng: &mut Rng) -> String {
         ("zset", 3) => format!("ZREMRANGEBYRANK {key} {number} {}", number + few),
         ("zset", 4) => format!("ZPOPMAX {key} {few}"),
         ("zset", 5) => format!("ZPOPMIN {key} {few}"),
+        ("string", 0 | 1) => format!("SETBIT {key} {} {}", number * 480 + few, few % 2),
+        ("string", 2 | 3) => format!(
+            "SETRANGE {key} {} {}",
+            number * 60,
+            "r".repeat(few as usize * 9)
+        ),
+        ("string", 4 | 5) => format!("BITFIELD {key} INCRBY i64 {} -{few}", number * 1024 + 1000),
         ("stream", 0 | 1) => format!("XDEL {key} {number}-0"),
         ("stream", 2) => format!("XTRIM {key} MINID {}", number / 3),
         ("stream", 3) => format!("XREADGROUP GROUP g c COUNT {few} STREAMS {key} >"),
@@ -156,8 +167,8 @@ fn a_snapshot_holds_large_values_as_they_were_while_they_change() {
         let mut rng = Rng::from_seed(seed);
         let mut keyspace = keyspace_of_every_type(seed, ELEMENTS);
         let mut disturb = |keyspace: &mut Keyspace, effects: &mut Effects| {
-            let kind = TYPES[rng.below(5) as usize];
-            let other = TYPES[rng.below(5) as usize];
+            let kind = TYPES[rng.below(6) as usize];
+            let other = TYPES[rng.below(6) as usize];
             if rng.below(300) == 0 {
                 // As an embedded store moves it between its shards.
                 let entry = keyspace.take(kind.as_bytes());
@@ -222,11 +233,11 @@ fn a_step_of_a_snapshot_takes_few_long_strings() {
         run(&mut keyspace, &format!("SET {key} {}", "s".repeat(200_000)));
     }
     keyspace.begin_snapshot();
-    for step in 1..=20 {
+    for step in 1..=40 {
         let mut effects = Effects::on();
         let progress = keyspace.advance_snapshot(64, &mut effects);
-        assert_eq!(effects.len(), 1);
-        assert_eq!(progress == SnapshotProgress::Complete(20), step == 20);
+        assert!(bytes_of(&effects) < 160 * 1024);
+        assert_eq!(progress == SnapshotProgress::Complete(20), step == 40);
     }
 }
 
@@ -247,7 +258,7 @@ fn large_collections_are_left_to_the_host_however_they_go() {
         |keyspace| _ = keyspace.expire_due(LATER, 10, &mut Effects::off()),
         |keyspace| _ = keyspace.evict(EvictionPolicy::VolatileTtl, NOW, &mut Effects::off()),
     ];
-    for (kind, (number, remove)) in TYPES.iter().cycle().zip(removals.iter().enumerate()) {
+    for (kind, (number, remove)) in COLLECTIONS.iter().cycle().zip(removals.iter().enumerate()) {
         let mut keyspace = Keyspace::new(1);
         keyspace.want_garbage(true);
         fill(&mut keyspace, kind, "big", 1000);
@@ -262,7 +273,7 @@ fn large_collections_are_left_to_the_host_however_they_go() {
 
 #[test]
 fn a_flush_leaves_all_keys_to_a_host_that_wants_them() {
-    for (is_wanted, values) in [(true, 5), (false, 0)] {
+    for (is_wanted, values) in [(true, TYPES.len()), (false, 0)] {
         let mut keyspace = keyspace_of_every_type(1, 100);
         keyspace.want_garbage(is_wanted);
         run(&mut keyspace, "FLUSHALL ASYNC");

@@ -23,6 +23,11 @@ pub trait Host {
 
     /// The script is slow, and has run for `elapsed`. Returns whether it is to be killed.
     fn attend(&mut self, elapsed: Duration) -> bool;
+
+    /// Whether the run must leave no trace: `redis.log` writes nothing then.
+    fn is_dry_run(&self) -> bool {
+        false
+    }
 }
 
 /// What the functions of the host work with.

@@ -158,7 +158,7 @@ impl Keys<'_> {
     }
 
     /// One step of a walk that encodes about `most_bytes` of keys. Returns their entries, their number, and where to go on. With
-    /// `large`, the step ends at a collection of more than a piece, and only adds its key there.
+    /// `large`, the step ends at a value of more than a piece, and only adds its key there.
     pub(crate) fn read(
         &mut self,
         from: Cursor,
@@ -171,7 +171,6 @@ impl Keys<'_> {
         let next = self.walk(from, |entry| {
             if let Some(large) = &mut large
                 && entry.memory_bytes() > piece_bytes
-                && entry.string().is_err()
             {
                 large.push(Name::new(from.database, entry.key()));
                 return false;

@@ -39,7 +39,10 @@ pub(super) async fn work(play: Rc<Play>, scope: usize) {
             continue;
         };
         writer.go_to(node);
-        let requests = keys.renaming(&mut writer.rng);
+        let requests = match writer.rng.below(5) {
+            0 => keys.moving(play.context().options.database(), &mut writer.rng),
+            _ => keys.renaming(&mut writer.rng),
+        };
         renaming.ring();
         writer.ask(requests).await;
         if reader.rng.below(4) == 0 {

@@ -133,7 +133,7 @@ fn apply(step: Step, string: &mut StringMut<'_>, reply: &mut Encoder<'_>) -> boo
     let Some(new) = new else {
         return false;
     };
-    field.write(string.bytes_mut(), new);
+    field.write(string.edit(&field.byte_range()), new);
     new != old
 }
 

@@ -120,7 +120,7 @@ fn setbit(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let end = offset / 8 + 1;
     let mut string = access.string_mut(end.saturating_sub(length))?;
     string.extend_to(end);
-    let byte = &mut string.bytes_mut()[offset / 8];
+    let byte = &mut string.edit(&(end - 1..end))[end - 1];
     let mask = 0x80 >> (offset % 8);
     *byte = if bit { *byte | mask } else { *byte & !mask };
     drop(string);

@@ -190,7 +190,7 @@ fn require_key(cx: &mut Context<'_>, key: &[u8]) -> Result<(), ErrorReply> {
 /// Gives the entry at `from`, which exists, the name `to`.
 fn move_key(cx: &mut Context<'_>, from: &[u8], to: &[u8]) {
     let is_by_name = cx.effects.wanted() && cx.keyspace.renames_by_name(from, to);
-    let staged = cx.keyspace.take_staged(from, to);
+    let staged = cx.keyspace.take_staged(from, (cx.keyspace.database(), to));
     if !is_by_name {
         cx.effects.emit(&[b"DEL", from]);
     }
@@ -235,7 +235,10 @@ fn move_to_database(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorRep
     let is_movable = exists_in(cx, from, key) && !exists_in(cx, to, key);
     let entry = is_movable.then(|| cx.keyspace.take(key)).flatten();
     if let Some(entry) = entry.map(|entry| entry.with_database(to)) {
-        if cx.keyspace.rename_by_name() == RenameByName::Never {
+        if let Some(staged) = cx.keyspace.take_staged(key, (to, key)) {
+            cx.effects.emit(&[b"DEL", key]);
+            staged.emit_rename(entry.entry(), cx.effects);
+        } else if cx.keyspace.rename_by_name() == RenameByName::Never {
             cx.effects.emit(&[b"DEL", key]);
             entry.emit_effects(cx.effects);
         } else {

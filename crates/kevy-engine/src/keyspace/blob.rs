@@ -1,16 +1,18 @@
-//! A short-lived or never growing string with its key, in one allocation.
+//! A string with its key: in one allocation if it is short and never grows, or a [`LongString`].
 //!
-//! Most keys hold such a string, so every byte and every pointer counts:
+//! Most keys hold a short string, so every byte and every pointer counts:
 //!
 //! ```text
 //! tag:   [access clock: 24 bits][key length: 5][encoding: 2][has a deadline: 1]
 //! bytes: [key length: varint, if the tag cannot hold it][deadline: 8, if flagged][key][value]
 //! ```
 
-use super::Encoding;
-use crate::raw::{TaggedBox, prefetch};
+use super::{Encoding, allocated};
+use crate::raw::{Content, TAGGED_BYTES, TaggedBox, prefetch};
+use crate::value::string::LongString;
 use crate::varint::{MAX_VARINT_BYTES, read_varint, write_varint};
-use bytes::Bytes;
+use alloc::boxed::Box;
+use alloc::vec::Vec;
 
 /// Flag: the eight bytes of a deadline precede the key.
 const HAS_DEADLINE: u32 = 1;
@@ -27,9 +29,17 @@ const CACHE_LINE_BYTES: usize = 64;
 /// A string value, its key and what belongs to both.
 #[derive(Clone, Debug)]
 pub struct Blob(
-    /// Invariant: laid out as the module describes; written only by [`Blob::new`] and the setters below.
-    TaggedBox,
+    /// Invariant: laid out as the module describes; written only by the functions below.
+    TaggedBox<Long>,
 );
+
+/// A long string changes its key and its deadline without being copied.
+#[derive(Clone, Debug)]
+struct Long {
+    key: Box<[u8]>,
+    deadline: Option<i64>,
+    value: LongString,
+}
 
 /// What a blob is made of.
 #[derive(Clone, Copy, Debug)]
@@ -52,10 +62,11 @@ impl Parts<'_> {
             | self.clock << CLOCK_SHIFT
     }
 
-    /// Whether a blob can hold them, also with a deadline.
+    /// Whether they are kept as a long string, where values of `large_bytes` are large. Its pieces rebuild a raw string.
     #[inline]
-    pub(super) fn fit_blob(&self) -> bool {
-        self.key.len() + self.value.len() <= TaggedBox::MAX_BYTES - 4 * DEADLINE_BYTES
+    fn are_long(&self, large_bytes: usize) -> bool {
+        (self.value.len() >= large_bytes && self.encoding == Encoding::Raw)
+            || self.key.len() + self.value.len() > TAGGED_BYTES - 4 * DEADLINE_BYTES
     }
 }
 
@@ -66,9 +77,34 @@ struct Layout {
     value_start: usize,
 }
 
+impl Layout {
+    #[inline]
+    fn of(tag: u32, bytes: &[u8]) -> Self {
+        let short = usize::from(tag as u8 >> KEY_LENGTH_SHIFT);
+        let (key_len, varint) = if short < LONG_KEY_BYTES {
+            (short, 0)
+        } else {
+            read_varint(bytes)
+        };
+        let key_start = varint + (tag & HAS_DEADLINE) as usize * DEADLINE_BYTES;
+        Self {
+            key_start,
+            value_start: key_start + key_len,
+        }
+    }
+
+    fn write_deadline(self, bytes: &mut [u8], deadline: i64) {
+        bytes[self.key_start - DEADLINE_BYTES..self.key_start]
+            .copy_from_slice(&deadline.to_le_bytes());
+    }
+}
+
 impl Blob {
-    /// Allocates exactly what `parts` need. They must [fit](Parts::fit_blob).
-    pub(super) fn new(parts: Parts<'_>) -> Self {
+    /// Allocates exactly what `parts` need. A value of `large_bytes` or more is long.
+    pub(super) fn new(parts: Parts<'_>, large_bytes: usize) -> Self {
+        if parts.are_long(large_bytes) {
+            return Self::long(parts, parts.value.to_vec());
+        }
         let mut length = [0; MAX_VARINT_BYTES];
         let length = match parts.key.len() {
             ..LONG_KEY_BYTES => &[],
@@ -80,36 +116,79 @@ impl Blob {
         Self(TaggedBox::concat(&all, parts.tag()))
     }
 
-    /// Replaces everything but the key, if the size stays the same and nobody shares the bytes. Says whether it has.
+    /// A long string of `value`, in the place of that of `parts`.
+    #[inline(never)]
+    pub(super) fn long(parts: Parts<'_>, value: Vec<u8>) -> Self {
+        let long = Long {
+            key: parts.key.into(),
+            deadline: parts.deadline,
+            value: LongString::new(value),
+        };
+        let encoding = Encoding::Raw;
+        Self(TaggedBox::of_value(long, Parts { encoding, ..parts }.tag()))
+    }
+
+    /// Replaces everything but the key, if the size stays the same and nobody needs the bytes. Says whether it has.
     #[inline]
     pub(super) fn overwrite(&mut self, parts: Parts<'_>) -> bool {
-        let layout = self.layout();
-        let same_layout = parts.deadline.is_some() == self.has_deadline()
-            && self.0.len() - layout.value_start == parts.value.len();
-        if !same_layout || self.0.is_shared() {
-            return false;
+        let (tag, has_deadline) = (self.0.tag, self.has_deadline());
+        match self.0.get_mut() {
+            Content::Bytes(bytes) => {
+                let layout = Layout::of(tag, bytes);
+                if parts.deadline.is_some() != has_deadline
+                    || bytes.len() - layout.value_start != parts.value.len()
+                {
+                    return false;
+                }
+                if let Some(deadline) = parts.deadline {
+                    layout.write_deadline(bytes, deadline);
+                }
+                bytes[layout.value_start..].copy_from_slice(parts.value);
+            }
+            Content::Value(long) => {
+                if parts.encoding != Encoding::Raw || !long.value.overwrite(parts.value) {
+                    return false;
+                }
+                long.deadline = parts.deadline;
+            }
         }
         self.0.tag = parts.tag();
-        if let Some(deadline) = parts.deadline {
-            self.write_deadline(layout, deadline);
-        }
-        self.0[layout.value_start..].copy_from_slice(parts.value);
         true
     }
 
     /// The key.
     #[inline]
     pub fn key(&self) -> &[u8] {
-        let layout = self.layout();
-        &self.0[layout.key_start..layout.value_start]
+        match self.0.get() {
+            Content::Bytes(bytes) => {
+                let layout = Layout::of(self.0.tag, bytes);
+                &bytes[layout.key_start..layout.value_start]
+            }
+            Content::Value(long) => &long.key,
+        }
+    }
+
+    /// Gives it another key.
+    pub(super) fn set_key(&mut self, key: &[u8]) {
+        match self.0.get_mut() {
+            Content::Bytes(_) => {
+                let parts = self.parts();
+                *self = Self::new(Parts { key, ..parts }, usize::MAX);
+            }
+            Content::Value(long) => long.key = key.into(),
+        }
     }
 
     /// Prefetches the first three cache lines, or as many as there are.
     #[inline]
     pub(super) fn prefetch(&self) {
-        let last = self.0.len().saturating_sub(1);
+        let bytes = match self.0.get() {
+            Content::Bytes(bytes) => bytes,
+            Content::Value(long) => return prefetch(long),
+        };
+        let last = bytes.len().saturating_sub(1);
         for offset in [0, CACHE_LINE_BYTES, 2 * CACHE_LINE_BYTES] {
-            if let Some(byte) = self.0.get(offset.min(last)) {
+            if let Some(byte) = bytes.get(offset.min(last)) {
                 prefetch(byte);
             }
         }
@@ -118,14 +197,28 @@ impl Blob {
     /// The string.
     #[inline]
     pub fn value(&self) -> &[u8] {
-        &self.0[self.layout().value_start..]
+        match self.0.get() {
+            Content::Bytes(bytes) => &bytes[Layout::of(self.0.tag, bytes).value_start..],
+            Content::Value(long) => long.value.bytes(),
+        }
     }
 
-    /// The string as it is now, without a copy, if it is long enough for that.
+    /// The string, if it is long.
     #[inline]
-    pub(super) fn share_value(&self) -> Option<Bytes> {
-        let all = self.0.share()?;
-        Some(Bytes::from_owner(all).slice(self.layout().value_start..))
+    pub(super) fn as_long(&self) -> Option<&LongString> {
+        match self.0.get() {
+            Content::Bytes(_) => None,
+            Content::Value(long) => Some(&long.value),
+        }
+    }
+
+    /// The same, to be changed.
+    #[inline]
+    pub(super) fn as_long_mut(&mut self) -> Option<&mut LongString> {
+        match self.0.get_mut() {
+            Content::Bytes(_) => None,
+            Content::Value(long) => Some(&mut long.value),
+        }
     }
 
     /// When the key goes, in Unix milliseconds.
@@ -134,21 +227,30 @@ impl Blob {
         if !self.has_deadline() {
             return None;
         }
-        let start = self.layout().key_start - DEADLINE_BYTES;
-        let bytes = self.0[start..].first_chunk::<DEADLINE_BYTES>()?;
-        Some(i64::from_le_bytes(*bytes))
+        match self.0.get() {
+            Content::Bytes(bytes) => {
+                let start = Layout::of(self.0.tag, bytes).key_start - DEADLINE_BYTES;
+                Some(i64::from_le_bytes(*bytes[start..].first_chunk()?))
+            }
+            Content::Value(long) => long.deadline,
+        }
     }
 
-    /// Changes the deadline; allocates only if there was none before or shall be none.
+    /// Changes the deadline. A short string is copied if it had none before or shall have none.
     pub(super) fn set_deadline(&mut self, deadline: Option<i64>) {
-        match deadline {
-            Some(at) if self.has_deadline() => self.write_deadline(self.layout(), at),
-            None if !self.has_deadline() => {}
-            Some(_) | None => {
-                *self = Self::new(Parts {
-                    deadline,
-                    ..self.parts()
-                });
+        let (tag, has_deadline) = (self.0.tag, self.has_deadline());
+        match (self.0.get_mut(), deadline) {
+            (Content::Value(long), _) => {
+                long.deadline = deadline;
+                self.0.tag = tag & !HAS_DEADLINE | u32::from(deadline.is_some());
+            }
+            (Content::Bytes(bytes), Some(at)) if has_deadline => {
+                Layout::of(tag, bytes).write_deadline(bytes, at);
+            }
+            (Content::Bytes(_), None) if !has_deadline => {}
+            (Content::Bytes(_), _) => {
+                let parts = self.parts();
+                *self = Self::new(Parts { deadline, ..parts }, usize::MAX);
             }
         }
     }
@@ -185,34 +287,20 @@ impl Blob {
         }
     }
 
-    /// Bytes of the allocation.
-    pub(super) fn len_bytes(&self) -> usize {
-        self.0.len()
+    /// What its allocations cost.
+    #[inline]
+    pub(super) fn memory_bytes(&self) -> usize {
+        match self.0.get() {
+            Content::Bytes(bytes) => allocated(bytes.len()),
+            Content::Value(long) => {
+                allocated(size_of::<Long>()) + allocated(long.key.len()) + long.value.memory_bytes()
+            }
+        }
     }
 
     #[inline]
     fn has_deadline(&self) -> bool {
         self.0.tag & HAS_DEADLINE != 0
-    }
-
-    fn write_deadline(&mut self, layout: Layout, deadline: i64) {
-        self.0[layout.key_start - DEADLINE_BYTES..layout.key_start]
-            .copy_from_slice(&deadline.to_le_bytes());
-    }
-
-    #[inline]
-    fn layout(&self) -> Layout {
-        let short = usize::from(self.0.tag as u8 >> KEY_LENGTH_SHIFT);
-        let (key_len, varint) = if short < LONG_KEY_BYTES {
-            (short, 0)
-        } else {
-            read_varint(&self.0)
-        };
-        let key_start = varint + usize::from(self.has_deadline()) * DEADLINE_BYTES;
-        Layout {
-            key_start,
-            value_start: key_start + key_len,
-        }
     }
 }
 
@@ -237,7 +325,7 @@ mod tests {
         for key_len in [0, 1, 30, 31, 32, 127, 128, 16_383, 16_384, 3_000_000] {
             for deadline in [None, Some(i64::MAX), Some(-1)] {
                 let key = vec![b'k'; key_len];
-                let blob = Blob::new(parts(&key, b"value", deadline));
+                let blob = Blob::new(parts(&key, b"value", deadline), 6);
                 assert_eq!(blob.key(), key);
                 assert_eq!(blob.value(), b"value");
                 assert_eq!(blob.deadline(), deadline);
@@ -245,31 +333,50 @@ mod tests {
                 assert_eq!(blob.clock(), 0x00ab_cdef);
                 let varint = if key_len > 30 { varint_len(key_len) } else { 0 };
                 let expected = varint + key_len + 5 + usize::from(deadline.is_some()) * 8;
-                assert_eq!(blob.len_bytes(), expected);
+                assert!(matches!(blob.0.get(), Content::Bytes(all) if all.len() == expected));
             }
         }
     }
 
     #[test]
     fn an_equal_size_is_overwritten_in_place() {
-        let mut blob = Blob::new(parts(b"key", b"value", Some(5)));
-        let before = blob.0.as_ptr();
-        assert!(blob.overwrite(parts(b"key", b"other", Some(6))));
-        assert_eq!(blob.0.as_ptr(), before);
-        assert_eq!((blob.key(), blob.value()), (&b"key"[..], &b"other"[..]));
-        assert_eq!(blob.deadline(), Some(6));
-        assert!(!blob.overwrite(parts(b"key", b"longer than that", Some(7))));
-        assert!(!blob.overwrite(parts(b"key", b"equal", None)));
-        assert_eq!((blob.value(), blob.deadline()), (&b"other"[..], Some(6)));
+        for large_bytes in [5, 6] {
+            let mut blob = Blob::new(parts(b"key", b"value", Some(5)), large_bytes);
+            let before = blob.value().as_ptr();
+            assert!(blob.overwrite(parts(b"key", b"other", Some(6))));
+            assert_eq!(blob.value().as_ptr(), before);
+            assert_eq!((blob.key(), blob.value()), (&b"key"[..], &b"other"[..]));
+            assert_eq!(blob.deadline(), Some(6));
+            assert!(!blob.overwrite(parts(b"key", b"longer than that", Some(7))));
+            assert_eq!((blob.value(), blob.deadline()), (&b"other"[..], Some(6)));
+            let is_long = blob.as_long().is_some();
+            assert_eq!(blob.overwrite(parts(b"key", b"equal", None)), is_long);
+            assert_eq!(blob.deadline().is_none(), is_long);
+        }
     }
 
     #[test]
     fn deadlines_come_and_go() {
-        let mut blob = Blob::new(parts(b"key", b"value", None));
-        for deadline in [None, Some(1), Some(2), None] {
-            blob.set_deadline(deadline);
-            assert_eq!(blob.deadline(), deadline);
-            assert_eq!((blob.key(), blob.value()), (&b"key"[..], &b"value"[..]));
+        for large_bytes in [5, 6] {
+            let mut blob = Blob::new(parts(b"key", b"value", None), large_bytes);
+            for deadline in [None, Some(1), Some(2), None] {
+                blob.set_deadline(deadline);
+                assert_eq!(blob.deadline(), deadline);
+                assert_eq!((blob.key(), blob.value()), (&b"key"[..], &b"value"[..]));
+            }
         }
+    }
+
+    #[test]
+    fn a_long_string_is_not_copied_for_a_key_a_deadline_or_a_reply() {
+        let mut blob = Blob::new(parts(b"key", b"value", None), 5);
+        let shared = blob.as_long().unwrap().share();
+        blob.set_key(b"another key");
+        blob.set_deadline(Some(1));
+        assert_eq!(blob.value().as_ptr(), shared.as_ptr());
+        assert_eq!(blob.key(), b"another key");
+        assert!(!blob.overwrite(parts(b"another key", b"other", None)));
+        blob.as_long_mut().unwrap().edit().0[0] = b'V';
+        assert_eq!((blob.value(), &*shared), (&b"Value"[..], &b"value"[..]));
     }
 }

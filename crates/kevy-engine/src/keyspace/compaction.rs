@@ -45,10 +45,11 @@ impl Keyspace {
     }
 
     fn is_movable(&self, entry: &Entry) -> bool {
-        match entry.string() {
+        let is_short = match entry.string() {
             Ok(string) => string.len() <= LONGEST_MOVED_STRING_BYTES,
-            // A copy would lack what a snapshot has captured in it.
-            Err(_) => self.snapshot.is_none() && entry.memory_bytes() < LARGE_VALUE_BYTES,
-        }
+            Err(_) => entry.memory_bytes() < LARGE_VALUE_BYTES,
+        };
+        // A copy would lack what a snapshot or a dump has captured in it.
+        is_short && (entry.is_short_string() || (self.snapshot.is_none() && self.dumps.is_empty()))
     }
 }

@@ -107,6 +107,11 @@ impl Others {
         self.by_number.values_mut().map(|of| &mut **of)
     }
 
+    /// As [`Others::iter_mut`], for one of them.
+    pub(super) fn get_mut(&mut self, number: u32) -> Option<&mut Database> {
+        self.by_number.get_mut(&number).map(|of| &mut **of)
+    }
+
     pub(super) fn pop(&mut self) -> Option<(u32, Box<Database>)> {
         let number = *self.by_number.keys().next()?;
         Some((number, self.take(number)?))

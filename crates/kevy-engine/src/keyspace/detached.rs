@@ -56,7 +56,7 @@ impl Detached {
 }
 
 impl Keyspace {
-    /// Takes an entry out as it is, even if its time has come. A snapshot writes all that it still needs of it first.
+    /// Takes an entry out as it is, even if its time has come. Snapshots and dumps write all that they still need of it first.
     pub fn take(&mut self, key: &[u8]) -> Option<Detached> {
         let hash = self.table.hash(key);
         let place = self.find(hash, key)?;
@@ -64,6 +64,7 @@ impl Keyspace {
         if let Some(snapshot) = &mut self.snapshot {
             snapshot.finish(&mut entry);
         }
+        self.finish_for_dumps(&mut entry);
         let database = self.database;
         Some(Detached { database, entry })
     }

@@ -1,23 +1,28 @@
 //! All keys as they were at one moment, as records of an RDB file, while they go on changing.
 //!
 //! It works as a [snapshot](super::snapshot) does, and beside one: a walk in the order of hashes, and an entry that is about to
-//! change is written first. A record cannot be interleaved with others, so a value is written in one step whatever its size.
-//! A database that is flushed stays in memory while a dump needs it.
+//! change is written first. A [`large`] value is written in pieces. A database that is flushed stays in memory while a dump
+//! needs it.
+
+mod large;
 
 use super::databases::Database;
 use super::{Entry, Keyspace};
 use crate::rdb::file::{FileVersion, Records};
 use crate::segmented::{Place, SegmentedTable, position};
 use alloc::boxed::Box;
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::sync::{Arc, Weak};
 use alloc::vec::Vec;
 use kevy_proto::time::UnixMillis;
+use large::Large;
 
 /// How many entries a step looks at.
 const ENTRIES_PER_STEP: usize = 128;
 /// After how many bytes a step writes no further entry.
 const BYTES_PER_STEP: usize = 256 * 1024;
+/// The position behind all keys.
+const END: u64 = u64::MAX;
 
 /// Names one dump in any number of keyspaces. Dropping it gives the dump up.
 #[derive(Debug)]
@@ -47,6 +52,8 @@ impl DumpReader {
 pub enum DumpProgress {
     /// There is more to come.
     Running,
+    /// The last record is not complete. Its rest must come before the records of any other keyspace.
+    InRecord,
     /// All records were handed out.
     Complete,
     /// It was given up, because keys changed faster than their records were taken.
@@ -71,6 +78,8 @@ struct Walk {
     next: u64,
     /// Keys from `next` on that are written already, or younger than the dump. Each is in the table.
     left_out: BTreeSet<Box<[u8]>>,
+    /// The records that are begun, and go out in this order. The walk waits for them.
+    large: VecDeque<Large>,
 }
 
 /// Where the keys of a walk are now.
@@ -93,6 +102,7 @@ pub(super) struct Flushed {
 #[derive(Debug)]
 struct Backlog {
     terms: Terms,
+    piece_bytes: usize,
     records: Vec<Records>,
     bytes: usize,
     largest_bytes: usize,
@@ -112,12 +122,14 @@ impl Keyspace {
             table: Table::Database(database),
             next: 0,
             left_out: BTreeSet::new(),
+            large: VecDeque::new(),
         });
         self.dumps.push(Dump {
             reader: Arc::downgrade(&reader.0),
             walks: walks.collect(),
             backlog: Backlog {
                 terms: *reader.0,
+                piece_bytes: self.piece_bytes(),
                 records: Vec::new(),
                 bytes: 0,
                 largest_bytes: 0,
@@ -132,10 +144,8 @@ impl Keyspace {
             return (Vec::new(), DumpProgress::Outrun);
         };
         let mut dump = self.dumps.swap_remove(at);
-        dump.walks.pop_if(|walk| walk.step(self, &mut dump.backlog));
-        let (records, mut progress) = (dump.backlog.take(), DumpProgress::Complete);
-        if !dump.walks.is_empty() {
-            progress = DumpProgress::Running;
+        let (records, progress) = dump.advance(self);
+        if matches!(progress, DumpProgress::Running | DumpProgress::InRecord) {
             self.dumps.push(dump);
         }
         self.end_abandoned_dumps();
@@ -144,19 +154,28 @@ impl Keyspace {
 
     /// Frees what is kept for dumps that were given up.
     pub fn end_abandoned_dumps(&mut self) {
-        self.dumps.retain(|dump| !dump.is_abandoned());
+        self.forget_abandoned_dumps();
         for database in core::mem::take(&mut self.flushed.kept) {
             self.throw_away_database(Box::new(database));
         }
     }
 
-    fn walked_table(&self, table: Table) -> Option<&SegmentedTable<Entry>> {
+    fn forget_abandoned_dumps(&mut self) {
+        while let Some(at) = self.dumps.iter().position(Dump::is_abandoned) {
+            let walks = self.dumps.swap_remove(at).walks;
+            let large = walks.into_iter().flat_map(|walk| walk.large);
+            large.for_each(|large| large.end(self));
+        }
+    }
+
+    fn walked_table(&mut self, table: Table) -> Option<&mut SegmentedTable<Entry>> {
         match table {
-            Table::Database(database) => self.table_of(database),
+            Table::Database(database) if database == self.database => Some(&mut self.table),
+            Table::Database(database) => self.others.get_mut(database).map(|of| &mut of.table),
             Table::Flushed(flush) => {
-                let of_snapshot = self.capture.iter().flat_map(|of| &of.flushed);
-                let mut all = self.flushed.kept.iter().chain(of_snapshot);
-                all.find(|of| of.flush == flush).map(|of| &of.table)
+                let of_snapshot = self.capture.iter_mut().flat_map(|of| &mut of.flushed);
+                let mut all = self.flushed.kept.iter_mut().chain(of_snapshot);
+                all.find(|of| of.flush == flush).map(|of| &mut of.table)
             }
         }
     }
@@ -164,26 +183,26 @@ impl Keyspace {
     /// To be called before the entry at `place` is changed.
     #[cold]
     pub(super) fn preserve_for_dumps(&mut self, hash: u64, place: Place) {
-        if let Some(entry) = self.table.get(place) {
+        if let Some(entry) = self.table.get_mut(place) {
             for (walk, backlog) in walks_before(&mut self.dumps, self.database, hash) {
                 if !walk.left_out.contains(entry.key()) {
                     walk.left_out.insert(entry.key().into());
-                    backlog.write(walk.database, entry);
+                    walk.write(entry, backlog);
                 }
             }
         }
-        self.dumps.retain(|dump| !dump.is_abandoned());
+        self.forget_abandoned_dumps();
     }
 
     /// To be called with an entry that has left the table.
     #[cold]
-    pub(super) fn unlink_from_dumps(&mut self, hash: u64, entry: &Entry) {
+    pub(super) fn unlink_from_dumps(&mut self, hash: u64, entry: &mut Entry) {
         for (walk, backlog) in walks_before(&mut self.dumps, self.database, hash) {
             if !walk.left_out.remove(entry.key()) {
-                backlog.write(walk.database, entry);
+                walk.write(entry, backlog);
             }
         }
-        self.dumps.retain(|dump| !dump.is_abandoned());
+        self.forget_abandoned_dumps();
     }
 
     /// To be called before an entry is added.
@@ -241,6 +260,23 @@ fn walks_before(
 }
 
 impl Dump {
+    fn advance(&mut self, keyspace: &mut Keyspace) -> (Vec<Records>, DumpProgress) {
+        let Some(walk) = self.walks.last_mut() else {
+            return (self.backlog.take(), DumpProgress::Complete);
+        };
+        if !walk.large.is_empty() {
+            return walk.advance_large(keyspace, &mut self.backlog);
+        }
+        if walk.step(keyspace, &mut self.backlog) && walk.large.is_empty() {
+            self.walks.pop();
+        }
+        let progress = match self.walks[..] {
+            [] => DumpProgress::Complete,
+            _ => DumpProgress::Running,
+        };
+        (self.backlog.take(), progress)
+    }
+
     fn is_abandoned(&self) -> bool {
         let backlog = &self.backlog;
         self.reader.strong_count() == 0
@@ -253,8 +289,18 @@ impl Walk {
         self.table == Table::Database(database)
     }
 
-    /// Writes some entries; says whether they were the last.
-    fn step(&mut self, keyspace: &Keyspace, backlog: &mut Backlog) -> bool {
+    /// Writes an entry, or begins to.
+    fn write(&mut self, entry: &mut Entry, backlog: &mut Backlog) {
+        match Large::begin(self.database, entry, backlog) {
+            Some(large) => self.large.push_back(large),
+            None => backlog.write(self.database, entry),
+        }
+    }
+
+    /// Writes some entries, or begins to; says whether they were the last.
+    fn step(&mut self, keyspace: &mut Keyspace, backlog: &mut Backlog) -> bool {
+        // Simulations let small values count as large, and want small steps as well.
+        let count = ENTRIES_PER_STEP.min(keyspace.large_value_bytes);
         let Some(table) = keyspace.walked_table(self.table) else {
             debug_assert!(
                 matches!(self.table, Table::Database(_)),
@@ -262,30 +308,43 @@ impl Walk {
             );
             return true;
         };
-        // Simulations let small values count as large, and want small steps as well.
-        let count = ENTRIES_PER_STEP.min(keyspace.large_value_bytes);
+        if self.next == END {
+            return true;
+        }
         let (entries, next) = table.scan(self.next, count);
-        let end_bytes = backlog.bytes + BYTES_PER_STEP;
+        let (end_bytes, mut large) = (backlog.bytes + BYTES_PER_STEP, Vec::new());
+        let mut next = next.unwrap_or(END);
         for (at, entry) in entries.iter().enumerate() {
             if backlog.bytes >= end_bytes {
                 // The next step meets these again.
                 let written = entries[..at].iter().map(|entry| entry.key().into());
                 self.left_out.extend(written);
-                return false;
+                next = self.next;
+                break;
             }
-            if !self.left_out.remove(entry.key()) {
+            if self.left_out.remove(entry.key()) {
+                continue;
+            }
+            if entry.memory_bytes() > backlog.piece_bytes {
+                large.extend(table.place_of(entry.key()).1);
+            } else {
                 backlog.write(self.database, entry);
             }
         }
-        self.next = next.unwrap_or(u64::MAX);
-        next.is_none()
+        for place in large {
+            if let Some(entry) = table.get_mut(place) {
+                self.write(entry, backlog);
+            }
+        }
+        self.next = next;
+        next == END
     }
 }
 
 impl Backlog {
     fn write(&mut self, database: u32, entry: &Entry) {
         let Terms { version, now, .. } = self.terms;
-        if entry.deadline().is_some_and(|at| at < now) {
+        if self.is_expired(entry) {
             return;
         }
         let known = self.records.iter().position(|of| of.database() == database);
@@ -296,6 +355,10 @@ impl Backlog {
         let bytes = self.records[at].push(version, entry, now.0);
         self.bytes += bytes;
         self.largest_bytes = self.largest_bytes.max(bytes);
+    }
+
+    fn is_expired(&self, entry: &Entry) -> bool {
+        entry.deadline().is_some_and(|at| at < self.terms.now)
     }
 
     fn take(&mut self) -> Vec<Records> {

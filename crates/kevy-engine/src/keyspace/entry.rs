@@ -1,11 +1,11 @@
 //! One key and what it holds, in few bytes.
 
 use super::access;
-use super::blob::{Blob, Parts};
-use super::growable::grow;
+use super::blob::Blob;
+use super::garbage::LARGE_VALUE_BYTES;
 use super::object::Object;
 use crate::Effects;
-use crate::raw::TaggedBox;
+use crate::value::capture::Capturable;
 use crate::value::{Collection, Hash, List, Set, SortedSet, Stream};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -69,16 +69,16 @@ impl Encoding {
 /// One key and what it holds: 16 bytes and what they point to.
 #[derive(Clone, Debug)]
 pub enum Entry {
-    /// A string that was set whole: header, key and value in one allocation.
+    /// A string that was set whole, or is large.
     String(Blob),
-    /// Everything that grows in place.
+    /// Everything else, which grows in place.
     Object(Box<Object>),
 }
 
 /// A value that grows in place.
 #[derive(Clone, Debug)]
 pub enum Value {
-    /// A string that `APPEND`, `SETRANGE` or `SETBIT` made.
+    /// A string that `APPEND`, `SETRANGE` or `SETBIT` made, until it is large.
     String(Vec<u8>),
     /// A list.
     List(Box<List>),
@@ -131,15 +131,6 @@ impl Value {
 }
 
 impl Entry {
-    /// An entry for a string that is set whole.
-    pub(super) fn string_from(parts: Parts<'_>) -> Self {
-        if parts.fit_blob() {
-            return Self::String(Blob::new(parts));
-        }
-        let value = Value::String(parts.value.to_vec());
-        Self::of_value(parts.key, value, parts.deadline, parts.clock)
-    }
-
     /// An entry for a value that grows in place.
     pub(super) fn of_value(key: &[u8], value: Value, deadline: Option<i64>, clock: u32) -> Self {
         Self::Object(Box::new(Object::new(key, value, deadline, clock)))
@@ -180,11 +171,11 @@ impl Entry {
     #[inline]
     pub fn reply_string(&self, reply: &mut Encoder<'_>) -> Result<(), ErrorReply> {
         let value = self.string()?;
-        if value.len() >= TaggedBox::SHARED_BYTES
+        if value.len() >= LARGE_VALUE_BYTES
             && let Self::String(blob) = self
-            && let Some(shared) = blob.share_value()
+            && let Some(long) = blob.as_long()
         {
-            reply.bulk_shared(shared);
+            reply.bulk_shared(long.share());
         } else {
             reply.bulk(value);
         }
@@ -228,7 +219,7 @@ impl Entry {
         /// An entry, some slack and its share of a segment's index.
         const TABLE_SHARE_BYTES: usize = 21;
         let heap = match self {
-            Self::String(blob) => allocated(blob.len_bytes()),
+            Self::String(blob) => blob.memory_bytes(),
             Self::Object(object) => {
                 allocated(size_of::<Object>())
                     + allocated(object.head_bytes())
@@ -304,52 +295,39 @@ impl Entry {
         }
     }
 
-    /// Replaces the value by a string; the key stays. Returns an object that it has replaced.
-    pub(super) fn overwrite_string(&mut self, parts: Parts<'_>) -> Option<Self> {
-        match self {
-            Self::String(_) => *self = Self::string_from(parts),
-            Self::Object(_) => return Some(core::mem::replace(self, Self::string_from(parts))),
-        }
-        None
-    }
-
     /// The same value under another key.
-    pub(super) fn with_key(self, key: &[u8]) -> Self {
+    pub(super) fn with_key(mut self, key: &[u8]) -> Self {
+        match &mut self {
+            Self::String(blob) => blob.set_key(key),
+            Self::Object(object) => object.set_key(key),
+        }
+        self
+    }
+
+    /// Whether it is a string in one allocation with its key. Nothing needs such an entry once it is replaced.
+    #[inline]
+    pub(super) fn is_short_string(&self) -> bool {
+        matches!(self, Self::String(blob) if blob.as_long().is_none())
+    }
+
+    /// The value, if it can be written in pieces.
+    pub(crate) fn capturable(&mut self) -> Option<&mut dyn Capturable> {
         match self {
-            Self::String(blob) => Self::string_from(Parts {
-                key,
-                ..blob.parts()
-            }),
-            Self::Object(mut object) => {
-                object.set_key(key);
-                Self::Object(object)
-            }
+            Self::Object(object) => object.value.capturable(),
+            Self::String(blob) => Some(blob.as_long_mut()?),
         }
     }
 
-    /// The bytes of a string as a vector that can grow; they move there the first time.
-    ///
-    /// # Errors
-    /// [`ErrorReply::WrongType`] if it is no string.
-    pub(super) fn growable(&mut self, more_bytes: usize) -> Result<&mut Vec<u8>, ErrorReply> {
-        if let Self::String(blob) = self {
-            let parts = blob.parts();
-            let mut bytes = Vec::new();
-            grow(&mut bytes, parts.value.len() + more_bytes);
-            bytes.extend_from_slice(parts.value);
-            let value = Value::String(bytes);
-            *self = Self::of_value(parts.key, value, parts.deadline, parts.clock);
-        }
+    pub(crate) fn stream_mut(&mut self) -> Option<&mut Stream> {
         match self {
-            Self::Object(object) => {
-                if let Value::String(bytes) = &mut object.value {
-                    Ok(bytes)
-                } else {
-                    Err(ErrorReply::WrongType)
-                }
-            }
-            Self::String(_) => Err(ErrorReply::WrongType),
+            Self::Object(object) => Stream::view_mut(&mut object.value),
+            Self::String(_) => None,
         }
+    }
+
+    /// Whether the value is more than a piece of `piece_bytes`, and can be cut.
+    pub(super) fn has_pieces(&mut self, piece_bytes: usize) -> bool {
+        self.memory_bytes() > piece_bytes && self.capturable().is_some()
     }
 }
 

@@ -10,6 +10,7 @@ impl Keyspace {
         twin.encoding_limits = self.encoding_limits;
         twin.tracking = self.tracking;
         twin.longest_string_bytes = self.longest_string_bytes;
+        twin.large_value_bytes = self.large_value_bytes;
         twin
     }
 

@@ -69,11 +69,14 @@ impl Keyspace {
     /// Disposes of an entry that has left the table.
     #[inline]
     pub(super) fn discard(&mut self, entry: Entry) {
-        let entry = match &mut self.snapshot {
-            Some(snapshot) => snapshot.adopt(entry),
-            None => Some(entry),
-        };
-        if let Some(entry @ Entry::Object(_)) = entry
+        let mut entry = Some(entry);
+        if !self.dumps.is_empty() {
+            entry = entry.and_then(|entry| self.adopt_for_dumps(entry));
+        }
+        if let Some(snapshot) = &mut self.snapshot {
+            entry = entry.and_then(|entry| snapshot.adopt(entry));
+        }
+        if let Some(entry) = entry.filter(|entry| !entry.is_short_string())
             && let Some(entry) = self.keep_for_lender(entry)
         {
             self.throw_away(entry);

@@ -1,7 +1,12 @@
 //! A string that changes in place: what `APPEND`, `SETRANGE`, `SETBIT` and `BITFIELD` write to.
 
+use super::blob::{Blob, Parts};
 use super::entry::allocated;
+use super::{Encoding, Entry, Value};
+use crate::value::string::StringCaptures;
 use alloc::vec::Vec;
+use core::ops::Range;
+use kevy_proto::resp::ErrorReply;
 
 /// Up to this size a growing string doubles; beyond, it grows by an eighth.
 const DOUBLE_BELOW_BYTES: usize = 1 << 20;
@@ -10,19 +15,43 @@ const DOUBLE_BELOW_BYTES: usize = 1 << 20;
 #[derive(Debug)]
 pub struct StringMut<'a> {
     bytes: &'a mut Vec<u8>,
+    /// Only a long string has any.
+    captures: Option<&'a mut StringCaptures>,
     used_bytes: &'a mut usize,
     /// What the allocation cost before the change.
     cost_before: usize,
 }
 
 impl<'a> StringMut<'a> {
-    pub(super) fn new(bytes: &'a mut Vec<u8>, used_bytes: &'a mut usize) -> Self {
-        let cost_before = allocated(bytes.capacity());
-        Self {
+    /// Access to the string of `entry`, whose memory counts in `used_bytes`. If it has to move, it gets room for `more_bytes`,
+    /// and becomes a long string if it then has `large_bytes`.
+    pub(super) fn new(
+        entry: &'a mut Entry,
+        used_bytes: &'a mut usize,
+        more_bytes: usize,
+        large_bytes: usize,
+    ) -> Result<Self, ErrorReply> {
+        let (length, before) = (entry.string()?.len() + more_bytes, entry.memory_bytes());
+        make_growable(entry, length, length >= large_bytes);
+        *used_bytes = *used_bytes - before + entry.memory_bytes();
+        let (bytes, captures) = match entry {
+            Entry::String(blob) => {
+                let (bytes, captures) = blob.as_long_mut().ok_or(ErrorReply::WrongType)?.edit();
+                (bytes, Some(captures))
+            }
+            Entry::Object(object) => {
+                let Value::String(bytes) = &mut object.value else {
+                    return Err(ErrorReply::WrongType);
+                };
+                (bytes, None)
+            }
+        };
+        Ok(Self {
+            cost_before: allocated(bytes.capacity()),
             bytes,
+            captures,
             used_bytes,
-            cost_before,
-        }
+        })
     }
 
     /// The bytes.
@@ -32,7 +61,21 @@ impl<'a> StringMut<'a> {
 
     /// The bytes, to be changed where they stand.
     pub fn bytes_mut(&mut self) -> &mut [u8] {
+        self.edit(&(0..self.bytes.len()))
+    }
+
+    /// All bytes, of which only those in `changed` may be changed.
+    pub(crate) fn edit(&mut self, changed: &Range<usize>) -> &mut [u8] {
+        if let Some(captures) = &mut self.captures {
+            captures.preserve(self.bytes, changed);
+        }
         self.bytes
+    }
+
+    /// Makes room for exactly `length` bytes, if there is less and the memory is to be had.
+    pub(crate) fn reserve(&mut self, length: usize) {
+        let more_bytes = length.saturating_sub(self.bytes.len());
+        let _ = self.bytes.try_reserve_exact(more_bytes);
     }
 
     /// Adds `more` at the end; the cost is amortised over a string's growth.
@@ -52,8 +95,9 @@ impl<'a> StringMut<'a> {
 
     /// Writes `data` at `offset`, filling a gap with zeros.
     pub fn write_at(&mut self, offset: usize, data: &[u8]) {
-        self.extend_to(offset + data.len());
-        self.bytes[offset..offset + data.len()].copy_from_slice(data);
+        let changed = offset..offset + data.len();
+        self.extend_to(changed.end);
+        self.edit(&changed)[changed].copy_from_slice(data);
     }
 }
 
@@ -65,8 +109,44 @@ impl Drop for StringMut<'_> {
     }
 }
 
+/// Gives the string of `entry` a form in which it can change in place. It will have `length` bytes.
+fn make_growable(entry: &mut Entry, length: usize, is_large: bool) {
+    let bytes = match entry {
+        Entry::String(blob) => {
+            if let Some(long) = blob.as_long_mut() {
+                // A copy of shared bytes may have less room.
+                long.edit();
+                return;
+            }
+            let mut bytes = Vec::new();
+            grow(&mut bytes, length);
+            bytes.extend_from_slice(blob.value());
+            bytes
+        }
+        Entry::Object(object) => {
+            let (Value::String(bytes), true) = (&mut object.value, is_large) else {
+                return;
+            };
+            core::mem::take(bytes)
+        }
+    };
+    let (key, deadline, clock) = (entry.key(), entry.deadline_ms(), entry.clock());
+    *entry = if is_large {
+        let parts = Parts {
+            key,
+            value: &[],
+            encoding: Encoding::Raw,
+            deadline,
+            clock,
+        };
+        Entry::String(Blob::long(parts, bytes))
+    } else {
+        Entry::of_value(key, Value::String(bytes), deadline, clock)
+    };
+}
+
 /// Makes room for `length` bytes and, if that needs an allocation, for some growth after.
-pub(super) fn grow(bytes: &mut Vec<u8>, length: usize) {
+fn grow(bytes: &mut Vec<u8>, length: usize) {
     if length <= bytes.capacity() {
         return;
     }
@@ -84,17 +164,19 @@ mod tests {
 
     #[test]
     fn gaps_are_zeros_and_memory_is_counted() {
-        let mut bytes = Vec::new();
-        let mut used = 0;
-        let mut string = StringMut::new(&mut bytes, &mut used);
-        string.write_at(2, b"ab");
-        string.append(b"c");
-        assert_eq!(string.bytes(), b"\0\0abc");
-        string.write_at(0, b"xy");
-        assert_eq!(string.bytes(), b"xyabc");
-        string.write_at(5, b"");
-        drop(string);
-        assert_eq!(used, allocated(bytes.capacity()));
+        for large_bytes in [0, 100] {
+            let mut entry = Entry::of_value(b"key", Value::String(Vec::new()), Some(7), 0);
+            let mut used = entry.memory_bytes();
+            let mut string = StringMut::new(&mut entry, &mut used, 0, large_bytes).unwrap();
+            string.write_at(2, b"ab");
+            string.append(b"c");
+            assert_eq!(string.bytes(), b"\0\0abc");
+            string.write_at(0, b"xy");
+            assert_eq!(string.bytes(), b"xyabc");
+            string.write_at(5, b"");
+            drop(string);
+            assert_eq!((used, entry.deadline_ms()), (entry.memory_bytes(), Some(7)));
+        }
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! One key, found once, to be read and then changed.
 
-use super::blob::Parts;
+use super::blob::{Blob, Parts};
 use super::{Encoding, Entry, Expiry, Keyspace, StringMut, Value};
 use crate::EventClasses;
 use crate::segmented::Place;
@@ -82,7 +82,8 @@ impl<'a> KeyAccess<'a> {
         };
         let Some(entry) = self.place.and_then(|place| keyspace.table.get_mut(place)) else {
             parts.clock = keyspace.tracking.fresh(self.now);
-            self.place = Some(keyspace.insert(self.hash, Entry::string_from(parts)));
+            let entry = Entry::String(Blob::new(parts, keyspace.large_value_bytes));
+            self.place = Some(keyspace.insert(self.hash, entry));
             keyspace.note_event(EventClasses::NEW, "new", self.key);
             return;
         };
@@ -100,11 +101,12 @@ impl<'a> KeyAccess<'a> {
             return;
         }
         let (bytes, part_deadline) = (entry.memory_bytes(), entry.part_deadline_ms());
-        let replaced = entry.overwrite_string(parts);
+        let new = Entry::String(Blob::new(parts, keyspace.large_value_bytes));
+        let replaced = core::mem::replace(entry, new);
         keyspace.used_bytes = keyspace.used_bytes - bytes + entry.memory_bytes();
         keyspace.deadline_changed(self.hash, deadline, parts.deadline);
         keyspace.part_deadline_changed(self.hash, part_deadline, None);
-        if let Some(replaced) = replaced {
+        if !replaced.is_short_string() {
             keyspace.discard(replaced);
         }
     }
@@ -147,11 +149,8 @@ impl<'a> KeyAccess<'a> {
             .place
             .and_then(|place| keyspace.table.get_mut(place))
             .ok_or(ErrorReply::NoSuchKey)?;
-        let before = entry.memory_bytes();
-        entry.growable(more_bytes)?;
-        keyspace.used_bytes = keyspace.used_bytes - before + entry.memory_bytes();
-        let bytes = entry.growable(0)?;
-        Ok(StringMut::new(bytes, &mut keyspace.used_bytes))
+        let (used_bytes, large_bytes) = (&mut keyspace.used_bytes, keyspace.large_value_bytes);
+        StringMut::new(entry, used_bytes, more_bytes, large_bytes)
     }
 
     /// Notes when and how often the key was used before it came here (`RESTORE .. IDLETIME .. FREQ ..`).

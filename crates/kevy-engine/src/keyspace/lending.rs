@@ -7,7 +7,7 @@ use alloc::boxed::Box;
 #[derive(Debug)]
 pub struct Loan {
     entry: Entry,
-    /// The owner's snapshot needs the value, even if the command removes it.
+    /// A snapshot or a dump of the owner needs the value, even if the command removes it.
     is_needed: bool,
 }
 
@@ -32,7 +32,8 @@ impl Keyspace {
         let place = self.find(hash, key)?;
         let mut entry = self.unlink(hash, place)?;
         let snapshot = self.snapshot.as_mut();
-        let is_needed = snapshot.is_some_and(|snapshot| snapshot.lend(&mut entry));
+        let is_needed = snapshot.is_some_and(|snapshot| snapshot.lend(&mut entry))
+            || self.is_needed_by_dumps(key);
         Some(Loan { entry, is_needed })
     }
 

@@ -436,7 +436,7 @@ impl Keyspace {
     fn unlink(&mut self, hash: u64, place: Place) -> Option<Entry> {
         let mut entry = self.table.remove(hash, place)?;
         if !self.dumps.is_empty() {
-            self.unlink_from_dumps(hash, &entry);
+            self.unlink_from_dumps(hash, &mut entry);
         }
         if let Some(snapshot) = &mut self.snapshot {
             snapshot.write_removed(hash, &mut entry);

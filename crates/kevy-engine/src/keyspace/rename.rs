@@ -57,6 +57,7 @@ impl Keyspace {
         if let Some(snapshot) = &mut self.snapshot {
             snapshot.rename(&mut entry, to);
         }
+        self.rename_for_dumps(from, to);
         self.insert(self.table.hash(to), entry.with_key(to));
     }
 }

@@ -11,6 +11,18 @@ use crate::{Effects, EventClasses};
 use kevy_proto::time::Now;
 
 impl Keyspace {
+    /// Runs reads that leave no trace: they expire nothing, and are no access, hit, miss or event.
+    #[doc(hidden)]
+    pub fn unobserved<T>(&mut self, read: impl FnOnce(&mut Self) -> T) -> T {
+        let before = (self.expiry_mode, self.touching, self.stats);
+        let events = core::mem::take(&mut self.events);
+        (self.expiry_mode, self.touching) = (ExpiryMode::Hide, false);
+        let result = read(self);
+        (self.expiry_mode, self.touching, self.stats) = before;
+        self.events = events;
+        result
+    }
+
     /// Finds a key that a reader may see and counts a hit or a miss.
     #[inline(always)]
     pub(super) fn counted(&mut self, key: &[u8], now: Now, effects: &mut Effects) -> Option<Place> {

@@ -4,9 +4,10 @@
 //! and that the walk has not come to is written first, as it is; what came into being after the moment is left out. So
 //! the memory it takes grows with the keys touched ahead of the walk, not with the keyspace.
 //!
-//! A large collection is written in pieces over many steps, and may change between them: it [captures](crate::value::capture)
+//! A large value is written in pieces over many steps, and may change between them: it [captures](crate::value::capture)
 //! what the pieces still need. So the effects of different keys may be interleaved.
 
+use super::transfer::PIECE_FACTOR;
 use super::{Cursor, Entry, Keyspace, Transfer, TransferProgress};
 use crate::Effects;
 use crate::segmented::{POSITIONS, Place, position};
@@ -39,7 +40,7 @@ pub(super) struct Snapshot {
 /// What is left to write of a large value.
 #[derive(Debug)]
 enum Rest {
-    /// All of it, before it changes: it is one allocation.
+    /// All of it, before it changes: it is one allocation, or one piece.
     Whole,
     /// Its pieces, under the key that it had.
     Pieces(Transfer),
@@ -197,7 +198,7 @@ impl Keyspace {
         }
     }
 
-    /// Whether a snapshot has begun to write a collection in pieces, and not ended.
+    /// Whether a snapshot has begun to write a value in pieces, and not ended.
     pub fn is_snapshot_in_pieces(&self) -> bool {
         let snapshots = self.others.iter().map(|(_, of)| &of.snapshot);
         let snapshots = snapshots.chain([&self.snapshot]).flatten();
@@ -212,11 +213,16 @@ impl Keyspace {
             self.preserve(hash, place);
         }
         let snapshot = self.snapshot.as_ref();
-        snapshot.is_some_and(|snapshot| snapshot.unfinished.contains_key(key))
+        snapshot.is_some_and(|snapshot| snapshot.needs(key))
     }
 }
 
 impl Snapshot {
+    /// Whether the value at `key` is begun, and not written to its end.
+    pub(super) fn needs(&self, key: &[u8]) -> bool {
+        self.unfinished.contains_key(key)
+    }
+
     pub(super) fn backlog_bytes(&self) -> usize {
         self.effects.encoded().bytes().len()
     }
@@ -260,7 +266,7 @@ impl Snapshot {
     #[cold]
     pub(super) fn lend(&mut self, entry: &mut Entry) -> bool {
         self.prepare_for_change(entry);
-        self.unfinished.contains_key(entry.key())
+        self.needs(entry.key())
     }
 
     /// Keeps a removed entry that is not written to its end, and gives any other back.
@@ -307,7 +313,11 @@ impl Snapshot {
 
     fn begin_large(&mut self, entry: &mut Entry) {
         let key = Box::<[u8]>::from(entry.key());
-        let transfer = Transfer::begin(entry, &key, &mut self.effects);
+        // One effect rebuilds a string of one piece.
+        let is_cut =
+            entry.string().is_err() || entry.has_pieces(self.large_value_bytes * PIECE_FACTOR);
+        let transfer = is_cut.then(|| Transfer::begin(entry, &key, &mut self.effects));
+        let transfer = transfer.flatten();
         self.unfinished
             .insert(key, transfer.map_or(Rest::Whole, Rest::Pieces));
         self.entries += 1;

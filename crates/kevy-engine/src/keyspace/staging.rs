@@ -1,10 +1,10 @@
-//! A `RENAME` whose effects must carry a large value: the value goes ahead in pieces, under a hidden *staging key* of the new
+//! A `RENAME` or `MOVE` whose effects must carry a large value: the value goes ahead in pieces, under a hidden *staging key* of the new
 //! key's slot. Changes of the value follow it there. The rename itself then only has to give the staging key its name.
 //!
 //! The staging key exists in the destination's log and on replicas, never in the destination's keyspace.
 
 use super::transfer::{HIDDEN, with_deadline_effect};
-use super::{Entry, Keyspace, Transfer, TransferProgress};
+use super::{Entry, Keyspace, RenameByName, Transfer, TransferProgress};
 use crate::Effects;
 use crate::commands::CommandIndex;
 use alloc::boxed::Box;
@@ -36,6 +36,8 @@ pub struct Staging(Arc<StagingKey>);
 /// What both keyspaces know.
 #[derive(Debug)]
 struct StagingKey {
+    /// The database that it was reserved in.
+    database: u32,
     name: Box<[u8]>,
     is_cancelled: AtomicBool,
 }
@@ -52,6 +54,8 @@ pub(super) struct Stagings {
 #[derive(Debug)]
 pub(crate) struct Outgoing {
     key: Arc<StagingKey>,
+    /// The database of `from`.
+    database: u32,
     from: Box<[u8]>,
     to: Box<[u8]>,
     transfer: Transfer,
@@ -94,10 +98,17 @@ impl Keyspace {
         from != to && self.has_pieces(from) && !self.renames_by_name(from, to)
     }
 
-    /// On the destination: reserves a staging key for `to`, unless there are too many. `random` makes its name unique.
+    /// The same for moving `key` to another database. A snapshot would have to write the rest of the value at once.
+    pub fn move_needs_staging(&mut self, key: &[u8]) -> bool {
+        self.has_pieces(key)
+            && (self.rename_by_name == RenameByName::Never || self.is_needed_by_snapshot(key))
+    }
+
+    /// On the destination: reserves a staging key for `to` in the selected database, unless there are too many. `random` makes its name unique.
     pub fn reserve_staging(&mut self, to: &[u8], random: u128) -> Option<Staging> {
         let incoming = &mut self.stagings.get_or_insert_default().incoming;
         let key = Arc::new(StagingKey {
+            database: self.database,
             name: staging_name(to, random),
             is_cancelled: AtomicBool::new(false),
         });
@@ -118,7 +129,7 @@ impl Keyspace {
         (from, to): (&[u8], &[u8]),
         effects: &mut Effects,
     ) {
-        effects.set_database(self.database);
+        effects.set_database(staging.0.database);
         let Some(entry) = self.held_mut(from) else {
             return;
         };
@@ -130,6 +141,7 @@ impl Keyspace {
                 .outgoing
                 .push(Outgoing {
                     key: Arc::clone(&staging.0),
+                    database: self.database,
                     from: from.into(),
                     to: to.into(),
                     transfer,
@@ -150,8 +162,8 @@ impl Keyspace {
         let Some(mut outgoing) = self.take_outgoing(|of| Arc::ptr_eq(&of.key, &staging.0)) else {
             return TransferProgress::Lost;
         };
-        self.select(outgoing.transfer.database());
-        effects.set_database(self.database);
+        self.select(outgoing.database);
+        effects.set_database(outgoing.key.database);
         let (bytes, before) = (self.piece_bytes(), effects.len());
         if outgoing.is_copied {
             outgoing.emit_changes(|effect| effects.emit(effect));
@@ -166,9 +178,10 @@ impl Keyspace {
         if effects.len() > before {
             outgoing.transfer.emit_hiding(effects);
         }
-        // A snapshot would have to write the rest of a value that leaves its keyspace at once.
-        let is_needed = !self.is_within_partition(&outgoing.from, &outgoing.to)
-            && self.is_needed_by_snapshot(&outgoing.from);
+        // A snapshot would have to write the rest of a value that leaves its keyspace or database at once.
+        let stays = outgoing.database == outgoing.key.database
+            && self.is_within_partition(&outgoing.from, &outgoing.to);
+        let is_needed = !stays && self.is_needed_by_snapshot(&outgoing.from);
         let is_complete = outgoing.is_copied && outgoing.changes.is_empty() && !is_needed;
         self.stagings
             .get_or_insert_default()
@@ -297,15 +310,17 @@ impl Keyspace {
 
     fn cancel_stagings_from(&mut self, databases: &[u32]) {
         let outgoing = self.stagings.iter().flat_map(|of| &of.outgoing);
-        let outgoing = outgoing.filter(|of| databases.contains(&of.transfer.database()));
+        let outgoing = outgoing.filter(|of| databases.contains(&of.database));
         outgoing.for_each(|of| of.key.cancel());
         self.forget_ended_stagings();
     }
 
-    /// Takes the staging with which `from` can be renamed to `to`, if there is one.
-    pub(crate) fn take_staged(&mut self, from: &[u8], to: &[u8]) -> Option<Outgoing> {
+    /// Takes the staging with which `from` can become `to`, a database and a key, if there is one.
+    pub(crate) fn take_staged(&mut self, from: &[u8], to: (u32, &[u8])) -> Option<Outgoing> {
         let database = self.database;
-        self.take_outgoing(|of| of.is_copied && of.is_from(database, from) && *of.to == *to)
+        self.take_outgoing(|of| {
+            of.is_copied && of.is_from(database, from) && (of.key.database, &*of.to) == to
+        })
     }
 
     fn take_outgoing(&mut self, is_wanted: impl Fn(&Outgoing) -> bool) -> Option<Outgoing> {
@@ -321,7 +336,7 @@ impl Keyspace {
             return;
         };
         for outgoing in stagings.outgoing.extract_if(.., |of| !of.key.is_valid()) {
-            self.in_database(outgoing.transfer.database(), |keyspace| {
+            self.in_database(outgoing.database, |keyspace| {
                 if let Some(entry) = keyspace.held_mut(&outgoing.from) {
                     outgoing.transfer.abandon(entry);
                 }
@@ -336,21 +351,23 @@ impl Keyspace {
 impl Outgoing {
     /// Emits what is left for the staging key to take the place of the new key, which holds `moved`.
     pub(crate) fn emit_rename(mut self, moved: &Entry, effects: &mut Effects) {
-        while self.emit_changes(|effect| effects.emit_unnoticed(effect)) {}
-        effects.emit(&[b"DEL", &self.to]);
-        effects.emit_unnoticed(&[b"RENAME", &self.key.name, &self.to]);
-        with_deadline_effect(&self.to, moved.deadline_ms(), |effect| {
-            effects.emit_unnoticed(effect);
+        effects.in_database(self.key.database, |effects| {
+            while self.emit_changes(|effect| effects.emit_unnoticed(effect)) {}
+            effects.emit(&[b"DEL", &self.to]);
+            effects.emit_unnoticed(&[b"RENAME", &self.key.name, &self.to]);
+            with_deadline_effect(&self.to, moved.deadline_ms(), |effect| {
+                effects.emit_unnoticed(effect);
+            });
         });
     }
 
     fn is_from(&self, database: u32, key: &[u8]) -> bool {
-        self.transfer.database() == database && *self.from == *key
+        self.database == database && *self.from == *key
     }
 
     fn keep_change(&mut self, effect: Args<'_>, piece_bytes: usize) {
         // Another value takes the key's place, or none.
-        if matches!(effect.at(0), b"DEL" | b"RENAME" | b"MOVE") {
+        if matches!(effect.at(0), b"DEL" | b"RENAME" | b"MOVE" | b"SET") {
             return self.key.cancel();
         }
         if self

@@ -1,20 +1,20 @@
-//! One large collection, written in pieces as it was at one moment, for a reader that takes its time.
+//! One large value, written in pieces as it was at one moment, for a reader that takes its time.
 
 use super::{Entry, Keyspace};
 use crate::Effects;
-use crate::value::capture::{Capturable, Piece, Reader};
+use crate::value::capture::{Piece, Reader};
 use alloc::boxed::Box;
 use kevy_proto::log::{Requests, key_of_effect, split_effect};
 use kevy_proto::time::UnixMillis;
 
 /// How many times the size of a large value a piece has.
-const PIECE_FACTOR: usize = 8;
+pub(super) const PIECE_FACTOR: usize = 8;
 /// A deadline that has passed for every clock. A log and a follower keep such a key, but show it to nobody.
 pub(crate) const HIDDEN: &[u8] = b"1";
 /// The same as a number.
 pub(crate) const HIDDEN_AT: UnixMillis = UnixMillis(1);
 
-/// A collection on its way into effects. Dropping this gives it up.
+/// A value on its way into effects. Dropping this gives it up.
 #[derive(Debug)]
 pub struct Transfer {
     reader: Reader,
@@ -37,10 +37,10 @@ pub enum TransferProgress {
 }
 
 impl Transfer {
-    /// Begins to rebuild `entry` under `key` in the database of `effects`, unless it is a string or one allocation.
+    /// Begins to rebuild `entry` under `key` in the database of `effects`, unless it cannot be cut into pieces.
     pub(super) fn begin(entry: &mut Entry, key: &[u8], effects: &mut Effects) -> Option<Self> {
         let deadline_ms = entry.deadline_ms();
-        let value = capturable(entry)?;
+        let value = entry.capturable()?;
         let (reader, mut last) = (Reader::new(key), Box::new(Effects::on()));
         effects.emit(&[b"DEL", key]);
         value.begin_capture(&reader, effects, &mut last);
@@ -60,7 +60,10 @@ impl Transfer {
         effects: &mut Effects,
     ) -> TransferProgress {
         effects.set_database(self.database);
-        match capturable(entry).and_then(|value| value.emit_piece(&self.reader, bytes, effects)) {
+        match entry
+            .capturable()
+            .and_then(|value| value.emit_piece(&self.reader, bytes, effects))
+        {
             Some(Piece::NotLast) => TransferProgress::Running,
             Some(Piece::Last) => {
                 effects.append(&mut self.last);
@@ -72,14 +75,14 @@ impl Transfer {
 
     /// Emits what changes have replaced, so that it need not stay in memory until the next piece.
     pub(super) fn emit_replaced(&self, entry: &mut Entry, effects: &mut Effects) {
-        if let Some(value) = capturable(entry) {
+        if let Some(value) = entry.capturable() {
             value.capture().emit_replaced(&self.reader, effects);
         }
     }
 
     /// Frees what `entry` keeps for this.
     pub(super) fn abandon(&self, entry: &mut Entry) {
-        if let Some(value) = capturable(entry) {
+        if let Some(value) = entry.capturable() {
             value.capture().end(&self.reader);
         }
     }
@@ -123,14 +126,14 @@ impl Keyspace {
         self.large_value_bytes * PIECE_FACTOR
     }
 
-    /// Whether `key` holds a collection of more than one piece.
+    /// Whether `key` holds a value of more than one piece.
     pub fn has_pieces(&mut self, key: &[u8]) -> bool {
         let piece_bytes = self.piece_bytes();
         let entry = self.held_mut(key);
-        entry.is_some_and(|entry| entry.memory_bytes() > piece_bytes && capturable(entry).is_some())
+        entry.is_some_and(|entry| entry.has_pieces(piece_bytes))
     }
 
-    /// Begins to emit what rebuilds the collection at `key`, but for its deadline. `None` if it cannot be cut into pieces.
+    /// Begins to emit what rebuilds the value at `key`, but for its deadline. `None` if it cannot be cut into pieces.
     pub fn begin_transfer(&mut self, key: &[u8], effects: &mut Effects) -> Option<Transfer> {
         effects.set_database(self.database);
         Transfer::begin(self.held_mut(key)?, key, effects)
@@ -182,12 +185,5 @@ pub(super) fn with_deadline_effect(
     match deadline_ms {
         Some(at) => emit(&[b"PEXPIREAT", key, itoa::Buffer::new().format(at).as_bytes()]),
         None => emit(&[b"PERSIST", key]),
-    }
-}
-
-fn capturable(entry: &mut Entry) -> Option<&mut dyn Capturable> {
-    match entry {
-        Entry::Object(object) => object.value.capturable(),
-        Entry::String(_) => None,
     }
 }

@@ -47,12 +47,10 @@ impl Encoded {
         };
         let mut bytes = Vec::new();
         put_length(&mut bytes, hash.len(fields_now_ms) as u64);
-        for field in hash.fields(fields_now_ms) {
-            put_string(&mut bytes, field.name);
-            put_string(&mut bytes, field.value);
-            bytes.extend_from_slice(&field.deadline.unwrap_or(-1).to_le_bytes());
-        }
         let kind = Kind::HashDeadlinesValkey;
+        for field in hash.fields(fields_now_ms) {
+            put_field(&mut bytes, &field, kind, 0);
+        }
         Some(Self { kind, bytes })
     }
 
@@ -138,14 +136,9 @@ fn hash(out: &mut Vec<u8>, hash: &Hash, now_ms: i64) -> Option<Kind> {
         put_bytes(out, &packed.finish());
     } else {
         put_length(out, count as u64);
+        let kind = first.map_or(Kind::Hash, |_| Kind::HashDeadlines);
         for field in hash.fields(now_ms) {
-            if let Some(first) = first {
-                // One more than the distance from the first; 0 says that there is no deadline.
-                let after = field.deadline.map_or(0, |at| at.abs_diff(first) + 1);
-                put_length(out, after);
-            }
-            put_string(out, field.name);
-            put_string(out, field.value);
+            put_field(out, &field, kind, first.unwrap_or(0));
         }
     }
     Some(match (small, first) {
@@ -154,6 +147,19 @@ fn hash(out: &mut Vec<u8>, hash: &Hash, now_ms: i64) -> Option<Kind> {
         (false, None) => Kind::Hash,
         (false, Some(_)) => Kind::HashDeadlines,
     })
+}
+
+/// Appends a field of a hash that is in no listpack. No field has an earlier deadline than `first`.
+pub(super) fn put_field(out: &mut Vec<u8>, field: &Field<'_>, kind: Kind, first: i64) {
+    if kind == Kind::HashDeadlines {
+        // One more than the distance from the first; 0 says that there is no deadline.
+        put_length(out, field.deadline.map_or(0, |at| at.abs_diff(first) + 1));
+    }
+    put_string(out, field.name);
+    put_string(out, field.value);
+    if kind == Kind::HashDeadlinesValkey {
+        out.extend_from_slice(&field.deadline.unwrap_or(-1).to_le_bytes());
+    }
 }
 
 fn sorted_set(out: &mut Vec<u8>, set: &SortedSet) -> Kind {

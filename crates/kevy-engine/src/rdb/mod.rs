@@ -19,6 +19,7 @@ mod kind;
 mod listpack;
 mod lzf;
 pub mod payload;
+pub(crate) mod pieces;
 mod primitive;
 mod stream;
 #[cfg(test)]

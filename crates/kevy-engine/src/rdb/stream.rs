@@ -161,17 +161,26 @@ fn consumer(
 
 /// Appends a stream, in kind [`Kind::Stream2`] or [`Kind::Stream3`].
 pub(super) fn encode(out: &mut Vec<u8>, stream: &Stream, kind: Kind) {
-    let entries = stream.entries();
-    put_length(out, entries.blocks() as u64);
-    for (base, block) in entries.all_blocks() {
-        let (live, deleted, elements) = block.node();
-        let mut packed = listpack::Builder::new();
-        packed.push_integer(live.into());
-        packed.push_integer(deleted.into());
-        packed.push_packed(elements);
-        put_bytes(out, &base.to_be_bytes());
-        put_bytes(out, &packed.finish());
+    put_length(out, stream.entries().blocks() as u64);
+    for (base, block) in stream.entries().all_blocks() {
+        put_node(out, base, block);
     }
+    put_trailer(out, stream, kind);
+}
+
+pub(super) fn put_node(out: &mut Vec<u8>, base: StreamId, block: &Block) {
+    let (live, deleted, elements) = block.node();
+    let mut packed = listpack::Builder::new();
+    packed.push_integer(live.into());
+    packed.push_integer(deleted.into());
+    packed.push_packed(elements);
+    put_bytes(out, &base.to_be_bytes());
+    put_bytes(out, &packed.finish());
+}
+
+/// Appends what follows the nodes.
+pub(super) fn put_trailer(out: &mut Vec<u8>, stream: &Stream, kind: Kind) {
+    let entries = stream.entries();
     put_length(out, entries.len());
     put_id(out, entries.last_id());
     put_id(out, entries.first_id());

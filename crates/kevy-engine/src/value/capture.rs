@@ -1,8 +1,8 @@
-//! A large collection as it was at one moment, written in pieces while it goes on changing.
+//! A large value as it was at one moment, written in pieces while it goes on changing.
 //!
 //! A collection that is being captured keeps whatever is about to be changed and is not written yet: single elements of hashes,
-//! sets and sorted sets, whose order of arrival does not matter, and whole blocks of lists and streams. A snapshot and several
-//! transfers may read one collection at a time, each with a capture of its own.
+//! sets and sorted sets, whose order of arrival does not matter, and whole blocks of lists, streams and strings. A snapshot and several
+//! transfers may read one value at a time, each with a capture of its own.
 
 use crate::Effects;
 use crate::keyspace::Value;
@@ -36,7 +36,7 @@ impl Reader {
     }
 }
 
-/// A collection in its large form.
+/// A value in its large form.
 pub(crate) trait Capturable {
     /// Begins to capture it as it is now. Its pieces are to stand behind what this emits to `first`, and before `last`.
     fn begin_capture(&mut self, reader: &Reader, first: &mut Effects, last: &mut Effects);
@@ -73,7 +73,7 @@ pub(crate) enum Piece {
 }
 
 impl Value {
-    /// The collection, unless this is a string or one allocation.
+    /// The collection, unless this is a short string or one allocation.
     pub(crate) fn capturable(&mut self) -> Option<&mut dyn Capturable> {
         match self {
             Self::String(_) => None,

@@ -12,6 +12,7 @@ pub mod list;
 pub mod set;
 pub mod sorted_set;
 pub mod stream;
+pub(crate) mod string;
 
 pub(crate) use batch::emit_in_batches;
 pub use hash::Hash;

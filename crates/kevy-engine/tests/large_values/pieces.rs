@@ -78,6 +78,7 @@ fn transfers_have_the_same_digest_if_and_only_if_their_values_are_equal() {
         "PERSIST zset",
         &format!("ZINCRBY zset 1 {first}"),
         "XACK stream g 1-0",
+        "SETBIT string 9000 1",
     ] {
         let key = line.split(' ').nth(1).expect("a key");
         let before = digest(&mut one, key);
@@ -216,4 +217,71 @@ fn a_step_of_a_snapshot_is_short_however_many_entries_are_pending() {
     run(&mut keyspace, "XGROUP DESTROY a g");
     finish_snapshot(&mut keyspace, &mut restored);
     assert_eq!(state(&restored), before);
+}
+
+#[test]
+fn the_pieces_of_a_string_are_replayed_into_one_allocation_under_any_limit() {
+    let mut keyspace = Keyspace::new(1);
+    run(&mut keyspace, "SETRANGE a 1000000 end");
+    let (mut effects, mut copy, mut limited) = (Effects::on(), empty(), empty());
+    limited.set_longest_string(1000);
+    let mut transfer = keyspace
+        .begin_transfer(b"a", &mut effects)
+        .expect("it is large");
+    let (mut progress, mut addresses) = (TransferProgress::Running, Vec::new());
+    while progress == TransferProgress::Running {
+        progress = keyspace.advance_transfer(&mut transfer, &mut effects);
+        replay(&mut copy, &effects);
+        replay(&mut limited, &effects);
+        effects.clear();
+        addresses.push(copy.held(b"a").unwrap().string().unwrap().as_ptr());
+    }
+    assert!(addresses.len() == 8 && addresses.iter().all(|of| *of == addresses[0]));
+    assert!(state(&copy) == state(&keyspace) && state(&limited) == state(&keyspace));
+    // For a client the announcement stays the no-op that it is in Redis.
+    run(&mut keyspace, "SET empty ");
+    let before = keyspace.used_bytes();
+    run(&mut keyspace, "SETRANGE empty 1000000 ");
+    assert_eq!(keyspace.used_bytes(), before);
+}
+
+#[test]
+fn a_staged_move_gives_a_log_the_changed_value_in_the_other_database() {
+    for (seed, kind) in (0..).zip(TYPES) {
+        let (mut keyspace, mut rng) =
+            (keyspace_of_every_type(seed, ELEMENTS), Rng::from_seed(seed));
+        keyspace.set_large_value_bytes(256);
+        keyspace.set_database_count(2);
+        let (key, mut log) = (kind.as_bytes(), empty());
+        assert!(!keyspace.move_needs_staging(key));
+        keyspace.begin_snapshot();
+        assert!(keyspace.move_needs_staging(key));
+        finish_snapshot(&mut keyspace, &mut log);
+        keyspace.set_rename_by_name(RenameByName::Never);
+        assert!(keyspace.move_needs_staging(key));
+        let staging = keyspace.in_database(1, |of| of.reserve_staging(key, 1).expect("room"));
+        let (mut effects, mut progress) = (Effects::on(), TransferProgress::Running);
+        keyspace.begin_staging(&staging, (key, key), &mut effects);
+        while progress == TransferProgress::Running {
+            progress = keyspace.advance_staging(&staging, &mut effects);
+            let mut changes = Effects::on();
+            run_into(
+                &mut keyspace,
+                &mut changes,
+                &change(kind, kind, ELEMENTS, &mut rng),
+            );
+            changes.iter().for_each(|of| keyspace.note_for_stagings(of));
+            replay(&mut log, &std::mem::replace(&mut effects, Effects::on()));
+            replay(&mut log, &changes);
+        }
+        let moving = run(&mut keyspace, &format!("MOVE {kind} 1"));
+        assert!(bytes_of(&moving) < 8 * 1024, "{kind}");
+        replay(&mut log, &moving);
+        for database in [0, 1] {
+            log.select(database);
+            keyspace.select(database);
+            assert_eq!(state(&log), state(&keyspace), "{kind}");
+        }
+        assert_eq!(keyspace.database_len(), 1);
+    }
 }

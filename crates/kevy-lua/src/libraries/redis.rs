@@ -122,7 +122,7 @@ fn set_repl(stack: &mut Stack<'_>, _: &mut Context<'_>) -> Result<i32, Raised> {
     Ok(0)
 }
 
-fn log(stack: &mut Stack<'_>, _: &mut Context<'_>) -> Result<i32, Raised> {
+fn log(stack: &mut Stack<'_>, context: &mut Context<'_>) -> Result<i32, Raised> {
     if stack.arguments() < 2 {
         return Err(Raised::reply(
             "ERR redis.log() requires two arguments or more.",
@@ -139,6 +139,7 @@ fn log(stack: &mut Stack<'_>, _: &mut Context<'_>) -> Result<i32, Raised> {
     let text = pieces.join(&b' ');
     let text = String::from_utf8_lossy(&text);
     match level as i64 {
+        0..=3 if context.host.as_ref().is_some_and(|host| host.is_dry_run()) => {}
         0 => tracing::debug!(target: "script", "{text}"),
         1 | 2 => tracing::info!(target: "script", "{text}"),
         3 => tracing::warn!(target: "script", "{text}"),

@@ -1,7 +1,7 @@
 //! A full sync, in place: list the keys that are here, replace them as the writer's come, and delete the rest.
 //!
 //! Keys that this member did not get from a writer may hold writes that nobody else has. Those that differ from the writer's are
-//! saved in a file, durably, before they change. A large collection is saved in pieces before it is known to differ, and cut off
+//! saved in a file, durably, before they change. A large value is saved in pieces before it is known to differ, and cut off
 //! the file again if the writer's pieces turn out to be the same.
 
 use crate::context::Context;
@@ -48,7 +48,7 @@ pub(super) struct Resync {
     comparison: Option<Comparison>,
 }
 
-/// A large collection on its way into the file.
+/// A large value on its way into the file.
 #[derive(Debug)]
 struct LargeDump {
     transfer: Transfer,
@@ -408,7 +408,7 @@ fn alive<'a>(keys: &'a mut Keys<'_>, key: &Name) -> Option<&'a Entry> {
         .filter(|entry| entry.deadline().is_none_or(|deadline| deadline >= now))
 }
 
-/// Whether `key` holds a collection that is too large to be compared or saved in one step.
+/// Whether `key` holds a value that is too large to be compared or saved in one step.
 fn is_large(keys: &mut Keys<'_>, key: &Name) -> bool {
     let keyspace = keys.keyspace_of(key);
     let most_bytes = SMALL_PIECES * keyspace.piece_bytes();
@@ -418,7 +418,7 @@ fn is_large(keys: &mut Keys<'_>, key: &Name) -> bool {
         && keyspace.has_pieces(&key.key)
 }
 
-/// Whether an entry of a `Keys` frame announces a collection in pieces.
+/// Whether an entry of a `Keys` frame announces a value in pieces.
 fn begins_pieces(requests: &Requests<'_>) -> bool {
     let mut is_deletion = false;
     if requests.len() == 1 {

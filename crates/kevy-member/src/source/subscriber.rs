@@ -3,7 +3,7 @@
 //! A full sync walks over the keys while writes go on. Before each step it sends the records so far, without the effects on keys
 //! that the walk has not passed: those are read later, with the effects in them. So the copy is exact when the walk ends.
 //!
-//! A large collection is sent in pieces, as it was at one offset. The records behind that offset wait until it has ended.
+//! A large value is sent in pieces, as it was at one offset. The records behind that offset wait until it has ended.
 //!
 //! The staging key of a `RENAME` is in the records only, so no walk finds it. A full sync cancels the stagings that are under way,
 //! and sends all effects of later ones.
@@ -45,7 +45,7 @@ pub(crate) struct Subscriber {
     large: LargeKeys,
 }
 
-/// The large collections that the walk has passed and that are not sent.
+/// The large values that the walk has passed and that are not sent.
 #[derive(Debug, Default)]
 struct LargeKeys {
     /// More than one only if they have the same position in the walk.

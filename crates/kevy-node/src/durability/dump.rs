@@ -148,7 +148,8 @@ impl Dump {
         };
         let may_wait = || !env.config().process.scripts.is_busy();
         if !(stores.try_latch(id) || (may_wait() && stores.wait_for(id))) {
-            self.unfinished.push_back(id);
+            // It may be in the middle of a record.
+            self.unfinished.push_front(id);
             return Ok(false);
         }
         let keyspace = &mut stores.get(id).keyspace;
@@ -160,6 +161,7 @@ impl Dump {
         stores.release();
         match progress {
             DumpProgress::Running => self.unfinished.push_back(id),
+            DumpProgress::InRecord => self.unfinished.push_front(id),
             DumpProgress::Complete => {}
             DumpProgress::Outrun => return Err(Outrun),
         }

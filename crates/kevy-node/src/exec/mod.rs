@@ -85,6 +85,7 @@ pub(crate) struct Exec {
     dispatch: dispatch::Dispatch,
     barrier: barrier::Barrier,
     renames: renames::Renames,
+    dry_runs: crate::scripting::DryRunVm,
     upstream: upstream::Applier,
     /// How long the member has worked on keys in this turn.
     member_time: std::time::Duration,

@@ -1,4 +1,4 @@
-//! A `RENAME` that would log a large value in one turn waits until the value is staged (decision 0018).
+//! A `RENAME` or `MOVE` that would log a large value in one turn waits until the value is staged (decision 0018).
 //!
 //! The session's shard copies the value into the destination's log, a piece at a time. No key is locked meanwhile. Then the
 //! request runs as any other, and the engine uses what is staged if that is still valid.
@@ -8,10 +8,11 @@ use crate::base::{Mutation, NodeEvent, Slot};
 use crate::clients::{Session, State};
 use crate::shard::Shard;
 use crate::store::KeyRef;
-use kevy_engine::keyspace::{Staging, TransferProgress};
+use kevy_engine::keyspace::{Keyspace, Staging, TransferProgress};
 use kevy_engine::number::database_below;
 use kevy_engine::{Command, Effects};
 use kevy_member::Written;
+use kevy_proto::command::Flags;
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::{Args, RequestBuffer};
 use kevy_proto::time::Instant;
@@ -20,8 +21,8 @@ use std::time::Duration;
 
 /// How many sessions of a shard have values staged at a time. The others wait in line.
 const STAGING_SESSIONS: usize = 4;
-/// How many renames of one `EXEC` are staged.
-const RENAMES_PER_REQUEST: usize = 8;
+/// How many renames of one `EXEC` or script are staged.
+pub(super) const RENAMES_PER_REQUEST: usize = 8;
 /// How often a staging begins. A value that is replaced again and again is then logged whole.
 const ATTEMPTS: u32 = 3;
 /// How many pieces of a session may wait for the disk or for replicas. Other clients' replies wait behind them.
@@ -60,7 +61,8 @@ struct Waiter {
 #[derive(Debug)]
 struct Rename {
     command: &'static Command,
-    database: u32,
+    /// Of the old and of the new key.
+    databases: (u32, u32),
     request: RequestBuffer,
     staging: Option<Staging>,
     attempts: u32,
@@ -69,8 +71,20 @@ struct Rename {
 impl Rename {
     /// The old and the new key.
     fn keys(&self) -> (&[u8], &[u8]) {
-        let args = self.request.args();
-        (args.at(1), args.at(2))
+        keys_of(self.command, self.request.args())
+    }
+}
+
+fn keys_of<'a>(command: &Command, args: Args<'a>) -> (&'a [u8], &'a [u8]) {
+    (args.at(1), args.at(if is_move(command) { 1 } else { 2 }))
+}
+
+/// `source` has the old key's database selected.
+fn needs_staging(source: &mut Keyspace, command: &Command, (from, to): (&[u8], &[u8])) -> bool {
+    if is_move(command) {
+        source.move_needs_staging(from)
+    } else {
+        source.needs_staging(from, to)
     }
 }
 
@@ -92,8 +106,13 @@ impl Renames {
 }
 
 #[inline]
-fn is_rename(command: &Command) -> bool {
-    matches!(command.name, "rename" | "renamenx")
+pub(super) fn is_rename(command: &Command) -> bool {
+    matches!(command.name, "rename" | "renamenx") || is_move(command)
+}
+
+#[inline]
+fn is_move(command: &Command) -> bool {
+    command.name == "move"
 }
 
 impl Shard {
@@ -106,7 +125,9 @@ impl Shard {
         args: Args<'_>,
     ) -> bool {
         let may_rename = match found.handler {
-            Handler::Engine(command) => is_rename(command),
+            Handler::Engine(command) => {
+                is_rename(command) || command.flags.contains(Flags::RUNS_SCRIPT)
+            }
             Handler::Node(_) => session.queue.is_some(),
         };
         may_rename && self.wait_for_large_renames(session, found, args)
@@ -124,7 +145,8 @@ impl Shard {
             return false;
         }
         let mut database = session.selection.database;
-        let mut renames = Vec::from_iter(self.large_rename(database, found, args));
+        let mut renames = Vec::new();
+        self.find_large_renames(database, found, args, &mut renames);
         for queued in session.queue.iter().flat_map(|queue| queue.iter()) {
             if renames.len() < RENAMES_PER_REQUEST {
                 let found = self.commands.found(queued.index);
@@ -132,12 +154,13 @@ impl Shard {
                 if found.handler.name() == "select" {
                     database = database_below(args.at(1), self.env.databases()).unwrap_or(database);
                 }
-                renames.extend(self.large_rename(database, found, args));
+                self.find_large_renames(database, found, args, &mut renames);
             }
         }
         if renames.is_empty() || !self.may_stage() {
             return false;
         }
+        renames.truncate(RENAMES_PER_REQUEST);
         self.stores.release();
         // A proxy goes home.
         if !session.is_proxy {
@@ -157,24 +180,50 @@ impl Shard {
         true
     }
 
-    fn large_rename(&mut self, database: u32, found: Found, args: Args<'_>) -> Option<Rename> {
-        let Handler::Engine(command) = found.handler else {
-            return None;
-        };
-        if !is_rename(command) {
-            return None;
+    /// Adds those of one command.
+    fn find_large_renames(
+        &mut self,
+        database: u32,
+        found: Found,
+        args: Args<'_>,
+        renames: &mut Vec<Rename>,
+    ) {
+        match found.handler {
+            Handler::Engine(command) if is_rename(command) => {
+                renames.extend(self.large_rename(database, command, args));
+            }
+            Handler::Engine(command) if command.flags.contains(Flags::RUNS_SCRIPT) => {
+                for call in self.foresee_renames(database, command, args) {
+                    let args = call.request.args();
+                    renames.extend(self.large_rename(call.database, call.command, args));
+                }
+            }
+            Handler::Engine(_) | Handler::Node(_) => {}
         }
-        let (from, to, map, now) = (args.at(1), args.at(2), self.env.map(), self.env.now());
+    }
+
+    fn large_rename(
+        &mut self,
+        database: u32,
+        command: &'static Command,
+        args: Args<'_>,
+    ) -> Option<Rename> {
+        let ((from, to), map, now) = (keys_of(command, args), self.env.map(), self.env.now());
+        let to_database = if is_move(command) {
+            database_below(args.at(2), self.env.databases()).ok()?
+        } else {
+            database
+        };
         let source = self.stores.get(map.owner_of_key(from));
-        let is_large = source.database(database).needs_staging(from, to)
+        let is_large = needs_staging(source.database(database), command, (from, to))
             && source.exists(KeyRef::new(database, from), now);
         let destination = self.stores.get(map.owner_of_key(to));
         (is_large
-            && (command.name == "rename" || !destination.exists(KeyRef::new(database, to), now))
+            && (command.name == "rename" || !destination.exists(KeyRef::new(to_database, to), now))
             && self.refusal_of_keys(command, args).is_none())
         .then(|| Rename {
             command,
-            database,
+            databases: (database, to_database),
             request: RequestBuffer::from_slices(args.iter()),
             staging: None,
             attempts: 0,
@@ -182,7 +231,7 @@ impl Shard {
     }
 
     /// Under a pause the streams to replicas must stand still.
-    fn may_stage(&self) -> bool {
+    pub(super) fn may_stage(&self) -> bool {
         self.write_refusal().is_none() && !self.clients.has_pause() && !self.is_shutting_down()
     }
 
@@ -325,9 +374,6 @@ impl Shard {
         (source, destination): (ShardId, ShardId),
         effects: &mut Effects,
     ) -> bool {
-        for id in [source, destination] {
-            self.stores.get(id).keyspace.select(rename.database);
-        }
         if let Some(staging) = &rename.staging {
             match self
                 .stores
@@ -343,25 +389,22 @@ impl Shard {
                 TransferProgress::Lost => rename.staging = None,
             }
         }
-        let args = rename.request.args();
-        let (from, to) = (args.at(1), args.at(2));
-        if rename.attempts == ATTEMPTS || !self.stores.get(source).keyspace.needs_staging(from, to)
-        {
+        let ((database, to_database), keys) = (rename.databases, rename.keys());
+        let keyspace = self.stores.get(source).database(database);
+        if rename.attempts == ATTEMPTS || !needs_staging(keyspace, rename.command, keys) {
             return true;
         }
-        rename.attempts += 1;
         let rng = self.env.rng();
         let random = u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64());
-        rename.staging = self
-            .stores
-            .get(destination)
-            .keyspace
-            .reserve_staging(to, random);
-        if let Some(staging) = &rename.staging {
-            let keyspace = &mut self.stores.get(source).keyspace;
-            keyspace.begin_staging(staging, (from, to), effects);
-        }
-        rename.staging.is_none()
+        let keyspace = self.stores.get(destination).database(to_database);
+        let Some(staging) = keyspace.reserve_staging(keys.1, random) else {
+            return true;
+        };
+        let keyspace = self.stores.get(source).database(database);
+        keyspace.begin_staging(&staging, keys, effects);
+        rename.attempts += 1;
+        rename.staging = Some(staging);
+        false
     }
 
     /// Tells the stagings of a latched store of the effects collected.

@@ -4,6 +4,7 @@
 //! libraries are shared by all shards.
 
 mod cache;
+mod dry_run_vm;
 mod function_vm;
 mod libraries;
 mod library_set;
@@ -12,6 +13,7 @@ mod payload;
 
 pub use crate::base::{ScriptSignals, SlowScript};
 pub(crate) use cache::digest_of;
+pub(crate) use dry_run_vm::DryRunVm;
 pub use library_set::LibrarySet;
 pub(crate) use lookup::{NO_SCRIPT, check_keys, is_read_only_command};
 

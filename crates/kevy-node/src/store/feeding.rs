@@ -13,6 +13,12 @@ pub(super) struct Feeding {
     written: Written,
 }
 
+impl Feeding {
+    fn stage(&mut self, feeds: &Feeds, effects: &Effects) {
+        effects.iter().for_each(|of| self.recorder.stage(feeds, of));
+    }
+}
+
 /// Some scopes. Of more than 64, it may seem to hold more than it was given.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ScopeSet(u64);
@@ -42,20 +48,17 @@ impl Stores {
     #[inline]
     pub(crate) fn stage_for_followers(&mut self) {
         if let Some(feeds) = &self.shared.feeds {
-            let recorder = &mut self.feeding.recorder;
-            self.effects
-                .iter()
-                .for_each(|effect| recorder.stage(feeds, effect));
+            self.feeding.stage(feeds, &self.effects);
         }
     }
 
     /// Commits a piece of a staged value, whose store is latched. No reply waits for it. Returns where it stands, and whether
     /// shard 0 has to be woken.
     pub(crate) fn commit_piece_for_followers(&mut self, piece: &Effects) -> (Written, bool) {
-        let (mut written, recorder) = (Written::default(), &mut self.feeding.recorder);
+        let mut written = Written::default();
         let wakes = self.shared.feeds.as_ref().is_some_and(|feeds| {
-            piece.iter().for_each(|of| recorder.stage(feeds, of));
-            recorder.commit(feeds, &mut written)
+            self.feeding.stage(feeds, piece);
+            self.feeding.recorder.commit(feeds, &mut written)
         });
         (written, wakes)
     }

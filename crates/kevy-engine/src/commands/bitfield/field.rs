@@ -30,6 +30,11 @@ impl Field {
         (self.offset + self.bits as usize).div_ceil(8)
     }
 
+    /// The bytes that it lies in.
+    pub(super) fn byte_range(self) -> core::ops::Range<usize> {
+        self.offset / 8..self.end_bytes()
+    }
+
     /// The value in `bytes`, which are followed by zeros.
     pub(super) fn read(self, bytes: &[u8]) -> i64 {
         let value = self.window(bytes) >> self.shift() & self.mask();
@@ -41,7 +46,7 @@ impl Field {
         let kept = self.window(bytes) & !(self.mask() << self.shift());
         let window = kept | (u128::from(value as u64) & self.mask()) << self.shift();
         let window = window.to_be_bytes();
-        let bytes = &mut bytes[self.offset / 8..self.end_bytes()];
+        let bytes = &mut bytes[self.byte_range()];
         for (byte, new) in bytes.iter_mut().zip(&window[16 - WINDOW_BYTES..]) {
             *byte = *new;
         }

@@ -2,7 +2,7 @@
 
 use super::{check_length, is_raw};
 use crate::commands::columns::in_group;
-use crate::keyspace::Expiry;
+use crate::keyspace::{Expiry, ExpiryMode};
 use crate::{Command, Context, EventClasses, number};
 use kevy_proto::command::{Flags, Row};
 use kevy_proto::resp::{Args, ErrorReply};
@@ -37,7 +37,11 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
 
 fn append(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let (key, tail) = (args.at(1), args.at(2));
-    let longest = ctx.keyspace.longest_string_bytes();
+    // The pieces of a string that was stored under a higher limit must not fail.
+    let longest = match ctx.keyspace.expiry_mode() {
+        ExpiryMode::Remove | ExpiryMode::Hide => ctx.keyspace.longest_string_bytes(),
+        ExpiryMode::Ignore => usize::MAX,
+    };
     let mut access = ctx.keyspace.lookup_for_write(key, ctx.now, ctx.effects);
     let Some(length) = access.string()?.map(<[u8]>::len) else {
         access.set_string(tail, Expiry::Never);
@@ -61,9 +65,14 @@ fn setrange(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let offset = usize::try_from(number::integer(args.at(2))?)
         .map_err(|_| ErrorReply::text("ERR offset is out of range"))?;
     let longest = ctx.keyspace.longest_string_bytes();
+    let is_replayed = ctx.keyspace.expiry_mode() == ExpiryMode::Ignore;
     let access = ctx.keyspace.lookup_for_write(key, ctx.now, ctx.effects);
     let length = access.string()?.map_or(0, <[u8]>::len);
     if data.is_empty() {
+        // No client's command has this effect. It announces the length of a string whose pieces follow.
+        if is_replayed && access.exists() && length == 0 {
+            access.string_mut(0)?.reserve(offset.min(longest));
+        }
         ctx.reply.length(length);
         return Ok(());
     }

@@ -1,6 +1,7 @@
 //! From keys to the bytes of a file.
 
-use super::super::{Encoded, payload, put_length, put_string};
+use super::super::pieces::Pieces;
+use super::super::{Encoded, Kind, payload, put_length, put_string};
 use super::opcode;
 use crate::keyspace::{Entry, Value};
 use crate::value::Collection;
@@ -174,6 +175,24 @@ impl Records {
         self.database
     }
 
+    /// Adds the beginning of a key's record. Its pieces must follow before anything else. `None` as for [`Pieces::begin`].
+    pub(crate) fn begin_pieces(
+        &mut self,
+        version: FileVersion,
+        entry: &mut Entry,
+        now_ms: i64,
+    ) -> Option<Pieces> {
+        let mut head = Vec::new();
+        let pieces = Pieces::begin(entry, version, now_ms, &mut head)?;
+        put_record(&mut self.bytes, entry, pieces.kind(), &head);
+        Some(pieces)
+    }
+
+    /// Where the pieces go.
+    pub(crate) fn bytes_mut(&mut self) -> &mut Vec<u8> {
+        &mut self.bytes
+    }
+
     /// Adds a key that `version` can hold. Returns the size of its record.
     pub(crate) fn push(&mut self, version: FileVersion, entry: &Entry, now_ms: i64) -> usize {
         let before = self.bytes.len();
@@ -200,12 +219,16 @@ fn put_key(
             key: entry.key().to_vec(),
         });
     }
+    put_record(out, entry, encoded.kind, &encoded.bytes);
+    Ok(true)
+}
+
+fn put_record(out: &mut Vec<u8>, entry: &Entry, kind: Kind, value: &[u8]) {
     if let Some(at) = entry.deadline() {
         out.push(opcode::DEADLINE_MS);
         out.extend_from_slice(&at.0.to_le_bytes());
     }
-    out.push(encoded.kind.to_byte());
+    out.push(kind.to_byte());
     put_string(out, entry.key());
-    out.extend_from_slice(&encoded.bytes);
-    Ok(true)
+    out.extend_from_slice(value);
 }

@@ -42,13 +42,12 @@ impl StreamCapture {
         }
     }
 
-    /// Emits about `bytes` more of the blocks; says whether that was all.
-    fn emit_blocks(
+    /// Visits about `bytes` more of the blocks; says whether that was all.
+    fn visit_blocks(
         &mut self,
         blocks: &BTreeMap<StreamId, Box<Block>>,
-        key: &[u8],
         bytes: usize,
-        effects: &mut Effects,
+        mut visit: impl FnMut(StreamId, &Block),
     ) -> bool {
         let mut emitted_bytes = 0;
         while emitted_bytes < bytes {
@@ -59,8 +58,7 @@ impl StreamCapture {
             self.left.0 = Excluded(base);
             let saved = self.saved.remove(&base);
             if let Some(block) = saved.as_ref().map_or(blocks.get(&base), Option::as_ref) {
-                let entries = block.walk(base).filter(|entry| !entry.deleted);
-                rebuild::emit_entries(entries, key, effects);
+                visit(base, block);
                 emitted_bytes += block.heap_bytes().max(block.live() * LEAST_ELEMENT_BYTES);
             }
         }
@@ -87,6 +85,20 @@ fn existed(
             return found.is_some_and(|entry| entry.id == id);
         }
         below.1 = Excluded(base);
+    }
+}
+
+impl Stream {
+    /// In the place of [`Capturable::emit_piece`]: visits about `bytes` more of the blocks that the stream had.
+    pub(crate) fn visit_captured(
+        &mut self,
+        reader: &Reader,
+        bytes: usize,
+        visit: impl FnMut(StreamId, &Block),
+    ) -> Option<Piece> {
+        let capture = self.entries.capture.get(reader)?;
+        let is_last = capture.visit_blocks(&self.entries.blocks, bytes, visit);
+        Some(self.entries.capture.after_piece(reader, is_last))
     }
 }
 
@@ -127,7 +139,11 @@ impl Capturable for Stream {
                 capture.stage = Stage::Entries;
             }
         }
-        if capture.stage == Stage::Entries && capture.emit_blocks(blocks, of.1, bytes, effects) {
+        let emit = |base, block: &Block| {
+            let entries = block.walk(base).filter(|entry| !entry.deleted);
+            rebuild::emit_entries(entries, of.1, effects);
+        };
+        if capture.stage == Stage::Entries && capture.visit_blocks(blocks, bytes, emit) {
             capture.stage = Stage::Pending;
         }
         let is_last =

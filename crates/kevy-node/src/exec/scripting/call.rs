@@ -28,8 +28,7 @@ impl kevy_lua::Host for Active<'_, '_> {
     }
 
     fn has_command(&mut self, args: Args<'_>) -> bool {
-        let found = self.shard.commands.find(args);
-        matches!(found, Ok(_) | Err(ErrorReply::WrongArity(_)))
+        self.shard.knows_command(args)
     }
 
     fn attend(&mut self, elapsed: Duration) -> bool {
@@ -38,6 +37,12 @@ impl kevy_lua::Host for Active<'_, '_> {
 }
 
 impl Shard {
+    /// Whether `args` name a command, whatever their number.
+    pub(super) fn knows_command(&mut self, args: Args<'_>) -> bool {
+        let found = self.commands.find(args);
+        matches!(found, Ok(_) | Err(ErrorReply::WrongArity(_)))
+    }
+
     /// Carries out a command of a script; its reply, which may be an error, is appended to `out`.
     fn call_from_script(
         &mut self,

@@ -13,6 +13,7 @@
 
 pub(super) mod busy;
 mod call;
+mod dry_run;
 mod rows;
 mod run;
 pub(super) mod subcommands;

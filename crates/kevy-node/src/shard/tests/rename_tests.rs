@@ -154,3 +154,63 @@ fn a_staged_rename_tells_watchers_and_a_refused_one_logs_nothing() {
         assert_eq!(durable.ask(other, "MULTI\r\nEXEC"), "+OK\r\n*-1\r\n");
     }
 }
+
+/// Sends one request whose words may have spaces.
+fn send_words(durable: &mut Durable, client: Client, words: &[&str]) {
+    let mut bytes = bytes::BytesMut::new();
+    kevy_proto::resp::encode_request(words.iter().map(|word| word.as_bytes()), &mut bytes);
+    durable.process.send(client, &bytes);
+}
+
+#[test]
+fn a_rename_in_a_script_is_staged_and_the_script_runs_once() {
+    for script in [
+        "if redis.call('EXISTS', KEYS[1]) == 1 then redis.call('RENAME', KEYS[1], KEYS[2]) end",
+        "redis.call('HSET', KEYS[1], redis.call('TIME')[1], 1) redis.call('DEL', KEYS[2]) redis.call('rename', KEYS[1], 'b')",
+        "redis.call('SELECT', 1) redis.call('GET', 'a') redis.call('SELECT', 0) redis.call('RENAME', 'a', 'b')",
+    ] {
+        let (mut durable, [client, _]) = start();
+        let script = format!("{script} return redis.call('HINCRBY', 'b', 'runs', 1)");
+        send_words(&mut durable, client, &["EVAL", &script, "2", "a", "b"]);
+        await_reply(&mut durable, client, ":1\r\n", |_| {});
+        let after = contents(&mut durable, client);
+        assert!(after.starts_with("+none\r\n+hash\r\n:1\r\n"), "{after}");
+        assert_eq!(recovered(&durable.disk), after);
+    }
+}
+
+#[test]
+fn a_rename_in_a_function_is_staged_and_leaves_its_variables_and_the_counters_alone() {
+    let (mut durable, [client, _]) = start();
+    let library = "#!lua name=l\nlocal runs = 0\nredis.register_function('f', function(keys)
+        runs = runs + 1 redis.call('HLEN', keys[1]) redis.call('GET', 'missing')
+        redis.call('RENAME', keys[1], keys[2]) return runs end)";
+    send_words(&mut durable, client, &["FUNCTION", "LOAD", library]);
+    durable.ask(client, "CONFIG RESETSTAT");
+    durable
+        .process
+        .send(client, b"MULTI\r\nFCALL f 2 a b\r\nEXEC\r\n");
+    await_reply(&mut durable, client, "*1\r\n:1\r\n", |_| {});
+    let stats = durable.ask(client, "INFO stats");
+    assert!(
+        stats.contains("keyspace_hits:1\r\nkeyspace_misses:1\r\n"),
+        "{stats}"
+    );
+}
+
+#[test]
+fn a_rename_that_a_script_does_not_make_is_not_staged() {
+    for condition in [
+        "redis.call('EXISTS', 'missing') == 1",
+        "redis.call('SETNX', KEYS[2], 'lock') == 1",
+        "redis.call('INCR', 'counter') == 0",
+    ] {
+        let (mut durable, [client, _]) = start();
+        let before = log_bytes(&durable);
+        let script =
+            format!("if {condition} then redis.call('RENAME', KEYS[1], KEYS[2]) end return 7");
+        send_words(&mut durable, client, &["EVAL", &script, "2", "a", "b"]);
+        await_reply(&mut durable, client, ":7\r\n", |_| {});
+        assert!(log_bytes(&durable) < before + 1000, "{condition}");
+    }
+}

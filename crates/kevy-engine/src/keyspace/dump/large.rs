@@ -1,0 +1,155 @@
+//! The records of large values in a dump.
+//!
+//! A record cannot be interleaved with others. So the value is [captured](crate::value::capture) until it is the record's turn,
+//! and what is written ahead waits while its pieces go out.
+
+use super::{Backlog, DumpProgress, Terms, Walk, all_walks};
+use crate::keyspace::{Entry, Keyspace};
+use crate::rdb::file::Records;
+use crate::rdb::pieces::Pieces;
+use crate::value::capture::Piece;
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+/// A record that is begun.
+#[derive(Debug)]
+pub(super) struct Large {
+    pieces: Pieces,
+    source: Source,
+    /// What is encoded and was not handed out.
+    records: Records,
+    /// Its beginning was handed out.
+    is_open: bool,
+}
+
+/// Where the rest of a value is.
+#[derive(Debug)]
+enum Source {
+    /// Under this key in the table of the walk.
+    Key(Box<[u8]>),
+    Removed(Entry),
+    /// All of it is encoded.
+    Done,
+    /// A command has replaced the value where it should have changed it.
+    Lost,
+}
+
+impl Large {
+    /// `None` for an entry that is written at once, or not at all.
+    pub(super) fn begin(database: u32, entry: &mut Entry, backlog: &Backlog) -> Option<Self> {
+        if !entry.has_pieces(backlog.piece_bytes) || backlog.is_expired(entry) {
+            return None;
+        }
+        let (Terms { version, now, .. }, mut records) = (backlog.terms, Records::new(database));
+        Some(Self {
+            pieces: records.begin_pieces(version, entry, now.0)?,
+            source: Source::Key(entry.key().into()),
+            records,
+            is_open: false,
+        })
+    }
+
+    /// Frees what it keeps.
+    pub(super) fn end(self, keyspace: &mut Keyspace) {
+        if let Source::Removed(entry) = self.source {
+            keyspace.throw_away(entry);
+        }
+    }
+
+    /// Encodes all that is left.
+    fn finish(&mut self, entry: &mut Entry) {
+        self.source = loop {
+            let out = self.records.bytes_mut();
+            match self.pieces.advance(entry, usize::MAX, out) {
+                Some(Piece::NotLast) => {}
+                Some(Piece::Last) => break Source::Done,
+                None => break Source::Lost,
+            }
+        };
+    }
+}
+
+impl Walk {
+    /// Hands out a piece of the first large value. The backlog goes before its first piece.
+    pub(super) fn advance_large(
+        &mut self,
+        keyspace: &mut Keyspace,
+        backlog: &mut Backlog,
+    ) -> (Vec<Records>, DumpProgress) {
+        let large = &mut self.large[0];
+        let mut advance = |entry: &mut Entry| {
+            let out = large.records.bytes_mut();
+            large.pieces.advance(entry, backlog.piece_bytes, out)
+        };
+        let piece = match &mut large.source {
+            Source::Key(key) => keyspace.walked_table(self.table).and_then(|table| {
+                let place = table.place_of(key).1?;
+                advance(table.get_mut(place)?)
+            }),
+            Source::Removed(entry) => advance(entry),
+            Source::Done => Some(Piece::Last),
+            Source::Lost => None,
+        };
+        let Some(piece) = piece else {
+            debug_assert!(false, "a value keeps its capture until it is written");
+            return (Vec::new(), DumpProgress::Outrun);
+        };
+        let mut all = Vec::new();
+        if !core::mem::replace(&mut large.is_open, true) {
+            all = backlog.take();
+        }
+        let empty = Records::new(self.database);
+        all.push(core::mem::replace(&mut large.records, empty));
+        if piece == Piece::NotLast {
+            return (all, DumpProgress::InRecord);
+        }
+        if let Some(large) = self.large.pop_front() {
+            large.end(keyspace);
+        }
+        (all, DumpProgress::Running)
+    }
+}
+
+impl Keyspace {
+    /// Whether a dump has begun the value at `key`, and not written all of it.
+    pub(in crate::keyspace) fn is_needed_by_dumps(&mut self, key: &[u8]) -> bool {
+        self.records_of(key).next().is_some()
+    }
+
+    /// Follows a value to its new key.
+    pub(in crate::keyspace) fn rename_for_dumps(&mut self, from: &[u8], to: &[u8]) {
+        let records = self.records_of(from);
+        records.for_each(|large| large.source = Source::Key(to.into()));
+    }
+
+    /// Writes all that is left of an entry, which is about to leave its database.
+    pub(in crate::keyspace) fn finish_for_dumps(&mut self, entry: &mut Entry) {
+        let records: Vec<_> = self.records_of(entry.key()).collect();
+        records.into_iter().for_each(|large| large.finish(entry));
+    }
+
+    /// Keeps a removed entry that is not written to its end, and gives any other back. Only one reader can keep it, and a
+    /// snapshot goes first: the others write the rest now.
+    #[cold]
+    pub(in crate::keyspace) fn adopt_for_dumps(&mut self, mut entry: Entry) -> Option<Entry> {
+        let is_free = (self.snapshot.as_ref()).is_none_or(|of| !of.needs(entry.key()));
+        let mut records: Vec<_> = self.records_of(entry.key()).collect();
+        let keeper = records.pop_if(|_| is_free);
+        for large in records {
+            large.finish(&mut entry);
+        }
+        let Some(keeper) = keeper else {
+            return Some(entry);
+        };
+        keeper.source = Source::Removed(entry);
+        None
+    }
+
+    fn records_of<'a>(&'a mut self, key: &[u8]) -> impl Iterator<Item = &'a mut Large> {
+        let database = self.database;
+        all_walks(&mut self.dumps)
+            .filter(move |walk| walk.is_in(database))
+            .flat_map(|walk| &mut walk.large)
+            .filter(move |large| matches!(&large.source, Source::Key(of) if **of == *key))
+    }
+}

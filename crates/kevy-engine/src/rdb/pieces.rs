@@ -1,0 +1,143 @@
+//! A large value as it was at one moment, encoded a piece at a time while it goes on changing.
+//!
+//! It uses the kinds that begin with the number of elements and allow any order.
+
+use super::file::FileVersion;
+use super::primitive::{put_length, put_string};
+use super::{Kind, stream};
+use crate::keyspace::{Entry, Value};
+use crate::value::Collection;
+use crate::value::capture::{Piece, Reader};
+use crate::value::hash::Field;
+use crate::{Effects, double};
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+/// The encoder of one value. Dropping it ends the capture.
+#[derive(Debug)]
+pub(crate) struct Pieces {
+    reader: Reader,
+    kind: Kind,
+    /// Fields of a hash whose time has come by then are left out.
+    now_ms: i64,
+    /// No field has an earlier deadline.
+    first_deadline: i64,
+    /// What follows the last piece.
+    trailer: Vec<u8>,
+}
+
+impl Pieces {
+    /// Begins to capture the value of `entry`, and appends what precedes its elements. `None` if it cannot be cut, or if
+    /// nothing is left of it at `now_ms`.
+    pub(crate) fn begin(
+        entry: &mut Entry,
+        version: FileVersion,
+        now_ms: i64,
+        out: &mut Vec<u8>,
+    ) -> Option<Self> {
+        let (mut first_deadline, mut trailer) = (0, Vec::new());
+        let (kind, count) = match &*entry {
+            Entry::String(blob) => (Kind::String, blob.value().len()),
+            Entry::Object(object) => match object.value() {
+                Value::String(bytes) => (Kind::String, bytes.len()),
+                Value::List(list) => (Kind::List, list.len()),
+                Value::Set(set) => (Kind::Set, set.len()),
+                Value::SortedSet(set) => (Kind::SortedSet, set.len()),
+                Value::Hash(hash) => {
+                    first_deadline = hash.next_deadline().unwrap_or(0).max(now_ms);
+                    let kind = match hash.next_deadline() {
+                        None => Kind::Hash,
+                        Some(_) if version == FileVersion::Valkey9 => Kind::HashDeadlinesValkey,
+                        Some(_) => Kind::HashDeadlines,
+                    };
+                    (kind, Some(hash.len(now_ms)).filter(|count| *count > 0)?)
+                }
+                Value::Stream(found) => {
+                    stream::put_trailer(&mut trailer, found, Kind::Stream2);
+                    (Kind::Stream2, found.entries().blocks())
+                }
+            },
+        };
+        let reader = Reader::new(b"");
+        let value = entry.capturable()?;
+        value.begin_capture(&reader, &mut Effects::off(), &mut Effects::off());
+        if kind == Kind::HashDeadlines {
+            out.extend_from_slice(&first_deadline.to_le_bytes());
+        }
+        put_length(out, count as u64);
+        Some(Self {
+            reader,
+            kind,
+            now_ms,
+            first_deadline,
+            trailer,
+        })
+    }
+
+    pub(crate) fn kind(&self) -> Kind {
+        self.kind
+    }
+
+    /// Appends about `bytes` more. `None` if `entry` has another value.
+    pub(crate) fn advance(
+        &mut self,
+        entry: &mut Entry,
+        bytes: usize,
+        out: &mut Vec<u8>,
+    ) -> Option<Piece> {
+        let piece = if let Some(found) = entry.stream_mut() {
+            found.visit_captured(&self.reader, bytes, |base, block| {
+                stream::put_node(out, base, block);
+            })?
+        } else {
+            let mut effects = Effects::on();
+            let value = entry.capturable()?;
+            let piece = value.emit_piece(&self.reader, bytes, &mut effects)?;
+            self.put_elements(&effects, out)?;
+            piece
+        };
+        if piece == Piece::Last {
+            out.append(&mut self.trailer);
+        }
+        Some(piece)
+    }
+
+    /// Appends the elements that the effects of a piece add.
+    fn put_elements(&self, effects: &Effects, out: &mut Vec<u8>) -> Option<()> {
+        let mut deadlines = BTreeMap::new();
+        for effect in effects.iter().filter(|of| of.at(0) == b"HPEXPIREAT") {
+            deadlines.insert(effect.at(5), crate::number::parse_i64(effect.at(2))?);
+        }
+        for effect in effects.iter() {
+            let pairs = (2..effect.len()).step_by(2);
+            let pairs = pairs.map(|at| (effect.at(at), effect.at(at + 1)));
+            match effect.at(0) {
+                b"APPEND" => out.extend_from_slice(effect.at(2)),
+                b"RPUSH" | b"SADD" => effect.skip(2).iter().for_each(|of| put_string(out, of)),
+                b"ZADD" => {
+                    for (score, member) in pairs {
+                        put_string(out, member);
+                        out.extend_from_slice(&double::parse(score)?.to_le_bytes());
+                    }
+                }
+                b"HSET" => pairs.for_each(|(name, value)| {
+                    let deadline = deadlines.get(name).copied();
+                    let field = Field {
+                        name,
+                        value,
+                        deadline,
+                    };
+                    self.put_field(&field, out);
+                }),
+                name => debug_assert_eq!(name, b"HPEXPIREAT"),
+            }
+        }
+        Some(())
+    }
+
+    fn put_field(&self, field: &Field<'_>, out: &mut Vec<u8>) {
+        if !field.is_due(self.now_ms) {
+            super::encode::put_field(out, field, self.kind, self.first_deadline);
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! The bytes of a long string. Replies share them, and a capture keeps the blocks that change before it has written them.
+
+use super::capture::{AnyCapture, Capturable, Capture, CaptureState, Piece, Reader};
+use crate::Effects;
+use crate::keyspace::allocated;
+use alloc::borrow::Cow;
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::ops::Range;
+
+/// What a capture keeps at least for a change. Each piece but the last has whole blocks.
+pub(crate) const BLOCK_BYTES: usize = 128;
+/// Bytes are cheap to copy, and each piece may cost a round trip. So however little is asked for, a piece is this part of
+/// its string, up to so many bytes.
+const LEAST_PIECE: (usize, usize) = (8, 128 * 1024);
+
+/// A string that is large, and so lies apart from its key.
+#[derive(Debug)]
+pub(crate) struct LongString {
+    bytes: Arc<Vec<u8>>,
+    captures: StringCaptures,
+}
+
+/// The captures of one string.
+#[derive(Debug, Default)]
+pub(crate) struct StringCaptures(Capture<StringCapture>);
+
+#[derive(Debug)]
+struct StringCapture {
+    /// The bytes that are not written. A string never gets shorter.
+    left: Range<usize>,
+    /// The blocks among them that were changed, as they were, by their offset.
+    saved: BTreeMap<usize, [u8; BLOCK_BYTES]>,
+}
+
+impl CaptureState for StringCapture {}
+
+/// The owner of the bytes in a reply.
+struct Shared(Arc<Vec<u8>>);
+
+impl AsRef<[u8]> for Shared {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl LongString {
+    pub(crate) fn new(bytes: Vec<u8>) -> Self {
+        Self {
+            bytes: Arc::new(bytes),
+            captures: StringCaptures::default(),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    /// The bytes as they are now, without a copy.
+    pub(crate) fn share(&self) -> Bytes {
+        Bytes::from_owner(Shared(Arc::clone(&self.bytes)))
+    }
+
+    /// Replaces the bytes by as many others, if nobody needs them. Says whether it has.
+    pub(crate) fn overwrite(&mut self, value: &[u8]) -> bool {
+        let is_captured = self.captures.0.is_active();
+        let bytes = Arc::get_mut(&mut self.bytes);
+        let bytes = bytes.filter(|bytes| bytes.len() == value.len() && !is_captured);
+        bytes.map(|bytes| bytes.copy_from_slice(value)).is_some()
+    }
+
+    /// The bytes, which are copied if a reply shares them, and who must be told before they change.
+    pub(crate) fn edit(&mut self) -> (&mut Vec<u8>, &mut StringCaptures) {
+        (Arc::make_mut(&mut self.bytes), &mut self.captures)
+    }
+
+    /// What its allocations cost.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let counts_bytes = 2 * size_of::<usize>();
+        allocated(counts_bytes + size_of::<Vec<u8>>()) + allocated(self.bytes.capacity())
+    }
+}
+
+impl Clone for LongString {
+    fn clone(&self) -> Self {
+        Self::new(self.bytes.to_vec())
+    }
+}
+
+impl StringCaptures {
+    /// The part `changed` of `bytes` is about to change.
+    #[inline]
+    pub(crate) fn preserve(&mut self, bytes: &[u8], changed: &Range<usize>) {
+        for StringCapture { left, saved } in self.0.all() {
+            let first = (changed.start / BLOCK_BYTES * BLOCK_BYTES).max(left.start);
+            for offset in (first..changed.end.min(left.end)).step_by(BLOCK_BYTES) {
+                saved.entry(offset).or_insert_with(|| {
+                    let (mut block, old) = ([0; BLOCK_BYTES], &bytes[offset..left.end]);
+                    let length = old.len().min(BLOCK_BYTES);
+                    block[..length].copy_from_slice(&old[..length]);
+                    block
+                });
+            }
+        }
+    }
+}
+
+impl Capturable for LongString {
+    fn begin_capture(&mut self, reader: &Reader, first: &mut Effects, _: &mut Effects) {
+        let (length, mut digits) = (self.bytes.len(), itoa::Buffer::new());
+        first.emit(&[b"SET", reader.key(), b""]);
+        // This changes nothing. It tells whoever replays it how much room to make.
+        first.emit(&[
+            b"SETRANGE",
+            reader.key(),
+            digits.format(length).as_bytes(),
+            b"",
+        ]);
+        let (left, saved) = (0..length, BTreeMap::new());
+        self.captures.0.begin(reader, StringCapture { left, saved });
+    }
+
+    fn emit_piece(
+        &mut self,
+        reader: &Reader,
+        bytes: usize,
+        effects: &mut Effects,
+    ) -> Option<Piece> {
+        let StringCapture { left, saved } = self.captures.0.get(reader)?;
+        let least_bytes = (left.end / LEAST_PIECE.0).min(LEAST_PIECE.1);
+        let (start, length) = (left.start, bytes.max(least_bytes).min(left.len()));
+        let end = (start + length.next_multiple_of(BLOCK_BYTES)).min(left.end);
+        let mut piece = Cow::Borrowed(&self.bytes[start..end]);
+        while let Some(block) = saved.first_entry().filter(|block| *block.key() < end) {
+            let (offset, old) = block.remove_entry();
+            let length = BLOCK_BYTES.min(end - offset);
+            piece.to_mut()[offset - start..][..length].copy_from_slice(&old[..length]);
+        }
+        effects.emit(&[b"APPEND", reader.key(), &piece]);
+        left.start = end;
+        let is_last = end == left.end;
+        Some(self.captures.0.after_piece(reader, is_last))
+    }
+
+    fn capture(&mut self) -> &mut dyn AnyCapture {
+        &mut self.captures.0
+    }
+}

@@ -1,0 +1,193 @@
+//! Finds the renames that a script is going to make, so that their values can be staged before it runs (decision 0018).
+//!
+//! A dry run reads the keys as they are and skips every write. It changes nothing, so a wrong guess only costs time.
+
+use super::run::split_arguments;
+use crate::exec::command_table::Handler;
+use crate::exec::keys::Reach;
+use crate::exec::renames::{RENAMES_PER_REQUEST, is_rename};
+use crate::scripting::check_keys;
+use crate::shard::Shard;
+use bytes::BytesMut;
+use kevy_engine::number::database_below;
+use kevy_engine::{Command, Context, Effects};
+use kevy_lua::{Code, Vm};
+use kevy_proto::command::Flags;
+use kevy_proto::resp::{Args, Encoder, ErrorReply, RequestBuffer, RespVersion};
+use std::time::Duration;
+
+/// For how long a dry run goes on, and for how many commands.
+const DRY_RUN_TIME: Duration = Duration::from_millis(1);
+const DRY_RUN_CALLS: usize = 256;
+/// The longest reply that it reads.
+const DRY_RUN_REPLY_BYTES: usize = 64 * 1024;
+
+const ENDED: ErrorReply = ErrorReply::text("ERR the dry run has ended");
+
+/// A `RENAME`, `RENAMENX` or `MOVE` of a script.
+#[derive(Debug)]
+pub(in crate::exec) struct ForeseenCall {
+    pub(in crate::exec) database: u32,
+    pub(in crate::exec) command: &'static Command,
+    pub(in crate::exec) request: RequestBuffer,
+}
+
+struct DryRun<'a> {
+    shard: &'a mut Shard,
+    database: u32,
+    /// The reply to a command that is skipped.
+    guess: i64,
+    calls: usize,
+    renames: Vec<ForeseenCall>,
+}
+
+impl Shard {
+    /// The renames of a request that runs a script, if it declares a large key. The permit is held.
+    pub(in crate::exec) fn foresee_renames(
+        &mut self,
+        database: u32,
+        command: &Command,
+        args: Args<'_>,
+    ) -> Vec<ForeseenCall> {
+        if !matches!(command.name, "evalsha" | "eval" | "fcall")
+            || !self.declares_large_key(database, args)
+            || !self.may_stage()
+        {
+            return Vec::new();
+        }
+        let mut dry_runs = std::mem::take(&mut self.exec.dry_runs);
+        let mut renames = Vec::new();
+        if let Some((vm, code)) = dry_runs.find(&mut self.scripts, command.name, args) {
+            renames = self.dry_run((vm, &code), database, args, 1);
+            if !renames.is_empty() {
+                // Staging in vain would delay every call of the script, so a rename must not depend on what is guessed.
+                let others = self.dry_run((vm, &code), database, args, 0);
+                renames.retain(|call| others.iter().any(|other| call.is(other)));
+            }
+        }
+        self.exec.dry_runs = dry_runs;
+        renames
+    }
+
+    fn declares_large_key(&mut self, database: u32, args: Args<'_>) -> bool {
+        check_keys(args, ErrorReply::NotInteger).is_ok()
+            && split_arguments(args).0.iter().any(|key| {
+                let store = self.stores.get(self.env.map().owner_of_key(key));
+                store.database(database).has_pieces(key)
+            })
+    }
+
+    fn dry_run(
+        &mut self,
+        (vm, code): (&mut Vm, &Code),
+        database: u32,
+        args: Args<'_>,
+        guess: i64,
+    ) -> Vec<ForeseenCall> {
+        // It is the plan of the request that is being prepared.
+        let plan = std::mem::take(&mut self.exec.plan);
+        let mut host = DryRun {
+            shard: self,
+            database,
+            guess,
+            calls: 0,
+            renames: Vec::new(),
+        };
+        let mut result = BytesMut::new();
+        let reply = &mut Encoder::new(&mut result, RespVersion::V2).with_limit(DRY_RUN_REPLY_BYTES);
+        vm.execute(code, split_arguments(args), DRY_RUN_TIME, &mut host, reply);
+        let renames = host.renames;
+        self.exec.plan = plan;
+        renames
+    }
+}
+
+impl ForeseenCall {
+    fn is(&self, other: &Self) -> bool {
+        self.database == other.database
+            && self.request.args().iter().eq(other.request.args().iter())
+    }
+}
+
+impl DryRun<'_> {
+    fn answer(
+        &mut self,
+        args: Args<'_>,
+        version: RespVersion,
+        out: &mut BytesMut,
+    ) -> Result<(), ErrorReply> {
+        self.calls += 1;
+        if self.calls > DRY_RUN_CALLS {
+            return Err(ENDED);
+        }
+        let shard = &mut *self.shard;
+        match shard.commands.find(args)?.handler {
+            Handler::Engine(command) if is_rename(command) => {
+                let call = ForeseenCall {
+                    database: self.database,
+                    command,
+                    request: RequestBuffer::from_args(args),
+                };
+                let is_new = self.renames.iter().all(|known| !known.is(&call));
+                if is_new && self.renames.len() < RENAMES_PER_REQUEST {
+                    self.renames.push(call);
+                }
+            }
+            Handler::Engine(command)
+                if command.flags.contains(Flags::READONLY)
+                    && !command.flags.contains(Flags::RUNS_SCRIPT)
+                    && let Reach::One(id) = shard.plan(command, args) =>
+            {
+                let keyspace = shard.stores.get(id).database(self.database);
+                return keyspace.unobserved(|keyspace| {
+                    let mut context = Context {
+                        keyspace,
+                        reply: Encoder::new(out, version).with_limit(DRY_RUN_REPLY_BYTES),
+                        effects: &mut Effects::off(),
+                        now: shard.env.now(),
+                        wait: None,
+                    };
+                    let is_answered = context.run(command, args).is_ok()
+                        && context.wait.is_none()
+                        && !context.reply.is_over_limit();
+                    is_answered.then_some(()).ok_or(ENDED)
+                });
+            }
+            Handler::Node(command) if command.name == "select" => {
+                self.database = database_below(args.at(1), shard.env.databases())?;
+            }
+            Handler::Node(command) if command.name == "time" => {
+                let (millis, mut reply) = (shard.env.now().unix.0, Encoder::new(out, version));
+                reply.array(2);
+                reply.bulk_integer(millis / 1000);
+                reply.bulk_integer(millis % 1000 * 1000);
+                return Ok(());
+            }
+            Handler::Engine(_) | Handler::Node(_) => {}
+        }
+        Encoder::new(out, version).integer(self.guess);
+        Ok(())
+    }
+}
+
+impl kevy_lua::Host for DryRun<'_> {
+    fn call(&mut self, args: Args<'_>, version: RespVersion, out: &mut BytesMut) {
+        let mark = out.len();
+        if let Err(error) = self.answer(args, version, out) {
+            out.truncate(mark);
+            Encoder::new(out, version).error(&error);
+        }
+    }
+
+    fn has_command(&mut self, args: Args<'_>) -> bool {
+        self.shard.knows_command(args)
+    }
+
+    fn attend(&mut self, _: Duration) -> bool {
+        true
+    }
+
+    fn is_dry_run(&self) -> bool {
+        true
+    }
+}

@@ -1,0 +1,96 @@
+//! A Lua for dry runs, which must not change the variables of libraries or draw the random numbers of real runs.
+
+use super::Scripts;
+use super::cache::{Digest, digest_of};
+use bytes::Bytes;
+use kevy_lua::{Code, Vm};
+use kevy_proto::resp::Args;
+use std::collections::BTreeMap;
+
+/// How many scripts and functions it knows. Then it begins anew.
+const KNOWN_SOURCES: usize = 256;
+
+/// Only code that may rename a key is compiled here, so most servers never start it.
+#[derive(Debug, Default)]
+pub(crate) struct DryRunVm {
+    vm: Option<Box<Vm>>,
+    /// By digest or name: the source, and the code if it may rename.
+    known: BTreeMap<Box<[u8]>, (Bytes, Option<Code>)>,
+}
+
+impl DryRunVm {
+    /// The code that a request of `eval`, `evalsha` or `fcall` runs, if it may rename a key.
+    pub(crate) fn find(
+        &mut self,
+        scripts: &mut Scripts,
+        command: &str,
+        args: Args<'_>,
+    ) -> Option<(&mut Vm, Code)> {
+        let digest = match command {
+            "eval" => digest_of(scripts.learn_script(args.at(1)).ok()?.name().as_bytes()),
+            "evalsha" => Some(digest_of(args.at(1))?),
+            _ => None,
+        };
+        let (name, source) = if let Some(digest) = &digest {
+            (&digest[..], scripts.script_source(digest)?)
+        } else {
+            scripts.sync_libraries();
+            let (_, library) = scripts.libraries.library_of(args.at(1))?;
+            (args.at(1), library.code.clone())
+        };
+        // A source that is kept here keeps its address.
+        let is_same = |(known, _): &(Bytes, _)| known.as_ptr() == source.as_ptr();
+        if !self.known.get(name).is_some_and(is_same) {
+            if self.known.len() >= KNOWN_SOURCES {
+                *self = Self::default();
+            }
+            let code = self.compile(scripts, digest.as_ref(), name, &source);
+            self.known.insert(name.into(), (source, code));
+        }
+        Some((self.vm.as_mut()?, self.known[name].1.clone()?))
+    }
+
+    fn compile(
+        &mut self,
+        scripts: &Scripts,
+        digest: Option<&Digest>,
+        name: &[u8],
+        source: &[u8],
+    ) -> Option<Code> {
+        if !names_rename(source) {
+            return None;
+        }
+        let vm = match &mut self.vm {
+            Some(vm) => vm,
+            vm => vm.insert(scripts.new_vm().ok()?),
+        };
+        if let Some(digest) = digest {
+            return vm.script(digest, source).ok();
+        }
+        let (_, library) = vm.load_library(source).ok()?;
+        vm.function(library.function(name)?)
+    }
+}
+
+/// Whether the source has a quoted string that is the name of such a command.
+fn names_rename(source: &[u8]) -> bool {
+    let mut texts = source.split(|byte| matches!(byte, b'\'' | b'"'));
+    texts.any(|text| {
+        let names: [&[u8]; 3] = [b"rename", b"renamenx", b"move"];
+        names.iter().any(|name| text.eq_ignore_ascii_case(name))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_whole_names_in_quotes_count() {
+        assert!(names_rename(b"rcall(\"RENAME\", KEYS[1], KEYS[2])"));
+        assert!(names_rename(b"redis.call('move', KEYS[1], 1)"));
+        assert!(!names_rename(
+            b"-- move or rename it\nrcall('LMOVE', 'remove')"
+        ));
+    }
+}
