@@ -20,6 +20,8 @@ const GARBAGE_QUEUE_VALUES: usize = 4096;
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// How often unused memory goes back to the system.
 const PURGE_INTERVAL: Duration = Duration::from_millis(250);
+/// The same for a process that has outgrown `maxmemory`. Its buffers would otherwise stay at their peaks of each interval.
+const TIGHT_PURGE_INTERVAL: Duration = Duration::from_millis(25);
 
 /// A shard's end of the thread, which ends when the last of these is dropped.
 #[derive(Clone, Debug)]
@@ -34,6 +36,16 @@ struct Sizes {
     resident_bytes: AtomicU64,
     /// `maxmemory`.
     limit_bytes: AtomicU64,
+}
+
+impl Sizes {
+    fn purge_interval(&self) -> Duration {
+        if (1..self.resident_bytes.load(Relaxed)).contains(&self.limit_bytes.load(Relaxed)) {
+            TIGHT_PURGE_INTERVAL
+        } else {
+            PURGE_INTERVAL
+        }
+    }
 }
 
 impl BackgroundReclaimer {
@@ -57,14 +69,15 @@ fn reclaim(queued: &Receiver<Garbage>, sizes: &Sizes, shards: u16) {
     let mut huge_pages = HugePages::default();
     let (mut next_look, mut next_purge) = (Instant::now(), Instant::now());
     loop {
-        match queued.recv_timeout(LOOK_INTERVAL) {
+        let interval = sizes.purge_interval();
+        match queued.recv_timeout(interval.min(LOOK_INTERVAL)) {
             Ok(garbage) => drop(garbage),
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
         }
         let now = Instant::now();
         if now >= next_purge {
-            next_purge = now + PURGE_INTERVAL;
+            next_purge = now + interval;
             allocator::purge();
         }
         if now >= next_look {
