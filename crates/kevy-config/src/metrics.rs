@@ -1,15 +1,30 @@
 //! `[metrics] listen`. It is kept beside [`Settings`](super::Settings), where a new field would break programs' struct literals.
 
 use super::fault::{Origin, quoted};
+use super::live::failed;
 use super::redis;
 use super::rewrite::{file_of, with_toml_key};
 use super::sources::Draft;
+use kevy_proto::resp::ErrorReply;
 
 /// Its name as a flag and in a `redis.conf`.
 pub const NAME: &str = "metrics-listen";
 /// Its section and its key in `kevy.toml`.
 pub(super) const SECTION: &str = "metrics";
 pub(super) const KEY: &str = "listen";
+
+/// Refuses a `CONFIG SET` with these names and values if it is among them.
+///
+/// # Errors
+/// The address cannot change while the server runs.
+#[doc(hidden)]
+pub fn refuse_change(arguments: &[&[u8]]) -> Result<(), ErrorReply> {
+    let mut names = arguments.iter().step_by(2);
+    if names.any(|name| name.eq_ignore_ascii_case(NAME.as_bytes())) {
+        return Err(failed(NAME, "can't set immutable config"));
+    }
+    Ok(())
+}
 
 /// The text of a configuration file, changed so that it gives this address, or none for an empty one.
 ///

@@ -195,6 +195,8 @@ fn config_rewrite_saves_the_address() {
         let mut client = server.connect();
         let found = client.run("CONFIG GET metrics-listen");
         assert_eq!(found.at("metrics-listen").text(), "127.0.0.1:0");
+        let refused = client.run("CONFIG SET metrics-listen 127.0.0.1:1");
+        assert!(format!("{refused:?}").contains("immutable"), "{refused:?}");
         assert_eq!(client.run("CONFIG REWRITE"), Reply::ok());
         let checked = run_kevy(&["check-config", file.to_str().unwrap()], &[]);
         assert!(checked.stdout.ends_with(ANY_PORT), "{checked:?}");

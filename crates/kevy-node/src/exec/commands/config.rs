@@ -133,6 +133,7 @@ fn settings_of_process(shard: &Shard) -> [(&'static str, String); 4] {
 
 fn set(shard: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
     let mut arguments: Vec<&[u8]> = args.skip(2).iter().collect();
+    metrics::refuse_change(&arguments)?;
     let timeout = shutdown_timeout::extract(&mut arguments)?;
     let mut credentials = shard.shared.streams.redis.credentials.lock().clone();
     let has_credentials = credentials.extract(&mut arguments)?;
