@@ -33,7 +33,8 @@ const REAPER_SAMPLES: usize = 200;
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AppendFsync {
-    /// Before the call that wrote it returns, and before anybody else reads it in a call that returns.
+    /// Before the call that wrote it returns, and before anybody else reads it in a call that returns. While the disk fails,
+    /// reads go on, and can return a write that was refused as not durable.
     Always,
     /// Within a second.
     #[default]
