@@ -24,6 +24,7 @@ pub(crate) mod moderation;
 pub(crate) mod network;
 pub(crate) mod park;
 pub(crate) mod probe;
+mod read_ahead;
 pub(crate) mod runtime;
 pub(crate) mod segment;
 mod socket;
@@ -341,6 +342,10 @@ impl Transport for GlommioHost {
 
     fn receive_bytes(&mut self, slot: Slot, buffer: &mut [u8]) -> Received {
         self.network.receive(slot, buffer)
+    }
+
+    fn peek_bytes(&self, slot: Slot) -> &[u8] {
+        self.network.peek(slot)
     }
 
     fn send_bytes(&mut self, slot: Slot, bytes: &[u8]) -> Sent {

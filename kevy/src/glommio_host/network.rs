@@ -5,12 +5,15 @@
 //! an `epoll_wait`. Edges that the caller cannot see twice are kept here: a peer that sent its last bytes and the end of
 //! its stream together, listeners that stopped at a limit.
 
+mod accepting;
+
 use super::balance::{Assigned, Balancer};
 use super::connecting::{Connecting, Made};
 pub(crate) use super::count::ConnectionCount;
 use super::count::Counted;
 use super::descriptors::Reserve;
-use super::listener::{Accepted, Listener};
+use super::listener::Listener;
+use super::read_ahead::{AHEAD_BYTES, Ahead, FEWEST_CONNECTIONS, ReadAhead};
 use super::socket::{end_stream, retry};
 use kevy_node::host::{Door, Event, Peer, Received, Sent, Slot};
 use mio::unix::SourceFd;
@@ -27,10 +30,6 @@ pub(crate) const DOORBELL: Token = Token(usize::MAX);
 const FIRST_LISTENER: usize = 1 << 32;
 /// Readiness that one look at the poller collects.
 const EVENTS_PER_LOOK: usize = 1024;
-/// Connections that one listener accepts before others have their turn.
-const ACCEPTS_PER_LOOK: usize = 512;
-/// How long accepting stops when the process or the machine has no more descriptors or memory.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// A connection that was accepted, and is in no poller yet.
 pub(crate) struct Arrival {
@@ -39,6 +38,7 @@ pub(crate) struct Arrival {
     counted: Option<Counted>,
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 #[derive(Debug)]
 struct Connection {
     socket: OwnedFd,
@@ -47,12 +47,33 @@ struct Connection {
     is_blocked: bool,
     /// The poller saw the end of the stream: a short read is not the last one.
     has_ended: bool,
+    /// Its last read was short enough to be made ahead.
+    is_brief: bool,
+    ahead: Option<Ahead>,
     /// None if it is no client's.
     _counted: Option<Counted>,
     _assigned: Option<Assigned>,
 }
 
 impl Connection {
+    fn new(
+        socket: OwnedFd,
+        is_unix: bool,
+        counted: Option<Counted>,
+        assigned: Option<Assigned>,
+    ) -> Self {
+        Self {
+            socket,
+            is_unix,
+            is_blocked: false,
+            has_ended: false,
+            is_brief: false,
+            ahead: None,
+            _counted: counted,
+            _assigned: assigned,
+        }
+    }
+
     /// TCP sockets report writability only after a send that was cut short, so asking for it always is free. Unix sockets
     /// report it whenever the peer reads, so it is asked for when it is news.
     fn interest(&self) -> Interest {
@@ -84,6 +105,7 @@ pub(crate) struct Network {
     balancer: Option<Balancer<Arrival>>,
     connecting: Connecting,
     reserve: Reserve,
+    read_ahead: ReadAhead,
 }
 
 impl Network {
@@ -123,6 +145,7 @@ impl Network {
             balancer,
             connecting,
             reserve: Reserve::new(shards, has_peers),
+            read_ahead: ReadAhead::default(),
         })
     }
 
@@ -166,13 +189,18 @@ impl Network {
 
     /// As [`Transport::receive_bytes`](kevy_node::host::Transport::receive_bytes).
     pub(crate) fn receive(&mut self, slot: Slot, buffer: &mut [u8]) -> Received {
-        let Some(connection) = connection_at(&self.connections, slot) else {
+        let Some(Some(connection)) = self.connections.get_mut(slot.index()) else {
             return Received::Closed;
         };
-        let room = buffer.len();
-        match retry(|| recv(&connection.socket, &mut *buffer, RecvFlags::empty())) {
-            Ok((0, _)) => Received::Closed,
-            Ok((count, _)) => {
+        let (room, socket) = (buffer.len(), &connection.socket);
+        let received = match self.read_ahead.take(&mut connection.ahead, socket, buffer) {
+            0 => retry(|| recv(socket, &mut *buffer, RecvFlags::empty())).map(|(count, _)| count),
+            count => Ok(count),
+        };
+        match received {
+            Ok(0) => Received::Closed,
+            Ok(count) => {
+                connection.is_brief = count < AHEAD_BYTES.min(room);
                 if count < room && connection.has_ended {
                     self.unread_ends.push(slot);
                 }
@@ -181,6 +209,12 @@ impl Network {
             Err(Errno::WOULDBLOCK) => Received::Nothing,
             Err(_) => Received::Closed,
         }
+    }
+
+    /// As [`Transport::peek_bytes`](kevy_node::host::Transport::peek_bytes).
+    pub(crate) fn peek(&self, slot: Slot) -> &[u8] {
+        let ahead = connection_at(&self.connections, slot).and_then(|of| of.ahead.as_ref());
+        ahead.map_or(&[], Ahead::bytes)
     }
 
     /// As [`Transport::send_bytes`](kevy_node::host::Transport::send_bytes).
@@ -281,28 +315,18 @@ impl Network {
         }
     }
 
-    fn resume_accepting(&mut self, events: &mut Vec<Event>) {
-        if self.unfinished_listeners.is_empty() {
-            return;
-        }
-        if self.accept_again_at.is_some_and(|at| Instant::now() < at) {
-            return;
-        }
-        self.accept_again_at = None;
-        for index in std::mem::take(&mut self.unfinished_listeners) {
-            self.accept_from(index, events);
-        }
-    }
-
     fn report_ready(&mut self, events: &mut Vec<Event>) {
         let ready = std::mem::replace(&mut self.ready, Events::with_capacity(0));
+        let reads_ahead = ready.iter().nth(FEWEST_CONNECTIONS - 1).is_some();
         for event in &ready {
             match event.token() {
                 DOORBELL => {}
                 Token(token) if token >= FIRST_LISTENER => {
                     self.accept_from(token - FIRST_LISTENER, events);
                 }
-                Token(token) => self.report_connection(Slot(token as u32), event, events),
+                Token(token) => {
+                    self.report_connection(Slot(token as u32), event, reads_ahead, events);
+                }
             }
         }
         self.ready = ready;
@@ -312,6 +336,7 @@ impl Network {
         &mut self,
         slot: Slot,
         event: &mio::event::Event,
+        reads_ahead: bool,
         events: &mut Vec<Event>,
     ) {
         if !self.connecting.is_idle()
@@ -329,6 +354,11 @@ impl Network {
         connection.has_ended |= event.is_read_closed() || event.is_error();
         if event.is_readable() || connection.has_ended {
             events.push(Event::Readable(slot));
+            if let Some(ahead) = &mut connection.ahead {
+                ahead.note_edge();
+            } else if reads_ahead && connection.is_brief {
+                connection.ahead = self.read_ahead.read(&connection.socket);
+            }
         }
         if event.is_writable() && connection.is_blocked {
             connection.is_blocked = false;
@@ -340,58 +370,6 @@ impl Network {
         }
     }
 
-    /// Accepts all that wait, up to a limit.
-    fn accept_from(&mut self, index: usize, events: &mut Vec<Event>) {
-        for _ in 0..ACCEPTS_PER_LOOK {
-            let Some(listener) = self.listeners.get(index) else {
-                return;
-            };
-            match listener.accept() {
-                Ok(accepted) => {
-                    let door = listener.door();
-                    let is_surplus =
-                        accepted.socket.as_raw_fd() as u64 >= self.reserve.ceiling(door);
-                    if is_surplus && !door.is_for_clients() {
-                        return self.pause_accepting(index, Errno::MFILE);
-                    }
-                    self.admit(accepted, door, is_surplus, events);
-                    if is_surplus {
-                        // The shard rejects and closes it in this turn, before the next one is accepted.
-                        break;
-                    }
-                }
-                Err(Errno::WOULDBLOCK) => {
-                    self.has_accept_fault = false;
-                    return;
-                }
-                Err(error @ (Errno::MFILE | Errno::NFILE | Errno::NOMEM | Errno::NOBUFS)) => {
-                    return self.pause_accepting(index, error);
-                }
-                // The connection was gone before it was accepted, or a signal came: the next one.
-                Err(_) => {}
-            }
-        }
-        self.resume_later(index);
-    }
-
-    fn pause_accepting(&mut self, index: usize, error: Errno) {
-        if !self.has_accept_fault {
-            self.has_accept_fault = true;
-            tracing::warn!(
-                "Accepting connections: {error}; trying every {} ms until it works. Check `ulimit -n` and free memory",
-                ACCEPT_PAUSE.as_millis()
-            );
-        }
-        self.accept_again_at = Some(Instant::now() + ACCEPT_PAUSE);
-        self.resume_later(index);
-    }
-
-    fn resume_later(&mut self, index: usize) {
-        if !self.unfinished_listeners.contains(&index) {
-            self.unfinished_listeners.push(index);
-        }
-    }
-
     fn free_slot(&mut self) -> Slot {
         self.free.pop().unwrap_or_else(|| {
             self.connections.push(None);
@@ -399,45 +377,9 @@ impl Network {
         })
     }
 
-    fn admit(&mut self, accepted: Accepted, door: Door, is_surplus: bool, events: &mut Vec<Event>) {
-        let counted = door.is_for_clients().then(|| self.count.enter());
-        let (counted, connected_total) = counted.unzip();
-        let peer = Peer {
-            door,
-            address: accepted.address,
-            local_address: accepted.local_address,
-            local_ip: accepted.local_ip,
-            connected_total: if is_surplus {
-                usize::MAX
-            } else {
-                connected_total.unwrap_or_default()
-            },
-        };
-        let arrival = Arrival {
-            socket: accepted.socket,
-            peer,
-            counted,
-        };
-        let may_move = matches!(door, Door::Main | Door::Unix) && !is_surplus;
-        match self.balancer.as_ref().filter(|_| may_move) {
-            None => self.register(arrival, None, events),
-            Some(balancer) => {
-                if let Some((arrival, assigned)) = balancer.place(arrival) {
-                    self.register(arrival, Some(assigned), events);
-                }
-            }
-        }
-    }
-
     fn register(&mut self, arrival: Arrival, assigned: Option<Assigned>, events: &mut Vec<Event>) {
-        let connection = Connection {
-            socket: arrival.socket,
-            is_unix: arrival.peer.door == Door::Unix,
-            is_blocked: false,
-            has_ended: false,
-            _counted: arrival.counted,
-            _assigned: assigned,
-        };
+        let is_unix = arrival.peer.door == Door::Unix;
+        let connection = Connection::new(arrival.socket, is_unix, arrival.counted, assigned);
         let slot = self.free_slot();
         let registered = self.poll.registry().register(
             &mut SourceFd(&connection.socket.as_raw_fd()),
@@ -463,14 +405,8 @@ impl Network {
             self.free.push(slot);
             return self.connecting.refuse(made.number, "too many open files");
         }
-        self.connections[slot.index()] = Some(Connection {
-            socket: made.socket.into(),
-            is_unix: false,
-            is_blocked: false,
-            has_ended: false,
-            _counted: None,
-            _assigned: None,
-        });
+        self.connections[slot.index()] =
+            Some(Connection::new(made.socket.into(), false, None, None));
         let peer = Peer {
             door: Door::Upstream(made.number),
             address: made.peer.to_string(),

@@ -12,7 +12,7 @@ use kevy_proto::slot::SlotMap;
 use std::ops::Range;
 
 /// A request with more arguments ends the batch, and is decoded alone.
-const MOST_ARGUMENTS: usize = 64;
+pub(super) const MOST_ARGUMENTS: usize = 64;
 
 /// Requests that are decoded and have not run. Their spans refer to the input at work.
 #[derive(Debug, Default)]

@@ -54,6 +54,7 @@ pub use expiry::EXPIRED_PER_TURN;
 pub(crate) use message::{Lent, Lock, Message};
 pub use outbox::OUTBOX_MESSAGES;
 pub(crate) use outbox::Outbox;
+pub(crate) use prefetch::BATCH_KEYS;
 pub(crate) use query::{Answer, ClientFilter, Query};
 pub(crate) use restart::{Restart, set_shards};
 pub(crate) use shared::Shared;

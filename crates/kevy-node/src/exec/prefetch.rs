@@ -1,15 +1,16 @@
-//! Prefetches the keys of a pipeline, or of one command, so that their cache misses overlap and latches are held for less long.
+//! Prefetches the keys of a pipeline, of several connections or of one command, so that their cache misses overlap and latches are held for less long.
 
-use super::lookahead::Batch;
+use super::lookahead::{Batch, MOST_ARGUMENTS};
+use crate::base::Slot;
 use crate::clients::Session;
 use crate::shard::Shard;
 use crate::store::Stores;
 use kevy_engine::keyspace::{Keyspace, Prefetch};
 use kevy_proto::ids::ShardId;
-use kevy_proto::resp::Args;
+use kevy_proto::resp::{Args, Span};
 
 /// How many keys are prefetched together: somewhat more misses than a core can have outstanding.
-pub(super) const BATCH_KEYS: usize = 32;
+pub(crate) const BATCH_KEYS: usize = 32;
 /// With fewer keys in the process, they are in the cache anyway.
 const FEWEST_KEYS: usize = 8192;
 /// Longer keys are not worth hashing twice.
@@ -22,6 +23,8 @@ pub(super) struct Prefetcher {
     /// The keys on their way, and the store of each. As pairs they would be copied unaligned, which stalls the processor.
     keys: Vec<Prefetch>,
     stores: Vec<ShardId>,
+    /// A buffer, kept for its memory.
+    spans: Vec<Span>,
 }
 
 impl Prefetcher {
@@ -30,6 +33,19 @@ impl Prefetcher {
     fn begin(&mut self, id: ShardId, keyspace: &Keyspace, key: &[u8]) {
         self.stores.push(id);
         self.keys.push(keyspace.prefetch_segment(key));
+    }
+
+    /// The same, unless another shard has latched the store. Says whether it has not.
+    #[inline]
+    fn try_begin(&mut self, stores: &mut Stores, id: ShardId, database: u32, key: &[u8]) -> bool {
+        if key.len() > LONGEST_KEY_BYTES {
+            return true;
+        }
+        let is_latched = stores.holds(id) || stores.try_latch(id);
+        if is_latched {
+            self.begin(id, stores.get(id).database(database), key);
+        }
+        is_latched
     }
 
     /// Takes the steps after the first, each for all keys.
@@ -92,18 +108,38 @@ impl Shard {
         }
         let (map, prefetcher) = (self.env.map(), &mut self.exec.prefetcher);
         for (id, key) in batch.keys(input, map) {
-            if key.len() > LONGEST_KEY_BYTES {
-                continue;
-            }
-            if !(self.stores.holds(id) || self.stores.try_latch(id)) {
+            if !prefetcher.try_begin(&mut self.stores, id, session.selection.database, key) {
                 break;
             }
-            prefetcher.begin(
-                id,
-                self.stores.get(id).database(session.selection.database),
-                key,
-            );
         }
+        prefetcher.finish(&self.stores);
+        self.stores.release_stores();
+    }
+
+    /// Between two handlers: prefetches the first argument of the request at the start of each input, which is usually its key.
+    pub(crate) fn prefetch_inputs<'a>(&mut self, inputs: impl Iterator<Item = (Slot, &'a [u8])>) {
+        let may_leave = self.env.settings().accepting_shards() < self.shards();
+        if !self.exec.prefetcher.is_worthwhile || !self.stores.has_joined() || may_leave {
+            return;
+        }
+        self.stores.release();
+        let (map, prefetcher) = (self.env.map(), &mut self.exec.prefetcher);
+        let mut spans = std::mem::take(&mut prefetcher.spans);
+        for (slot, input) in inputs {
+            spans.clear();
+            if let Some(session) = self.clients.session(slot)
+                && session
+                    .decoder
+                    .decode_whole(input, 0, MOST_ARGUMENTS, &mut spans)
+                    .is_some()
+                && let Some(key) = Args::new(input, &spans).get(1)
+                && let (id, database) = (map.owner_of_key(key), session.selection.database)
+                && !prefetcher.try_begin(&mut self.stores, id, database, key)
+            {
+                break;
+            }
+        }
+        prefetcher.spans = spans;
         prefetcher.finish(&self.stores);
         self.stores.release_stores();
     }

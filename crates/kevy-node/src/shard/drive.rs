@@ -8,6 +8,7 @@ use super::connections::Owner;
 use super::host::{Event, Host, Patience, Received, Sent};
 use super::shutdown::SHUTDOWN_GRACE;
 use crate::base::Slot;
+use crate::exec::BATCH_KEYS;
 use smallvec::SmallVec;
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -226,7 +227,13 @@ impl Driver {
             }
         }
 
-        while let Some(event) = self.next_event(|_| true) {
+        for handled in 0.. {
+            if handled % BATCH_KEYS == 0 {
+                self.prefetch(shard, host);
+            }
+            let Some(event) = self.next_event(|_| true) else {
+                break;
+            };
             self.handle(shard, host, event);
         }
         let messages_left = take_messages(shard, host);
@@ -249,6 +256,21 @@ impl Driver {
             || !self.pending.borrow().is_empty()
             || shard.has_output()
             || shard.has_readable();
+    }
+
+    /// Prefetches the keys that the next connections ask for.
+    #[inline]
+    fn prefetch<H: Host>(&self, shard: &mut Shard, host: &RefCell<H>) {
+        let pending = self.pending.borrow();
+        if pending.len() > 1 {
+            let host = host.borrow();
+            shard.prefetch_inputs(pending.iter().take(BATCH_KEYS).filter_map(|event| {
+                let &Event::Readable(slot) = event else {
+                    return None;
+                };
+                Some((slot, host.peek_bytes(slot)))
+            }));
+        }
     }
 
     /// Starts what is to be done with files. Other shards are woken first: they write their logs meanwhile. Handles the

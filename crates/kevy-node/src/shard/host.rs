@@ -112,6 +112,11 @@ pub trait Transport {
     /// Reads what has arrived on `slot` into `buffer`.
     fn receive_bytes(&mut self, slot: Slot, buffer: &mut [u8]) -> Received;
 
+    /// The first bytes that [`Transport::receive_bytes`] will give, if the host has them already. Only a hint.
+    fn peek_bytes(&self, _slot: Slot) -> &[u8] {
+        &[]
+    }
+
     /// Sends as much of `bytes` as goes without waiting.
     fn send_bytes(&mut self, slot: Slot, bytes: &[u8]) -> Sent;
 

@@ -1,0 +1,110 @@
+//! Accepts connections, within the limits of a turn and of the process's descriptors.
+
+use super::super::listener::Accepted;
+use super::{Arrival, Network};
+use kevy_node::host::{Door, Event, Peer};
+use rustix::fd::AsRawFd;
+use rustix::io::Errno;
+use std::time::{Duration, Instant};
+
+/// Connections that one listener accepts before others have their turn.
+const ACCEPTS_PER_LOOK: usize = 512;
+/// How long accepting stops when the process or the machine has no more descriptors or memory.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+impl Network {
+    pub(super) fn resume_accepting(&mut self, events: &mut Vec<Event>) {
+        if self.unfinished_listeners.is_empty() {
+            return;
+        }
+        if self.accept_again_at.is_some_and(|at| Instant::now() < at) {
+            return;
+        }
+        self.accept_again_at = None;
+        for index in std::mem::take(&mut self.unfinished_listeners) {
+            self.accept_from(index, events);
+        }
+    }
+
+    /// Accepts all that wait, up to a limit.
+    pub(super) fn accept_from(&mut self, index: usize, events: &mut Vec<Event>) {
+        for _ in 0..ACCEPTS_PER_LOOK {
+            let Some(listener) = self.listeners.get(index) else {
+                return;
+            };
+            match listener.accept() {
+                Ok(accepted) => {
+                    let door = listener.door();
+                    let is_surplus =
+                        accepted.socket.as_raw_fd() as u64 >= self.reserve.ceiling(door);
+                    if is_surplus && !door.is_for_clients() {
+                        return self.pause_accepting(index, Errno::MFILE);
+                    }
+                    self.admit(accepted, door, is_surplus, events);
+                    if is_surplus {
+                        // The shard rejects and closes it in this turn, before the next one is accepted.
+                        break;
+                    }
+                }
+                Err(Errno::WOULDBLOCK) => {
+                    self.has_accept_fault = false;
+                    return;
+                }
+                Err(error @ (Errno::MFILE | Errno::NFILE | Errno::NOMEM | Errno::NOBUFS)) => {
+                    return self.pause_accepting(index, error);
+                }
+                // The connection was gone before it was accepted, or a signal came: the next one.
+                Err(_) => {}
+            }
+        }
+        self.resume_later(index);
+    }
+
+    fn pause_accepting(&mut self, index: usize, error: Errno) {
+        if !self.has_accept_fault {
+            self.has_accept_fault = true;
+            tracing::warn!(
+                "Accepting connections: {error}; trying every {} ms until it works. Check `ulimit -n` and free memory",
+                ACCEPT_PAUSE.as_millis()
+            );
+        }
+        self.accept_again_at = Some(Instant::now() + ACCEPT_PAUSE);
+        self.resume_later(index);
+    }
+
+    fn resume_later(&mut self, index: usize) {
+        if !self.unfinished_listeners.contains(&index) {
+            self.unfinished_listeners.push(index);
+        }
+    }
+
+    fn admit(&mut self, accepted: Accepted, door: Door, is_surplus: bool, events: &mut Vec<Event>) {
+        let counted = door.is_for_clients().then(|| self.count.enter());
+        let (counted, connected_total) = counted.unzip();
+        let peer = Peer {
+            door,
+            address: accepted.address,
+            local_address: accepted.local_address,
+            local_ip: accepted.local_ip,
+            connected_total: if is_surplus {
+                usize::MAX
+            } else {
+                connected_total.unwrap_or_default()
+            },
+        };
+        let arrival = Arrival {
+            socket: accepted.socket,
+            peer,
+            counted,
+        };
+        let may_move = matches!(door, Door::Main | Door::Unix) && !is_surplus;
+        match self.balancer.as_ref().filter(|_| may_move) {
+            None => self.register(arrival, None, events),
+            Some(balancer) => {
+                if let Some((arrival, assigned)) = balancer.place(arrival) {
+                    self.register(arrival, Some(assigned), events);
+                }
+            }
+        }
+    }
+}
