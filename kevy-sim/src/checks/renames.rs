@@ -6,7 +6,8 @@ use super::Violation;
 use crate::reply::{Reply, Request, bulk, number, request};
 use kevy_proto::rng::Rng;
 
-const ELEMENTS: i64 = 8;
+/// Each is a piece. With more than a staging sends ahead, it waits for followers, and their syncs overlap it.
+const ELEMENTS: i64 = 24;
 /// The string has three pieces. Each change counts up a byte in the first and in the last, so a repeated one shows.
 const TEXT_BYTES: usize = 300;
 const COUNT_IN_TEXT: &str = "for _, key in ipairs(KEYS) do if redis.call('EXISTS', key) == 1 then \
@@ -49,7 +50,7 @@ impl Renamed {
             request(["MSET", &self.made, "1", &self.count, "0"]),
             request(["ZADD", &sets[0], "0", "top"]),
         ];
-        for element in (0..ELEMENTS).map(|element| element.to_string()) {
+        for element in (0..ELEMENTS).map(element) {
             all.push(request(["RPUSH", &lists[0], &element]));
             all.push(request(["ZADD", &sets[0], "-1", &element]));
         }
@@ -98,6 +99,10 @@ impl Renamed {
     }
 }
 
+fn element(number: i64) -> String {
+    format!("{number:02}")
+}
+
 /// The string after so many changes.
 fn text(count: i64) -> String {
     let counter = char::from(b'@' + (count % 64) as u8);
@@ -109,10 +114,10 @@ pub(crate) fn check(seen: &[Reply]) -> Result<(), Violation> {
     let nothing = Reply::Array(Vec::new());
     let (mut list, mut sorted_set, mut string) = (nothing.clone(), nothing.clone(), Reply::Null);
     if let (Some(_), Some(count)) = (number(&seen[0]), number(&seen[1])) {
-        let rotated = (0..ELEMENTS).map(|at| bulk(((at + count) % ELEMENTS).to_string()));
+        let rotated = (0..ELEMENTS).map(|at| bulk(element((at + count) % ELEMENTS)));
         list = Reply::Array(rotated.collect());
         string = bulk(text(count));
-        let low = (0..ELEMENTS).flat_map(|element| [bulk(element.to_string()), bulk("-1")]);
+        let low = (0..ELEMENTS).flat_map(|at| [bulk(element(at)), bulk("-1")]);
         sorted_set = Reply::Array(low.chain([bulk("top"), bulk(count.to_string())]).collect());
     }
     let is_once = |names: &[Reply], value: &Reply, nothing: &Reply| {

@@ -184,8 +184,9 @@ impl Scene for Play {
             spawn(forwarding::work(Rc::clone(&self), number));
         }
         if number == 0 && self.context().options.large_value_bytes().is_some() {
-            let scope = self.context().options.seed as usize % self.prefixes.len();
-            spawn(renames::work(Rc::clone(&self), scope));
+            for scope in 0..self.prefixes.len() {
+                spawn(renames::work(Rc::clone(&self), scope));
+            }
         }
         clients::work(self, number).await;
     }

@@ -10,6 +10,8 @@ use std::time::Duration;
 
 /// Numbers of these clients begin above those of all others.
 const FIRST_NUMBER: u32 = 200;
+/// So that a full sync often begins while a value is staged.
+const RENAMES_IN_A_ROW: usize = 3;
 
 fn visitor(play: &Rc<Play>, number: u32) -> Visitor<Play> {
     let mut visitor = Visitor::new(play, number);
@@ -39,12 +41,14 @@ pub(super) async fn work(play: Rc<Play>, scope: usize) {
             continue;
         };
         writer.go_to(node);
-        let requests = match writer.rng.below(5) {
-            0 => keys.moving(play.context().options.database(), &mut writer.rng),
-            _ => keys.renaming(&mut writer.rng),
-        };
-        renaming.ring();
-        writer.ask(requests).await;
+        for _ in 0..RENAMES_IN_A_ROW {
+            let requests = match writer.rng.below(8) {
+                0 => keys.moving(play.context().options.database(), &mut writer.rng),
+                _ => keys.renaming(&mut writer.rng),
+            };
+            renaming.ring();
+            writer.ask(requests).await;
+        }
         if reader.rng.below(4) == 0 {
             reader.go_elsewhere();
         }
