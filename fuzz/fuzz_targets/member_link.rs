@@ -159,6 +159,7 @@ impl Store {
     fn new() -> Self {
         let mut keyspace = Keyspace::new(7);
         keyspace.set_longest_string(1 << 20);
+        keyspace.limit_replayed_strings();
         for key in [&b"p:old"[..], b"q:own"] {
             keyspace.set_string(key, b"v", Expiry::Never, NOW, &mut Effects::off());
         }

@@ -241,6 +241,25 @@ fn a_step_of_a_snapshot_takes_few_long_strings() {
     }
 }
 
+#[test]
+fn effects_are_replayed_under_a_lower_limit_on_strings() {
+    for line in [
+        "SETBIT k 16000 1",
+        "SETRANGE k 2000 x",
+        "BITFIELD k SET u8 16000 1",
+        "APPEND k long",
+    ] {
+        let (mut keyspace, mut limited) = (Keyspace::new(1), empty());
+        limited.set_longest_string(3);
+        let mut effects = run(&mut keyspace, "SET k v");
+        assert!(run_into(&mut keyspace, &mut effects, line));
+        replay(&mut limited, &effects);
+        assert_eq!(state(&limited), state(&keyspace), "{line}");
+        keyspace.set_longest_string(3);
+        assert!(!run_into(&mut keyspace, &mut effects, line));
+    }
+}
+
 fn garbage_values(keyspace: &mut Keyspace) -> usize {
     keyspace.take_garbage().iter().map(Garbage::values).sum()
 }

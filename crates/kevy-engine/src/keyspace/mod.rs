@@ -78,6 +78,8 @@ use snapshot::Snapshot;
 
 /// The longest string that a command may make unless it is set otherwise, in bytes: Redis's default `proto-max-bulk-len`.
 pub const LONGEST_STRING_BYTES: usize = 512 * 1024 * 1024;
+/// The same for effects, unless the limit for commands is higher. They may have been made under any limit.
+const LONGEST_REPLAYED_BYTES: usize = 4 << 30;
 
 /// Counters of a keyspace since its start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -125,6 +127,7 @@ pub struct Keyspace {
     encoding_limits: EncodingLimits,
     events: Events,
     longest_string_bytes: usize,
+    longest_replayed_bytes: usize,
     sorts_sets: bool,
     eviction_samples: u32,
     /// Set while a snapshot has not written all of the selected database.
@@ -171,6 +174,7 @@ impl Keyspace {
             },
             events: Events::default(),
             longest_string_bytes: LONGEST_STRING_BYTES,
+            longest_replayed_bytes: LONGEST_REPLAYED_BYTES,
             sorts_sets: false,
             eviction_samples: eviction::DEFAULT_SAMPLES,
             snapshot: None,
@@ -392,7 +396,16 @@ impl Keyspace {
 
     /// The longest string that a command may make, in bytes.
     pub fn longest_string_bytes(&self) -> usize {
-        self.longest_string_bytes
+        match self.expiry_mode {
+            ExpiryMode::Remove | ExpiryMode::Hide => self.longest_string_bytes,
+            ExpiryMode::Ignore => self.longest_string_bytes.max(self.longest_replayed_bytes),
+        }
+    }
+
+    /// Holds effects to the limit for commands, as a fuzzer must.
+    #[doc(hidden)]
+    pub fn limit_replayed_strings(&mut self) {
+        self.longest_replayed_bytes = 0;
     }
 
     /// Changes how long a string a command may make, in bytes (`proto-max-bulk-len`).

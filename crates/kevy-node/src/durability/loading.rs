@@ -153,7 +153,7 @@ impl Loading {
         scripts: &mut Scripts,
         bytes: &Bytes,
     ) -> Result<bool, String> {
-        let (keyspace, mut applied) = (&mut stores.own().keyspace, Ok(()));
+        let (keyspace, file, mut applied) = (&mut stores.own().keyspace, self.file(), Ok(()));
         keyspace.set_expiry_mode(ExpiryMode::Ignore);
         let progress = self.loader.handle_piece(bytes, |requests| {
             if applied.is_ok() {
@@ -176,8 +176,7 @@ impl Loading {
             .map_err(|fault| format!("{fault}. {AFTER_DAMAGE}"))?;
         applied.map_err(|request| {
             format!(
-                "{}: cannot replay the command {request}. Check that no newer kevy wrote it",
-                self.file()
+                "{file}: cannot replay the command {request}. Check that no newer kevy wrote it"
             )
         })?;
         if self.step == Step::Load && env.now().monotonic >= self.next_report {

@@ -37,11 +37,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
 
 fn append(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let (key, tail) = (args.at(1), args.at(2));
-    // The pieces of a string that was stored under a higher limit must not fail.
-    let longest = match ctx.keyspace.expiry_mode() {
-        ExpiryMode::Remove | ExpiryMode::Hide => ctx.keyspace.longest_string_bytes(),
-        ExpiryMode::Ignore => usize::MAX,
-    };
+    let longest = ctx.keyspace.longest_string_bytes();
     let mut access = ctx.keyspace.lookup_for_write(key, ctx.now, ctx.effects);
     let Some(length) = access.string()?.map(<[u8]>::len) else {
         access.set_string(tail, Expiry::Never);
