@@ -24,6 +24,8 @@ pub(crate) struct Pieces {
     first_deadline: i64,
     /// What follows the last piece.
     trailer: Vec<u8>,
+    /// Empty between pieces. A new buffer would grow through many size classes of the allocator for each.
+    effects: Effects,
 }
 
 impl Pieces {
@@ -71,6 +73,7 @@ impl Pieces {
             now_ms,
             first_deadline,
             trailer,
+            effects: Effects::on(),
         })
     }
 
@@ -90,10 +93,10 @@ impl Pieces {
                 stream::put_node(out, base, block);
             })?
         } else {
-            let mut effects = Effects::on();
             let value = entry.capturable()?;
-            let piece = value.emit_piece(&self.reader, bytes, &mut effects)?;
-            self.put_elements(&effects, out)?;
+            let piece = value.emit_piece(&self.reader, bytes, &mut self.effects)?;
+            self.put_elements(out)?;
+            self.effects.clear();
             piece
         };
         if piece == Piece::Last {
@@ -102,9 +105,9 @@ impl Pieces {
         Some(piece)
     }
 
-    /// Appends the elements that the effects of a piece add.
-    fn put_elements(&self, effects: &Effects, out: &mut Vec<u8>) -> Option<()> {
-        let mut deadlines = BTreeMap::new();
+    /// Appends the elements that `effects` add.
+    fn put_elements(&self, out: &mut Vec<u8>) -> Option<()> {
+        let (effects, mut deadlines) = (&self.effects, BTreeMap::new());
         for effect in effects.iter().filter(|of| of.at(0) == b"HPEXPIREAT") {
             deadlines.insert(effect.at(5), crate::number::parse_i64(effect.at(2))?);
         }

@@ -79,6 +79,7 @@ impl Walk {
         let large = &mut self.large[0];
         let mut advance = |entry: &mut Entry| {
             let out = large.records.bytes_mut();
+            out.reserve(2 * backlog.piece_bytes);
             large.pieces.advance(entry, backlog.piece_bytes, out)
         };
         let piece = match &mut large.source {

@@ -9,6 +9,9 @@ use alloc::vec::Vec;
 use core::mem;
 use kevy_proto::time::UnixMillis;
 
+/// The largest buffer that a writer keeps. A new one would grow through many size classes of the allocator each time.
+const KEPT_BYTES: usize = 2 * 1024 * 1024;
+
 /// The version of a file that is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FileVersion {
@@ -144,7 +147,12 @@ impl FileWriter {
     /// Takes the bytes that follow those taken before.
     pub fn take(&mut self) -> Vec<u8> {
         self.digest.update(&self.out);
-        mem::take(&mut self.out)
+        if self.out.capacity() > KEPT_BYTES {
+            return mem::take(&mut self.out);
+        }
+        let taken = self.out.clone();
+        self.out.clear();
+        taken
     }
 
     /// Ends the file; what is left to be taken.

@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 /// How many bytes of a dump may wait for the disk before the walk pauses.
-const UNWRITTEN_BYTES: usize = 4 * 1024 * 1024;
+const UNWRITTEN_BYTES: usize = 1024 * 1024;
 /// How long save points wait after a failure, as in Redis.
 const RETRY_AFTER_FAILURE: Duration = Duration::from_secs(5);
 /// How long a dump waits for stores that are in the middle of a change.
@@ -131,6 +131,9 @@ impl Shard {
             if file.unwritten.is_empty() {
                 file.unwritten = bytes;
             } else {
+                // One size, however much gathers.
+                let room_bytes = (2 * UNWRITTEN_BYTES).saturating_sub(file.unwritten.len());
+                file.unwritten.reserve_exact(room_bytes);
                 file.unwritten.append(&mut bytes);
             }
         }
