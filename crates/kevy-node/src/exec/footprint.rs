@@ -9,8 +9,8 @@ use crate::shard::Shard;
 const PAGES_PART: u64 = 50;
 /// Free blocks: each size class keeps the pages that it has needed at its peak. A part, and the most bytes.
 const GAPS: (u64, u64) = (32, 8 << 20);
-/// What the logs keep until their next syncs, and their other buffers. A part, and the most bytes for each log.
-const LOG_BUFFERS: (u64, u64) = (24, 5 << 20);
+/// What the logs keep until their next syncs, and the buffers of snapshots. A part, and the most bytes for each log.
+const LOG_BUFFERS: (u64, u64) = (16, 7 << 20);
 
 fn allowance_bytes(dataset_bytes: u64, logs: u16) -> u64 {
     dataset_bytes / PAGES_PART
@@ -43,7 +43,7 @@ mod tests {
     #[test]
     fn a_large_heap_pays_for_little_more_than_its_pages() {
         let mib = |dataset: u64, logs| allowance_bytes(dataset << 20, logs) >> 20;
-        assert_eq!([mib(0, 2), mib(200, 0), mib(200, 2)], [0, 10, 18]);
-        assert_eq!([mib(10_000, 0), mib(10_000, 2)], [208, 218]);
+        assert_eq!([mib(0, 2), mib(200, 0), mib(200, 2)], [0, 10, 22]);
+        assert_eq!([mib(10_000, 0), mib(10_000, 2)], [208, 222]);
     }
 }
