@@ -184,7 +184,12 @@ impl Shard {
                 self.run_on(id, call, out)
             }
             (_, Placement::EveryShard(how)) => self.run_everywhere(call.for_part(), how, out),
-            (Reach::One(id), _) => self.run_on(id, call, out),
+            (Reach::One(id), placement) => {
+                if matches!(placement, Placement::Split(_)) {
+                    self.prefetch_keys_in(id, command, args);
+                }
+                self.run_on(id, call, out)
+            }
             (_, Placement::Cursor(_)) => self.run_scan(call.for_part(), out),
             (_, Placement::Split(_)) if command.name == "mget" => {
                 self.run_mget(call, out);
@@ -276,7 +281,7 @@ impl Shard {
     /// `MGET` is frequent enough for a loop of its own, which writes straight to the reply.
     fn run_mget(&mut self, call: Call<'_>, out: &mut BytesMut) {
         let keys = std::mem::take(&mut self.exec.plan.keys);
-        self.prefetch_keys(call.args, &keys);
+        self.prefetch_keys(call.args, keys.iter().copied());
         let mut attachments = std::mem::take(&mut self.exec.attachments);
         let mut reply = Encoder::new(out, call.version)
             .with_limit(self.command_reply_limit())
@@ -316,7 +321,7 @@ impl Shard {
         let Plan {
             keys, spans, reply, ..
         } = &mut plan;
-        self.prefetch_keys(call.args, keys);
+        self.prefetch_keys(call.args, keys.iter().copied());
         let (first, step) = (keys[0].0, keys[1].0 - keys[0].0);
         let (mark, mut sum, mut ran) = (out.len(), 0, Ok(None));
         if how == Join::ByPosition {

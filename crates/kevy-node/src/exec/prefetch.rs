@@ -5,12 +5,16 @@ use crate::base::Slot;
 use crate::clients::Session;
 use crate::shard::Shard;
 use crate::store::Stores;
+use kevy_engine::Command;
 use kevy_engine::keyspace::{Keyspace, Prefetch};
+use kevy_proto::command::Keys;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Span};
 
 /// How many keys are prefetched together: somewhat more misses than a core can have outstanding.
 pub(crate) const BATCH_KEYS: usize = 32;
+/// How many keys of one command are prefetched. More would push the first out of the cache.
+const COMMAND_KEYS: usize = 512;
 /// With fewer keys in the process, they are in the cache anyway.
 const FEWEST_KEYS: usize = 8192;
 /// Longer keys are not worth hashing twice.
@@ -82,21 +86,36 @@ impl Shard {
 
     /// Prefetches the keys at these positions of `args`, from stores that the unit reaches.
     #[inline]
-    pub(super) fn prefetch_keys(&mut self, args: Args<'_>, keys: &[(usize, ShardId)]) {
+    pub(super) fn prefetch_keys(
+        &mut self,
+        args: Args<'_>,
+        keys: impl Iterator<Item = (usize, ShardId)>,
+    ) {
         let prefetcher = &mut self.exec.prefetcher;
         if !prefetcher.is_worthwhile {
             return;
         }
-        for &(position, id) in keys.iter().take(2 * BATCH_KEYS) {
-            prefetcher.begin(
-                id,
-                self.stores
-                    .get(id)
-                    .database(self.exec.unit.selection.database),
-                args.at(position),
-            );
+        let database = self.exec.unit.selection.database;
+        for (position, id) in keys.take(COMMAND_KEYS) {
+            if prefetcher.keys.len() == BATCH_KEYS {
+                prefetcher.finish(&self.stores);
+            }
+            let keyspace = self.stores.get(id).database(database);
+            prefetcher.begin(id, keyspace, args.at(position));
         }
         prefetcher.finish(&self.stores);
+    }
+
+    /// The same for a command of independent keys, such as `MGET`, if it has several and all are in store `id`.
+    #[inline(never)]
+    pub(super) fn prefetch_keys_in(&mut self, id: ShardId, command: &Command, args: Args<'_>) {
+        if let Keys::Range { first, step, .. } = command.keys
+            && let (first, step) = (first as usize, step as usize)
+            && args.len() > first + step
+        {
+            let positions = (first..args.len()).step_by(step);
+            self.prefetch_keys(args, positions.map(|position| (position, id)));
+        }
     }
 
     /// Between two units: prefetches the keys of a batch, up to the first whose store another shard has latched.
