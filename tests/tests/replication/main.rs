@@ -10,5 +10,6 @@ mod from_redis;
 mod links;
 mod publications;
 mod refusals;
+mod renames;
 mod resync;
 mod waiting;

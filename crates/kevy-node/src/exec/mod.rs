@@ -33,6 +33,7 @@ mod questions;
 mod queue;
 mod redirect;
 mod renames;
+mod replica_window;
 mod reply_limit;
 mod request;
 pub mod restart;

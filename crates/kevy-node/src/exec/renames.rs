@@ -4,8 +4,10 @@
 //! request runs as any other, and the engine uses what is staged if that is still valid.
 
 use super::command_table::{Found, Handler};
+use super::replica_window::ReplicaWindow;
 use crate::base::{Mutation, NodeEvent, Slot};
 use crate::clients::{Session, State};
+use crate::replication::backlog_bytes;
 use crate::shard::Shard;
 use crate::store::KeyRef;
 use kevy_engine::keyspace::{Keyspace, Staging, TransferProgress};
@@ -55,6 +57,7 @@ struct Waiter {
     pieces: VecDeque<(ShardId, u64)>,
     /// The last pieces in the feeds of scopes, with their times; none once a follower was too slow.
     fed: Option<VecDeque<(Written, Instant)>>,
+    replicas: ReplicaWindow,
     rests_until: Instant,
 }
 
@@ -173,6 +176,7 @@ impl Shard {
                     renames,
                     pieces: VecDeque::new(),
                     fed: self.env.has_scopes().then(VecDeque::new),
+                    replicas: ReplicaWindow::default(),
                     rests_until: Instant::default(),
                 });
             }
@@ -285,6 +289,17 @@ impl Shard {
         true
     }
 
+    /// The same for replicas.
+    fn waits_for_replicas(&self, waiter: &mut Waiter) -> bool {
+        let progress = |store| self.stores.watermark(store).stream_progress();
+        let (backlog_bytes, now) = (backlog_bytes(&self.env), self.env.now().monotonic);
+        let waits = waiter.replicas.poll_full(progress, backlog_bytes, now);
+        if waits {
+            waiter.rests_until = now + REST;
+        }
+        waits
+    }
+
     fn drive_waiter(&mut self, at: usize) {
         let Some(mut waiter) = self.exec.renames.waiting.remove(at) else {
             return;
@@ -295,7 +310,8 @@ impl Shard {
         }
         let is_due = waiter.rests_until <= self.env.now().monotonic
             && self.has_room_for_piece(&waiter)
-            && !self.waits_for_followers(&mut waiter);
+            && !self.waits_for_followers(&mut waiter)
+            && !self.waits_for_replicas(&mut waiter);
         let is_over = !self.may_stage() || (is_due && self.stage_pieces(&mut waiter));
         self.stores.release();
         if !is_over {
@@ -339,12 +355,15 @@ impl Shard {
                 waiter
                     .pieces
                     .push_back((destination, self.stores.get(destination).log.sequence()));
+                let progress = self.stores.watermark(destination).stream_progress();
+                let (bytes, now) = (effects.encoded().bytes().len(), self.env.now().monotonic);
+                waiter.replicas.push(destination, progress, bytes, now);
                 let (written, wakes) = self.stores.commit_piece_for_followers(&effects);
                 if wakes {
                     self.env.wake(ShardId(0));
                 }
                 if let Some(fed) = &mut waiter.fed {
-                    fed.push_back((written, self.env.now().monotonic));
+                    fed.push_back((written, now));
                 }
                 is_idle = false;
             }

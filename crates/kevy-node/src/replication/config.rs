@@ -20,16 +20,21 @@ pub(super) fn new_source(env: &Env, history: History, offset: u64) -> Source {
 }
 
 /// How this shard's source is set up.
-pub(super) fn source_config(env: &Env) -> SourceConfig {
+fn source_config(env: &Env) -> SourceConfig {
     let settings = &env.settings().replication;
     let shards = env.shards();
     SourceConfig {
         port: Some(env.settings().server.port),
-        backlog_bytes: (settings.replication_buffer_size / u64::from(shards)) as usize,
+        backlog_bytes: backlog_bytes(env),
         reconnect_window: Duration::from_millis(settings.reconnect_window_ms),
         ignores_epochs: ignores_epochs(env),
         ..SourceConfig::new(env.id(), shards)
     }
+}
+
+/// The size of one shard's backlog.
+pub(crate) fn backlog_bytes(env: &Env) -> usize {
+    (env.settings().replication.replication_buffer_size / u64::from(env.shards())) as usize
 }
 
 /// A sink for this shard, whose state is at `position`.

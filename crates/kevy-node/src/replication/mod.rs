@@ -40,6 +40,7 @@ mod waits;
 pub use crate::base::ReplicationConfig;
 pub use change::Fence;
 pub(crate) use change::Next;
+pub(crate) use config::backlog_bytes;
 pub(crate) use events::Notice;
 pub(crate) use links::Side;
 pub use node::{NodeMessage, ShardMessage};
@@ -56,9 +57,9 @@ use crate::clients::Clients;
 use crate::durability::Log;
 use crate::metrics::Metrics;
 use crate::scripting::Scripts;
-use crate::store::Stores;
+use crate::store::{Stores, StreamProgress};
 use asking::Question;
-use config::{new_source, source_config};
+use config::new_source;
 use crossbeam_utils::CachePadded;
 use discovery::Discovery;
 pub(crate) use events::Event;
@@ -337,8 +338,7 @@ impl Replication {
     /// Takes over what can be set while the node runs.
     pub(crate) fn apply_settings(&mut self, env: &Env) {
         if !self.follows_redis() {
-            self.source
-                .set_backlog_bytes(source_config(env).backlog_bytes);
+            self.source.set_backlog_bytes(backlog_bytes(env));
         }
     }
 
@@ -354,6 +354,11 @@ impl Replication {
             sink.handle_timeout(now);
         }
         self.note_durable_offsets(cx.log);
+        let progress = StreamProgress {
+            last: self.source.last_offset(),
+            slowest: self.source.slowest_offset(),
+        };
+        cx.stores.watermark(cx.env.id()).publish_stream(progress);
         self.tell_settled(cx);
         self.advance_node(cx);
     }

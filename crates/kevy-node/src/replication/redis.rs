@@ -4,7 +4,7 @@
 //! of their own that begins with each snapshot. A snapshot is loaded while nothing is shown, so a restart rolls it back (`visibility`).
 
 use super::change::{Next, Step};
-use super::config::{new_sink, source_config};
+use super::config::{backlog_bytes, new_sink};
 use super::events::Event;
 use super::node::NodeMessage;
 use super::upstream::Upstream;
@@ -265,8 +265,7 @@ impl Replication {
             return;
         };
         self.drop_upstream_links(env);
-        self.source
-            .set_backlog_bytes(source_config(env).backlog_bytes);
+        self.source.set_backlog_bytes(backlog_bytes(env));
         if let Some(psync) = redis.psync {
             *self.shared.redis.report.lock() = None;
             if psync.is_halted() {

@@ -44,8 +44,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 pub(crate) use waiters::BlockedRequest;
 pub(crate) use watches::WATCHED_KEYS_PER_CONNECTION;
-pub(crate) use watermark::Dependencies;
 use watermark::Watermark;
+pub(crate) use watermark::{Dependencies, StreamProgress};
 
 /// From this size on a log buffer does not wait for the end of the turn.
 const EARLY_LOG_BYTES: usize = 64 * 1024;

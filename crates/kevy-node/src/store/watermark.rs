@@ -15,6 +15,16 @@ pub(crate) struct Watermark {
     given_up: AtomicU64,
     /// The shards to wake when either moves.
     waiting: Mutex<Vec<ShardId>>,
+    /// A [`StreamProgress`]. Nobody is woken for it.
+    stream: [AtomicU64; 2],
+}
+
+/// Offsets in the replication stream of a store, as of its owner's last turn.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct StreamProgress {
+    pub(crate) last: u64,
+    /// The last entry that every connected replica has.
+    pub(crate) slowest: u64,
 }
 
 impl Watermark {
@@ -42,6 +52,16 @@ impl Watermark {
             waiting.push(shard);
         }
         self.is_settled(sequence)
+    }
+
+    pub(crate) fn publish_stream(&self, progress: StreamProgress) {
+        self.stream[0].store(progress.last, Ordering::Relaxed);
+        self.stream[1].store(progress.slowest, Ordering::Relaxed);
+    }
+
+    pub(crate) fn stream_progress(&self) -> StreamProgress {
+        let [last, slowest] = self.stream.each_ref().map(|of| of.load(Ordering::Relaxed));
+        StreamProgress { last, slowest }
     }
 
     /// Returns the shards to wake.

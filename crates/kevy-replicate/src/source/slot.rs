@@ -169,6 +169,21 @@ impl Source {
         self.live().filter(|slot| slot.acked >= offset).count()
     }
 
+    /// The last entry that every connected replica has applied, or gets in a snapshot. `u64::MAX` if none needs the backlog.
+    #[doc(hidden)]
+    pub fn slowest_offset(&self) -> u64 {
+        let offset = |slot: &Slot| match self.links.get(&slot.link?)?.state {
+            LinkState::Live => Some(slot.acked),
+            LinkState::Loading { offset, .. } => Some(offset),
+            LinkState::Greeting | LinkState::Waiting { .. } | LinkState::Closing => None,
+        };
+        self.slots
+            .values()
+            .filter_map(offset)
+            .min()
+            .unwrap_or(u64::MAX)
+    }
+
     /// On how many replicas everything up to `offset` is durable (`WAITAOF`).
     pub fn durable_on(&self, offset: u64) -> usize {
         self.live().filter(|slot| slot.durable >= offset).count()
