@@ -17,6 +17,7 @@ pub mod gate;
 pub mod idle;
 mod instructions;
 pub mod interrupt;
+mod large_values;
 pub mod launch;
 pub mod load;
 pub mod loader;

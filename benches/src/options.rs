@@ -10,6 +10,7 @@ use crate::error::{Doing, Error};
 use crate::eviction::EvictionOptions;
 use crate::expiry::ExpiryOptions;
 use crate::gate::{Floor, Metric};
+use crate::large_values::LargeValueOptions;
 use crate::launch::{KevyArgs, Launch, Target};
 use crate::measure::{CountAt, Generator, Setup};
 use crate::memory::Shape;
@@ -200,6 +201,8 @@ pub(crate) struct CommandLine {
     pub(crate) eviction: EvictionOptions,
     #[command(flatten)]
     pub(crate) scope_move: ScopeMoveOptions,
+    #[command(flatten)]
+    pub(crate) large_values: LargeValueOptions,
 }
 
 fn at_least_one(text: &str) -> Result<usize, String> {

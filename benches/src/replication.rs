@@ -71,7 +71,7 @@ pub fn attach(
     Ok(Attached(all))
 }
 
-fn await_link(replica: &Running) -> Result<(), Error> {
+pub(crate) fn await_link(replica: &Running) -> Result<(), Error> {
     let begun = Instant::now();
     let mut control = Control::connect(replica.addr)?;
     while begun.elapsed() < ATTACH_TIMEOUT {

@@ -8,6 +8,7 @@ use serde::Serialize;
 use crate::error::{Doing, Error};
 use crate::eviction::{self, EvictionOptions};
 use crate::expiry::{self, ExpiryOptions};
+use crate::large_values::{self, LargeValueOptions};
 use crate::measure::{Sample, Setup, measure};
 use crate::options::{CommandLine, Options};
 use crate::plan::{Plan, PlannedCell};
@@ -25,6 +26,9 @@ pub(crate) fn dispatch(mut line: CommandLine) -> Result<Vec<String>, Error> {
     }
     if line.scope_move.is_on {
         return run_scope_move(&line.options, &line.scope_move);
+    }
+    if line.large_values.is_on {
+        return run_large_values(&line.options, &line.large_values);
     }
     if line.workloads {
         line.options.select_workloads();
@@ -244,6 +248,14 @@ fn run_scope_move(options: &Options, moving: &ScopeMoveOptions) -> Result<Vec<St
     println!("{}", scope_move::table(&result));
     write_json(options.json.as_deref(), &result)?;
     Ok(scope_move::findings(&result, moving))
+}
+
+fn run_large_values(options: &Options, large: &LargeValueOptions) -> Result<Vec<String>, Error> {
+    let (plan, setup) = prepare(options)?;
+    let rows = large_values::measure(&plan.cells[0].targets, options.rounds(), &setup, large)?;
+    println!("{}", large_values::table(&rows, large));
+    write_json(options.json.as_deref(), &rows)?;
+    Ok(large_values::findings(&rows, large))
 }
 
 fn write_json(path: Option<&Path>, results: &impl Serialize) -> Result<(), Error> {

@@ -183,6 +183,37 @@ fn eviction_reports_memory_and_keys_with_and_without_the_log() {
 }
 
 #[test]
+fn large_values_reports_each_step_of_each_deployment() {
+    let args = "--no-kevy --large-values --large-elements 300 --rounds 1 --window-ms 1 \
+                --large-deployments log,no-log,replica,scopes";
+    let output = perfgate(&args.split(' ').collect::<Vec<_>>());
+    assert!(output.status.success(), "{}", text(&output.stderr));
+    let table = text(&output.stdout);
+    let rows = table.lines().filter(|line| !line.is_empty());
+    let rows: Vec<Vec<_>> = rows.map(|row| row.split_whitespace().collect()).collect();
+    let types = ["string", "hash", "list", "set", "zset", "stream"];
+    assert_eq!(rows[0][5..], types);
+    assert!(rows[1..].iter().all(|row| row.len() == 12), "{table}");
+    let labels: Vec<_> = rows[1..].iter().map(|row| row[1..5].join(" ")).collect();
+    let expected = [
+        "log idle server wait",
+        "log bgsave server wait",
+        "log bgsave server growth",
+        "log rename server wait",
+        "log script-rename server wait",
+        "log move server wait",
+        "log unlink server wait",
+        "no-log bgsave server wait",
+        "no-log bgsave server growth",
+        "replica idle primary wait",
+        "replica idle replica wait",
+        "replica rename primary wait",
+        "replica rename replica wait",
+    ];
+    assert_eq!(labels, expected);
+}
+
+#[test]
 fn redis_benchmark_can_make_the_load() {
     let mut args = vec!["--no-kevy", "--generator", "redis-benchmark", "-P", "4"];
     args.extend(SHORT);

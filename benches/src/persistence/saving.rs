@@ -141,13 +141,7 @@ fn save_for(control: &mut Control, window: Duration) -> Result<Saved, Error> {
     let mut count = 0;
     let mut begin_turn_us = None;
     loop {
-        let before = saves(control)?.complete;
-        match control.call(&["BGSAVE"])? {
-            Value::Text(_) => {}
-            other @ (Value::Integer(_) | Value::Array(_) | Value::Nil | Value::Error(_)) => {
-                return Err(Error::Reply(format!("BGSAVE: {other}")));
-            }
-        }
+        let before = begin_save(control)?;
         if count == 0 {
             interrupt::pause(BEGIN_TIME)?;
             begin_turn_us = longest_turn_us(control)?;
@@ -160,6 +154,23 @@ fn save_for(control: &mut Control, window: Duration) -> Result<Saved, Error> {
                 mean_ms,
                 begin_turn_us,
             });
+        }
+    }
+}
+
+/// Runs BGSAVE and waits until the snapshot is complete.
+pub(crate) fn save(control: &mut Control) -> Result<(), Error> {
+    let before = begin_save(control)?;
+    await_save(control, before)
+}
+
+/// Returns how many snapshots were complete before.
+fn begin_save(control: &mut Control) -> Result<u64, Error> {
+    let before = saves(control)?.complete;
+    match control.call(&["BGSAVE"])? {
+        Value::Text(_) => Ok(before),
+        other @ (Value::Integer(_) | Value::Array(_) | Value::Nil | Value::Error(_)) => {
+            Err(Error::Reply(format!("BGSAVE: {other}")))
         }
     }
 }

@@ -15,15 +15,15 @@ const ELECTION: u16 = 1;
 const STREAMS: u16 = 2;
 
 #[derive(Debug)]
-pub(super) struct Members {
-    pub(super) source: Running,
-    pub(super) target: Running,
-    pub(super) reader: Running,
+pub(crate) struct Members {
+    pub(crate) source: Running,
+    pub(crate) target: Running,
+    pub(crate) reader: Running,
 }
 
 impl Members {
     /// Starts all three; again on other ports if another process took one first.
-    pub(super) fn start(kevy: &KevyArgs, cores: Option<&Cores>) -> Result<Self, Error> {
+    pub(crate) fn start(kevy: &KevyArgs, cores: Option<&Cores>) -> Result<Self, Error> {
         let mut attempt = 1;
         loop {
             match Self::start_once(kevy, cores) {
@@ -52,7 +52,7 @@ impl Members {
     }
 
     /// Fails with the log of a member that has ended.
-    pub(super) fn check_alive(&mut self) -> Result<(), Error> {
+    pub(crate) fn check_alive(&mut self) -> Result<(), Error> {
         let all = [&mut self.source, &mut self.target, &mut self.reader];
         for (name, running) in NAMES.into_iter().zip(all) {
             if let Some(why) = running.death() {

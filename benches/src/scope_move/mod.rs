@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
-use self::members::Members;
+pub(crate) use self::members::Members;
 use self::writer::Writer;
 use crate::control::{Control, Value, encode};
 use crate::error::Error;
@@ -129,8 +129,7 @@ fn measure_round(
     options: &ScopeMoveOptions,
 ) -> Result<Round, Error> {
     let (source, target) = (members.source.addr, members.target.addr);
-    await_open(source, PROBES[0])?;
-    await_open(target, PROBES[1])?;
+    await_scopes(members)?;
     let loaded = fill(source, options)?;
     await_steady(members.reader.addr)?;
     let moving = Writer::start(source, |number| format!("moving:new:{number}"))?;
@@ -160,6 +159,12 @@ fn join<T>(thread: JoinHandle<Result<T, Error>>) -> Result<T, Error> {
     thread
         .join()
         .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+/// Waits until both scopes accept writes.
+pub(crate) fn await_scopes(members: &Members) -> Result<(), Error> {
+    await_open(members.source.addr, PROBES[0])?;
+    await_open(members.target.addr, PROBES[1])
 }
 
 fn await_open(addr: SocketAddr, key: &str) -> Result<(), Error> {
@@ -207,7 +212,7 @@ fn await_steady(reader: SocketAddr) -> Result<(), Error> {
     Err(Error::Reply("the reader does not catch up".into()))
 }
 
-fn move_scope(source: SocketAddr) -> Result<Duration, Error> {
+pub(crate) fn move_scope(source: SocketAddr) -> Result<Duration, Error> {
     let mut control = Control::connect_waiting(source, STEP_TIMEOUT)?;
     let begun = Instant::now();
     let reply = control.call(&["MOVE-SCOPE", "moving:", "from", "a", "to", "b"])?;
