@@ -82,7 +82,11 @@ use redis::{Redis, SharedRedis};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::time::Duration;
 use target::Target;
+
+/// A replica acknowledges every second. One that is silent for so long no longer holds back a staged rename; the others still do.
+const REPLICA_SILENCE: Duration = Duration::from_secs(5);
 
 /// One shard's part in replication.
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
@@ -356,7 +360,7 @@ impl Replication {
         self.note_durable_offsets(cx.log);
         let progress = StreamProgress {
             last: self.source.last_offset(),
-            slowest: self.source.slowest_offset(),
+            slowest: self.source.slowest_offset(now, REPLICA_SILENCE),
         };
         cx.stores.watermark(cx.env.id()).publish_stream(progress);
         self.tell_settled(cx);

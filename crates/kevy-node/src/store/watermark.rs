@@ -23,7 +23,7 @@ pub(crate) struct Watermark {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct StreamProgress {
     pub(crate) last: u64,
-    /// The last entry that every connected replica has.
+    /// The last entry that every responsive replica has.
     pub(crate) slowest: u64,
 }
 

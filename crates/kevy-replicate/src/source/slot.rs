@@ -169,19 +169,20 @@ impl Source {
         self.live().filter(|slot| slot.acked >= offset).count()
     }
 
-    /// The last entry that every connected replica has applied, or gets in a snapshot. `u64::MAX` if none needs the backlog.
+    /// The last entry that every replica has applied, or gets in a snapshot, of those that were heard within `silence`.
+    /// `u64::MAX` if none of them needs the backlog.
     #[doc(hidden)]
-    pub fn slowest_offset(&self) -> u64 {
-        let offset = |slot: &Slot| match self.links.get(&slot.link?)?.state {
-            LinkState::Live => Some(slot.acked),
-            LinkState::Loading { offset, .. } => Some(offset),
-            LinkState::Greeting | LinkState::Waiting { .. } | LinkState::Closing => None,
+    pub fn slowest_offset(&self, now: Instant, silence: Duration) -> u64 {
+        let offset = |slot: &Slot| {
+            let link = self.links.get(&slot.link?);
+            match link.filter(|link| now < link.heard_at + silence)?.state {
+                LinkState::Live => Some(slot.acked),
+                LinkState::Loading { offset, .. } => Some(offset),
+                LinkState::Greeting | LinkState::Waiting { .. } | LinkState::Closing => None,
+            }
         };
-        self.slots
-            .values()
-            .filter_map(offset)
-            .min()
-            .unwrap_or(u64::MAX)
+        let offsets = self.slots.values().filter_map(offset);
+        offsets.min().unwrap_or(u64::MAX)
     }
 
     /// On how many replicas everything up to `offset` is durable (`WAITAOF`).
