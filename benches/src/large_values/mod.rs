@@ -24,7 +24,7 @@ const STEP_TIMEOUT: Duration = Duration::from_mins(2);
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct LargeValueOptions {
     /// Measure instead: how long other clients wait while one large value is saved, renamed, moved or freed
-    #[arg(id = "large_values", long = "large-values", conflicts_with_all = ["idle", "memory", "persistence", "replication", "workloads", "commands", "gate", "fsync", "expiry", "eviction", "scope_move", "instructions", "svg"])]
+    #[arg(id = "large_values", long = "large-values", conflicts_with_all = ["idle", "memory", "persistence", "replication", "workloads", "commands", "gate", "fsync", "expiry", "eviction", "scope_move", "instructions", "svg", "floor"])]
     pub(crate) is_on: bool,
     /// Elements of the value; a string gets 100 bytes for each
     #[arg(long, default_value = "2000000", value_name = "N", requires = "large_values", value_parser = clap::value_parser!(u32).range(1..))]
@@ -48,11 +48,16 @@ pub(crate) struct LargeValueOptions {
     )]
     large_deployments: Vec<Deployment>,
     /// Exit 1 when a median of kevy's longest waits is above this
-    #[arg(long, value_name = "MS", requires = "large_values")]
+    #[arg(long, value_name = "MS", requires = "large_values", conflicts_with = "no_kevy", value_parser = limit)]
     max_wait_ms: Option<f64>,
     /// Exit 1 when BGSAVE adds more than this to kevy's resident memory
-    #[arg(long, value_name = "PERCENT", requires = "large_values")]
+    #[arg(long, value_name = "PERCENT", requires = "large_values", conflicts_with = "no_kevy", value_parser = limit)]
     max_save_growth: Option<f64>,
+}
+
+fn limit(text: &str) -> Result<f64, String> {
+    let number = text.parse().ok().filter(|number| *number >= 0.0);
+    number.ok_or_else(|| "expected a number of at least 0".to_owned())
 }
 
 /// One step on one node, for each type of value.
@@ -83,6 +88,9 @@ pub(crate) fn measure(
     let mut all = Vec::new();
     for target in targets {
         for &deployment in &options.large_deployments {
+            if deployment == Deployment::Scopes && target.kevy().is_none() {
+                continue;
+            }
             let mut rows = Vec::new();
             for &kind in &options.large_types {
                 eprintln!("{}: {}, {}", target.name, word(&deployment), word(&kind));

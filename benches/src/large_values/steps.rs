@@ -60,7 +60,7 @@ pub(super) struct Trial<'a> {
 }
 
 impl Trial<'_> {
-    /// Starts the servers, builds the value and runs the steps. Scopes give no samples unless `target` is kevy.
+    /// Starts the servers, builds the value and runs the steps.
     pub(super) fn run(self, target: &Target, deployment: Deployment) -> Result<Vec<Sample>, Error> {
         use Step::{Bgsave, Idle, Move, MoveScope, Rename, ScriptRename, Unlink};
         let cores = self.setup.server_cores.as_ref();
@@ -83,9 +83,7 @@ impl Trial<'_> {
                 self.run_steps(&nodes, &[Idle, Rename])
             }
             Deployment::Scopes => {
-                let Some(kevy) = target.kevy() else {
-                    return Ok(Vec::new());
-                };
+                let kevy = target.kevy().expect("only kevy has scopes");
                 let mut members = Members::start(kevy, cores)?;
                 scope_move::await_scopes(&members)?;
                 let nodes = [
