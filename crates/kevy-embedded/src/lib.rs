@@ -43,6 +43,7 @@ mod error;
 mod explored;
 mod held;
 mod info;
+mod listener;
 mod log;
 mod member;
 mod pubsub;

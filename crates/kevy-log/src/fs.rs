@@ -171,7 +171,9 @@ impl From<io::Error> for LockFault {
 /// Keeps the directory locked while it lives. The kernel lets go of it when the process dies, however it dies.
 #[derive(Debug)]
 pub struct DirectoryLock {
-    _file: File,
+    file: File,
+    /// The process that took it.
+    pid: u32,
 }
 
 impl DirectoryLock {
@@ -193,10 +195,19 @@ impl DirectoryLock {
             Err(TryLockError::Error(error)) => return Err(error.into()),
         }
         // The pid is only a hint for people: a full disk must not stop the start.
-        let _ = file
-            .set_len(0)
-            .and_then(|()| writeln!(file, "{}", std::process::id()));
-        Ok(Self { _file: file })
+        let pid = std::process::id();
+        let _ = file.set_len(0).and_then(|()| writeln!(file, "{pid}"));
+        Ok(Self { file, pid })
+    }
+}
+
+impl Drop for DirectoryLock {
+    /// Closing the file is not enough: a child process shares the lock from `fork` until `exec`. For the same reason a child
+    /// must not unlock it.
+    fn drop(&mut self) {
+        if self.pid == std::process::id() {
+            let _ = self.file.unlock();
+        }
     }
 }
 

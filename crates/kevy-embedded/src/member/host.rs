@@ -3,6 +3,7 @@
 use super::Member;
 use super::stores::Lent;
 use crate::core::{Core, lock};
+use crate::listener::Listener;
 use crate::log::Awaited;
 use crate::reach::Reach;
 use crate::socket::{self, EVENTS, Socket};
@@ -10,8 +11,8 @@ use bytes::Bytes;
 use kevy_log::fs::FileDisk;
 use kevy_member::{Action, Durability, LinkId, Member as Machine};
 use kevy_proto::time::Instant;
-use mio::net::{TcpListener, TcpStream};
-use mio::{Events, Interest, Poll, Token};
+use mio::net::TcpStream;
+use mio::{Events, Poll, Token};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Write};
 use std::net::ToSocketAddrs;
@@ -32,7 +33,7 @@ const SYNC_POLL: Duration = Duration::from_millis(1);
 #[derive(Debug)]
 pub(super) struct Host {
     poll: Poll,
-    listener: TcpListener,
+    listener: Listener,
     disk: Option<FileDisk>,
     links: BTreeMap<LinkId, Link>,
     /// The flushes that wait for the logs: one of each kind at most.
@@ -49,11 +50,10 @@ struct Link {
 impl Host {
     pub(super) fn new(
         poll: Poll,
-        mut listener: TcpListener,
+        mut listener: Listener,
         directory: Option<&Path>,
     ) -> io::Result<Self> {
-        poll.registry()
-            .register(&mut listener, LISTENER, Interest::READABLE)?;
+        listener.register(&poll, LISTENER)?;
         Ok(Self {
             poll,
             listener,

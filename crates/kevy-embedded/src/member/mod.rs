@@ -10,6 +10,7 @@ mod stores;
 use crate::config::Config;
 use crate::core::{Core, lock, random};
 use crate::held::Held;
+use crate::listener::Listener;
 use crate::scopes::Scopes;
 use crate::{KevyError, KevyResult};
 use host::Host;
@@ -93,7 +94,7 @@ impl Member {
         let memory = memory.map_err(|fault| KevyError::Data(fault.to_string()))?;
         let host = config.elect_bind.as_deref().unwrap_or(&own.host);
         let address = format!("{host}:{}", if base == 0 { own.elect_port } else { base });
-        let (listener, _) = crate::writer::bind(&address).map_err(|error| {
+        let listener = Listener::bind(&address).map_err(|error| {
             let text = format!("cannot listen for other members on {address}: {error}. See with_elect_port_base and with_elect_bind");
             KevyError::Io(std::io::Error::other(text))
         })?;

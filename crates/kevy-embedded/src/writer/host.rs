@@ -6,11 +6,11 @@
 use super::full_sync::FullSync;
 use super::{Stream, Writer};
 use crate::core::{Core, lock};
+use crate::listener::Listener;
 use crate::socket::{self, CLOSE_TIMEOUT, EVENTS, Socket};
 use kevy_proto::time::Instant;
 use kevy_replicate::{LinkId, SourceEvent};
-use mio::net::TcpListener;
-use mio::{Events, Interest, Poll, Token};
+use mio::{Events, Poll, Token};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::net::Shutdown;
@@ -33,7 +33,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 pub(super) struct Host {
     poll: Poll,
     /// None once the store ends.
-    listener: Option<TcpListener>,
+    listener: Option<Listener>,
     /// When connections that wait are accepted after a failure.
     accepts_at: Option<Instant>,
     links: BTreeMap<LinkId, Link>,
@@ -59,9 +59,8 @@ enum LinkEnd {
 }
 
 impl Host {
-    pub(super) fn new(poll: Poll, mut listener: TcpListener) -> io::Result<Self> {
-        let registry = poll.registry();
-        registry.register(&mut listener, LISTENER, Interest::READABLE)?;
+    pub(super) fn new(poll: Poll, mut listener: Listener) -> io::Result<Self> {
+        listener.register(&poll, LISTENER)?;
         Ok(Self {
             poll,
             listener: Some(listener),

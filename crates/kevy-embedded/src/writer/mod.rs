@@ -19,6 +19,7 @@ mod undurable;
 
 use crate::core::{Core, lock, random};
 use crate::held::Held;
+use crate::listener::Listener;
 use crate::log::{Gate, Log};
 use crate::{Config, KevyError, KevyResult};
 use bytes::BytesMut;
@@ -31,7 +32,7 @@ use kevy_proto::resp::Args;
 use kevy_proto::time::Instant;
 use kevy_replicate::{ReplicaStatus, Source, SourceConfig};
 use mio::{Poll, Waker};
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::{Builder, JoinHandle};
 use undurable::Undurable;
@@ -142,7 +143,8 @@ impl Writer {
         log: Option<&Arc<Log>>,
         is_empty: bool,
     ) -> KevyResult<Self> {
-        let (listener, address) = bind(address)?;
+        let listener = Listener::bind(address)?;
+        let address = listener.address()?;
         let poll = Poll::new()?;
         let waker = Waker::new(poll.registry(), host::WAKER)?;
         let host = Host::new(poll, listener)?;
@@ -270,27 +272,6 @@ fn all_of<'a>(written: &[&'a Effects]) -> Vec<Args<'a>> {
         !is_of_all || !std::mem::replace(&mut says_all, true)
     })
     .collect()
-}
-
-/// Listens at the first address that the text stands for and that can be had.
-pub(crate) fn bind(address: &str) -> KevyResult<(mio::net::TcpListener, SocketAddr)> {
-    let mut failure = KevyError::InvalidInput(format!("'{address}' resolves to no address"));
-    let resolved = address.to_socket_addrs();
-    let resolved = resolved.map_err(|error| {
-        KevyError::InvalidInput(format!(
-            "cannot listen on '{address}': {error}; use host:port"
-        ))
-    })?;
-    for address in resolved {
-        match mio::net::TcpListener::bind(address) {
-            Ok(listener) => {
-                let address = listener.local_addr()?;
-                return Ok((listener, address));
-            }
-            Err(error) => failure = error.into(),
-        }
-    }
-    Err(failure)
 }
 
 #[cfg(test)]
