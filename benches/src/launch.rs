@@ -434,7 +434,15 @@ fn check_identity(target: &Target, running: &Running, control: &mut Control) -> 
 
 /// The first of `count` consecutive ports that nobody listens on now. Another process may take one at any time.
 pub(crate) fn free_ports(count: u16) -> Result<u16, Error> {
-    bind_run(count).map(|(first, _)| first)
+    let (first, listeners) = bind_run(count)?;
+    for listener in listeners {
+        // Closing is not enough: a process that another thread is starting has a copy of the socket until `exec`.
+        let stopped = rustix::net::shutdown(listener, rustix::net::Shutdown::Both);
+        stopped
+            .map_err(std::io::Error::from)
+            .doing(|| "free a port".to_owned())?;
+    }
+    Ok(first)
 }
 
 /// Listens on `count` consecutive ports, and returns the first.

@@ -1,8 +1,7 @@
 //! perfgate end to end, against redis-server: as a server of its own, and behind a script that takes
 //! kevy's flags. What is checked is what is counted, reported and gated, never how fast it was.
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
@@ -42,8 +41,11 @@ fn stand_in(directory: &Path, more: &str) -> PathBuf {
     let path = directory.join("kevy");
     let script =
         format!("#!/bin/sh\nexec redis-server --port \"$2\" --save '' --appendonly no {more}\n");
-    fs::write(&path, script).expect("written");
-    fs::set_permissions(&path, Permissions::from_mode(0o755)).expect("executable");
+    // A file that this process writes cannot run while a child of another test has a copy of the descriptor.
+    let source = directory.join("kevy.sh");
+    fs::write(&source, script).expect("written");
+    let installed = Command::new("install").args([&source, &path]).status();
+    assert!(installed.expect("install starts").success());
     path
 }
 

@@ -61,14 +61,19 @@ fn take(block: u16, count: u16) -> Option<PortRange> {
         .open(path)
         .ok()?;
     lock.try_lock().ok()?;
-    let probes: Result<Vec<_>, _> = (first..first + count)
-        .map(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)))
-        .collect();
-    probes.ok().map(|_free| PortRange {
+    for port in first..first + count {
+        stop_listening(&TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok()?);
+    }
+    Some(PortRange {
         first,
         count,
         _lock: lock,
     })
+}
+
+/// Frees the port now. Closing is not enough: a process that another test is starting has a copy of the socket until `exec`.
+pub(crate) fn stop_listening(listener: &TcpListener) {
+    rustix::net::shutdown(listener, rustix::net::Shutdown::Both).expect("it listens");
 }
 
 #[cfg(test)]

@@ -123,7 +123,7 @@ impl Shared {
 fn accept(listener: &TcpListener, port: u16, shared: &Arc<Shared>) {
     for replica in listener.incoming() {
         if shared.ends.load(Ordering::SeqCst) {
-            return;
+            return ports::stop_listening(listener);
         }
         let Ok(replica) = replica else {
             continue;
