@@ -2,7 +2,7 @@
 //!
 //! They spare lookups in a large keyspace most misses of the TLB. But each thread's first use of a size class may then take
 //! 2 MB, which is many times what a small keyspace needs. Near `maxmemory` they are off again, so that neither a buffer nor a gap
-//! takes a whole one. Those that hold keys by then stay.
+//! takes a whole one. Those that hold keys by then stay. Shards suspend them while they write a snapshot or stage a rename.
 
 use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
 use std::sync::atomic::AtomicBool;
@@ -35,15 +35,32 @@ pub(crate) fn allow_huge_pages(are_allowed: bool) {
 /// The switch of a server.
 #[derive(Debug, Default)]
 pub(super) struct HugePages {
+    are_wanted: bool,
+    suspensions: usize,
     are_on: bool,
 }
 
 impl HugePages {
     /// Turns them on or off, as the size of the process asks.
     pub(super) fn adjust(&mut self, resident_bytes: u64, limit_bytes: u64, shards: u16) {
-        let wanted = are_wanted(self.are_on, resident_bytes, shards)
+        self.are_wanted = are_wanted(self.are_wanted, resident_bytes, shards)
             && !is_near(limit_bytes, resident_bytes, shards);
-        if wanted != self.are_on {
+        self.switch();
+    }
+
+    /// Keeps them off until [`Self::resume`] was called as often.
+    pub(super) fn suspend(&mut self) {
+        self.suspensions += 1;
+        self.switch();
+    }
+
+    pub(super) fn resume(&mut self) {
+        self.suspensions -= 1;
+        self.switch();
+    }
+
+    fn switch(&mut self) {
+        if self.are_on != (self.are_wanted && self.suspensions == 0) {
             self.are_on = !self.are_on;
             allow_huge_pages(self.are_on);
         }
@@ -71,6 +88,20 @@ mod tests {
         assert!(!wanted(false, 47, 1) && wanted(false, 48, 1));
         assert!(wanted(true, 36, 1) && !wanted(true, 35, 1));
         assert!(!wanted(false, 167, 16) && wanted(false, 168, 16));
+    }
+
+    #[test]
+    fn they_are_off_until_the_last_suspension_ends() {
+        let mut pages = HugePages::default();
+        pages.adjust(1 << 30, 0, 2);
+        assert!(pages.are_on);
+        pages.suspend();
+        pages.suspend();
+        pages.resume();
+        pages.adjust(1 << 30, 0, 2);
+        assert!(!pages.are_on);
+        pages.resume();
+        assert!(pages.are_on);
     }
 
     #[test]

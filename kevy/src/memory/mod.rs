@@ -7,11 +7,12 @@ use crate::startup::usage::anonymous_bytes;
 use huge_pages::HugePages;
 pub(crate) use huge_pages::allow_huge_pages;
 use kevy_node::host::{Garbage, Reclaimer};
+use std::fmt::Debug;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// How many values wait to be freed. A shard frees further ones itself.
@@ -27,18 +28,24 @@ const TIGHT_PURGE_INTERVAL: Duration = Duration::from_millis(25);
 #[derive(Clone, Debug)]
 pub(crate) struct BackgroundReclaimer {
     queue: SyncSender<Garbage>,
-    sizes: Arc<Sizes>,
+    shared: Arc<Shared>,
 }
 
 /// What the thread and the shards tell each other.
 #[derive(Debug, Default)]
-struct Sizes {
+struct Shared {
     resident_bytes: AtomicU64,
     /// `maxmemory`.
     limit_bytes: AtomicU64,
+    huge_pages: Mutex<HugePages>,
 }
 
-impl Sizes {
+impl Shared {
+    fn huge_pages(&self) -> MutexGuard<'_, HugePages> {
+        let locked = self.huge_pages.lock();
+        locked.unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn purge_interval(&self) -> Duration {
         if (1..self.resident_bytes.load(Relaxed)).contains(&self.limit_bytes.load(Relaxed)) {
             TIGHT_PURGE_INTERVAL
@@ -56,20 +63,19 @@ impl BackgroundReclaimer {
     pub(crate) fn start(shards: u16) -> io::Result<Self> {
         allocator::configure();
         let (queue, queued) = sync_channel(GARBAGE_QUEUE_VALUES);
-        let sizes = Arc::default();
-        let shared = Arc::clone(&sizes);
+        let shared = Arc::default();
+        let for_thread = Arc::clone(&shared);
         std::thread::Builder::new()
             .name("lazy free".into())
-            .spawn(move || reclaim(&queued, &shared, shards))?;
-        Ok(Self { queue, sizes })
+            .spawn(move || reclaim(&queued, &for_thread, shards))?;
+        Ok(Self { queue, shared })
     }
 }
 
-fn reclaim(queued: &Receiver<Garbage>, sizes: &Sizes, shards: u16) {
-    let mut huge_pages = HugePages::default();
+fn reclaim(queued: &Receiver<Garbage>, shared: &Shared, shards: u16) {
     let (mut next_look, mut next_purge) = (Instant::now(), Instant::now());
     loop {
-        let interval = sizes.purge_interval();
+        let interval = shared.purge_interval();
         match queued.recv_timeout(interval.min(LOOK_INTERVAL)) {
             Ok(garbage) => drop(garbage),
             Err(RecvTimeoutError::Timeout) => {}
@@ -83,8 +89,11 @@ fn reclaim(queued: &Receiver<Garbage>, sizes: &Sizes, shards: u16) {
         if now >= next_look {
             next_look = now + LOOK_INTERVAL;
             let resident_bytes = anonymous_bytes();
-            sizes.resident_bytes.store(resident_bytes, Relaxed);
-            huge_pages.adjust(resident_bytes, sizes.limit_bytes.load(Relaxed), shards);
+            shared.resident_bytes.store(resident_bytes, Relaxed);
+            let limit_bytes = shared.limit_bytes.load(Relaxed);
+            shared
+                .huge_pages()
+                .adjust(resident_bytes, limit_bytes, shards);
         }
     }
 }
@@ -104,10 +113,25 @@ impl Reclaimer for BackgroundReclaimer {
     }
 
     fn resident_bytes(&self) -> u64 {
-        self.sizes.resident_bytes.load(Relaxed)
+        self.shared.resident_bytes.load(Relaxed)
     }
 
     fn note_limit(&self, limit_bytes: u64) {
-        self.sizes.limit_bytes.store(limit_bytes, Relaxed);
+        self.shared.limit_bytes.store(limit_bytes, Relaxed);
+    }
+
+    fn suspend_huge_pages(&self) -> Option<Box<dyn Debug + Send>> {
+        self.shared.huge_pages().suspend();
+        Some(Box::new(Suspension(Arc::clone(&self.shared))))
+    }
+}
+
+/// Keeps huge pages off while it lives.
+#[derive(Debug)]
+struct Suspension(Arc<Shared>);
+
+impl Drop for Suspension {
+    fn drop(&mut self) {
+        self.0.huge_pages().resume();
     }
 }

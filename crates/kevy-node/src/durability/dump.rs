@@ -4,12 +4,13 @@
 
 use crate::base::{Env, Mutation};
 use crate::scripting::Scripts;
-use crate::store::Stores;
+use crate::store::{Reclaimer, Stores};
 use kevy_engine::keyspace::{DumpProgress, DumpReader};
 use kevy_engine::rdb::file::{FileVersion, FileWriter};
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::Instant;
 use std::collections::{BTreeMap, VecDeque};
+use std::fmt::Debug;
 use std::time::Duration;
 
 /// How many bytes may wait for the reader before the walk pauses.
@@ -49,6 +50,8 @@ pub(crate) struct Dump {
     next_walk: Instant,
     /// Stores in which a mutant begins only when the walk comes to them.
     late: Vec<ShardId>,
+    /// See [`Reclaimer::suspend_huge_pages`].
+    _small_pages: Option<Box<dyn Debug + Send>>,
 }
 
 impl Dump {
@@ -96,6 +99,7 @@ impl Dump {
             unfinished: ids.into(),
             sizes,
             next_walk: env.now().monotonic,
+            _small_pages: stores.reclaimer().and_then(Reclaimer::suspend_huge_pages),
         }
     }
 

@@ -246,6 +246,7 @@ impl Log {
 
         journal.push_entries(libraries.iter().map(RequestBuffer::args));
         stores.own().keyspace.begin_snapshot();
+        snapshots.backlog.suspend_huge_pages(stores);
         snapshots.running = Some((kind, now));
         snapshots.changes_before = changes;
         snapshots.position = journal.end();
@@ -269,6 +270,7 @@ impl Log {
         stores.own().keyspace.abandon_snapshot();
         let control = &mut self.snapshots;
         (control.wanted, control.running) = (None, None);
+        control.backlog = Backlog::default();
         let failure = |caller| Event::Reply(caller, Reply::Count(1));
         self.events.extend(control.callers.drain(..).map(failure));
     }
@@ -282,6 +284,7 @@ impl Log {
     ) -> bool {
         // If the disk is slow the walk pauses, and what clients touch meanwhile is written ahead.
         let backlog = &mut self.snapshots.backlog;
+        backlog.resume_huge_pages_if_grown(stores.own());
         backlog.is_full = !self.journal.wants_entries() && Backlog::is_at_limit(env, stores.own());
         if !self.journal.wants_entries() {
             return false;

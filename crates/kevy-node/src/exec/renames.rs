@@ -9,7 +9,7 @@ use crate::base::{Mutation, NodeEvent, Slot};
 use crate::clients::{Session, State};
 use crate::replication::backlog_bytes;
 use crate::shard::Shard;
-use crate::store::KeyRef;
+use crate::store::{KeyRef, Reclaimer};
 use kevy_engine::keyspace::{Keyspace, Staging, TransferProgress};
 use kevy_engine::number::database_below;
 use kevy_engine::{Command, Effects};
@@ -19,6 +19,7 @@ use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::{Args, RequestBuffer};
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
+use std::fmt::Debug;
 use std::time::Duration;
 
 /// How many sessions of a shard have values staged at a time. The others wait in line.
@@ -59,6 +60,8 @@ struct Waiter {
     fed: Option<VecDeque<(Written, Instant)>>,
     replicas: ReplicaWindow,
     rests_until: Instant,
+    /// See [`Reclaimer::suspend_huge_pages`].
+    _small_pages: Option<Box<dyn Debug + Send>>,
 }
 
 #[derive(Debug)]
@@ -170,6 +173,7 @@ impl Shard {
             session.state = State::Parked;
             let waiting = &mut self.exec.renames.waiting;
             if waiting.iter().all(|of| of.connection != session.id) {
+                let reclaimer = self.stores.reclaimer();
                 waiting.push_back(Waiter {
                     connection: session.id,
                     slot: session.slot,
@@ -178,6 +182,7 @@ impl Shard {
                     fed: self.env.has_scopes().then(VecDeque::new),
                     replicas: ReplicaWindow::default(),
                     rests_until: Instant::default(),
+                    _small_pages: reclaimer.and_then(Reclaimer::suspend_huge_pages),
                 });
             }
         }

@@ -3,6 +3,7 @@
 use super::Stores;
 use kevy_engine::Keyspace;
 use kevy_engine::keyspace;
+use std::fmt::Debug;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
@@ -23,6 +24,12 @@ pub trait Reclaimer {
 
     /// Takes `maxmemory`, several times a second.
     fn note_limit(&self, _limit_bytes: u64) {}
+
+    /// Keeps new memory in small pages until the result is dropped. Clearing a huge page for each buffer of a snapshot or a
+    /// staged rename would stall the shard, for milliseconds in a virtual machine.
+    fn suspend_huge_pages(&self) -> Option<Box<dyn Debug + Send>> {
+        None
+    }
 }
 
 /// Removed values. Dropping this frees them, and then counts them as freed.

@@ -14,6 +14,7 @@ struct Recorded {
     garbage: RefCell<Vec<Garbage>>,
     purges: Cell<u32>,
     resident_bytes: Cell<u64>,
+    suspensions: Arc<()>,
 }
 
 impl Reclaimer for Rc<Recorded> {
@@ -29,6 +30,10 @@ impl Reclaimer for Rc<Recorded> {
 
     fn resident_bytes(&self) -> u64 {
         self.resident_bytes.get()
+    }
+
+    fn suspend_huge_pages(&self) -> Option<Box<dyn std::fmt::Debug + Send>> {
+        Some(Box::new(Arc::clone(&self.suspensions)))
     }
 }
 
@@ -119,6 +124,26 @@ fn eviction_keeps_used_memory_at_the_limit() {
     .map(|name| field(&mut process, client, name));
     assert!((497_000..=500_000).contains(&(used - uncounted)), "{used}");
     assert!((472_000..=476_000).contains(&dataset), "{dataset}");
+}
+
+#[test]
+fn a_snapshot_suspends_huge_pages_until_it_ends_or_the_keys_grow() {
+    let mut durable = Durable::start(1, AppendFsync::Everysec, MemoryDisk::default(), 2);
+    let host = record(&mut durable.process);
+    let client = durable.process.connect(0, 0, Door::Main);
+    let is_suspended = || Arc::strong_count(&host.suspensions) > 1;
+    durable.ask(client, "DEBUG POPULATE 2000 key 10000");
+    for (write, stays_suspended) in [("SET a v", true), ("SETRANGE b 3000000 v", false)] {
+        durable.process.ask(client, "BGSAVE");
+        (0..5).for_each(|_| durable.turn());
+        assert!(is_suspended(), "{write}");
+        durable.process.ask(client, write);
+        (0..2).for_each(|_| durable.turn());
+        let running = field(&mut durable.process, client, "rdb_bgsave_in_progress");
+        assert_eq!((running, is_suspended()), (1, stays_suspended), "{write}");
+        durable.run();
+        assert!(!is_suspended(), "{write}");
+    }
 }
 
 #[test]
