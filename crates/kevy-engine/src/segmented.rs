@@ -16,6 +16,7 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec;
 use alloc::vec::Vec;
+use core::ops::Range;
 use foldhash::quality::FixedState;
 use kevy_proto::rng::Rng;
 use segment::{SEGMENT_ENTRIES, Segment, hash_of};
@@ -33,6 +34,9 @@ const POSITION_BITS: u32 = 40;
 pub(crate) const POSITIONS: u64 = 1 << POSITION_BITS;
 /// The most bits of a hash that the directory uses: more segments than memory holds.
 const MAX_DEPTH: u32 = 32;
+
+/// Sizes that the list of segments skips. mimalloc sets 4 MB aside for such a block, and huge pages make all of that resident.
+const SPARSE_BYTES: Range<usize> = 80 * 1024..572 * 1024;
 
 /// The most segments that one step of a scan looks into for each entry wanted: a bound where most are empty.
 const SEGMENTS_PER_ENTRY: usize = 10;
@@ -396,6 +400,10 @@ impl<E: Keyed> SegmentedTable<E> {
         if let Some(number) = self.unused.pop() {
             self.segments[number as usize] = segment;
             return number;
+        }
+        let (len, size) = (self.segments.len(), size_of::<Segment<E>>());
+        if len == self.segments.capacity() && SPARSE_BYTES.contains(&(2 * len * size)) {
+            self.segments.reserve_exact(SPARSE_BYTES.end / size - len);
         }
         self.segments.push(segment);
         self.segments.len() as u32 - 1
