@@ -17,6 +17,8 @@
 
 extern crate alloc;
 
+#[doc(hidden)]
+pub mod block_queue;
 pub mod command;
 pub mod election;
 pub mod ids;

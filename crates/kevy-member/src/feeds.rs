@@ -3,11 +3,11 @@
 //! A write is recorded under the locks of all of its keys, so the records of any one key are in the order of its changes.
 
 use bytes::{Bytes, BytesMut};
+use kevy_proto::block_queue::BlockQueue;
 use kevy_proto::log::{Requests, key_of_effect, push_encoded_effects, push_request};
 use kevy_proto::resp::Args;
 use kevy_scope::{ScopeIndex, ScopeTable};
 use parking_lot::{Mutex, MutexGuard};
-use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// What a record takes beside its bytes.
@@ -30,7 +30,7 @@ pub(crate) struct Feed {
     /// The offset of the last record. It goes on counting when the feed is opened again.
     end: u64,
     /// The last records, each an entry of effects.
-    records: VecDeque<Bytes>,
+    records: BlockQueue<Bytes>,
     bytes: usize,
     limit_bytes: usize,
     /// The member has sent everything, and is to be woken by the next record.
@@ -192,7 +192,7 @@ impl Feed {
             has_room
         };
         self.records
-            .range(first..)
+            .iter_from(first)
             .take_while(fits)
             .cloned()
             .collect()

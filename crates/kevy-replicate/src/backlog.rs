@@ -1,8 +1,8 @@
 //! The newest entries of a stream, in a bounded number of bytes.
 
 use bytes::Bytes;
+use kevy_proto::block_queue::BlockQueue;
 use kevy_proto::replication::{Epoch, MAX_ENTRY_BYTES};
-use std::collections::VecDeque;
 
 /// What an entry is taken to need beyond its bytes.
 pub const ENTRY_OVERHEAD_BYTES: usize = 64;
@@ -11,7 +11,7 @@ pub const ENTRY_OVERHEAD_BYTES: usize = 64;
 /// many bytes. The newest stays even if it alone is larger than the bound.
 #[derive(Debug)]
 pub struct Backlog {
-    entries: VecDeque<StoredEntry>,
+    entries: BlockQueue<StoredEntry>,
     /// The offset of the newest entry, or of what came before the first.
     last_offset: u64,
     held_bytes: usize,
@@ -45,7 +45,7 @@ impl Backlog {
     /// Nothing is kept, and the next entry follows `last_offset`.
     pub fn new(limit_bytes: usize, last_offset: u64) -> Self {
         Self {
-            entries: VecDeque::new(),
+            entries: BlockQueue::default(),
             last_offset,
             held_bytes: 0,
             limit_bytes,
@@ -100,7 +100,7 @@ impl Backlog {
             return Err(Missing::TooOld { first_kept });
         }
         let skipped = (offset + 1 - first_kept) as usize;
-        let entries = self.entries.range(skipped..).enumerate();
+        let entries = self.entries.iter_from(skipped).enumerate();
         Ok(entries.map(move |(at, entry)| (offset + 1 + at as u64, entry)))
     }
 
