@@ -3,12 +3,38 @@
 use kevy_sim::simulation::{Run, simulate};
 use kevy_sim::swarm::Options;
 
+/// Late seeds that have caught a mutant. They are tried first, which only saves time. `--nocapture` prints the current ones.
+const HINTS: &[(&str, u64)] = &[
+    ("blank-votes", 29),
+    ("counted-outsider", 109),
+    ("discard-tail", 38),
+    ("forget-down-after", 29),
+    ("forget-first-write", 52),
+    ("forgotten-members", 25),
+    ("ignored-ledger", 273),
+    ("keep-stagings-in-sync", 71),
+    ("late-sync", 29),
+    ("lease-from-arrival", 28),
+    ("lease-from-arrival", 166),
+    ("no-checkpoint", 74),
+    ("open-before-catch-up", 53),
+    ("shown-abandoned", 130),
+    ("skip-lease", 28),
+    ("skip-standbys", 20),
+    ("take-over-stale", 122),
+    ("trust-old-words", 39),
+    ("vote-for-behind", 46),
+];
+
 /// Asserts that each mutant fails one of the first `seeds` seeds that kevy itself passes.
 pub(crate) fn catch(kind: fn(u64) -> Options, seeds: u64, mutants: &[(&str, Run)]) {
     let mut survivors = Vec::new();
     for (name, run) in mutants {
-        let mut failures =
-            (0..seeds).filter_map(|seed| Some((seed, simulate(kind(seed), run).violation?)));
+        let mut order: Vec<_> = (0..seeds).collect();
+        order.sort_by_key(|seed| !HINTS.contains(&(name, *seed)));
+        let mut failures = order
+            .into_iter()
+            .filter_map(|seed| Some((seed, simulate(kind(seed), run).violation?)));
         match failures.find(|(seed, _)| simulate(kind(*seed), &Run::default()).violation.is_none())
         {
             Some((seed, violation)) => println!("{name}: seed {seed}, {}", violation.check),

@@ -3,7 +3,13 @@
 use kevy_sim::marks::{Mark, Marks};
 use kevy_sim::simulation::{Report, Run, simulate};
 use kevy_sim::swarm::{Options, replay_command};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+
+/// A simulation makes and drops small objects all the time.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// What is run: its options for a seed.
 pub(crate) type Kind = fn(u64) -> Options;
@@ -20,18 +26,28 @@ fn run(kind: Kind, seed: u64) -> Report {
     report
 }
 
-/// Runs so many seeds, or `KEVY_SIM_SEEDS`. All of `marks` are met, but if there were fewer seeds than that.
+/// Runs so many seeds, or `KEVY_SIM_SEEDS`, on all cores. All of `marks` are met, but if there were fewer seeds than that.
 pub(crate) fn hold(kind: Kind, enough: u64, marks: &[Mark]) {
     let asked = std::env::var("KEVY_SIM_SEEDS");
     let seeds = asked.map_or(enough, |text| {
         text.parse().expect("KEVY_SIM_SEEDS is a number")
     });
-    let (met, mut simulated) = (Marks::default(), Duration::ZERO);
-    for seed in 0..seeds {
-        let report = run(kind, seed);
-        met.add(&report.marks);
-        simulated += report.simulated;
-    }
+    let (next, totals) = (AtomicU64::new(0), Mutex::<(Marks, Duration)>::default());
+    let work = || {
+        let taken = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
+        for seed in taken.take_while(|seed| *seed < seeds) {
+            let report = run(kind, seed);
+            let (met, simulated) = &mut *totals.lock().unwrap();
+            met.add(&report.marks);
+            *simulated += report.simulated;
+        }
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(work);
+        }
+    });
+    let (met, simulated) = totals.into_inner().unwrap();
     println!("{:.2} simulated hours", simulated.as_secs_f64() / 3600.0);
     let never = met.missing(marks);
     assert!(seeds < enough || never.is_empty(), "never met: {never:?}");
