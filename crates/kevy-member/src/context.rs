@@ -13,6 +13,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// How many bytes of records a follower applies in one step. A piece of a large value also ends the step.
+pub(crate) const RECORDS_BYTES: usize = 64 * 1024;
+
 /// What a member is started with, beside its tables.
 #[derive(Clone, Debug)]
 pub struct MemberConfig {
@@ -92,6 +95,11 @@ impl Context {
     /// About how many bytes of entries a frame has.
     pub(crate) fn frame_bytes(&self) -> usize {
         CHUNK_BYTES.min(self.policy.backlog_bytes / 16 + 1)
+    }
+
+    /// The same for a frame of records, which a follower applies in one step.
+    pub(crate) fn records_bytes(&self) -> usize {
+        self.frame_bytes().min(RECORDS_BYTES)
     }
 
     pub(crate) fn notice(&mut self, notice: Notice) {

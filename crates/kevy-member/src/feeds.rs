@@ -2,7 +2,9 @@
 //!
 //! A write is recorded under the locks of all of its keys, so the records of any one key are in the order of its changes.
 
+use crate::keys::entries_of;
 use bytes::{Bytes, BytesMut};
+use kevy_engine::keyspace::is_full_piece;
 use kevy_proto::block_queue::BlockQueue;
 use kevy_proto::log::{Requests, key_of_effect, push_encoded_effects, push_request};
 use kevy_proto::resp::Args;
@@ -182,13 +184,14 @@ impl Feed {
         (self.end - self.records.len() as u64..=self.end).contains(&offset)
     }
 
-    /// The records behind `offset`, which [`Feed::continues`], up to about `most_bytes`.
+    /// The records behind `offset`, which [`Feed::continues`], up to about `most_bytes` or a piece of a large value.
     pub(crate) fn read(&self, offset: u64, most_bytes: usize) -> Vec<Bytes> {
         let first = self.records.len() - (self.end - offset) as usize;
-        let mut bytes = 0;
+        let (mut bytes, mut has_piece) = (0, false);
         let fits = |record: &&Bytes| {
-            let has_room = bytes < most_bytes;
+            let has_room = bytes < most_bytes && !has_piece;
             bytes += record.len();
+            has_piece = has_room && entries_of(record).any(is_full_piece);
             has_room
         };
         self.records
@@ -332,6 +335,25 @@ mod tests {
         let feed = feeds.lock(scope);
         assert!(!feed.continues(0) && feed.continues(1) && !feed.continues(4));
         assert_eq!((feed.read(1, 1).len(), feed.read(1, 100).len()), (1, 2));
+    }
+
+    #[test]
+    fn a_piece_of_short_elements_ends_a_frame() {
+        let (feeds, scope) = feeds(usize::MAX);
+        let members: Vec<_> = (0..1024).map(|number| number.to_string()).collect();
+        for deadline in ["1", "2", "2", "1", "1"] {
+            let add = ["SADD", "p:set"].into_iter();
+            let add = add.chain(members.iter().map(String::as_str));
+            let hide = ["PEXPIREAT", "p:set", deadline];
+            let mut recorder = Recorder::default();
+            for effect in [add.collect(), hide.to_vec()] {
+                let effect = RequestBuffer::from_slices(effect.into_iter().map(str::as_bytes));
+                recorder.stage(&feeds, effect.args());
+            }
+            recorder.commit(&feeds, &mut Written::default());
+        }
+        let records = |offset| feeds.lock(scope).read(offset, usize::MAX).len();
+        assert_eq!([0, 1, 4].map(records), [1, 3, 1]);
     }
 
     #[test]

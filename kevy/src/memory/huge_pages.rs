@@ -2,7 +2,7 @@
 //!
 //! They spare lookups in a large keyspace most misses of the TLB. But each thread's first use of a size class may then take
 //! 2 MB, which is many times what a small keyspace needs. Near `maxmemory` they are off again, so that neither a buffer nor a gap
-//! takes a whole one. Those that hold keys by then stay. Shards suspend them while they write a snapshot or stage a rename.
+//! takes a whole one. Those that hold keys by then stay. Shards suspend them while they write a snapshot or copy a large value.
 
 use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
 use std::sync::atomic::AtomicBool;
@@ -36,7 +36,7 @@ pub(crate) fn allow_huge_pages(are_allowed: bool) {
 #[derive(Debug, Default)]
 pub(super) struct HugePages {
     are_wanted: bool,
-    suspensions: usize,
+    is_suspended: bool,
     are_on: bool,
 }
 
@@ -48,19 +48,19 @@ impl HugePages {
         self.switch();
     }
 
-    /// Keeps them off until [`Self::resume`] was called as often.
+    /// Keeps them off until [`Self::resume`].
     pub(super) fn suspend(&mut self) {
-        self.suspensions += 1;
+        self.is_suspended = true;
         self.switch();
     }
 
     pub(super) fn resume(&mut self) {
-        self.suspensions -= 1;
+        self.is_suspended = false;
         self.switch();
     }
 
     fn switch(&mut self) {
-        if self.are_on != (self.are_wanted && self.suspensions == 0) {
+        if self.are_on != (self.are_wanted && !self.is_suspended) {
             self.are_on = !self.are_on;
             allow_huge_pages(self.are_on);
         }
@@ -91,13 +91,11 @@ mod tests {
     }
 
     #[test]
-    fn they_are_off_until_the_last_suspension_ends() {
+    fn they_are_off_until_the_suspension_ends() {
         let mut pages = HugePages::default();
         pages.adjust(1 << 30, 0, 2);
         assert!(pages.are_on);
         pages.suspend();
-        pages.suspend();
-        pages.resume();
         pages.adjust(1 << 30, 0, 2);
         assert!(!pages.are_on);
         pages.resume();

@@ -7,10 +7,9 @@ use crate::startup::usage::anonymous_bytes;
 use huge_pages::HugePages;
 pub(crate) use huge_pages::allow_huge_pages;
 use kevy_node::host::{Garbage, Reclaimer};
-use std::fmt::Debug;
 use std::io;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -38,6 +37,8 @@ struct Shared {
     /// `maxmemory`.
     limit_bytes: AtomicU64,
     huge_pages: Mutex<HugePages>,
+    /// A shard has suspended them since the thread's last look.
+    has_suspension: AtomicBool,
 }
 
 impl Shared {
@@ -91,9 +92,12 @@ fn reclaim(queued: &Receiver<Garbage>, shared: &Shared, shards: u16) {
             let resident_bytes = anonymous_bytes();
             shared.resident_bytes.store(resident_bytes, Relaxed);
             let limit_bytes = shared.limit_bytes.load(Relaxed);
-            shared
-                .huge_pages()
-                .adjust(resident_bytes, limit_bytes, shards);
+            let mut huge_pages = shared.huge_pages();
+            huge_pages.adjust(resident_bytes, limit_bytes, shards);
+            // Under the lock, so that a shard that finds the flag cleared suspends them after this.
+            if !shared.has_suspension.swap(false, Relaxed) {
+                huge_pages.resume();
+            }
         }
     }
 }
@@ -120,18 +124,9 @@ impl Reclaimer for BackgroundReclaimer {
         self.shared.limit_bytes.store(limit_bytes, Relaxed);
     }
 
-    fn suspend_huge_pages(&self) -> Option<Box<dyn Debug + Send>> {
-        self.shared.huge_pages().suspend();
-        Some(Box::new(Suspension(Arc::clone(&self.shared))))
-    }
-}
-
-/// Keeps huge pages off while it lives.
-#[derive(Debug)]
-struct Suspension(Arc<Shared>);
-
-impl Drop for Suspension {
-    fn drop(&mut self) {
-        self.0.huge_pages().resume();
+    fn suspend_huge_pages(&self) {
+        if !self.shared.has_suspension.swap(true, Relaxed) {
+            self.shared.huge_pages().suspend();
+        }
     }
 }

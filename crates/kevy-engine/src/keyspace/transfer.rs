@@ -176,6 +176,16 @@ pub fn is_hidden_piece(effects: Requests<'_>) -> bool {
     is_piece && ends_hidden
 }
 
+/// Whether these effects are a hidden piece that is enough work for one turn. A piece of short elements has few bytes, but takes
+/// as long to apply as any other.
+#[doc(hidden)]
+#[inline]
+pub fn is_full_piece(effects: Requests<'_>) -> bool {
+    /// The fewest and shortest elements that fill a piece take more.
+    const LEAST_BYTES: usize = 1024;
+    effects.bytes().len() >= LEAST_BYTES && is_hidden_piece(effects)
+}
+
 /// Gives `emit` the effect after which `key` has this deadline, or none.
 pub(super) fn with_deadline_effect(
     key: &[u8],

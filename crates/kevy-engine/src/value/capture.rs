@@ -13,7 +13,7 @@ use alloc::sync::{Arc, Weak};
 use alloc::vec::Vec;
 
 /// What an element counts for at least: the work for many short ones is in their number.
-pub(super) const LEAST_ELEMENT_BYTES: usize = 128;
+pub(super) const LEAST_ELEMENT_BYTES: usize = 256;
 
 /// Whom a capture is for. Once this is dropped, the capture ends at the next change of its collection, wherever that is by then.
 #[derive(Debug)]

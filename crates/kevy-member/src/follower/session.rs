@@ -5,15 +5,15 @@
 //! ```
 
 use super::resync::{Resync, SavedKeys};
-use crate::context::Context;
+use crate::context::{Context, RECORDS_BYTES};
 use crate::keys::{Cursor, Keys, entries_of};
 use crate::links::Role;
 use crate::{Durability, LinkId, Notice};
 use bytes::Bytes;
+use kevy_engine::keyspace::is_full_piece;
 use kevy_proto::election::NodeId;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::scope::{Generation, LinkFrame, MoveId, StreamPosition, Subscription, Term};
-use kevy_scope::moving::CHUNK_BYTES;
 use kevy_scope::{Ingest, ScopeIndex};
 use std::collections::VecDeque;
 
@@ -417,12 +417,16 @@ impl Session {
     }
 
     fn apply_records(&mut self, cx: &mut Context, keys: &mut Keys<'_>) -> Result<(), String> {
-        let mut bytes = 0;
-        while bytes < CHUNK_BYTES
+        let (mut bytes, mut has_piece) = (0, false);
+        while bytes < RECORDS_BYTES
+            && !has_piece
             && self.has_entries(cx)
             && let Some(LinkFrame::Records(offset, entries)) = cx.links.pop(self.link)
         {
-            entries_of(&entries).try_for_each(|requests| keys.apply(&requests))?;
+            for requests in entries_of(&entries) {
+                keys.apply(&requests)?;
+                has_piece |= is_full_piece(requests);
+            }
             self.advance(offset);
             bytes += entries.len() + 1;
         }

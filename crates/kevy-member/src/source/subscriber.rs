@@ -232,7 +232,7 @@ impl Subscriber {
             let reason = "it fell behind by more than [replication] replication_buffer_size";
             return Err(End::Refused(reason.into()));
         }
-        let records = feed.read(self.sent, cx.frame_bytes());
+        let records = feed.read(self.sent, cx.records_bytes());
         self.sent += records.len() as u64;
         Ok(records)
     }

@@ -4,13 +4,12 @@
 
 use crate::base::{Env, Mutation};
 use crate::scripting::Scripts;
-use crate::store::{Reclaimer, Stores};
+use crate::store::Stores;
 use kevy_engine::keyspace::{DumpProgress, DumpReader};
 use kevy_engine::rdb::file::{FileVersion, FileWriter};
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::Instant;
 use std::collections::{BTreeMap, VecDeque};
-use std::fmt::Debug;
 use std::time::Duration;
 
 /// How many bytes may wait for the reader before the walk pauses.
@@ -50,8 +49,6 @@ pub(crate) struct Dump {
     next_walk: Instant,
     /// Stores in which a mutant begins only when the walk comes to them.
     late: Vec<ShardId>,
-    /// See [`Reclaimer::suspend_huge_pages`].
-    _small_pages: Option<Box<dyn Debug + Send>>,
 }
 
 impl Dump {
@@ -99,7 +96,6 @@ impl Dump {
             unfinished: ids.into(),
             sizes,
             next_walk: env.now().monotonic,
-            _small_pages: stores.reclaimer().and_then(Reclaimer::suspend_huge_pages),
         }
     }
 
@@ -119,6 +115,7 @@ impl Dump {
         let Some(mut writer) = self.writer.take_if(|_| began >= self.next_walk) else {
             return Ok(Vec::new());
         };
+        stores.suspend_huge_pages();
         let time = (began.saturating_since(self.next_walk) / SHARE_OF_TIME)
             .clamp(TIME_PER_TURN, LONGEST_TIME_PER_TURN);
         let mut rest = Duration::ZERO;

@@ -31,6 +31,8 @@ const REST_FACTOR: u32 = 3;
 const STRETCH_MAX: u32 = 128;
 /// How many steps a turn takes at most in [`TIME_PER_TURN`].
 const STEPS_PER_TURN: usize = 32;
+/// By how much the keys may grow in small pages during a snapshot: one huge page.
+const SMALL_PAGES_BYTES: usize = 2 * 1024 * 1024;
 
 /// Why a snapshot is taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,6 +60,8 @@ pub(crate) struct SnapshotControl {
     changes_before: u64,
     /// The same for the last one that succeeded.
     changes_saved: u64,
+    /// The memory of the keys when the last one began.
+    used_bytes_before: usize,
     /// How long the shard's last turn took.
     last_turn: Duration,
     /// When the walk over the keys goes on.
@@ -121,6 +125,7 @@ impl SnapshotControl {
             },
             changes_before: 0,
             changes_saved: 0,
+            used_bytes_before: 0,
             last_turn: Duration::ZERO,
             next_walk: now.monotonic,
             backlog: Backlog::default(),
@@ -246,7 +251,7 @@ impl Log {
 
         journal.push_entries(libraries.iter().map(RequestBuffer::args));
         stores.own().keyspace.begin_snapshot();
-        snapshots.backlog.suspend_huge_pages(stores);
+        snapshots.used_bytes_before = stores.own().keyspace.used_bytes();
         snapshots.running = Some((kind, now));
         snapshots.changes_before = changes;
         snapshots.position = journal.end();
@@ -282,9 +287,13 @@ impl Log {
         stores: &mut Stores,
         walk: &mut Walk,
     ) -> bool {
+        // Snapshots are frequent while a keyspace is filled, and its lookups need the huge pages.
+        let used_bytes = stores.own().keyspace.used_bytes();
+        if used_bytes <= self.snapshots.used_bytes_before + SMALL_PAGES_BYTES {
+            stores.suspend_huge_pages();
+        }
         // If the disk is slow the walk pauses, and what clients touch meanwhile is written ahead.
         let backlog = &mut self.snapshots.backlog;
-        backlog.resume_huge_pages_if_grown(stores.own());
         backlog.is_full = !self.journal.wants_entries() && Backlog::is_at_limit(env, stores.own());
         if !self.journal.wants_entries() {
             return false;

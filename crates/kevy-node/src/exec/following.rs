@@ -86,6 +86,7 @@ impl kevy_member::Stores for Lent<'_> {
         let stores = &self.0.stores;
         let is_piece = matches!(*stores.held(), [id] if stores.latched(id).log.has_staged_piece());
         if is_piece {
+            stores.suspend_huge_pages();
             let shown = self.0.held_store(0).log.shown();
             self.0.commit_staged();
             self.0.held_store(0).log.hide_behind(shown);

@@ -9,7 +9,7 @@ use crate::base::{Mutation, NodeEvent, Slot};
 use crate::clients::{Session, State};
 use crate::replication::backlog_bytes;
 use crate::shard::Shard;
-use crate::store::{KeyRef, Reclaimer};
+use crate::store::KeyRef;
 use kevy_engine::keyspace::{Keyspace, Staging, TransferProgress};
 use kevy_engine::number::database_below;
 use kevy_engine::{Command, Effects};
@@ -19,7 +19,6 @@ use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::{Args, RequestBuffer};
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
-use std::fmt::Debug;
 use std::time::Duration;
 
 /// How many sessions of a shard have values staged at a time. The others wait in line.
@@ -33,9 +32,6 @@ const UNSETTLED_PIECES: usize = 4;
 /// How many pieces of a session the followers of its scope may lack, and how long it waits for them before it stops doing so.
 const UNFOLLOWED_PIECES: usize = 8;
 const FOLLOWER_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a turn copies, and how many steps it takes at most.
-const TIME_PER_TURN: Duration = Duration::from_micros(500);
-const STEPS_PER_TURN: usize = 4;
 /// How long a session rests when a step could do nothing.
 const REST: Duration = Duration::from_millis(1);
 
@@ -60,8 +56,6 @@ struct Waiter {
     fed: Option<VecDeque<(Written, Instant)>>,
     replicas: ReplicaWindow,
     rests_until: Instant,
-    /// See [`Reclaimer::suspend_huge_pages`].
-    _small_pages: Option<Box<dyn Debug + Send>>,
 }
 
 #[derive(Debug)]
@@ -173,7 +167,6 @@ impl Shard {
             session.state = State::Parked;
             let waiting = &mut self.exec.renames.waiting;
             if waiting.iter().all(|of| of.connection != session.id) {
-                let reclaimer = self.stores.reclaimer();
                 waiting.push_back(Waiter {
                     connection: session.id,
                     slot: session.slot,
@@ -182,7 +175,6 @@ impl Shard {
                     fed: self.env.has_scopes().then(VecDeque::new),
                     replicas: ReplicaWindow::default(),
                     rests_until: Instant::default(),
-                    _small_pages: reclaimer.and_then(Reclaimer::suspend_huge_pages),
                 });
             }
         }
@@ -244,21 +236,20 @@ impl Shard {
         self.write_refusal().is_none() && !self.clients.has_pause() && !self.is_shutting_down()
     }
 
-    /// Copies some pieces, and runs the requests whose values are staged. Once a turn.
+    /// Copies the next piece of one session, or runs its request if its values are staged. Once a turn: writing a piece to the log
+    /// takes longer than making it.
     pub(crate) fn drive_renames(&mut self) {
-        if self.exec.renames.waiting.is_empty() {
-            return;
-        }
-        let until = self.env.clock() + TIME_PER_TURN;
-        for _ in 0..STEPS_PER_TURN {
+        for _ in 0..STAGING_SESSIONS {
             let renames = &mut self.exec.renames;
             let active = renames.waiting.len().min(STAGING_SESSIONS);
-            if active == 0 || self.env.clock() >= until {
+            if active == 0 {
                 return;
             }
             renames.steps += 1;
             let at = renames.steps % active;
-            self.drive_waiter(at);
+            if self.drive_waiter(at) {
+                return;
+            }
         }
     }
 
@@ -305,13 +296,14 @@ impl Shard {
         waits
     }
 
-    fn drive_waiter(&mut self, at: usize) {
+    /// Returns whether the session took a step.
+    fn drive_waiter(&mut self, at: usize) -> bool {
         let Some(mut waiter) = self.exec.renames.waiting.remove(at) else {
-            return;
+            return false;
         };
         let session = self.clients.session_of(waiter.connection);
         if session.is_none_or(|session| session.state != State::Parked) {
-            return;
+            return false;
         }
         let is_due = waiter.rests_until <= self.env.now().monotonic
             && self.has_room_for_piece(&waiter)
@@ -320,7 +312,8 @@ impl Shard {
         let is_over = !self.may_stage() || (is_due && self.stage_pieces(&mut waiter));
         self.stores.release();
         if !is_over {
-            return self.exec.renames.waiting.insert(at, waiter);
+            self.exec.renames.waiting.insert(at, waiter);
+            return is_due;
         }
         if let Some(session) = self.clients.session_of(waiter.connection) {
             session.may_dispatch = false;
@@ -328,10 +321,12 @@ impl Shard {
         self.exec.renames.admitted = Some(waiter.connection);
         self.unpark(waiter.slot);
         self.exec.renames.admitted = None;
+        true
     }
 
     /// Takes a step for each rename. Returns whether the request can run.
     fn stage_pieces(&mut self, waiter: &mut Waiter) -> bool {
+        self.stores.suspend_huge_pages();
         let (map, mut is_ready, mut is_idle) = (self.env.map(), true, true);
         for rename in &mut waiter.renames {
             let (from, to) = rename.keys();

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// How many recent pieces the replicas may lack. A replica applies in one turn all that it lacks when the rename arrives.
 const RECENT_PIECES: usize = 8;
-/// For how long a piece is recent. So a distant or lagging replica slows a rename down to 5 MB/s, and no further.
+/// For how long a piece is recent. So a distant or lagging replica slows a rename down to 40 pieces a second, and no further.
 const RECENT_TIME: Duration = Duration::from_millis(200);
 /// For how long an unacknowledged piece may stop a rename that has filled its part of the backlog.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(10);

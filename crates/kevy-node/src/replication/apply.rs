@@ -8,7 +8,7 @@ use crate::base::{Env, Mutation, NodeEvent};
 use crate::durability::Log;
 use crate::store::{Dependencies, Waiting, key_of};
 use bytes::BytesMut;
-use kevy_engine::keyspace::{ExpiryMode, is_hidden_piece};
+use kevy_engine::keyspace::{ExpiryMode, is_full_piece, is_hidden_piece};
 use kevy_log::changes_libraries;
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::{push_encoded_effects, split_effect};
@@ -18,7 +18,7 @@ use kevy_replicate::{Incoming, Sink, SinkEffect, SinkReport};
 
 /// How many entries are taken from the sink before they are applied.
 const BATCH_ENTRIES: usize = 1024;
-/// After how many bytes of entries a turn takes no further one, so that clients are served between the pieces of a large value.
+/// After how many bytes of entries a turn takes no further one. A piece of a large value counts as that many.
 const BYTES_PER_TURN: usize = 64 * 1024;
 
 /// How much of the stream this turn has taken.
@@ -93,6 +93,10 @@ impl Replication {
             }
             SinkEffect::Apply(mut entry) => {
                 self.budget.spent_bytes += entry.payload.len();
+                if is_full_piece(entry.requests()) {
+                    self.budget.spent_bytes += BYTES_PER_TURN;
+                    cx.stores.suspend_huge_pages();
+                }
                 entry.void |=
                     cx.env.is_mutant(Mutation::OverdrawnBudget) && !self.may_take_entries(cx.env);
                 self.pending.push_back(entry);

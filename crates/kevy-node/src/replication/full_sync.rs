@@ -137,6 +137,7 @@ impl Replication {
             }
             return false;
         }
+        cx.stores.suspend_huge_pages();
         let mut effects = Effects::on();
         let keyspace = &mut cx.stores.own().keyspace;
         match keyspace.advance_snapshot(ENTRIES_PER_STEP, &mut effects) {

@@ -3,7 +3,6 @@
 use super::Stores;
 use kevy_engine::Keyspace;
 use kevy_engine::keyspace;
-use std::fmt::Debug;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
@@ -25,11 +24,9 @@ pub trait Reclaimer {
     /// Takes `maxmemory`, several times a second.
     fn note_limit(&self, _limit_bytes: u64) {}
 
-    /// Keeps new memory in small pages until the result is dropped. Clearing a huge page for each buffer of a snapshot or a
-    /// staged rename would stall the shard, for milliseconds in a virtual machine.
-    fn suspend_huge_pages(&self) -> Option<Box<dyn Debug + Send>> {
-        None
-    }
+    /// Keeps new memory in small pages for a moment. Each step of a snapshot or of a large value's copy calls it: clearing a huge
+    /// page for each of their buffers would stall the shard, for milliseconds in a virtual machine.
+    fn suspend_huge_pages(&self) {}
 }
 
 /// Removed values. Dropping this frees them, and then counts them as freed.
@@ -82,6 +79,13 @@ impl Stores {
 
     pub(crate) fn reclaimer(&self) -> Option<&dyn Reclaimer> {
         self.reclaimer.as_deref()
+    }
+
+    /// See [`Reclaimer::suspend_huge_pages`].
+    pub(crate) fn suspend_huge_pages(&self) {
+        if let Some(reclaimer) = &self.reclaimer {
+            reclaimer.suspend_huge_pages();
+        }
     }
 
     pub(crate) fn lazy_free(&self) -> &LazyFree {

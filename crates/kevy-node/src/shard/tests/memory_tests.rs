@@ -14,7 +14,7 @@ struct Recorded {
     garbage: RefCell<Vec<Garbage>>,
     purges: Cell<u32>,
     resident_bytes: Cell<u64>,
-    suspensions: Arc<()>,
+    is_suspended: Cell<bool>,
 }
 
 impl Reclaimer for Rc<Recorded> {
@@ -32,8 +32,8 @@ impl Reclaimer for Rc<Recorded> {
         self.resident_bytes.get()
     }
 
-    fn suspend_huge_pages(&self) -> Option<Box<dyn std::fmt::Debug + Send>> {
-        Some(Box::new(Arc::clone(&self.suspensions)))
+    fn suspend_huge_pages(&self) {
+        self.is_suspended.set(true);
     }
 }
 
@@ -131,18 +131,22 @@ fn a_snapshot_suspends_huge_pages_until_it_ends_or_the_keys_grow() {
     let mut durable = Durable::start(1, AppendFsync::Everysec, MemoryDisk::default(), 2);
     let host = record(&mut durable.process);
     let client = durable.process.connect(0, 0, Door::Main);
-    let is_suspended = || Arc::strong_count(&host.suspensions) > 1;
+    let is_suspended = |durable: &mut Durable| {
+        host.is_suspended.set(false);
+        (0..2).for_each(|_| durable.turn());
+        host.is_suspended.get()
+    };
     durable.ask(client, "DEBUG POPULATE 2000 key 10000");
     for (write, stays_suspended) in [("SET a v", true), ("SETRANGE b 3000000 v", false)] {
         durable.process.ask(client, "BGSAVE");
-        (0..5).for_each(|_| durable.turn());
-        assert!(is_suspended(), "{write}");
+        (0..3).for_each(|_| durable.turn());
+        assert!(is_suspended(&mut durable), "{write}");
         durable.process.ask(client, write);
-        (0..2).for_each(|_| durable.turn());
+        let stays = is_suspended(&mut durable);
         let running = field(&mut durable.process, client, "rdb_bgsave_in_progress");
-        assert_eq!((running, is_suspended()), (1, stays_suspended), "{write}");
+        assert_eq!((running, stays), (1, stays_suspended), "{write}");
         durable.run();
-        assert!(!is_suspended(), "{write}");
+        assert!(!is_suspended(&mut durable), "{write}");
     }
 }
 
