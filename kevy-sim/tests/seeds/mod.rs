@@ -37,7 +37,7 @@ pub(crate) fn hold(kind: Kind, enough: u64, marks: &[Mark]) {
         let taken = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
         for seed in taken.take_while(|seed| *seed < seeds) {
             let report = run(kind, seed);
-            let (met, simulated) = &mut *totals.lock().unwrap();
+            let (met, simulated) = &mut *totals.lock().expect("no thread has failed");
             met.add(&report.marks);
             *simulated += report.simulated;
         }
@@ -47,7 +47,7 @@ pub(crate) fn hold(kind: Kind, enough: u64, marks: &[Mark]) {
             scope.spawn(work);
         }
     });
-    let (met, simulated) = totals.into_inner().unwrap();
+    let (met, simulated) = totals.into_inner().expect("no thread has failed");
     println!("{:.2} simulated hours", simulated.as_secs_f64() / 3600.0);
     let never = met.missing(marks);
     assert!(seeds < enough || never.is_empty(), "never met: {never:?}");
