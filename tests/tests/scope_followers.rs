@@ -435,3 +435,21 @@ fn a_large_value_is_renamed_in_pieces_that_fit_the_backlog() {
     let mut b = members.connect(B);
     assert_eq!(b.run("DEBUG DIGEST-VALUE bill:new"), digest);
 }
+
+#[test]
+fn a_full_sync_of_many_large_values_stays_within_flow_control() {
+    // 16 MB are four windows. Each value ends with two frames, of which the first may fill the window.
+    let mut members = start("", "");
+    let mut a = members.connect(A);
+    let fill = "for i = 1, 1000 do redis.call('HSET', KEYS[1], i, string.rep('v', 200)) end";
+    members.kill(C);
+    for number in 0..80 {
+        a.ask(&["EVAL", fill, "1", &format!("bill:{number}")]);
+    }
+    members.start_again(C);
+    members.await_copy(C, "bill:", "complete");
+    await_value(&members, C, "bill:first", "1");
+    let digest = a.run("DEBUG DIGEST");
+    members.await_reply(C, "DEBUG DIGEST", |reply| *reply == digest);
+    assert!(!members.words(C).contains("flow control"));
+}

@@ -52,6 +52,9 @@ struct Link {
     inbox_bytes: u64,
     /// What was sent and not credited yet.
     in_flight: u64,
+    /// Frames that wait for credit. Senders ask for the window before each step, so these are the rest of one step, and
+    /// the frames without entries behind it.
+    held: VecDeque<LinkFrame>,
     /// What was processed and not credited yet.
     owed: u64,
     is_credit_due: bool,
@@ -99,6 +102,7 @@ impl Links {
             inbox: VecDeque::new(),
             inbox_bytes: 0,
             in_flight: 0,
+            held: VecDeque::new(),
             owed: 0,
             is_credit_due: false,
             heard_at: now,
@@ -213,6 +217,9 @@ impl Links {
 
     /// Tells the peer why, and closes the connection.
     pub(crate) fn refuse(&mut self, id: LinkId, reason: String) {
+        if let Some(link) = self.by_id.get_mut(&id) {
+            link.held.clear();
+        }
         self.send(id, &LinkFrame::Refused(reason));
         match self.by_id.get_mut(&id).filter(|link| link.is_connected) {
             Some(link) => (link.role, link.input) = (Role::Closing, BytesMut::new()),
@@ -222,15 +229,20 @@ impl Links {
 
     pub(crate) fn send(&mut self, id: LinkId, frame: &LinkFrame) {
         if let Some(link) = self.by_id.get_mut(&id).filter(|link| link.fault.is_none()) {
-            link.in_flight += cost(frame);
-            frame.encode(&mut link.output);
+            if link.held.is_empty() && link.admits(frame) {
+                link.write(frame);
+            } else {
+                link.held.push_back(frame.clone());
+            }
         }
     }
 
     /// Whether the connection is there, and its peer reads.
     pub(crate) fn is_draining(&self, id: LinkId) -> bool {
         let link = self.by_id.get(&id);
-        link.is_some_and(|link| link.is_connected && link.output.len() < OUTPUT_BYTES)
+        link.is_some_and(|link| {
+            link.is_connected && link.output.len() < OUTPUT_BYTES && link.held.is_empty()
+        })
     }
 
     /// Whether flow control allows another frame of entries.
@@ -314,6 +326,25 @@ impl Links {
 }
 
 impl Link {
+    /// Whether the peer is sure to have room for `frame`.
+    fn admits(&self, frame: &LinkFrame) -> bool {
+        cost(frame) == 0 || self.in_flight < WINDOW_BYTES
+    }
+
+    fn write(&mut self, frame: &LinkFrame) {
+        self.in_flight += cost(frame);
+        frame.encode(&mut self.output);
+    }
+
+    fn take_credit(&mut self, bytes: u64) {
+        self.in_flight = self.in_flight.saturating_sub(bytes);
+        while self.held.front().is_some_and(|frame| self.admits(frame))
+            && let Some(frame) = self.held.pop_front()
+        {
+            self.write(&frame);
+        }
+    }
+
     fn poll_frame(&mut self) -> Result<Option<LinkFrame>, String> {
         if self.is_new {
             self.is_new = !decode_link_preamble(&mut self.input).map_err(|of| of.to_string())?;
@@ -327,7 +358,7 @@ impl Link {
                 return Ok(Some(frame));
             }
             if let LinkFrame::Credit(bytes) = frame {
-                self.in_flight = self.in_flight.saturating_sub(bytes);
+                self.take_credit(bytes);
                 continue;
             }
             let is_over = cost(&frame) > 0 && self.inbox_bytes >= WINDOW_BYTES;
@@ -338,5 +369,51 @@ impl Link {
             self.inbox.push_back(frame);
         }
         Ok(None)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bytes::Bytes;
+
+    fn carry(links: &mut Links, from: LinkId, to: LinkId) {
+        let now = Instant::default();
+        links.drive(&Timing::default(), now);
+        let bytes = links.output(from).to_vec();
+        links.handle_sent(from, bytes.len());
+        links.handle_bytes(to, &bytes, now);
+        assert!(links.poll_frame(to).is_none());
+    }
+
+    #[test]
+    fn frames_behind_one_that_fills_the_window_wait_for_credit_in_their_order() {
+        let (mut links, now) = (Links::new(1), Instant::default());
+        let (writer, follower) = (
+            links.connect(String::new(), Role::Stream, now),
+            links.accept(now),
+        );
+        links.handle_connected(writer);
+        links.set_role(follower, Role::Stream);
+        let mut entries = BytesMut::new();
+        let value = vec![b'v'; WINDOW_BYTES as usize];
+        let effect = kevy_proto::resp::RequestBuffer::from_slices([&b"SET"[..], b"k", &value]);
+        kevy_proto::log::push_effects(&mut entries, [effect.args()].into_iter());
+        let frames = [
+            LinkFrame::Records(1, entries.freeze()),
+            LinkFrame::Records(1, Bytes::new()),
+            LinkFrame::Synced(1),
+        ];
+        frames.iter().for_each(|frame| links.send(writer, frame));
+        let mut received = Vec::new();
+        for count in [1, 3] {
+            carry(&mut links, writer, follower);
+            assert_eq!(links.fault(follower), None);
+            received.extend(std::iter::from_fn(|| links.pop(follower)));
+            assert_eq!(received.len(), count);
+            assert_eq!(links.has_window(writer, usize::MAX), count == 3);
+            carry(&mut links, follower, writer);
+        }
+        assert!(received == frames);
     }
 }
