@@ -206,6 +206,7 @@ const LAYERS: &[Layer] = &[
         directory: "fuzz",
         may_import: &[
             "kevy-config",
+            "kevy-lua",
             "kevy-proto",
             "kevy-engine",
             "kevy-elect",

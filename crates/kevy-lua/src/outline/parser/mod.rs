@@ -1,0 +1,375 @@
+//! One recursive descent over Lua 5.1's grammar, which resolves names and collects call sites. Every `None` gives up.
+
+mod expressions;
+
+use super::lexer::Token::{Name, Reserved};
+use super::lexer::{Lexer, Token};
+use super::{CallSite, Outline, Tail};
+
+/// How deep blocks and expressions may nest.
+const DEPTH_MAX: usize = 64;
+/// How many locals may be in scope. It bounds the cost of resolving a name.
+const SCOPE_MAX: usize = 256;
+
+/// Globals that lead neither to the table of globals, nor to the compiler, nor to a metatable.
+const HARMLESS_GLOBALS: &[&str] = &[
+    "ARGV", "_VERSION", "assert", "bit", "cjson", "cmsgpack", "error", "ipairs", "math", "next",
+    "os", "pairs", "pcall", "rawequal", "select", "string", "struct", "table", "tonumber",
+    "tostring", "type", "unpack", "xpcall",
+];
+
+/// Globals that are recognised by name, so no local may shadow them.
+const RECOGNISED_GLOBALS: &[&str] = &["KEYS", "ipairs", "pairs", "redis", "server", "unpack"];
+
+pub(super) fn parse(code: &[u8]) -> Option<Outline> {
+    let mut lexer = Lexer::new(code);
+    let mut parser = Parser {
+        token: lexer.next_token(),
+        lexer,
+        depth: 0,
+        scope: Vec::new(),
+        locals: Vec::new(),
+        calls: Vec::new(),
+        may_loop: false,
+    };
+    parser.statements()?;
+    require(parser.token == Token::End)?;
+    // Only now are all assignments known: one further down can run first, in a loop or a function.
+    let mut holds_key = Vec::new();
+    for value in parser.locals {
+        holds_key.push(value.is_key(&holds_key));
+    }
+    let calls = parser.calls.into_iter().map(|(command, list)| CallSite {
+        command: command.into(),
+        is_declared: list
+            .fixed
+            .iter()
+            .map(|value| value.is_key(&holds_key))
+            .collect(),
+        tail: list.tail,
+    });
+    Some(Outline {
+        calls: calls.collect(),
+        may_loop: parser.may_loop,
+    })
+}
+
+struct Parser<'a> {
+    lexer: Lexer<'a>,
+    token: Token<'a>,
+    depth: usize,
+    /// The visible locals, innermost last, each with its index in `locals`.
+    scope: Vec<(&'a str, usize)>,
+    /// The initial value of every local so far; unknown once it is assigned to.
+    locals: Vec<Value<'a>>,
+    calls: Vec<(&'a [u8], List<'a>)>,
+    may_loop: bool,
+}
+
+/// What is known of an expression.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Value<'a> {
+    /// `KEYS` itself, which may only be indexed and measured.
+    KeyTable,
+    /// `redis.call` or `redis.pcall`, which may only be called and initialise a local.
+    Dispatcher,
+    /// An element of `KEYS`, or nil.
+    Key,
+    /// `unpack(KEYS)`.
+    AllKeys,
+    /// Any other call, or `...`.
+    Multiple,
+    Literal(&'a [u8]),
+    Local(usize),
+    /// A field of anything but `KEYS` and `redis`.
+    Field,
+    Unknown,
+}
+
+struct List<'a> {
+    fixed: Vec<Value<'a>>,
+    tail: Tail,
+}
+
+impl Value<'_> {
+    fn is_key(self, holds_key: &[bool]) -> bool {
+        match self {
+            Self::Local(index) => holds_key.get(index) == Some(&true),
+            _ => self == Self::Key,
+        }
+    }
+
+    /// The value goes where the analysis does not follow it.
+    fn escape(self) -> Option<Self> {
+        (!matches!(self, Self::KeyTable | Self::Dispatcher)).then_some(self)
+    }
+
+    /// Adjusted to one value.
+    fn first(self) -> Self {
+        match self {
+            Self::AllKeys => Self::Key,
+            Self::Multiple => Self::Unknown,
+            _ => self,
+        }
+    }
+}
+
+impl<'a> List<'a> {
+    fn closed(fixed: Vec<Value<'a>>) -> Self {
+        Self {
+            fixed,
+            tail: Tail::Nothing,
+        }
+    }
+}
+
+/// Statements.
+impl<'a> Parser<'a> {
+    /// Leaves their locals in scope.
+    fn statements(&mut self) -> Option<()> {
+        self.nested(|parser| {
+            while !parser.is_at_block_end() {
+                parser.statement()?;
+                parser.accept(";");
+            }
+            Some(())
+        })
+    }
+
+    fn is_at_block_end(&self) -> bool {
+        matches!(
+            self.token,
+            Token::End | Reserved("end" | "else" | "elseif" | "until")
+        )
+    }
+
+    fn statement(&mut self) -> Option<()> {
+        if matches!(self.token, Name(_) | Reserved("(")) {
+            return self.call_or_assignment();
+        }
+        self.may_loop |= matches!(self.token, Reserved("for" | "repeat" | "while"));
+        match self.advance() {
+            Reserved("local") => self.local(),
+            Reserved("if") => self.conditional(),
+            Reserved("do") => self.body(),
+            Reserved("for") => self.scoped(Self::for_loop),
+            Reserved("while") => {
+                self.escaping_expression()?;
+                self.expect("do")?;
+                self.body()
+            }
+            // The condition sees the locals of the body.
+            Reserved("repeat") => self.scoped(|parser| {
+                parser.statements()?;
+                parser.expect("until")?;
+                parser.escaping_expression().map(drop)
+            }),
+            Reserved("function") => self.function_statement(),
+            Reserved("return") if !self.is_at_block_end() && self.token != Reserved(";") => {
+                self.list(Self::escaping_expression).map(drop)
+            }
+            Reserved("return" | "break") => Some(()),
+            _ => None,
+        }
+    }
+
+    fn body(&mut self) -> Option<()> {
+        self.scoped(Self::statements)?;
+        self.expect("end")
+    }
+
+    fn call_or_assignment(&mut self) -> Option<()> {
+        let first = self.suffixed()?;
+        if matches!(first, Value::Multiple | Value::AllKeys) {
+            return Some(());
+        }
+        self.assign(first)?;
+        while self.accept(",") {
+            let target = self.suffixed()?;
+            self.assign(target)?;
+        }
+        self.expect("=")?;
+        self.list(Self::escaping_expression).map(drop)
+    }
+
+    fn assign(&mut self, target: Value<'a>) -> Option<()> {
+        match target {
+            Value::Local(index) => self.locals[index] = Value::Unknown,
+            Value::Field => {}
+            _ => return None,
+        }
+        Some(())
+    }
+
+    fn local(&mut self) -> Option<()> {
+        if self.accept("function") {
+            let name = self.name()?;
+            self.declare(name, Value::Unknown)?;
+            return self.function(false);
+        }
+        let names = self.names()?;
+        let list = if self.accept("=") {
+            self.list(Self::expression)?
+        } else {
+            List::closed(Vec::new())
+        };
+        let rest = if list.tail == Tail::Keys {
+            Value::Key
+        } else {
+            Value::Unknown
+        };
+        for (index, name) in names.into_iter().enumerate() {
+            self.declare(name, list.fixed.get(index).copied().unwrap_or(rest))?;
+        }
+        Some(())
+    }
+
+    fn conditional(&mut self) -> Option<()> {
+        loop {
+            self.escaping_expression()?;
+            self.expect("then")?;
+            self.scoped(Self::statements)?;
+            match self.advance() {
+                Reserved("elseif") => {}
+                Reserved("else") => return self.body(),
+                token => return require(token == Reserved("end")),
+            }
+        }
+    }
+
+    fn for_loop(&mut self) -> Option<()> {
+        let names = self.names()?;
+        // These functions return their table, so `KEYS` may be passed to them only here.
+        let is_over_keys = ["ipairs", "pairs"].into_iter().any(|iterator| {
+            self.accept_all(&[
+                Reserved("in"),
+                Name(iterator),
+                Reserved("("),
+                Name("KEYS"),
+                Reserved(")"),
+            ])
+        });
+        if !is_over_keys {
+            require(self.accept("=") || self.accept("in"))?;
+            self.list(Self::escaping_expression)?;
+        }
+        self.expect("do")?;
+        for (index, name) in names.into_iter().enumerate() {
+            let is_key = is_over_keys && index == 1;
+            self.declare(name, if is_key { Value::Key } else { Value::Unknown })?;
+        }
+        self.body()
+    }
+
+    fn function_statement(&mut self) -> Option<()> {
+        let name = self.name()?;
+        // Even where only a field of the local is assigned: a table is no key anyway.
+        self.assign(self.resolve(name)?)?;
+        while self.accept(".") {
+            self.name()?;
+        }
+        let is_method = self.accept(":");
+        if is_method {
+            self.name()?;
+        }
+        self.function(is_method)
+    }
+
+    fn function(&mut self, is_method: bool) -> Option<()> {
+        self.may_loop = true;
+        self.scoped(|parser| {
+            if is_method {
+                parser.declare("self", Value::Unknown)?;
+            }
+            parser.expect("(")?;
+            while !parser.accept(")") {
+                // Lua 5.1 gives a vararg function an implicit local.
+                let name = if parser.accept("...") {
+                    "arg"
+                } else {
+                    parser.name()?
+                };
+                parser.declare(name, Value::Unknown)?;
+                parser.accept(",");
+            }
+            parser.body()
+        })
+    }
+}
+
+/// Scopes and tokens.
+impl<'a> Parser<'a> {
+    fn declare(&mut self, name: &'a str, value: Value<'a>) -> Option<()> {
+        require(self.scope.len() < SCOPE_MAX && !RECOGNISED_GLOBALS.contains(&name))?;
+        self.scope.push((name, self.locals.len()));
+        self.locals.push(value);
+        Some(())
+    }
+
+    fn resolve(&self, name: &str) -> Option<Value<'a>> {
+        match self.scope.iter().rfind(|(local, _)| *local == name) {
+            Some(&(_, index)) if self.locals[index] == Value::Dispatcher => Some(Value::Dispatcher),
+            Some(&(_, index)) => Some(Value::Local(index)),
+            None => HARMLESS_GLOBALS.contains(&name).then_some(Value::Unknown),
+        }
+    }
+
+    fn scoped(&mut self, rule: impl FnOnce(&mut Self) -> Option<()>) -> Option<()> {
+        let outer = self.scope.len();
+        rule(self)?;
+        self.scope.truncate(outer);
+        Some(())
+    }
+
+    fn nested<T>(&mut self, rule: impl FnOnce(&mut Self) -> Option<T>) -> Option<T> {
+        require(self.depth < DEPTH_MAX)?;
+        self.depth += 1;
+        let parsed = rule(self);
+        self.depth -= 1;
+        parsed
+    }
+
+    fn names(&mut self) -> Option<Vec<&'a str>> {
+        let mut names = vec![self.name()?];
+        while self.accept(",") {
+            names.push(self.name()?);
+        }
+        Some(names)
+    }
+
+    fn name(&mut self) -> Option<&'a str> {
+        match self.advance() {
+            Name(name) => Some(name),
+            _ => None,
+        }
+    }
+
+    fn expect(&mut self, text: &'static str) -> Option<()> {
+        require(self.accept(text))
+    }
+
+    fn accept(&mut self, text: &'static str) -> bool {
+        self.accept_all(&[Reserved(text)])
+    }
+
+    /// Consumes all of `tokens`, or nothing.
+    fn accept_all(&mut self, tokens: &[Token<'a>]) -> bool {
+        let (mut lexer, mut token) = (self.lexer.clone(), self.token);
+        for expected in tokens {
+            if token != *expected {
+                return false;
+            }
+            token = lexer.next_token();
+        }
+        (self.lexer, self.token) = (lexer, token);
+        true
+    }
+
+    fn advance(&mut self) -> Token<'a> {
+        std::mem::replace(&mut self.token, self.lexer.next_token())
+    }
+}
+
+fn require(condition: bool) -> Option<()> {
+    condition.then_some(())
+}
