@@ -26,15 +26,15 @@ const BINARY_OPERATORS: &[&str] = &[
 impl<'a> Parser<'a> {
     pub(super) fn list(&mut self, element: fn(&mut Self) -> Option<Value<'a>>) -> Option<List<'a>> {
         let mut list = List::closed(Vec::new());
-        let mut last = element(self)?;
+        let mut value = element(self)?;
         while self.accept(",") {
-            list.fixed.push(last.first());
-            last = element(self)?;
+            list.fixed.push(value.first());
+            value = element(self)?;
         }
-        match last {
+        match value {
             Value::AllKeys => list.tail = Tail::Keys,
             Value::Multiple => list.tail = Tail::Unknown,
-            _ => list.fixed.push(last),
+            _ => list.fixed.push(value),
         }
         Some(list)
     }
