@@ -4,8 +4,8 @@
 //! of the session carries the unparsed input there, runs it up to the first command that needs the real session, and comes back
 //! with the replies and the rest. The session waits meanwhile, which keeps its order.
 
-use super::command_table::Handler;
-use super::message::Message;
+use super::control::message::Message;
+use super::parse::command_table::Handler;
 use crate::base::Mutation;
 use crate::clients::{ReplyMode, Session, State};
 use crate::shard::Shard;

@@ -4,62 +4,32 @@
 //! latches of its stores, runs by plain calls, commits its effects, posts its messages and releases the latches. A connection's
 //! units run one after the other.
 
-mod admission;
-mod barrier;
-mod blocking;
-pub mod command_table;
+mod admit;
 pub mod commands;
 mod control;
 mod dispatch;
-mod eviction;
-mod expiry;
-mod following;
-mod footprint;
-mod forward;
-mod join;
-mod keys;
-mod lookahead;
-pub mod message;
-mod multi;
-pub mod observation;
-mod outbox;
-mod parking;
-mod pause;
-mod prefetch;
-mod preload;
-mod prepare;
-pub mod query;
-mod questions;
-mod queue;
-mod redirect;
-mod renames;
-mod replica_window;
-mod reply_limit;
+mod parse;
+mod reply;
 mod request;
-pub mod restart;
 pub(crate) mod retired;
 pub mod route;
-mod scan;
+mod run;
 mod scripting;
-mod sessions;
-mod shared;
-mod single_key;
-mod summary;
-mod unit;
-mod upstream;
 
-pub use blocking::AWAITED_KEYS_PER_CONNECTION;
-pub(crate) use command_table::CommandTable;
+pub(crate) use control::message::{Lent, Lock, Message};
+pub use control::outbox::OUTBOX_MESSAGES;
+pub(crate) use control::outbox::Outbox;
+pub(crate) use control::query::{Answer, ClientFilter, Query};
+pub(crate) use control::restart::{Restart, set_shards};
+pub(crate) use control::shared::Shared;
+pub use control::summary::Summary;
 pub(crate) use control::{Control, ControlMessage, ControlRequest, KeepPhase, KeepRequest};
-pub use expiry::EXPIRED_PER_TURN;
-pub(crate) use message::{Lent, Lock, Message};
-pub use outbox::OUTBOX_MESSAGES;
-pub(crate) use outbox::Outbox;
-pub(crate) use prefetch::BATCH_KEYS;
-pub(crate) use query::{Answer, ClientFilter, Query};
-pub(crate) use restart::{Restart, set_shards};
-pub(crate) use shared::Shared;
-pub use summary::Summary;
+pub use control::{message, observation, query, restart};
+pub use parse::command_table;
+pub(crate) use parse::command_table::CommandTable;
+pub use run::blocking::AWAITED_KEYS_PER_CONNECTION;
+pub use run::expiry::EXPIRED_PER_TURN;
+pub(crate) use run::prefetch::BATCH_KEYS;
 
 use crate::base::Slot;
 use crate::clients::{Asker, Leftover, State};
@@ -72,30 +42,30 @@ use kevy_proto::resp::Attachment;
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Exec {
-    unit: unit::Unit,
-    reply_limit: reply_limit::ReplyLimit,
+    unit: run::unit::Unit,
+    reply_limit: reply::reply_limit::ReplyLimit,
     /// Whether the host sends attachments.
     allows_attachments: bool,
     /// Those of the reply at work.
     attachments: Vec<Attachment>,
     /// For replies of the node's own commands; kept for its memory.
     reply: BytesMut,
-    plan: keys::Plan,
+    plan: run::keys::Plan,
     /// On whose behalf the command at work runs.
     asker: Asker,
-    parking: parking::Parking,
+    parking: admit::parking::Parking,
     dispatch: dispatch::Dispatch,
-    barrier: barrier::Barrier,
-    renames: renames::Renames,
+    barrier: admit::barrier::Barrier,
+    renames: run::renames::Renames,
     dry_runs: crate::scripting::DryRunVm,
-    upstream: upstream::Applier,
+    upstream: run::upstream::Applier,
     /// How long the member has worked on keys in this turn.
     member_time: std::time::Duration,
 
-    prefetcher: prefetch::Prefetcher,
+    prefetcher: run::prefetch::Prefetcher,
     /// Kept for its memory.
-    batch: lookahead::Batch,
-    questions: questions::Questions,
+    batch: parse::lookahead::Batch,
+    questions: control::questions::Questions,
     /// What the end of a question wants asked next, in place of a reply.
     follow_up: Option<(ControlRequest, query::Finish)>,
 

@@ -1,12 +1,12 @@
 //! Executes the requests of a session, in order, as far as they have arrived.
 
-use super::command_table::{Found, Handler};
+use super::admit::prepare::Next;
 use super::commands::Outcome;
 use super::commands::monitor::refused_to_monitors;
 use super::commands::pubsub::{is_allowed_to_subscribers, refused_to_subscribers};
 use super::commands::sentinel::refused_by_sentinel;
-use super::keys::Call;
-use super::prepare::Next;
+use super::parse::command_table::{Found, Handler};
+use super::run::keys::Call;
 use crate::clients::{ReplyMode, Session, State, WaitingRequest};
 use crate::metrics::{Failure, UNKNOWN_COMMAND};
 use crate::shard::Shard;

@@ -1,7 +1,7 @@
 //! Public types of release 0.1.0 that the node no longer uses. They are kept, under their old paths, so that programs which
 //! name them still compile.
 
-use super::message::Lent;
+use super::control::message::Lent;
 use crate::base::Slot;
 use crate::clients::Asker;
 use crate::durability::Commit;

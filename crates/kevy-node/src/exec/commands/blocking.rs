@@ -2,7 +2,7 @@
 
 use super::{Answered, Outcome, integer, is};
 use crate::clients::Session;
-use crate::exec::query::{Answer, Finish, Query};
+use crate::exec::control::query::{Answer, Finish, Query};
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_proto::ids::ConnectionId;

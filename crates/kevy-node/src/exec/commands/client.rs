@@ -7,7 +7,7 @@ use super::{
     tracking,
 };
 use crate::clients::{AskingRequest, ReplyMode, Session};
-use crate::exec::query::{Answer, ClientFilter, Finish, Query};
+use crate::exec::control::query::{Answer, ClientFilter, Finish, Query};
 use crate::replication::Side;
 use crate::shard::Shard;
 use bytes::BytesMut;

@@ -4,7 +4,7 @@ mod topology;
 
 use super::{ALWAYS, Answered, NodeCommand, Outcome, ROW, help, integer, ok, text};
 use crate::clients::Session;
-use crate::exec::query::{Answer, Finish, Query};
+use crate::exec::control::query::{Answer, Finish, Query};
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_proto::command::Flags;

@@ -4,7 +4,7 @@ use super::categories::categories;
 use super::key_uses::{Uses, uses, uses_of};
 use super::{ALWAYS, Answered, HELP, NodeCommand, Outcome, ROW, help, is, text};
 use crate::clients::Session;
-use crate::exec::command_table::{Handler, Named};
+use crate::exec::parse::command_table::{Handler, Named};
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_proto::command::{Flags, Keys};

@@ -2,9 +2,9 @@
 
 use super::{ADMIN, Answered, HELP, NodeCommand, Outcome, ROW, help, ok};
 use crate::clients::Session;
+use crate::exec::control::message::Message;
+use crate::exec::control::query::{Answer, Finish, Query};
 use crate::exec::control::{ControlRequest, KeepRequest};
-use crate::exec::message::Message;
-use crate::exec::query::{Answer, Finish, Query};
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_config::live::failed;

@@ -2,8 +2,8 @@
 
 use super::{ADMIN, Answered, HELP, NodeCommand, Outcome, ROW, help, integer, is, ok};
 use crate::clients::Session;
-use crate::exec::observation::Observation;
-use crate::exec::query::{Answer, Finish, Query};
+use crate::exec::control::observation::Observation;
+use crate::exec::control::query::{Answer, Finish, Query};
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::{double, glob};

@@ -1,6 +1,6 @@
 //! What people read about commands, rendered from their rows: `docs/COMMANDS.md`.
 
-use crate::exec::command_table::{CommandTable, Handler, Named};
+use crate::exec::parse::command_table::{CommandTable, Handler, Named};
 use core::fmt::Write as _;
 use kevy_proto::command::{Placement, Row};
 use std::collections::BTreeMap;

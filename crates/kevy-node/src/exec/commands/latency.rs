@@ -5,9 +5,9 @@ mod report;
 
 use super::{ADMIN, Answered, HELP, NodeCommand, Outcome, ROW, help, observed};
 use crate::clients::Session;
-use crate::exec::command_table::CommandTable;
-use crate::exec::observation::{Observation, Observed};
-use crate::exec::query::{Finish, Query};
+use crate::exec::control::observation::{Observation, Observed};
+use crate::exec::control::query::{Finish, Query};
+use crate::exec::parse::command_table::CommandTable;
 use crate::metrics::{Histogram, Histograms, Latencies};
 use crate::shard::Shard;
 use bytes::BytesMut;

@@ -3,7 +3,7 @@
 use super::info::Total;
 use super::{Answered, HELP, NodeCommand, Outcome, ROW, help, ok};
 use crate::clients::Session;
-use crate::exec::query::{Finish, Query};
+use crate::exec::control::query::{Finish, Query};
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_proto::resp::{Args, Encoder};

@@ -2,8 +2,8 @@
 
 use super::{ALWAYS, Answered, NodeCommand, Outcome, ROW, is};
 use crate::clients::{PauseMode, Session};
-use crate::exec::command_table::Found;
-use crate::exec::query::{Finish, Query};
+use crate::exec::control::query::{Finish, Query};
+use crate::exec::parse::command_table::Found;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::number::parse_i64;

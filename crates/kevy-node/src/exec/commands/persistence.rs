@@ -3,7 +3,7 @@
 use super::{ALWAYS, Answered, NodeCommand, Outcome, ROW, is};
 use crate::clients::Session;
 use crate::durability::SaveKind;
-use crate::exec::query::{Answer, Finish, Query};
+use crate::exec::control::query::{Answer, Finish, Query};
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_proto::command::Flags;

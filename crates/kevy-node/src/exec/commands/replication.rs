@@ -5,7 +5,7 @@ pub(super) mod roles;
 use super::{ALWAYS, Answered, NodeCommand, Outcome, ROW, integer, is};
 use crate::clients::{Session, State};
 use crate::exec::ControlMessage;
-use crate::exec::query::{Answer, Finish, Query};
+use crate::exec::control::query::{Answer, Finish, Query};
 use crate::replication::{ReplicaQuestion, ReplicationReport, Side, Standing, Token, address_of};
 use crate::shard::Shard;
 use bytes::BytesMut;

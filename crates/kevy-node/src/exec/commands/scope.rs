@@ -2,7 +2,7 @@
 
 use super::{ADMIN, ALWAYS, Answered, HELP, NodeCommand, Outcome, ROW, help, is};
 use crate::clients::{Session, State};
-use crate::exec::query::{Answer, Finish, Query};
+use crate::exec::control::query::{Answer, Finish, Query};
 use crate::scopes::ScopeRequest;
 use crate::shard::Shard;
 use bytes::{Bytes, BytesMut};

@@ -2,8 +2,8 @@
 
 use super::{Answered, Outcome, integer, is, ok};
 use crate::clients::{Mode, PREFIXES_PER_CONNECTION, Session, Tracking};
-use crate::exec::message::Message;
-use crate::exec::query::{Answer, Finish, Query};
+use crate::exec::control::message::Message;
+use crate::exec::control::query::{Answer, Finish, Query};
 use crate::shard::Shard;
 use bytes::{Bytes, BytesMut};
 use kevy_proto::ids::ConnectionId;

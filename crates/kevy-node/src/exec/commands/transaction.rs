@@ -2,7 +2,7 @@
 
 use super::{ALWAYS, Answered, NodeCommand, ROW, ok};
 use crate::clients::{Queue, Session};
-use crate::exec::queue::EXEC_ABORTED;
+use crate::exec::admit::queue::EXEC_ABORTED;
 use crate::shard::Shard;
 use crate::store::{KeyRef, WATCHED_KEYS_PER_CONNECTION};
 use bytes::BytesMut;

@@ -7,7 +7,7 @@ use super::call::Active;
 use super::subcommands::busy_error;
 use crate::base::{Slot, SlowScript};
 use crate::clients::State;
-use crate::exec::command_table::Found;
+use crate::exec::parse::command_table::Found;
 use crate::metrics::Stopwatch;
 use crate::shard::Shard;
 use kevy_proto::command::Flags;

@@ -3,8 +3,8 @@
 use super::run::Run;
 use crate::clients::NO_SLOT;
 use crate::clients::Session;
-use crate::exec::command_table::{Found, Handler};
 use crate::exec::commands::Outcome;
+use crate::exec::parse::command_table::{Found, Handler};
 use crate::metrics::Failure;
 use crate::shard::Shard;
 use bytes::BytesMut;

@@ -3,9 +3,9 @@
 //! A dry run reads the keys as they are and skips every write. It changes nothing, so a wrong guess only costs time.
 
 use super::run::split_arguments;
-use crate::exec::command_table::Handler;
-use crate::exec::keys::Reach;
-use crate::exec::renames::{RENAMES_PER_REQUEST, is_rename};
+use crate::exec::parse::command_table::Handler;
+use crate::exec::run::keys::Reach;
+use crate::exec::run::renames::{RENAMES_PER_REQUEST, is_rename};
 use crate::scripting::check_keys;
 use crate::shard::Shard;
 use bytes::BytesMut;

@@ -4,7 +4,7 @@ use crate::clients::{Session, State};
 use crate::election::FAILOVER_TIMEOUT;
 use crate::exec::commands::{Answered, Outcome, is};
 use crate::exec::control::ControlRequest;
-use crate::exec::query::{Answer, Finish, Query};
+use crate::exec::control::query::{Answer, Finish, Query};
 use crate::replication::RoleWish;
 use crate::shard::Shard;
 use bytes::BytesMut;

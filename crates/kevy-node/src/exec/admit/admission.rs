@@ -1,0 +1,326 @@
+//! What this shard allows on its store, and why it refuses a command.
+
+use crate::base::Lease;
+use crate::clients::Session;
+use crate::election::ElectionState;
+use crate::exec::control::message::Message;
+use crate::exec::parse::command_table::{Found, Handler};
+use crate::replication::{LOADING, NOREPLICAS, Replication};
+use crate::scopes::ScopeMessage;
+use crate::shard::Shard;
+use crate::store::Admission;
+use kevy_engine::Command;
+use kevy_log::DiskFault;
+use kevy_member::Refusal;
+use kevy_proto::command::Flags;
+use kevy_proto::ids::ShardId;
+use kevy_proto::resp::{Args, ErrorReply};
+
+const STOPPING: ErrorReply = ErrorReply::text("ERR The server is shutting down");
+
+impl Shard {
+    /// Whether this shard's node follows a primary.
+    #[inline]
+    pub(crate) fn is_replica(&self) -> bool {
+        self.replication
+            .as_deref()
+            .is_some_and(Replication::is_replica)
+    }
+
+    /// Whether that primary is a Redis or a Valkey.
+    pub(crate) fn follows_redis(&self) -> bool {
+        self.replication
+            .as_deref()
+            .is_some_and(Replication::follows_redis)
+    }
+
+    /// Whether this shard writes nothing by itself: it follows a primary, or is about to.
+    #[inline]
+    pub(in crate::exec) fn writes_nothing(&self) -> bool {
+        self.replication
+            .as_deref()
+            .is_some_and(Replication::writes_nothing)
+    }
+
+    /// Why replication refuses reads, or writes, if it does.
+    #[inline]
+    fn refusal_of_replication(&self, writes: bool) -> Option<ErrorReply> {
+        let replication = self.replication.as_ref()?;
+        replication.refusal_of_replication(
+            &self.env,
+            writes,
+            self.election
+                .as_deref()
+                .map_or(Lease::Unlimited, ElectionState::lease),
+        )
+    }
+
+    fn refusal_while_hidden(&self) -> Option<ErrorReply> {
+        let replication = self.replication.as_ref()?;
+        replication.refusal_while_hidden()
+    }
+
+    /// Why a command is refused to a client of this node, if it is.
+    pub(in crate::exec) fn refusal_by_role(&self, found: Found) -> Option<ErrorReply> {
+        match found.handler {
+            Handler::Engine(command) => self.refusal_of_replication(command.is_write()),
+            Handler::Node(command) if command.flags.contains(Flags::LOADING) => None,
+            Handler::Node(command) if command.flags.contains(Flags::WRITE) => {
+                self.refusal_of_replication(true)
+            }
+            // After a snapshot that could not be loaded, only this leads on.
+            Handler::Node(command)
+                if matches!(command.name, "replicaof" | "slaveof") && self.follows_redis() =>
+            {
+                None
+            }
+            Handler::Node(_) => self.refusal_while_hidden(),
+        }
+    }
+
+    /// A node that does not replicate never has the replicas that `min_replicas_to_write` asks for.
+    #[inline]
+    fn refusal_when_standalone(&self) -> Option<ErrorReply> {
+        (self.env.settings().replication.min_replicas_to_write > 0
+            && self.replication.is_none()
+            && !self.durability.is_starting())
+        .then_some(NOREPLICAS)
+    }
+
+    /// Why a command cannot run before the start is complete, if it cannot.
+    #[cold]
+    pub(in crate::exec) fn refusal_while_loading(&self, found: Found) -> Option<ErrorReply> {
+        let flags = found.handler.flags();
+        if flags.contains(Flags::LOADING) {
+            return None;
+        }
+        if self.durability.startup_fault(&self.env).is_none() {
+            return Some(LOADING);
+        }
+        let needs_log = flags.contains(Flags::WRITE)
+            || flags.contains(Flags::ADMIN)
+            || matches!(found.handler, Handler::Node(row) if matches!(row.name, "wait" | "waitaof" | "repl.wait" | "repl.token"));
+        self.write_refusal().filter(|_| needs_log)
+    }
+
+    /// Why a command is refused to a client of this member, if it is.
+    fn refusal_by_scope(&mut self, found: Found, args: Args<'_>) -> Option<ErrorReply> {
+        match found.handler {
+            Handler::Engine(command) => self.refusal_of_keys(command, args),
+            Handler::Node(_) => None,
+        }
+    }
+
+    /// Why the scopes of its keys keep a command from running here, if they do.
+    pub(in crate::exec) fn refusal_of_keys(
+        &mut self,
+        command: &Command,
+        args: Args<'_>,
+    ) -> Option<ErrorReply> {
+        let scoping = self.scopes.as_ref()?;
+        let touched = match scoping.admit(command, args, self.env.now().monotonic) {
+            Ok(touched) => touched,
+            Err(refusal) => {
+                if let Refusal::FirstWrite(scope, _) = refusal {
+                    let message = ScopeMessage::FirstWrite(scope);
+                    self.send(ShardId(0), Message::Scope(Box::new(message)));
+                }
+                return Some(refusal.into());
+            }
+        };
+        let wanted = self.env.settings().replication.min_replicas_to_write as usize;
+        if wanted == 0 || !command.is_write() {
+            return None;
+        }
+        let (feeds, outside) = (self.stores.feeds()?, self.good_replicas());
+        let is_short = |scope| feeds.good_followers(scope) + outside < wanted;
+        touched
+            .scopes
+            .into_iter()
+            .any(is_short)
+            .then_some(NOREPLICAS)
+    }
+
+    /// How many replicas of this shard's stream count for `min_replicas_to_write`.
+    pub(crate) fn good_replicas(&self) -> usize {
+        let replication = self.replication.as_deref();
+        replication.map_or(0, |replication| replication.good_replicas(&self.env))
+    }
+
+    /// Why a session may not ask for this now, if it may not: when it asks, when it queues, and for all that is queued when it
+    /// asks for `EXEC`, which then does nothing.
+    pub(in crate::exec) fn refusal_to_session(
+        &mut self,
+        session: &mut Session,
+        found: Found,
+        args: Args<'_>,
+    ) -> Option<ErrorReply> {
+        let is_exec = self.commands.all()[found.index].full_name == "exec";
+        if self.may_forward(session) {
+            // Where a transaction runs is decided at its end.
+            if session.queue.is_some() && !is_exec {
+                return None;
+            }
+            if let Some(error) = self.refusal_after_forwarding(session, found, args) {
+                return Some(error);
+            }
+        }
+        let Some(queue) = session.queue.as_ref().filter(|_| is_exec) else {
+            return self.refusal_by_scope(found, args);
+        };
+        let refused = queue.iter().find_map(|queued| {
+            self.refusal_by_scope(self.commands.found(queued.index), queued.request.args())
+        });
+        if refused.is_some() {
+            self.discard(session);
+        }
+        refused
+    }
+
+    /// Publishes what this shard allows, if that has changed. Afterwards no unit that was admitted earlier can write to its
+    /// store, and what such units wrote is in the log.
+    pub(crate) fn publish_admission(&mut self) {
+        let admission = self.own_admission();
+        if admission == *self.stores.published_admission() {
+            return;
+        }
+        if admission.writes.is_some() {
+            self.exec.renames.cancel();
+        }
+        // Units that take their latches late hold the permit; all others look once they have the latch.
+        self.take_permit();
+        if admission.writes != self.stores.published_admission().writes {
+            self.metrics.stats().mark_stale();
+        }
+        self.stores.set_admission(&mut self.env, admission);
+        self.stores.release();
+        self.own_store();
+    }
+
+    /// As [`Shard::publish_admission`], after a change that may also stop or resume expiry.
+    pub(crate) fn publish_state(&mut self) {
+        self.restore_expiry_mode();
+        self.publish_admission();
+    }
+
+    /// Refuses all commands on keys for good.
+    pub(crate) fn stop_admitting(&mut self) {
+        self.exec.is_stopped = true;
+        if self.stores.has_permit() {
+            let admission = self.own_admission();
+            self.stores.set_admission(&mut self.env, admission);
+        } else {
+            self.publish_admission();
+        }
+    }
+
+    fn own_admission(&self) -> Admission {
+        Admission {
+            writes: self.own_write_refusal(),
+            reads: self
+                .refusal_when_stopped()
+                .or_else(|| self.refusal_while_hidden()),
+            is_closed: self.durability.is_starting() || self.stores.is_store_claimed(),
+            is_congested: self.durability.is_log_congested(),
+            full_disk: self
+                .durability
+                .log_fault(&self.env)
+                .filter(|fault| fault.is_lack_of_room())
+                .map(misconf),
+            has_log_fault: self.durability.log_fault(&self.env).is_some(),
+        }
+    }
+
+    /// Whether units have to wait. What may run while this shard is loading does not depend on the data.
+    #[inline]
+    pub(in crate::exec) fn is_closed(&self) -> bool {
+        (self.stores.published_admission().is_closed || self.stores.admission_elsewhere().is_closed)
+            && !self.durability.is_starting()
+    }
+
+    /// Whether some owner has published that it refuses writes, such as those of the unit at work.
+    pub(in crate::exec) fn refuses_writes(&self) -> bool {
+        (self.stores.admission_elsewhere().writes.is_some() || self.writes_nothing())
+            && !self.exec.upstream.is_at_work
+    }
+
+    #[inline]
+    pub(in crate::exec) fn refusal_when_stopped(&self) -> Option<ErrorReply> {
+        self.exec.is_stopped.then_some(STOPPING)
+    }
+
+    #[inline]
+    fn own_write_refusal(&self) -> Option<ErrorReply> {
+        if let Some(error) = self.refusal_of_replication(true) {
+            return Some(error);
+        }
+        match self.durability.log_fault(&self.env) {
+            Some(fault) => Some(misconf(fault)),
+            None => self
+                .refusal_when_stopped()
+                .or_else(|| self.refusal_when_standalone())
+                .or_else(|| self.refusal_of_failed_save()),
+        }
+    }
+
+    /// Shard 0 saves, and publishes this for all.
+    #[inline]
+    fn refusal_of_failed_save(&self) -> Option<ErrorReply> {
+        let saves = self.env.id() == ShardId(0) && !self.durability.has_log();
+        saves.then(|| self.durability.refusal_of_failed_save(&self.env))?
+    }
+
+    /// Whether the stores together are a state that clients could read. The permit is held.
+    pub(crate) fn is_whole(&self) -> bool {
+        !self.is_closed() && self.read_refusal().is_none()
+    }
+
+    /// False if neither reads nor writes are refused. Quicker to ask than why.
+    #[inline]
+    pub(in crate::exec) fn may_refuse(&self) -> bool {
+        let (own, others) = (
+            self.stores.published_admission(),
+            self.stores.admission_elsewhere(),
+        );
+        // Only replication refuses by the clock; all else is published when it changes, and refuses writes at least.
+        self.replication.is_some()
+            || self.durability.is_starting()
+            || self.env.settings().replication.min_replicas_to_write > 0
+            || own.writes.is_some()
+            || others.writes.is_some()
+    }
+
+    /// Why writes are refused now, if they are.
+    #[inline]
+    pub(crate) fn write_refusal(&self) -> Option<ErrorReply> {
+        self.own_write_refusal()
+            .or_else(|| self.stores.admission_elsewhere().writes.clone())
+    }
+
+    /// Why reads are refused now, if they are.
+    #[inline]
+    pub(crate) fn read_refusal(&self) -> Option<ErrorReply> {
+        self.refusal_of_replication(false)
+            .or_else(|| self.refusal_when_stopped())
+            .or_else(|| self.stores.admission_elsewhere().reads.clone())
+    }
+
+    /// Why a command on keys is refused now, if it is.
+    #[inline]
+    pub(in crate::exec) fn refusal_of_command(
+        &mut self,
+        command: &Command,
+        args: Args<'_>,
+    ) -> Option<ErrorReply> {
+        let refusal = if command.is_write() {
+            self.write_refusal()
+        } else {
+            self.read_refusal()
+        };
+        refusal.or_else(|| self.refusal_of_keys(command, args))
+    }
+}
+
+fn misconf(fault: &DiskFault) -> ErrorReply {
+    ErrorReply::Other(format!("MISCONF Errors writing to the AOF file: {fault}").into())
+}

@@ -1,0 +1,114 @@
+//! Keeps a `PUBLISH` from overtaking a `SUBSCRIBE` that has arrived, but that its shard has not read yet.
+//!
+//! Some clients send `SUBSCRIBE`, do not wait for the confirmation, and start the work whose result is published. In one thread the
+//! subscription is always read first. So a message that would reach nobody waits until every shard has read its connections once
+//! more. Sessions share a barrier, and one covers all the input that a session has at its start.
+
+use crate::base::Slot;
+use crate::clients::{Session, State};
+use crate::exec::control::ControlMessage;
+use crate::exec::parse::command_table::{Found, Handler};
+use crate::shard::Shard;
+use kevy_proto::ids::{ConnectionId, ShardId};
+use kevy_proto::resp::Args;
+
+/// A session is in a list at most once, and a shard has one barrier under way at most.
+#[derive(Debug, Default)]
+pub(in crate::exec) struct Barrier {
+    /// Off unless a driver tells when connections are read.
+    is_enabled: bool,
+    /// Sessions that wait for the next barrier, and for the one under way.
+    next: Vec<(ConnectionId, Slot)>,
+    current: Vec<(ConnectionId, Slot)>,
+    /// How many shards have not confirmed that one.
+    awaited: u16,
+    /// Shards that have asked this one: before it last polled its connections, and since.
+    due: Vec<ShardId>,
+    asked: Vec<ShardId>,
+}
+
+impl Barrier {
+    /// Whether the shard must take another turn at once.
+    pub(in crate::exec) fn is_due(&self) -> bool {
+        !self.asked.is_empty() || (self.awaited == 0 && !self.next.is_empty())
+    }
+}
+
+impl Shard {
+    /// Lets a session wait if its request publishes to nobody. Returns whether it waits.
+    #[inline]
+    pub(in crate::exec) fn wait_for_barrier(
+        &mut self,
+        session: &mut Session,
+        found: Found,
+        args: Args<'_>,
+    ) -> bool {
+        if !self.exec.barrier.is_enabled
+            || session.has_passed_barrier
+            || self.durability.is_starting()
+        {
+            return false;
+        }
+        let is_unheard = |found: Found, args: Args<'_>| match found.handler {
+            Handler::Node(row) if matches!(row.name, "publish" | "spublish") => !self
+                .clients
+                .directory()
+                .has_receivers(args.at(1), row.name == "spublish"),
+            Handler::Node(_) | Handler::Engine(_) => false,
+        };
+        let must_wait = match (&session.queue, found.handler) {
+            (None, _) => is_unheard(found, args),
+            (Some(queue), Handler::Node(row)) if row.name == "exec" => queue
+                .iter()
+                .any(|queued| is_unheard(self.commands.found(queued.index), queued.request.args())),
+            (Some(_), _) => false,
+        };
+        if must_wait {
+            session.state = State::Parked;
+            self.exec.barrier.next.push((session.id, session.slot));
+        }
+        must_wait
+    }
+
+    /// The host has polled the connections.
+    pub(crate) fn note_polled(&mut self) {
+        let is_shared = self.shards() > 1;
+        let barrier = &mut self.exec.barrier;
+        barrier.is_enabled = is_shared;
+        barrier.due.append(&mut barrier.asked);
+    }
+
+    /// Those that it found readable have been read.
+    pub(crate) fn note_read(&mut self) {
+        while let Some(shard) = self.exec.barrier.due.pop() {
+            self.send_control(shard, ControlMessage::BarrierPassed);
+        }
+        let barrier = &mut self.exec.barrier;
+        if barrier.awaited == 0 && !barrier.next.is_empty() {
+            std::mem::swap(&mut barrier.current, &mut barrier.next);
+            self.exec.barrier.awaited = self.shards();
+            self.broadcast_control(ControlMessage::Barrier);
+        }
+    }
+
+    pub(crate) fn has_due_barrier(&self) -> bool {
+        self.exec.barrier.is_due()
+    }
+
+    pub(crate) fn take_barrier(&mut self, from: ShardId) {
+        self.exec.barrier.asked.push(from);
+    }
+
+    pub(crate) fn count_barrier_passed(&mut self) {
+        self.exec.barrier.awaited -= 1;
+        if self.exec.barrier.awaited > 0 {
+            return;
+        }
+        for (connection, slot) in std::mem::take(&mut self.exec.barrier.current) {
+            if let Some(session) = self.clients.session_of(connection) {
+                session.has_passed_barrier = true;
+                self.unpark(slot);
+            }
+        }
+    }
+}

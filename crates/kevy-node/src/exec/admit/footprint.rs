@@ -1,0 +1,53 @@
+//! What keys cost the process beyond their own allocations. `maxmemory` and `used_memory` count it.
+//!
+//! It is a function of the keys' bytes alone. A measured figure would evict ever more keys for gaps that eviction itself leaves, and
+//! empty a cache when its disk stalls.
+
+use crate::shard::Shard;
+
+/// The ends of the allocator's pages that no block fits, and its records of them, as a part of the keys' bytes.
+const PAGES_PART: u64 = 50;
+/// Free blocks: each size class keeps the pages that it has needed at its peak. A part, and the most bytes.
+const GAPS: (u64, u64) = (32, 8 << 20);
+/// What the logs keep until their next syncs, and the buffers of snapshots. A part, and the most bytes for each log.
+const LOG_BUFFERS: (u64, u64) = (16, 7 << 20);
+
+fn allowance_bytes(dataset_bytes: u64, logs: u16) -> u64 {
+    dataset_bytes / PAGES_PART
+        + (dataset_bytes / GAPS.0).min(GAPS.1)
+        + (dataset_bytes / LOG_BUFFERS.0).min(LOG_BUFFERS.1 * u64::from(logs))
+}
+
+impl Shard {
+    /// What `maxmemory` counts for keys of so many bytes.
+    #[inline]
+    pub(in crate::exec) fn footprint_bytes(&self, dataset_bytes: u64) -> u64 {
+        let logs = self.shards() * u16::from(self.durability.has_log());
+        dataset_bytes + allowance_bytes(dataset_bytes, logs)
+    }
+
+    /// What `used_memory` has beside the keys, and the part of that which `maxmemory` leaves out.
+    ///
+    /// The allowance includes what the process began with, once it is that large. So a small limit still holds keys.
+    pub(in crate::exec) fn overhead_bytes(
+        &self,
+        dataset_bytes: u64,
+        client_bytes: u64,
+    ) -> (u64, u64) {
+        let allowance_bytes = self.footprint_bytes(dataset_bytes) - dataset_bytes;
+        let bytes = allowance_bytes.max(self.env.config().process.startup_bytes) + client_bytes;
+        (bytes, bytes - allowance_bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_heap_pays_for_little_more_than_its_pages() {
+        let mib = |dataset: u64, logs| allowance_bytes(dataset << 20, logs) >> 20;
+        assert_eq!([mib(0, 2), mib(200, 0), mib(200, 2)], [0, 10, 22]);
+        assert_eq!([mib(10_000, 0), mib(10_000, 2)], [208, 222]);
+    }
+}

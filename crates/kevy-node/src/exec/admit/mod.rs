@@ -1,0 +1,10 @@
+//! Decides whether a request runs now, waits or is refused.
+
+pub(super) mod admission;
+pub(super) mod barrier;
+pub(super) mod eviction;
+pub(super) mod footprint;
+pub(super) mod parking;
+pub(super) mod pause;
+pub(super) mod prepare;
+pub(super) mod queue;

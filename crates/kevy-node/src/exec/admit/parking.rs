@@ -1,0 +1,90 @@
+//! Sessions that meet a store which a claim has closed *park*. Their shard then queues a shared claim on every store, in the order of
+//! their numbers as all claimants do, and runs them once it has all. So neither side starves.
+
+use crate::base::Slot;
+use crate::clients::{Asker, Session, State};
+use crate::exec::control::message::{Lock, Message};
+use crate::shard::Shard;
+use crate::store::{Access, Claim};
+use kevy_proto::ids::{ShardId, TransactionId};
+use kevy_proto::resp::RequestBuffer;
+
+/// The sessions of one shard that wait for any store to open.
+#[derive(Debug, Default)]
+pub(in crate::exec) struct Parking {
+    parked: Vec<Slot>,
+    /// The name of the shared claims that are being collected for them.
+    opening: Option<TransactionId>,
+}
+
+impl Parking {
+    pub(in crate::exec) fn awaits_opening(&self) -> bool {
+        self.opening.is_some()
+    }
+}
+
+impl Shard {
+    /// Asks a shard for a claim on its store; `Granted` answers.
+    pub(crate) fn ask_for_claim(
+        &mut self,
+        shard: ShardId,
+        transaction: TransactionId,
+        access: Access,
+    ) {
+        let lock = Lock {
+            transaction,
+            claim: Claim::Whole(access),
+            wait: true,
+            grows: false,
+            writes: false,
+            watcher: None,
+            asker: Asker::default(),
+            take: RequestBuffer::new(),
+        };
+        self.send(shard, Message::Lock(Box::new(lock)));
+    }
+
+    /// A shard holds a claim for this one. False if it is not for parked sessions.
+    pub(crate) fn take_grant(&mut self, from: ShardId, id: TransactionId) -> bool {
+        if self.exec.parking.opening != Some(id) {
+            return false;
+        }
+        if from.0 + 1 < self.shards() {
+            self.ask_for_claim(ShardId(from.0 + 1), id, Access::Shared);
+        } else {
+            self.exec.parking.opening = None;
+            self.serve_postponed();
+            self.resume_parked();
+            self.broadcast(|| Message::Release(id));
+        }
+        true
+    }
+
+    /// Lets a session wait until all stores are open. A proxy goes home instead.
+    pub(in crate::exec) fn park(&mut self, session: &mut Session) {
+        if session.is_proxy {
+            return;
+        }
+        session.state = State::Parked;
+        session.may_dispatch = false;
+        self.exec.parking.parked.push(session.slot);
+        if self.stores.has_joined() {
+            self.metrics.stats().lock_waits += 1;
+            self.await_opening();
+        }
+    }
+
+    pub(in crate::exec) fn await_opening(&mut self) {
+        if self.exec.parking.opening.is_none() {
+            let id = self.env.new_transaction_id();
+            self.exec.parking.opening = Some(id);
+            self.ask_for_claim(ShardId(0), id, Access::Shared);
+        }
+    }
+
+    pub(crate) fn resume_parked(&mut self) {
+        for slot in std::mem::take(&mut self.exec.parking.parked) {
+            self.unpark(slot);
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! Which requests a pause holds up, and how they go on.
+
+use crate::clients::{PauseMode, Session, State};
+use crate::exec::parse::command_table::{Found, Handler};
+use crate::shard::Shard;
+use kevy_engine::keyspace::ExpiryMode;
+use kevy_proto::command::Flags;
+use kevy_proto::resp::Args;
+use kevy_proto::time::Instant;
+
+impl Shard {
+    /// Begins a pause, or makes one that is on longer and stricter; never shorter or milder.
+    pub(crate) fn pause(&mut self, mode: PauseMode, until: Instant) {
+        self.clients.begin_pause(mode, until);
+        self.publish_state();
+    }
+
+    /// Ends the pause: what waited is executed.
+    pub(crate) fn unpause(&mut self) {
+        self.clients.end_pause();
+        self.review_paused();
+    }
+
+    /// Begins or ends the pause of writes before a shutdown.
+    pub(crate) fn pause_for_shutdown(&mut self, is_on: bool) {
+        if self.clients.set_shutdown_pause(is_on) {
+            self.review_paused();
+        }
+    }
+
+    /// Lets paused sessions try again.
+    fn review_paused(&mut self) {
+        self.publish_state();
+        for slot in self.clients.take_paused() {
+            if let Some(session) = self
+                .clients
+                .session_mut(slot)
+                .filter(|session| session.is_paused())
+            {
+                session.state = State::Open;
+                self.resume(slot);
+            }
+        }
+    }
+
+    /// Ends the pause if its time is over.
+    #[inline]
+    pub(crate) fn end_pause_if_due(&mut self) {
+        if self
+            .clients
+            .pause_deadline()
+            .is_some_and(|until| self.env.now().monotonic >= until)
+        {
+            self.unpause();
+        }
+    }
+
+    /// Lets this shard's store treat expired keys as [`Shard::expiry_mode`] says.
+    pub(in crate::exec) fn restore_expiry_mode(&mut self) {
+        let mode = self.expiry_mode();
+        self.own_store().keyspace.set_expiry_mode(mode);
+    }
+
+    /// What happens to keys whose time has come, when nothing special is going on.
+    pub(in crate::exec) fn expiry_mode(&self) -> ExpiryMode {
+        // What is being loaded is not yet the state of anybody: on a replica it never expires by itself, and a primary's replicas
+        // have to be told.
+        if self.durability.is_starting()
+            || self.clients.has_pause()
+            || self.writes_nothing()
+            || self.durability.log_fault(&self.env).is_some()
+        {
+            ExpiryMode::Hide
+        } else {
+            ExpiryMode::Remove
+        }
+    }
+
+    /// Lets the session wait if the pause holds up `found`, and returns true.
+    pub(in crate::exec) fn wait_for_pause(
+        &mut self,
+        session: &mut Session,
+        found: Found,
+        args: Args<'_>,
+    ) -> bool {
+        let Some(mode) = self.clients.pause_mode() else {
+            return false;
+        };
+        self.scripts.sync_libraries();
+        if mode == PauseMode::Write && !writes(self, session, found, args) {
+            return false;
+        }
+        self.clients.hold_for_pause(session);
+        true
+    }
+}
+
+/// Whether a request changes something, or is heard of elsewhere.
+fn writes(shard: &Shard, session: &Session, found: Found, args: Args<'_>) -> bool {
+    match found.handler {
+        Handler::Node(row) if row.name == "exec" => session.queue.as_ref().is_some_and(|queue| {
+            queue.iter().any(|queued| {
+                let flags = shard.commands.found(queued.index).handler.flags();
+                flags.contains(Flags::WRITE)
+                    || flags.contains(Flags::MAY_REPLICATE)
+                    || flags.contains(Flags::RUNS_SCRIPT)
+                        && shard.scripts.may_script_write(queued.request.args())
+            })
+        }),
+        Handler::Engine(row) if row.flags.contains(Flags::RUNS_SCRIPT) && !row.is_write() => {
+            shard.scripts.may_script_write(args)
+        }
+        handler @ (Handler::Engine(_) | Handler::Node(_)) => {
+            let flags = handler.flags();
+            flags.contains(Flags::WRITE) || flags.contains(Flags::MAY_REPLICATE)
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Queues or refuses the requests between `MULTI` and `EXEC`.
+
+use crate::clients::Session;
+use crate::exec::parse::command_table::Found;
+use crate::metrics::Failure;
+use crate::shard::Shard;
+use bytes::BytesMut;
+use kevy_proto::command::Flags;
+use kevy_proto::resp::{Args, Encoder, ErrorReply};
+
+/// The reply of an `EXEC` before which a command was refused.
+pub(crate) const EXEC_ABORTED: ErrorReply =
+    ErrorReply::text("EXECABORT Transaction discarded because of previous errors.");
+
+impl Shard {
+    /// Within `MULTI`, queues the command, or refuses it, and returns true. False: it is to be run now.
+    pub(in crate::exec) fn queue(
+        &mut self,
+        session: &mut Session,
+        found: Found,
+        args: Args<'_>,
+    ) -> bool {
+        if session.queue.is_none() || runs_at_once(self.commands.all()[found.index].full_name) {
+            return false;
+        }
+        session.client.last_command = self.commands.all()[found.index].full_name;
+        if found.handler.flags().contains(Flags::NO_MULTI) {
+            let error = ErrorReply::text("ERR Command not allowed inside a transaction");
+            self.refuse(session, Some(found.index), &error);
+        } else if self.is_out_of_memory() {
+            self.refuse(session, Some(found.index), &ErrorReply::OutOfMemory);
+        } else {
+            if let Some(queue) = &mut session.queue {
+                queue.push(found.index, args);
+            }
+            let mut reply = BytesMut::new();
+            Encoder::new(&mut reply, session.client.version).simple("QUEUED");
+            session.finish_reply(reply);
+        }
+        true
+    }
+
+    /// A request was not understood, or not allowed: replies with the error; a transaction that was begun will not run.
+    /// `index` is the command's number, if there is such a command.
+    pub(in crate::exec) fn refuse(
+        &mut self,
+        session: &mut Session,
+        index: Option<usize>,
+        error: &ErrorReply,
+    ) {
+        if let Some(index) = index {
+            self.metrics.stats().count_failure(index, Failure::Rejected);
+        }
+        let name = index.map(|index| self.commands.all()[index].full_name);
+        if name == Some("select") {
+            session.refuse_selection();
+        }
+        let is_exec = name == Some("exec");
+        if is_exec && session.queue.is_some() && error.code() == "BUSY" {
+            self.discard(session);
+            return self.reply_error(session, &aborted_because(&error.to_string()));
+        }
+        if *error == ErrorReply::WrongArity("exec".to_owned()) {
+            self.discard(session);
+            let text = error.to_string();
+            let error = aborted_because(text.strip_prefix("ERR ").unwrap_or(&text));
+            return self.reply_error(session, &error);
+        }
+        if let Some(queue) = &mut session.queue {
+            queue.taint();
+        }
+        self.reply_error(session, error);
+    }
+
+    /// Ends `MULTI` without running anything.
+    pub(in crate::exec) fn discard(&mut self, session: &mut Session) {
+        session.queue = None;
+        self.clients.unwatch_all(&self.env, session);
+    }
+}
+
+/// The error of an `EXEC` that is refused itself.
+pub(crate) fn aborted_because(reason: &str) -> ErrorReply {
+    ErrorReply::Other(format!("EXECABORT Transaction discarded because of: {reason}").into())
+}
+
+/// What rules the transaction itself is not queued.
+fn runs_at_once(full_name: &str) -> bool {
+    matches!(
+        full_name,
+        "exec" | "discard" | "multi" | "watch" | "quit" | "reset"
+    )
+}

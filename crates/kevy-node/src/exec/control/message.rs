@@ -1,0 +1,181 @@
+//! What shards of one process say to each other: pipelines that are dispatched, wake-ups, claims on whole stores, questions of
+//! the control plane, and the steps of loading, replication and scopes.
+
+use super::query::{Answer, Query};
+use crate::clients::{Asker, Invalidation, Publication};
+use crate::durability::Commit;
+use crate::exec::retired::{Offer, ScanOn, Served};
+use crate::metrics::SlowRequest;
+use crate::replication::{NodeMessage, ShardMessage};
+use crate::scopes::ScopeMessage;
+use bytes::Bytes;
+use kevy_engine::keyspace::Detached;
+use kevy_log::Survey;
+use kevy_proto::ids::{ConnectionId, ShardId, TransactionId};
+use kevy_proto::resp::RequestBuffer;
+use std::sync::Arc;
+
+pub use super::shared::Shared;
+pub use crate::exec::control::Control;
+pub use crate::exec::dispatch::Pipelines;
+#[doc(hidden)]
+pub use crate::exec::retired::{Batch, Held, Hopped, Obstacle, Part, Partial, Restored};
+pub use crate::store::lock_table::{Access, Claim};
+
+/// A message between two shards.
+#[derive(Debug)]
+#[allow(
+    clippy::manual_non_exhaustive,
+    reason = "the hidden variants are retired ones"
+)]
+pub enum Message {
+    /// From shard 0, before anything else: what the shards share.
+    Join(Arc<Shared>),
+    /// Run these pipelines; they come back as `Dispatched`.
+    Dispatch(Pipelines),
+    /// What came of them.
+    Dispatched(Pipelines),
+    /// Take a turn: there is mail, something to log, or a reply that need not wait any longer.
+    Wake,
+    /// Queue a claim on your store.
+    Lock(Box<Lock>),
+    /// The claim is held.
+    Granted(TransactionId, Lent),
+    /// End the claim.
+    Release(TransactionId),
+    /// What my log tells about transactions over several shards.
+    Surveyed(Box<Survey>),
+    /// I have made durable what was decided about earlier transactions, and can serve.
+    Opened,
+    /// I know that everybody can serve.
+    Ready,
+    /// Something about the shard itself, for the control plane.
+    Ask(TransactionId, Query),
+    /// The answer.
+    Told(TransactionId, Box<Answer>),
+    /// Let clients forget what they have cached.
+    Invalidate(Vec<Invalidation>),
+    /// A connection listens for changes of keys that begin with these prefixes.
+    Listen(ConnectionId, Vec<Bytes>),
+    /// A connection listens for changes no more.
+    StopListening(ConnectionId),
+    /// The sender has one monitor less.
+    MonitorLeft,
+    /// Something for the node, which lives on shard 0.
+    ToNode(Box<NodeMessage>),
+    /// Something that the node has the shards do.
+    FromNode(Box<ShardMessage>),
+    /// Something about scopes.
+    Scope(Box<ScopeMessage>),
+    /// Nobody waits for the answer to a question any more that replicas are to answer.
+    StopAsking(TransactionId),
+
+    /// How far is your stream? For this shard's snapshot, or publications, of this number; `SoFar` answers it.
+    HowFar(ShardId, u64),
+    /// So far.
+    SoFar(u64, u64),
+    /// Something about a shutdown or a failover.
+    Control(Box<Control>),
+    /// The process is to stop.
+    ShutDown,
+    /// The sender has no sessions left: it needs nobody any more.
+    Goodbye,
+
+    // No shard sends the rest. They are kept for programs written against release 0.1.0.
+    #[doc(hidden)]
+    Requests(Box<Batch>),
+    #[doc(hidden)]
+    Replies(Box<Batch>),
+    #[doc(hidden)]
+    WatchHit(TransactionId),
+    #[doc(hidden)]
+    Refused(TransactionId),
+    #[doc(hidden)]
+    Denied(TransactionId, Obstacle),
+    #[doc(hidden)]
+    Run(Box<Part>),
+    #[doc(hidden)]
+    Ran(TransactionId, Box<Partial>),
+    #[doc(hidden)]
+    RunHeld(Box<Held>),
+    #[doc(hidden)]
+    Lend(TransactionId, Asker, Box<RequestBuffer>),
+    #[doc(hidden)]
+    Lent(TransactionId, Lent),
+    #[doc(hidden)]
+    Restore(Box<Restored>),
+    #[doc(hidden)]
+    Commit(Commit),
+    #[doc(hidden)]
+    Settle(TransactionId),
+    #[doc(hidden)]
+    Durable(Vec<u64>),
+    #[doc(hidden)]
+    Unreplicated(Vec<u64>),
+    #[doc(hidden)]
+    Disconnect,
+    #[doc(hidden)]
+    AwaitSettled(u64, u64),
+    #[doc(hidden)]
+    AllSettled(u64),
+    #[doc(hidden)]
+    Offer(Box<Offer>),
+    #[doc(hidden)]
+    Served(Box<Served>),
+    #[doc(hidden)]
+    WokenServed(TransactionId),
+    #[doc(hidden)]
+    StopWaiting(TransactionId),
+    #[doc(hidden)]
+    ScanOn(Box<ScanOn>),
+    #[doc(hidden)]
+    Script(Bytes),
+    #[doc(hidden)]
+    ScriptNeedsAll(Bytes),
+    #[doc(hidden)]
+    Slow(Box<SlowRequest>),
+    #[doc(hidden)]
+    Unwatch(ConnectionId),
+    #[doc(hidden)]
+    Notify(Arc<[Publication]>),
+    #[doc(hidden)]
+    Monitor(Bytes),
+    #[doc(hidden)]
+    AskHowFar(u64),
+}
+
+/// A request for a claim on a store. Only `transaction` and `claim` are read.
+#[derive(Debug)]
+pub struct Lock {
+    /// The transaction.
+    pub transaction: TransactionId,
+    /// What is to be locked.
+    pub claim: Claim,
+    /// Whether to queue if they are not free.
+    pub wait: bool,
+    /// Whether the command may need more memory.
+    pub grows: bool,
+    /// Whether it may change something.
+    pub writes: bool,
+    /// The connection whose watches here are to be looked at once the locks are held.
+    pub watcher: Option<ConnectionId>,
+    /// Who asked.
+    pub asker: Asker,
+    /// Keys whose entries are to be taken along once the locks are held (empty: none), in the order of the answer.
+    pub take: RequestBuffer,
+}
+
+/// What comes with a grant. Always empty.
+#[derive(Debug, Default)]
+pub struct Lent {
+    /// For each key its entry, if there is one.
+    pub entries: Vec<Option<Detached>>,
+    /// Whether somebody there waits for changes of keys: then it must be told which were changed.
+    pub wants_changes: bool,
+    /// Whether blocked sessions wait for keys there.
+    pub has_waiters: bool,
+    /// Whether the owner logs effects.
+    pub wants_effects: bool,
+    /// The owner's epoch.
+    pub epoch: u64,
+}

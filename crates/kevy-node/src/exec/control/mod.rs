@@ -1,0 +1,94 @@
+//! Messages between shards about shutdowns, failovers, links and barriers. They are opaque, so new ones do not change a public enum.
+
+pub mod message;
+pub mod observation;
+pub(super) mod outbox;
+pub mod query;
+pub(super) mod questions;
+pub mod restart;
+pub(super) mod shared;
+pub(super) mod summary;
+
+use crate::replication::{RedisStep, Side};
+use crate::shard::Shard;
+use kevy_proto::ids::{ShardId, TransactionId};
+use message::Message;
+use std::time::Duration;
+
+/// A message that hosts only carry.
+#[derive(Debug)]
+pub struct Control(pub(crate) ControlMessage);
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ControlMessage {
+    /// Answered with `Told`.
+    Ask(TransactionId, ControlRequest),
+    /// Pause writes for this shutdown, and report.
+    PrepareShutdown(TransactionId),
+    /// Writes are paused; whether a connected replica lacks something.
+    ShutdownPrepared(TransactionId, bool),
+    /// End that pause.
+    ShutdownAborted,
+    /// Another member has become the primary in this one's place.
+    DisconnectClients,
+    /// Read your connections once more; `BarrierPassed` answers.
+    Barrier,
+    BarrierPassed,
+    /// Close the replication links to this side.
+    CutLinks(Side),
+    /// A step of a node that follows a Redis.
+    Redis(RedisStep),
+    /// Take this step; `Told` answers.
+    Keep(TransactionId, KeepPhase),
+}
+
+/// What a client asks of shard 0.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ControlRequest {
+    Shutdown,
+    AbortShutdown,
+    /// `FAILOVER` without a target, with its timeout.
+    FailOver(Duration),
+    SentinelFailover,
+    Keep(KeepRequest),
+}
+
+/// What shard 0 is to do with the data directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum KeepRequest {
+    /// Write the RDB file.
+    Save,
+    /// The same with writes paused, and then shut down; if that is forced, also after a failure.
+    Shutdown { is_forced: bool },
+    /// Switch the log on or off.
+    Log(bool),
+}
+
+/// What every shard does for that.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum KeepPhase {
+    /// Let writes wait.
+    Pause,
+    Resume,
+    BeginLog {
+        generation: u64,
+        run: u64,
+    },
+    EndLog,
+}
+
+impl Shard {
+    /// Tells every shard, this one included, to shut down.
+    pub(crate) fn shut_all_down(&mut self) {
+        self.broadcast(|| Message::ShutDown);
+    }
+
+    pub(crate) fn send_control(&mut self, to: ShardId, message: ControlMessage) {
+        self.send(to, Message::Control(Box::new(Control(message))));
+    }
+
+    /// Sends `message` to every shard, this one included.
+    pub(crate) fn broadcast_control(&mut self, message: ControlMessage) {
+        (0..self.shards()).for_each(|index| self.send_control(ShardId(index), message));
+    }
+}

@@ -1,0 +1,124 @@
+//! What the control plane asks shards about how they fare, and what they answer: slow log, latencies, and what `DEBUG` has them
+//! do.
+
+use crate::metrics::{Event, Histograms, Latencies, SlowRequest};
+use crate::shard::Shard;
+use kevy_engine::keyspace::Expiry;
+use kevy_proto::ids::ShardId;
+use kevy_proto::slot::slot_of;
+use std::time::Duration;
+
+/// A question about how a shard fares, or something that `DEBUG` has it do.
+#[derive(Clone, Debug)]
+pub enum Observation {
+    /// So many of the newest entries of the slow log.
+    SlowRequests(usize),
+    /// How many entries the slow log has.
+    SlowLogLength,
+    /// Forget the slow log.
+    ResetSlowLog,
+    /// Its latency events.
+    Latencies,
+    /// Forget the latency events of these names (none: all).
+    ResetLatencies(Vec<Vec<u8>>),
+    /// Its histograms of commands.
+    Histograms,
+    /// Serve nobody for a while.
+    Sleep(Duration),
+    /// Create those of the keys `<prefix>:0` to `<prefix>:<count - 1>` that it owns and has not.
+    Populate {
+        /// How many in the whole process.
+        count: u64,
+        /// What they begin with.
+        prefix: Vec<u8>,
+        /// How long their values are; `None`: as long as need be.
+        value_bytes: Option<usize>,
+    },
+}
+
+/// A shard's answer.
+#[derive(Debug)]
+pub enum Observed {
+    /// Entries of the slow log, newest first.
+    SlowRequests(Vec<SlowRequest>),
+    /// How many.
+    Count(usize),
+    /// Its latency events.
+    Latencies(Latencies),
+    /// Names of latency events that it forgot.
+    Forgotten(Vec<&'static str>),
+    /// Its histograms.
+    Histograms(Histograms),
+    /// It was done.
+    Done,
+}
+
+impl Shard {
+    /// Answers, or does what was asked.
+    pub(crate) fn observe(&mut self, observation: Observation) -> Observed {
+        match observation {
+            Observation::SlowRequests(count) => {
+                Observed::SlowRequests(self.metrics.slow_log().newest(count))
+            }
+            Observation::SlowLogLength => Observed::Count(self.metrics.slow_log().len()),
+            Observation::ResetSlowLog => {
+                self.metrics.slow_log().clear();
+                Observed::Done
+            }
+            Observation::Latencies => Observed::Latencies(self.metrics.latencies().clone()),
+            Observation::ResetLatencies(names) => {
+                let events = self.metrics.latencies().reset(&names);
+                Observed::Forgotten(events.into_iter().map(Event::name).collect())
+            }
+            Observation::Histograms => Observed::Histograms(self.metrics.histograms().clone()),
+            Observation::Sleep(duration) => {
+                if let Some(sleep) = self.env.config().process.sleep {
+                    sleep(duration);
+                }
+                Observed::Done
+            }
+            Observation::Populate {
+                count,
+                prefix,
+                value_bytes,
+            } => {
+                self.own_store();
+                self.populate((Some(self.env.id()), 0), count, &prefix, value_bytes);
+                Observed::Done
+            }
+        }
+    }
+
+    /// `DEBUG POPULATE` in a database, for one store or, with the permit, for all.
+    pub(in crate::exec) fn populate(
+        &mut self,
+        (only, database): (Option<ShardId>, u32),
+        count: u64,
+        prefix: &[u8],
+        value_bytes: Option<usize>,
+    ) {
+        for number in 0..count {
+            let key = [prefix, format!(":{number}").as_bytes()].concat();
+            let id = self.env.map().owner(slot_of(&key));
+            if only.is_some_and(|only| only != id) {
+                continue;
+            }
+            let (store, effects) = self.stores.with_effects(id);
+            let keyspace = store.database(database);
+            if keyspace.held(&key).is_some() {
+                continue;
+            }
+            let mut value = format!("value:{number}").into_bytes();
+            if let Some(length) = value_bytes {
+                value.resize(length, 0);
+            }
+            keyspace.set_string(&key, &value, Expiry::Never, self.env.now(), effects);
+            self.clients.announce_effects(
+                &self.env,
+                &mut self.stores,
+                id,
+                self.exec.asker.connection,
+            );
+        }
+    }
+}

@@ -1,0 +1,309 @@
+//! Commands that need an answer from every shard (`INFO`, `CONFIG SET`, `CLIENT LIST`). The session waits for the answers.
+//!
+//! A unit cannot wait. What concerns the stores is done at its place in an `EXEC` or a script; the other shards are asked when
+//! the `EXEC` is over, and a script is told what they last published.
+
+use super::message::Message;
+use super::observation::Observation;
+use super::query::{Answer, Finish, Query};
+use super::summary::StoreFigures;
+use crate::base::Slot;
+use crate::clients::{Session, State};
+use crate::exec::control::{ControlMessage, ControlRequest};
+use crate::shard::Shard;
+use bytes::BytesMut;
+use kevy_proto::ids::{ConnectionId, ShardId, TransactionId};
+use kevy_proto::resp::{Encoder, RespVersion};
+use std::collections::{BTreeMap, VecDeque};
+
+/// The replies that wait for answers, by the number of their current question. A session has at most one.
+pub(in crate::exec) type Questions = BTreeMap<u64, Pending>;
+
+/// One question, and its place in a reply.
+#[derive(Debug)]
+pub(in crate::exec) struct Asking {
+    /// The part of the reply between the previous question and this one.
+    before: BytesMut,
+    question: Question,
+    finish: Finish,
+    version: RespVersion,
+}
+
+#[derive(Debug)]
+enum Question {
+    Query(Query),
+    Control(ControlRequest),
+}
+
+/// A reply that waits for answers.
+#[derive(Debug)]
+pub(in crate::exec) struct Pending {
+    slot: Slot,
+    connection: ConnectionId,
+    reply_number: u64,
+    reply: BytesMut,
+    /// The first has been asked.
+    questions: VecDeque<Asking>,
+    answers: BTreeMap<ShardId, Answer>,
+    /// The part of the reply behind the last question.
+    rest: BytesMut,
+}
+
+impl Shard {
+    pub(crate) fn open_questions(&self) -> usize {
+        self.exec.questions.len()
+    }
+
+    /// Asks every shard `query`; `finish` makes the reply of the answers.
+    pub(in crate::exec) fn begin_asking(
+        &mut self,
+        session: &mut Session,
+        query: Query,
+        finish: Finish,
+    ) {
+        self.begin_question(session, Question::Query(query), finish);
+    }
+
+    /// Lets the session wait for shard 0. Its reply is the error, or else `success`.
+    pub(in crate::exec) fn request_control(
+        &mut self,
+        session: &mut Session,
+        request: ControlRequest,
+        success: &'static [u8],
+    ) {
+        let finish = Finish::new(move |_, _, answers, reply| {
+            match answers.into_iter().find_map(Answer::failure) {
+                Some(error) => reply.error(&error),
+                None => reply.raw(success),
+            }
+        });
+        self.begin_question(session, Question::Control(request), finish);
+    }
+
+    fn begin_question(&mut self, session: &mut Session, question: Question, finish: Finish) {
+        let asking = Asking {
+            before: BytesMut::new(),
+            question,
+            finish,
+            version: session.client.version,
+        };
+        let reply_number = session.begin_reply();
+        self.ask_in_turn(
+            session,
+            reply_number,
+            VecDeque::from([asking]),
+            BytesMut::new(),
+        );
+    }
+
+    /// Asks the questions one after the other.
+    pub(in crate::exec) fn ask_in_turn(
+        &mut self,
+        session: &mut Session,
+        reply_number: u64,
+        questions: VecDeque<Asking>,
+        rest: BytesMut,
+    ) {
+        session.state = State::Blocked;
+        self.ask_next(Pending {
+            slot: session.slot,
+            connection: session.id,
+            reply_number,
+            reply: BytesMut::new(),
+            questions,
+            answers: BTreeMap::new(),
+            rest,
+        });
+    }
+
+    fn ask_next(&mut self, pending: Pending) {
+        let Some(asking) = pending.questions.front() else {
+            return self.conclude(pending);
+        };
+        let id = self.env.new_transaction_id();
+        match &asking.question {
+            Question::Query(query) => {
+                self.broadcast(|| Message::Ask(id, query.clone()));
+            }
+            Question::Control(request) => self.broadcast_control(ControlMessage::Ask(id, *request)),
+        }
+        self.exec.questions.insert(id.sequence, pending);
+    }
+
+    /// A shard has answered.
+    pub(crate) fn told(&mut self, id: TransactionId, from: ShardId, answer: Answer) {
+        let Some(mut pending) = self.exec.questions.remove(&id.sequence) else {
+            return;
+        };
+        pending.answers.insert(from, answer);
+        if pending.answers.len() < usize::from(self.shards()) {
+            self.exec.questions.insert(id.sequence, pending);
+        } else if let Some(asking) = pending.questions.pop_front() {
+            let answers = std::mem::take(&mut pending.answers).into_values().collect();
+            pending.reply.unsplit(asking.before);
+            let mut reply = Encoder::new(&mut pending.reply, asking.version);
+            asking.finish.call(self, pending.slot, answers, &mut reply);
+            if let Some((request, finish)) = self.exec.follow_up.take() {
+                pending.questions.push_front(Asking {
+                    before: BytesMut::new(),
+                    question: Question::Control(request),
+                    finish,
+                    version: asking.version,
+                });
+            }
+            self.limit_pending(&mut pending);
+            self.ask_next(pending);
+        }
+    }
+
+    /// Drops a reply that has outgrown the output limit, or whose client is gone. Its other questions are still asked.
+    fn limit_pending(&mut self, pending: &mut Pending) {
+        let session = self
+            .clients
+            .session(pending.slot)
+            .filter(|session| session.id == pending.connection);
+        match session {
+            Some(session) if pending.reply.len() <= self.longest_reply(session) => return,
+            Some(_) => self.close_slow(pending.slot),
+            None => {}
+        }
+        pending.reply.clear();
+    }
+
+    fn conclude(&mut self, mut pending: Pending) {
+        if !self.clients.has_connection(pending.connection) {
+            return;
+        }
+        let Some(mut session) = self.clients.take_session(pending.slot) else {
+            return;
+        };
+        pending.reply.unsplit(pending.rest);
+        session
+            .replies
+            .complete(pending.reply_number, pending.reply);
+        self.settle_waiting(&mut session);
+        let held = session.end_reading();
+        if session.state == State::Blocked {
+            session.state = State::Open;
+        }
+        self.clients.put_session(session);
+        self.clients
+            .tell_held(&mut self.env, pending.connection, held);
+        self.resume(pending.slot);
+    }
+
+    /// A session leaves: shards that wait for replicas on its behalf need not.
+    pub(in crate::exec) fn stop_asking(&mut self, session: &Session) {
+        let mut questions = self.exec.questions.iter();
+        if let Some((&sequence, _)) =
+            questions.find(|(_, pending)| pending.connection == session.id)
+        {
+            let id = TransactionId {
+                coordinator: self.env.id(),
+                sequence,
+            };
+            self.broadcast(|| Message::StopAsking(id));
+        }
+    }
+
+    /// Appends the reply to a question within `EXEC`, or takes the reply so far and returns what is left to ask.
+    pub(in crate::exec) fn ask_within_exec(
+        &mut self,
+        session: &Session,
+        query: Query,
+        mut finish: Finish,
+        reply: &mut BytesMut,
+    ) -> Option<Asking> {
+        let version = session.client.version;
+        if let Some(answer) = self.answer_within_unit(&query) {
+            finish.call(
+                self,
+                session.slot,
+                vec![answer],
+                &mut Encoder::new(reply, version),
+            );
+            return None;
+        }
+        if let Query::Configure(settings) = &query {
+            self.configure((**settings).clone());
+            (0..self.shards()).for_each(|index| {
+                self.clients
+                    .configure_store(&self.env, &mut self.stores, ShardId(index));
+            });
+        } else if let Query::Summary { .. } = query {
+            let figures = self.figures_of_all_stores();
+            finish = Finish::new(move |shard, slot, mut answers, reply| {
+                overlay(&mut answers, &figures);
+                finish.call(shard, slot, answers, reply);
+            });
+        }
+        self.exec.reply_limit.spend(reply.len());
+        Some(Asking {
+            before: reply.split(),
+            question: Question::Query(query),
+            finish,
+            version,
+        })
+    }
+
+    /// The answers to a script's question; `None` if it would have to wait.
+    pub(in crate::exec) fn answer_script(&mut self, query: &Query) -> Option<Vec<Answer>> {
+        let Query::Summary { .. } = query else {
+            return self.answer_within_unit(query).map(|answer| vec![answer]);
+        };
+        let figures = self.figures_of_all_stores();
+        let summary_of = |id| {
+            let published = self
+                .shared
+                .summary(id)
+                .lock()
+                .clone()
+                .filter(|_| id != self.env.id());
+            Answer::Summary(Box::new(published.unwrap_or_else(|| self.counters())))
+        };
+        let mut answers: Vec<_> = (0..self.shards()).map(ShardId).map(summary_of).collect();
+        overlay(&mut answers, &figures);
+        if let Some(Answer::Summary(first)) = answers.first_mut() {
+            first.set_topics(|topic| self.clients.directory().names(topic));
+        }
+        Some(answers)
+    }
+
+    fn figures_of_all_stores(&mut self) -> Vec<StoreFigures> {
+        (0..self.shards())
+            .map(|index| StoreFigures::of(self.stores.get(ShardId(index)), self.env.now()))
+            .collect()
+    }
+
+    /// The answer for the whole process, if the holder of the permit can give it alone.
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "any other question needs the other shards"
+    )]
+    fn answer_within_unit(&mut self, query: &Query) -> Option<Answer> {
+        Some(match query {
+            Query::CountKeys(slot) => Answer::Count(
+                self.stores
+                    .get(self.env.map().owner(*slot))
+                    .database(0)
+                    .count_in_slot(*slot),
+            ),
+            Query::Keys(slot, limit) => {
+                self.keys_in_slot(self.env.map().owner(*slot), *slot, *limit)
+            }
+            Query::Observe(observation @ Observation::Sleep(_)) => {
+                Answer::Observed(Box::new(self.observe(observation.clone())))
+            }
+            _ => return None,
+        })
+    }
+}
+
+/// Replaces what the shards have told of their stores by what a unit has seen.
+fn overlay(answers: &mut [Answer], figures: &[StoreFigures]) {
+    for (answer, figures) in answers.iter_mut().zip(figures) {
+        if let Answer::Summary(summary) = answer {
+            figures.write_to(summary);
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! What the shards of one process share in memory. Shard 0 makes it and sends it to the others.
+//!
+//! Nobody waits for a latch or the permit while holding a lock in here that another shard may want.
+
+use super::restart::Restart;
+use super::summary::Summary;
+use crate::base::ShardConfig;
+use crate::clients::SharedClients;
+use crate::durability::SharedLogs;
+use crate::group::Group;
+use crate::metrics::SlowLog;
+use crate::replication::SharedStreams;
+use crate::scripting::SharedScripts;
+use crate::store::SharedStores;
+use crossbeam_utils::CachePadded;
+use kevy_config::shutdown_timeout;
+use kevy_proto::ids::ShardId;
+use parking_lot::Mutex;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
+
+/// What the shards of one process share. Hosts only carry it, in a message.
+#[derive(Debug)]
+pub struct Shared {
+    pub(crate) stores: Arc<SharedStores>,
+    pub(crate) slow_log: Arc<Mutex<SlowLog>>,
+    pub(crate) scripts: Arc<SharedScripts>,
+    pub(crate) clients: Arc<SharedClients>,
+    pub(crate) logs: Arc<SharedLogs>,
+    pub(crate) streams: Arc<SharedStreams>,
+    /// Set on a member of `[cluster] peers`.
+    pub(crate) group: Option<Group>,
+    /// `shutdown-timeout`, in seconds.
+    pub(crate) shutdown_timeout: AtomicU64,
+    /// Set if the shards stop in order to be started again.
+    pub(crate) restart: OnceLock<Restart>,
+    summaries: Box<[CachePadded<Mutex<Option<Summary>>>]>,
+}
+
+impl Shared {
+    /// The shared state of a process of so many shards.
+    pub(crate) fn new(config: &ShardConfig, shards: u16) -> Self {
+        Self {
+            stores: Arc::new(SharedStores::new(config, shards)),
+            slow_log: Arc::default(),
+            scripts: Arc::default(),
+            clients: Arc::new(SharedClients::new(shards)),
+            logs: Arc::new(SharedLogs::new(config, shards)),
+            streams: Arc::new(SharedStreams::new(shards)),
+            group: Group::new(&config.settings),
+            shutdown_timeout: AtomicU64::new(shutdown_timeout::DEFAULT_SECONDS),
+            restart: OnceLock::new(),
+            summaries: (0..shards).map(|_| CachePadded::default()).collect(),
+        }
+    }
+
+    /// A shard's counters as of the last replies that it sent, for scripts, which cannot wait for an answer.
+    pub(in crate::exec) fn summary(&self, shard: ShardId) -> &Mutex<Option<Summary>> {
+        &self.summaries[shard.index()]
+    }
+}

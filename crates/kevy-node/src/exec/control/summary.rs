@@ -1,0 +1,242 @@
+//! What one shard tells about itself, for `INFO`.
+
+use crate::clients::{Session, Topic};
+use crate::durability::{Log, SaveReport};
+use crate::election::ElectionState;
+use crate::metrics::{Histograms, Stats};
+use crate::replication::ReplicationReport;
+use crate::scripting::ScriptingReport;
+use crate::shard::Shard;
+use crate::store::Store;
+use bytes::Bytes;
+use kevy_proto::time::Now;
+
+/// What one shard tells about itself.
+#[derive(Clone, Debug)]
+pub struct Summary {
+    /// Its counters.
+    pub stats: Stats,
+    /// Counters of its keys.
+    pub keyspace: kevy_engine::keyspace::KeyspaceStats,
+    /// Sessions connected.
+    pub clients: usize,
+    /// Sessions that wait for a transaction.
+    pub blocked_clients: usize,
+    /// Largest input of a session, in bytes.
+    pub largest_input_bytes: usize,
+    /// Largest output of a session, in bytes.
+    pub largest_output_bytes: usize,
+    /// Keys.
+    pub keys: usize,
+    /// Keys with an expiry.
+    pub expires: usize,
+    /// Estimated bytes of its keys and values.
+    pub keyspace_bytes: usize,
+    /// Average time to live of the keys with an expiry, in milliseconds.
+    pub average_ttl_ms: i64,
+    /// Changes since the start.
+    pub changes: u64,
+    /// What is on disk, unless everything is in memory only.
+    pub persistence: Option<SaveReport>,
+    /// What it is to other nodes.
+    pub replication: ReplicationReport,
+    /// Whether its files are being loaded.
+    pub is_loading: bool,
+    /// Claims in the lock table.
+    pub claims: usize,
+    /// Requests that wait for answers of other shards.
+    pub transactions: usize,
+    /// Scripts and functions.
+    pub scripting: ScriptingReport,
+    /// Sessions that track what they read.
+    pub tracking_clients: usize,
+    /// Keys that somebody has cached.
+    pub tracked_keys: usize,
+    /// Those who have cached them, over all keys.
+    pub tracked_items: usize,
+    /// Prefixes of keys that somebody listens for, on whatever shard.
+    pub tracked_prefixes: usize,
+    /// Channels that sessions listen to; other shards may name the same.
+    pub channels: Vec<Bytes>,
+    /// Patterns that sessions listen to.
+    pub patterns: Vec<Bytes>,
+    /// Shard channels that sessions listen to.
+    pub shard_channels: Vec<Bytes>,
+    /// Most bytes that its keys and values took at once, as far as was looked.
+    pub peak_bytes: usize,
+    /// Bytes of what clients sent and have not read.
+    pub client_bytes: usize,
+    /// How long its commands took, if that was asked for.
+    pub histograms: Option<Histograms>,
+}
+
+impl Summary {
+    pub(crate) fn set_topics(&mut self, names: impl Fn(Topic) -> Vec<Bytes>) {
+        self.channels = names(Topic::Channel);
+        self.patterns = names(Topic::Pattern);
+        self.shard_channels = names(Topic::ShardChannel);
+    }
+}
+
+/// The part of a [`Summary`] that comes from the store.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct StoreFigures {
+    keyspace: kevy_engine::keyspace::KeyspaceStats,
+    keys: usize,
+    expires: usize,
+    bytes: usize,
+    average_ttl_ms: i64,
+    changes: u64,
+    tracked_keys: usize,
+    tracked_items: usize,
+    tracked_prefixes: usize,
+    blocking_keys: (usize, usize),
+    databases: Vec<kevy_engine::keyspace::DatabaseSize>,
+}
+
+impl StoreFigures {
+    pub(crate) fn of(store: &Store, now: Now) -> Self {
+        let hidden = store.keyspace.hidden_len();
+        Self {
+            keyspace: store.keyspace.stats(),
+            keys: store.keyspace.len() - hidden,
+            expires: store.keyspace.expires_len() - hidden,
+            bytes: store.keyspace.used_bytes(),
+            average_ttl_ms: store.keyspace.average_ttl_ms(now),
+            changes: store.changes(),
+            tracked_keys: store.tracking.keys(),
+            tracked_items: store.tracking.items(),
+            tracked_prefixes: store.tracking.prefixes(),
+            blocking_keys: store.waiters.key_counts(),
+            databases: store.keyspace.database_sizes(now),
+        }
+    }
+
+    pub(crate) fn write_to(&self, summary: &mut Summary) {
+        summary.keyspace = self.keyspace;
+        summary.keys = self.keys;
+        summary.expires = self.expires;
+        summary.keyspace_bytes = self.bytes;
+        summary.average_ttl_ms = self.average_ttl_ms;
+        summary.changes = self.changes;
+        summary.tracked_keys = self.tracked_keys;
+        summary.tracked_items = self.tracked_items;
+        summary.tracked_prefixes = self.tracked_prefixes;
+        summary.stats.blocking_keys = self.blocking_keys;
+        summary.stats.databases.clone_from(&self.databases);
+    }
+}
+
+impl Shard {
+    /// What this shard tells about itself.
+    pub fn summary(&self) -> Summary {
+        let mut summary = self.counters();
+        summary.set_topics(|topic| self.clients.subscriptions().names(topic).cloned().collect());
+        summary
+    }
+
+    /// Publishes the counters for `INFO` in scripts on other shards. Once a turn, before its replies leave.
+    pub(crate) fn publish_counters(&mut self) {
+        if self.shards() == 1 {
+            return;
+        }
+        if self.metrics.stats().take_stale() || self.clients.has_pause() {
+            self.latch_alone(self.env.id());
+            let summary = self.counters();
+            self.stores.release();
+            *self.shared.summary(self.env.id()).lock() = Some(summary);
+        } else if let Some(summary) = &mut *self.shared.summary(self.env.id()).lock() {
+            self.metrics.stats().publish_to(&mut summary.stats);
+            summary.clients = self.clients.connected();
+            summary.blocked_clients = self.clients.blocked_sessions();
+        }
+    }
+
+    /// As [`Shard::summary`], without the names of channels, which may be many.
+    pub(in crate::exec) fn counters(&self) -> Summary {
+        let sessions = || self.clients.sessions();
+        let figures = self
+            .stores
+            .inspect(self.env.id(), |store| {
+                StoreFigures::of(store, self.env.now())
+            })
+            .unwrap_or_default();
+        let mut stats = self.metrics.read_stats().clone();
+        stats.blocking_keys = figures.blocking_keys;
+        stats.databases = figures.databases;
+        Summary {
+            stats,
+            keyspace: figures.keyspace,
+            clients: self.clients.connected(),
+            blocked_clients: sessions()
+                .filter(|session| session.is_blocked() || session.is_paused())
+                .count(),
+            largest_input_bytes: sessions().map(Session::input_bytes).max().unwrap_or(0),
+            largest_output_bytes: sessions()
+                .map(|session| session.replies.len_bytes())
+                .max()
+                .unwrap_or(0),
+            keys: figures.keys,
+            expires: figures.expires,
+            keyspace_bytes: figures.bytes,
+            average_ttl_ms: figures.average_ttl_ms,
+            changes: figures.changes,
+            persistence: self.durability.persistence_report(&self.env, &self.stores),
+            replication: self.replication_report(),
+            is_loading: self.is_loading(),
+            claims: self.stores.claims(),
+            transactions: self.open_questions(),
+            scripting: self.scripts.scripting_report(),
+            tracking_clients: sessions()
+                .filter(|session| session.tracking.is_some())
+                .count(),
+            tracked_keys: figures.tracked_keys,
+            tracked_items: figures.tracked_items,
+            tracked_prefixes: figures.tracked_prefixes,
+            channels: Vec::new(),
+            patterns: Vec::new(),
+            shard_channels: Vec::new(),
+            peak_bytes: self.metrics.read_stats().peak_bytes.max(figures.bytes),
+            client_bytes: sessions()
+                .map(|session| session.request_bytes() + session.replies.len_bytes())
+                .sum(),
+            histograms: None,
+        }
+    }
+
+    /// What this shard knows of replication.
+    pub(in crate::exec) fn replication_report(&self) -> ReplicationReport {
+        let Some(replication) = &self.replication else {
+            return ReplicationReport::without_replication(
+                &self.env,
+                self.durability.startup_fault(&self.env).is_some(),
+            );
+        };
+        let elector = self.election.as_deref().and_then(ElectionState::elector);
+        let mut fields =
+            elector.map_or_else(Vec::new, |elector| elector.election_fields(&self.env));
+        fields.extend(
+            self.scopes
+                .iter()
+                .flat_map(|scoping| scoping.scope_fields(&self.env)),
+        );
+        replication.report(&self.env, fields)
+    }
+
+    /// Whether a snapshot is under way here, or about to be.
+    pub(in crate::exec) fn is_saving(&self) -> bool {
+        self.durability.log().is_some_and(Log::is_saving)
+            || self
+                .durability
+                .saving()
+                .status
+                .lock()
+                .running_since
+                .is_some()
+    }
+
+    /// Whether the shard's data is still being loaded.
+    pub fn is_loading(&self) -> bool {
+        self.durability.is_loading(&self.env)
+    }
+}

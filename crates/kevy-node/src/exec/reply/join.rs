@@ -1,0 +1,97 @@
+//! Makes one reply of the replies of several shards.
+
+use bytes::BytesMut;
+use kevy_proto::command::Join;
+use kevy_proto::resp::{Encoder, RespVersion};
+use kevy_proto::rng::Rng;
+
+/// What one store has replied.
+#[derive(Debug)]
+pub(in crate::exec) struct Part {
+    pub(in crate::exec) reply: BytesMut,
+    /// How many keys the store holds: the weight of its reply in a random choice.
+    pub(in crate::exec) keys: usize,
+}
+
+/// Appends to `out` what the replies of all stores amount to.
+pub(in crate::exec) fn join(
+    how: Join,
+    parts: &[Part],
+    rng: &mut Rng,
+    version: RespVersion,
+    out: &mut BytesMut,
+) {
+    let mut replies = parts.iter().map(|part| &part.reply[..]);
+    match how {
+        Join::Same => out.extend_from_slice(replies.next().unwrap_or_default()),
+        Join::Sum => Encoder::new(out, version).integer(replies.map(number).sum()),
+        Join::Concat | Join::ByPosition => concatenate(replies, version, out),
+        Join::Xor => Encoder::new(out, version).simple(&exclusive_or(replies)),
+        Join::Weighted => out.extend_from_slice(drawn(parts, rng).unwrap_or_default()),
+    }
+}
+
+/// The number that an encoded integer or the header of an encoded aggregate says.
+pub(in crate::exec) fn number(reply: &[u8]) -> i64 {
+    let line = reply
+        .split(|byte| *byte == b'\r')
+        .next()
+        .unwrap_or_default();
+    let digits = line
+        .get(1..)
+        .and_then(|digits| std::str::from_utf8(digits).ok());
+    digits
+        .and_then(|digits| digits.parse().ok())
+        .unwrap_or_default()
+}
+
+/// The exclusive or of the hexadecimal digits that encoded simple strings say.
+fn exclusive_or<'a>(replies: impl Iterator<Item = &'a [u8]>) -> String {
+    let mut sums: Vec<u32> = Vec::new();
+    for reply in replies {
+        let digits = reply
+            .iter()
+            .skip(1)
+            .map_while(|digit| char::from(*digit).to_digit(16));
+        for (place, digit) in digits.enumerate() {
+            match sums.get_mut(place) {
+                Some(sum) => *sum ^= digit,
+                None => sums.push(digit),
+            }
+        }
+    }
+    let digits = sums.into_iter().filter_map(|sum| char::from_digit(sum, 16));
+    digits.collect()
+}
+
+fn concatenate<'a>(
+    replies: impl Iterator<Item = &'a [u8]> + Clone,
+    version: RespVersion,
+    out: &mut BytesMut,
+) {
+    let total: i64 = replies.clone().map(number).sum();
+    Encoder::new(out, version).array(total.max(0) as usize);
+    replies.for_each(|reply| out.extend_from_slice(body(reply)));
+}
+
+/// An encoded aggregate without its header line.
+pub(in crate::exec) fn body(reply: &[u8]) -> &[u8] {
+    let header = reply
+        .iter()
+        .position(|byte| *byte == b'\n')
+        .map_or(reply.len(), |end| end + 1);
+    &reply[header..]
+}
+
+/// One part, drawn with the number of its shard's keys as its weight.
+fn drawn<'a>(parts: &'a [Part], rng: &mut Rng) -> Option<&'a [u8]> {
+    let total: u64 = parts.iter().map(|part| part.keys as u64).sum();
+    let mut ticket = rng.below(total);
+    for part in parts {
+        match ticket.checked_sub(part.keys as u64) {
+            Some(left) => ticket = left,
+            None => return Some(&part.reply),
+        }
+    }
+    parts.first().map(|part| &part.reply[..])
+}

@@ -1,0 +1,5 @@
+//! Puts replies together, and returns sessions from work.
+
+pub(super) mod join;
+pub(super) mod reply_limit;
+pub(super) mod sessions;

@@ -1,0 +1,65 @@
+//! The hard limit of `client_output_buffer_limit` while a reply is produced.
+//!
+//! As in Redis, the command, script or transaction runs to its end, the rest of its reply is dropped, and the client is closed.
+
+use crate::clients::{ReplyOrder, Session};
+use crate::shard::Shard;
+
+/// No reply is cut below this size, so the headers by which the replies of several stores are joined stay whole.
+const UNCUT_BYTES: usize = 64 * 1024;
+
+/// The limit on the reply of the unit at work.
+#[derive(Debug)]
+pub(crate) struct ReplyLimit {
+    pub(crate) bytes: usize,
+    /// A part of the reply was dropped.
+    pub(crate) is_exceeded: bool,
+}
+
+impl Default for ReplyLimit {
+    fn default() -> Self {
+        Self {
+            bytes: usize::MAX,
+            is_exceeded: false,
+        }
+    }
+}
+
+impl ReplyLimit {
+    /// Counts a part of the reply that has left its buffer.
+    pub(in crate::exec) fn spend(&mut self, bytes: usize) {
+        self.is_exceeded |= bytes > self.bytes;
+        self.bytes = self.bytes.saturating_sub(bytes);
+    }
+}
+
+impl Session {
+    /// Drops the output; the session is closed when it returns to its shard's table.
+    #[cold]
+    pub(in crate::exec) fn overflow(&mut self) {
+        self.has_overflowed = true;
+        self.replies = ReplyOrder::default();
+        self.drain();
+    }
+}
+
+impl Shard {
+    /// How long a reply to `session` may be.
+    #[inline]
+    pub(in crate::exec) fn longest_reply(&self, session: &Session) -> usize {
+        match session.hard_output_limit(&self.env) {
+            0 => usize::MAX,
+            bytes => bytes as usize,
+        }
+    }
+
+    /// The limit for the command at work. Replies to a script are not output.
+    #[inline]
+    pub(in crate::exec) fn command_reply_limit(&self) -> usize {
+        if self.scripts.is_running() {
+            usize::MAX
+        } else {
+            self.exec.reply_limit.bytes.max(UNCUT_BYTES)
+        }
+    }
+}

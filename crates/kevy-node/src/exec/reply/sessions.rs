@@ -1,0 +1,78 @@
+//! How sessions come back from work, and how they end.
+
+use crate::base::Slot;
+use crate::clients::{ReplyOrder, Session, State};
+use crate::shard::Shard;
+
+impl Shard {
+    pub(in crate::exec) fn close_if_overflowing(&mut self, slot: Slot) {
+        if self.clients.is_overflowing(&self.env, slot) {
+            self.close_slow(slot);
+        }
+    }
+
+    pub(crate) fn close_slow(&mut self, slot: Slot) {
+        if let Some(session) = self.clients.session(slot) {
+            let held = session.replies.len_bytes();
+            tracing::warn!(client = %session.id, held, "closing a client: its replies exceed client_output_buffer_limit");
+            self.metrics.stats().output_buffer_limit_disconnections += 1;
+            self.close(slot);
+        }
+    }
+
+    /// Puts a session back and notices what has become of it.
+    pub(crate) fn return_session(&mut self, mut session: Box<Session>) {
+        let slot = session.slot;
+        if session.is_input_closed || session.state == State::Draining {
+            self.cancel_forwarded_wait(&mut session);
+        }
+        if session.is_input_closed {
+            // As in Redis, a client that has closed its side does not wait for keys or replicas.
+            if session.state == State::Open || self.clients.abandon_waiting(&mut session) {
+                session.drain();
+            }
+            self.stop_asking(&session);
+        }
+        if session.state == State::Draining {
+            self.clients.unsubscribe_all(&self.env, &mut session);
+        }
+        if session.is_output_closed {
+            self.discard_output(&mut session);
+        }
+        let announce = !session.replies.output().is_empty() || session.is_drained();
+        self.clients.put_session(session);
+        if announce {
+            self.clients.announce_output(&mut self.env, slot);
+        }
+        self.close_if_overflowing(slot);
+    }
+
+    /// A session runs nothing more, and is closed once it has the replies to what has run.
+    pub(crate) fn end_session(&mut self, slot: Slot) {
+        if let Some(mut session) = self.clients.take_session(slot) {
+            self.clients.abandon_waiting(&mut session);
+            session.drain();
+            self.return_session(session);
+        }
+    }
+
+    /// Drops what is known of a session's output.
+    pub(in crate::exec) fn discard_output(&mut self, session: &mut Session) {
+        session.replies = ReplyOrder::default();
+        session.awaits_writable = false;
+        self.durability.forget_output(session.slot);
+    }
+
+    /// Forgets a session and lets the host close its connection.
+    pub(crate) fn close(&mut self, slot: Slot) {
+        if let Some(mut session) = self.clients.take_session(slot) {
+            self.clients
+                .remove_session(&self.env, &mut self.metrics, &mut session);
+            self.durability.forget_output(slot);
+            self.stop_asking(&session);
+            self.cancel_forwarded_wait(&mut session);
+            self.close_links_of(session.id);
+            self.env.sockets().close(slot);
+        }
+    }
+}

@@ -1,0 +1,416 @@
+//! `[cluster] forward`: which requests go to another member, and how their replies come back.
+//!
+//! A session has requests under way at one member at most. Any other request waits for their replies, which keeps the order.
+
+use crate::base::Mutation;
+use crate::clients::{Hop, Queue, Session, State, WrittenAt};
+use crate::exec::admit::prepare::Next;
+use crate::exec::admit::queue::aborted_because;
+use crate::exec::parse::command_table::{Found, Handler};
+use crate::scopes::{Forwarding, Link, Scoping};
+use crate::scripting::digest_of;
+use crate::shard::Shard;
+use bytes::{Bytes, BytesMut};
+use kevy_engine::number::parse_i64;
+use kevy_engine::{Command, may_block};
+use kevy_proto::command::Flags;
+use kevy_proto::ids::ConnectionId;
+use kevy_proto::resp::{Args, Encoder, ErrorReply};
+
+/// How many requests of a session may be under way, and how many bytes of them unsent. Beyond either it waits.
+const FORWARDED_REQUESTS: usize = 1024;
+const FORWARDED_BYTES: usize = 1024 * 1024;
+
+const WAIT_IS_SPLIT: ErrorReply = ErrorReply::text(
+    "CROSSSCOPE this connection's last writes went to different members, or over a lost connection: write again, and send WAIT after the writes to each scope",
+);
+
+const READ_IS_SPLIT: ErrorReply = ErrorReply::text(
+    "CROSSSCOPE Keys in request are written by different members: split the command, or send READONLY to read this member's copies",
+);
+const TRANSACTION_IS_SPLIT: &str = "CROSSSCOPE its keys and watched keys are written by different members, or it also has a command without keys that would act on another member";
+
+/// Whether the session wants a read answered here. Only such reads are tracked.
+fn reads_own_copy(session: &Session, kind: Kind) -> bool {
+    matches!(kind, Kind::Read | Kind::BlockingRead)
+        && (session.client.readonly || session.tracking.is_some())
+        && session.forwarded.watch.is_none()
+}
+
+/// The commands without keys that may be part of a forwarded transaction: they neither change a link's session nor concern the member.
+fn is_stateless(session: &Session, name: &str, args: Args<'_>) -> bool {
+    if name == "select" {
+        return parse_i64(args.at(1)) == Some(session.selection.database.into());
+    }
+    matches!(
+        name,
+        "publish" | "spublish" | "ping" | "echo" | "time" | "unwatch"
+    )
+}
+
+pub(in crate::exec) fn may_write(command: &Command) -> bool {
+    command.is_write()
+        || (command.flags.contains(Flags::RUNS_SCRIPT) && !command.name.ends_with("_ro"))
+}
+
+pub(in crate::exec) fn push_keys<'a>(command: &Command, args: Args<'a>, keys: &mut Vec<&'a [u8]>) {
+    let mut positions = Vec::new();
+    command.keys.positions(args, &mut positions);
+    keys.extend(positions.into_iter().map(|at| args.at(at)));
+}
+
+/// What a request means for forwarding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Read,
+    Write,
+    Watch,
+    /// It may wait for long.
+    BlockingRead,
+    BlockingWrite,
+    Wait,
+    Other,
+}
+
+impl Kind {
+    fn blocks(self) -> bool {
+        matches!(self, Self::BlockingRead | Self::BlockingWrite | Self::Wait)
+    }
+
+    fn writes(self) -> bool {
+        matches!(self, Self::Write | Self::BlockingWrite)
+    }
+}
+
+impl Shard {
+    pub(crate) fn forwarding(&self) -> Option<&Forwarding> {
+        self.scopes.as_deref().map(Scoping::forwarding)
+    }
+
+    /// A proxy stands in only for a session that does not forward.
+    #[inline]
+    pub(in crate::exec) fn may_forward(&self, session: &Session) -> bool {
+        self.env.settings().cluster.forward
+            && !session.forwarded.is_off
+            && !session.is_proxy
+            && !session.is_sentinel
+    }
+
+    fn is_alive(&self, hop: Hop) -> bool {
+        self.forwarding().is_some_and(|of| of.is_alive(hop.link))
+    }
+
+    /// Whether keys that the session watches at another member may have changed unnoticed.
+    fn is_watch_lost(&self, session: &Session) -> bool {
+        session.forwarded.watch.is_some_and(|hop| {
+            let writer = self.reachable_writer(&[&session.forwarded.watched_key]);
+            !self.is_alive(hop) || writer != Some(hop.member)
+        })
+    }
+
+    fn kind_of(&self, session: &Session, found: Found, args: Args<'_>) -> Kind {
+        match (found.handler, &session.queue) {
+            (Handler::Engine(command), None) => {
+                match (may_block(command, args), may_write(command)) {
+                    (false, false) => Kind::Read,
+                    (false, true) => Kind::Write,
+                    (true, false) => Kind::BlockingRead,
+                    (true, true) => Kind::BlockingWrite,
+                }
+            }
+            (Handler::Node(row), None) if row.name == "watch" => Kind::Watch,
+            (Handler::Node(row), None) if matches!(row.name, "wait" | "waitaof") => Kind::Wait,
+            (Handler::Node(row), Some(queue)) if row.name == "exec" && !queue.is_tainted() => {
+                let mut handlers = queue.iter().map(|of| self.commands.found(of.index).handler);
+                let writes =
+                    handlers.any(|of| matches!(of, Handler::Engine(row) if may_write(row)));
+                if writes { Kind::Write } else { Kind::Read }
+            }
+            (Handler::Engine(_) | Handler::Node(_), _) => Kind::Other,
+        }
+    }
+
+    /// Whether a request is forwarded, or has to wait for those that were; none if it runs here now.
+    #[inline(never)]
+    pub(in crate::exec) fn prepare_forwarding(
+        &mut self,
+        session: &mut Session,
+        found: Found,
+        args: Args<'_>,
+    ) -> Option<Next> {
+        // A proxy would not know what the session has forwarded.
+        session.may_dispatch = false;
+        let kind = self.kind_of(session, found, args);
+        if kind == Kind::Read && self.env.is_mutant(Mutation::OvertakingRead) {
+            return None;
+        }
+        let member = self.destination(session, kind, found, args);
+        if let Some((hop, count)) = session.forwarded.pending {
+            let forwarding = self.forwarding()?;
+            let is_same = member.and_then(|of| forwarding.find(session.id, of)) == Some(hop.link);
+            let has_room =
+                count < FORWARDED_REQUESTS && forwarding.unsent_bytes(hop.link) < FORWARDED_BYTES;
+            // A blocking request is alone, so that it can be cancelled by closing the link.
+            if !is_same || !has_room || kind.blocks() || session.forwarded.is_blocking {
+                session.state = State::Parked;
+                return Some(Next::Wait);
+            }
+        }
+        if member.is_none() && kind.writes() {
+            session.forwarded.note_write(WrittenAt::Here);
+        }
+        member.map(Next::Forward)
+    }
+
+    /// The member to which a request goes, unless it is this one's to answer.
+    fn destination(
+        &self,
+        session: &Session,
+        kind: Kind,
+        found: Found,
+        args: Args<'_>,
+    ) -> Option<usize> {
+        let (watch, mut keys) = (session.forwarded.watch, Vec::new());
+        match (kind, found.handler, &session.queue) {
+            (Kind::Other, ..) => return None,
+            (Kind::Wait, ..) => {
+                let WrittenAt::There(hop) = session.forwarded.written() else {
+                    return None;
+                };
+                return self.is_alive(hop).then_some(hop.member);
+            }
+            _ if reads_own_copy(session, kind) => return None,
+            (_, Handler::Engine(command), _) => push_keys(command, args, &mut keys),
+            (_, Handler::Node(_), Some(queue)) => return self.destination_of_exec(session, queue),
+            (_, Handler::Node(_), None) => keys.extend(args.skip(1).iter()),
+        }
+        let member = self.reachable_writer(&keys)?;
+        let is_split = kind == Kind::Watch && watch.is_some_and(|hop| hop.member != member);
+        (!is_split).then_some(member)
+    }
+
+    /// A transaction goes where all of its keys are written, the watched ones included.
+    fn destination_of_exec(&self, session: &Session, queue: &Queue) -> Option<usize> {
+        let watch = session.forwarded.watch;
+        if let Some(hop) = watch.filter(|_| self.is_watch_lost(session)) {
+            return Some(hop.member);
+        }
+        let (keys, is_tied_here) = self.keys_of_queue(session, queue);
+        let watched_at = watch.map(|hop| hop.member);
+        let member = if keys.is_empty() {
+            watched_at
+        } else {
+            self.reachable_writer(&keys)
+        };
+        member.filter(|member| !is_tied_here && watched_at.is_none_or(|of| of == *member))
+    }
+
+    /// The keys of a transaction, and whether it has something that must happen on this member, such as `FLUSHALL`.
+    fn keys_of_queue<'a>(&self, session: &Session, queue: &'a Queue) -> (Vec<&'a [u8]>, bool) {
+        let (mut keys, mut is_tied_here) = (Vec::new(), !session.watched.is_empty());
+        for queued in queue.iter() {
+            let before = keys.len();
+            if let Handler::Engine(command) = self.commands.found(queued.index).handler {
+                push_keys(command, queued.request.args(), &mut keys);
+            }
+            is_tied_here |= keys.len() == before
+                && !is_stateless(
+                    session,
+                    self.commands.all()[queued.index].full_name,
+                    queued.request.args(),
+                );
+        }
+        (keys, is_tied_here)
+    }
+
+    /// Whether another member writes some of `keys`, and the request cannot go there whole.
+    fn is_split(&self, keys: &[&[u8]], is_tied_here: bool) -> bool {
+        self.scopes.as_ref().is_some_and(|scoping| {
+            let is_foreign = |key: &&[u8]| scoping.foreign_writer(&[key]).is_some();
+            keys.iter().any(is_foreign) && (is_tied_here || scoping.foreign_writer(keys).is_none())
+        })
+    }
+
+    /// The other member that writes all of `keys`, if it is up and has a client port.
+    fn reachable_writer(&self, keys: &[&[u8]]) -> Option<usize> {
+        let writer = self.scopes.as_ref()?.foreign_writer(keys)?;
+        let view = self.shared.group.as_ref()?.view();
+        let member = &view.members()[writer];
+        (member.is_up && !member.is_embedded).then_some(writer)
+    }
+
+    /// Why a request that was not forwarded cannot run here either. A copy here may lack what the client has just written.
+    pub(in crate::exec) fn refusal_after_forwarding(
+        &mut self,
+        session: &mut Session,
+        found: Found,
+        args: Args<'_>,
+    ) -> Option<ErrorReply> {
+        let kind = self.kind_of(session, found, args);
+        match (kind, found.handler, &session.queue) {
+            (Kind::Wait, ..) => {
+                session.forwarded.note_wait();
+                let is_here = matches!(
+                    session.forwarded.written(),
+                    WrittenAt::Nowhere | WrittenAt::Here
+                );
+                (!is_here).then_some(WAIT_IS_SPLIT)
+            }
+            (Kind::Watch | Kind::Other, ..) => None,
+            _ if reads_own_copy(session, kind) => None,
+            // The scopes refuse a write themselves, and name the writers.
+            (_, Handler::Engine(command), _) if !command.is_write() => {
+                let mut keys = Vec::new();
+                push_keys(command, args, &mut keys);
+                self.is_split(&keys, false).then_some(READ_IS_SPLIT)
+            }
+            (_, Handler::Node(_), Some(queue)) => {
+                let (keys, is_tied_here) = self.keys_of_queue(session, queue);
+                let is_split =
+                    session.forwarded.watch.is_some() || self.is_split(&keys, is_tied_here);
+                is_split.then(|| {
+                    self.discard(session);
+                    aborted_because(TRANSACTION_IS_SPLIT)
+                })
+            }
+            (_, Handler::Engine(_) | Handler::Node(_), _) => None,
+        }
+    }
+
+    /// Sends a request to `member`, and keeps the place of its reply.
+    pub(in crate::exec) fn forward(
+        &mut self,
+        session: &mut Session,
+        member: usize,
+        found: Found,
+        args: Args<'_>,
+    ) {
+        self.metrics.stats().count_call(found.index);
+        session.client.last_command = self.commands.all()[found.index].full_name;
+        let (kind, watch) = (self.kind_of(session, found, args), session.forwarded.watch);
+        let is_watch_lost = self.is_watch_lost(session);
+        let queue = session.queue.take();
+        if queue.is_some() {
+            self.clients.unwatch_all(&self.env, session);
+            if is_watch_lost {
+                let mut reply = BytesMut::new();
+                Encoder::new(&mut reply, session.client.version).null_array();
+                return session.finish_reply(reply);
+            }
+        }
+        let queued = || {
+            queue
+                .iter()
+                .flat_map(|queue| queue.iter())
+                .map(|of| of.request.args())
+        };
+        let scripts: Vec<_> = queued()
+            .chain([args])
+            .filter_map(|of| self.script_of(of))
+            .collect();
+        let (number, version) = (session.begin_reply(), session.client.version);
+        let database = session.selection.database;
+        let write = |link: &mut Link| {
+            link.use_version(version);
+            link.use_database(database);
+            for (digest, source) in &scripts {
+                // A script that fails for want of it would leave half of a transaction.
+                link.load_script(*digest, source, queue.is_some());
+            }
+            if queue.is_some() || kind == Kind::Watch {
+                link.settle_watches(watch.is_some(), kind == Kind::Watch);
+            }
+            if queue.is_some() {
+                link.send(&[b"MULTI"], None);
+            }
+            for request in queued() {
+                link.send(&request.iter().collect::<Vec<_>>(), None);
+            }
+            link.send(&args.iter().collect::<Vec<_>>(), Some(number));
+        };
+        let (Some(router), Some(scoping)) = (self.env.router().cloned(), &mut self.scopes) else {
+            unreachable!("only a member with scopes finds a destination");
+        };
+        let address = || router.address(&router.membership().members()[member].id);
+        let link =
+            scoping
+                .forwarding_mut()
+                .send(&mut self.env, (session.id, member), address, write);
+        note_forwarded(session, kind, args, Hop { member, link });
+    }
+
+    /// The script that an `EVALSHA` names, if it is known here.
+    fn script_of(&self, args: Args<'_>) -> Option<([u8; 40], Bytes)> {
+        let is_named = |name: &str| args.at(0).eq_ignore_ascii_case(name.as_bytes());
+        let digest = args
+            .get(1)
+            .filter(|_| is_named("evalsha") || is_named("evalsha_ro"));
+        let digest = digest_of(digest?)?;
+        Some((digest, self.scripts.script_source(&digest)?))
+    }
+
+    /// Hands the next reply of another member to its session; false if there is none.
+    pub(in crate::exec) fn relay_reply(&mut self) -> bool {
+        let reply = self
+            .scopes
+            .as_mut()
+            .and_then(|of| of.forwarding_mut().poll_reply());
+        let Some((client, number, reply)) = reply else {
+            return false;
+        };
+        if let Some(session) = self.clients.session_of(client) {
+            session.replies.complete(number, reply);
+            if session.forwarded.note_reply() && session.state == State::Parked {
+                session.state = State::Open;
+            }
+            let slot = session.slot;
+            self.resume(slot);
+        }
+        true
+    }
+
+    /// A session waits no more: its blocking request must not take an element that nobody will get.
+    pub(in crate::exec) fn cancel_forwarded_wait(&mut self, session: &mut Session) {
+        if let (Some((hop, _)), Some(scoping)) = (session.forwarded.pending, &mut self.scopes)
+            && session.forwarded.is_blocking
+        {
+            scoping
+                .forwarding_mut()
+                .abandon(&mut self.env, hop.link, "the client has left");
+            session.drain();
+        }
+    }
+
+    pub(in crate::exec) fn close_links_of(&mut self, client: ConnectionId) {
+        if let Some(scoping) = &mut self.scopes {
+            scoping
+                .forwarding_mut()
+                .forget_client(&mut self.env, client);
+        }
+    }
+
+    /// Fails what waits for members that are down. Part of the cron.
+    pub(crate) fn abandon_silent_writers(&mut self) {
+        if let (Some(scoping), Some(group)) = (&mut self.scopes, &self.shared.group) {
+            let view = group.view();
+            scoping
+                .forwarding_mut()
+                .abandon_silent(&mut self.env, |member| view.members()[member].is_up);
+        }
+    }
+}
+
+fn note_forwarded(session: &mut Session, kind: Kind, args: Args<'_>, hop: Hop) {
+    let forwarded = &mut session.forwarded;
+    let count = forwarded.pending.map_or(0, |(_, count)| count);
+    (forwarded.pending, forwarded.is_blocking) = (Some((hop, count + 1)), kind.blocks());
+    match kind {
+        Kind::Write | Kind::BlockingWrite => forwarded.note_write(WrittenAt::There(hop)),
+        Kind::Wait => forwarded.note_wait(),
+        // A watch over a link that was lost stays, so that the transaction fails.
+        Kind::Watch if forwarded.watch.is_none() => {
+            (forwarded.watch, forwarded.watched_key) = (Some(hop), args.at(1).to_vec());
+        }
+        Kind::Watch | Kind::Read | Kind::BlockingRead | Kind::Other => {}
+    }
+}

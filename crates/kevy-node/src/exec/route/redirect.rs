@@ -1,0 +1,117 @@
+//! Where a client of a shard's port is sent: to the shard that owns the key, on the member that writes.
+
+use super::forward::{may_write, push_keys};
+use crate::base::Door;
+use crate::clients::Session;
+use crate::exec::parse::command_table::{Found, Handler};
+use crate::exec::run::keys::Call;
+use crate::group::GroupView;
+use crate::shard::Shard;
+use bytes::BytesMut;
+use kevy_proto::ids::ShardId;
+use kevy_proto::resp::{Args, ErrorReply};
+use kevy_proto::slot::slot_of;
+use std::sync::Arc;
+
+const CLUSTER_DOWN: ErrorReply = ErrorReply::text("CLUSTERDOWN The cluster is down");
+
+impl Shard {
+    /// The members, if one of them is elected to write all keys. Each member with scopes is a cluster of its own.
+    pub(in crate::exec) fn electing_group(&self) -> Option<Arc<GroupView>> {
+        let group = self.shared.group.as_ref().filter(|_| self.env.elects());
+        group.map(crate::group::Group::view)
+    }
+
+    /// `-MOVED` to the port of the shard that owns `key`.
+    pub(in crate::exec) fn moved(&self, session: &Session, key: &[u8]) -> ErrorReply {
+        self.moved_within(self.electing_group().as_deref(), session, key)
+    }
+
+    fn moved_within(&self, view: Option<&GroupView>, session: &Session, key: &[u8]) -> ErrorReply {
+        let slot = slot_of(key);
+        let owner = self.env.map().owner(slot);
+        let (host, port) = match view {
+            Some(view) => {
+                let member = view.primary().unwrap_or(view.own());
+                (member.host.clone(), member.shard_port(owner))
+            }
+            None => self.own_endpoint(owner, session),
+        };
+        let address = format!("{host}:{port}");
+        ErrorReply::Moved { slot, address }
+    }
+
+    /// Host and port at which clients reach `shard` of this process: as announced, else where this client came in.
+    pub(in crate::exec) fn own_endpoint(&self, shard: ShardId, session: &Session) -> (String, u16) {
+        let seen = || {
+            let ip = session.peer.local_ip;
+            ip.map_or_else(|| "127.0.0.1".to_owned(), |ip| ip.to_string())
+        };
+        let settings = self.env.settings();
+        let host = settings.cluster.announce_host.clone().unwrap_or_else(seen);
+        (host, settings.announce_port_base() + 1 + shard.0)
+    }
+
+    /// On a follower's shard port: the reply that sends a command to the primary, if it belongs there.
+    pub(in crate::exec) fn redirection_to_primary(
+        &self,
+        session: &Session,
+        found: Found,
+        args: Args<'_>,
+    ) -> Option<ErrorReply> {
+        if !self.is_follower_port(session) {
+            return None;
+        }
+        self.redirect_key(
+            session,
+            key_for_primary(found.handler, args, session.client.readonly)?,
+        )
+    }
+
+    /// Runs a script of a `READONLY` connection. On a follower, one that turns out to write is sent to the primary.
+    pub(in crate::exec) fn run_script_or_redirect(
+        &mut self,
+        session: &mut Session,
+        call: Call<'_>,
+    ) {
+        let mut reply = BytesMut::new();
+        self.run_planned(call, &mut reply);
+        let is_refused = self.is_follower_port(session) && reply.starts_with(b"-READONLY ");
+        let key = key_for_primary(Handler::Engine(call.command), call.args, false);
+        match key
+            .filter(|_| is_refused)
+            .and_then(|key| self.redirect_key(session, key))
+        {
+            Some(error) => self.reply_error(session, &error),
+            None => session.finish_reply(reply),
+        }
+    }
+
+    fn is_follower_port(&self, session: &Session) -> bool {
+        matches!(session.peer.door, Door::Shard(_)) && self.is_replica()
+    }
+
+    fn redirect_key(&self, session: &Session, key: &[u8]) -> Option<ErrorReply> {
+        let view = self.electing_group()?;
+        let primary = view.primary().filter(|of| of.id != view.own().id);
+        Some(primary.map_or(CLUSTER_DOWN, |_| {
+            self.moved_within(Some(&view), session, key)
+        }))
+    }
+}
+
+/// The key by which a command is routed, unless a follower may run it.
+fn key_for_primary(handler: Handler, args: Args<'_>, is_read_only: bool) -> Option<&[u8]> {
+    match handler {
+        // Only the primary reaches the subscribers of all members.
+        Handler::Node(row) if matches!(row.name, "publish" | "spublish") => args.get(1),
+        Handler::Node(_) => None,
+        Handler::Engine(row) => {
+            let mut keys = Vec::new();
+            if row.is_write() || (may_write(row) && !is_read_only) {
+                push_keys(row, args, &mut keys);
+            }
+            keys.first().copied()
+        }
+    }
+}

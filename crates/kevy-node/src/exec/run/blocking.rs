@@ -1,0 +1,177 @@
+//! Commands that wait for keys (decision 0006).
+//!
+//! A command that finds nothing queues itself in the stores of its keys, under the same latches. The unit that changes such a
+//! key runs the waiting commands again before it releases its latches, and mails their replies.
+
+use super::keys::Call;
+use crate::clients::{Asker, Mail, Selection, Session};
+use crate::shard::Shard;
+use crate::store::{BlockedRequest, Dependencies, KeyRef};
+use bytes::BytesMut;
+use kevy_engine::Wait;
+use kevy_proto::ids::ShardId;
+use kevy_proto::resp::{Encoder, ErrorReply, RequestBuffer};
+use parking_lot::Mutex;
+use std::sync::Arc;
+
+/// How many keys one connection may wait for at once.
+pub const AWAITED_KEYS_PER_CONNECTION: usize = 65_536;
+
+impl Shard {
+    /// Runs a planned command that may have to wait.
+    pub(in crate::exec) fn run_or_block(&mut self, session: &mut Session, call: Call<'_>) {
+        if call.args.len() > AWAITED_KEYS_PER_CONNECTION {
+            return self.reply_error(session, &ErrorReply::text("ERR too many keys to wait for"));
+        }
+        let mut reply = BytesMut::new();
+        let Some(wait) = self.run_planned(call, &mut reply) else {
+            return session.finish_reply(reply);
+        };
+        reply.clear();
+        Encoder::new(&mut reply, call.version).null_array();
+        self.clients
+            .block_for(&self.env, session, wait.timeout, reply);
+        let waiter = self.enqueue_waiter(session, call, *wait);
+        if let Some(blocked) = &mut session.blocked {
+            blocked.set_waiter(waiter);
+        }
+    }
+
+    fn enqueue_waiter(
+        &mut self,
+        session: &Session,
+        call: Call<'_>,
+        wait: Wait,
+    ) -> Arc<BlockedRequest> {
+        let waiter = Arc::new(BlockedRequest {
+            connection: session.id,
+            command: call.command,
+            request: wait
+                .request
+                .unwrap_or_else(|| RequestBuffer::from_args(call.args)),
+            version: call.version,
+            database: session.selection.database,
+            no_touch: session.client.no_touch,
+            awaited: wait.awaited,
+            stores: self.stores.held().to_vec(),
+            is_waiting: Mutex::new(true),
+        });
+        let (args, mut positions) = (waiter.request.args(), Vec::new());
+        call.command.keys.positions(args, &mut positions);
+        for key in positions
+            .into_iter()
+            .take(wait.sources)
+            .map(|at| args.at(at))
+        {
+            self.stores
+                .get(self.env.map().owner_of_key(key))
+                .waiters
+                .add(&waiter, key);
+        }
+        waiter
+    }
+
+    /// Serves the waiters of the keys that the unit has changed. A write that may unblock a client holds the permit if the
+    /// client needs further stores; after expiry and eviction such a client is left to [`Shard::serve_postponed`].
+    #[inline]
+    pub(in crate::exec) fn serve_waiters(&mut self) {
+        if self.clients.has_ready_keys() {
+            self.serve_ready();
+        }
+    }
+
+    #[inline(never)]
+    fn serve_ready(&mut self) {
+        let mut postponed = Vec::new();
+        while let Some((id, key)) = self.clients.poll_ready_key() {
+            if !self.stores.reaches(id) || !self.serve_key(id, key.borrowed()) {
+                postponed.push((id, key));
+            }
+        }
+        self.clients.postpone_ready_keys(postponed);
+    }
+
+    /// Serves the waiters of keys that changed outside of a client's write; whether there were any.
+    pub(in crate::exec) fn serve_postponed(&mut self) -> bool {
+        if !self.clients.has_ready_keys() || self.exec.parking.awaits_opening() {
+            return false;
+        }
+        self.take_permit();
+        self.begin_unit();
+        if self.is_closed() {
+            self.await_opening();
+        } else {
+            self.end_unit(&mut Dependencies::default());
+        }
+        self.stores.release();
+        true
+    }
+
+    /// Once a cron: lets waiters run again for which pending entries of this shard's streams have become idle.
+    pub(crate) fn wake_claimers(&mut self) {
+        let (id, now) = (self.env.id(), self.env.now());
+        let store = self.own_store();
+        let keys = store.waiters.keys_to_claim_from(&mut store.keyspace, now);
+        self.clients
+            .postpone_ready_keys(keys.into_iter().map(|key| (id, key)).collect());
+    }
+
+    /// False if a waiter needs a store that is out of reach.
+    fn serve_key(&mut self, id: ShardId, key: KeyRef<'_>) -> bool {
+        let mut place = 0;
+        loop {
+            let store = self.stores.get(id);
+            store.keyspace.select(key.database);
+            let Some((next, waiter)) = store.waiters.next(key, store.keyspace.held(key.key), place)
+            else {
+                return true;
+            };
+            if !waiter.stores.iter().all(|id| self.stores.reaches(*id)) {
+                return false;
+            }
+            self.serve(&waiter);
+            place = next;
+        }
+    }
+
+    fn serve(&mut self, waiter: &BlockedRequest) {
+        // No latch may be waited for under the waiter's lock.
+        waiter.stores.iter().for_each(|id| _ = self.stores.get(*id));
+        let mut is_waiting = waiter.is_waiting.lock();
+        if !*is_waiting {
+            return;
+        }
+        let (args, began) = (waiter.request.args(), self.env.clock());
+        let mut reply = BytesMut::new();
+        self.exec.asker = Asker {
+            connection: Some(waiter.connection),
+            tracks: false,
+        };
+        self.exec.unit.no_touch = waiter.no_touch;
+        self.exec.unit.selection = Selection {
+            database: waiter.database,
+            is_refused: false,
+        };
+        self.measure_by_name(waiter.command.name);
+        // Its reply precedes the invalidations that it causes.
+        let place = self.clients.next_mail_place();
+        if let Some(error) = self.refusal_of_command(waiter.command, args) {
+            self.metrics.stats().count_error(&error);
+            Encoder::new(&mut reply, waiter.version).error(&error);
+        } else if self
+            .run_command(waiter.command, args, waiter.version, &mut reply)
+            .is_some()
+        {
+            return;
+        }
+        *is_waiting = false;
+        for id in &waiter.stores {
+            self.stores.get(*id).waiters.remove(waiter.connection);
+        }
+        let home = waiter.connection.shard(self.shards());
+        self.metrics.stats().offers += u64::from(home != self.env.id());
+        let took = self.env.clock().saturating_since(began);
+        self.clients
+            .insert_mail(place, home, Mail::Served(waiter.connection, reply, took));
+    }
+}

@@ -1,0 +1,15 @@
+//! Runs commands on latched stores.
+
+pub(super) mod blocking;
+pub(super) mod expiry;
+pub(super) mod following;
+pub(super) mod keys;
+pub(super) mod multi;
+pub(super) mod prefetch;
+pub(super) mod preload;
+pub(super) mod renames;
+pub(super) mod replica_window;
+pub(super) mod scan;
+pub(super) mod single_key;
+pub(super) mod unit;
+pub(super) mod upstream;

@@ -1,0 +1,179 @@
+//! `WATCH` and `EXEC`. The queued commands run one after the other in one unit.
+
+use crate::clients::{Queue, Queued, ReplyMode, Session, State};
+use crate::exec::admit::queue::aborted_because;
+use crate::exec::commands::{Answered, NodeCommand, Outcome};
+use crate::exec::control::questions::Asking;
+use crate::exec::parse::command_table::Handler;
+use crate::shard::Shard;
+use crate::store::KeyRef;
+use bytes::BytesMut;
+use kevy_proto::command::Flags;
+use kevy_proto::resp::{Args, Encoder, ErrorReply};
+use std::collections::VecDeque;
+
+const NO_MONITOR: ErrorReply =
+    ErrorReply::text("ERR MONITOR isn't allowed for DENY BLOCKING client");
+
+impl Shard {
+    /// Lets the session watch `keys`. Beside a slow script, which may be changing them, they count as changed.
+    pub(in crate::exec) fn watch(&mut self, session: &mut Session, keys: Args<'_>) {
+        let is_latched = !self.exec.is_attending && !self.stores.held().is_empty();
+        for key in keys.iter() {
+            let key = KeyRef::new(session.selection.database, key);
+            if session.watched.insert(key.owned()) && is_latched {
+                let store = self.stores.get(self.env.map().owner_of_key(key.key));
+                let exists = store.exists(key, self.env.now());
+                store.watches.add(session.id, key, exists);
+            }
+        }
+        session.has_failed_watch |= !is_latched;
+    }
+
+    /// Ends all watches of the session within its `EXEC`; whether a watched key has changed.
+    fn end_watches(&mut self, session: &mut Session) -> bool {
+        let mut is_hit = session.has_failed_watch;
+        for id in session.take_watched_stores(&self.env) {
+            let store = self.stores.get(id);
+            is_hit |= store.is_watch_hit(session.id, self.env.now());
+            store.watches.remove(session.id);
+        }
+        is_hit
+    }
+
+    /// Runs the queued commands.
+    pub(in crate::exec) fn exec(
+        &mut self,
+        session: &mut Session,
+        queue: &Queue,
+        reply: &mut BytesMut,
+    ) -> Answered {
+        let is_hit = self.end_watches(session);
+        if let Some(error) = self.refusal_of_queue(queue) {
+            return Err(aborted_because(&error.to_string()));
+        }
+        if is_hit {
+            Encoder::new(reply, session.client.version).null_array();
+            return Ok(Outcome::Replied);
+        }
+        Encoder::new(reply, session.client.version).array(queue.len());
+        let (index, reply_number) = (self.metrics.current_command(), session.begin_reply());
+        // Tells commands that they cannot wait.
+        session.state = State::Blocked;
+        let mut questions = VecDeque::new();
+        for queued in queue.iter() {
+            questions.extend(self.run_queued(session, queued, reply));
+            if let Some(error) = self.refusal_when_stopped() {
+                // A script was abandoned, and with it all that came before.
+                questions.clear();
+                reply.clear();
+                Encoder::new(reply, session.client.version).error(&error);
+                break;
+            }
+        }
+        self.metrics.measure(&self.env, index, 0);
+        if questions.is_empty() {
+            session
+                .replies
+                .complete(reply_number, std::mem::take(reply));
+            if session.state == State::Blocked {
+                session.state = State::Open;
+            }
+        } else {
+            session.begin_reading();
+            self.ask_in_turn(session, reply_number, questions, std::mem::take(reply));
+        }
+        Ok(Outcome::Later)
+    }
+
+    fn refusal_of_queue(&self, queue: &Queue) -> Option<ErrorReply> {
+        let refusal = if queue.iter().any(|queued| matches!(self.commands.found(queued.index).handler, Handler::Engine(command) if command.is_write())) {
+            self.write_refusal()
+        } else {
+            self.read_refusal()
+        };
+        let grows = |queued: &Queued| {
+            self.commands
+                .found(queued.index)
+                .handler
+                .flags()
+                .contains(Flags::DENYOOM)
+        };
+        refusal.or_else(|| {
+            (self.is_out_of_memory() && queue.iter().any(grows)).then_some(ErrorReply::OutOfMemory)
+        })
+    }
+
+    /// Appends the reply of one command, or returns what other shards have to be asked for it.
+    fn run_queued(
+        &mut self,
+        session: &mut Session,
+        queued: &Queued,
+        reply: &mut BytesMut,
+    ) -> Option<Asking> {
+        let (found, args, mark) = (
+            self.commands.found(queued.index),
+            queued.request.args(),
+            reply.len(),
+        );
+        self.metrics.stats().count_call(found.index);
+        self.show_before(session.sender(), found, args);
+        self.metrics.measure(&self.env, found.index, args.len());
+        let mut asking = None;
+        match found.handler {
+            Handler::Engine(command) => {
+                _ = self.run_command(command, args, session.client.version, reply);
+            }
+            Handler::Node(command) => {
+                asking = self.run_queued_on_node(session, command, args, reply);
+                self.exec.asker = session.asker();
+                self.exec.unit.selection = session.selection;
+            }
+        }
+        self.show(session.sender(), found, args);
+        if session.client.reply_mode == ReplyMode::Off {
+            reply.truncate(mark);
+        }
+        let limit = &mut self.exec.reply_limit;
+        limit.is_exceeded |= reply.len() > limit.bytes;
+        if limit.is_exceeded {
+            limit.bytes = 0;
+            reply.clear();
+        }
+        self.metrics.note_run();
+        if self.metrics.is_measurement_due() {
+            self.settle_request(session, args);
+        }
+        asking
+    }
+
+    fn run_queued_on_node(
+        &mut self,
+        session: &mut Session,
+        command: &NodeCommand,
+        args: Args<'_>,
+        reply: &mut BytesMut,
+    ) -> Option<Asking> {
+        if command.name.ends_with("subscribe") {
+            self.clients.address_own_messages(&self.env, session);
+        }
+        let mut own = BytesMut::new();
+        let answered = match command.name {
+            "monitor" => Err(NO_MONITOR),
+            _ => (command.run)(self, session, args, &mut own),
+        };
+        let version = session.client.version;
+        match answered {
+            Ok(Outcome::Replied) => reply.extend_from_slice(&own),
+            Ok(Outcome::Silent | Outcome::Later) => {}
+            Ok(Outcome::Ask(query, finish)) => {
+                return self.ask_within_exec(session, query, finish, reply);
+            }
+            Err(error) => {
+                self.metrics.count_failed(&error);
+                Encoder::new(reply, version).error(&error);
+            }
+        }
+        None
+    }
+}

@@ -1,0 +1,175 @@
+//! Prefetches the keys of a pipeline, of several connections or of one command, so that their cache misses overlap and latches are held for less long.
+
+use crate::base::Slot;
+use crate::clients::Session;
+use crate::exec::parse::lookahead::{Batch, MOST_ARGUMENTS};
+use crate::shard::Shard;
+use crate::store::Stores;
+use kevy_engine::Command;
+use kevy_engine::keyspace::{Keyspace, Prefetch};
+use kevy_proto::command::Keys;
+use kevy_proto::ids::ShardId;
+use kevy_proto::resp::{Args, Span};
+
+/// How many keys are prefetched together: somewhat more misses than a core can have outstanding.
+pub(crate) const BATCH_KEYS: usize = 32;
+/// How many keys of one command are prefetched. More would push the first out of the cache.
+const COMMAND_KEYS: usize = 512;
+/// With fewer keys in the process, they are in the cache anyway.
+const FEWEST_KEYS: usize = 8192;
+/// Longer keys are not worth hashing twice.
+const LONGEST_KEY_BYTES: usize = 256;
+
+/// What a shard keeps to prefetch.
+#[derive(Debug, Default)]
+pub(in crate::exec) struct Prefetcher {
+    is_worthwhile: bool,
+    /// The keys on their way, and the store of each. As pairs they would be copied unaligned, which stalls the processor.
+    keys: Vec<Prefetch>,
+    stores: Vec<ShardId>,
+    /// A buffer, kept for its memory.
+    spans: Vec<Span>,
+}
+
+impl Prefetcher {
+    /// Takes the first step for a key.
+    #[inline]
+    fn begin(&mut self, id: ShardId, keyspace: &Keyspace, key: &[u8]) {
+        self.stores.push(id);
+        self.keys.push(keyspace.prefetch_segment(key));
+    }
+
+    /// The same, unless another shard has latched the store. Says whether it has not.
+    #[inline]
+    fn try_begin(&mut self, stores: &mut Stores, id: ShardId, database: u32, key: &[u8]) -> bool {
+        if key.len() > LONGEST_KEY_BYTES {
+            return true;
+        }
+        let is_latched = stores.holds(id) || stores.try_latch(id);
+        if is_latched {
+            self.begin(id, stores.get(id).database(database), key);
+        }
+        is_latched
+    }
+
+    /// Takes the steps after the first, each for all keys.
+    fn finish(&mut self, stores: &Stores) {
+        if let [id] = *stores.held() {
+            let keyspace = &stores.latched(id).keyspace;
+            self.take_steps(|_| keyspace);
+        } else {
+            self.take_steps(|id| &stores.latched(id).keyspace);
+        }
+        self.keys.clear();
+        self.stores.clear();
+    }
+
+    #[inline]
+    fn take_steps<'a>(&mut self, keyspace: impl Fn(ShardId) -> &'a Keyspace) {
+        for (id, key) in self.stores.iter().zip(&self.keys) {
+            keyspace(*id).prefetch_slot(key);
+        }
+        for (id, key) in self.stores.iter().zip(&mut self.keys) {
+            keyspace(*id).prefetch_entry(key);
+        }
+        for (id, key) in self.stores.iter().zip(&self.keys) {
+            keyspace(*id).prefetch_bytes(key);
+        }
+    }
+}
+
+impl Shard {
+    /// This shard's store has so many keys. The others have about as many.
+    pub(crate) fn note_key_count(&mut self, keys: usize) {
+        self.exec.prefetcher.is_worthwhile = keys * usize::from(self.shards()) >= FEWEST_KEYS;
+    }
+
+    /// Prefetches the keys at these positions of `args`, from stores that the unit reaches.
+    #[inline]
+    pub(in crate::exec) fn prefetch_keys(
+        &mut self,
+        args: Args<'_>,
+        keys: impl Iterator<Item = (usize, ShardId)>,
+    ) {
+        let prefetcher = &mut self.exec.prefetcher;
+        if !prefetcher.is_worthwhile {
+            return;
+        }
+        let database = self.exec.unit.selection.database;
+        for (position, id) in keys.take(COMMAND_KEYS) {
+            if prefetcher.keys.len() == BATCH_KEYS {
+                prefetcher.finish(&self.stores);
+            }
+            let keyspace = self.stores.get(id).database(database);
+            prefetcher.begin(id, keyspace, args.at(position));
+        }
+        prefetcher.finish(&self.stores);
+    }
+
+    /// The same for a command of independent keys, such as `MGET`, if it has several and all are in store `id`.
+    #[inline(never)]
+    pub(in crate::exec) fn prefetch_keys_in(
+        &mut self,
+        id: ShardId,
+        command: &Command,
+        args: Args<'_>,
+    ) {
+        if let Keys::Range { first, step, .. } = command.keys
+            && let (first, step) = (first as usize, step as usize)
+            && args.len() > first + step
+        {
+            let positions = (first..args.len()).step_by(step);
+            self.prefetch_keys(args, positions.map(|position| (position, id)));
+        }
+    }
+
+    /// Between two units: prefetches the keys of a batch, up to the first whose store another shard has latched.
+    pub(in crate::exec) fn prefetch_batch(
+        &mut self,
+        session: &Session,
+        batch: &Batch,
+        input: &[u8],
+    ) {
+        let may_leave =
+            || session.can_dispatch() && self.env.settings().accepting_shards() < self.shards();
+        if !self.exec.prefetcher.is_worthwhile || self.exec.is_attending || may_leave() {
+            return;
+        }
+        let (map, prefetcher) = (self.env.map(), &mut self.exec.prefetcher);
+        for (id, key) in batch.keys(input, map) {
+            if !prefetcher.try_begin(&mut self.stores, id, session.selection.database, key) {
+                break;
+            }
+        }
+        prefetcher.finish(&self.stores);
+        self.stores.release_stores();
+    }
+
+    /// Between two handlers: prefetches the first argument of the request at the start of each input, which is usually its key.
+    pub(crate) fn prefetch_inputs<'a>(&mut self, inputs: impl Iterator<Item = (Slot, &'a [u8])>) {
+        let may_leave = self.env.settings().accepting_shards() < self.shards();
+        if !self.exec.prefetcher.is_worthwhile || !self.stores.has_joined() || may_leave {
+            return;
+        }
+        self.stores.release();
+        let (map, prefetcher) = (self.env.map(), &mut self.exec.prefetcher);
+        let mut spans = std::mem::take(&mut prefetcher.spans);
+        for (slot, input) in inputs {
+            spans.clear();
+            if let Some(session) = self.clients.session(slot)
+                && session
+                    .decoder
+                    .decode_whole(input, 0, MOST_ARGUMENTS, &mut spans)
+                    .is_some()
+                && let Some(key) = Args::new(input, &spans).get(1)
+                && let (id, database) = (map.owner_of_key(key), session.selection.database)
+                && !prefetcher.try_begin(&mut self.stores, id, database, key)
+            {
+                break;
+            }
+        }
+        prefetcher.spans = spans;
+        prefetcher.finish(&self.stores);
+        self.stores.release_stores();
+    }
+}

@@ -1,0 +1,441 @@
+//! A `RENAME` or `MOVE` that would log a large value in one turn waits until the value is staged (decision 0018).
+//!
+//! The session's shard copies the value into the destination's log, a piece at a time. No key is locked meanwhile. Then the
+//! request runs as any other, and the engine uses what is staged if that is still valid.
+
+use super::replica_window::ReplicaWindow;
+use crate::base::{Mutation, NodeEvent, Slot};
+use crate::clients::{Session, State};
+use crate::exec::parse::command_table::{Found, Handler};
+use crate::replication::backlog_bytes;
+use crate::shard::Shard;
+use crate::store::KeyRef;
+use kevy_engine::keyspace::{Keyspace, Staging, TransferProgress};
+use kevy_engine::number::database_below;
+use kevy_engine::{Command, Effects};
+use kevy_member::Written;
+use kevy_proto::command::Flags;
+use kevy_proto::ids::{ConnectionId, ShardId};
+use kevy_proto::resp::{Args, RequestBuffer};
+use kevy_proto::time::Instant;
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// How many sessions of a shard have values staged at a time. The others wait in line.
+const STAGING_SESSIONS: usize = 4;
+/// How many renames of one `EXEC` or script are staged.
+pub(in crate::exec) const RENAMES_PER_REQUEST: usize = 8;
+/// How often a staging begins. A value that is replaced again and again is then logged whole.
+const ATTEMPTS: u32 = 3;
+/// How many pieces of a session may wait for the disk or for replicas. Other clients' replies wait behind them.
+const UNSETTLED_PIECES: usize = 4;
+/// How many pieces of a session the followers of its scope may lack, and how long it waits for them before it stops doing so.
+const UNFOLLOWED_PIECES: usize = 8;
+const FOLLOWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a session rests when a step could do nothing.
+const REST: Duration = Duration::from_millis(1);
+
+/// The sessions of one shard that wait for stagings. A session is here at most once.
+#[derive(Debug, Default)]
+pub(in crate::exec) struct Renames {
+    waiting: VecDeque<Waiter>,
+    /// Counts steps, so that sessions take turns.
+    steps: usize,
+    /// The session whose next request has waited, and runs now.
+    admitted: Option<ConnectionId>,
+}
+
+#[derive(Debug)]
+struct Waiter {
+    connection: ConnectionId,
+    slot: Slot,
+    renames: Vec<Rename>,
+    /// The store and the commit of its last pieces.
+    pieces: VecDeque<(ShardId, u64)>,
+    /// The last pieces in the feeds of scopes, with their times; none once a follower was too slow.
+    fed: Option<VecDeque<(Written, Instant)>>,
+    replicas: ReplicaWindow,
+    rests_until: Instant,
+}
+
+#[derive(Debug)]
+struct Rename {
+    command: &'static Command,
+    /// Of the old and of the new key.
+    databases: (u32, u32),
+    request: RequestBuffer,
+    staging: Option<Staging>,
+    attempts: u32,
+}
+
+impl Rename {
+    /// The old and the new key.
+    fn keys(&self) -> (&[u8], &[u8]) {
+        keys_of(self.command, self.request.args())
+    }
+}
+
+fn keys_of<'a>(command: &Command, args: Args<'a>) -> (&'a [u8], &'a [u8]) {
+    (args.at(1), args.at(if is_move(command) { 1 } else { 2 }))
+}
+
+/// `source` has the old key's database selected.
+fn needs_staging(source: &mut Keyspace, command: &Command, (from, to): (&[u8], &[u8])) -> bool {
+    if is_move(command) {
+        source.move_needs_staging(from)
+    } else {
+        source.needs_staging(from, to)
+    }
+}
+
+impl Renames {
+    /// Writes are refused. This node may become a replica, whose log is then not what the stagings have left.
+    pub(in crate::exec) fn cancel(&mut self) {
+        let renames = self.waiting.iter_mut().flat_map(|of| &mut of.renames);
+        renames.for_each(|rename| rename.staging = None);
+    }
+
+    pub(in crate::exec) fn check(&self) {
+        assert!(
+            self.admitted.is_none(),
+            "it runs in the turn that admits it"
+        );
+        let mut in_line = self.waiting.iter().skip(STAGING_SESSIONS);
+        assert!(in_line.all(|of| of.renames.iter().all(|of| of.staging.is_none())));
+    }
+}
+
+#[inline]
+pub(in crate::exec) fn is_rename(command: &Command) -> bool {
+    matches!(command.name, "rename" | "renamenx") || is_move(command)
+}
+
+#[inline]
+fn is_move(command: &Command) -> bool {
+    command.name == "move"
+}
+
+impl Shard {
+    /// Lets a session wait if its request, whose stores are latched, renames a large value. Returns whether it waits.
+    #[inline]
+    pub(in crate::exec) fn wait_for_staging(
+        &mut self,
+        session: &mut Session,
+        found: Found,
+        args: Args<'_>,
+    ) -> bool {
+        let may_rename = match found.handler {
+            Handler::Engine(command) => {
+                is_rename(command) || command.flags.contains(Flags::RUNS_SCRIPT)
+            }
+            Handler::Node(_) => session.queue.is_some(),
+        };
+        may_rename && self.wait_for_large_renames(session, found, args)
+    }
+
+    #[inline(never)]
+    fn wait_for_large_renames(
+        &mut self,
+        session: &mut Session,
+        found: Found,
+        args: Args<'_>,
+    ) -> bool {
+        let admitted = &mut self.exec.renames.admitted;
+        if admitted.take_if(|id| *id == session.id).is_some() || !self.durability.has_log() {
+            return false;
+        }
+        let mut database = session.selection.database;
+        let mut renames = Vec::new();
+        self.find_large_renames(database, found, args, &mut renames);
+        for queued in session.queue.iter().flat_map(|queue| queue.iter()) {
+            if renames.len() < RENAMES_PER_REQUEST {
+                let found = self.commands.found(queued.index);
+                let args = queued.request.args();
+                if found.handler.name() == "select" {
+                    database = database_below(args.at(1), self.env.databases()).unwrap_or(database);
+                }
+                self.find_large_renames(database, found, args, &mut renames);
+            }
+        }
+        if renames.is_empty() || !self.may_stage() {
+            return false;
+        }
+        renames.truncate(RENAMES_PER_REQUEST);
+        self.stores.release();
+        // A proxy goes home.
+        if !session.is_proxy {
+            session.state = State::Parked;
+            let waiting = &mut self.exec.renames.waiting;
+            if waiting.iter().all(|of| of.connection != session.id) {
+                waiting.push_back(Waiter {
+                    connection: session.id,
+                    slot: session.slot,
+                    renames,
+                    pieces: VecDeque::new(),
+                    fed: self.env.has_scopes().then(VecDeque::new),
+                    replicas: ReplicaWindow::default(),
+                    rests_until: Instant::default(),
+                });
+            }
+        }
+        true
+    }
+
+    /// Adds those of one command.
+    fn find_large_renames(
+        &mut self,
+        database: u32,
+        found: Found,
+        args: Args<'_>,
+        renames: &mut Vec<Rename>,
+    ) {
+        match found.handler {
+            Handler::Engine(command) if is_rename(command) => {
+                renames.extend(self.large_rename(database, command, args));
+            }
+            Handler::Engine(command) if command.flags.contains(Flags::RUNS_SCRIPT) => {
+                for call in self.foresee_renames(database, command, args) {
+                    let args = call.request.args();
+                    renames.extend(self.large_rename(call.database, call.command, args));
+                }
+            }
+            Handler::Engine(_) | Handler::Node(_) => {}
+        }
+    }
+
+    fn large_rename(
+        &mut self,
+        database: u32,
+        command: &'static Command,
+        args: Args<'_>,
+    ) -> Option<Rename> {
+        let ((from, to), map, now) = (keys_of(command, args), self.env.map(), self.env.now());
+        let to_database = if is_move(command) {
+            database_below(args.at(2), self.env.databases()).ok()?
+        } else {
+            database
+        };
+        let source = self.stores.get(map.owner_of_key(from));
+        let is_large = needs_staging(source.database(database), command, (from, to))
+            && source.exists(KeyRef::new(database, from), now);
+        let destination = self.stores.get(map.owner_of_key(to));
+        (is_large
+            && (command.name == "rename" || !destination.exists(KeyRef::new(to_database, to), now))
+            && self.refusal_of_keys(command, args).is_none())
+        .then(|| Rename {
+            command,
+            databases: (database, to_database),
+            request: RequestBuffer::from_slices(args.iter()),
+            staging: None,
+            attempts: 0,
+        })
+    }
+
+    /// Under a pause the streams to replicas must stand still.
+    pub(in crate::exec) fn may_stage(&self) -> bool {
+        self.write_refusal().is_none() && !self.clients.has_pause() && !self.is_shutting_down()
+    }
+
+    /// Copies the next piece of one session, or runs its request if its values are staged. Once a turn: writing a piece to the log
+    /// takes longer than making it.
+    pub(crate) fn drive_renames(&mut self) {
+        for _ in 0..STAGING_SESSIONS {
+            let renames = &mut self.exec.renames;
+            let active = renames.waiting.len().min(STAGING_SESSIONS);
+            if active == 0 {
+                return;
+            }
+            renames.steps += 1;
+            let at = renames.steps % active;
+            if self.drive_waiter(at) {
+                return;
+            }
+        }
+    }
+
+    /// When [`Shard::drive_renames`] is due. A log that settles wakes the shard.
+    pub(crate) fn renames_deadline(&self) -> Option<Instant> {
+        let active = self.exec.renames.waiting.iter().take(STAGING_SESSIONS);
+        active
+            .filter(|of| self.has_room_for_piece(of))
+            .map(|of| of.rests_until.max(self.env.now().monotonic))
+            .min()
+    }
+
+    fn has_room_for_piece(&self, waiter: &Waiter) -> bool {
+        let oldest = waiter.pieces.len().checked_sub(UNSETTLED_PIECES);
+        oldest.is_none_or(|at| {
+            let (store, sequence) = waiter.pieces[at];
+            self.stores.watermark(store).poll(sequence, self.env.id())
+        })
+    }
+
+    /// Lets a session rest while followers lack too many of its pieces. They apply a value more slowly than it is read.
+    fn waits_for_followers(&self, waiter: &mut Waiter) -> bool {
+        let (Some(fed), Some(feeds)) = (&mut waiter.fed, self.stores.feeds()) else {
+            return false;
+        };
+        while fed.pop_front_if(|(of, _)| feeds.is_consumed(of)).is_some() {}
+        if fed.len() < UNFOLLOWED_PIECES {
+            return false;
+        }
+        let now = self.env.now().monotonic;
+        waiter.rests_until = now + REST;
+        waiter.fed.take_if(|fed| fed[0].1 + FOLLOWER_TIMEOUT < now);
+        true
+    }
+
+    /// The same for replicas.
+    fn waits_for_replicas(&self, waiter: &mut Waiter) -> bool {
+        let progress = |store| self.stores.watermark(store).stream_progress();
+        let (backlog_bytes, now) = (backlog_bytes(&self.env), self.env.now().monotonic);
+        let waits = waiter.replicas.poll_full(progress, backlog_bytes, now);
+        if waits {
+            waiter.rests_until = now + REST;
+        }
+        waits
+    }
+
+    /// Returns whether the session took a step.
+    fn drive_waiter(&mut self, at: usize) -> bool {
+        let Some(mut waiter) = self.exec.renames.waiting.remove(at) else {
+            return false;
+        };
+        let session = self.clients.session_of(waiter.connection);
+        if session.is_none_or(|session| session.state != State::Parked) {
+            return false;
+        }
+        let is_due = waiter.rests_until <= self.env.now().monotonic
+            && self.has_room_for_piece(&waiter)
+            && !self.waits_for_followers(&mut waiter)
+            && !self.waits_for_replicas(&mut waiter);
+        let is_over = !self.may_stage() || (is_due && self.stage_pieces(&mut waiter));
+        self.stores.release();
+        if !is_over {
+            self.exec.renames.waiting.insert(at, waiter);
+            return is_due;
+        }
+        if let Some(session) = self.clients.session_of(waiter.connection) {
+            session.may_dispatch = false;
+        }
+        self.exec.renames.admitted = Some(waiter.connection);
+        self.unpark(waiter.slot);
+        self.exec.renames.admitted = None;
+        true
+    }
+
+    /// Takes a step for each rename. Returns whether the request can run.
+    fn stage_pieces(&mut self, waiter: &mut Waiter) -> bool {
+        self.stores.suspend_huge_pages();
+        let (map, mut is_ready, mut is_idle) = (self.env.map(), true, true);
+        for rename in &mut waiter.renames {
+            let (from, to) = rename.keys();
+            let (source, destination) = (map.owner_of_key(from), map.owner_of_key(to));
+            // Both at once: a `RENAME` of another client must find in the log all that the staging has emitted.
+            if !self.latch_for_staging(source, destination) {
+                is_ready = false;
+                break;
+            }
+            // A piece is a write to its scope. The request gets the same refusal.
+            let refusal = self.refusal_of_keys(rename.command, rename.request.args());
+            if refusal.is_some() {
+                return true;
+            }
+            let mut effects = Effects::on();
+            is_ready &= self.stage_piece(rename, (source, destination), &mut effects);
+            if !effects.is_empty() {
+                let log = &mut self.stores.get(destination).log;
+                let shown = log.shown();
+                log.stage_all(effects.encoded());
+                self.stores.commit(destination, None);
+                self.stores.get(destination).log.hide_behind(shown);
+                if waiter.pieces.len() == UNSETTLED_PIECES {
+                    waiter.pieces.pop_front();
+                }
+                waiter
+                    .pieces
+                    .push_back((destination, self.stores.get(destination).log.sequence()));
+                let progress = self.stores.watermark(destination).stream_progress();
+                let (bytes, now) = (effects.encoded().bytes().len(), self.env.now().monotonic);
+                waiter.replicas.push(destination, progress, bytes, now);
+                let (written, wakes) = self.stores.commit_piece_for_followers(&effects);
+                if wakes {
+                    self.env.wake(ShardId(0));
+                }
+                if let Some(fed) = &mut waiter.fed {
+                    fed.push_back((written, now));
+                }
+                is_idle = false;
+            }
+        }
+        if is_idle {
+            waiter.rests_until = self.env.now().monotonic + REST;
+        }
+        is_ready
+    }
+
+    fn latch_for_staging(&mut self, source: ShardId, destination: ShardId) -> bool {
+        self.stores.release();
+        self.exec.unit.wanted.clear();
+        self.exec.unit.wanted.extend([source, destination]);
+        let is_latched = !self.env.config().process.scripts.is_busy()
+            && (self.try_acquire() || self.acquire_with_permit().is_ok());
+        if is_latched {
+            self.stores.refresh_admission();
+        }
+        is_latched && !self.is_closed() && self.may_stage()
+    }
+
+    /// Returns whether there is nothing left to wait for.
+    fn stage_piece(
+        &mut self,
+        rename: &mut Rename,
+        (source, destination): (ShardId, ShardId),
+        effects: &mut Effects,
+    ) -> bool {
+        if let Some(staging) = &rename.staging {
+            match self
+                .stores
+                .get(source)
+                .keyspace
+                .advance_staging(staging, effects)
+            {
+                TransferProgress::Running => return false,
+                TransferProgress::Complete => {
+                    self.env.emit(NodeEvent::RenameStaged);
+                    return true;
+                }
+                TransferProgress::Lost => rename.staging = None,
+            }
+        }
+        let ((database, to_database), keys) = (rename.databases, rename.keys());
+        let keyspace = self.stores.get(source).database(database);
+        if rename.attempts == ATTEMPTS || !needs_staging(keyspace, rename.command, keys) {
+            return true;
+        }
+        let rng = self.env.rng();
+        let random = u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64());
+        let keyspace = self.stores.get(destination).database(to_database);
+        let Some(staging) = keyspace.reserve_staging(keys.1, random) else {
+            return true;
+        };
+        let keyspace = self.stores.get(source).database(database);
+        keyspace.begin_staging(&staging, keys, effects);
+        rename.attempts += 1;
+        rename.staging = Some(staging);
+        false
+    }
+
+    /// Tells the stagings of a latched store of the effects collected.
+    #[cold]
+    pub(in crate::exec) fn note_for_stagings(&mut self, id: ShardId) {
+        let forgets = self.env.is_mutant(Mutation::UnstagedChanges);
+        let (store, effects) = self.stores.with_effects(id);
+        for effect in effects
+            .iter()
+            .filter(|effect| !forgets || effect.at(0) != b"ZADD")
+        {
+            store.keyspace.note_for_stagings(effect);
+        }
+    }
+}

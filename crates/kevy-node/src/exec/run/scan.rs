@@ -1,0 +1,101 @@
+//! `SCAN` over several stores. A step that meets the last key of one store goes on with the next, until it has found as many
+//! keys as it is to look at. So one call covers a small keyspace, as in Redis.
+
+use super::keys::{Call, Ran};
+use crate::base::Door;
+use crate::clients::Session;
+use crate::exec::reply::join::{body, number};
+use crate::exec::route::by_cursor;
+use crate::shard::Shard;
+use bytes::BytesMut;
+use kevy_engine::commands::scan_count;
+use kevy_engine::keyspace::Cursor;
+use kevy_proto::ids::ShardId;
+use kevy_proto::resp::{Encoder, RequestBuffer};
+
+impl Shard {
+    /// The one store that the session's `SCAN`, `KEYS` and `DBSIZE` cover, unless they cover all.
+    #[inline]
+    pub(in crate::exec) fn scanned_store(&self, session: &Session) -> Option<ShardId> {
+        let Door::Shard(id) = session.peer.door else {
+            return None;
+        };
+        self.env.settings().cluster.local_scan.then_some(id)
+    }
+
+    /// A step in one store, after whose last key the scan is over.
+    fn scan_store(&mut self, id: ShardId, call: Call<'_>, out: &mut BytesMut) -> Ran {
+        let mut request = RequestBuffer::from_slices([call.args.at(0)]);
+        match read_cursor(call.args.at(1)) {
+            Some(Cursor { position, .. }) => {
+                let (partition, mut digits) = (id.0, itoa::Buffer::new());
+                let cursor = Cursor {
+                    position,
+                    partition,
+                };
+                request.push(digits.format(cursor.external()).as_bytes());
+            }
+            None => request.push(call.args.at(1)),
+        }
+        call.args.skip(2).iter().for_each(|arg| request.push(arg));
+        let (args, mut reply) = (request.args(), BytesMut::new());
+        self.run_on(id, Call { args, ..call }, &mut reply)
+            .inspect_err(|_| out.extend_from_slice(&reply))?;
+        let (cursor, keys) = cursor_and_keys(&reply);
+        let goes_on = read_cursor(cursor).is_some_and(|next| next.partition == id.0);
+        let mut encoder = Encoder::new(out, call.version);
+        encoder.array(2);
+        encoder.bulk(if goes_on { cursor } else { b"0" });
+        encoder.raw(keys);
+        Ok(None)
+    }
+
+    pub(in crate::exec) fn run_scan(&mut self, call: Call<'_>, out: &mut BytesMut) -> Ran {
+        if let Some(id) = self.exec.unit.scanned_store {
+            return self.scan_store(id, call, out);
+        }
+        let count = scan_count(call.args).unwrap_or_default();
+        let mut id = by_cursor(call.args.at(1), self.env.map(), self.env.id());
+        let mut request = RequestBuffer::from_args(call.args);
+        let (mut found, mut names) = (0, BytesMut::new());
+        loop {
+            let mut reply = BytesMut::new();
+            let step = Call {
+                args: request.args(),
+                ..call
+            };
+            self.run_on(id, step, &mut reply)
+                .inspect_err(|_| out.extend_from_slice(&reply))?;
+            let (cursor, keys) = cursor_and_keys(&reply);
+            found += number(keys) as usize;
+            names.extend_from_slice(body(keys));
+            let next = read_cursor(cursor).unwrap_or(Cursor::from_external(0));
+            if found >= count || next.position != 0 || next.partition != id.0 + 1 {
+                let mut encoder = Encoder::new(out, call.version);
+                encoder.array(2);
+                encoder.bulk(cursor);
+                encoder.array(found);
+                out.extend_from_slice(&names);
+                return Ok(None);
+            }
+            id = ShardId(next.partition);
+            request = RequestBuffer::from_slices([call.args.at(0), cursor]);
+            call.args.skip(2).iter().for_each(|arg| request.push(arg));
+            // Of several counts the last is heeded.
+            request.push(b"COUNT");
+            request.push((count - found).to_string().as_bytes());
+        }
+    }
+}
+
+fn read_cursor(digits: &[u8]) -> Option<Cursor> {
+    let number = std::str::from_utf8(digits).ok()?.parse().ok()?;
+    Some(Cursor::from_external(number))
+}
+
+/// The cursor of an encoded reply, and its encoded array of keys.
+fn cursor_and_keys(reply: &[u8]) -> (&[u8], &[u8]) {
+    let bulk = body(reply);
+    let digits = body(bulk);
+    (&digits[..number(bulk) as usize], body(digits))
+}

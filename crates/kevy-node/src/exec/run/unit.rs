@@ -1,0 +1,381 @@
+//! The beginning and the end of a unit: latches are taken, effects committed, latches released.
+
+use crate::clients::Selection;
+use crate::shard::Shard;
+use crate::store::{Dependencies, Store, Stores, key_of};
+use kevy_engine::Command;
+use kevy_proto::command::Flags;
+use kevy_proto::ids::ShardId;
+use kevy_proto::resp::{Args, ErrorReply};
+use kevy_proto::time::Now;
+
+const UNREPLICATED: ErrorReply = ErrorReply::text(
+    "NOREPLICAS The last write to these keys has not reached a majority; try again later.",
+);
+
+/// What is known of the unit at work.
+#[derive(Debug, Default)]
+pub(in crate::exec) struct Unit {
+    /// The stores that it is known to need, in any order and perhaps repeated.
+    pub(in crate::exec) wanted: Vec<ShardId>,
+    /// What its output has to wait for.
+    pub(in crate::exec) dependencies: Dependencies,
+    /// `maxmemory` was exceeded when it began, and nothing could be evicted.
+    pub(in crate::exec) is_out_of_memory: bool,
+    /// It has run a write command, so its reply waits for the followers of scopes.
+    pub(in crate::exec) has_written: bool,
+    /// The database of the command at work.
+    pub(in crate::exec) selection: Selection,
+    /// `CLIENT NO-TOUCH`.
+    pub(in crate::exec) no_touch: bool,
+    /// The one store that `SCAN`, `KEYS` and `DBSIZE` cover, under `[cluster] local_scan`.
+    pub(in crate::exec) scanned_store: Option<ShardId>,
+    /// What `TIME` has told it. As in Redis, time stands still within a unit.
+    pub(in crate::exec) unix_micros: Option<i64>,
+}
+
+/// A slow script holds what a request needs.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::exec) struct Busy;
+
+impl Shard {
+    /// Begins a turn at `now`.
+    pub(crate) fn set_time(&mut self, now: Now) {
+        let before = self.env.set_now(now);
+        self.stores.note_time(before, now.unix);
+    }
+
+    /// Between units: reads the clocks again, after a wait that may have been long.
+    fn refresh_time(&mut self) {
+        if let Some(now) = self.env.read_clocks() {
+            self.set_time(now);
+        }
+    }
+
+    /// Logs what units have committed to this shard's store, which is latched.
+    fn log_buffered(&mut self) {
+        if let Some(log) = self.durability.log_mut() {
+            log.log_buffered(&self.env, &mut self.stores);
+            self.stream_log();
+        }
+    }
+
+    /// Puts what was logged into the replication stream.
+    pub(crate) fn stream_log(&mut self) {
+        if let (Some(replication), Some(log)) = (&mut self.replication, self.durability.log_mut()) {
+            replication.stream_appended(&self.env, log);
+        }
+    }
+
+    /// Posts what was mailed outside of units.
+    pub(crate) fn flush_mail(&mut self) {
+        let dependencies = std::mem::take(&mut self.exec.unit.dependencies);
+        self.clients
+            .post_all_mail(&mut self.env, &self.stores, &dependencies);
+    }
+
+    /// Stages and announces the effects collected, which concern the store `id`.
+    #[inline]
+    pub(in crate::exec) fn record_effects(&mut self, id: ShardId) {
+        if !self.stores.effects().is_empty() && self.durability.has_log() {
+            self.stores.stage_effects(&self.env, id);
+            if self.stores.get(id).keyspace.has_stagings() {
+                self.note_for_stagings(id);
+            }
+            self.stores.stage_for_followers();
+        }
+        self.clients
+            .announce_effects(&self.env, &mut self.stores, id, self.exec.asker.connection);
+    }
+
+    /// As [`Shard::record_effects`], after a command for which `host` borrowed entries.
+    pub(in crate::exec) fn record_effects_by_key(&mut self, host: ShardId) {
+        if self.durability.has_log() {
+            self.stores.stage_for_followers();
+            let (effects, map) = (std::mem::take(self.stores.effects()), self.env.map());
+            for effect in effects.iter() {
+                let store = self
+                    .stores
+                    .get(key_of(effect).map_or(host, |key| map.owner_of_key(key)));
+                store.log.stage(effect);
+                if store.keyspace.has_stagings() {
+                    store.keyspace.note_for_stagings(effect);
+                }
+            }
+            *self.stores.effects() = effects;
+        }
+        self.clients.announce_effects_by_key(
+            &self.env,
+            &mut self.stores,
+            host,
+            self.exec.asker.connection,
+        );
+    }
+
+    /// If replies wait for replicas or a lease: the number of the present view of scopes.
+    fn leased_view(&self) -> Option<u64> {
+        self.durability.log()?.awaits_replicas().then(|| {
+            self.scopes
+                .as_ref()
+                .map_or(0, |scoping| *scoping.valid_views().end())
+        })
+    }
+
+    /// Latches the wanted stores unless another shard keeps one of them.
+    #[inline]
+    pub(in crate::exec) fn try_acquire(&mut self) -> bool {
+        let wanted = &self.exec.unit.wanted;
+        if !self.env.is_contended(wanted) && wanted.iter().all(|id| self.stores.try_latch(*id)) {
+            return true;
+        }
+        self.metrics.stats().locks_refused += 1;
+        self.stores.release();
+        false
+    }
+
+    /// Waits for the wanted stores, after [`Shard::try_acquire`] has failed.
+    pub(in crate::exec) fn acquire(&mut self) -> Result<(), Busy> {
+        if let [id] = self.exec.unit.wanted[..] {
+            return self.wait_unless_busy(|stores| stores.wait_for(id));
+        }
+        self.metrics.stats().transactions_in_order += 1;
+        self.acquire_with_permit()
+    }
+
+    /// Takes the permit and the wanted stores. Further stores are latched when they are met.
+    pub(in crate::exec) fn acquire_with_permit(&mut self) -> Result<(), Busy> {
+        self.stores.release_stores();
+        if !self.stores.try_permit() {
+            self.wait_unless_busy(Stores::wait_for_permit)?;
+        }
+        for id in &self.exec.unit.wanted {
+            self.stores.get(*id);
+        }
+        Ok(())
+    }
+
+    #[cold]
+    fn wait_unless_busy(&mut self, wait: impl Fn(&mut Stores) -> bool) -> Result<(), Busy> {
+        self.metrics.stats().lock_waits += 1;
+        // Waiting is not part of a command's duration.
+        self.metrics.settle_stopwatch(&self.env);
+        let mut has_it = wait(&mut self.stores);
+        while !has_it && !self.env.config().process.scripts.is_busy() {
+            has_it = wait(&mut self.stores);
+        }
+        self.metrics.start_stopwatch(&self.env);
+        self.refresh_time();
+        if has_it { Ok(()) } else { Err(Busy) }
+    }
+
+    /// Waits for as long as it takes. Behind a slow script clients are answered meanwhile, so that one of them can end it.
+    #[cold]
+    fn wait_attending(&mut self, wait: impl Fn(&mut Stores) -> bool) {
+        while !wait(&mut self.stores) {
+            if self.env.config().process.scripts.is_busy() {
+                self.attend();
+            }
+        }
+        self.refresh_time();
+    }
+
+    /// Outside of units: latches one store in place of whatever is held.
+    pub(crate) fn latch_alone(&mut self, id: ShardId) -> &mut Store {
+        self.stores.release();
+        if !self.stores.try_latch(id) {
+            self.wait_attending(|stores| stores.wait_for(id));
+        }
+        self.stores.get(id)
+    }
+
+    /// Outside of units: takes the permit in place of whatever is held.
+    pub(crate) fn take_permit(&mut self) {
+        self.stores.release();
+        if !self.stores.try_permit() {
+            self.wait_attending(Stores::wait_for_permit);
+        }
+    }
+
+    /// Outside of units: latches this shard's store until the handler ends, with all of its commits in the log.
+    pub(crate) fn own_store(&mut self) -> &mut Store {
+        if !self.stores.holds(self.env.id()) {
+            self.latch_alone(self.env.id());
+            self.log_buffered();
+        }
+        let (store, effects) = self.stores.with_effects(self.env.id());
+        effects.want(self.durability.has_log() || store.is_observed());
+        store
+    }
+
+    /// Logs and announces what the owner itself has done to its store.
+    pub(crate) fn commit_own_effects(&mut self) {
+        self.record_effects(self.env.id());
+        self.commit_staged();
+        self.flush_mail();
+        self.log_buffered();
+    }
+
+    /// The latches are held: fixes the unit's time and what is allowed. False if it has to wait for the permit first.
+    #[inline]
+    pub(in crate::exec) fn begin_unit(&mut self) -> bool {
+        let Some(now) = self.stores.time() else {
+            return false;
+        };
+        self.env.set_unix(now);
+        self.stores.refresh_admission();
+        true
+    }
+
+    /// Serves the clients that the unit has unblocked, commits, and releases. `output` gets what replies have to wait for.
+    #[inline]
+    pub(in crate::exec) fn end_unit(&mut self, output: &mut Dependencies) {
+        self.serve_waiters();
+        self.metrics.stats().transactions += u64::from(self.stores.held().len() > 1);
+        if self.durability.has_log() {
+            self.commit_staged();
+            output.merge(&self.exec.unit.dependencies);
+        }
+        self.clients.post_mail(&mut self.env, &self.stores, output);
+        if !self.exec.unit.dependencies.is_empty() {
+            self.exec.unit.dependencies = Dependencies::default();
+        }
+        // A pipeline keeps the permit for its time slice: handing it to a sleeping shard costs more than a script.
+        self.stores.release_stores();
+    }
+
+    /// Commits the staged effects. Stores that were only read get an empty part, so that no log or replica keeps a write
+    /// without what it was computed from.
+    pub(in crate::exec) fn commit_staged(&mut self) {
+        let count = self.stores.held().len();
+        let has_written = std::mem::take(&mut self.exec.unit.has_written);
+        if !(0..count).any(|at| self.held_store(at).log.has_staged()) {
+            return;
+        }
+        if self.env.has_scopes() {
+            let (scopes, wakes) = self.stores.commit_for_followers(has_written);
+            self.exec.unit.dependencies.add_scopes(scopes);
+            if wakes {
+                self.env.wake(ShardId(0));
+            }
+        }
+        // While writes are refused only expiry has effects, and a store that is no primary's must not get a part.
+        let is_group = count > 1 && !self.refuses_writes();
+        let group = is_group.then(|| self.join_group());
+        for at in 0..count {
+            let id = self.stores.held()[at];
+            if is_group || self.stores.get(id).log.has_staged() {
+                self.stores.commit(id, group);
+                self.depend_on(id);
+            }
+        }
+    }
+
+    /// The commit group for a write to all latched stores.
+    fn join_group(&mut self) -> u64 {
+        let count = self.stores.held().len();
+        if let Some(open) = self.held_store(0).log.open_part()
+            && (1..count).all(|at| self.held_store(at).log.open_part() == Some(open))
+        {
+            return open;
+        }
+        let earliest = (0..count)
+            .map(|at| self.held_store(at).log.earliest_group())
+            .max();
+        self.stores
+            .ledger()
+            .join(self.stores.held(), earliest.unwrap_or_default())
+    }
+
+    #[inline]
+    pub(in crate::exec) fn held_store(&mut self, at: usize) -> &mut Store {
+        let id = self.stores.held()[at];
+        self.stores.get(id)
+    }
+
+    /// The process is stopping in the middle of a script: what it wrote is not logged, and nobody may see it.
+    pub(in crate::exec) fn abandon_unit(&mut self) {
+        for at in 0..self.stores.held().len() {
+            self.held_store(at).log.discard_staged();
+        }
+        self.stores.discard_for_followers();
+        self.clients.discard_mail();
+        self.stop_admitting();
+    }
+
+    /// `command` has looked at a store: its reply waits until what it may have seen is in the log.
+    #[inline]
+    pub(in crate::exec) fn depend_on_read(
+        &mut self,
+        id: ShardId,
+        command: &Command,
+        args: Args<'_>,
+    ) {
+        if self.durability.has_log() && !self.reads_stable_keys(id, command, args) {
+            self.depend_on(id);
+        }
+    }
+
+    /// Refuses the planned read if it would show an abandoned write that a failover or a restart may still undo.
+    pub(in crate::exec) fn refusal_of_abandoned(
+        &mut self,
+        command: &Command,
+        args: Args<'_>,
+    ) -> Option<ErrorReply> {
+        if !(self.env.elects() || self.stores.full_disk().is_some())
+            || command.flags.contains(Flags::LOADING)
+        {
+            return None;
+        }
+        let reaches_all = self.stores.held().is_empty() && command.flags.contains(Flags::READONLY);
+        let count = if reaches_all {
+            usize::from(self.shards())
+        } else {
+            self.stores.held().len()
+        };
+        (0..count)
+            .any(|at| {
+                let id = if reaches_all {
+                    ShardId(at as u16)
+                } else {
+                    self.stores.held()[at]
+                };
+                self.stores.watermark(id).hides_abandoned()
+                    && !self.reads_stable_keys(id, command, args)
+            })
+            .then(|| self.stores.full_disk().cloned().unwrap_or(UNREPLICATED))
+    }
+
+    fn reads_stable_keys(&mut self, id: ShardId, command: &Command, args: Args<'_>) -> bool {
+        let Some(unstable) = self.stores.get(id).log.unstable_keys() else {
+            return false;
+        };
+        let mut positions = Vec::new();
+        command.keys.positions(args, &mut positions);
+        !positions.is_empty()
+            && !super::keys::follows_patterns(command, args)
+            && positions.iter().all(|at| !unstable.contains(args.at(*at)))
+    }
+
+    pub(in crate::exec) fn depend_on(&mut self, id: ShardId) {
+        let sequence = self.stores.get(id).log.shown();
+        if !self.stores.watermark(id).is_settled(sequence) {
+            let view = self.leased_view();
+            self.exec.unit.dependencies.add(id, sequence, view);
+        }
+    }
+
+    /// Whether `maxmemory` was exceeded when the unit began, with nothing to evict.
+    pub(in crate::exec) fn is_out_of_memory(&self) -> bool {
+        self.exec.unit.is_out_of_memory
+    }
+
+    /// The time for `TIME`, in microseconds since 1970.
+    pub(in crate::exec) fn unix_micros(&mut self) -> i64 {
+        let micros = self
+            .exec
+            .unit
+            .unix_micros
+            .unwrap_or_else(|| self.env.read_unix_micros());
+        *self.exec.unit.unix_micros.insert(micros)
+    }
+}

@@ -1,0 +1,352 @@
+//! Applies what a Redis or a Valkey that this node follows has sent. Shard 0 does it, in units over all stores, so that readers
+//! and a restart find a state that the primary had.
+
+use crate::base::Mutation;
+use crate::clients::{Asker, Selection};
+use crate::exec::parse::command_table::{Found, Handler};
+use crate::replication::Replication;
+use crate::shard::Shard;
+use crate::store::Dependencies;
+use bytes::BytesMut;
+use kevy_engine::commands::copy_database;
+use kevy_engine::keyspace::{Expiry, ExpiryMode};
+use kevy_engine::number::integer;
+use kevy_engine::rdb::Decoded;
+use kevy_engine::rdb::file::{FileReader, Item, KeyItem, Step};
+use kevy_engine::redis_aof::newer;
+use kevy_engine::{Effects, Keyspace};
+use kevy_proto::resp::{Args, RequestBuffer, RespVersion};
+use kevy_proto::time::Now;
+use kevy_replicate::psync::Work;
+
+/// After how many bytes a turn applies no more, so that clients are served in between.
+const BYTES_PER_TURN: usize = 128 * 1024;
+/// How much of a name, a key or an error is quoted.
+const QUOTED_BYTES: usize = 128;
+/// Commands that change nothing that kevy has.
+const IGNORED: [&str; 3] = ["SCRIPT", "XCFGSET", "XIDMPRECORD"];
+
+/// What is kept from one piece of work to the next.
+#[derive(Debug, Default)]
+pub(in crate::exec) struct Applier {
+    /// The unit at work is the primary's.
+    pub(in crate::exec) is_at_work: bool,
+    /// The stream's `SELECT`. It outlasts a partial resync.
+    database: u32,
+    snapshot: Option<Box<Snapshot>>,
+}
+
+#[derive(Debug)]
+struct Snapshot {
+    reader: FileReader,
+    database: u32,
+    keys: u64,
+}
+
+/// What a request of the stream stands for.
+enum Action {
+    Select(u32),
+    Publish { sharded: bool },
+    Nack,
+    Nothing,
+    Run(Found),
+}
+
+impl Shard {
+    /// Whether there is something to apply, and the logs take it. Otherwise the link is not read, and the primary holds it.
+    pub(crate) fn has_work_from_redis(&self) -> bool {
+        let has_work = Replication::has_redis_work;
+        let is_able = |it: &crate::store::Admission| !it.is_congested && !it.has_log_fault;
+        self.replication.as_deref().is_some_and(has_work)
+            && is_able(self.stores.published_admission())
+            && is_able(self.stores.admission_elsewhere())
+            && !self.stores.backpressure().is_on()
+            && !self.is_closed()
+            && self.refusal_when_stopped().is_none()
+    }
+
+    /// Applies one turn's share. Behind a slow script it applies nothing.
+    pub(crate) fn apply_from_redis(&mut self) {
+        self.stores.release();
+        if (self.stores.try_permit() || self.stores.wait_for_permit())
+            && self.begin_unit()
+            && self.has_work_from_redis()
+        {
+            self.exec.asker = Asker::default();
+            (self.exec.unit.no_touch, self.exec.unit.scanned_store) = (false, None);
+            self.exec.upstream.is_at_work = !self.env.is_mutant(Mutation::UngroupedUpstream);
+            // What was alive for the primary must be alive here.
+            self.set_expiry_modes(ExpiryMode::Ignore);
+            self.apply_share();
+            self.set_expiry_modes(ExpiryMode::Hide);
+            let mut commits = Dependencies::default();
+            self.end_unit(&mut commits);
+            if let Some(replication) = &mut self.replication {
+                replication.end_redis_unit(commits);
+            }
+            self.exec.upstream.is_at_work = false;
+        }
+        self.stores.release();
+    }
+
+    fn set_expiry_modes(&mut self, mode: ExpiryMode) {
+        for id in self.env.all_shards() {
+            self.stores.get(id).keyspace.set_expiry_mode(mode);
+        }
+    }
+
+    fn apply_share(&mut self) {
+        let mut spent_bytes = 0;
+        while spent_bytes < self.env.large_value_bytes().unwrap_or(BYTES_PER_TURN)
+            && let Some(replication) = &mut self.replication
+            && let Some(work) = replication.poll_redis_work(&self.env)
+        {
+            let result = match work {
+                Work::SnapshotBegin => self.begin_loading_snapshot(),
+                Work::Chunk(chunk) => {
+                    spent_bytes += chunk.len();
+                    self.load_snapshot(Some(&chunk))
+                }
+                Work::SnapshotEnd => self.load_snapshot(None),
+                Work::Requests(requests) => {
+                    spent_bytes += requests.iter().map(RequestBuffer::len_bytes).sum::<usize>();
+                    self.apply_requests(&requests)
+                }
+            };
+            if let Some(replication) = &mut self.replication {
+                replication.end_redis_work(&self.env, result);
+            }
+        }
+    }
+
+    fn begin_loading_snapshot(&mut self) -> Result<(), String> {
+        let limits = self.stores.own().keyspace.encoding_limits();
+        self.exec.upstream.database = 0;
+        self.exec.upstream.snapshot = Some(Box::new(Snapshot {
+            reader: FileReader::new(limits).passing_unsupported(),
+            database: 0,
+            keys: 0,
+        }));
+        let flushes = [[&b"FLUSHALL"[..], b"ASYNC"], [b"FUNCTION", b"FLUSH"]];
+        self.apply_requests(&flushes.map(RequestBuffer::from_slices))
+    }
+
+    /// Takes the next bytes of the snapshot, or its end.
+    fn load_snapshot(&mut self, chunk: Option<&[u8]>) -> Result<(), String> {
+        let unreadable = |fault| format!("its snapshot cannot be read: {fault}");
+        let snapshot = self.exec.upstream.snapshot.take();
+        let mut snapshot = snapshot.ok_or("its snapshot has no beginning")?;
+        let Snapshot {
+            reader,
+            database,
+            keys,
+        } = &mut *snapshot;
+        reader.push(chunk.unwrap_or_default());
+        loop {
+            match reader.next().map_err(unreadable)? {
+                Step::Item(Item::Database(number)) => *database = self.database_of(number)?,
+                Step::Item(Item::Key(key)) => {
+                    self.put_key(*database, key);
+                    *keys += 1;
+                }
+                Step::Item(item) => self.take_item(item)?,
+                Step::NeedsMore | Step::Ended => break,
+            }
+        }
+        if reader.end().is_ok() && !reader.rest().is_empty() {
+            return Err("its snapshot goes on behind its end".into());
+        }
+        let is_whole = chunk.is_none();
+        if is_whole {
+            reader.end().map_err(unreadable)?;
+        }
+        if let Some(replication) = &mut self.replication {
+            replication.note_loaded_keys(&mut self.env, *keys, is_whole);
+        }
+        self.exec.upstream.snapshot = (!is_whole).then_some(snapshot);
+        Ok(())
+    }
+
+    fn take_item(&mut self, item: Item<'_>) -> Result<(), String> {
+        match item {
+            // A primary that is a replica itself passes its stream on as it is, without a `SELECT` at the start.
+            Item::Aux { name, value } if *name == *b"repl-stream-db" => {
+                if let Ok(number @ 0..) = integer(&value) {
+                    self.exec.upstream.database = self.database_of(number as u64)?;
+                }
+            }
+            Item::Function(code) => {
+                let load = RequestBuffer::from_slices([&b"FUNCTION"[..], b"LOAD", &code]);
+                self.apply_requests(&[load])?;
+            }
+            Item::Unsupported(found) => {
+                let (key, kind) = (quoted(&found.key), found.kind);
+                return Err(format!(
+                    "the key \"{key}\" has the type {kind}, which kevy does not have"
+                ));
+            }
+            Item::Version(_)
+            | Item::Aux { .. }
+            | Item::Database(_)
+            | Item::Sizes { .. }
+            | Item::SlotSizes { .. }
+            | Item::ModuleAux(_)
+            | Item::Key(_)
+            | Item::EmptyKey(_)
+            | Item::End { .. } => {}
+        }
+        Ok(())
+    }
+
+    fn database_of(&self, number: u64) -> Result<u32, String> {
+        let count = self.env.databases();
+        let known = u32::try_from(number).ok().filter(|number| *number < count);
+        known.ok_or_else(|| format!("it uses database {number}, and databases is {count} here"))
+    }
+
+    fn database_in(&self, word: &[u8]) -> Result<u32, String> {
+        self.database_of(integer(word).map_err(|error| error.to_string())? as u64)
+    }
+
+    fn put_key(&mut self, database: u32, item: KeyItem<'_>) {
+        let id = self.env.map().owner_of_key(&item.key);
+        let (store, effects) = self.stores.with_effects(id);
+        effects.set_database(database);
+        effects.want(true);
+        let keyspace = store.database(database);
+        let mut access = keyspace.lookup_for_write(&item.key, self.env.now(), effects);
+        match item.value {
+            Decoded::String(text) => {
+                access.set_string(&text, item.deadline.map_or(Expiry::Never, Expiry::At));
+            }
+            Decoded::Collection(value) => access.set_value(value, item.deadline),
+        }
+        access.set_access(item.idle_seconds, item.frequency);
+        if let Some(entry) = keyspace.held(&item.key) {
+            entry.emit_effects(effects);
+        }
+        // As in Redis, loading notifies nobody.
+        keyspace.take_events();
+        self.record_effects(id);
+    }
+
+    /// Applies one request, or a transaction. Nothing is applied if one of its commands is unknown. One that fails as it runs
+    /// does not keep the others from running, as in any `EXEC`.
+    fn apply_requests(&mut self, requests: &[RequestBuffer]) -> Result<(), String> {
+        let refused = |args: Args<'_>, why: String| {
+            let name = quoted(args.at(0)).to_ascii_uppercase();
+            format!("kevy cannot apply {name}: {why}")
+        };
+        let mut actions = Vec::with_capacity(requests.len());
+        for args in requests.iter().map(RequestBuffer::args) {
+            actions.push(self.action_of(args).map_err(|why| refused(args, why))?);
+        }
+        let mut result = Ok(());
+        for (action, args) in actions.iter().zip(requests.iter().map(RequestBuffer::args)) {
+            let applied = self.carry_out(action, args);
+            result = result.and(applied.map_err(|why| refused(args, why)));
+        }
+        result
+    }
+
+    fn action_of(&mut self, args: Args<'_>) -> Result<Action, String> {
+        let is = |name: &str| args.at(0).eq_ignore_ascii_case(name.as_bytes());
+        if IGNORED.into_iter().any(is) || newer::is_repeated_entry(args) {
+            return Ok(Action::Nothing);
+        } else if is("XNACK") && args.len() > 3 {
+            return Ok(Action::Nack);
+        } else if let Some(kind) = newer::unsupported_type(args) {
+            let (key, kind) = (quoted(args.at(1)), quoted(kind.as_bytes()));
+            return Err(format!(
+                "the key \"{key}\" has the type {kind}, which kevy does not have"
+            ));
+        }
+        let found = self.commands.find(args);
+        let found = found.map_err(|_| "it has no such command, or not with these arguments")?;
+        match (found.handler, found.handler.name()) {
+            (Handler::Node(_), "select") => self.database_in(args.at(1)).map(Action::Select),
+            (Handler::Node(_), name @ ("publish" | "spublish")) => Ok(Action::Publish {
+                sharded: name == "spublish",
+            }),
+            (Handler::Node(_), _) => Err("it is not valid in a replication stream".into()),
+            (_, "eval" | "evalsha" | "fcall" | "eval_ro" | "evalsha_ro" | "fcall_ro") => {
+                Err("scripts must be replicated by their effects (lua-replicate-commands)".into())
+            }
+            (Handler::Engine(_), name) => {
+                // The engine takes any database from a primary, although no client could select it.
+                match name {
+                    "move" => _ = self.database_in(args.at(2))?,
+                    "swapdb" => _ = (self.database_in(args.at(1))?, self.database_in(args.at(2))?),
+                    "copy" => _ = self.database_of(copy_database(args).unwrap_or(0).into())?,
+                    _ => {}
+                }
+                Ok(Action::Run(found))
+            }
+        }
+    }
+
+    fn carry_out(&mut self, action: &Action, args: Args<'_>) -> Result<(), String> {
+        let database = self.exec.upstream.database;
+        self.exec.unit.selection = Selection {
+            database,
+            is_refused: false,
+        };
+        match action {
+            Action::Select(database) => self.exec.upstream.database = *database,
+            Action::Publish { sharded } => {
+                _ = self.clients.publish(args.at(1), args.at(2), *sharded);
+            }
+            Action::Nothing => {}
+            Action::Nack => self
+                .edit_key(args, newer::xnack)
+                .map_err(|error| error.to_string())?,
+            Action::Run(found) => {
+                if newer::is_delivery(args) {
+                    self.edit_key(args, newer::count_delivery);
+                }
+                let plain = newer::without_producer(args);
+                self.run_of_primary(*found, plain.as_ref().map_or(args, RequestBuffer::args))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Changes the key at argument 1 without a command.
+    fn edit_key<R>(
+        &mut self,
+        args: Args<'_>,
+        edit: fn(&mut Keyspace, Now, Args<'_>, &mut Effects) -> R,
+    ) -> R {
+        let (id, database) = (
+            self.env.map().owner_of_key(args.at(1)),
+            self.exec.upstream.database,
+        );
+        let (store, effects) = self.stores.with_effects(id);
+        effects.set_database(database);
+        effects.want(true);
+        let result = edit(store.database(database), self.env.now(), args, effects);
+        self.record_effects(id);
+        result
+    }
+
+    fn run_of_primary(&mut self, found: Found, args: Args<'_>) -> Result<(), String> {
+        // Without its producer an `XADD` may be too short.
+        let (Handler::Engine(command), Ok(_)) = (found.handler, self.commands.find(args)) else {
+            return Err("wrong number of arguments".into());
+        };
+        self.metrics.set_current_command(found.index);
+        self.metrics.stats().count_call(found.index);
+        let mut reply = BytesMut::new();
+        self.run_command(command, args, RespVersion::V2, &mut reply);
+        self.show((self.exec.upstream.database, "primary"), found, args);
+        match reply.strip_prefix(b"-") {
+            Some(error) => Err(quoted(error.trim_ascii_end())),
+            None => Ok(()),
+        }
+    }
+}
+
+fn quoted(bytes: &[u8]) -> String {
+    let shown = String::from_utf8_lossy(&bytes[..bytes.len().min(QUOTED_BYTES)]);
+    shown.replace(char::is_control, "?")
+}
