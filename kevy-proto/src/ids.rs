@@ -3,7 +3,7 @@
 use core::fmt;
 
 /// One shard: one executor pinned to one core, owner of a contiguous range of slots. Counts from 0.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ShardId(pub u16);
 
 impl ShardId {

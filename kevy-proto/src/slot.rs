@@ -39,14 +39,41 @@ fn crc(bytes: &[u8]) -> u16 {
         let lookups = TABLES.iter().zip(mixed.to_le_bytes());
         lookups.fold(0, |sum, (table, byte)| sum ^ table[usize::from(byte)])
     });
-    rest.iter().fold(crc, |crc: u16, byte| {
-        (crc << 8) ^ TABLES[0][usize::from((crc >> 8) as u8 ^ byte)]
-    })
+    // The lookups for the rest do not wait for each other either.
+    let (mut sum, mut carry) = (0, crc);
+    for (byte, table) in rest.iter().zip(TABLES[..rest.len()].iter().rev()) {
+        sum ^= table[usize::from((carry >> 8) as u8 ^ byte)];
+        carry <<= 8;
+    }
+    sum ^ carry
+}
+
+/// False if `key` has no `{`. For a short key this is much quicker than a search.
+fn may_have_tag(key: &[u8]) -> bool {
+    const ONES: u64 = u64::MAX / 255;
+    let has_brace = |word: u64| {
+        let zero_at_brace = word ^ (ONES * u64::from(b'{'));
+        zero_at_brace.wrapping_sub(ONES) & !zero_at_brace & (ONES << 7) != 0
+    };
+    if let (Some(first), Some(last)) = (key.first_chunk(), key.last_chunk()) {
+        key.len() > 16
+            || has_brace(u64::from_le_bytes(*first))
+            || has_brace(u64::from_le_bytes(*last))
+    } else if let (Some(first), Some(last)) = (key.first_chunk(), key.last_chunk()) {
+        has_brace(
+            u64::from(u32::from_le_bytes(*first)) << 32 | u64::from(u32::from_le_bytes(*last)),
+        )
+    } else {
+        key.contains(&b'{')
+    }
 }
 
 /// The part of `key` that decides its slot: what stands between the first `{` and the next `}`, if that is not empty;
 /// else the whole key.
 pub fn hash_part(key: &[u8]) -> &[u8] {
+    if !may_have_tag(key) {
+        return key;
+    }
     let Some(open) = memchr(b'{', key) else {
         return key;
     };
@@ -107,6 +134,17 @@ impl SlotMap {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_tag_is_found_anywhere_in_a_key_of_any_length() {
+        for length in 3..40 {
+            for at in 0..length - 2 {
+                let mut key = [b'x'; 40];
+                key[at..at + 3].copy_from_slice(b"{t}");
+                assert_eq!(hash_part(&key[..length]), b"t");
+            }
+        }
+    }
 
     #[test]
     fn the_sliced_crc_is_xmodem_at_every_length() {
