@@ -62,6 +62,16 @@ fn a_short_path_that_ignores_watchers_and_waiters_is_caught() {
 }
 
 #[test]
+fn a_half_visible_batch_is_caught() {
+    assert!(is_caught(Sabotage::HalfVisibleBatch));
+}
+
+#[test]
+fn two_batches_in_opposite_orders_are_caught() {
+    assert!(is_caught(Sabotage::OppositeOrders));
+}
+
+#[test]
 fn a_half_run_script_is_caught() {
     assert!(is_caught(Sabotage::HalfRunScript));
 }

@@ -1,15 +1,20 @@
 //! The writes of each scope that this member holds, in one order, and how far followers have them.
 //!
 //! A write is recorded under the locks of all of its keys, so the records of any one key are in the order of its changes.
+//!
+//! The stores of a batch write at different times. It reserves one record, which followers get once all have written. Until then a
+//! store's other writes join that record, and those of stores that are done wait behind it.
 
 use crate::keys::entries_of;
 use bytes::{Bytes, BytesMut};
 use kevy_engine::keyspace::is_full_piece;
 use kevy_proto::block_queue::BlockQueue;
+use kevy_proto::ids::ShardId;
 use kevy_proto::log::{Requests, key_of_effect, push_encoded_effects, push_request};
 use kevy_proto::resp::Args;
 use kevy_scope::{ScopeIndex, ScopeTable};
 use parking_lot::{Mutex, MutexGuard};
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// What a record takes beside its bytes.
@@ -33,6 +38,8 @@ pub(crate) struct Feed {
     end: u64,
     /// The last records, each an entry of effects.
     records: BlockQueue<Bytes>,
+    /// The records behind `end`. The first is incomplete. They wait only for parts that are queued.
+    pending: VecDeque<Pending>,
     bytes: usize,
     limit_bytes: usize,
     /// The member has sent everything, and is to be woken by the next record.
@@ -40,6 +47,21 @@ pub(crate) struct Feed {
     acks: Acks,
     /// The least offset that a connected follower has reached, also in a full sync.
     slowest: Option<u64>,
+}
+
+/// A record that followers do not get yet.
+#[derive(Debug, Default)]
+struct Pending {
+    /// The stores that have still to write to it.
+    awaited: Vec<ShardId>,
+    count: u64,
+    effects: BytesMut,
+}
+
+fn record_of(count: u64, effects: &[u8]) -> Bytes {
+    let mut record = BytesMut::with_capacity(effects.len() + size_of::<u128>());
+    push_encoded_effects(&mut record, &Requests::encoded(count, effects));
+    record.freeze()
 }
 
 /// What the followers of a scope have acknowledged.
@@ -108,6 +130,45 @@ impl Feeds {
         self.by_scope[scope.index()].lock()
     }
 
+    /// Reserves a record in each of `scopes`, for what `stores` write until each has called [`Feeds::complete`].
+    #[doc(hidden)]
+    pub fn reserve(&self, scopes: &[ScopeIndex], stores: &[ShardId]) -> Written {
+        let mut reserved = Written::default();
+        for scope in scopes {
+            let mut feed = self.lock(*scope);
+            if feed.is_open {
+                feed.pending.push_back(Pending {
+                    awaited: stores.to_vec(),
+                    ..Pending::default()
+                });
+                reserved.add(*scope, feed.reserved_end());
+            }
+        }
+        reserved
+    }
+
+    /// `store` adds nothing more to reserved records. Returns whether the member has to be woken.
+    #[doc(hidden)]
+    pub fn complete(&self, reserved: &Written, store: ShardId) -> bool {
+        let mut wakes = false;
+        for (scope, offset) in &reserved.0 {
+            let mut feed = self.lock(*scope);
+            let at = (offset - feed.end - 1) as usize;
+            feed.pending[at].awaited.retain(|other| *other != store);
+            while let Some(complete) = feed.pending.pop_front_if(|of| of.awaited.is_empty()) {
+                wakes |= feed.push(record_of(complete.count, &complete.effects));
+            }
+        }
+        self.announce(wakes)
+    }
+
+    fn announce(&self, has_news: bool) -> bool {
+        if has_news {
+            self.has_news.store(true, Ordering::Release);
+        }
+        has_news
+    }
+
     /// Where the feeds of the chosen scopes end now. If none is chosen: that of the scope with the most followers.
     pub fn ends(&self, is_chosen: impl Fn(ScopeIndex) -> bool) -> Written {
         let all = || self.table.iter().map(|(scope, _)| scope);
@@ -119,7 +180,7 @@ impl Feeds {
         Written(
             scopes
                 .into_iter()
-                .map(|scope| (scope, self.lock(scope).end))
+                .map(|scope| (scope, self.lock(scope).reserved_end()))
                 .collect(),
         )
     }
@@ -171,6 +232,7 @@ impl Feed {
 
     /// The caller holds all locks of the keys.
     pub(crate) fn close(&mut self) {
+        assert!(self.pending.is_empty(), "no batch is under way");
         self.trim(self.end, 0);
         (self.is_open, self.acks.good, self.slowest) = (false, 0, None);
     }
@@ -229,7 +291,24 @@ impl Feed {
         self.is_awaited = true;
     }
 
-    fn push(&mut self, record: Bytes) {
+    fn reserved_end(&self) -> u64 {
+        self.end + self.pending.len() as u64
+    }
+
+    /// Adds effects of `stores` to the first record that awaits one of them, or else to a new one. Returns its offset.
+    fn add_pending(&mut self, stores: &[ShardId], count: u64, effects: &[u8]) -> u64 {
+        let awaits = |of: &Pending| of.awaited.iter().any(|store| stores.contains(store));
+        let at = self.pending.iter().position(awaits).unwrap_or_else(|| {
+            self.pending.push_back(Pending::default());
+            self.pending.len() - 1
+        });
+        self.pending[at].count += count;
+        self.pending[at].effects.extend_from_slice(effects);
+        self.end + 1 + at as u64
+    }
+
+    /// Returns whether the member has waited for it.
+    fn push(&mut self, record: Bytes) -> bool {
         self.end += 1;
         self.bytes += record.len() + RECORD_OVERHEAD_BYTES;
         self.records.push_back(record);
@@ -237,6 +316,7 @@ impl Feed {
         while self.bytes > self.limit_bytes && self.records.len() > 1 {
             self.pop();
         }
+        std::mem::take(&mut self.is_awaited)
     }
 
     fn pop(&mut self) {
@@ -272,22 +352,29 @@ impl Recorder {
     /// Makes one record for each scope that this member writes, and adds their offsets to `written`. To be called before the keys
     /// are unlocked. Returns whether the member has to be woken.
     pub fn commit(&mut self, feeds: &Feeds, written: &mut Written) -> bool {
+        self.commit_from(feeds, &[], written)
+    }
+
+    /// As [`Recorder::commit`], for a write to stores that reserved records may await.
+    #[doc(hidden)]
+    pub fn commit_from(
+        &mut self,
+        feeds: &Feeds,
+        stores: &[ShardId],
+        written: &mut Written,
+    ) -> bool {
         let mut wakes = false;
         for (scope, count, bytes) in self.staged.iter().filter(|(_, count, _)| *count > 0) {
-            let mut record = BytesMut::with_capacity(bytes.len() + size_of::<u128>());
-            push_encoded_effects(&mut record, &Requests::encoded(*count, bytes));
             let mut feed = feeds.lock(*scope);
-            if feed.is_open {
-                feed.push(record.freeze());
+            if !feed.pending.is_empty() {
+                written.add(*scope, feed.add_pending(stores, *count, bytes));
+            } else if feed.is_open {
+                wakes |= feed.push(record_of(*count, bytes));
                 written.add(*scope, feed.end);
-                wakes |= std::mem::take(&mut feed.is_awaited);
             }
         }
         self.discard();
-        if wakes {
-            feeds.has_news.store(true, Ordering::Release);
-        }
-        wakes
+        feeds.announce(wakes)
     }
 
     /// Forgets what is staged.
@@ -316,12 +403,16 @@ mod tests {
     }
 
     fn write(feeds: &Feeds, keys: &[&str]) -> Written {
+        write_in(feeds, &[], keys)
+    }
+
+    fn write_in(feeds: &Feeds, stores: &[ShardId], keys: &[&str]) -> Written {
         let (mut recorder, mut written) = (Recorder::default(), Written::default());
         for key in keys {
             let effect = RequestBuffer::from_slices([b"DEL", key.as_bytes()]);
             recorder.stage(feeds, effect.args());
         }
-        recorder.commit(feeds, &mut written);
+        recorder.commit_from(feeds, stores, &mut written);
         written
     }
 
@@ -335,6 +426,25 @@ mod tests {
         let feed = feeds.lock(scope);
         assert!(!feed.continues(0) && feed.continues(1) && !feed.continues(4));
         assert_eq!((feed.read(1, 1).len(), feed.read(1, 100).len()), (1, 2));
+    }
+
+    #[test]
+    fn a_batch_is_one_record_with_the_writes_before_it_and_precedes_those_after() {
+        let (feeds, scope) = feeds(usize::MAX);
+        let [left, right] = [0, 1].map(ShardId);
+        let reserved = feeds.reserve(&[scope], &[left, right]);
+        assert_eq!(write_in(&feeds, &[left], &["p:batch"]), reserved);
+        feeds.complete(&reserved, left);
+        assert_eq!(write_in(&feeds, &[left], &["p:after"]).0, [(scope, 2)]);
+        assert_eq!(write_in(&feeds, &[right], &["p:before"]), reserved);
+        assert_eq!(write_in(&feeds, &[right], &["p:batch"]), reserved);
+        assert_eq!(feeds.lock(scope).end(), 0);
+        assert_eq!(feeds.ends(|of| of == scope).0, [(scope, 2)]);
+        feeds.lock(scope).await_record();
+        assert!(feeds.complete(&reserved, right) && feeds.take_news());
+        let records = feeds.lock(scope).read(0, usize::MAX);
+        let counts = records.iter().flat_map(|record| entries_of(record));
+        assert!(counts.map(|effects| effects.len()).eq([3, 1]));
     }
 
     #[test]

@@ -75,6 +75,10 @@ pub enum Sabotage {
     LateSync,
     /// A backup begins in each store only when its walk comes there.
     StaggeredDump,
+    /// A command does not wait for the parts of batches that are queued for its stores.
+    HalfVisibleBatch,
+    /// Two stores run batches in opposite orders.
+    OppositeOrders,
 }
 
 impl Sabotage {
@@ -87,6 +91,8 @@ impl Sabotage {
     fn mutation(self) -> Option<Mutation> {
         match self {
             Self::Unordered | Self::ReorderedPipeline => Some(Mutation::ReorderedPipeline),
+            Self::HalfVisibleBatch => Some(Mutation::HalfVisibleBatch),
+            Self::OppositeOrders => Some(Mutation::OppositeOrders),
             Self::HalfRunScript => Some(Mutation::HalfRunScript),
             Self::ForgedGrants => Some(Mutation::PartialWrite),
             Self::LostEntries => Some(Mutation::LostEntries),
@@ -129,8 +135,6 @@ struct Inner {
     rng: Rng,
     /// `queues[from * shards + to]`
     queues: Vec<VecDeque<Queued>>,
-    /// For each shard, how many of its messages with pipelines have not been answered.
-    dispatched: Vec<usize>,
 }
 
 #[derive(Debug)]
@@ -145,7 +149,6 @@ impl Queues {
         let inner = Inner {
             rng: Rng::from_seed(seed),
             queues: (0..pairs).map(|_| VecDeque::new()).collect(),
-            dispatched: vec![0; options.shards.into()],
         };
         Self {
             shards: options.shards,
@@ -173,7 +176,7 @@ impl Queues {
             marks.meet(Mark::QueueFull);
             return Err(message);
         }
-        inner.note((from, to), &message, marks);
+        meet_situation(&message, marks);
         let (from, to) = (from.0, to.0);
         let kind = kind(&message);
         trace.record(now, Event::Queued { from, to, kind });
@@ -237,9 +240,12 @@ impl Queues {
         fronts.map(|queued| queued.deliver_at).min()
     }
 
-    /// Whether pipelines of `shard` are with other shards.
+    /// Whether replies to batches of `shard` are on their way to it.
     pub(crate) fn coordinates(&self, shard: ShardId) -> bool {
-        self.inner.borrow().dispatched[shard.index()] > 0
+        let inner = self.inner.borrow();
+        let mut queued =
+            (0..self.shards).flat_map(|from| &inner.queues[self.pair(ShardId(from), shard)]);
+        queued.any(|of| matches!(of.message, Message::Dispatched(_)))
     }
 
     pub(crate) fn mutation(&self) -> Option<Mutation> {
@@ -261,19 +267,11 @@ impl Queues {
     }
 }
 
-impl Inner {
-    #[expect(
-        clippy::wildcard_enum_match_arm,
-        reason = "other messages show no situation that is counted"
-    )]
-    fn note(&mut self, (from, to): (ShardId, ShardId), message: &Message, marks: &Marks) {
-        match message {
-            Message::Dispatch(_) => self.dispatched[from.index()] += 1,
-            Message::Dispatched(_) => self.dispatched[to.index()] -= 1,
-            Message::FromNode(message) => meet_order(message, marks),
-            Message::ToNode(message) => meet_news(message, marks),
-            _ => {}
-        }
+fn meet_situation(message: &Message, marks: &Marks) {
+    if let Message::FromNode(message) = message {
+        meet_order(message, marks);
+    } else if let Message::ToNode(message) = message {
+        meet_news(message, marks);
     }
 }
 

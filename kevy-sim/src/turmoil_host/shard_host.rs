@@ -387,7 +387,8 @@ impl Transport for ShardHost {
 }
 
 impl Mesh for ShardHost {
-    /// Simulated shards take turns, so no latch is ever taken when another asks. The seed says when one seems to be.
+    /// Simulated shards take turns, so no latch is ever taken when another asks. The seed says when one seems to be,
+    /// and when a few requests make a batch.
     fn injection(&mut self) -> Injection {
         let mut rng = Rng::from_seed(self.rng.next_u64());
         let permille = [0, 50, 300, 900][rng.below(4) as usize];
@@ -397,7 +398,7 @@ impl Mesh for ShardHost {
             let is_contended = rng.below(1000) < permille;
             for (is_met, mark) in [
                 (is_wide, Mark::TransactionTried),
-                (is_contended, Mark::LockContended),
+                (is_contended && !stores.is_empty(), Mark::LockContended),
                 (is_wide && is_contended, Mark::TransactionOrdered),
             ] {
                 if is_met {

@@ -390,6 +390,10 @@ impl Transport for GlommioHost {
 }
 
 impl Mesh for GlommioHost {
+    fn shares_cores(&self) -> bool {
+        self.moderation.is_none()
+    }
+
     fn send_message(&mut self, to: ShardId, message: Message) -> Result<(), Message> {
         self.mesh.send(to, message)
     }

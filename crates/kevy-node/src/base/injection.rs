@@ -56,6 +56,10 @@ pub enum Mutation {
     UnobservedWrite,
     /// A replica counts but skips the entry that exceeds its budget for a turn.
     OverdrawnBudget,
+    /// A unit does not run the parts that are queued for its stores first.
+    HalfVisibleBatch,
+    /// Every other store runs its newest part first.
+    OppositeOrders,
 }
 
 type IsContended = dyn FnMut(&[ShardId]) -> bool;
@@ -71,7 +75,7 @@ pub struct Injection {
 }
 
 impl Injection {
-    /// `is_contended` says whether a try to latch these stores fails.
+    /// `is_contended` says whether a try to latch these stores fails. Asked about none, it says whether to make a batch.
     pub fn new(
         mutation: Option<Mutation>,
         is_contended: impl FnMut(&[ShardId]) -> bool + 'static,
@@ -121,6 +125,12 @@ impl Env {
                 .is_contended
                 .as_mut()
                 .is_some_and(|ask| ask(stores))
+    }
+
+    /// Whether a simulation wants a batch made of requests that are too few to be worth one.
+    #[inline]
+    pub(crate) fn forces_batch(&mut self) -> bool {
+        self.is_contended(&[])
     }
 
     pub(crate) fn large_value_bytes(&self) -> Option<usize> {

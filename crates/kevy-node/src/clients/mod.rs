@@ -31,6 +31,7 @@ use kevy_proto::resp::{Limits, RespVersion};
 pub(crate) use mail::Mail;
 use mail::{Mailboxes, Post};
 use monitor::Monitors;
+pub(crate) use notifications::notifies;
 pub(crate) use pause::PauseMode;
 use pause::Pausing;
 pub(crate) use queue::{Queue, Queued};
@@ -41,7 +42,7 @@ pub(crate) use session::{
 };
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use subscriptions::Subscriptions;
 use subscriptions::directory::Directory;
 pub(crate) use subscriptions::{Publication, Topic};
@@ -74,6 +75,8 @@ pub(crate) struct SharedClients {
     mailboxes: Mailboxes,
     directory: CachePadded<Directory>,
     redirects: CachePadded<Redirects>,
+    /// How many sessions track keys.
+    tracking: AtomicUsize,
     /// Whether replicas want what is published.
     is_relaying: CachePadded<AtomicBool>,
 }
@@ -84,6 +87,7 @@ impl SharedClients {
             mailboxes: Mailboxes::new(shards),
             directory: CachePadded::default(),
             redirects: CachePadded::default(),
+            tracking: AtomicUsize::new(0),
             is_relaying: CachePadded::default(),
         }
     }
@@ -286,6 +290,18 @@ impl Clients {
         }
     }
 
+    pub(crate) fn count_tracking_session(&self) {
+        self.shared.tracking.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// Whether some client is told of commands or of changes, in the order in which they happen.
+    #[inline]
+    pub(crate) fn observes_order(&self, env: &Env) -> bool {
+        self.has_monitors()
+            || self.shared.tracking.load(Ordering::SeqCst) > 0
+            || (notifies(env) && !self.directory().is_empty())
+    }
+
     /// The session tracks no more. What it has read is forgotten when it is changed.
     pub(crate) fn stop_tracking(
         &mut self,
@@ -296,6 +312,7 @@ impl Clients {
         let Some(tracking) = session.tracking.take() else {
             return;
         };
+        self.shared.tracking.fetch_sub(1, Ordering::SeqCst);
         self.shared.redirects.set(session.id, None);
         metrics.stats().mark_stale();
         if tracking.mode == Mode::Broadcast {

@@ -11,6 +11,12 @@ fn wanted(settings: &Settings) -> EventClasses {
     settings.monitoring.notify_keyspace_events
 }
 
+/// Whether events of keys are published.
+pub(crate) fn notifies(env: &Env) -> bool {
+    let classes = wanted(env.settings());
+    classes.any(EventClasses::KEYSPACE) || classes.any(EventClasses::KEYEVENT)
+}
+
 impl Clients {
     /// Publishes events of keys.
     #[cold]

@@ -50,15 +50,6 @@ impl Output {
         }
     }
 
-    /// Appends all of `other` but its tail, which is returned.
-    pub(super) fn append_chunks(&mut self, other: Self) -> BytesMut {
-        if !other.chunks.is_empty() {
-            self.close_tail(self.tail.len());
-            other.chunks.into_iter().for_each(|chunk| self.push(chunk));
-        }
-        other.tail
-    }
-
     /// Inserts bytes at ascending offsets of the tail.
     pub(super) fn attach(&mut self, attachments: impl Iterator<Item = Attachment>) {
         let mut closed = 0;
@@ -79,16 +70,6 @@ impl Output {
             self.chunk_bytes += chunk.len();
             self.chunks.push_back(chunk);
         }
-    }
-
-    /// All bytes in one buffer.
-    pub(super) fn into_contiguous(self) -> BytesMut {
-        if self.chunks.is_empty() {
-            return self.tail;
-        }
-        let mut all = BytesMut::with_capacity(self.len());
-        self.slices().for_each(|slice| all.extend_from_slice(slice));
-        all
     }
 
     /// Forgets the first `count` bytes, which must be there.
@@ -126,14 +107,11 @@ mod tests {
     #[test]
     fn attachments_are_sent_in_their_places_however_sends_are_cut() {
         for step in 1..=12 {
-            let mut other = Output::default();
-            other.append("ce".into());
-            other.attach([attachment(1, "DD")].into_iter());
             let mut output = Output::default();
             output.append("ab".into());
             output.attach([attachment(0, "X"), attachment(1, "YYY")].into_iter());
-            let tail = output.append_chunks(other);
-            output.append(tail);
+            output.append("ce".into());
+            output.attach([attachment(2, "DD")].into_iter());
             let mut rest = &b"XaYYYbcDDe"[..];
             while !rest.is_empty() {
                 assert_eq!(output.slices().collect::<Vec<_>>().concat(), rest);

@@ -80,16 +80,18 @@ impl ReplyOrder {
         }
     }
 
-    /// As [`ReplyOrder::complete`], with all the output of `other`.
-    pub(crate) fn complete_from(&mut self, number: u64, other: Self) {
-        let is_next =
-            number == self.first && matches!(self.waiting.front(), Some(Place::Outstanding));
-        let reply = if is_next {
-            self.output.append_chunks(other.output)
-        } else {
-            other.output.into_contiguous()
-        };
-        self.complete(number, reply);
+    /// As [`ReplyOrder::complete`], for the oldest outstanding request: `write` appends straight to the output.
+    pub(crate) fn complete_with(
+        &mut self,
+        number: u64,
+        write: impl FnOnce(&mut BytesMut, &mut Vec<Attachment>),
+    ) {
+        if number == self.first && !self.waiting.is_empty() {
+            let mut attachments = Vec::new();
+            write(self.output.tail_mut(), &mut attachments);
+            self.attach(&mut attachments);
+            self.complete(number, BytesMut::new());
+        }
     }
 
     /// Counts a request that was replied to directly.

@@ -44,10 +44,8 @@ pub struct Session {
     pub(crate) has_passed_barrier: bool,
     /// It came through `[cluster] sentinel_port`.
     pub(crate) is_sentinel: bool,
-    /// It stands in for a session of another shard.
-    pub(crate) is_proxy: bool,
-    /// Nothing was dispatched since bytes last came.
-    pub(crate) may_dispatch: bool,
+    /// Cleared while its input has to run request by request.
+    pub(crate) may_batch: bool,
     /// Its next `EXEC` fails as if a watched key had changed.
     pub(crate) has_failed_watch: bool,
     /// Its connection was not read because too much input waits.
@@ -191,8 +189,7 @@ impl Session {
             forwarded: Forwarded::default(),
             has_passed_barrier: false,
             is_sentinel: false,
-            is_proxy: false,
-            may_dispatch: false,
+            may_batch: false,
             has_failed_watch: false,
             is_throttled: false,
             is_input_closed: false,
@@ -276,7 +273,7 @@ impl Session {
         self.client.version == RespVersion::V2 && self.subscribed.any()
     }
 
-    /// Whether it waits for its dispatched pipeline, or for the answer to a question.
+    /// Whether it waits for its requests in a batch, or for the answer to a question.
     pub(crate) fn waits_for_shards(&self) -> bool {
         self.state == State::Blocked && self.blocked.is_none()
     }

@@ -3,11 +3,14 @@
 //! A *unit* is what must be atomic: a command, an `EXEC` or a script, with the blocked clients that it serves. It takes the
 //! latches of its stores, runs by plain calls, commits its effects, posts its messages and releases the latches. A connection's
 //! units run one after the other.
+//!
+//! `request` leads a request through `parse`, `admit`, `route`, `run` and `reply`. Under load it runs in a `batch`, on the core that
+//! owns its keys. `control` is what shards ask of each other besides.
 
 mod admit;
+mod batch;
 pub mod commands;
 mod control;
-mod dispatch;
 mod parse;
 mod reply;
 mod request;
@@ -54,7 +57,7 @@ pub(crate) struct Exec {
     /// On whose behalf the command at work runs.
     asker: Asker,
     parking: admit::parking::Parking,
-    dispatch: dispatch::Dispatch,
+    batches: batch::Batches,
     barrier: admit::barrier::Barrier,
     renames: run::renames::Renames,
     dry_runs: crate::scripting::DryRunVm,
@@ -64,7 +67,7 @@ pub(crate) struct Exec {
 
     prefetcher: run::prefetch::Prefetcher,
     /// Kept for its memory.
-    batch: parse::lookahead::Batch,
+    window: parse::lookahead::Window,
     questions: control::questions::Questions,
     /// What the end of a question wants asked next, in place of a reply.
     follow_up: Option<(ControlRequest, query::Finish)>,
@@ -100,6 +103,7 @@ impl Exec {
         );
         assert!(self.attachments.is_empty(), "they go with their reply");
         self.renames.check();
+        self.batches.check();
     }
 }
 
@@ -128,7 +132,9 @@ impl Shard {
         } else if let Some(slot) = self.clients.poll_resumed() {
             self.resume(slot);
         } else {
-            return self.relay_reply() || self.serve_postponed();
+            return (self.has_due_batches() && self.advance_batches())
+                || self.relay_reply()
+                || self.serve_postponed();
         }
         true
     }
@@ -143,6 +149,11 @@ impl Shard {
             }
         }
         self.stores.release();
+    }
+
+    /// Whether other shards owe us answers.
+    pub fn expects_messages(&self) -> bool {
+        self.awaits_parts() || self.open_questions() > 0 || self.exec.parking.awaits_opening()
     }
 
     pub(crate) fn has_yielded(&self) -> bool {

@@ -6,6 +6,7 @@ use super::commands::monitor::refused_to_monitors;
 use super::commands::pubsub::{is_allowed_to_subscribers, refused_to_subscribers};
 use super::commands::sentinel::refused_by_sentinel;
 use super::parse::command_table::{Found, Handler};
+use super::parse::lookahead::Window;
 use super::run::keys::Call;
 use crate::clients::{ReplyMode, Session, State, WaitingRequest};
 use crate::metrics::{Failure, UNKNOWN_COMMAND};
@@ -13,7 +14,9 @@ use crate::shard::Shard;
 use bytes::{Buf, BytesMut};
 use kevy_engine::{Command, may_block};
 use kevy_proto::command::Flags;
-use kevy_proto::resp::{Args, Decoded, Encoder, ErrorReply, ProtocolError, is_cross_protocol};
+use kevy_proto::resp::{
+    Args, Decoded, Decoder, Encoder, ErrorReply, ProtocolError, is_cross_protocol,
+};
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
@@ -95,7 +98,7 @@ impl Shard {
             self.stores.release();
         }
         let mut decoder = std::mem::take(&mut session.decoder);
-        let (mut batch, mut position) = (std::mem::take(&mut self.exec.batch), 0);
+        let (mut window, mut position) = (std::mem::take(&mut self.exec.window), 0);
         self.metrics.start_stopwatch(&self.env);
         let slice = Slice {
             end: self.metrics.last_reading() + TIME_SLICE,
@@ -106,16 +109,21 @@ impl Shard {
                 self.end_slice(session);
                 break;
             }
-            if batch.is_empty() && decoder.is_idle() {
-                self.look_ahead(&mut batch, (session, &decoder), input, position);
+            if window.is_empty()
+                && decoder.is_idle()
+                && let Some(end) =
+                    self.open_window((session, &decoder), &mut window, input, position)
+            {
+                position = end;
+                continue;
             }
-            if let Some(end) = self.run_single_keys(session, &mut batch, input, slice) {
+            if let Some(end) = self.run_single_keys(session, &mut window, input, slice) {
                 position = end;
                 continue;
             }
             let rest = &input[position..];
-            let (found, args, end) = match batch.take(input) {
-                Some((found, args, end)) => (Ok(found), args, end),
+            let (found, args, end) = match window.first() {
+                Some(next) => (Ok(next.found), window.args(0, input), next.end),
                 None => match decoder.decode(rest) {
                     Ok(Decoded::Request { consumed }) => {
                         let args = decoder.args(rest);
@@ -125,22 +133,27 @@ impl Shard {
                         position += consumed;
                         continue;
                     }
-                    Err(error) if !session.is_proxy => {
+                    Err(error) => {
                         self.protocol_error(session, error);
                         break;
                     }
-                    Ok(Decoded::Incomplete) | Err(_) => break,
+                    Ok(Decoded::Incomplete) => break,
                 },
             };
             match self.take_request(session, found, args, end == input.len()) {
-                Next::Unit | Next::Unlatched | Next::Busy | Next::Forward(_) => position = end,
-                Next::Dispatch(to) => position += self.dispatch(session, to, rest, end - position),
+                Next::Unit | Next::Unlatched | Next::Busy | Next::Forward(_) => {
+                    window.advance();
+                    position = end;
+                }
+                Next::Batch(id) => {
+                    position += self.queue_for_owner((session, &decoder), &mut window, input, id)
+                }
                 // It is decoded again once it may run.
                 Next::Wait => break,
             }
         }
-        batch.clear();
-        self.exec.batch = batch;
+        window.clear();
+        self.exec.window = window;
         if !self.exec.is_attending {
             self.stores.release();
         }
@@ -154,12 +167,31 @@ impl Shard {
         self.metrics.last_reading() > slice.end || session.replies.len_bytes() > slice.output_end
     }
 
-    /// The session goes on in the next turn. A proxy goes home.
-    fn end_slice(&mut self, session: &mut Session) {
-        session.state = State::Parked;
-        if !session.is_proxy {
-            self.exec.yielded.push(session.slot);
+    /// Decodes the next requests. If they go into a batch, returns where they end.
+    #[inline]
+    fn open_window(
+        &mut self,
+        (session, decoder): (&mut Session, &Decoder),
+        window: &mut Window,
+        input: &[u8],
+        position: usize,
+    ) -> Option<usize> {
+        self.look_ahead(window, decoder, input, position);
+        if self.shards() > 1
+            && let count @ 1.. = self.worth_batching(session, window, input)
+        {
+            return Some(self.collect((session, decoder), window, input, count));
         }
+        if window.len() > 1 {
+            self.prefetch_window(session, window, input);
+        }
+        None
+    }
+
+    /// The session goes on in the next turn.
+    pub(super) fn end_slice(&mut self, session: &mut Session) {
+        session.state = State::Parked;
+        self.exec.yielded.push(session.slot);
     }
 
     /// Runs a request if it can run here and now.
@@ -173,10 +205,10 @@ impl Shard {
     ) -> Next {
         let next = match found {
             Ok(found) => self.prepare(session, found, args),
-            Err(_) if session.is_proxy => Next::Wait,
+
             Err(_) => Next::Unlatched,
         };
-        if matches!(next, Next::Wait | Next::Dispatch(_)) {
+        if matches!(next, Next::Wait | Next::Batch(_)) {
             return next;
         }
         let wants_reply = session.client.reply_mode == ReplyMode::On;

@@ -11,7 +11,7 @@ pub(crate) use histogram::{Histogram, Histograms};
 use kevy_proto::time::Now;
 pub(crate) use latency::{Event, Latencies, Sample, Series};
 use parking_lot::{Mutex, MutexGuard};
-pub(crate) use slow_log::{SlowLog, SlowRequest};
+pub(crate) use slow_log::{SlowLog, SlowRequest, is_slow};
 use stats::MAX_ERROR_CODES;
 pub(crate) use stats::{CommandStats, Failure, Stats, UNKNOWN_COMMAND};
 use std::sync::Arc;
@@ -52,6 +52,12 @@ impl Metrics {
     #[inline]
     pub(crate) fn stats(&mut self) -> &mut Stats {
         &mut self.stats
+    }
+
+    /// Whether the command of this number takes longer on a larger value.
+    #[inline]
+    pub(crate) fn grows_with_values(&self, index: usize) -> bool {
+        self.speeds[index] == Speed::Other
     }
 
     pub(crate) fn address(&self) -> &str {

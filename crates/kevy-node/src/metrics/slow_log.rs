@@ -63,6 +63,13 @@ impl SlowLog {
     }
 }
 
+/// Whether a command that took so long goes into the slow log.
+#[inline]
+pub(crate) fn is_slow(env: &Env, took: Duration) -> bool {
+    u64::try_from(env.settings().monitoring.slowlog_log_slower_than)
+        .is_ok_and(|threshold| took.as_micros() as u64 >= threshold)
+}
+
 impl Metrics {
     /// Logs a request if it has taken long. `EXEC` is not logged, what it runs is.
     pub(crate) fn log_slow(
@@ -73,9 +80,7 @@ impl Metrics {
         args: Args<'_>,
         took: Duration,
     ) {
-        let is_slow = u64::try_from(env.settings().monitoring.slowlog_log_slower_than)
-            .is_ok_and(|threshold| took.as_micros() as u64 >= threshold);
-        if !is_slow || args.at(0).eq_ignore_ascii_case(b"exec") {
+        if !is_slow(env, took) || args.at(0).eq_ignore_ascii_case(b"exec") {
             return;
         }
         let request = SlowRequest {

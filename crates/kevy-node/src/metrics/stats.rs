@@ -88,6 +88,10 @@ pub struct Stats {
     pub lock_waits: u64,
     /// Blocked sessions of other shards that were served here.
     pub offers: u64,
+    /// Batches that were submitted.
+    pub(crate) batches: u64,
+    /// Parts of other shards' batches that ran here.
+    pub(crate) foreign_parts: u64,
     /// What is counted of each command, by its number in the command table.
     pub commands: Vec<CommandStats>,
     /// Requests per second lately.
@@ -139,6 +143,8 @@ impl Stats {
             locks_refused: 0,
             lock_waits: 0,
             offers: 0,
+            batches: 0,
+            foreign_parts: 0,
             commands: Vec::new(),
             ops_per_second: 0,
             input_bytes_per_second: 0,

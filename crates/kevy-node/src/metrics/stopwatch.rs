@@ -19,6 +19,9 @@ const MAX_ARGUMENTS_TOGETHER: usize = 16;
 /// With a `slowlog-log-slower-than` below this, in microseconds, each command is measured alone.
 const EXACT_BELOW_MICROS: i64 = 1000;
 
+/// Marks a command whose call is counted in another store.
+const FURTHER_SHARE: usize = 1 << (usize::BITS - 1);
+
 /// How long a command is expected to take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Speed {
@@ -72,6 +75,14 @@ impl Metrics {
         }
     }
 
+    /// The same for a further share of a command: only its time counts.
+    #[inline]
+    pub(crate) fn note_further_share(&mut self) {
+        self.stopwatch
+            .unsettled
+            .push(self.stopwatch.current | FURTHER_SHARE);
+    }
+
     /// Whether what has run is to be counted before anything else runs.
     #[inline]
     pub(crate) fn is_measurement_due(&self) -> bool {
@@ -116,7 +127,13 @@ impl Metrics {
         let share = elapsed / count as u32;
         let mut unsettled = std::mem::take(&mut self.stopwatch.unsettled);
         for alike in unsettled.chunk_by(|one, other| one == other) {
-            self.count_duration(env, alike[0], share, alike.len() as u64);
+            let (index, times) = (alike[0] & !FURTHER_SHARE, alike.len() as u64);
+            if index == alike[0] {
+                self.count_duration(env, index, share, times);
+            } else {
+                self.stats
+                    .count_time(index, share.as_nanos() as u64 * times);
+            }
         }
         unsettled.clear();
         self.stopwatch.unsettled = unsettled;

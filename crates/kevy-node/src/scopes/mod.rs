@@ -29,7 +29,7 @@ use kevy_member::{Durability, Refusal, Router};
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Instant;
-use kevy_scope::{Posture, Touched, View};
+use kevy_scope::{Posture, ScopeIndex, Touched, View};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -112,6 +112,18 @@ impl Scoping {
     ) -> Result<Touched, Refusal> {
         let view = self.view.as_ref().ok_or(Refusal::Other(STARTING))?;
         self.router.check(view, command, args, now)
+    }
+
+    /// The scope of a key, if it may be read or written here at `now`.
+    #[inline]
+    pub(crate) fn admit_key(&self, key: &[u8], writes: bool, now: Instant) -> Option<ScopeIndex> {
+        let (view, scope) = (self.view.as_ref()?, self.router.table().lookup(key)?);
+        let answer = if writes {
+            view.answer(scope, now)
+        } else {
+            view.answer_read(scope)
+        };
+        (answer == kevy_scope::Answer::Here).then_some(scope)
     }
 
     /// A backup needs a complete copy of every scope: it would hold a part of any other, or nothing.

@@ -1,5 +1,6 @@
 //! The scripts that clients have sent, by their digests. The process has one cache.
 
+use super::confinement::Analysis;
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
@@ -15,7 +16,7 @@ const SCRIPT_OVERHEAD_BYTES: usize = 128;
 
 /// How many texts [`RecentDigests`] has, and of how many bytes each at most.
 const RECENT_SCRIPTS: usize = 16;
-const RECENT_SCRIPT_BYTES: usize = 16 * 1024;
+pub(super) const RECENT_SCRIPT_BYTES: usize = 16 * 1024;
 
 /// The digest of a script, as clients write it, in lower case.
 pub(crate) type Digest = [u8; 40];
@@ -27,6 +28,7 @@ pub(crate) struct Script {
     pub(crate) source: Bytes,
     /// What its first line says, if it has one that says something.
     pub(crate) flags: Option<ScriptFlags>,
+    pub(crate) analysis: Analysis,
 }
 
 /// All scripts.
@@ -37,6 +39,8 @@ pub(crate) struct ScriptCache {
     order: VecDeque<Digest>,
     source_bytes: usize,
     flushes: u64,
+    /// Grows whenever a script is forgotten.
+    version: u64,
 }
 
 impl ScriptCache {
@@ -52,7 +56,15 @@ impl ScriptCache {
         }
         self.source_bytes += source.len();
         self.order.push_back(digest);
-        self.scripts.insert(digest, Script { source, flags });
+        let analysis = Analysis::of(&source);
+        self.scripts.insert(
+            digest,
+            Script {
+                source,
+                flags,
+                analysis,
+            },
+        );
         while self.order.len() > 1
             && (self.order.len() > CACHED_SCRIPTS || self.source_bytes > CACHED_SCRIPT_BYTES)
         {
@@ -61,6 +73,7 @@ impl ScriptCache {
     }
 
     fn forget_oldest(&mut self) {
+        self.version += 1;
         if let Some(digest) = self.order.pop_front()
             && let Some(script) = self.scripts.remove(&digest)
         {
@@ -72,8 +85,13 @@ impl ScriptCache {
     pub(crate) fn clear(&mut self) {
         *self = Self {
             flushes: self.flushes + 1,
+            version: self.version + 1,
             ..Self::default()
         };
+    }
+
+    pub(crate) fn version(&self) -> u64 {
+        self.version
     }
 
     /// How often all were forgotten.

@@ -1,11 +1,14 @@
 //! Finds the compiled code of a script, and what its flags allow.
 
 use super::Scripts;
-use super::cache::{Digest, digest_of};
+use super::cache::{Digest, RECENT_SCRIPT_BYTES, ScriptCache, digest_of};
+use super::confinement::Analysis;
 use bytes::Bytes;
+use kevy_engine::Command;
 use kevy_engine::number::integer;
 use kevy_lua::{Code, ScriptFlags};
 use kevy_proto::resp::{Args, ErrorReply};
+use std::sync::atomic::Ordering;
 
 pub(crate) const NO_SCRIPT: ErrorReply =
     ErrorReply::text("NOSCRIPT No matching script. Please use EVAL.");
@@ -33,26 +36,76 @@ impl Scripts {
         }
         let code = self.compiled(&digest, source)?;
         let source = Bytes::copy_from_slice(source);
-        self.shared.cache.write().add(digest, source, code.flags());
+        self.change_cache(|cache| cache.add(digest, source, code.flags()));
         Ok(code)
     }
 
-    /// The script of this digest, if the cache has it.
-    pub(crate) fn cached_code(&mut self, digest: &Digest) -> Result<Option<Code>, ErrorReply> {
+    fn change_cache(&self, change: impl FnOnce(&mut ScriptCache)) {
+        let mut cache = self.shared.cache.write();
+        change(&mut cache);
+        self.shared
+            .version
+            .store(cache.version(), Ordering::Release);
+    }
+
+    /// Grows whenever the cache forgets a script.
+    #[inline]
+    pub(crate) fn version(&self) -> u64 {
+        self.shared.version.load(Ordering::Acquire)
+    }
+
+    /// The version at this shard's last look into the cache.
+    pub(crate) fn known_version(&self) -> u64 {
+        self.known_version
+    }
+
+    /// What is known of the script that a request runs. Nothing is, unless the cache has it.
+    pub(crate) fn analysis(&mut self, command: &Command, args: Args<'_>) -> Analysis {
+        let script = args.at(1);
+        let digest = match command.name {
+            "evalsha" | "evalsha_ro" => digest_of(script),
+            // A longer text would be hashed twice.
+            "eval" | "eval_ro" if script.len() <= RECENT_SCRIPT_BYTES => {
+                Some(self.recent.digest(script))
+            }
+            _ => None,
+        };
+        digest
+            .and_then(|digest| self.look_up(&digest))
+            .unwrap_or(Analysis::UNKNOWN)
+    }
+
+    fn look_up(&mut self, digest: &Digest) -> Option<Analysis> {
+        if self.known_version == self.version()
+            && let Some(analysis) = self.known.get(digest)
+        {
+            return Some(*analysis);
+        }
         let cache = self.shared.cache.read();
+        if std::mem::replace(&mut self.known_version, cache.version()) != cache.version() {
+            self.known = hashbrown::HashMap::default();
+        }
         let is_flushed = std::mem::replace(&mut self.flushes, cache.flushes()) != self.flushes;
         if is_flushed && let Some(vm) = &mut self.vm {
             vm.forget_scripts();
         }
-        let Some(script) = cache.get(digest) else {
+        let analysis = cache.get(digest)?.analysis;
+        self.known.insert(*digest, analysis);
+        Some(analysis)
+    }
+
+    /// The script of this digest, if the cache has it.
+    pub(crate) fn cached_code(&mut self, digest: &Digest) -> Result<Option<Code>, ErrorReply> {
+        if self.look_up(digest).is_none() {
             return Ok(None);
-        };
+        }
         if let Some(code) = self.vm.as_ref().and_then(|vm| vm.kept_script(digest)) {
             return Ok(Some(code));
         }
-        let source = script.source.clone();
-        drop(cache);
-        self.compiled(digest, &source).map(Some)
+        let source = self.script_source(digest);
+        source
+            .map(|source| self.compiled(digest, &source))
+            .transpose()
     }
 
     fn compiled(&mut self, digest: &Digest, source: &[u8]) -> Result<Code, ErrorReply> {
@@ -78,7 +131,7 @@ impl Scripts {
 
     /// `SCRIPT FLUSH`.
     pub(crate) fn flush_scripts(&self) {
-        self.shared.cache.write().clear();
+        self.change_cache(ScriptCache::clear);
     }
 }
 

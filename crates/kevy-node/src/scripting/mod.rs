@@ -4,6 +4,7 @@
 //! libraries are shared by all shards.
 
 mod cache;
+mod confinement;
 mod dry_run_vm;
 mod function_vm;
 mod libraries;
@@ -13,14 +14,19 @@ mod payload;
 
 pub use crate::base::{ScriptSignals, SlowScript};
 pub(crate) use cache::digest_of;
+pub(crate) use confinement::Confinement;
 pub(crate) use dry_run_vm::DryRunVm;
 pub use library_set::LibrarySet;
 pub(crate) use lookup::{NO_SCRIPT, check_keys, is_read_only_command};
 
 use crate::base::ShardConfig;
 use bytes::Bytes;
-use cache::{RecentDigests, ScriptCache};
+use cache::{Digest, RecentDigests, ScriptCache};
+use confinement::Analysis;
+use crossbeam_utils::CachePadded;
+use foldhash::fast::FixedState;
 use function_vm::FunctionVm;
+use hashbrown::HashMap;
 use kevy_lua::{Libraries, Vm};
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::ErrorReply;
@@ -28,6 +34,7 @@ use kevy_proto::time::Instant;
 use parking_lot::{ArcMutexGuard, Mutex, RawMutex, RwLock};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 /// What a shard keeps for scripts.
 #[derive(Debug)]
@@ -39,6 +46,9 @@ pub(crate) struct Scripts {
     /// Lua; none before the first script, and while one runs.
     vm: Option<Box<Vm>>,
     recent: RecentDigests,
+    /// Scripts that the cache has at `known_version`. Locking it for each call would write to memory that all cores use.
+    known: HashMap<Digest, Analysis, FixedState>,
+    known_version: u64,
     libraries: Libraries,
     /// The change of the shared libraries that `libraries` has.
     libraries_version: u64,
@@ -68,6 +78,8 @@ pub struct ScriptingReport {
 #[derive(Debug, Default)]
 pub(crate) struct SharedScripts {
     cache: RwLock<ScriptCache>,
+    /// That of `cache`.
+    version: CachePadded<AtomicU64>,
     functions: Arc<Mutex<FunctionVm>>,
     /// How often a client has changed the libraries, and their texts by name after the last change.
     libraries: Mutex<(u64, BTreeMap<String, Bytes>)>,
@@ -86,6 +98,8 @@ impl Scripts {
             shared: Arc::default(),
             vm: None,
             recent: RecentDigests::default(),
+            known: HashMap::default(),
+            known_version: 0,
             libraries: Libraries::default(),
             libraries_version: 0,
             flushes: 0,

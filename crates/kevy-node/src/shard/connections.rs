@@ -156,7 +156,7 @@ impl Shard {
             return;
         };
         self.metrics.stats().input_bytes += bytes.len() as u64;
-        session.may_dispatch = true;
+        session.may_batch = true;
         session.has_passed_barrier = false;
         if session.input.is_empty() && session.state == State::Open {
             let consumed = self.execute_input(&mut session, bytes);

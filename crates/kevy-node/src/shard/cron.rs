@@ -19,6 +19,7 @@ impl Shard {
             self.close_slow(slot);
         }
         self.with_log(|log, env, _, _| log.settle_if_due(env));
+        self.release_spare_batch();
         self.release_memory_if_due();
 
         self.abandon_silent_writers();

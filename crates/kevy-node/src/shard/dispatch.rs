@@ -3,6 +3,7 @@
 use super::Shard;
 use crate::exec::{Answer, Control, ControlMessage, ControlRequest, Message};
 use crate::replication::Replication;
+use crate::scopes::ScopeMessage;
 use kevy_proto::ids::{ShardId, TransactionId};
 
 impl Shard {
@@ -50,13 +51,10 @@ impl Shard {
         }
     }
 
-    /// Another shard said something beside a slow script. Pipelines are answered, with `-BUSY`; all else waits.
+    /// Another shard said something beside a slow script. Replies are passed on; all else waits.
     pub(super) fn handle_message_while_busy(&mut self, from: ShardId, message: Message) {
         self.durability.look_again();
-        if matches!(
-            message,
-            Message::Dispatch(_) | Message::Dispatched(_) | Message::Wake
-        ) {
+        if matches!(message, Message::Dispatched(_) | Message::Wake) {
             self.dispatch_message(from, message);
         } else {
             self.lifecycle.deferred.push_back((from, message));
@@ -72,9 +70,13 @@ impl Shard {
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the retired messages")]
     pub(super) fn dispatch_message(&mut self, from: ShardId, message: Message) {
+        // It may change what the requests in the open batch were admitted under.
+        if !matches!(message, Message::Dispatched(_) | Message::Wake) {
+            self.submit_batch();
+        }
         match message {
             Message::Join(shared) => self.join(shared),
-            Message::Dispatch(pipelines) => self.run_pipelines(from, pipelines),
+
             Message::Dispatched(pipelines) => self.take_pipelines(pipelines),
             Message::Wake => {}
             Message::Lock(lock) => self.take_lock(&lock),
@@ -117,7 +119,12 @@ impl Shard {
             Message::MonitorLeft => self.clients.discount_monitor(from),
             Message::ToNode(message) => self.take_node_message(from, &message),
             Message::FromNode(message) => self.take_shard_message(*message),
-            Message::Scope(message) => self.take_scope_message(*message),
+            Message::Scope(message) => {
+                if matches!(*message, ScopeMessage::Mark(_)) {
+                    self.finish_batches();
+                }
+                self.take_scope_message(*message);
+            }
             Message::StopAsking(id) => {
                 self.with_replication(|replication, cx| {
                     replication.stop_waiting_for_replicas(cx.log, (from, id));

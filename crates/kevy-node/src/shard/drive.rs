@@ -42,6 +42,7 @@ pub async fn drive<H: Host + 'static>(
     let host = Rc::new(RefCell::new(host));
     attend(&mut shard, &host, &driver.pending);
     shard.exec.allow_attachments();
+    shard.set_shares_cores(host.borrow().shares_cores());
     shard.env.set_clock(host.clone());
     shard.env.set_client_fitter(host.borrow().client_fitter());
     shard
@@ -136,6 +137,7 @@ fn attend<H: Host + 'static>(shard: &mut Shard, host: &Rc<RefCell<H>>, pending: 
             };
             shard.handle_message_while_busy(from, message);
         }
+        while shard.advance_batches() {}
         send_messages(shard, &host);
         send_replies(shard, &host);
         at_work
@@ -221,6 +223,7 @@ impl Driver {
         shard.note_polled();
         let now = host.borrow().now();
         shard.handle_time(now);
+        shard.expect_reads(self.pending.borrow().len());
         for _ in 0..self.unread.len() {
             if let Some(slot) = self.unread.pop_front() {
                 self.read(shard, host, slot);
@@ -236,6 +239,9 @@ impl Driver {
             };
             self.handle(shard, host, event);
         }
+        shard.expect_reads(0);
+        shard.submit_batch();
+        send_messages(shard, host);
         let messages_left = take_messages(shard, host);
         while let Some(slot) = shard.poll_readable() {
             self.read(shard, host, slot);
@@ -383,6 +389,9 @@ impl Driver {
             match received {
                 Received::Bytes(count) => {
                     shard.handle_bytes(slot, &self.buffer[..count]);
+                    if shard.has_own_parts() || shard.awaits_parts() {
+                        exchange_parts(shard, host);
+                    }
                     if shard.stores.take_large_commits() {
                         self.write_log_early(shard, host);
                     }
@@ -400,6 +409,16 @@ impl Driver {
         if !self.unread.contains(&slot) {
             self.unread.push_back(slot);
         }
+    }
+}
+
+/// Between two reads: tells other shards of their parts, and runs this one's meanwhile.
+#[inline(never)]
+fn exchange_parts<H: Host>(shard: &mut Shard, host: &RefCell<H>) {
+    send_messages(shard, host);
+    if shard.has_own_parts() && shard.try_run_parts(shard.id()) {
+        send_messages(shard, host);
+        shard.handle_local();
     }
 }
 

@@ -176,6 +176,11 @@ pub trait Mesh {
     /// The next message for this shard, if there is one.
     fn receive_message(&mut self) -> Option<(ShardId, Message)>;
 
+    /// Whether there are fewer cores than shards. Asked once.
+    fn shares_cores(&self) -> bool {
+        false
+    }
+
     /// What a simulation injects into the shard. Asked once.
     #[doc(hidden)]
     fn injection(&mut self) -> Injection {

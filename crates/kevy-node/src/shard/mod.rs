@@ -159,6 +159,7 @@ impl Shard {
         self.clients
             .end_overdue_waits(&mut self.env, &mut self.metrics, &self.stores);
         self.resume_yielded();
+        self.retry_stalled();
         self.drive_renames();
         self.drive_snapshots();
         self.drive_dumps();
@@ -177,6 +178,10 @@ impl Shard {
             return;
         }
         self.handle_local();
+        if self.has_own_parts() {
+            self.latch_alone(self.env.id());
+            self.handle_local();
+        }
         self.publish_counters();
         if !self.durability.has_log() {
             return;
@@ -240,6 +245,8 @@ impl Shard {
     pub fn deadline(&self) -> Instant {
         let log = self.durability.log();
         if self.has_yielded()
+            || self.has_due_batches()
+            || self.has_own_parts()
             || self.has_due_barrier()
             || self.forwarding().is_some_and(Forwarding::has_replies)
             || (self.stores.has_joined() && !self.lifecycle.deferred.is_empty())
@@ -259,6 +266,7 @@ impl Shard {
             log.and_then(|log| log.disk_deadline(&self.env)),
             self.roles_deadline(),
             self.renames_deadline(),
+            self.stalled_deadline(),
             self.durability.backups_deadline(&self.clients),
             self.lifecycle.keeper.deadline(),
         ];

@@ -16,6 +16,7 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 mod administration_tests;
+mod batch_tests;
 mod blocking_tests;
 mod digest_tests;
 mod gate_tests;
@@ -47,7 +48,7 @@ impl Process {
     pub(super) fn new(shards: u16, seed: u64) -> Self {
         let mut settings = Settings::default();
         settings.server.threads = shards;
-        // With an odd seed pipelines are dispatched.
+        // With an odd seed smaller parts go to their owners.
         settings.server.accept_shards = (seed % 2 == 1).then_some(1);
         let settings = Arc::new(settings);
         let config = |id| ShardConfig {

@@ -2,6 +2,7 @@
 
 use super::KeyRef;
 use super::log_buffer::LogBuffer;
+use super::ordered_slots::OrderedSlots;
 use super::readers::TrackingTable;
 use super::waiters::Waiters;
 use super::watches::Watches;
@@ -13,9 +14,12 @@ use kevy_member::Written;
 use kevy_proto::log::key_of_effect;
 use kevy_proto::resp::Args;
 use kevy_proto::time::Now;
+use std::sync::Arc;
 
 /// What one latch guards. Each part keeps its own invariants; commands borrow several at once.
 #[derive(Debug)]
+// Stores are allocated side by side, and used on different cores.
+#[repr(align(128))]
 pub(crate) struct Store {
     pub(crate) keyspace: Keyspace,
     pub(crate) log: LogBuffer,
@@ -24,6 +28,8 @@ pub(crate) struct Store {
     pub(crate) watches: Watches,
     pub(crate) tracking: TrackingTable,
     pub(crate) waiters: Waiters,
+    /// The process has stopped in the middle of a script that wrote here.
+    pub(crate) is_abandoned: bool,
     /// Changes since the start of the process.
     changes: u64,
     /// Whether `maxmemory` is set. Without it the shared counters are not kept up.
@@ -33,14 +39,19 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    pub(crate) fn new(keyspace: Keyspace, settings: &Settings) -> Self {
+    pub(crate) fn new(
+        keyspace: Keyspace,
+        settings: &Settings,
+        ordered_slots: Arc<OrderedSlots>,
+    ) -> Self {
         let mut store = Self {
             keyspace,
             log: LogBuffer::default(),
             written: Written::default(),
             watches: Watches::default(),
             tracking: TrackingTable::default(),
-            waiters: Waiters::default(),
+            waiters: Waiters::new(ordered_slots),
+            is_abandoned: false,
             changes: 0,
             is_limited: false,
             reported_bytes: 0,

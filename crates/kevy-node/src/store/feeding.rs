@@ -3,6 +3,7 @@
 use super::Stores;
 use kevy_engine::Effects;
 use kevy_member::{Feeds, Recorder, Written};
+use kevy_proto::ids::ShardId;
 use kevy_scope::ScopeIndex;
 use std::sync::Arc;
 
@@ -24,7 +25,7 @@ impl Feeding {
 pub(crate) struct ScopeSet(u64);
 
 impl ScopeSet {
-    fn of(scope: ScopeIndex) -> Self {
+    pub(crate) fn of(scope: ScopeIndex) -> Self {
         Self(1 << (scope.index() % 64))
     }
 
@@ -63,6 +64,24 @@ impl Stores {
         (written, wakes)
     }
 
+    /// Reserves a record in each of `scopes` for a batch that writes to `stores`.
+    pub(crate) fn reserve_for_followers(
+        &self,
+        scopes: &[ScopeIndex],
+        stores: &[ShardId],
+    ) -> Written {
+        let feeds = self.feeds().filter(|_| stores.len() > 1);
+        feeds
+            .map(|feeds| feeds.reserve(scopes, stores))
+            .unwrap_or_default()
+    }
+
+    /// A store has committed its part of such a batch. Returns whether shard 0 has to be woken.
+    pub(crate) fn complete_for_followers(&self, records: &Written, store: ShardId) -> bool {
+        self.feeds()
+            .is_some_and(|feeds| feeds.complete(records, store))
+    }
+
     pub(crate) fn discard_for_followers(&mut self) {
         self.feeding.recorder.discard();
     }
@@ -72,13 +91,13 @@ impl Stores {
     pub(crate) fn commit_for_followers(&mut self, is_awaited: bool) -> (ScopeSet, bool) {
         let (mut scopes, Feeding { recorder, written }) = (ScopeSet::default(), &mut self.feeding);
         let feeds = self.shared.feeds.as_ref();
-        let wakes = feeds.is_some_and(|feeds| recorder.commit(feeds, written));
+        let wakes = feeds.is_some_and(|feeds| recorder.commit_from(feeds, &self.held, written));
         if is_awaited {
             written
                 .scopes()
                 .for_each(|scope| scopes.add(ScopeSet::of(scope)));
             for id in &self.held {
-                let store = self.guards[id.index()].as_mut();
+                let store = self.latches[id.index()].guard.as_mut();
                 store
                     .into_iter()
                     .for_each(|store| store.written.merge(written));

@@ -1,7 +1,9 @@
 //! The stores of the process, and the latches that one shard holds on them.
 //!
 //! One rule excludes deadlock: only the holder of the process-wide *permit* may wait while it holds a latch. Every other
-//! holder is running, so the holder of the permit never waits for long. No latch is held across a turn.
+//! holder is running. No latch is held across a turn.
+//!
+//! The holder of the permit keeps its latches from one unit to the next, so a pipeline pays for them once.
 
 use super::Stores;
 use super::data::Store;
@@ -11,9 +13,10 @@ use kevy_engine::Effects;
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::UnixMillis;
 use parking_lot::{ArcMutexGuard, Mutex, RawMutex};
+use smallvec::SmallVec;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::{Relaxed, SeqCst};
-use std::sync::atomic::{AtomicI64, AtomicUsize};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
 /// How often a taken latch is looked at before the attempt fails: a few microseconds, longer than most commands hold it.
@@ -25,9 +28,9 @@ const WAIT: Duration = Duration::from_millis(5);
 #[derive(Debug)]
 pub(super) struct Table {
     by_shard: Box<[Arc<Mutex<Store>>]>,
-    permit: Arc<Mutex<()>>,
-    /// The time at which the holder of the permit runs, in Unix milliseconds; `i64::MAX` while there is none.
-    pinned_time: CachePadded<AtomicI64>,
+    permit: Arc<Mutex<CachePadded<()>>>,
+    /// By store: somebody has waited in vain for the present holder of its latch.
+    stalled: Box<[AtomicBool]>,
     /// Memory of all keys and values. Kept up only under `maxmemory`, as are `sizes`.
     used_bytes: CachePadded<AtomicUsize>,
     sizes: Box<[CachePadded<Size>]>,
@@ -39,14 +42,23 @@ struct Size {
     expiring: AtomicUsize,
 }
 
+/// One shard's hold on a store.
+#[derive(Default)]
+pub(super) struct Latch {
+    pub(super) guard: Option<ArcMutexGuard<RawMutex, Store>>,
+    /// The unit at work uses the store.
+    is_used: bool,
+}
+
 impl Table {
     pub(crate) fn new(stores: impl Iterator<Item = Store>) -> Self {
         let stores: Box<[_]> = stores.map(|store| Arc::new(Mutex::new(store))).collect();
         Self {
             sizes: stores.iter().map(|_| CachePadded::default()).collect(),
+            stalled: stores.iter().map(|_| AtomicBool::new(false)).collect(),
             by_shard: stores,
             permit: Arc::default(),
-            pinned_time: AtomicI64::new(i64::MAX).into(),
+
             used_bytes: CachePadded::default(),
         }
     }
@@ -70,6 +82,13 @@ impl Stores {
         self.shared.table.used_bytes.load(Relaxed) as u64
     }
 
+    /// The same, with what a latched store has not reported yet.
+    pub(crate) fn used_bytes_with(&self, id: ShardId) -> u64 {
+        let store = self.latched(id);
+        (self.used_bytes() + store.keyspace.used_bytes() as u64)
+            .saturating_sub(store.reported_bytes as u64)
+    }
+
     /// For each store the number of its keys, or of those that expire.
     pub(crate) fn key_counts(&self, only_expiring: bool) -> impl Iterator<Item = u64> {
         self.shared.table.sizes.iter().map(move |size| {
@@ -82,7 +101,7 @@ impl Stores {
         })
     }
 
-    /// The latched stores, in the order in which they were taken.
+    /// The stores of the unit at work, in the order in which it came to them.
     #[inline]
     pub(crate) fn held(&self) -> &[ShardId] {
         &self.held
@@ -90,7 +109,7 @@ impl Stores {
 
     #[inline]
     pub(crate) fn holds(&self, id: ShardId) -> bool {
-        !self.held.is_empty() && self.guards[id.index()].is_some()
+        !self.held.is_empty() && self.latches[id.index()].is_used
     }
 
     pub(crate) fn has_permit(&self) -> bool {
@@ -99,10 +118,43 @@ impl Stores {
 
     /// Whether [`Stores::get`] may be called for this store.
     pub(crate) fn reaches(&self, id: ShardId) -> bool {
-        self.has_permit() || self.holds(id)
+        self.is_exclusive || self.holds(id)
     }
 
-    /// A store that is latched. The holder of the permit may ask for any store, and waits for it.
+    /// Whether this shard has the permit and every latch, and no part is queued.
+    #[inline]
+    pub(crate) fn is_exclusive(&self) -> bool {
+        self.is_exclusive
+    }
+
+    pub(crate) fn become_exclusive(&mut self) {
+        assert!(self.has_permit() && self.held.len() == self.latches.len());
+        self.release_stores();
+        self.is_exclusive = true;
+    }
+
+    /// Lets a part use one of the latched stores as a unit of its own. Returns those for [`Stores::widen_to`].
+    pub(crate) fn narrow_to(&mut self, id: ShardId) -> SmallVec<[ShardId; 8]> {
+        assert!(self.holds(id) && !self.is_exclusive);
+        let held: SmallVec<_> = self.held.drain(..).collect();
+        held.iter()
+            .for_each(|id: &ShardId| self.latches[id.index()].is_used = false);
+        self.mark_used(id);
+        held
+    }
+
+    pub(crate) fn widen_to(&mut self, held: &[ShardId]) {
+        self.held.clear();
+        held.iter().for_each(|id| self.mark_used(*id));
+    }
+
+    #[inline]
+    fn mark_used(&mut self, id: ShardId) {
+        self.latches[id.index()].is_used = true;
+        self.held.push(id);
+    }
+
+    /// A store of the unit at work. An exclusive unit may ask for any.
     #[inline]
     pub(crate) fn get(&mut self, id: ShardId) -> &mut Store {
         self.with_effects(id).0
@@ -111,7 +163,10 @@ impl Stores {
     /// A store that is latched already, to look at.
     #[inline]
     pub(crate) fn latched(&self, id: ShardId) -> &Store {
-        self.guards[id.index()].as_ref().expect("it is latched")
+        self.latches[id.index()]
+            .guard
+            .as_ref()
+            .expect("it is latched")
     }
 
     /// This shard's store, which is latched.
@@ -123,47 +178,53 @@ impl Stores {
     /// As [`Stores::get`], with the effects of the command at work.
     #[inline]
     pub(crate) fn with_effects(&mut self, id: ShardId) -> (&mut Store, &mut Effects) {
-        if !self.holds(id) {
+        if !self.latches[id.index()].is_used {
             self.widen(id);
         }
         (
-            self.guards[id.index()].as_mut().expect("it is latched"),
+            self.latches[id.index()]
+                .guard
+                .as_mut()
+                .expect("it is latched"),
             &mut self.effects,
         )
     }
 
     #[inline(never)]
     fn widen(&mut self, id: ShardId) {
-        assert!(self.has_permit(), "store {id} is used without its latch");
-        self.latch_with(id, |store| spin(store).or_else(|| Some(store.lock_arc())));
+        assert!(self.is_exclusive, "store {id} is used without its latch");
+        self.mark_used(id);
     }
 
     /// Looks at a store, under a latch of its own if none is held; `None` before the shard has joined the process.
     pub(crate) fn inspect<R>(&self, id: ShardId, look: impl FnOnce(&Store) -> R) -> Option<R> {
-        if let Some(store) = self.guards.get(id.index())? {
+        if let Some(store) = &self.latches.get(id.index())?.guard {
             return Some(look(store));
         }
         self.assert_may_wait();
         Some(look(&self.shared.table.by_shard[id.index()].lock()))
     }
 
-    /// Stores a store unless another shard keeps it.
+    /// Latches a store unless another shard holds it. It may have queued parts.
     #[inline]
     pub(crate) fn try_latch(&mut self, id: ShardId) -> bool {
-        // The only shard of a process keeps its guard.
-        if self.guards[id.index()].is_some() {
-            if self.held.is_empty() {
-                self.held.push(id);
-            }
-            return true;
-        }
         self.latch_with(id, spin)
     }
 
-    /// Stores a store, or gives up after a few milliseconds.
+    /// Latches a store, or gives up after a few milliseconds. The store then counts as stalled until it is released.
     pub(crate) fn wait_for(&mut self, id: ShardId) -> bool {
         self.assert_may_wait();
-        self.latch_with(id, |store| store.try_lock_arc_for(WAIT))
+        let is_latched = self.latch_with(id, |store| store.try_lock_arc_for(WAIT));
+        if !is_latched {
+            self.shared.table.stalled[id.index()].store(true, Relaxed);
+        }
+        is_latched
+    }
+
+    /// Whether a slow command holds the store. Only a hint.
+    pub(crate) fn is_stalled(&self, id: ShardId) -> bool {
+        let table = &self.shared.table;
+        table.stalled[id.index()].load(Relaxed) && table.by_shard[id.index()].is_locked()
     }
 
     #[inline]
@@ -172,17 +233,21 @@ impl Stores {
         id: ShardId,
         lock: impl FnOnce(&Arc<Mutex<Store>>) -> Option<ArcMutexGuard<RawMutex, Store>>,
     ) -> bool {
-        if self.holds(id) {
-            return true;
+        let latch = &mut self.latches[id.index()];
+        if latch.guard.is_none() {
+            latch.guard = lock(&self.shared.table.by_shard[id.index()]);
+            if latch.guard.is_none() {
+                return false;
+            }
+            // The only shard of a process keeps its guard for good, and so pays for no atomic operation.
+            if self.shared.progress.len() > 1 {
+                self.locked.push(id);
+            }
         }
-        let guard = &mut self.guards[id.index()];
-        if guard.is_none() {
-            *guard = lock(&self.shared.table.by_shard[id.index()]);
+        if !latch.is_used {
+            self.mark_used(id);
         }
-        if guard.is_some() {
-            self.held.push(id);
-        }
-        guard.is_some()
+        true
     }
 
     /// Takes the permit unless another shard keeps it.
@@ -209,54 +274,60 @@ impl Stores {
         );
     }
 
-    /// The time at which the latched stores may be used. `None` while the holder of the permit runs at an earlier one: it may
-    /// still come to these stores, and must find the keys that were alive when it began.
+    /// The latest reading of the wall clock on any shard.
     #[inline]
-    pub(crate) fn time(&self) -> Option<UnixMillis> {
-        let clock = || self.shared.clock.now();
-        let (pinned, mut now) = (&self.shared.table.pinned_time, clock());
-        if !self.has_permit() {
-            return (now.0 <= pinned.load(SeqCst)).then_some(now);
-        }
-        // Another shard may have read a later time just before the pin was set.
-        while pinned.load(Relaxed) != now.0 {
-            pinned.store(now.0, SeqCst);
-            now = clock();
-        }
-        Some(now)
+    pub(crate) fn time(&self) -> UnixMillis {
+        self.shared.clock.now()
     }
 
     /// Releases all latches and the permit.
     #[inline]
     pub(crate) fn release(&mut self) {
         self.release_stores();
-        if let Some(_permit) = self.permit.take() {
-            self.shared.table.pinned_time.store(i64::MAX, SeqCst);
+        if self.has_permit() {
+            self.unlock();
+            (self.permit, self.is_exclusive) = (None, false);
         }
     }
 
-    /// Releases all latches, but not the permit.
+    /// Ends a unit's use of its stores. Without the permit that releases their latches.
     #[inline]
     pub(crate) fn release_stores(&mut self) {
-        let is_alone = self.guards.len() == 1;
+        if !self.held.is_empty() {
+            self.release_held();
+        }
+    }
+
+    fn release_held(&mut self) {
         while let Some(id) = self.held.pop() {
-            let guard = &mut self.guards[id.index()];
-            if let Some(store) = guard {
-                debug_assert!(
-                    !store.log.has_staged(),
-                    "effects are committed under their latch"
-                );
-                if store.is_limited {
-                    self.shared.table.report(id, store);
-                }
-                if store.keyspace.has_garbage() {
-                    let reclaimer = self.reclaimer.as_deref();
-                    hand_over(&mut store.keyspace, reclaimer, &self.shared.lazy_free);
-                }
+            let latch = &mut self.latches[id.index()];
+            latch.is_used = false;
+            let store = latch.guard.as_mut().expect("it is latched");
+            debug_assert!(
+                !store.log.has_staged(),
+                "effects are committed under their latch"
+            );
+            if store.is_limited {
+                self.shared.table.report(id, store);
             }
-            if !is_alone {
-                *guard = None;
+            if store.keyspace.has_garbage() {
+                let reclaimer = self.reclaimer.as_deref();
+                hand_over(&mut store.keyspace, reclaimer, &self.shared.lazy_free);
             }
+        }
+        if !self.has_permit() {
+            self.unlock();
+        }
+    }
+
+    #[inline]
+    fn unlock(&mut self) {
+        while let Some(id) = self.locked.pop() {
+            let stalled = &self.shared.table.stalled[id.index()];
+            if stalled.load(Relaxed) {
+                stalled.store(false, Relaxed);
+            }
+            self.latches[id.index()].guard = None;
         }
     }
 }

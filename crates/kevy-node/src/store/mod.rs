@@ -12,6 +12,7 @@ mod latches;
 mod ledger;
 pub mod lock_table;
 mod log_buffer;
+mod ordered_slots;
 mod readers;
 mod reclaiming;
 mod shared;
@@ -31,10 +32,13 @@ pub(crate) use feeding::ScopeSet;
 use kevy_engine::Effects;
 use kevy_proto::ids::ShardId;
 
+use crossbeam_utils::CachePadded;
 use kevy_proto::time::UnixMillis;
+use latches::Latch;
 use ledger::Ledger;
 pub(crate) use lock_table::{Access, Claim, Ticket};
 pub(crate) use log_buffer::{Recorded, Records};
+use ordered_slots::OrderedSlots;
 use parking_lot::{ArcMutexGuard, RawMutex};
 pub use reclaiming::{Garbage, Reclaimer};
 use shared::Backpressure;
@@ -54,10 +58,13 @@ const EARLY_LOG_BYTES: usize = 64 * 1024;
 pub(crate) struct Stores {
     own: ShardId,
     shared: Arc<SharedStores>,
-    /// By shard. The only shard of a process keeps its guard for good, and so pays for no atomic operation.
-    guards: Vec<Option<ArcMutexGuard<RawMutex, Store>>>,
+    /// By shard.
+    latches: Vec<Latch>,
+    /// The stores that the unit at work uses, and those whose latches are to be released.
     held: Vec<ShardId>,
-    permit: Option<ArcMutexGuard<RawMutex, ()>>,
+    locked: Vec<ShardId>,
+    permit: Option<ArcMutexGuard<RawMutex, CachePadded<()>>>,
+    is_exclusive: bool,
     /// Effects of the command at work.
     effects: Effects,
     /// The effects of the unit at work, for the followers of scopes.
@@ -77,7 +84,9 @@ impl Stores {
         Self {
             own: config.id,
             shared: Arc::new(SharedStores::new(config, 0)),
-            guards: Vec::new(),
+            latches: Vec::new(),
+            locked: Vec::new(),
+            is_exclusive: false,
             held: Vec::new(),
             permit: None,
             effects: Effects::off(),
@@ -91,14 +100,14 @@ impl Stores {
     }
 
     pub(crate) fn join(&mut self, shared: Arc<SharedStores>) {
-        self.guards = shared.progress.iter().map(|_| None).collect();
+        self.latches = shared.progress.iter().map(|_| Latch::default()).collect();
         self.shared = shared;
     }
 
     /// Whether the shard has got what all shards share.
     #[inline]
     pub(crate) fn has_joined(&self) -> bool {
-        !self.guards.is_empty()
+        !self.latches.is_empty()
     }
 
     #[inline]
@@ -109,6 +118,11 @@ impl Stores {
     #[inline]
     pub(crate) fn ledger(&self) -> &Ledger {
         &self.shared.ledger
+    }
+
+    #[inline]
+    pub(crate) fn ordered_slots(&self) -> &OrderedSlots {
+        &self.shared.ordered_slots
     }
 
     #[inline]
@@ -183,7 +197,7 @@ impl Stores {
         self.get(id).log.sequence()
     }
 
-    /// All logs have ended: no reply and no commit group waits for them. The permit is held.
+    /// All logs have ended: no reply and no commit group waits for them. All stores are latched.
     pub(crate) fn forget_logs(&mut self, ids: impl Iterator<Item = ShardId>) {
         for id in ids {
             let sequence = self.take_commits(id, &mut Records::default());
@@ -212,7 +226,7 @@ impl Stores {
     /// Panics if an invariant is broken.
     pub(crate) fn check(&self) {
         assert!(
-            self.held.is_empty() && self.permit.is_none(),
+            self.held.is_empty() && self.locked.is_empty() && self.permit.is_none(),
             "no latch is held across a turn"
         );
         assert!(

@@ -4,6 +4,7 @@ use super::admission::{Admission, Admissions};
 use super::data::Store;
 use super::latches::Table;
 use super::ledger::Ledger;
+use super::ordered_slots::OrderedSlots;
 use super::reclaiming::LazyFree;
 use super::watermark::Watermark;
 use crate::base::ShardConfig;
@@ -27,7 +28,8 @@ pub(crate) struct SharedStores {
     pub(super) admissions: Admissions,
     pub(super) ledger: CachePadded<Ledger>,
     pub(super) backpressure: Backpressure,
-    pub(super) clock: ExpiryClock,
+    pub(super) clock: CachePadded<ExpiryClock>,
+    pub(super) ordered_slots: Arc<OrderedSlots>,
     pub(super) lazy_free: Arc<LazyFree>,
     /// Set on a member with scopes.
     pub(super) feeds: Option<Arc<Feeds>>,
@@ -45,6 +47,7 @@ pub(super) struct Progress {
 impl SharedStores {
     pub(crate) fn new(config: &ShardConfig, shards: u16) -> Self {
         let mut rng = Rng::from_seed(config.seed);
+        let ordered_slots = Arc::default();
         let stores = (0..shards).map(|index| {
             let partition = Partition {
                 index,
@@ -53,6 +56,7 @@ impl SharedStores {
             Store::new(
                 Keyspace::with_partition(rng.next_u64(), partition),
                 &config.settings,
+                Arc::clone(&ordered_slots),
             )
         });
 
@@ -61,7 +65,8 @@ impl SharedStores {
             admissions: Admissions::new(shards, &Admission::initial(config)),
             ledger: CachePadded::default(),
             backpressure: Backpressure::default(),
-            clock: ExpiryClock(AtomicI64::new(config.now.unix.0)),
+            clock: ExpiryClock(AtomicI64::new(config.now.unix.0)).into(),
+            ordered_slots,
             lazy_free: Arc::default(),
             feeds: config
                 .router()

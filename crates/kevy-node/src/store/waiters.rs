@@ -1,5 +1,6 @@
 //! The clients that wait for keys of a store, in the order of their arrival.
 
+use super::ordered_slots::OrderedSlots;
 use super::{DatabaseKey, KeyRef};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
@@ -25,19 +26,22 @@ pub(crate) struct BlockedRequest {
     pub(crate) awaited: Awaited,
     /// The stores of all its keys.
     pub(crate) stores: Vec<ShardId>,
+    /// Only the holder of the permit serves it: it has several stores, or its client receives messages too.
+    pub(crate) is_ordered: bool,
     /// Cleared by whoever serves or cancels it, so that exactly one of the two happens.
     pub(crate) is_waiting: Mutex<bool>,
 }
 
 /// The waiters of one store.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Waiters {
     next_place: u64,
     /// Invariant: no queue is empty.
     queues: HashMap<DatabaseKey, BTreeMap<u64, Arc<BlockedRequest>>, FixedState>,
     by_connection: HashMap<ConnectionId, Registered, FixedState>,
-    /// How many have keys in other stores, too.
-    spanning: usize,
+    /// How many are [`BlockedRequest::is_ordered`].
+    ordered: usize,
+    ordered_slots: Arc<OrderedSlots>,
     /// How many read for a consumer group, and so must hear that their key is gone.
     consumers: usize,
     /// Those that also claim idle entries.
@@ -52,15 +56,27 @@ struct Registered {
 }
 
 impl Waiters {
+    pub(super) fn new(ordered_slots: Arc<OrderedSlots>) -> Self {
+        Self {
+            next_place: 0,
+            queues: HashMap::default(),
+            by_connection: HashMap::default(),
+            ordered: 0,
+            ordered_slots,
+            consumers: 0,
+            claimers: BTreeSet::new(),
+        }
+    }
+
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.by_connection.is_empty()
     }
 
-    /// Whether serving a waiter may need another store.
+    /// Whether serving a waiter may need the permit and other stores.
     #[inline]
-    pub(crate) fn spans_stores(&self) -> bool {
-        self.spanning > 0
+    pub(crate) fn has_ordered(&self) -> bool {
+        self.ordered > 0
     }
 
     pub(crate) fn is_awaited(&self, key: KeyRef<'_>) -> bool {
@@ -116,7 +132,7 @@ impl Waiters {
             .entry(waiter.connection)
             .or_insert_with(|| {
                 self.next_place += 1;
-                self.spanning += usize::from(waiter.stores.len() > 1);
+                self.ordered += usize::from(waiter.is_ordered);
                 self.consumers += usize::from(waiter.awaited == Awaited::Group);
                 if waiter.awaited == Awaited::Group && claims_idle_entries(waiter.request.args()) {
                     self.claimers.insert(waiter.connection);
@@ -131,6 +147,9 @@ impl Waiters {
             Arc::ptr_eq(&registered.waiter, waiter),
             "an earlier wait was removed"
         );
+        if waiter.is_ordered {
+            self.ordered_slots.add(key);
+        }
         let key = KeyRef::new(waiter.database, key);
         registered.keys.push(key.owned());
         let queue = self.queues.entry(key.owned()).or_default();
@@ -146,10 +165,13 @@ impl Waiters {
         else {
             return;
         };
-        self.spanning -= usize::from(waiter.stores.len() > 1);
+        self.ordered -= usize::from(waiter.is_ordered);
         self.consumers -= usize::from(waiter.awaited == Awaited::Group);
         self.claimers.remove(&connection);
         for key in keys {
+            if waiter.is_ordered {
+                self.ordered_slots.remove(&key.key);
+            }
             if let Some(queue) = self.queues.get_mut(&key) {
                 queue.remove(&place);
                 if queue.is_empty() {

@@ -112,6 +112,12 @@ impl Dependencies {
     #[inline]
     pub(crate) fn merge(&mut self, other: &Self) {
         self.scopes.add(other.scopes);
+        self.merge_commits(other);
+    }
+
+    /// As [`Dependencies::merge`], without the scopes.
+    #[inline]
+    pub(crate) fn merge_commits(&mut self, other: &Self) {
         for range in other.iter() {
             self.add_range(range, other.view);
         }

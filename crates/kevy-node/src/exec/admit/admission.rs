@@ -15,10 +15,64 @@ use kevy_member::Refusal;
 use kevy_proto::command::Flags;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, ErrorReply};
+use kevy_scope::ScopeIndex;
 
 const STOPPING: ErrorReply = ErrorReply::text("ERR The server is shutting down");
 
+/// What may run without a look at each command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::exec) enum Allowed {
+    Nothing,
+    Reads,
+    Writes,
+}
+
+impl Allowed {
+    #[inline]
+    pub(in crate::exec) fn includes(self, writes: bool) -> bool {
+        self == Self::Writes || (self == Self::Reads && !writes)
+    }
+}
+
 impl Shard {
+    /// What is allowed on these stores, as far as it does not depend on keys. The general path finds the reason for the rest.
+    #[inline]
+    pub(in crate::exec) fn allowed(&self, mut stores: impl Iterator<Item = ShardId>) -> Allowed {
+        if !self.may_refuse() {
+            return Allowed::Writes;
+        }
+        // Behind a stalled log each read is looked at, so that those of unchanged keys need not wait.
+        let is_stalled = self.stores.published_admission().has_log_fault
+            || self.stores.admission_elsewhere().has_log_fault
+            || stores.any(|id| self.stores.watermark(id).hides_abandoned());
+        if is_stalled || self.durability.is_starting() || self.read_refusal().is_some() {
+            Allowed::Nothing
+        } else if self.write_refusal().is_some() {
+            Allowed::Reads
+        } else {
+            Allowed::Writes
+        }
+    }
+
+    /// Whether the scope of a key lets it be read, or written, on this member.
+    #[inline]
+    pub(in crate::exec) fn scope_admits(&self, key: &[u8], writes: bool) -> bool {
+        self.scopes.as_ref().is_none_or(|scoping| {
+            let scope = scoping.admit_key(key, writes, self.env.now().monotonic);
+            scope.is_some_and(|scope| !(writes && self.lacks_followers(scope)))
+        })
+    }
+
+    /// `min_replicas_to_write`.
+    fn lacks_followers(&self, scope: ScopeIndex) -> bool {
+        let wanted = self.env.settings().replication.min_replicas_to_write as usize;
+        wanted > 0
+            && self
+                .stores
+                .feeds()
+                .is_some_and(|feeds| feeds.good_followers(scope) + self.good_replicas() < wanted)
+    }
+
     /// Whether this shard's node follows a primary.
     #[inline]
     pub(crate) fn is_replica(&self) -> bool {
@@ -128,16 +182,8 @@ impl Shard {
                 return Some(refusal.into());
             }
         };
-        let wanted = self.env.settings().replication.min_replicas_to_write as usize;
-        if wanted == 0 || !command.is_write() {
-            return None;
-        }
-        let (feeds, outside) = (self.stores.feeds()?, self.good_replicas());
-        let is_short = |scope| feeds.good_followers(scope) + outside < wanted;
-        touched
-            .scopes
-            .into_iter()
-            .any(is_short)
+        let mut scopes = touched.scopes.into_iter();
+        (command.is_write() && scopes.any(|scope| self.lacks_followers(scope)))
             .then_some(NOREPLICAS)
     }
 
@@ -187,7 +233,7 @@ impl Shard {
         if admission.writes.is_some() {
             self.exec.renames.cancel();
         }
-        // Units that take their latches late hold the permit; all others look once they have the latch.
+        // Batches are admitted under the permit, and units once they have their latches.
         self.take_permit();
         if admission.writes != self.stores.published_admission().writes {
             self.metrics.stats().mark_stale();
@@ -206,12 +252,14 @@ impl Shard {
     /// Refuses all commands on keys for good.
     pub(crate) fn stop_admitting(&mut self) {
         self.exec.is_stopped = true;
-        if self.stores.has_permit() {
-            let admission = self.own_admission();
-            self.stores.set_admission(&mut self.env, admission);
-        } else {
-            self.publish_admission();
-        }
+        self.publish_admission();
+    }
+
+    /// The same, before the unit at work releases its latches.
+    pub(in crate::exec) fn stop_admitting_within_unit(&mut self) {
+        self.exec.is_stopped = true;
+        let admission = self.own_admission();
+        self.stores.set_admission(&mut self.env, admission);
     }
 
     fn own_admission(&self) -> Admission {

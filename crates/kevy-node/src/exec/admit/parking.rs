@@ -1,5 +1,7 @@
 //! Sessions that meet a store which a claim has closed *park*. Their shard then queues a shared claim on every store, in the order of
 //! their numbers as all claimants do, and runs them once it has all. So neither side starves.
+//!
+//! Sessions that meet a store which a slow command holds try again after a moment.
 
 use crate::base::Slot;
 use crate::clients::{Asker, Session, State};
@@ -8,6 +10,11 @@ use crate::shard::Shard;
 use crate::store::{Access, Claim};
 use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::resp::RequestBuffer;
+use kevy_proto::time::Instant;
+use std::time::Duration;
+
+/// How often sessions try a stalled store.
+const RETRY_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The sessions of one shard that wait for any store to open.
 #[derive(Debug, Default)]
@@ -15,9 +22,17 @@ pub(in crate::exec) struct Parking {
     parked: Vec<Slot>,
     /// The name of the shared claims that are being collected for them.
     opening: Option<TransactionId>,
+    /// Those that wait for a stalled store.
+    stalled: Vec<Slot>,
+    retry_at: Option<Instant>,
+    is_retrying: bool,
 }
 
 impl Parking {
+    pub(in crate::exec) fn is_retrying(&self) -> bool {
+        self.is_retrying
+    }
+
     pub(in crate::exec) fn awaits_opening(&self) -> bool {
         self.opening.is_some()
     }
@@ -60,13 +75,10 @@ impl Shard {
         true
     }
 
-    /// Lets a session wait until all stores are open. A proxy goes home instead.
+    /// Lets a session wait until all stores are open.
     pub(in crate::exec) fn park(&mut self, session: &mut Session) {
-        if session.is_proxy {
-            return;
-        }
         session.state = State::Parked;
-        session.may_dispatch = false;
+        session.may_batch = false;
         self.exec.parking.parked.push(session.slot);
         if self.stores.has_joined() {
             self.metrics.stats().lock_waits += 1;
@@ -79,6 +91,32 @@ impl Shard {
             let id = self.env.new_transaction_id();
             self.exec.parking.opening = Some(id);
             self.ask_for_claim(ShardId(0), id, Access::Shared);
+        }
+    }
+
+    pub(super) fn park_stalled(&mut self, session: &mut Session) {
+        session.state = State::Parked;
+        let parking = &mut self.exec.parking;
+        parking.stalled.push(session.slot);
+        parking
+            .retry_at
+            .get_or_insert(self.env.clock() + RETRY_INTERVAL);
+    }
+
+    /// When [`Shard::retry_stalled`] is due.
+    pub(crate) fn stalled_deadline(&self) -> Option<Instant> {
+        self.exec.parking.retry_at
+    }
+
+    #[inline]
+    pub(crate) fn retry_stalled(&mut self) {
+        let (parking, now) = (&mut self.exec.parking, self.env.now().monotonic);
+        if parking.retry_at.take_if(|at| *at <= now).is_some() {
+            parking.is_retrying = true;
+            for slot in std::mem::take(&mut parking.stalled) {
+                self.unpark(slot);
+            }
+            self.exec.parking.is_retrying = false;
         }
     }
 

@@ -11,6 +11,7 @@ use kevy_proto::time::Instant;
 impl Shard {
     /// Begins a pause, or makes one that is on longer and stricter; never shorter or milder.
     pub(crate) fn pause(&mut self, mode: PauseMode, until: Instant) {
+        self.finish_batches();
         self.clients.begin_pause(mode, until);
         self.publish_state();
     }
@@ -23,6 +24,7 @@ impl Shard {
 
     /// Begins or ends the pause of writes before a shutdown.
     pub(crate) fn pause_for_shutdown(&mut self, is_on: bool) {
+        self.finish_batches();
         if self.clients.set_shutdown_pause(is_on) {
             self.review_paused();
         }

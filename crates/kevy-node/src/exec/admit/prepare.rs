@@ -1,11 +1,12 @@
-//! Decides whether a request runs now, later or on another shard, and takes the latches that it needs.
+//! Decides whether a request runs now, later or in a batch, and takes the latches that it needs.
 
-use crate::clients::Session;
+use crate::clients::{Session, notifies};
 use crate::exec::commands::NodeCommand;
-use crate::exec::dispatch::{can_dispatch, is_cheap_to_copy};
-use crate::exec::parse::command_table::{Found, Handler};
+use crate::exec::parse::command_table::{Class, Found, Handler};
+use crate::exec::route::forward::may_write;
 use crate::exec::run::keys::Reach;
-use crate::exec::run::unit::Busy;
+use crate::exec::run::latching::Unavailable;
+use crate::scripting::Confinement;
 use crate::shard::Shard;
 use crate::store::KeyRef;
 use kevy_engine::Command;
@@ -24,8 +25,8 @@ pub(in crate::exec) enum Next {
     Busy,
     /// It stays in the session's input.
     Wait,
-    /// It goes to this shard, with the rest of the pipeline.
-    Dispatch(ShardId),
+    /// It is to be queued for this store, with the rest of the pipeline.
+    Batch(ShardId),
     /// It goes to the member at this place in the table.
     Forward(usize),
 }
@@ -38,9 +39,6 @@ impl Shard {
         found: Found,
         args: Args<'_>,
     ) -> Next {
-        if session.is_proxy && (self.clients.has_pause() || !can_dispatch(found.handler)) {
-            return Next::Wait;
-        }
         if self.clients.has_pause() && self.wait_for_pause(session, found, args) {
             return Next::Wait;
         }
@@ -61,19 +59,22 @@ impl Shard {
         }
         self.exec.unit.is_out_of_memory = !self.make_room();
         self.exec.unit.unix_micros = None;
+        self.exec.unit.selection = session.selection;
         self.exec.unit.wanted.clear();
         let next = match found.handler {
             Handler::Engine(_) if session.queue.is_some() => Ok(Next::Unlatched),
-            Handler::Engine(command) => self.latch_for_keys(session, command, args),
+            Handler::Engine(_) => self.latch_for_keys(session, found, args),
             Handler::Node(command) => self.latch_for_node(session, command, args),
         };
-        let next = next.unwrap_or(Next::Busy);
-        if next == Next::Unit {
-            while !self.begin_unit() {
-                if self.acquire_with_permit().is_err() {
-                    return Next::Busy;
-                }
+        let next = match next.and_then(|next| self.take_place(next)) {
+            Ok(next) => next,
+            Err(Unavailable::Busy) => Next::Busy,
+            Err(Unavailable::Stalled) => {
+                self.park_stalled(session);
+                return Next::Wait;
             }
+        };
+        if next == Next::Unit {
             if self.is_closed() {
                 self.stores.release();
                 self.park(session);
@@ -84,7 +85,7 @@ impl Shard {
             }
             self.exec.asker = session.asker();
             self.exec.unit.no_touch = session.client.no_touch;
-            self.exec.unit.selection = session.selection;
+
             self.exec.unit.scanned_store = self.scanned_store(session);
         }
         // What earlier units have sent precedes this reply, and must not reach a subscription that begins now.
@@ -98,12 +99,21 @@ impl Shard {
     }
 
     #[inline]
+    fn take_place(&mut self, next: Next) -> Result<Next, Unavailable> {
+        while next == Next::Unit && !self.begin_unit() {
+            self.acquire_in_order()?;
+        }
+        Ok(next)
+    }
+
+    #[inline]
     fn latch_for_keys(
         &mut self,
         session: &Session,
-        command: &'static Command,
+        found: Found,
         args: Args<'_>,
-    ) -> Result<Next, Busy> {
+    ) -> Result<Next, Unavailable> {
+        let command = found.on_keys();
         let reach = self.plan(command, args);
         if self.is_redirected(session) {
             return Ok(Next::Unlatched);
@@ -114,57 +124,64 @@ impl Shard {
         {
             return Ok(Next::Unit);
         }
-        if !self.want_planned(reach, command) {
-            return self.acquire_with_permit().map(|()| Next::Unit);
+        if !self.want_planned(reach, command, args) {
+            return self.acquire_all().map(|()| Next::Unit);
         }
-        let owner = self.exec.unit.wanted[0];
-        let is_foreign = owner != self.env.id();
-        let may_dispatch = || {
-            is_foreign
-                && session.can_dispatch()
-                && can_dispatch(Handler::Engine(command))
-                && is_cheap_to_copy(args)
-        };
-        if owner.0 >= self.env.settings().accepting_shards() && may_dispatch() {
-            return Ok(Next::Dispatch(owner));
-        }
-        if !self.try_acquire() {
-            if may_dispatch() {
-                return Ok(Next::Dispatch(owner));
+        let may_wait = command.flags.contains(Flags::BLOCKING);
+        if let Reach::One(id) = reach
+            && self.commands.class(found.index) != Class::Other
+            && self.may_batch(session)
+        {
+            if !self.try_latch_idle(id) || self.may_be_slow(id, found, args) {
+                self.stores.release();
+                return Ok(Next::Batch(id));
             }
-            self.acquire()?;
+        } else if may_wait && session.is_listening() {
+            // An ordered waiter is registered under the permit.
+            self.acquire_in_order()?;
+        } else {
+            self.acquire(may_write(command) || may_wait)?;
         }
-        if command.is_write() && self.may_serve_other_stores(session, command, args) {
-            self.acquire_with_permit()?;
+        if may_write(command) && self.may_serve_ordered(session, command, args) {
+            self.acquire_all()?;
         }
         Ok(Next::Unit)
     }
 
+    /// As [`Shard::may_be_slow_on`], for the planned command.
+    fn may_be_slow(&mut self, id: ShardId, found: Found, args: Args<'_>) -> bool {
+        let command = found.on_keys();
+        if command.flags.contains(Flags::RUNS_SCRIPT) {
+            return id != self.env.id() && self.scripts.analysis(command, args).may_loop;
+        }
+        (0..self.exec.plan.keys().len())
+            .any(|at| self.may_be_slow_on(id, found, args.at(self.exec.plan.keys()[at].0)))
+    }
+
     /// Adds the stores of the planned command to those wanted. False if it may need others, too.
     #[inline]
-    fn want_planned(&mut self, reach: Reach, command: &Command) -> bool {
-        let is_script = command.flags.contains(Flags::RUNS_SCRIPT);
+    fn want_planned(&mut self, reach: Reach, command: &Command, args: Args<'_>) -> bool {
+        // A shard that holds all stores anyway need not look at the script.
+        let is_known = !command.flags.contains(Flags::RUNS_SCRIPT)
+            || (self.shards() > 1
+                && !self.stores.is_exclusive()
+                && self.scripts.analysis(command, args).confinement != Confinement::None);
         let wanted = &mut self.exec.unit.wanted;
         match reach {
-            Reach::One(id) if !is_script => wanted.push(id),
+            Reach::One(id) if is_known => wanted.push(id),
             Reach::One(_) | Reach::Several => wanted.extend(self.exec.plan.stores()),
             Reach::Any => return false,
         }
-        !is_script
+        is_known
     }
 
-    /// Whether the planned write may unblock a client with keys in stores that are not latched.
+    /// Whether the planned write may unblock a client that only an exclusive unit can serve.
     #[inline]
-    fn may_serve_other_stores(
-        &mut self,
-        session: &Session,
-        command: &Command,
-        args: Args<'_>,
-    ) -> bool {
+    fn may_serve_ordered(&mut self, session: &Session, command: &Command, args: Args<'_>) -> bool {
         self.exec.plan.keys().iter().any(|&(position, id)| {
             let key = KeyRef::new(session.selection.database, args.at(position));
             let waiters = &self.stores.get(id).waiters;
-            waiters.spans_stores()
+            waiters.has_ordered()
                 && (waiters.is_awaited(key) || matches!(command.name, "move" | "copy"))
         })
     }
@@ -174,7 +191,7 @@ impl Shard {
         session: &Session,
         command: &NodeCommand,
         args: Args<'_>,
-    ) -> Result<Next, Busy> {
+    ) -> Result<Next, Unavailable> {
         match (command.name, &session.queue) {
             ("exec", Some(_)) => self.latch_for_exec(session)?,
             (_, Some(_)) => return Ok(Next::Unlatched),
@@ -184,25 +201,22 @@ impl Shard {
                     .iter()
                     .map(|key| self.env.map().owner_of_key(key));
                 self.exec.unit.wanted.extend(stores);
-                if !self.try_acquire() {
-                    self.acquire()?;
-                }
+                self.acquire(false)?;
             }
             ("publish" | "spublish", None) if self.clients.directory().is_empty() => {
                 return Ok(Next::Unlatched);
             }
+            // Keyspace events of parts that are queued must not reach a later subscription.
+            ("subscribe" | "psubscribe", None) if notifies(&self.env) => self.acquire_all()?,
+            ("flush" | "resetstat" | "populate" | "sync", None) => self.acquire_all()?,
             // The permit orders them with scripts and transactions.
-            _ if command.flags.contains(Flags::PUBSUB)
-                || matches!(command.name, "flush" | "resetstat" | "populate" | "sync") =>
-            {
-                self.acquire_with_permit()?;
-            }
+            _ if command.flags.contains(Flags::PUBSUB) => self.acquire_permit()?,
             _ => return Ok(Next::Unlatched),
         }
         Ok(Next::Unit)
     }
 
-    fn latch_for_exec(&mut self, session: &Session) -> Result<(), Busy> {
+    fn latch_for_exec(&mut self, session: &Session) -> Result<(), Unavailable> {
         let watched = session
             .watched
             .iter()
@@ -213,17 +227,17 @@ impl Shard {
             is_known &= match self.commands.found(queued.index).handler {
                 Handler::Engine(command) => {
                     let reach = self.plan(command, queued.request.args());
-                    self.want_planned(reach, command)
+                    self.want_planned(reach, command, queued.request.args())
                 }
                 Handler::Node(_) => false,
             };
         }
-        if is_known
-            && self.try_acquire()
-            && !(0..self.stores.held().len()).any(|at| self.held_store(at).waiters.spans_stores())
-        {
-            return Ok(());
+        if is_known {
+            self.acquire(true)?;
+            if !(0..self.stores.held().len()).any(|at| self.held_store(at).waiters.has_ordered()) {
+                return Ok(());
+            }
         }
-        self.acquire_with_permit()
+        self.acquire_all()
     }
 }

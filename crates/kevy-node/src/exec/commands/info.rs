@@ -342,6 +342,8 @@ fn stats(_: &Shard, total: &Total) -> String {
             ("shard_locks_refused", sum(|s| s.stats.locks_refused)),
             ("shard_lock_waits", sum(|s| s.stats.lock_waits)),
             ("shard_offers", sum(|s| s.stats.offers)),
+            ("shard_batches", sum(|s| s.stats.batches)),
+            ("shard_foreign_parts", sum(|s| s.stats.foreign_parts)),
             ("shard_locks_held", sum(|s| s.claims as u64)),
         ],
     ) + &stats_of_replication(total)

@@ -200,6 +200,9 @@ impl Options {
                 .stop_tracking(&shard.env, &mut shard.metrics, session);
         }
         let mode = self.mode();
+        if session.tracking.is_none() {
+            shard.clients.count_tracking_session();
+        }
         let tracking = session
             .tracking
             .get_or_insert_with(|| Box::new(Tracking::new(mode)));

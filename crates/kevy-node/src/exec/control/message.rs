@@ -1,4 +1,4 @@
-//! What shards of one process say to each other: pipelines that are dispatched, wake-ups, claims on whole stores, questions of
+//! What shards of one process say to each other: replies to batches, wake-ups, claims on whole stores, questions of
 //! the control plane, and the steps of loading, replication and scopes.
 
 use super::query::{Answer, Query};
@@ -16,8 +16,8 @@ use kevy_proto::resp::RequestBuffer;
 use std::sync::Arc;
 
 pub use super::shared::Shared;
+pub use crate::exec::batch::Pipelines;
 pub use crate::exec::control::Control;
-pub use crate::exec::dispatch::Pipelines;
 #[doc(hidden)]
 pub use crate::exec::retired::{Batch, Held, Hopped, Obstacle, Part, Partial, Restored};
 pub use crate::store::lock_table::{Access, Claim};
@@ -31,11 +31,9 @@ pub use crate::store::lock_table::{Access, Claim};
 pub enum Message {
     /// From shard 0, before anything else: what the shards share.
     Join(Arc<Shared>),
-    /// Run these pipelines; they come back as `Dispatched`.
-    Dispatch(Pipelines),
-    /// What came of them.
+    /// A part of your batch has run.
     Dispatched(Pipelines),
-    /// Take a turn: there is mail, something to log, or a reply that need not wait any longer.
+    /// Take a turn: there is a part to run, mail, something to log, or a reply that need not wait any longer.
     Wake,
     /// Queue a claim on your store.
     Lock(Box<Lock>),
@@ -81,7 +79,9 @@ pub enum Message {
     /// The sender has no sessions left: it needs nobody any more.
     Goodbye,
 
-    // No shard sends the rest. They are kept for programs written against release 0.1.0.
+    // No shard sends the rest. They are kept for programs written against earlier releases.
+    #[doc(hidden)]
+    Dispatch(Pipelines),
     #[doc(hidden)]
     Requests(Box<Batch>),
     #[doc(hidden)]

@@ -52,10 +52,6 @@ impl Outbox {
         }
     }
 
-    pub(crate) fn last_mut(&mut self, to: ShardId) -> Option<&mut Message> {
-        self.queues[to.index()].back_mut()
-    }
-
     #[inline]
     pub(crate) fn pop(&mut self, to: ShardId) -> Option<Message> {
         let queue = self.queues.get_mut(to.index())?;

@@ -7,6 +7,7 @@ use super::summary::Summary;
 use crate::base::ShardConfig;
 use crate::clients::SharedClients;
 use crate::durability::SharedLogs;
+use crate::exec::batch::Queues;
 use crate::group::Group;
 use crate::metrics::SlowLog;
 use crate::replication::SharedStreams;
@@ -23,6 +24,7 @@ use std::sync::{Arc, OnceLock};
 #[derive(Debug)]
 pub struct Shared {
     pub(crate) stores: Arc<SharedStores>,
+    pub(in crate::exec) queues: Queues,
     pub(crate) slow_log: Arc<Mutex<SlowLog>>,
     pub(crate) scripts: Arc<SharedScripts>,
     pub(crate) clients: Arc<SharedClients>,
@@ -42,6 +44,7 @@ impl Shared {
     pub(crate) fn new(config: &ShardConfig, shards: u16) -> Self {
         Self {
             stores: Arc::new(SharedStores::new(config, shards)),
+            queues: Queues::new(shards),
             slow_log: Arc::default(),
             scripts: Arc::default(),
             clients: Arc::new(SharedClients::new(shards)),

@@ -1,10 +1,11 @@
 //! Finds the row of a command by its name.
 
 use crate::exec::commands::NodeCommand;
+use crate::exec::run::renames::is_rename;
 use crate::metrics::Speed;
 use hashbrown::HashMap;
 use kevy_engine::Command;
-use kevy_proto::command::{Flags, Row};
+use kevy_proto::command::{Flags, Join, Keys, Placement, Row};
 use kevy_proto::resp::{Args, ErrorReply};
 use std::sync::LazyLock;
 
@@ -29,6 +30,63 @@ pub struct Found {
     pub index: usize,
 }
 
+/// How a command can be routed without the general path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::exec) enum Class {
+    /// Its first argument is its only key.
+    OneKey,
+    /// It needs the keys that it names, in one place.
+    Together,
+    /// It does the same to each key.
+    Split(Join),
+    Script,
+    Multi,
+    Exec,
+    /// It may wait, reach keys that it does not name, or need its session.
+    Other,
+}
+
+impl Class {
+    fn of(named: &Named) -> Self {
+        let command = match (named.full_name, named.handler) {
+            ("multi", _) => return Self::Multi,
+            ("exec", _) => return Self::Exec,
+            ("eval" | "evalsha" | "eval_ro" | "evalsha_ro", _) => return Self::Script,
+            ("sort" | "sort_ro", _) | (_, Handler::Node(_)) => return Self::Other,
+            (_, Handler::Engine(command)) => command,
+        };
+        let has = |flag| command.flags.contains(flag);
+        if [
+            Flags::BLOCKING,
+            Flags::RUNS_SCRIPT,
+            Flags::NO_MULTI,
+            Flags::ADMIN,
+        ]
+        .into_iter()
+        .any(has)
+            || is_rename(command)
+        {
+            return Self::Other;
+        }
+        match (command.placement, command.keys) {
+            (
+                Placement::Together,
+                Keys::Range {
+                    first: 1, last: 1, ..
+                },
+            ) if !has(Flags::MOVABLEKEYS) => Self::OneKey,
+            (Placement::Together, _) => Self::Together,
+            (
+                Placement::Split(how),
+                Keys::Range {
+                    first: 1, last: -1, ..
+                },
+            ) => Self::Split(how),
+            _ => Self::Other,
+        }
+    }
+}
+
 /// All commands by name.
 #[derive(Debug)]
 pub struct CommandTable {
@@ -45,6 +103,8 @@ struct Rows {
     by_name: HashMap<&'static str, usize, foldhash::fast::FixedState>,
     /// Top-level commands and, behind them, subcommands.
     all: Vec<Named>,
+    /// The class of each.
+    classes: Vec<Class>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -95,6 +155,7 @@ impl Rows {
         let mut table = Self {
             by_name: HashMap::default(),
             all: Vec::new(),
+            classes: Vec::new(),
         };
         for row in kevy_engine::commands::families().flatten() {
             table.add(row, Handler::Engine);
@@ -105,6 +166,7 @@ impl Rows {
         for row in crate::exec::commands::families().flatten() {
             table.add(row, Handler::Node);
         }
+        table.classes = table.all.iter().map(Class::of).collect();
         table
     }
 
@@ -153,7 +215,13 @@ impl CommandTable {
         &self.rows.all
     }
 
+    #[inline]
+    pub(in crate::exec) fn class(&self, index: usize) -> Class {
+        self.rows.classes[index]
+    }
+
     /// The command of this number.
+    #[inline]
     pub(crate) fn found(&self, index: usize) -> Found {
         Found {
             handler: self.rows.all[index].handler,
@@ -253,6 +321,15 @@ fn unknown_subcommand(given: &[u8], container: &str) -> ErrorReply {
 }
 
 impl Found {
+    /// The command, which is known to run on keys.
+    #[inline]
+    pub(in crate::exec) fn on_keys(self) -> &'static Command {
+        match self.handler {
+            Handler::Engine(command) => command,
+            Handler::Node(row) => unreachable!("{} has no keys", row.name),
+        }
+    }
+
     /// Whether `count` arguments suit the command's arity.
     fn accepts(&self, count: usize) -> bool {
         match self.handler {

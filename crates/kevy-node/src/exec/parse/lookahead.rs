@@ -1,7 +1,6 @@
-//! Decodes the next requests of a pipeline in one go, so that their keys can be prefetched together.
+//! Decodes the next requests of a pipeline in one go, so that they can be routed and prefetched together.
 
-use super::command_table::{Found, Handler};
-use crate::clients::Session;
+use super::command_table::{Class, Found, Handler};
 use crate::exec::run::prefetch::BATCH_KEYS;
 use crate::shard::Shard;
 use kevy_engine::Command;
@@ -9,62 +8,55 @@ use kevy_proto::command::{Flags, Keys};
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Decoder, Span};
 use kevy_proto::slot::SlotMap;
-use std::ops::Range;
 
-/// A request with more arguments ends the batch, and is decoded alone.
-pub(in crate::exec) const MOST_ARGUMENTS: usize = 64;
+/// A request with more arguments ends the window, and is decoded alone.
+const MOST_ARGUMENTS: usize = 1024;
+/// At so many arguments a window ends, also within a transaction.
+const WINDOW_ARGUMENTS: usize = 4096;
 
 /// Requests that are decoded and have not run. Their spans refer to the input at work.
 #[derive(Debug, Default)]
-pub(in crate::exec) struct Batch {
+pub(in crate::exec) struct Window {
     spans: Vec<Span>,
-    requests: Vec<Request>,
+    requests: Vec<Decoded>,
     taken: usize,
 }
 
-#[derive(Debug)]
-struct Request {
-    spans: Range<usize>,
-    end: usize,
-    found: Found,
-    /// The store of its key, if it is a command that [`is_single_key`] and this node has the short path.
-    store: Option<ShardId>,
-}
-
-/// A request that [`is_single_key`].
-#[derive(Debug)]
-pub(in crate::exec) struct SingleKey<'a> {
-    pub(in crate::exec) command: &'static Command,
-    /// As [`Found::index`].
-    pub(in crate::exec) index: usize,
-    pub(in crate::exec) args: Args<'a>,
-    /// Where it ends in the input.
+/// One of them.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::exec) struct Decoded {
+    spans: (u32, u32),
+    /// Where it begins and ends in the input.
+    pub(in crate::exec) start: usize,
     pub(in crate::exec) end: usize,
+    pub(in crate::exec) found: Found,
+    pub(in crate::exec) class: Class,
+    /// The store of all its keys. Always known for [`Class::OneKey`].
+    pub(in crate::exec) store: Option<ShardId>,
 }
 
-/// Whether a command uses its first argument as a key, no other key, and never blocks.
-#[inline]
-fn is_single_key(handler: Handler) -> bool {
-    let Handler::Engine(command) = handler else {
-        return false;
-    };
-    let has_one_key = matches!(
-        command.keys,
-        Keys::Range {
-            first: 1,
-            last: 1,
-            ..
-        }
-    );
-    has_one_key
-        && !command.flags.contains(Flags::BLOCKING)
-        && !command.flags.contains(Flags::MOVABLEKEYS)
+impl Decoded {
+    /// Its command, which runs on keys.
+    #[inline]
+    pub(in crate::exec) fn command(&self) -> &'static Command {
+        self.found.on_keys()
+    }
+
+    #[inline]
+    pub(in crate::exec) fn may_write(&self) -> bool {
+        self.class == Class::Script || self.found.handler.flags().contains(Flags::WRITE)
+    }
 }
 
-impl Batch {
+impl Window {
+    #[inline]
+    pub(in crate::exec) fn len(&self) -> usize {
+        self.requests.len() - self.taken
+    }
+
     #[inline]
     pub(in crate::exec) fn is_empty(&self) -> bool {
-        self.taken == self.requests.len()
+        self.len() == 0
     }
 
     pub(in crate::exec) fn clear(&mut self) {
@@ -73,47 +65,43 @@ impl Batch {
         self.taken = 0;
     }
 
-    /// The next request: its command, its arguments, and where in `input` it ends.
     #[inline]
-    pub(in crate::exec) fn take<'a>(
-        &'a mut self,
-        input: &'a [u8],
-    ) -> Option<(Found, Args<'a>, usize)> {
-        let request = self.requests.get(self.taken)?;
-        self.taken += 1;
-        let args = Args::new(input, &self.spans[request.spans.clone()]);
-        Some((request.found, args, request.end))
+    pub(in crate::exec) fn first(&self) -> Option<&Decoded> {
+        self.requests.get(self.taken)
     }
 
-    /// The store of the next request, if it has a single key.
+    /// A request by its distance from the next.
     #[inline]
-    pub(in crate::exec) fn next_store(&self) -> Option<ShardId> {
-        self.requests.get(self.taken)?.store
-    }
-
-    /// The next request, for which [`Batch::next_store`] has named a store.
-    #[inline]
-    pub(in crate::exec) fn take_single_key<'a>(&'a mut self, input: &'a [u8]) -> SingleKey<'a> {
-        let (found, args, end) = self.take(input).expect("a request with a store is next");
-        let Handler::Engine(command) = found.handler else {
-            unreachable!("only the engine's commands have a store");
-        };
-        SingleKey {
-            command,
-            index: found.index,
-            args,
-            end,
-        }
-    }
-
-    /// The arguments of the request that was taken last.
-    pub(in crate::exec) fn last_args<'a>(&'a self, input: &'a [u8]) -> Args<'a> {
-        self.args(&self.requests[self.taken - 1], input)
+    pub(in crate::exec) fn get(&self, at: usize) -> &Decoded {
+        &self.requests[self.taken + at]
     }
 
     #[inline]
-    fn args<'a>(&'a self, request: &Request, input: &'a [u8]) -> Args<'a> {
-        Args::new(input, &self.spans[request.spans.clone()])
+    pub(in crate::exec) fn spans(&self, at: usize) -> &[Span] {
+        let (first, end) = self.get(at).spans;
+        &self.spans[first as usize..end as usize]
+    }
+
+    #[inline]
+    pub(in crate::exec) fn args<'a>(&'a self, at: usize, input: &'a [u8]) -> Args<'a> {
+        Args::new(input, self.spans(at))
+    }
+
+    pub(in crate::exec) fn locate(&mut self, at: usize, store: ShardId) {
+        self.requests[self.taken + at].store = Some(store);
+    }
+
+    /// The next request has run, if the window has one.
+    #[inline]
+    pub(in crate::exec) fn advance(&mut self) {
+        self.taken += usize::from(!self.is_empty());
+    }
+
+    /// The store of a request, if there is one that has a single key.
+    #[inline]
+    pub(in crate::exec) fn single_store(&self, at: usize) -> Option<ShardId> {
+        let request = self.requests.get(self.taken + at)?;
+        request.store.filter(|_| request.class == Class::OneKey)
     }
 
     /// The key of each request that has a single one, and the first of counted keys, such as a script's. Each with its store.
@@ -124,12 +112,10 @@ impl Batch {
         map: SlotMap,
     ) -> impl Iterator<Item = (ShardId, &'a [u8])> {
         self.requests.iter().filter_map(move |request| {
-            let args = self.args(request, input);
-            if let Some(id) = request.store {
-                return Some((id, args.at(1)));
-            }
-            if is_single_key(request.found.handler) {
-                return Some((map.owner_of_key(args.at(1)), args.at(1)));
+            let (first, end) = request.spans;
+            let args = Args::new(input, &self.spans[first as usize..end as usize]);
+            if request.class == Class::OneKey {
+                return Some((request.store?, args.at(1)));
             }
             let Handler::Engine(Command {
                 keys: Keys::Counted { count_at, .. },
@@ -148,41 +134,46 @@ impl Batch {
 }
 
 impl Shard {
-    /// Between two units: fills `batch` from `position` on, up to the first request that is incomplete, unusual or no command.
+    /// Fills `window` from `position` on, up to the first request that is incomplete, unusual or no command.
     #[inline]
     pub(in crate::exec) fn look_ahead(
         &mut self,
-        batch: &mut Batch,
-        (session, decoder): (&Session, &Decoder),
+        window: &mut Window,
+        decoder: &Decoder,
         input: &[u8],
         mut position: usize,
     ) {
-        batch.clear();
-        // A node that replicates takes the general path, which finds the store itself.
-        let (map, has_short_path) = (self.env.map(), self.replication.is_none());
-        while batch.requests.len() < BATCH_KEYS {
-            let first = batch.spans.len();
-            let Some(end) = decoder.decode_whole(input, position, MOST_ARGUMENTS, &mut batch.spans)
+        window.clear();
+        let (map, mut is_in_multi) = (self.env.map(), false);
+        while (window.requests.len() < BATCH_KEYS || is_in_multi)
+            && window.spans.len() < WINDOW_ARGUMENTS
+        {
+            let first = window.spans.len();
+            let Some(end) =
+                decoder.decode_whole(input, position, MOST_ARGUMENTS, &mut window.spans)
             else {
                 break;
             };
-            let spans = first..batch.spans.len();
-            let args = Args::new(input, &batch.spans[first..]);
+            let args = Args::new(input, &window.spans[first..]);
             let Ok(found) = self.commands.find(args) else {
                 break;
             };
-            let store = (has_short_path && is_single_key(found.handler))
-                .then(|| map.owner_of_key(args.at(1)));
-            batch.requests.push(Request {
-                spans,
+            let (class, mut store) = (self.commands.class(found.index), None);
+            if class == Class::OneKey {
+                store = Some(map.owner_of_key(args.at(1)));
+            } else if matches!(class, Class::Multi | Class::Exec | Class::Other) {
+                // A batch takes a transaction only as a whole.
+                is_in_multi = class == Class::Multi && map.shards() > 1;
+            }
+            window.requests.push(Decoded {
+                spans: (first as u32, window.spans.len() as u32),
+                start: position,
                 end,
                 found,
+                class,
                 store,
             });
             position = end;
-        }
-        if batch.requests.len() > 1 {
-            self.prefetch_batch(session, batch, input);
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::shard::Shard;
 const UNCUT_BYTES: usize = 64 * 1024;
 
 /// The limit on the reply of the unit at work.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct ReplyLimit {
     pub(crate) bytes: usize,
     /// A part of the reply was dropped.

@@ -87,13 +87,9 @@ impl Shard {
         self.scopes.as_deref().map(Scoping::forwarding)
     }
 
-    /// A proxy stands in only for a session that does not forward.
     #[inline]
     pub(in crate::exec) fn may_forward(&self, session: &Session) -> bool {
-        self.env.settings().cluster.forward
-            && !session.forwarded.is_off
-            && !session.is_proxy
-            && !session.is_sentinel
+        self.env.settings().cluster.forward && !session.forwarded.is_off && !session.is_sentinel
     }
 
     fn is_alive(&self, hop: Hop) -> bool {
@@ -138,8 +134,6 @@ impl Shard {
         found: Found,
         args: Args<'_>,
     ) -> Option<Next> {
-        // A proxy would not know what the session has forwarded.
-        session.may_dispatch = false;
         let kind = self.kind_of(session, found, args);
         if kind == Kind::Read && self.env.is_mutant(Mutation::OvertakingRead) {
             return None;

@@ -54,6 +54,8 @@ impl Shard {
             no_touch: session.client.no_touch,
             awaited: wait.awaited,
             stores: self.stores.held().to_vec(),
+            is_ordered: self.stores.held().len() > 1
+                || (self.shards() > 1 && session.is_listening()),
             is_waiting: Mutex::new(true),
         });
         let (args, mut positions) = (waiter.request.args(), Vec::new());
@@ -71,8 +73,8 @@ impl Shard {
         waiter
     }
 
-    /// Serves the waiters of the keys that the unit has changed. A write that may unblock a client holds the permit if the
-    /// client needs further stores; after expiry and eviction such a client is left to [`Shard::serve_postponed`].
+    /// Serves the waiters of the keys that the unit has changed. A write that may unblock a client holds all stores if the
+    /// client is an ordered one; after expiry and eviction such a client is left to [`Shard::serve_postponed`].
     #[inline]
     pub(in crate::exec) fn serve_waiters(&mut self) {
         if self.clients.has_ready_keys() {
@@ -96,7 +98,7 @@ impl Shard {
         if !self.clients.has_ready_keys() || self.exec.parking.awaits_opening() {
             return false;
         }
-        self.take_permit();
+        self.latch_all();
         self.begin_unit();
         if self.is_closed() {
             self.await_opening();
@@ -126,7 +128,7 @@ impl Shard {
             else {
                 return true;
             };
-            if !waiter.stores.iter().all(|id| self.stores.reaches(*id)) {
+            if waiter.is_ordered && !self.stores.is_exclusive() {
                 return false;
             }
             self.serve(&waiter);
@@ -135,7 +137,6 @@ impl Shard {
     }
 
     fn serve(&mut self, waiter: &BlockedRequest) {
-        // No latch may be waited for under the waiter's lock.
         waiter.stores.iter().for_each(|id| _ = self.stores.get(*id));
         let mut is_waiting = waiter.is_waiting.lock();
         if !*is_waiting {

@@ -18,10 +18,6 @@ impl Shard {
         }
         self.exec.asker = Asker::default();
         let expiring = self.own_store().keyspace.expires_len();
-        while self.stores.time().is_none() {
-            self.take_permit();
-            self.stores.own();
-        }
         let added = self
             .exec
             .expiry_backlog

@@ -12,7 +12,7 @@ use std::time::Duration;
 /// After so much time for the member a turn takes no further step. The log is written several times a turn, and each would allow one.
 const TIME_PER_TURN: Duration = Duration::from_millis(1);
 
-/// A shard that holds the permit, and so may latch any store.
+/// A shard that has latched all stores.
 struct Lent<'a>(&'a mut Shard);
 
 impl Shard {
@@ -36,8 +36,7 @@ impl Shard {
             return false;
         }
         let began = self.env.clock();
-        self.stores.release();
-        if (self.stores.try_permit() || self.stores.wait_for_permit())
+        if self.try_latch_all()
             && self.begin_unit()
             && !self.is_closed()
             && let Some(mut control) = self.scopes.as_deref_mut().and_then(Scoping::take_control)

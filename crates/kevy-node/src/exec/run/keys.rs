@@ -144,12 +144,16 @@ impl Shard {
         out: &mut BytesMut,
     ) -> Option<Box<Wait>> {
         self.plan(command, args);
-        if self.env.is_mutant(Mutation::HalfRunScript)
+        // Should the analysis of a script ever be wrong, that fails the script and not the process.
+        let is_confined = !self.stores.is_exclusive()
+            || (self.env.is_mutant(Mutation::HalfRunScript) && !self.stores.held().is_empty());
+        if is_confined
             && self.scripts.is_running()
-            && !self.stores.held().is_empty()
             && self.exec.plan.stores().any(|id| !self.stores.holds(id))
         {
-            Encoder::new(out, version).error(&ErrorReply::text("ERR non local key"));
+            Encoder::new(out, version).error(&ErrorReply::text(
+                "ERR the script used a key that is not in KEYS",
+            ));
             return None;
         }
         self.run_planned(
@@ -291,31 +295,41 @@ impl Shard {
     fn run_mget(&mut self, call: Call<'_>, out: &mut BytesMut) {
         let keys = std::mem::take(&mut self.exec.plan.keys);
         self.prefetch_keys(call.args, keys.iter().copied());
-        let mut attachments = std::mem::take(&mut self.exec.attachments);
+        Encoder::new(out, call.version).array(keys.len());
+        self.stores.effects().want(true);
+        for &(position, id) in &keys {
+            self.reply_string_at(id, call.args.at(position), call, out);
+        }
+        self.depend_on_all_read(call);
+        self.exec.plan.keys = keys;
+    }
+
+    /// Appends what `MGET` replies for one key.
+    #[inline]
+    pub(in crate::exec) fn reply_string_at(
+        &mut self,
+        id: ShardId,
+        key: &[u8],
+        call: Call<'_>,
+        out: &mut BytesMut,
+    ) {
         let mut reply = Encoder::new(out, call.version)
             .with_limit(self.command_reply_limit())
-            .with_attachments(call.may_attach.then_some(&mut attachments));
-        reply.array(keys.len());
-        self.stores.effects().want(true);
-        // Its only effects are those of expiry.
-        let asker = std::mem::take(&mut self.exec.asker);
-        for &(position, id) in &keys {
-            let (store, effects) = self.stores.with_effects(id);
-            let keyspace = store.database(self.exec.unit.selection.database);
-            keyspace.set_touching(!self.exec.unit.no_touch);
-            let entry = keyspace.lookup(call.args.at(position), self.env.now(), effects);
-            if entry.is_none_or(|entry| entry.reply_string(&mut reply).is_err()) {
-                reply.null();
-            }
-            if keyspace.has_events() || !effects.is_empty() {
-                self.record_effects(id);
-            }
+            .with_attachments(call.may_attach.then_some(&mut self.exec.attachments));
+        let (store, effects) = self.stores.with_effects(id);
+        let keyspace = store.database(self.exec.unit.selection.database);
+        keyspace.set_touching(!self.exec.unit.no_touch);
+        let entry = keyspace.lookup(key, self.env.now(), effects);
+        if entry.is_none_or(|entry| entry.reply_string(&mut reply).is_err()) {
+            reply.null();
         }
         self.exec.reply_limit.is_exceeded |= reply.is_over_limit();
-        self.exec.attachments = attachments;
-        self.depend_on_all_read(call);
-        self.exec.asker = asker;
-        self.exec.plan.keys = keys;
+        if keyspace.has_events() || !effects.is_empty() {
+            // Its only effects are those of expiry.
+            let asker = std::mem::take(&mut self.exec.asker);
+            self.record_effects(id);
+            self.exec.asker = asker;
+        }
     }
 
     fn depend_on_all_read(&mut self, call: Call<'_>) {

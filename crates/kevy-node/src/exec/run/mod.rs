@@ -4,6 +4,7 @@ pub(super) mod blocking;
 pub(super) mod expiry;
 pub(super) mod following;
 pub(super) mod keys;
+pub(super) mod latching;
 pub(super) mod multi;
 pub(super) mod prefetch;
 pub(super) mod preload;

@@ -2,7 +2,7 @@
 
 use crate::base::Slot;
 use crate::clients::Session;
-use crate::exec::parse::lookahead::{Batch, MOST_ARGUMENTS};
+use crate::exec::parse::lookahead::Window;
 use crate::shard::Shard;
 use crate::store::Stores;
 use kevy_engine::Command;
@@ -17,6 +17,8 @@ pub(crate) const BATCH_KEYS: usize = 32;
 const COMMAND_KEYS: usize = 512;
 /// With fewer keys in the process, they are in the cache anyway.
 const FEWEST_KEYS: usize = 8192;
+/// The first request of a connection is looked at only if it has no more arguments.
+const MOST_ARGUMENTS: usize = 64;
 /// Longer keys are not worth hashing twice.
 const LONGEST_KEY_BYTES: usize = 256;
 
@@ -123,20 +125,37 @@ impl Shard {
         }
     }
 
-    /// Between two units: prefetches the keys of a batch, up to the first whose store another shard has latched.
-    pub(in crate::exec) fn prefetch_batch(
+    /// Prefetches up to [`BATCH_KEYS`] keys of the only store of the unit.
+    #[inline]
+    pub(in crate::exec) fn prefetch_in<'a>(
+        &mut self,
+        id: ShardId,
+        keys: impl Iterator<Item = &'a [u8]>,
+    ) {
+        let prefetcher = &mut self.exec.prefetcher;
+        if prefetcher.is_worthwhile {
+            let keyspace = self
+                .stores
+                .get(id)
+                .database(self.exec.unit.selection.database);
+            keys.filter(|key| key.len() <= LONGEST_KEY_BYTES)
+                .for_each(|key| prefetcher.begin(id, keyspace, key));
+            prefetcher.finish(&self.stores);
+        }
+    }
+
+    /// Between two units: prefetches the keys of a new window, up to the first whose store another shard has latched.
+    pub(in crate::exec) fn prefetch_window(
         &mut self,
         session: &Session,
-        batch: &Batch,
+        window: &Window,
         input: &[u8],
     ) {
-        let may_leave =
-            || session.can_dispatch() && self.env.settings().accepting_shards() < self.shards();
-        if !self.exec.prefetcher.is_worthwhile || self.exec.is_attending || may_leave() {
+        if !self.exec.prefetcher.is_worthwhile || self.exec.is_attending {
             return;
         }
         let (map, prefetcher) = (self.env.map(), &mut self.exec.prefetcher);
-        for (id, key) in batch.keys(input, map) {
+        for (id, key) in window.keys(input, map) {
             if !prefetcher.try_begin(&mut self.stores, id, session.selection.database, key) {
                 break;
             }
@@ -147,8 +166,9 @@ impl Shard {
 
     /// Between two handlers: prefetches the first argument of the request at the start of each input, which is usually its key.
     pub(crate) fn prefetch_inputs<'a>(&mut self, inputs: impl Iterator<Item = (Slot, &'a [u8])>) {
-        let may_leave = self.env.settings().accepting_shards() < self.shards();
-        if !self.exec.prefetcher.is_worthwhile || !self.stores.has_joined() || may_leave {
+        // The keys of other stores are then prefetched by whoever runs their parts.
+        let only = self.is_gathering().then(|| self.env.id());
+        if !self.exec.prefetcher.is_worthwhile || !self.stores.has_joined() {
             return;
         }
         self.stores.release();
@@ -163,6 +183,7 @@ impl Shard {
                     .is_some()
                 && let Some(key) = Args::new(input, &spans).get(1)
                 && let (id, database) = (map.owner_of_key(key), session.selection.database)
+                && only.is_none_or(|own| id == own)
                 && !prefetcher.try_begin(&mut self.stores, id, database, key)
             {
                 break;

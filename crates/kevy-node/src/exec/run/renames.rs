@@ -162,21 +162,19 @@ impl Shard {
         }
         renames.truncate(RENAMES_PER_REQUEST);
         self.stores.release();
-        // A proxy goes home.
-        if !session.is_proxy {
-            session.state = State::Parked;
-            let waiting = &mut self.exec.renames.waiting;
-            if waiting.iter().all(|of| of.connection != session.id) {
-                waiting.push_back(Waiter {
-                    connection: session.id,
-                    slot: session.slot,
-                    renames,
-                    pieces: VecDeque::new(),
-                    fed: self.env.has_scopes().then(VecDeque::new),
-                    replicas: ReplicaWindow::default(),
-                    rests_until: Instant::default(),
-                });
-            }
+
+        session.state = State::Parked;
+        let waiting = &mut self.exec.renames.waiting;
+        if waiting.iter().all(|of| of.connection != session.id) {
+            waiting.push_back(Waiter {
+                connection: session.id,
+                slot: session.slot,
+                renames,
+                pieces: VecDeque::new(),
+                fed: self.env.has_scopes().then(VecDeque::new),
+                replicas: ReplicaWindow::default(),
+                rests_until: Instant::default(),
+            });
         }
         true
     }
@@ -316,7 +314,7 @@ impl Shard {
             return is_due;
         }
         if let Some(session) = self.clients.session_of(waiter.connection) {
-            session.may_dispatch = false;
+            session.may_batch = false;
         }
         self.exec.renames.admitted = Some(waiter.connection);
         self.unpark(waiter.slot);
@@ -379,10 +377,8 @@ impl Shard {
         self.exec.unit.wanted.clear();
         self.exec.unit.wanted.extend([source, destination]);
         let is_latched = !self.env.config().process.scripts.is_busy()
-            && (self.try_acquire() || self.acquire_with_permit().is_ok());
-        if is_latched {
-            self.stores.refresh_admission();
-        }
+            && self.acquire_in_order().is_ok()
+            && self.begin_unit();
         is_latched && !self.is_closed() && self.may_stage()
     }
 

@@ -1,34 +1,41 @@
-//! The short path for the usual request: one key, from a session and to a shard in no special state.
+//! The short path for a request that runs directly: one key, from a session in no special state.
 //!
-//! What [`prepare`](crate::exec::admit::prepare) and [`request`](crate::exec::request) ask about each request is asked once for a batch. Requests that
+//! What [`prepare`](crate::exec::admit::prepare) and [`request`](crate::exec::request) ask about each request is asked once for a unit. Requests that
 //! follow each other to one store run as one unit, unless something has to happen between them. Whatever is unusual is left to the
 //! general path, before it has any effect.
 
 use super::keys::Call;
 use crate::base::{Door, Mutation};
 use crate::clients::{Session, State};
-use crate::exec::parse::lookahead::{Batch, SingleKey};
+use crate::exec::admit::admission::Allowed;
+use crate::exec::parse::command_table::Found;
+use crate::exec::parse::lookahead::Window;
 use crate::exec::request::Slice;
 use crate::shard::Shard;
 use kevy_proto::ids::ShardId;
+use kevy_proto::resp::Args;
 
 impl Shard {
-    /// Runs the requests at the front of `batch` that the short path takes. Returns where in `input` the last of them ends.
+    /// Runs the requests at the front of `window` that the short path takes. Returns where in `input` the last of them ends.
     #[inline]
     pub(in crate::exec) fn run_single_keys(
         &mut self,
         session: &mut Session,
-        batch: &mut Batch,
+        window: &mut Window,
         input: &[u8],
         slice: Slice,
     ) -> Option<usize> {
-        let mut id = batch.next_store().filter(|_| self.is_usual(session))?;
+        let mut id = window.single_store(0).filter(|_| self.is_usual(session))?;
         let mut end = None;
-        while self.begin_usual_unit(session, id) {
-            end = Some(self.run_usual_unit(session, (id, batch), input, slice));
-            match batch.next_store() {
+        while let Some(allowed) = self.begin_usual_unit(session, id) {
+            if !self.is_quick_and_admitted((id, allowed), window, 0, input) {
+                self.stores.release_stores();
+                break;
+            }
+            end = Some(self.run_usual_unit(session, (id, allowed), window, (input, slice)));
+            match window.single_store(0) {
                 Some(next) if session.state == State::Open && !self.is_over(slice, session) => {
-                    id = next;
+                    id = next
                 }
                 Some(_) | None => break,
             }
@@ -36,45 +43,54 @@ impl Shard {
         end
     }
 
+    /// Whether a request to the latched store is neither refused nor better left to the owner.
+    #[inline]
+    fn is_quick_and_admitted(
+        &mut self,
+        (id, allowed): (ShardId, Allowed),
+        window: &Window,
+        at: usize,
+        input: &[u8],
+    ) -> bool {
+        if allowed == Allowed::Writes && id == self.env.id() && self.scopes.is_none() {
+            return true;
+        }
+        let (request, key) = (window.get(at), window.args(at, input).at(1));
+        allowed.includes(request.may_write())
+            && self.scope_admits(key, request.may_write())
+            && !self.may_be_slow_on(id, request.found, key)
+    }
+
     /// Whether nothing queues, forwards, holds back or watches the session's commands. No command with one key changes that.
     #[inline]
-    fn is_usual(&self, session: &Session) -> bool {
+    pub(in crate::exec) fn is_usual(&self, session: &Session) -> bool {
         let is_plain_session = session.queue.is_none()
             && session.replies_at_once()
             && !(session.is_sentinel || session.is_listening() || self.may_forward(session));
         is_plain_session
-            && !(self.may_refuse() || self.env.has_scopes())
             && !(self.clients.has_pause() || self.clients.has_monitors())
             && !(self.exec.is_attending || self.env.config().process.scripts.is_busy())
     }
 
-    /// Latches a store and begins a unit, if that takes no waiting, eviction, dispatch or refusal.
+    /// Latches a store and begins a unit, if that takes no waiting and no eviction.
     #[inline]
-    fn begin_usual_unit(&mut self, session: &Session, id: ShardId) -> bool {
-        let runs_here = (id == self.env.id() || id.0 < self.env.settings().accepting_shards())
-            && !matches!(session.peer.door, Door::Shard(door) if door != id);
-        if !runs_here
+    fn begin_usual_unit(&mut self, session: &Session, id: ShardId) -> Option<Allowed> {
+        if matches!(session.peer.door, Door::Shard(door) if door != id)
             || self.clients.has_leftovers()
             || self.exceeds_maxmemory()
-            || self.env.is_contended(&[id])
-            || !self.stores.try_latch(id)
+            || !self.try_latch_idle(id)
         {
-            return false;
+            return None;
         }
-        if !self.begin_unit()
-            || self.may_refuse()
-            || self.is_closed()
-            || self.stores.get(id).waiters.spans_stores()
-        {
+        if !self.begin_unit() || self.is_closed() || self.stores.get(id).waiters.has_ordered() {
             self.stores.release_stores();
-            return false;
+            return None;
         }
         self.exec.unit.is_out_of_memory = false;
         self.exec.unit.no_touch = session.client.no_touch;
         self.exec.unit.selection = session.selection;
         self.exec.asker = session.asker();
-        self.exec.reply_limit.bytes = self.longest_reply(session);
-        true
+        Some(self.allowed([id].into_iter()))
     }
 
     /// Runs the next requests that go to the latched store, at least one, and ends the unit. Returns where the last one ends.
@@ -82,10 +98,11 @@ impl Shard {
     fn run_usual_unit(
         &mut self,
         session: &mut Session,
-        (id, batch): (ShardId, &mut Batch),
-        input: &[u8],
-        slice: Slice,
+        (id, allowed): (ShardId, Allowed),
+        window: &mut Window,
+        (input, slice): (&[u8], Slice),
     ) -> usize {
+        self.exec.reply_limit.bytes = self.longest_reply(session);
         let (store, effects) = self.stores.with_effects(id);
         let is_observed = store.is_observed() && !self.env.is_mutant(Mutation::UnobservedWrite);
         // Blocked clients are served, and keys evicted, between units.
@@ -95,14 +112,18 @@ impl Shard {
             self.depend_on(id);
         }
         loop {
-            let request = batch.take_single_key(input);
-            self.run_usual(session, id, &request);
+            let (request, args) = (window.get(0), window.args(0, input));
+            self.run_usual(session, id, request.found, args);
             let end = request.end;
-            let is_done = (ends_at_write && request.command.is_write())
+            let is_done = (ends_at_write && request.may_write())
                 || self.exec.reply_limit.is_exceeded
                 || self.metrics.is_measurement_due()
                 || self.is_over(slice, session);
-            if !is_done && batch.next_store() == Some(id) {
+            if !is_done
+                && window.single_store(1) == Some(id)
+                && self.is_quick_and_admitted((id, allowed), window, 1, input)
+            {
+                window.advance();
                 continue;
             }
             if std::mem::take(&mut self.exec.reply_limit).is_exceeded {
@@ -110,20 +131,16 @@ impl Shard {
             }
             self.end_unit(&mut session.dependencies);
             if self.metrics.is_measurement_due() || end == input.len() {
-                self.settle_request(session, batch.last_args(input));
+                self.settle_request(session, args);
             }
+            window.advance();
             return end;
         }
     }
 
     #[inline]
-    fn run_usual(&mut self, session: &mut Session, id: ShardId, request: &SingleKey<'_>) {
-        let SingleKey {
-            command,
-            index,
-            args,
-            ..
-        } = *request;
+    fn run_usual(&mut self, session: &mut Session, id: ShardId, found: Found, args: Args<'_>) {
+        let (command, index) = (found.on_keys(), found.index);
         session.client.last_request = self.env.now().monotonic;
         session.client.requests += 1;
         session.client.last_command = command.name;

@@ -1,8 +1,8 @@
-//! The beginning and the end of a unit: latches are taken, effects committed, latches released.
+//! The unit at work and its end: effects are committed, and latches released.
 
 use crate::clients::Selection;
 use crate::shard::Shard;
-use crate::store::{Dependencies, Store, Stores, key_of};
+use crate::store::{Dependencies, Store, key_of};
 use kevy_engine::Command;
 use kevy_proto::command::Flags;
 use kevy_proto::ids::ShardId;
@@ -15,6 +15,7 @@ const UNREPLICATED: ErrorReply = ErrorReply::text(
 
 /// What is known of the unit at work.
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(in crate::exec) struct Unit {
     /// The stores that it is known to need, in any order and perhaps repeated.
     pub(in crate::exec) wanted: Vec<ShardId>,
@@ -32,11 +33,10 @@ pub(in crate::exec) struct Unit {
     pub(in crate::exec) scanned_store: Option<ShardId>,
     /// What `TIME` has told it. As in Redis, time stands still within a unit.
     pub(in crate::exec) unix_micros: Option<i64>,
+    /// It is a part of a batch, which its sender has admitted under this view of scopes.
+    pub(in crate::exec) is_admitted: bool,
+    pub(in crate::exec) admitted_view: Option<u64>,
 }
-
-/// A slow script holds what a request needs.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::exec) struct Busy;
 
 impl Shard {
     /// Begins a turn at `now`.
@@ -46,7 +46,7 @@ impl Shard {
     }
 
     /// Between units: reads the clocks again, after a wait that may have been long.
-    fn refresh_time(&mut self) {
+    pub(super) fn refresh_time(&mut self) {
         if let Some(now) = self.env.read_clocks() {
             self.set_time(now);
         }
@@ -113,87 +113,15 @@ impl Shard {
     }
 
     /// If replies wait for replicas or a lease: the number of the present view of scopes.
-    fn leased_view(&self) -> Option<u64> {
+    pub(in crate::exec) fn leased_view(&self) -> Option<u64> {
+        if self.exec.unit.is_admitted {
+            return self.exec.unit.admitted_view;
+        }
         self.durability.log()?.awaits_replicas().then(|| {
             self.scopes
                 .as_ref()
                 .map_or(0, |scoping| *scoping.valid_views().end())
         })
-    }
-
-    /// Latches the wanted stores unless another shard keeps one of them.
-    #[inline]
-    pub(in crate::exec) fn try_acquire(&mut self) -> bool {
-        let wanted = &self.exec.unit.wanted;
-        if !self.env.is_contended(wanted) && wanted.iter().all(|id| self.stores.try_latch(*id)) {
-            return true;
-        }
-        self.metrics.stats().locks_refused += 1;
-        self.stores.release();
-        false
-    }
-
-    /// Waits for the wanted stores, after [`Shard::try_acquire`] has failed.
-    pub(in crate::exec) fn acquire(&mut self) -> Result<(), Busy> {
-        if let [id] = self.exec.unit.wanted[..] {
-            return self.wait_unless_busy(|stores| stores.wait_for(id));
-        }
-        self.metrics.stats().transactions_in_order += 1;
-        self.acquire_with_permit()
-    }
-
-    /// Takes the permit and the wanted stores. Further stores are latched when they are met.
-    pub(in crate::exec) fn acquire_with_permit(&mut self) -> Result<(), Busy> {
-        self.stores.release_stores();
-        if !self.stores.try_permit() {
-            self.wait_unless_busy(Stores::wait_for_permit)?;
-        }
-        for id in &self.exec.unit.wanted {
-            self.stores.get(*id);
-        }
-        Ok(())
-    }
-
-    #[cold]
-    fn wait_unless_busy(&mut self, wait: impl Fn(&mut Stores) -> bool) -> Result<(), Busy> {
-        self.metrics.stats().lock_waits += 1;
-        // Waiting is not part of a command's duration.
-        self.metrics.settle_stopwatch(&self.env);
-        let mut has_it = wait(&mut self.stores);
-        while !has_it && !self.env.config().process.scripts.is_busy() {
-            has_it = wait(&mut self.stores);
-        }
-        self.metrics.start_stopwatch(&self.env);
-        self.refresh_time();
-        if has_it { Ok(()) } else { Err(Busy) }
-    }
-
-    /// Waits for as long as it takes. Behind a slow script clients are answered meanwhile, so that one of them can end it.
-    #[cold]
-    fn wait_attending(&mut self, wait: impl Fn(&mut Stores) -> bool) {
-        while !wait(&mut self.stores) {
-            if self.env.config().process.scripts.is_busy() {
-                self.attend();
-            }
-        }
-        self.refresh_time();
-    }
-
-    /// Outside of units: latches one store in place of whatever is held.
-    pub(crate) fn latch_alone(&mut self, id: ShardId) -> &mut Store {
-        self.stores.release();
-        if !self.stores.try_latch(id) {
-            self.wait_attending(|stores| stores.wait_for(id));
-        }
-        self.stores.get(id)
-    }
-
-    /// Outside of units: takes the permit in place of whatever is held.
-    pub(crate) fn take_permit(&mut self) {
-        self.stores.release();
-        if !self.stores.try_permit() {
-            self.wait_attending(Stores::wait_for_permit);
-        }
     }
 
     /// Outside of units: latches this shard's store until the handler ends, with all of its commits in the log.
@@ -215,17 +143,6 @@ impl Shard {
         self.log_buffered();
     }
 
-    /// The latches are held: fixes the unit's time and what is allowed. False if it has to wait for the permit first.
-    #[inline]
-    pub(in crate::exec) fn begin_unit(&mut self) -> bool {
-        let Some(now) = self.stores.time() else {
-            return false;
-        };
-        self.env.set_unix(now);
-        self.stores.refresh_admission();
-        true
-    }
-
     /// Serves the clients that the unit has unblocked, commits, and releases. `output` gets what replies have to wait for.
     #[inline]
     pub(in crate::exec) fn end_unit(&mut self, output: &mut Dependencies) {
@@ -243,6 +160,32 @@ impl Shard {
         self.stores.release_stores();
     }
 
+    /// As [`Shard::end_unit`] for a part of a batch, which keeps its latch. Its `group` gets a part even if nothing has changed.
+    pub(in crate::exec) fn end_part(&mut self, id: ShardId, group: Option<u64>) -> Dependencies {
+        self.serve_waiters();
+        let has_written = std::mem::take(&mut self.exec.unit.has_written);
+        if group.is_some() || self.stores.get(id).log.has_staged() {
+            self.commit_for_followers(has_written);
+            self.stores.commit(id, group);
+            self.depend_on(id);
+        }
+        let dependencies = std::mem::take(&mut self.exec.unit.dependencies);
+        self.clients
+            .post_mail(&mut self.env, &self.stores, &dependencies);
+        dependencies
+    }
+
+    #[inline]
+    fn commit_for_followers(&mut self, has_written: bool) {
+        if self.env.has_scopes() {
+            let (scopes, wakes) = self.stores.commit_for_followers(has_written);
+            self.exec.unit.dependencies.add_scopes(scopes);
+            if wakes {
+                self.env.wake(ShardId(0));
+            }
+        }
+    }
+
     /// Commits the staged effects. Stores that were only read get an empty part, so that no log or replica keeps a write
     /// without what it was computed from.
     pub(in crate::exec) fn commit_staged(&mut self) {
@@ -251,15 +194,9 @@ impl Shard {
         if !(0..count).any(|at| self.held_store(at).log.has_staged()) {
             return;
         }
-        if self.env.has_scopes() {
-            let (scopes, wakes) = self.stores.commit_for_followers(has_written);
-            self.exec.unit.dependencies.add_scopes(scopes);
-            if wakes {
-                self.env.wake(ShardId(0));
-            }
-        }
-        // While writes are refused only expiry has effects, and a store that is no primary's must not get a part.
-        let is_group = count > 1 && !self.refuses_writes();
+        self.commit_for_followers(has_written);
+        // Without the permit, or while writes are refused, only expiry has effects. A store that is no primary's must not get a part.
+        let is_group = count > 1 && self.stores.has_permit() && !self.refuses_writes();
         let group = is_group.then(|| self.join_group());
         for at in 0..count {
             let id = self.stores.held()[at];
@@ -296,10 +233,11 @@ impl Shard {
     pub(in crate::exec) fn abandon_unit(&mut self) {
         for at in 0..self.stores.held().len() {
             self.held_store(at).log.discard_staged();
+            self.held_store(at).is_abandoned = true;
         }
         self.stores.discard_for_followers();
         self.clients.discard_mail();
-        self.stop_admitting();
+        self.stop_admitting_within_unit();
     }
 
     /// `command` has looked at a store: its reply waits until what it may have seen is in the log.

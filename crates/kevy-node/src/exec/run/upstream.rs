@@ -67,11 +67,7 @@ impl Shard {
 
     /// Applies one turn's share. Behind a slow script it applies nothing.
     pub(crate) fn apply_from_redis(&mut self) {
-        self.stores.release();
-        if (self.stores.try_permit() || self.stores.wait_for_permit())
-            && self.begin_unit()
-            && self.has_work_from_redis()
-        {
+        if self.try_latch_all() && self.begin_unit() && self.has_work_from_redis() {
             self.exec.asker = Asker::default();
             (self.exec.unit.no_touch, self.exec.unit.scanned_store) = (false, None);
             self.exec.upstream.is_at_work = !self.env.is_mutant(Mutation::UngroupedUpstream);

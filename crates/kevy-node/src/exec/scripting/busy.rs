@@ -1,7 +1,7 @@
 //! While a script is slow: other clients are answered all the same, most of them with `-BUSY`, and some of them may end it.
 //!
 //! The shard is in the middle of the script. So nothing is done but to read what clients sent, to refuse it or to carry out
-//! the few commands that may run beside a script, and to send the replies; messages of other shards wait, but for pipelines.
+//! the few commands that may run beside a script, and to send the replies; messages of other shards wait, but for replies.
 
 use super::call::Active;
 use super::subcommands::busy_error;
@@ -46,6 +46,7 @@ impl Active<'_, '_> {
             is_killed: false,
         };
         signals.report(shard.env.id(), script.clone());
+        shard.refuse_parts(&busy_error(script.is_function));
         shard.attend();
         signals.report(shard.env.id(), script)
     }

@@ -124,6 +124,7 @@ impl Shard {
             ));
         }
         let refusal = match found.handler {
+            _ if self.exec.unit.is_admitted => None,
             Handler::Engine(command) if writes => self.refusal_of_command(command, args),
             Handler::Node(_) if writes => self.write_refusal(),
             Handler::Engine(command) => self.refusal_of_keys(command, args),

@@ -42,7 +42,7 @@ struct DryRun<'a> {
 }
 
 impl Shard {
-    /// The renames of a request that runs a script, if it declares a large key. The permit is held.
+    /// The renames of a request that runs a script, if it declares a large key. A confined script makes none.
     pub(in crate::exec) fn foresee_renames(
         &mut self,
         database: u32,
@@ -50,6 +50,7 @@ impl Shard {
         args: Args<'_>,
     ) -> Vec<ForeseenCall> {
         if !matches!(command.name, "evalsha" | "eval" | "fcall")
+            || !self.stores.is_exclusive()
             || !self.declares_large_key(database, args)
             || !self.may_stage()
         {

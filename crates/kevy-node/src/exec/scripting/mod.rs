@@ -1,6 +1,6 @@
 //! Runs scripts and functions.
 //!
-//! A script runs in one go under the permit, and latches each store when it first needs it (decision record 0012).
+//! A script runs in one go on the stores of its keys if it is confined to them, and otherwise on all stores (decision record 0012).
 //!
 //! * `rows` are the commands, `run` runs what they name, `call` is what a script asks of its shard;
 //! * `busy` answers other clients while a script is slow.

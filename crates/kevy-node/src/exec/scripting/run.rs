@@ -127,7 +127,9 @@ impl Shard {
                 "ERR Can not execute a script with write flag using *_ro command.",
             ));
         }
-        if let Some(refusal) = self.write_refusal() {
+        if !self.exec.unit.is_admitted
+            && let Some(refusal) = self.write_refusal()
+        {
             return Err(refusal);
         }
         if !flags.contains(ScriptFlags::ALLOW_OOM) && self.is_out_of_memory() {

@@ -247,7 +247,7 @@ impl Shard {
 
     /// Begins a dump of a moment at which no command is at work, and counts the changes that it holds.
     fn dump_now(&mut self) -> Option<(Dump, u64)> {
-        self.take_permit();
+        self.latch_all();
         self.stores.refresh_admission();
         let dump = self.is_whole().then(|| {
             let options = crate::durability::DumpOptions::default();

@@ -58,7 +58,7 @@ impl Shard {
     }
 
     pub(super) fn forget_logs(&mut self, job: &Job) {
-        self.take_permit();
+        self.latch_all();
         self.stores.forget_logs(self.env.all_shards());
         let changes = self.changes_of_all_stores();
         self.stores.release();

@@ -1,0 +1,256 @@
+//! Runs the parts that are queued for a latched store, and returns them to their senders.
+
+use super::Pipelines;
+use super::part::{Caller, Part, Replies, Share, Step};
+use crate::base::Mutation;
+use crate::clients::Asker;
+use crate::exec::parse::command_table::Class;
+use crate::exec::reply::reply_limit::ReplyLimit;
+use crate::exec::run::keys::Call;
+use crate::exec::{BATCH_KEYS, Message};
+use crate::metrics::Failure;
+use crate::shard::Shard;
+use kevy_proto::command::{Flags, Join};
+use kevy_proto::ids::ShardId;
+use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
+use std::mem::take;
+
+/// How far a part has run: the next of each.
+#[derive(Default)]
+struct Progress {
+    step: usize,
+    span: usize,
+    key: usize,
+    prefetched_key: usize,
+}
+
+impl Shard {
+    /// Outside of units: runs the parts of a store unless another shard has latched it. Returns whether it has not.
+    pub(crate) fn try_run_parts(&mut self, id: ShardId) -> bool {
+        let is_latched = !self.env.is_contended(&[id]) && self.stores.try_latch(id);
+        if is_latched {
+            self.run_parts(id);
+            self.stores.release();
+        }
+        is_latched
+    }
+
+    /// Runs the parts that a latched store has now. Those that come meanwhile are ordered behind the latch's holder.
+    #[inline]
+    pub(in crate::exec) fn run_parts(&mut self, id: ShardId) {
+        let count = self.shared.queues.len(id);
+        if count > 0 {
+            self.run_first_parts(id, count);
+        }
+    }
+
+    /// Leaves a unit that is being prepared as it was, except that its time is not before that of the parts.
+    #[inline(never)]
+    pub(in crate::exec) fn run_first_parts(&mut self, id: ShardId, count: usize) {
+        let exec = &mut self.exec;
+        let prepared = (
+            take(&mut exec.unit),
+            take(&mut exec.plan),
+            take(&mut exec.reply_limit),
+            exec.asker,
+        );
+        let (held, mut unix) = (self.stores.narrow_to(id), self.env.now().unix);
+        self.metrics.settle_stopwatch(&self.env);
+        for _ in 0..count {
+            let next = if self.env.is_mutant(Mutation::OppositeOrders) && id.0 % 2 == 1 {
+                self.shared
+                    .queues
+                    .take(id, |parts| parts.len().checked_sub(1))
+            } else {
+                self.shared.queues.pop(id)
+            };
+            let Some(mut part) = next else {
+                break;
+            };
+            unix = unix.max(part.stamp.unix);
+            self.run_part(&mut part);
+            self.return_part(part);
+        }
+        self.env.set_unix(unix);
+        self.stores.widen_to(&held);
+        let exec = &mut self.exec;
+        (exec.unit, exec.plan, exec.reply_limit, exec.asker) = prepared;
+    }
+
+    fn return_part(&mut self, part: Box<Part>) {
+        if part.stamp.sender == self.env.id() {
+            self.exec.batches.returned.push_back(part);
+        } else {
+            self.metrics.stats().foreign_parts += 1;
+            self.send(part.stamp.sender, Message::Dispatched(Pipelines(part)));
+        }
+    }
+
+    fn run_part(&mut self, part: &mut Part) {
+        let (id, mut replies) = (part.store, take(&mut part.replies));
+        self.env.set_unix(part.stamp.unix);
+        self.exec.unit.is_admitted = true;
+        self.exec.unit.admitted_view = part.stamp.view;
+        if self.durability.has_log() {
+            self.depend_on(id);
+        }
+        self.metrics.start_stopwatch(&self.env);
+        let mut progress = Progress::default();
+        for caller in &part.callers {
+            self.run_steps(part, caller, &mut progress, &mut replies);
+        }
+        self.metrics.settle_stopwatch(&self.env);
+        replies.attachments = take(&mut self.exec.attachments);
+        if self.stores.get(id).is_abandoned {
+            replies.is_abandoned = true;
+        } else {
+            let group = part.stamp.group.filter(|_| part.needs_group);
+            replies.dependencies = self.end_part(id, group);
+            self.complete_records(part);
+        }
+        part.replies = replies;
+    }
+
+    fn complete_records(&mut self, part: &Part) {
+        if part.writes
+            && self
+                .stores
+                .complete_for_followers(&part.stamp.records, part.store)
+        {
+            self.env.wake(ShardId(0));
+        }
+    }
+
+    /// Runs the steps of one session.
+    fn run_steps(
+        &mut self,
+        part: &Part,
+        caller: &Caller,
+        at: &mut Progress,
+        replies: &mut Replies,
+    ) {
+        let (id, input) = (part.store, &part.stamp.input[..]);
+        let is_limited = self.env.settings().server.maxmemory > 0;
+        let mut limit = ReplyLimit {
+            bytes: caller
+                .longest_reply_bytes
+                .saturating_add(replies.bytes.len()),
+            is_exceeded: false,
+        };
+        self.act_for(id, caller, limit);
+        for step in &part.steps[at.step..][..caller.steps] {
+            if self.stores.get(id).is_abandoned {
+                break;
+            }
+            if step.begins_unit && (self.clients.has_ready_keys() || (is_limited && part.writes)) {
+                limit = take(&mut self.exec.reply_limit);
+                self.serve_waiters();
+                // Only a whole unit can still be refused.
+                self.exec.unit.is_out_of_memory =
+                    part.writes && !self.make_room_in(id) && step.share == Share::All;
+                self.act_for(id, caller, limit);
+            }
+            at.key += usize::from(step.keys);
+            while at.prefetched_key < at.key {
+                let keys = at.prefetched_key..part.keys.len().min(at.prefetched_key + BATCH_KEYS);
+                at.prefetched_key = keys.end;
+                self.prefetch_in(id, keys.map(|key| part.key(key, input)));
+            }
+            let args = Args::new(input, &part.spans[at.span..][..step.spans.into()]);
+            at.span += args.len();
+            self.run_step(id, *step, (args, caller.version), replies);
+        }
+        at.step += caller.steps;
+        self.exec.unit.is_out_of_memory = false;
+        if take(&mut self.exec.reply_limit).is_exceeded {
+            replies.overflowed.push(caller.pipeline);
+        }
+    }
+
+    fn act_for(&mut self, id: ShardId, caller: &Caller, limit: ReplyLimit) {
+        self.exec.unit.no_touch = caller.no_touch;
+        self.exec.unit.selection.database = caller.database;
+        self.exec.asker = Asker {
+            connection: Some(caller.connection),
+            tracks: false,
+        };
+        self.exec.reply_limit = limit;
+        let (store, effects) = self.stores.with_effects(id);
+        effects.want(store.is_observed() || self.durability.has_log());
+    }
+
+    #[inline]
+    fn run_step(
+        &mut self,
+        id: ShardId,
+        step: Step,
+        (args, version): (Args<'_>, RespVersion),
+        replies: &mut Replies,
+    ) {
+        let index = usize::from(step.index);
+        let (class, command) = (
+            self.commands.class(index),
+            self.commands.found(index).on_keys(),
+        );
+        let call = Call {
+            command,
+            args,
+            version,
+            may_attach: self.exec.allows_attachments,
+        };
+        self.metrics.measure(&self.env, index, args.len());
+        if class == Class::Split(Join::ByPosition) {
+            for key in args.skip(1).iter() {
+                self.reply_string_at(id, key, call, &mut replies.bytes);
+                replies.end();
+            }
+        } else {
+            if class == Class::Script {
+                self.run_script(command, args, version, &mut replies.bytes);
+            } else if self.is_out_of_memory() && command.flags.contains(Flags::DENYOOM) {
+                return self.refuse_step(step, &ErrorReply::OutOfMemory, replies);
+            } else if let Err(error) = self.run_and_record(id, call, &mut replies.bytes) {
+                self.metrics.count_failed(&error);
+            }
+            replies.end();
+        }
+        if step.share == Share::Further {
+            self.metrics.note_further_share();
+        } else {
+            self.metrics.note_run();
+        }
+        if self.metrics.is_measurement_due()
+            && let Some(took) = self.metrics.settle_stopwatch(&self.env)
+            && crate::metrics::is_slow(&self.env, took)
+        {
+            replies.slow.push((step.request, took));
+        }
+    }
+
+    #[cold]
+    fn refuse_step(&mut self, step: Step, error: &ErrorReply, replies: &mut Replies) {
+        self.metrics
+            .stats()
+            .count_command_error(step.index.into(), Failure::Rejected, error);
+        Encoder::new(&mut replies.bytes, RespVersion::V2).error(error);
+        replies.end();
+        replies.refused.push(step.request);
+    }
+
+    /// A slow script holds the latches: refuses the parts behind it, unless other stores may have run shares of their units.
+    pub(in crate::exec) fn refuse_parts(&mut self, error: &ErrorReply) {
+        for id in self.stores.held().to_vec() {
+            while let Some(mut part) = self
+                .shared
+                .queues
+                .take(id, |parts| parts.iter().position(|of| !of.has_shares))
+            {
+                for step in &part.steps {
+                    self.refuse_step(*step, error, &mut part.replies);
+                }
+                self.complete_records(&part);
+                self.return_part(part);
+            }
+        }
+    }
+}

@@ -1,0 +1,233 @@
+//! Ordered batches: requests run where their keys are, on several cores at once (decision 0020).
+//!
+//! * `select` finds the requests of a pipeline that need nothing from another store, and `collect` sorts them into the open
+//!   *batch*, which has one `part` for each store;
+//! * `submit` admits the batch, and adds its parts to the stores' `queues` in one step, which is its place in the order;
+//! * `execute` runs the parts of a latched store;
+//! * `assemble` puts the replies back in the order of the requests.
+//!
+//! A session waits while it has requests in a batch. Its shard does not.
+
+mod assemble;
+mod collect;
+mod execute;
+#[cfg(test)]
+mod model_tests;
+mod part;
+mod queues;
+mod select;
+mod submit;
+
+mod sync {
+    pub(super) use std::sync::atomic::AtomicUsize;
+    pub(super) use std::sync::{Mutex, MutexGuard};
+}
+
+use crate::base::Slot;
+use crate::shard::Shard;
+use crate::store::ScopeSet;
+use bytes::{Bytes, BytesMut};
+use kevy_proto::ids::{ConnectionId, ShardId};
+use kevy_scope::ScopeIndex;
+use part::Part;
+use smallvec::SmallVec;
+use std::collections::VecDeque;
+use std::ops::Range;
+
+/// From this cost on a batch is submitted without waiting for the other connections of its turn.
+const FULL_COST: usize = 256;
+/// With so many connections to read, a turn collects their requests in common batches.
+const MANY_CONNECTIONS: usize = 16;
+/// How many empty batches a shard keeps for their buffers.
+const SPARE_BATCHES: usize = 16;
+
+/// The queues of all stores.
+pub(crate) type Queues = queues::Queues<Box<Part>>;
+
+/// The replies of one store to pipelines of the shard that receives them. Hosts only carry it.
+#[derive(Debug, Default)]
+pub struct Pipelines(Box<Part>);
+
+/// The batches of one shard's sessions. A session is in one of them at most.
+#[derive(Debug, Default)]
+pub(super) struct Batches {
+    /// It is not empty, and has no place in the order yet.
+    open: Option<Batch>,
+    /// Those that miss a part. The last is not `None`.
+    submitted: Vec<Option<Batch>>,
+    spare: Vec<Batch>,
+    /// Their parts that have run.
+    returned: VecDeque<Box<Part>>,
+    /// Sessions that wait no more.
+    released: VecDeque<Slot>,
+    /// More connections are about to be read.
+    is_gathering: bool,
+    /// The shards have fewer cores than there are of them, so no work gains by going to another.
+    shares_cores: bool,
+    /// A buffer, kept for its memory.
+    positions: Vec<usize>,
+}
+
+/// Requests of several sessions.
+#[derive(Debug, Default)]
+struct Batch {
+    /// The requests as they arrived: in `buffer` while it is open, then in `input`.
+    buffer: BytesMut,
+    input: Bytes,
+    pipelines: Vec<Pipeline>,
+    requests: Vec<Request>,
+    /// The store of each reply that the requests are answered from, in order.
+    sources: Vec<ShardId>,
+    /// By store; `None` while a part is away, and before its first use.
+    parts: Vec<Option<Box<Part>>>,
+    /// The stores whose parts are not empty.
+    stores: Vec<ShardId>,
+    /// How many parts are away.
+    missing: usize,
+    /// As [`Part::cost`].
+    cost: usize,
+    /// It has a request that is refused at `maxmemory`.
+    grows: bool,
+    /// The scopes that it writes.
+    scopes: Vec<ScopeIndex>,
+    /// The version of the script cache that had its first script.
+    script_version: Option<u64>,
+}
+
+/// The requests of one session in a batch.
+#[derive(Debug)]
+struct Pipeline {
+    connection: ConnectionId,
+    /// The place of all its replies among those of the session.
+    reply_number: u64,
+    input: Range<usize>,
+    requests: Range<usize>,
+    first_source: usize,
+    /// Its stores, each with the number of its next reply there.
+    cursors: SmallVec<[(ShardId, usize); 2]>,
+    /// How many of their parts have not run.
+    missing: usize,
+    scopes: ScopeSet,
+    /// How many of its units have several stores.
+    wide_units: u64,
+    /// It was cut at its limit, so the session goes on in the next turn.
+    is_cut: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Request {
+    /// Where it begins in the input.
+    start: u32,
+    /// The command's number in the command table.
+    index: u16,
+    /// How many replies of parts make its own. For `MULTI`, how many commands follow.
+    count: u16,
+}
+
+impl Batch {
+    fn part(&self, store: ShardId) -> &Part {
+        self.parts[store.index()].as_ref().expect("it is not away")
+    }
+
+    fn parts(&self) -> impl Iterator<Item = &Part> {
+        self.stores.iter().map(|store| self.part(*store))
+    }
+}
+
+impl Batches {
+    fn recycle(&mut self, mut batch: Batch) {
+        if self.spare.len() == SPARE_BATCHES {
+            return;
+        }
+        for store in batch.stores.drain(..) {
+            let part = batch.parts[store.index()].as_mut();
+            part.expect("all parts are back").clear();
+        }
+        batch.buffer.clear();
+        batch.pipelines.clear();
+        batch.requests.clear();
+        batch.sources.clear();
+        batch.scopes.clear();
+        (batch.cost, batch.grows) = (0, false);
+        (batch.input, batch.script_version) = (Bytes::new(), None);
+        self.spare.push(batch);
+    }
+
+    pub(super) fn check(&self) {
+        assert!(!self.is_gathering, "that ends with the reads of a turn");
+        assert!(self.submitted.last().is_none_or(Option::is_some));
+        for batch in self.submitted.iter().flatten() {
+            let is_away = |store: &&ShardId| batch.parts[store.index()].is_none();
+            assert_eq!(batch.stores.iter().filter(is_away).count(), batch.missing);
+            assert!(batch.missing > 0);
+        }
+    }
+}
+
+impl Shard {
+    pub(crate) fn set_shares_cores(&mut self, shares_cores: bool) {
+        self.exec.batches.shares_cores = shares_cores;
+    }
+
+    /// So many connections are read next; 0 once they have been.
+    #[inline]
+    pub(crate) fn expect_reads(&mut self, connections: usize) {
+        self.exec.batches.is_gathering = self.shards() > 1
+            && (connections >= MANY_CONNECTIONS || (connections > 1 && self.env.forces_batch()));
+    }
+
+    /// Whether single requests of many connections are being collected.
+    pub(in crate::exec) fn is_gathering(&self) -> bool {
+        self.exec.batches.is_gathering
+    }
+
+    /// Whether parts of this shard's batches have not come back.
+    #[inline]
+    pub(crate) fn awaits_parts(&self) -> bool {
+        !self.exec.batches.submitted.is_empty()
+    }
+
+    /// Whether this shard's store has parts to run.
+    #[inline]
+    pub(crate) fn has_own_parts(&self) -> bool {
+        self.stores.has_joined() && self.shared.queues.len(self.env.id()) > 0
+    }
+
+    /// Whether [`Shard::advance_batches`] may have something to do.
+    #[inline]
+    pub(crate) fn has_due_batches(&self) -> bool {
+        let batches = &self.exec.batches;
+        batches.open.is_some() || !batches.returned.is_empty() || !batches.released.is_empty()
+    }
+
+    /// Takes one step; false if there is none to take.
+    #[inline(never)]
+    pub(crate) fn advance_batches(&mut self) -> bool {
+        let batches = &mut self.exec.batches;
+        let is_due = |open: &Batch| !batches.is_gathering || open.cost >= FULL_COST;
+        let is_due = batches
+            .open
+            .as_ref()
+            .is_some_and(|open| is_due(open) || self.exec.is_attending);
+        if let Some(part) = batches.returned.pop_front() {
+            self.take_replies(part);
+        } else if let Some(slot) = batches.released.pop_front() {
+            self.resume(slot);
+        } else if is_due {
+            self.submit_batch();
+        } else {
+            return false;
+        }
+        true
+    }
+
+    /// Another shard has run a part of this one.
+    pub(crate) fn take_pipelines(&mut self, pipelines: Pipelines) {
+        self.exec.batches.returned.push_back(pipelines.0);
+    }
+
+    /// Once a cron, so that an idle shard keeps none.
+    pub(crate) fn release_spare_batch(&mut self) {
+        self.exec.batches.spare.pop();
+    }
+}

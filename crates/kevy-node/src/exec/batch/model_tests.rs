@@ -1,0 +1,195 @@
+//! The queues under loom, which explores the interleavings of senders, owners and units. Latches and the permit are its mutexes.
+
+#[expect(clippy::duplicate_mod, reason = "the same code, on loom's primitives")]
+#[path = "queues.rs"]
+mod queues;
+
+mod sync {
+    pub(super) use loom::sync::atomic::AtomicUsize;
+    pub(super) use loom::sync::{Mutex, MutexGuard};
+}
+
+use kevy_proto::ids::ShardId;
+use loom::sync::atomic::fence;
+use loom::thread::{JoinHandle, spawn};
+use queues::Queues;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use sync::{AtomicUsize, Mutex};
+
+const BOTH: [ShardId; 2] = [ShardId(0), ShardId(1)];
+
+/// What has run in a store: a name and a time each.
+type History = Vec<(char, usize)>;
+
+#[derive(Clone, Copy, PartialEq)]
+enum Fault {
+    None,
+    QueuedOneByOne,
+    NoPermitForUnits,
+    EarlyClock,
+}
+
+struct Process {
+    queues: Queues<(char, usize)>,
+    stores: [Mutex<History>; 2],
+    permit: Mutex<()>,
+    clock: AtomicUsize,
+    fault: Fault,
+}
+
+impl Process {
+    /// loom orders sequentially consistent accesses only with fences.
+    fn now(&self) -> usize {
+        fence(SeqCst);
+        let now = self.clock.load(SeqCst);
+        fence(SeqCst);
+        now
+    }
+
+    fn submit(&self, name: char) {
+        if self.fault == Fault::QueuedOneByOne {
+            return BOTH
+                .chunks(1)
+                .for_each(|one| self.queues.push_all(one, || [(name, 0)].into_iter()));
+        }
+        let _permit = self.permit.lock();
+        let early = (self.fault == Fault::EarlyClock).then(|| self.now());
+        self.queues.push_all(&BOTH, || {
+            [(name, early.unwrap_or_else(|| self.now())); 2].into_iter()
+        });
+    }
+
+    /// Runs a unit that reads. Returns its time and what it saw in each store, or nothing if it has to wait for the permit.
+    fn read(&self, ids: &[ShardId]) -> Option<(usize, Vec<History>)> {
+        let latch = |id: &ShardId| self.stores[id.index()].lock().expect("no panic");
+        let mut stores: Vec<_> = ids.iter().map(latch).collect();
+        let (now, mut permit) = (self.now(), None);
+        if self.queues.has_parts(ids) {
+            let try_permit = || {
+                self.fault == Fault::NoPermitForUnits || {
+                    permit = self.permit.try_lock().ok();
+                    permit.is_some()
+                }
+            };
+            for ((id, count), store) in self
+                .queues
+                .cut(ids, try_permit)?
+                .into_iter()
+                .zip(&mut stores)
+            {
+                store.extend((0..count).map(|_| self.queues.pop(id).expect("it was counted")));
+            }
+        }
+        Some((now, stores.iter().map(|store| store.to_vec()).collect()))
+    }
+
+    fn read_one(&self, store: usize) -> History {
+        let (_, mut seen) = self
+            .read(&BOTH[store..=store])
+            .expect("one store needs no permit");
+        seen.remove(0)
+    }
+}
+
+fn explore(fault: Fault, scenario: fn(&Arc<Process>)) {
+    let mut builder = loom::model::Builder::new();
+    builder.preemption_bound = Some(3);
+    builder.check(move || {
+        scenario(&Arc::new(Process {
+            queues: Queues::new(2),
+            stores: [Mutex::new(Vec::new()), Mutex::new(Vec::new())],
+            permit: Mutex::new(()),
+            clock: AtomicUsize::new(0),
+            fault,
+        }));
+    });
+}
+
+fn sender(process: &Arc<Process>, name: char) -> JoinHandle<()> {
+    let process = Arc::clone(process);
+    spawn(move || process.submit(name))
+}
+
+fn reads_store_by_store(process: &Arc<Process>) {
+    let sender = sender(process, 'a');
+    let (first, second) = (process.read_one(0), process.read_one(1));
+    sender.join().expect("no panic");
+    assert!(first.len() <= second.len(), "half a batch");
+}
+
+fn reads_both_stores(process: &Arc<Process>) {
+    process.submit('a');
+    let sender = sender(process, 'b');
+    let read = process.read(&BOTH);
+    sender.join().expect("no panic");
+    assert!(
+        read.is_none_or(|(_, seen)| seen[0] == seen[1]),
+        "half a batch"
+    );
+}
+
+fn two_senders(process: &Arc<Process>) {
+    let senders = [sender(process, 'a'), sender(process, 'b')];
+    process.read_one(1);
+    senders
+        .into_iter()
+        .for_each(|of| of.join().expect("no panic"));
+    assert_eq!(process.read_one(0).len(), 2);
+    assert_eq!(process.read_one(0), process.read_one(1), "opposite orders");
+}
+
+fn clock_ticks(process: &Arc<Process>) {
+    let sender = sender(process, 'a');
+    process.clock.store(1, SeqCst);
+    let (now, seen) = process.read(&BOTH[..1]).expect("one store needs no permit");
+    sender.join().expect("no panic");
+    assert!(
+        !seen[0].is_empty() || process.read_one(0)[0].1 >= now,
+        "time runs backwards"
+    );
+}
+
+#[test]
+fn a_batch_that_one_store_has_shown_is_in_the_other() {
+    explore(Fault::None, reads_store_by_store);
+}
+
+#[test]
+fn a_unit_on_two_stores_sees_a_batch_in_both_or_in_neither() {
+    explore(Fault::None, reads_both_stores);
+}
+
+#[test]
+fn all_stores_run_batches_once_and_in_one_order() {
+    explore(Fault::None, two_senders);
+}
+
+#[test]
+fn a_batch_behind_a_unit_has_no_earlier_time() {
+    explore(Fault::None, clock_ticks);
+}
+
+#[test]
+#[should_panic(expected = "half a batch")]
+fn parts_that_are_queued_one_by_one_show_half_a_batch() {
+    explore(Fault::QueuedOneByOne, reads_store_by_store);
+}
+
+#[test]
+#[should_panic(expected = "opposite orders")]
+fn parts_that_are_queued_one_by_one_run_in_opposite_orders() {
+    explore(Fault::QueuedOneByOne, two_senders);
+}
+
+#[test]
+#[should_panic(expected = "half a batch")]
+fn a_unit_that_catches_up_without_the_permit_sees_half_a_batch() {
+    explore(Fault::NoPermitForUnits, reads_both_stores);
+}
+
+#[test]
+#[should_panic(expected = "time runs backwards")]
+fn a_batch_that_reads_the_clock_before_it_is_counted_runs_in_the_past() {
+    explore(Fault::EarlyClock, clock_ticks);
+}

@@ -1,0 +1,101 @@
+//! One queue for each store, with the parts that have their place in the order and have not run.
+//!
+//! Only the holder of a store's latch takes parts out, and it runs those that it finds before anything else. So a queued part
+//! counts as done: nobody can see its store without it. `model_tests` compiles this file against loom.
+
+use super::sync::{AtomicUsize, Mutex, MutexGuard};
+use crossbeam_utils::CachePadded;
+use kevy_proto::ids::ShardId;
+use smallvec::SmallVec;
+use std::collections::VecDeque;
+use std::sync::PoisonError;
+use std::sync::atomic::Ordering::SeqCst;
+
+/// The queues of a process.
+#[derive(Debug)]
+pub(crate) struct Queues<T>(Box<[CachePadded<Queue<T>>]>);
+
+#[derive(Debug)]
+struct Queue<T> {
+    parts: Mutex<VecDeque<T>>,
+    /// Changed only under the lock. It includes a part that is being added.
+    len: AtomicUsize,
+}
+
+impl<T> Queues<T> {
+    pub(crate) fn new(stores: u16) -> Self {
+        let queue = |_| Queue {
+            parts: Mutex::new(VecDeque::new()),
+            len: AtomicUsize::new(0),
+        };
+        Self((0..stores).map(queue).map(CachePadded::new).collect())
+    }
+
+    #[inline]
+    pub(crate) fn len(&self, store: ShardId) -> usize {
+        self.0[store.index()].len.load(SeqCst)
+    }
+
+    #[inline]
+    pub(crate) fn has_parts(&self, stores: &[ShardId]) -> bool {
+        stores.iter().any(|store| self.len(*store) > 0)
+    }
+
+    /// How many parts of each of these latched stores precede a unit on them. For several stores that takes the permit: a batch
+    /// could otherwise come between two counts, and run in only the second store.
+    pub(crate) fn cut(
+        &self,
+        stores: &[ShardId],
+        try_permit: impl FnOnce() -> bool,
+    ) -> Option<SmallVec<[(ShardId, usize); 8]>> {
+        (stores.len() == 1 || try_permit()).then(|| {
+            stores
+                .iter()
+                .map(|store| (*store, self.len(*store)))
+                .collect()
+        })
+    }
+
+    /// Adds a part for each of `stores`. None can be taken before all are there.
+    ///
+    /// `parts` is called once every queue counts its part. Whoever has missed the batch has therefore looked earlier, and has
+    /// an earlier time than the one that `parts` reads.
+    pub(super) fn push_all<I: Iterator<Item = T>>(
+        &self,
+        stores: &[ShardId],
+        parts: impl FnOnce() -> I,
+    ) {
+        debug_assert!(stores.is_sorted(), "queues are locked in one order");
+        let mut locked = SmallVec::<[_; 8]>::new();
+        for store in stores {
+            locked.push(self.lock(*store));
+            self.0[store.index()].len.fetch_add(1, SeqCst);
+        }
+        for (queue, part) in locked.iter_mut().zip(parts()) {
+            queue.push_back(part);
+        }
+    }
+
+    /// Takes the oldest part. The store is latched.
+    pub(super) fn pop(&self, store: ShardId) -> Option<T> {
+        self.take(store, |_| Some(0))
+    }
+
+    /// Takes the part at the position that `choose` returns. The store is latched.
+    pub(super) fn take(
+        &self,
+        store: ShardId,
+        choose: impl FnOnce(&VecDeque<T>) -> Option<usize>,
+    ) -> Option<T> {
+        let mut parts = self.lock(store);
+        let part = choose(&parts).and_then(|at| parts.remove(at))?;
+        self.0[store.index()].len.fetch_sub(1, SeqCst);
+        Some(part)
+    }
+
+    fn lock(&self, store: ShardId) -> MutexGuard<'_, VecDeque<T>> {
+        // A panic ends the process.
+        let parts = self.0[store.index()].parts.lock();
+        parts.unwrap_or_else(PoisonError::into_inner)
+    }
+}

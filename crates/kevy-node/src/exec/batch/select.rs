@@ -1,0 +1,176 @@
+//! Which requests go into a batch.
+
+use crate::base::Door;
+use crate::clients::Session;
+use crate::exec::admit::admission::Allowed;
+use crate::exec::parse::command_table::{Class, Found};
+use crate::exec::parse::lookahead::Window;
+use crate::exec::route::is_whole;
+use crate::scripting::Confinement;
+use crate::shard::Shard;
+use kevy_engine::Command;
+use kevy_proto::ids::ShardId;
+use kevy_proto::resp::Args;
+use kevy_proto::slot::slot_of;
+
+/// A shorter pipeline is quicker to run directly.
+const FEWEST_REQUESTS: usize = 8;
+/// A longer request runs where it has arrived: copying it costs as much as running it.
+const LONGEST_REQUEST_BYTES: usize = 16 * 1024;
+
+impl Shard {
+    /// Whether the session's requests may go into a batch.
+    #[inline]
+    pub(in crate::exec) fn may_batch(&self, session: &Session) -> bool {
+        session.may_batch
+            && self.shards() > 1
+            && self.is_usual(session)
+            && !self.is_order_observed()
+    }
+
+    /// Whether somebody is told of commands as they run, and so would see that parts run side by side.
+    pub(super) fn is_order_observed(&self) -> bool {
+        self.clients.observes_order(&self.env)
+            || self.env.settings().monitoring.slowlog_log_slower_than == 0
+    }
+
+    /// How many requests at the front of a new window are better run in a batch.
+    #[inline]
+    pub(in crate::exec) fn worth_batching(
+        &mut self,
+        session: &Session,
+        window: &mut Window,
+        input: &[u8],
+    ) -> usize {
+        let is_forced = self.env.forces_batch();
+        let fewest = match window.len() {
+            _ if is_forced => 1,
+            // Giving the latches up would cost more than a few requests gain.
+            all if self.stores.has_permit() => all.max(FEWEST_REQUESTS),
+            all if self.is_gathering() => all.min(FEWEST_REQUESTS),
+            _ => FEWEST_REQUESTS,
+        };
+        let own = self.env.id();
+        let is_own_port = session.peer.door == Door::Shard(own) && !is_forced;
+        if window.len() < fewest || is_own_port || !self.may_batch(session) {
+            return 0;
+        }
+        let count = self.select_requests(session, window, input);
+        let is_own = |at| window.get(at).store == Some(own);
+        if count < fewest || (!is_forced && (0..count).all(is_own)) {
+            return 0;
+        }
+        count
+    }
+
+    /// How many requests at the front of the window can run in a batch. Finds the store of each that has only one.
+    pub(in crate::exec) fn select_requests(
+        &mut self,
+        session: &Session,
+        window: &mut Window,
+        input: &[u8],
+    ) -> usize {
+        let allowed = self.allowed(self.env.all_shards());
+        let checks_keys = matches!(session.peer.door, Door::Shard(_))
+            || self.env.has_scopes()
+            || self.stores.ordered_slots().any();
+        let (mut count, mut is_in_multi) = (0, false);
+        for at in 0..window.len() {
+            let request = *window.get(at);
+            let is_selected = match request.class {
+                _ if request.end - request.start > LONGEST_REQUEST_BYTES => false,
+                Class::OneKey if !checks_keys && allowed == Allowed::Writes => true,
+                Class::Multi => {
+                    !std::mem::replace(&mut is_in_multi, true)
+                        && session.watched.is_empty()
+                        && !session.has_failed_watch
+                }
+                // An empty transaction would have no part to wait for.
+                Class::Exec => std::mem::take(&mut is_in_multi) && at > count + 1,
+                Class::Other => false,
+                Class::OneKey | Class::Together | Class::Script | Class::Split(_) => {
+                    let (command, args) = (request.command(), window.args(at, input));
+                    allowed.includes(request.may_write())
+                        && is_whole(command.keys, args)
+                        && (!checks_keys
+                            || self.admits_keys(session, command, args, request.may_write()))
+                        && self.locate_request(window, at, input)
+                }
+            };
+            if !is_selected {
+                break;
+            } else if !is_in_multi {
+                count = at + 1;
+            }
+        }
+        count
+    }
+
+    /// Whether no key is redirected, refused by its scope, or awaited by a client that a part cannot serve.
+    fn admits_keys(
+        &mut self,
+        session: &Session,
+        command: &Command,
+        args: Args<'_>,
+        writes: bool,
+    ) -> bool {
+        self.exec.batches.positions.clear();
+        command
+            .keys
+            .positions(args, &mut self.exec.batches.positions);
+        self.exec.batches.positions.iter().all(|at| {
+            let (key, slot) = (args.at(*at), slot_of(args.at(*at)));
+            let owner = self.env.map().owner(slot);
+            !matches!(session.peer.door, Door::Shard(door) if door != owner)
+                && self.scope_admits(key, writes)
+                && !(writes && self.stores.ordered_slots().contains(slot))
+        })
+    }
+
+    /// False if the request needs keys of several stores together.
+    fn locate_request(&mut self, window: &mut Window, at: usize, input: &[u8]) -> bool {
+        let (request, args) = (window.get(at), window.args(at, input));
+        let command = request.command();
+        if matches!(request.class, Class::OneKey | Class::Split(_)) {
+            return true;
+        }
+        if request.class == Class::Script
+            && self.scripts.analysis(command, args).confinement != Confinement::Keys
+        {
+            return false;
+        }
+        let (positions, map) = (&mut self.exec.batches.positions, self.env.map());
+        positions.clear();
+        command.keys.positions(args, positions);
+        let mut stores = positions.iter().map(|at| map.owner_of_key(args.at(*at)));
+        let store = stores
+            .next()
+            .filter(|first| stores.all(|other| other == *first));
+        store.inspect(|store| window.locate(at, *store)).is_some()
+    }
+
+    /// Whether a command may take long on a key of another shard's store, which is latched. Running it here would hold up two shards.
+    #[inline]
+    pub(in crate::exec) fn may_be_slow_on(
+        &mut self,
+        id: ShardId,
+        found: Found,
+        key: &[u8],
+    ) -> bool {
+        id != self.env.id()
+            && self.metrics.grows_with_values(found.index)
+            && self
+                .stores
+                .get(id)
+                .database(self.exec.unit.selection.database)
+                .has_pieces(key)
+    }
+
+    /// Latches a store for a request to run here and now, unless it would have to wait or do another shard's work first.
+    #[inline]
+    pub(in crate::exec) fn try_latch_idle(&mut self, id: ShardId) -> bool {
+        (id == self.env.id() || self.shared.queues.len(id) == 0)
+            && !self.env.is_contended(&[id])
+            && self.stores.try_latch(id)
+    }
+}

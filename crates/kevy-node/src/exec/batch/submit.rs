@@ -1,0 +1,187 @@
+//! Gives the open batch its place in the order, or gives its requests back to their sessions.
+
+use super::Batch;
+use super::part::{Part, Stamp};
+use crate::base::Mutation;
+use crate::clients::State;
+use crate::shard::Shard;
+use bytes::BytesMut;
+use kevy_proto::ids::ShardId;
+use kevy_proto::slot::slot_of;
+use smallvec::SmallVec;
+
+/// How many parts may wait for one store. Further requests wait in their sessions, which are then no longer read.
+const QUEUED_PARTS: usize = 1024;
+/// From this cost on a part is worth waking its owner for.
+const OWNER_COST: usize = 48;
+/// The same for an owner that accepts no connections, and so has nothing else to do.
+const COMPUTE_ONLY_COST: usize = 8;
+/// How much memory a byte of requests is taken to need.
+const GROWTH_PER_BYTE: u64 = 16;
+
+impl Shard {
+    /// Submits the open batch, if there is one. Leaves no latch held.
+    pub(crate) fn submit_batch(&mut self) {
+        let Some(mut batch) = self.exec.batches.open.take() else {
+            return;
+        };
+        batch.input = batch.buffer.split().freeze();
+        batch.stores.sort_unstable();
+        if self.exec.is_attending {
+            return self.hand_back(batch);
+        }
+        self.stores.release();
+        if self.acquire_permit().is_err() || !self.admits_batch(&batch) {
+            self.stores.release();
+            return self.hand_back(batch);
+        }
+        let costs: SmallVec<[_; 8]> = batch.parts().map(|part| (part.store, part.cost)).collect();
+        self.enqueue(batch);
+        self.stores.release();
+        self.start_parts(&costs);
+    }
+
+    /// Whether all of its requests may run. The permit is held, so no other shard can change that.
+    fn admits_batch(&mut self, batch: &Batch) -> bool {
+        self.stores.refresh_admission();
+        let writers = batch.parts().filter(|part| part.writes).count();
+        let has_room = || {
+            self.has_room_for(GROWTH_PER_BYTE * batch.input.len() as u64)
+                || (2 * writers > usize::from(self.shards()) && self.may_evict_by_store())
+        };
+        self.allowed(batch.stores.iter().copied())
+            .includes(writers > 0)
+            && !(self.is_closed() || self.clients.has_pause() || self.is_order_observed())
+            && !self.env.config().process.scripts.is_busy()
+            && (!batch.grows || has_room())
+            && batch
+                .script_version
+                .is_none_or(|version| version == self.scripts.version())
+            && batch
+                .parts()
+                .all(|part| self.admits_part(part, &batch.input))
+    }
+
+    fn admits_part(&self, part: &Part, input: &[u8]) -> bool {
+        let slots = self.stores.ordered_slots();
+        let is_awaited = |at| slots.contains(slot_of(part.key(at, input)));
+        self.shared.queues.len(part.store) < QUEUED_PARTS
+            // The other logs of a commit group would wait for a stalled store.
+            && !(part.needs_group && self.stores.is_stalled(part.store))
+            && !(part.writes && slots.any() && (0..part.keys.len()).any(is_awaited))
+    }
+
+    fn enqueue(&mut self, mut batch: Batch) {
+        let stores =
+            |is_chosen: fn(&&Part) -> bool| batch.parts().filter(is_chosen).map(|part| part.store);
+        let participants: Vec<_> = stores(|part| part.needs_group).collect();
+        let writers: SmallVec<[_; 8]> = stores(|part| part.writes).collect();
+        let is_group =
+            !participants.is_empty() && self.durability.has_log() && !self.breaks_order();
+        let group = is_group.then(|| self.stores.ledger().add_sealed(participants));
+        let view = self.leased_view();
+        let submitted = &mut self.exec.batches.submitted;
+        let place = submitted
+            .iter()
+            .position(Option::is_none)
+            .unwrap_or_else(|| {
+                submitted.push(None);
+                submitted.len() - 1
+            });
+        let parts = &mut batch.parts;
+        self.shared.queues.push_all(&batch.stores, || {
+            let stamp = Stamp {
+                sender: self.env.id(),
+                batch: place,
+                input: batch.input.clone(),
+                unix: self.stores.time(),
+                group,
+                view,
+                records: self.stores.reserve_for_followers(&batch.scopes, &writers),
+            };
+            batch.stores.iter().map(move |store| {
+                let mut part = parts[store.index()].take().expect("it is not empty");
+                part.stamp = stamp.clone();
+                part
+            })
+        });
+        batch.missing = batch.stores.len();
+        submitted[place] = Some(batch);
+        self.metrics.stats().batches += 1;
+    }
+
+    /// Such a mutant is to be caught by what clients see, not by the log's assertion.
+    fn breaks_order(&self) -> bool {
+        self.env.is_mutant(Mutation::OppositeOrders)
+            || self.env.is_mutant(Mutation::HalfVisibleBatch)
+    }
+
+    /// Runs the small parts of other stores, and wakes the owners of the rest. This shard's own part waits until they have been told.
+    fn start_parts(&mut self, costs: &[(ShardId, usize)]) {
+        let (own, mut has_woken) = (self.env.id(), false);
+        for &(store, cost) in costs.iter().filter(|(store, _)| *store != own) {
+            let accepts = store.0 < self.env.settings().accepting_shards();
+            let is_small = cost
+                < if accepts {
+                    OWNER_COST
+                } else {
+                    COMPUTE_ONLY_COST
+                };
+            let helps =
+                self.exec.batches.shares_cores || (is_small && self.shared.queues.len(store) <= 1);
+            if !(helps && self.try_run_parts(store)) {
+                self.env.wake(store);
+                has_woken = true;
+            }
+        }
+        if !has_woken && self.has_own_parts() {
+            self.try_run_parts(own);
+        }
+    }
+
+    /// Its sessions run their requests one by one, which gives each its own refusal or wait.
+    #[cold]
+    fn hand_back(&mut self, batch: Batch) {
+        for pipeline in &batch.pipelines {
+            let Some(session) = self.clients.session_of(pipeline.connection) else {
+                continue;
+            };
+            session
+                .replies
+                .complete(pipeline.reply_number, BytesMut::new());
+            if session.state == State::Blocked {
+                let mut input = BytesMut::from(&batch.input[pipeline.input.clone()]);
+                input.extend_from_slice(&session.input);
+                (session.input, session.state, session.may_batch) = (input, State::Open, false);
+            }
+            self.exec.batches.released.push_back(session.slot);
+        }
+        self.exec.batches.recycle(batch);
+    }
+
+    /// Returns once all requests that this shard has taken have run, or are back with their sessions.
+    pub(crate) fn finish_batches(&mut self) {
+        self.submit_batch();
+        for store in self.awaited_stores() {
+            self.latch_alone(store);
+            self.stores.release();
+        }
+    }
+
+    /// The stores that owe this shard replies.
+    pub(super) fn awaited_stores(&self) -> SmallVec<[ShardId; 8]> {
+        let mut stores = SmallVec::new();
+        for batch in self.exec.batches.submitted.iter().flatten() {
+            stores.extend(
+                batch
+                    .stores
+                    .iter()
+                    .copied()
+                    .filter(|id| batch.parts[id.index()].is_none()),
+            );
+        }
+        stores.sort_unstable();
+        stores.dedup();
+        stores
+    }
+}

@@ -1,0 +1,210 @@
+//! Takes latches and the permit. Whoever latches a store runs its queued parts before using it.
+
+use crate::base::Mutation;
+use crate::shard::Shard;
+use crate::store::{Store, Stores};
+use kevy_proto::ids::ShardId;
+use smallvec::SmallVec;
+
+/// Why a request does not get its latches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::exec) enum Unavailable {
+    /// A script has run for `busy-reply-threshold`.
+    Busy,
+    /// A slow command holds a store. The shard serves other clients meanwhile.
+    Stalled,
+}
+
+impl Shard {
+    /// Latches the wanted stores unless another shard holds one of them.
+    #[inline]
+    pub(in crate::exec) fn try_acquire(&mut self) -> bool {
+        let wanted = &self.exec.unit.wanted;
+        if !self.env.is_contended(wanted) && wanted.iter().all(|id| self.stores.try_latch(*id)) {
+            return true;
+        }
+        self.metrics.stats().locks_refused += 1;
+        self.stores.release();
+        false
+    }
+
+    /// Latches the wanted stores. To write to several takes the permit, which orders the commit group with those of batches.
+    #[inline]
+    pub(in crate::exec) fn acquire(&mut self, writes: bool) -> Result<(), Unavailable> {
+        let wanted = &self.exec.unit.wanted;
+        let is_wide = wanted.iter().any(|id| *id != wanted[0]);
+        if self.try_acquire() && (!(is_wide && writes) || self.stores.try_permit()) {
+            return Ok(());
+        }
+        if let (false, Some(&id)) = (is_wide, self.exec.unit.wanted.first()) {
+            return self.wait_for_store(id);
+        }
+        self.metrics.stats().transactions_in_order += 1;
+        self.acquire_in_order()
+    }
+
+    /// Takes the permit, and then the wanted stores.
+    pub(in crate::exec) fn acquire_in_order(&mut self) -> Result<(), Unavailable> {
+        self.acquire_permit()?;
+        for at in 0..self.exec.unit.wanted.len() {
+            self.wait_for_store(self.exec.unit.wanted[at])?;
+        }
+        Ok(())
+    }
+
+    /// Takes the permit and every store, for a unit that does not know which it will use beside the wanted ones.
+    pub(in crate::exec) fn acquire_all(&mut self) -> Result<(), Unavailable> {
+        self.acquire_permit()?;
+        if !self.stores.is_exclusive() {
+            self.latch_every_store(Self::wait_for_store)?;
+        }
+        for id in &self.exec.unit.wanted {
+            self.stores.get(*id);
+        }
+        Ok(())
+    }
+
+    /// Takes the permit in place of the unit's stores.
+    #[inline]
+    pub(in crate::exec) fn acquire_permit(&mut self) -> Result<(), Unavailable> {
+        self.stores.release_stores();
+        if self.stores.try_permit() {
+            return Ok(());
+        }
+        self.wait_unless_busy(|stores| Ok(stores.wait_for_permit()))
+    }
+
+    /// This shard's store comes first: the other owners run their queues meanwhile.
+    fn latch_every_store<E>(
+        &mut self,
+        latch: impl Fn(&mut Self, ShardId) -> Result<(), E>,
+    ) -> Result<(), E> {
+        for id in [self.env.id()].into_iter().chain(self.env.other_shards()) {
+            latch(self, id)?;
+            self.run_parts(id);
+        }
+        self.stores.become_exclusive();
+        Ok(())
+    }
+
+    fn wait_for_store(&mut self, id: ShardId) -> Result<(), Unavailable> {
+        if self.stores.try_latch(id) {
+            return Ok(());
+        }
+        // A request gives way to one slow command. If it did so to each, a series of them would starve it.
+        let has_given_way = self.exec.parking.is_retrying();
+        if self.stores.is_stalled(id) {
+            self.stores.release();
+            return Err(Unavailable::Stalled);
+        }
+        self.wait_unless_busy(|stores| match stores.wait_for(id) {
+            false if !has_given_way => Err(Unavailable::Stalled),
+            is_latched => Ok(is_latched),
+        })
+    }
+
+    /// Holds nothing if it fails.
+    #[cold]
+    fn wait_unless_busy(
+        &mut self,
+        wait: impl Fn(&mut Stores) -> Result<bool, Unavailable>,
+    ) -> Result<(), Unavailable> {
+        self.metrics.stats().lock_waits += 1;
+        // Waiting is not part of a command's duration.
+        self.metrics.settle_stopwatch(&self.env);
+        let waited = loop {
+            match wait(&mut self.stores) {
+                Ok(false) if self.env.config().process.scripts.is_busy() => {
+                    break Err(Unavailable::Busy);
+                }
+                Ok(false) => {}
+                waited => break waited.map(|_| ()),
+            }
+        };
+        self.metrics.start_stopwatch(&self.env);
+        self.refresh_time();
+        waited.inspect_err(|_| self.stores.release())
+    }
+
+    /// Waits for as long as it takes. Behind a slow script clients are answered meanwhile, so that one of them can end it.
+    #[cold]
+    fn wait_attending(&mut self, wait: impl Fn(&mut Stores) -> bool) {
+        while !wait(&mut self.stores) {
+            if self.env.config().process.scripts.is_busy() {
+                self.attend();
+            }
+        }
+        self.refresh_time();
+    }
+
+    #[inline]
+    fn latch_attending(&mut self, id: ShardId) {
+        if !self.stores.try_latch(id) {
+            self.wait_attending(|stores| stores.wait_for(id));
+        }
+    }
+
+    /// Outside of units: latches one store in place of whatever is held.
+    pub(crate) fn latch_alone(&mut self, id: ShardId) -> &mut Store {
+        self.stores.release();
+        self.latch_attending(id);
+        self.run_parts(id);
+        self.stores.get(id)
+    }
+
+    /// Outside of units: takes the permit in place of whatever is held.
+    pub(crate) fn take_permit(&mut self) {
+        self.stores.release();
+        if !self.stores.try_permit() {
+            self.wait_attending(Stores::wait_for_permit);
+        }
+    }
+
+    /// Outside of units: takes the permit and every store.
+    pub(crate) fn latch_all(&mut self) {
+        self.take_permit();
+        let Ok(()) = self.latch_every_store::<std::convert::Infallible>(|shard, id| {
+            shard.latch_attending(id);
+            Ok(())
+        });
+    }
+
+    /// As [`Shard::latch_all`], but gives up after a few milliseconds. What it has got stays held.
+    pub(in crate::exec) fn try_latch_all(&mut self) -> bool {
+        self.stores.release();
+        let latch = |shard: &mut Self, id| {
+            (shard.stores.try_latch(id) || shard.stores.wait_for(id))
+                .then_some(())
+                .ok_or(())
+        };
+        (self.stores.try_permit() || self.stores.wait_for_permit())
+            && self.latch_every_store(latch).is_ok()
+    }
+
+    /// The latches are held: fixes the unit's place in the order, its time and what is allowed. False if that needs the permit.
+    #[inline]
+    pub(in crate::exec) fn begin_unit(&mut self) -> bool {
+        // The clock before the queues: a batch that is not found there has no earlier time.
+        self.env.set_unix(self.stores.time());
+        if self.shared.queues.has_parts(self.stores.held()) && !self.catch_up() {
+            return false;
+        }
+        self.stores.refresh_admission();
+        true
+    }
+
+    #[inline(never)]
+    fn catch_up(&mut self) -> bool {
+        if self.env.is_mutant(Mutation::HalfVisibleBatch) {
+            return true;
+        }
+        let held = SmallVec::<[_; 8]>::from_slice(self.stores.held());
+        let Some(cut) = self.shared.queues.cut(&held, || self.stores.try_permit()) else {
+            return false;
+        };
+        for (id, count) in cut {
+            self.run_first_parts(id, count);
+        }
+        true
+    }
+}

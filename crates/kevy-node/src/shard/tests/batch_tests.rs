@@ -1,0 +1,251 @@
+//! Pipelines that run in batches.
+
+use super::*;
+use std::time::Duration;
+
+fn encode(lines: &[String]) -> Vec<u8> {
+    let mut out = String::new();
+    for line in lines {
+        let _ = write!(out, "*{}\r\n", line.split(' ').count());
+        for word in line.split(' ') {
+            let _ = write!(out, "${}\r\n{word}\r\n", word.len());
+        }
+    }
+    out.into_bytes()
+}
+
+impl Process {
+    fn take(&mut self, client: Client) -> String {
+        String::from_utf8(self.received.remove(&client).unwrap_or_default()).expect("text")
+    }
+
+    fn pipeline(&mut self, client: Client, lines: &[String]) -> String {
+        self.send(client, &encode(lines));
+        self.settle();
+        for shard in &mut self.shards {
+            shard.handle_time(shard.env.now());
+        }
+        self.settle();
+        self.take(client)
+    }
+
+    /// Ends a turn of the client's shard while the others stand still.
+    fn output_of(&mut self, (shard, slot): Client) -> String {
+        let shard = &mut self.shards[usize::from(shard)];
+        shard.replicate();
+        while shard.poll_output().is_some() {}
+        let output = shard.output(slot).to_vec();
+        shard.handle_sent(slot, output.len());
+        String::from_utf8(output).expect("text")
+    }
+
+    fn batches(&self) -> u64 {
+        self.shards
+            .iter()
+            .map(|of| of.metrics.read_stats().batches)
+            .sum()
+    }
+}
+
+/// Two shards, two clients of the first, and a key of each.
+fn two_shards() -> (Process, [Client; 2], [String; 2]) {
+    let mut process = Process::new(2, 0);
+    let clients = [0, 1].map(|slot| process.connect(0, slot, Door::Main));
+    (process, clients, [0, 1].map(|shard| key_on("k", shard, 2)))
+}
+
+fn random_request(rng: &mut Rng) -> String {
+    let [a, b, c] = [(); 3].map(|()| format!("k{}", rng.below(12)));
+    match rng.below(64) {
+        0 => format!("LMOVE {a} {b} LEFT RIGHT"),
+        1 => ["SELECT 0", "SELECT 1", "MSET a 1 b", "DISCARD", "NONSENSE"][rng.below(5) as usize]
+            .to_owned(),
+        2 => format!("WATCH {a}"),
+        3..10 => format!("MGET {a} {b} {c}"),
+        10..16 => format!("MSET {a} 1 {b} 2 {c} 3"),
+        16..26 => format!("DEL {a} {b}"),
+        26..30 => format!("EXISTS {a} {b} {c}"),
+        30..36 => format!("EVAL return(redis.call('incr',KEYS[1])) 1 {a}"),
+        36..42 => format!("RPUSH {a} {b}"),
+        42..45 => format!("COPY {a} {{{a}}}copy"),
+        45..56 => format!("INCR {a}"),
+        _ => format!("GET {a}"),
+    }
+}
+
+#[test]
+fn batches_reply_and_count_as_one_shard_does() {
+    for seed in 0..20 {
+        let mut rng = Rng::from_seed(seed);
+        let mut lines = Vec::new();
+        for _ in 0..300 {
+            let is_transaction = rng.below(8) == 0;
+            lines.extend(is_transaction.then(|| "MULTI".to_owned()));
+            lines.extend((0..rng.below(4)).map(|_| random_request(&mut rng)));
+            lines.extend(is_transaction.then(|| "EXEC".to_owned()));
+        }
+        lines.extend(["INFO commandstats errorstats", "DEBUG DIGEST"].map(String::from));
+        let [one, several] = [1, 2 + seed as u16 % 3].map(|shards| {
+            let mut process = Process::new(shards, seed);
+            let client = process.connect(0, 0, Door::Main);
+            let replies = process.pipeline(client, &lines);
+            assert_eq!(process.batches() > 0, shards > 1);
+            process.assert_nothing_is_left();
+            replies
+        });
+        assert_eq!(one, several, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_single_request_wakes_no_other_shard() {
+    let (mut process, [client, _], [near, far]) = two_shards();
+    for line in [format!("SET {far} 1"), format!("MSET {near} 1 {far} 1")] {
+        process.send(client, &encode(&[line]));
+        assert_eq!(process.output_of(client), "+OK\r\n");
+        assert!(process.shards[0].poll_message(ShardId(1)).is_none());
+    }
+}
+
+#[test]
+fn the_owner_runs_a_long_pipeline_while_the_sender_serves_others() {
+    let (mut process, [client, other], [near, far]) = two_shards();
+    process.send(client, &encode(&vec![format!("SET {far} 1"); 100]));
+    process.send(other, &encode(&[format!("INCR {near}")]));
+    assert_eq!(process.output_of(other), ":1\r\n");
+    assert_eq!(process.output_of(client), "");
+    process.settle();
+    assert_eq!(process.take(client), "+OK\r\n".repeat(100));
+    assert_eq!(process.shards[1].metrics.read_stats().foreign_parts, 1);
+}
+
+#[test]
+fn a_unit_runs_the_parts_that_are_queued_before_it() {
+    let (mut process, [client, other], [near, far]) = two_shards();
+    process.send(
+        client,
+        &encode(&vec![format!("MSET {near} x {far} x"); 100]),
+    );
+    process.send(other, &encode(&[format!("EXISTS {near} {far}")]));
+    assert_eq!(process.output_of(other), ":2\r\n");
+}
+
+#[test]
+fn a_held_store_delays_only_the_clients_that_need_it() {
+    let (mut process, [client, other], [near, far]) = two_shards();
+    let third = process.connect(0, 2, Door::Main);
+    assert!(process.shards[1].stores.try_latch(ShardId(1)));
+    process.send(client, &encode(&[format!("INCR {far}")]));
+    process.send(third, &encode(&[format!("MSETNX {near} x {far} x")]));
+    process.send(other, &encode(&[format!("INCR {near}")]));
+    assert_eq!(
+        [client, third, other].map(|of| process.output_of(of)),
+        ["", "", ":1\r\n"]
+    );
+    process.shards[1].stores.release();
+    let mut later = Now::default();
+    later.monotonic = later.monotonic + Duration::from_millis(10);
+    process.shards[0].handle_time(later);
+    process.settle();
+    assert_eq!(
+        [client, third].map(|of| process.take(of)),
+        [":1\r\n", ":0\r\n"]
+    );
+}
+
+#[test]
+fn a_full_queue_loses_no_request() {
+    let (mut process, [client, _], [_, far]) = two_shards();
+    assert!(process.shards[1].stores.try_latch(ShardId(1)));
+    for slot in 2..1502 {
+        let sender = process.connect(0, slot, Door::Main);
+        process.send(sender, &encode(&[format!("INCR {far}")]));
+    }
+    assert_eq!(process.batches(), 1024);
+    process.shards[1].stores.release();
+    let mut later = Now::default();
+    later.monotonic = later.monotonic + Duration::from_millis(10);
+    process.shards[0].handle_time(later);
+    assert_eq!(process.ask(client, &format!("INCR {far}")), ":1501\r\n");
+}
+
+#[test]
+fn a_blocked_client_is_served_between_the_units_of_a_pipeline() {
+    for is_ordered in [false, true] {
+        let (mut process, [client, waiter], [near, far]) = two_shards();
+        let first = if is_ordered { &near } else { &far };
+        assert_eq!(process.ask(waiter, &format!("BLPOP {first} {far} 0")), "");
+        let mut lines = vec![format!("LLEN {far}"); 60];
+        lines.extend([
+            "MULTI".into(),
+            format!("RPUSH {far} a b"),
+            format!("LPOP {far}"),
+            "EXEC".into(),
+            format!("LLEN {far}"),
+        ]);
+        let replies = process.pipeline(client, &lines);
+        assert!(
+            replies.ends_with("*2\r\n:2\r\n$1\r\na\r\n:0\r\n"),
+            "{replies}"
+        );
+        assert!(process.take(waiter).ends_with("$1\r\nb\r\n"));
+        assert_eq!(process.batches(), 1);
+    }
+}
+
+#[test]
+fn keyspace_events_keep_the_order_of_a_pipeline() {
+    let (mut process, [client, subscriber], _) = two_shards();
+    process.ask(client, "CONFIG SET notify-keyspace-events E$");
+    process.ask(subscriber, "SUBSCRIBE __keyevent@0__:set");
+    let keys: Vec<_> = (0..200).map(|n| format!("key{n}")).collect();
+    let lines: Vec<_> = keys.iter().map(|key| format!("SET {key} v")).collect();
+    process.pipeline(client, &lines);
+    let events = process.take(subscriber);
+    assert!(
+        events
+            .lines()
+            .filter(|line| line.starts_with("key"))
+            .eq(&keys)
+    );
+}
+
+#[test]
+fn a_batch_stops_growing_at_maxmemory() {
+    let (mut process, [client, _], _) = two_shards();
+    process.ask(
+        client,
+        "CONFIG SET maxmemory 4mb maxmemory-policy noeviction",
+    );
+    let lines: Vec<_> = (0..200)
+        .map(|n| format!("SETRANGE key{n} 1000000 x"))
+        .collect();
+    let replies = process.pipeline(client, &lines);
+    let refused = replies.matches("-OOM").count();
+    assert!((195..200).contains(&refused), "{refused}");
+    assert_eq!(
+        process.ask(client, "DBSIZE"),
+        format!(":{}\r\n", 200 - refused)
+    );
+    assert_eq!(process.batches(), 1);
+}
+
+#[test]
+fn batches_go_on_in_a_full_cache() {
+    let (mut process, [client, _], _) = two_shards();
+    process.ask(
+        client,
+        "CONFIG SET maxmemory 1mb maxmemory-policy allkeys-lru",
+    );
+    let mut batches = 0;
+    for round in 0..100 {
+        batches = process.batches();
+        let lines: Vec<_> = (0..500)
+            .map(|n| format!("SET key:{round}:{n} value"))
+            .collect();
+        assert_eq!(process.pipeline(client, &lines), "+OK\r\n".repeat(500));
+        assert!(process.shards[0].stores.used_bytes() <= 1 << 20);
+    }
+    assert_eq!(process.batches(), batches + 1);
+    assert!(!process.ask(client, "INFO stats").contains("evicted_keys:0"));
+}
