@@ -19,8 +19,8 @@ pub(crate) const NUMBER: &str = "{number}";
 /// Placeholder for a value of the cell's size.
 pub(crate) const VALUE: &str = "{value}";
 
-const LIMITER: &str = "local n=redis.call('incr',KEYS[1]) \
-                       if n==1 then redis.call('pexpire',KEYS[1],60000) end return n";
+pub(crate) const LIMITER: &str = "local n=redis.call('incr',KEYS[1]) \
+                                  if n==1 then redis.call('pexpire',KEYS[1],60000) end return n";
 const TWO_KEYS: &str = "redis.call('incr',KEYS[1]) return redis.call('decr',KEYS[2])";
 const COMPUTE: &str = "local s=0 for i=1,2000 do s=s+i end return s";
 const COMPUTED: i64 = 2_001_000;

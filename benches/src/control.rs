@@ -79,6 +79,11 @@ impl Control {
         Ok(control)
     }
 
+    /// The socket, without what has been read ahead.
+    pub(crate) fn into_stream(self) -> TcpStream {
+        self.stream.into_inner()
+    }
+
     /// Sends one request and waits for its reply.
     ///
     /// # Errors

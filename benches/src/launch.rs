@@ -299,8 +299,17 @@ impl Running {
 /// # Errors
 /// [`Error::Server`] with the log's tail when it ends or does not answer in time.
 pub fn start(target: &Target, cores: Option<&Cores>) -> Result<Running, Error> {
+    start_with_ports(target, cores, target.port_count())
+}
+
+/// As [`start`], for a command that binds this many consecutive ports.
+pub(crate) fn start_with_ports(
+    target: &Target,
+    cores: Option<&Cores>,
+    ports: u16,
+) -> Result<Running, Error> {
     let scratch = tempfile::tempdir().doing(|| "make a scratch directory".to_owned())?;
-    start_in(target, cores, &Arc::new(scratch))
+    start_retrying(target, cores, &Arc::new(scratch), ports)
 }
 
 /// As [`start`], in a directory where the server may have worked before.
@@ -312,21 +321,22 @@ pub fn start_in(
     cores: Option<&Cores>,
     scratch: &Arc<TempDir>,
 ) -> Result<Running, Error> {
+    start_retrying(target, cores, scratch, target.port_count())
+}
+
+fn start_retrying(
+    target: &Target,
+    cores: Option<&Cores>,
+    scratch: &Arc<TempDir>,
+    ports: u16,
+) -> Result<Running, Error> {
     let mut attempt = 1;
     loop {
-        match start_once(target, cores, scratch) {
+        match start_at(target, cores, scratch, free_ports(ports)?) {
             Err(Error::Server { .. }) if attempt < START_ATTEMPTS => attempt += 1,
             outcome => return outcome,
         }
     }
-}
-
-fn start_once(
-    target: &Target,
-    cores: Option<&Cores>,
-    scratch: &Arc<TempDir>,
-) -> Result<Running, Error> {
-    start_at(target, cores, scratch, free_ports(target.port_count())?)
 }
 
 /// One attempt on a given port, for servers that must know each other's ports before they start.

@@ -33,6 +33,7 @@ pub mod replication;
 pub mod reply;
 pub mod report;
 pub mod run;
+mod scaling;
 mod scope_move;
 pub mod stats;
 pub mod table;

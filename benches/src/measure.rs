@@ -183,13 +183,17 @@ fn key_space(
 /// The slot ranges of the node that owns slot 0. With one accepting shard that is shard 0, where all
 /// connections to the main port live.
 fn first_shard(slots: &Value) -> Option<Vec<(u16, u16)>> {
-    let Value::Array(rows) = slots else {
-        return None;
-    };
-    let rows: Vec<(u16, u16, i64)> = rows.iter().map(slot_row).collect::<Option<_>>()?;
+    let rows = slot_rows(slots)?;
     let port = rows.iter().find(|row| row.0 == 0)?.2;
     let own = rows.iter().filter(|row| row.2 == port);
     Some(own.map(|row| (row.0, row.1)).collect())
+}
+
+pub(crate) fn slot_rows(slots: &Value) -> Option<Vec<(u16, u16, i64)>> {
+    let Value::Array(rows) = slots else {
+        return None;
+    };
+    rows.iter().map(slot_row).collect()
 }
 
 /// First slot, last slot and port of one row of CLUSTER SLOTS.

@@ -17,6 +17,7 @@ use crate::memory::Shape;
 use crate::persistence::PersistenceOptions;
 use crate::plan::Accept;
 use crate::replication::ReplicationOptions;
+use crate::scaling::ScalingOptions;
 use crate::scope_move::ScopeMoveOptions;
 use crate::workload::{Command, Fsync, Workload};
 
@@ -96,13 +97,13 @@ pub struct Options {
     /// Keys in the key space
     #[arg(long, default_value = "100000", value_parser = at_least_one)]
     pub keys: usize,
-    /// Rounds over all servers for each cell [default: 5; with --quick 3]
+    /// Rounds over all servers for each cell [default: 5; with --quick or --scaling 3]
     #[arg(long, value_parser = at_least_one)]
     pub rounds: Option<usize>,
-    /// Load before the window, in milliseconds [default: 300; with --quick 150]
+    /// Load before the window, in milliseconds [default: 300; with --quick 150, with --scaling 200]
     #[arg(long, value_name = "MS")]
     pub warm_up_ms: Option<u64>,
-    /// Length of the measured window, in milliseconds [default: 1000; with --quick 400]
+    /// Length of the measured window, in milliseconds [default: 1000; with --quick 400, with --scaling 800]
     #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..))]
     pub window_ms: Option<u64>,
     /// A shorter run: fewer rounds, shorter windows, pipelines 1 and 16
@@ -203,6 +204,8 @@ pub(crate) struct CommandLine {
     pub(crate) scope_move: ScopeMoveOptions,
     #[command(flatten)]
     pub(crate) large_values: LargeValueOptions,
+    #[command(flatten)]
+    pub(crate) scaling: ScalingOptions,
 }
 
 fn at_least_one(text: &str) -> Result<usize, String> {

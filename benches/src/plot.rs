@@ -3,15 +3,18 @@
 //! Where only one pipeline depth was measured, the x axis is the number of connections, else the size of values. If neither
 //! varies, the panel shows the servers side by side: that is the picture of an accept-shards sweep.
 
+use std::collections::HashSet;
 use std::fs;
 use std::ops::Range;
 use std::path::Path;
 
 use plotters::coord::Shift;
 use plotters::coord::ranged1d::{DefaultFormatting, KeyPointHint, Ranged};
+use plotters::coord::types::RangedCoordf64;
 use plotters::prelude::{
-    BLACK, ChartBuilder, Circle, Color, DrawingArea, IntoDrawingArea, IntoFont, LineSeries,
-    PathElement, RGBColor, SVGBackend, SeriesLabelPosition, Text, WHITE,
+    BLACK, Cartesian2d, ChartBuilder, ChartContext, Circle, Color, DrawingArea, IntoDrawingArea,
+    IntoFont, LineSeries, PathElement, RGBColor, Rectangle, SVGBackend, SeriesLabelPosition, Text,
+    WHITE,
 };
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 
@@ -19,10 +22,24 @@ use crate::error::{Doing, Error};
 use crate::report::Report;
 use crate::workload::Cell;
 
-/// Width and height of one panel, in pixels.
-const PANEL: (u32, u32) = (640, 400);
-/// Panels side by side.
-const PANELS_ACROSS: usize = 2;
+const THROUGHPUT: Format = Format {
+    pixels: (640, 400),
+    across: 2,
+    y_name: "thousand commands per second",
+    decimals: 0,
+    has_bars: false,
+};
+const RATIOS: Format = Format {
+    pixels: (1280, 340),
+    across: 1,
+    y_name: "throughput ratio",
+    decimals: 2,
+    has_bars: true,
+};
+/// Characters of labels that fit along a panel of ratios.
+const LABEL_CHARACTERS: usize = 150;
+/// Width of a category's bars together, as a part of its place.
+const BARS_WIDTH: f64 = 0.6;
 /// Room above the highest point for the legend, as a part of its height.
 const HEADROOM: f64 = 1.35;
 /// Colours that remain apart for the colour-blind (Okabe and Ito's set), used in turn.
@@ -36,7 +53,25 @@ const COLOURS: [RGBColor; 7] = [
     RGBColor(0, 0, 0),
 ];
 
-/// One chart: categories along x, a line per series with (category, kops/s) points.
+/// How the panels of a plot look.
+struct Format {
+    /// Width and height of one panel.
+    pixels: (u32, u32),
+    /// Panels side by side.
+    across: usize,
+    y_name: &'static str,
+    decimals: usize,
+    has_bars: bool,
+}
+
+/// One bar of [`write_ratios`].
+pub(crate) struct Ratio {
+    pub(crate) series: String,
+    pub(crate) category: String,
+    pub(crate) value: f64,
+}
+
+/// One chart: categories along x, a line per series with (category, value) points.
 #[derive(Clone, Debug, PartialEq)]
 struct Panel {
     title: String,
@@ -59,16 +94,55 @@ pub fn write(report: &Report, path: &Path) -> Result<(), Error> {
 /// # Errors
 /// When a panel cannot be drawn.
 pub fn svg(report: &Report) -> Result<String, std::io::Error> {
-    let panels = panels(report);
-    let rows = panels.len().div_ceil(PANELS_ACROSS).max(1);
-    let columns = panels.len().clamp(1, PANELS_ACROSS);
-    let size = (PANEL.0 * columns as u32, PANEL.1 * rows as u32);
+    render(&panels(report), &THROUGHPUT)
+}
+
+/// Writes bar charts as SVG: for each titled group, as many panels as its labels need.
+pub(crate) fn write_ratios(groups: &[(&str, Vec<Ratio>)], path: &Path) -> Result<(), Error> {
+    let mut panels = Vec::new();
+    for (title, ratios) in groups {
+        let categories = distinct(ratios.iter().map(|ratio| &ratio.category));
+        let series = distinct(ratios.iter().map(|ratio| &ratio.series));
+        let longest = categories.iter().map(String::len).fold(1, usize::max);
+        for part in categories.chunks(LABEL_CHARACTERS.div_ceil(longest)) {
+            let point = |ratio: &Ratio| {
+                let at = part.iter().position(|name| *name == ratio.category)?;
+                Some((at, ratio.value))
+            };
+            let line = |name: &String| {
+                let own = ratios.iter().filter(|ratio| ratio.series == *name);
+                (name.clone(), own.filter_map(point).collect())
+            };
+            panels.push(Panel {
+                title: (*title).to_owned(),
+                x_name: "",
+                categories: part.to_vec(),
+                lines: series.iter().map(line).collect(),
+            });
+        }
+    }
+    let text = render(&panels, &RATIOS).doing(|| "draw the plot".to_owned())?;
+    fs::write(path, text).doing(|| format!("write {}", path.display()))
+}
+
+fn distinct<'a>(names: impl Iterator<Item = &'a String>) -> Vec<String> {
+    let mut seen = HashSet::new();
+    names.filter(|name| seen.insert(*name)).cloned().collect()
+}
+
+fn render(panels: &[Panel], format: &Format) -> Result<String, std::io::Error> {
+    let rows = panels.len().div_ceil(format.across).max(1);
+    let columns = panels.len().clamp(1, format.across);
+    let size = (
+        format.pixels.0 * columns as u32,
+        format.pixels.1 * rows as u32,
+    );
     let mut text = String::new();
     {
         let root = SVGBackend::with_string(&mut text, size).into_drawing_area();
         root.fill(&WHITE).map_err(std::io::Error::other)?;
-        for (area, panel) in root.split_evenly((rows, columns)).iter().zip(&panels) {
-            draw(area, panel).map_err(|error| std::io::Error::other(error.to_string()))?;
+        for (area, panel) in root.split_evenly((rows, columns)).iter().zip(panels) {
+            draw(area, panel, format).map_err(|error| std::io::Error::other(error.to_string()))?;
         }
         root.present().map_err(std::io::Error::other)?;
     }
@@ -213,9 +287,11 @@ impl Ranged for Places {
     }
 }
 
-type Drawn = Result<(), Box<dyn std::error::Error>>;
+type Chart<'a, 'b> = ChartContext<'a, SVGBackend<'b>, Cartesian2d<Places, RangedCoordf64>>;
+type Drawn<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
-fn draw(area: &DrawingArea<SVGBackend<'_>, Shift>, panel: &Panel) -> Drawn {
+fn draw(area: &DrawingArea<SVGBackend<'_>, Shift>, panel: &Panel, format: &Format) -> Drawn {
+    let figure = |value: &f64| format!("{value:.*}", format.decimals);
     let points = panel.lines.iter().flat_map(|line| &line.1);
     let top = points.map(|point| point.1).fold(1.0, f64::max) * HEADROOM;
     let x_axis = Places(panel.categories.len());
@@ -230,13 +306,37 @@ fn draw(area: &DrawingArea<SVGBackend<'_>, Shift>, panel: &Panel) -> Drawn {
         .disable_x_mesh()
         .max_light_lines(0)
         .x_desc(panel.x_name)
-        .y_desc("thousand commands per second")
+        .y_desc(format.y_name)
         .x_labels(panel.categories.len())
         .x_label_formatter(&|at| category(panel, *at))
-        .y_label_formatter(&|thousands| format!("{thousands:.0}"))
+        .y_label_formatter(&figure)
         .label_style(("sans-serif", 16))
         .axis_desc_style(("sans-serif", 17))
         .draw()?;
+    let figures = if format.has_bars {
+        draw_bars(&mut chart, panel)?
+    } else {
+        draw_lines(&mut chart, panel)?
+    };
+    let style = ("sans-serif", 14).into_font().color(&BLACK);
+    let style = style.pos(Pos::new(HPos::Center, VPos::Bottom));
+    chart.draw_series(
+        figures
+            .iter()
+            .map(|(x, y)| Text::new(figure(y), (*x, y + top / 50.0), style.clone())),
+    )?;
+    chart
+        .configure_series_labels()
+        .position(SeriesLabelPosition::UpperLeft)
+        .background_style(WHITE.mix(0.8))
+        .border_style(RGBColor(200, 200, 200))
+        .label_font(("sans-serif", 16))
+        .draw()?;
+    Ok(())
+}
+
+/// Returns the points to label with their figure.
+fn draw_lines<'a, 'b: 'a>(chart: &mut Chart<'a, 'b>, panel: &Panel) -> Drawn<Vec<(f64, f64)>> {
     for (number, (name, points)) in panel.lines.iter().enumerate() {
         let colour = COLOURS[number % COLOURS.len()];
         let at = |point: &(usize, f64)| (point.0 as f64, point.1);
@@ -253,20 +353,26 @@ fn draw(area: &DrawingArea<SVGBackend<'_>, Shift>, panel: &Panel) -> Drawn {
                 .map(|p| Circle::new(at(p), 4, colour.filled())),
         )?;
     }
-    let style = ("sans-serif", 14).into_font().color(&BLACK);
-    let style = style.pos(Pos::new(HPos::Center, VPos::Bottom));
-    chart.draw_series(highest(panel).map(|(at, kops)| {
-        let place = (at as f64, kops + top / 50.0);
-        Text::new(format!("{kops:.0}"), place, style.clone())
-    }))?;
-    chart
-        .configure_series_labels()
-        .position(SeriesLabelPosition::UpperLeft)
-        .background_style(WHITE.mix(0.8))
-        .border_style(RGBColor(200, 200, 200))
-        .label_font(("sans-serif", 16))
-        .draw()?;
-    Ok(())
+    Ok(highest(panel).map(|(at, y)| (at as f64, y)).collect())
+}
+
+/// Returns the top of each bar.
+fn draw_bars<'a, 'b: 'a>(chart: &mut Chart<'a, 'b>, panel: &Panel) -> Drawn<Vec<(f64, f64)>> {
+    let width = BARS_WIDTH / panel.lines.len() as f64;
+    let mut tops = Vec::new();
+    for (number, (name, points)) in panel.lines.iter().enumerate() {
+        let fill = COLOURS[number % COLOURS.len()].filled();
+        let left = |at: usize| at as f64 - BARS_WIDTH / 2.0 + number as f64 * width;
+        let bar = |&(at, y): &(usize, f64)| {
+            Rectangle::new([(left(at), y), (left(at) + width, 0.0)], fill)
+        };
+        chart
+            .draw_series(points.iter().map(bar))?
+            .label(name)
+            .legend(move |(x, y)| Rectangle::new([(x, y - 5), (x + 18, y + 5)], fill));
+        tops.extend(points.iter().map(|&(at, y)| (left(at) + width / 2.0, y)));
+    }
+    Ok(tops)
 }
 
 /// The highest point of each category, which alone bears its figure: more would overlap.

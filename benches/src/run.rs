@@ -13,6 +13,7 @@ use crate::measure::{Sample, Setup, measure};
 use crate::options::{CommandLine, Options};
 use crate::plan::{Plan, PlannedCell};
 use crate::report::{CellResult, Report};
+use crate::scaling::{self, ScalingOptions};
 use crate::scope_move::{self, ScopeMoveOptions};
 use crate::{gate, idle, instructions, interrupt, memory, persistence, plot, process, table};
 
@@ -29,6 +30,10 @@ pub(crate) fn dispatch(mut line: CommandLine) -> Result<Vec<String>, Error> {
     }
     if line.large_values.is_on {
         return run_large_values(&line.options, &line.large_values);
+    }
+    if line.scaling.is_on {
+        scaling::apply_defaults(&mut line.options);
+        return run_scaling(&line.options, &line.scaling);
     }
     if line.workloads {
         line.options.select_workloads();
@@ -113,14 +118,14 @@ pub(crate) fn rotation(count: usize, round: usize) -> impl Iterator<Item = usize
     (0..count).map(move |at| (at + round) % count)
 }
 
-struct Progress {
+pub(crate) struct Progress {
     begun: Instant,
     done: usize,
     whole: usize,
 }
 
 impl Progress {
-    fn new(whole: usize) -> Self {
+    pub(crate) fn new(whole: usize) -> Self {
         Self {
             begun: Instant::now(),
             done: 0,
@@ -129,18 +134,25 @@ impl Progress {
     }
 
     fn tell(&mut self, planned: &PlannedCell, at: usize, round: usize, sample: &Sample) {
+        let name = format!(
+            "{} round {} {}",
+            planned.cell,
+            round + 1,
+            planned.targets[at].name
+        );
+        let note = if sample.faults > 0 { ", FAULTS" } else { "" };
+        self.step(&name, sample.ops_per_s, note);
+    }
+
+    pub(crate) fn step(&mut self, name: &str, ops_per_s: f64, note: &str) {
         self.done += 1;
         let each = self.begun.elapsed() / self.done as u32;
         let left = each * (self.whole - self.done) as u32;
         eprintln!(
-            "[{}/{}] {} round {} {}: {:.1} kops/s{}; {} left",
+            "[{}/{}] {name}: {:.1} kops/s{note}; {} left",
             self.done,
             self.whole,
-            planned.cell,
-            round + 1,
-            planned.targets[at].name,
-            sample.ops_per_s / 1000.0,
-            if sample.faults > 0 { ", FAULTS" } else { "" },
+            ops_per_s / 1000.0,
             clock(left)
         );
     }
@@ -256,6 +268,18 @@ fn run_large_values(options: &Options, large: &LargeValueOptions) -> Result<Vec<
     println!("{}", large_values::table(&rows, large));
     write_json(options.json.as_deref(), &rows)?;
     Ok(large_values::findings(&rows, large))
+}
+
+fn run_scaling(options: &Options, selected: &ScalingOptions) -> Result<Vec<String>, Error> {
+    interrupt::install()?;
+    process::end_children_on_panic();
+    let result = scaling::measure(options, selected)?;
+    println!("{}", scaling::table(&result));
+    write_json(options.json.as_deref(), &result)?;
+    if let Some(path) = &options.svg {
+        scaling::write_plot(&result, path)?;
+    }
+    Ok(scaling::findings(&result, &options.floor))
 }
 
 fn write_json(path: Option<&Path>, results: &impl Serialize) -> Result<(), Error> {

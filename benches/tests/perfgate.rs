@@ -305,6 +305,55 @@ fn replication_sweeps_numbers_of_replicas() {
     assert!(table.contains("set c=5 P=4 d=64 everysec r=2"), "{table}");
 }
 
+fn scaling(directory: &Path, server_flags: &str, args: &str) -> Output {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_perfgate"));
+    command.arg("--kevy").arg(stand_in(directory, server_flags));
+    command.args("--scaling --no-pin --threads 2 --rounds 1 --keys 500 -c 4".split(' '));
+    command.args(["--warm-up-ms", "0", "--window-ms", "10"]);
+    command.args(args.split(' ')).current_dir(directory);
+    command.output().expect("perfgate starts")
+}
+
+#[test]
+fn scaling_reports_every_workload_and_gates_the_parallel_ones() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let args = "-P 2,256 --floor 256:1e9 --json r.json --svg r.svg";
+    // Redis acts on SIGTERM at its next tick.
+    let output = scaling(directory.path(), "--hz 500", args);
+    let (table, errors) = (text(&output.stdout), text(&output.stderr));
+    assert_eq!(output.status.code(), Some(1), "{errors}");
+    assert_eq!(errors.matches("is below").count(), 9, "{errors}");
+    assert_eq!(table.matches("(serial)").count(), 2 * 3, "{table}");
+    let read = |name| fs::read_to_string(directory.path().join(name)).expect("a file");
+    assert!(read("r.svg").contains("lua-undeclared P=2"));
+    let result: serde_json::Value = serde_json::from_str(&read("r.json")).expect("JSON");
+    let rows = result["rows"].as_array().expect("rows");
+    assert_eq!(rows.len(), 2 * 12);
+    for row in rows {
+        let rate = |layout: &str| row[layout][0]["ops_per_s"].as_f64().expect("a rate");
+        for (ratio, base) in [
+            ("efficiency", "processes_rounds"),
+            ("gain", "one_shard_rounds"),
+        ] {
+            let expected = rate("shards_rounds") / rate(base);
+            assert!((row[ratio].as_f64().expect("a ratio") - expected).abs() < 1e-9);
+        }
+    }
+}
+
+#[test]
+fn scaling_fails_on_error_replies() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let output = scaling(
+        directory.path(),
+        "--maxmemory 1",
+        "--scaling-workloads zadd",
+    );
+    let errors = text(&output.stderr);
+    assert_eq!(output.status.code(), Some(1), "{errors}");
+    assert!(errors.contains("error replies: errorstat_OOM"), "{errors}");
+}
+
 #[test]
 fn usage_faults_exit_with_two() {
     for bad in [
@@ -313,6 +362,9 @@ fn usage_faults_exit_with_two() {
         &["--no-kevy", "--expiry", "--idle"],
         &["--no-kevy", "--max-overdue-keys", "1"],
         &["--no-kevy", "--scope-move"],
+        &["--no-kevy", "--scaling"],
+        &["--scaling", "--scaling-workloads", "del"],
+        &["--scaling", "--svg", "/nowhere/r.svg"],
         &["--no-kevy", "--max-write-gap-ms", "1"],
         &["--no-kevy", "--baseline", "nobody"],
         &["--no-kevy", "--server-cores", "x"],

@@ -148,7 +148,7 @@ impl Row {
 }
 
 /// As the command line spells it.
-fn word(value: &impl ValueEnum) -> String {
+pub(crate) fn word(value: &impl ValueEnum) -> String {
     let value = value.to_possible_value().expect("none is skipped");
     value.get_name().to_owned()
 }

@@ -48,7 +48,7 @@ pub struct Tally {
     /// From sending a batch to its last reply, once per request, in nanoseconds.
     pub latency_ns: Histogram<u64>,
     /// Replies received since the last [`Self::take_replies`], right or wrong.
-    replies: u64,
+    pub(super) replies: u64,
     /// Replies that were wrong, from the first connection on: never forgotten.
     pub faults: Faults,
 }
@@ -79,6 +79,54 @@ impl Tally {
     }
 }
 
+/// A connection as a generator thread drives it. An error means that it broke or stopped speaking the protocol.
+pub(crate) trait Client: Send + 'static {
+    fn stream(&mut self) -> &mut TcpStream;
+
+    /// Begins a new batch and sends what the socket takes.
+    fn begin(&mut self) -> io::Result<()>;
+
+    /// Sends what is left of the batch, as far as the socket takes it.
+    fn send(&mut self) -> io::Result<()>;
+
+    /// Handles received bytes; a batch that ends begins the next.
+    fn take(&mut self, bytes: &[u8], tally: &mut Tally) -> io::Result<()>;
+
+    /// Reads until the socket is empty.
+    fn receive(&mut self, buffer: &mut [u8], tally: &mut Tally) -> io::Result<()> {
+        loop {
+            let count = match self.stream().read(buffer) {
+                Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
+                Ok(count) => count,
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
+                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+                Err(error) => return Err(error),
+            };
+            self.take(&buffer[..count], tally)?;
+            if count < buffer.len() {
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// Writes from `sent_bytes` on, as far as the socket takes it.
+pub(super) fn write_rest(
+    stream: &mut TcpStream,
+    bytes: &[u8],
+    sent_bytes: &mut usize,
+) -> io::Result<()> {
+    while *sent_bytes < bytes.len() {
+        match stream.write(&bytes[*sent_bytes..]) {
+            Ok(count) => *sent_bytes += count,
+            Err(error) if error.kind() == ErrorKind::WouldBlock => break,
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
 /// One connection and where it stands.
 #[derive(Debug)]
 pub(super) struct Connection {
@@ -104,17 +152,14 @@ impl Connection {
             begun: Instant::now(),
         }
     }
+}
 
-    /// The stream, to register it.
-    pub(super) fn stream(&mut self) -> &mut TcpStream {
+impl Client for Connection {
+    fn stream(&mut self) -> &mut TcpStream {
         &mut self.stream
     }
 
-    /// Begins a new batch and sends what the socket takes.
-    ///
-    /// # Errors
-    /// When the connection breaks.
-    pub(super) fn begin(&mut self) -> io::Result<()> {
+    fn begin(&mut self) -> io::Result<()> {
         self.batch.renew();
         self.sent_bytes = 0;
         self.answered = 0;
@@ -122,40 +167,8 @@ impl Connection {
         self.send()
     }
 
-    /// Sends what is left of the batch, as far as the socket takes it.
-    ///
-    /// # Errors
-    /// When the connection breaks.
-    pub(super) fn send(&mut self) -> io::Result<()> {
-        while self.sent_bytes < self.batch.bytes().len() {
-            match self.stream.write(&self.batch.bytes()[self.sent_bytes..]) {
-                Ok(count) => self.sent_bytes += count,
-                Err(error) if error.kind() == ErrorKind::WouldBlock => break,
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(())
-    }
-
-    /// Reads until the socket is empty; every batch that ends begins the next.
-    ///
-    /// # Errors
-    /// When the connection breaks, ends, or stops speaking the protocol.
-    pub(super) fn receive(&mut self, buffer: &mut [u8], tally: &mut Tally) -> io::Result<()> {
-        loop {
-            let count = match self.stream.read(buffer) {
-                Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
-                Ok(count) => count,
-                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
-                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
-                Err(error) => return Err(error),
-            };
-            self.take(&buffer[..count], tally)?;
-            if count < buffer.len() {
-                return Ok(());
-            }
-        }
+    fn send(&mut self) -> io::Result<()> {
+        write_rest(&mut self.stream, self.batch.bytes(), &mut self.sent_bytes)
     }
 
     fn take(&mut self, bytes: &[u8], tally: &mut Tally) -> io::Result<()> {

@@ -6,6 +6,7 @@
 mod batch;
 mod connection;
 mod lockstep;
+mod prepared;
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};
@@ -18,9 +19,10 @@ use mio::{Events, Interest, Poll, Token};
 
 use self::batch::Batch;
 pub(crate) use self::batch::Kind;
-use self::connection::Connection;
+use self::connection::{Client, Connection};
 pub use self::connection::{Faults, Tally};
 pub(crate) use self::lockstep::Lockstep;
+pub(crate) use self::prepared::{Commands, DEEP_PIPELINE, PreparedBatch, Replay};
 use crate::cores::{self, Cores};
 use crate::error::{Doing, Error};
 use crate::workload::{Cell, Tape};
@@ -62,12 +64,24 @@ impl Load {
         cores: Option<&Cores>,
         seed: u64,
     ) -> Result<Self, Error> {
-        let count = cores.map_or(1, |c| c.list().len()).min(cell.connections);
-        let mut portions: Vec<Vec<Connection>> = (0..count).map(|_| Vec::new()).collect();
+        let mut clients = Vec::new();
         for number in 0..cell.connections {
             let batch = Batch::new(cell, Arc::clone(tape), seed.wrapping_add(number as u64));
             let stream = connect(addr).doing(|| format!("connection {number} to {addr}"))?;
-            portions[number % count].push(Connection::new(stream, batch, cell.value_bytes));
+            clients.push(Connection::new(stream, batch, cell.value_bytes));
+        }
+        Self::with_clients(clients, cores)
+    }
+
+    /// Deals the clients out to one thread per core, and begins to send.
+    pub(crate) fn with_clients<C: Client>(
+        clients: Vec<C>,
+        cores: Option<&Cores>,
+    ) -> Result<Self, Error> {
+        let count = cores.map_or(1, |c| c.list().len()).min(clients.len());
+        let mut portions: Vec<Vec<C>> = (0..count).map(|_| Vec::new()).collect();
+        for (number, client) in clients.into_iter().enumerate() {
+            portions[number % count].push(client);
         }
         let shared = Arc::new(Shared::default());
         let mut load = Self {
@@ -138,7 +152,7 @@ fn connect(addr: SocketAddr) -> io::Result<mio::net::TcpStream> {
 
 fn spawn(
     core: Option<usize>,
-    share: Vec<Connection>,
+    share: Vec<impl Client>,
     shared: Arc<Shared>,
 ) -> Result<JoinHandle<Result<Tally, Error>>, Error> {
     std::thread::Builder::new()
@@ -152,7 +166,7 @@ fn spawn(
         .doing(|| "start a generator thread".to_owned())
 }
 
-fn drive(mut share: Vec<Connection>, shared: &Shared) -> io::Result<Tally> {
+fn drive(mut share: Vec<impl Client>, shared: &Shared) -> io::Result<Tally> {
     let mut poll = Poll::new()?;
     for (number, connection) in share.iter_mut().enumerate() {
         let interest = Interest::READABLE | Interest::WRITABLE;
@@ -181,6 +195,10 @@ fn drive(mut share: Vec<Connection>, shared: &Shared) -> io::Result<Tally> {
             }
             if event.is_readable() {
                 connection.receive(&mut buffer, &mut tally)?;
+            }
+            // A short read hides an end of stream that came with the data, and no further event would follow.
+            if event.is_read_closed() {
+                return Err(io::ErrorKind::UnexpectedEof.into());
             }
         }
         shared
