@@ -317,7 +317,8 @@ impl Drop for Client {
     }
 }
 
-fn is_message(frame: &Reply) -> bool {
+/// Whether `frame` is a published message rather than a reply.
+pub fn is_message(frame: &Reply) -> bool {
     let (Reply::Array(parts) | Reply::Push(parts)) = frame else {
         return false;
     };

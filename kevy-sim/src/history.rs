@@ -142,7 +142,7 @@ impl History {
     }
 
     /// Records a published message that `client` received.
-    pub(crate) fn deliver(&self, client: u32, session: u32, message: Reply, at: Duration) -> usize {
+    pub fn deliver(&self, client: u32, session: u32, message: Reply, at: Duration) -> usize {
         let operation = self.invoke(client, session, vec![MESSAGE.into()], at);
         self.complete(operation, message, at);
         self.inner.borrow_mut().messages += 1;

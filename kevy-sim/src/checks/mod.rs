@@ -11,7 +11,7 @@ pub mod register;
 pub(crate) mod renames;
 pub mod replica;
 pub mod scan;
-pub(crate) mod serializable;
+pub mod serializable;
 pub mod transfers;
 
 use std::fmt;

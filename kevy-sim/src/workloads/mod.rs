@@ -5,7 +5,7 @@ mod expiry;
 mod mixed;
 mod queues;
 mod scan;
-mod serializable;
+pub mod serializable;
 mod strings;
 
 use crate::checks::{

@@ -18,8 +18,11 @@ use search::{Search, Verdict};
 /// How many states the search visits in one round before it gives up.
 const STATES_MAX: usize = 1_000_000;
 
-/// Finds the first round that has no serial order, or that cannot be decided.
-pub(crate) fn check(operations: &[Operation]) -> Result<(), Violation> {
+/// Searches for a serial order of each round.
+///
+/// # Errors
+/// The first round that has none, or that cannot be decided.
+pub fn check(operations: &[Operation]) -> Result<(), Violation> {
     check_within(operations, STATES_MAX)
 }
 
@@ -41,7 +44,7 @@ fn check_within(operations: &[Operation], states_max: usize) -> Result<(), Viola
 }
 
 /// `blocked_clients` in a reply to `INFO`.
-pub(crate) fn blocked_clients(info: &Reply) -> Option<usize> {
+pub fn blocked_clients(info: &Reply) -> Option<usize> {
     let mut lines = std::str::from_utf8(info.as_bytes()?).ok()?.lines();
     lines.find_map(|line| line.strip_prefix("blocked_clients:")?.parse().ok())
 }

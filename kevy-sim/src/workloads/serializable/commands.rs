@@ -1,7 +1,8 @@
 //! The requests of one round, drawn from templates.
 //!
 //! `$s`, `$l` and `$z` stand for the key of a string, a list and a set, `$c` for a channel, `$i` for the index of a key, and `$v`
-//! for a value that is unique in the round. No reply may depend on the time, on chance or on an unspecified order.
+//! for a value that is unique in the round. `$p` is a key that is never written.
+//! No reply may depend on the time, on chance or on an unspecified order.
 
 use crate::reply::{Request, request};
 use crate::swarm::pick;
@@ -123,6 +124,40 @@ const THEMES: &[&[&Family]] = &[
     &[&STRINGS, &LISTS, &SETS, &CHANNELS],
 ];
 
+/// The themes whose commands conflict with simple requests.
+const PIPELINE_THEMES: &[&[&Family]] = &[&[&STRINGS], &[&LISTS, &REGISTERS], &[&STRINGS, &LISTS]];
+
+/// Every so many requests of a simple pipeline, one increments a counter that nothing else writes. Its values order the
+/// pipelines, so the search grows with the sum of their lengths rather than the product.
+const ACTIONS_PER_TICKET: u64 = 5;
+
+/// Simple requests are those that each shard can run its part of alone.
+const SIMPLE_ON_STRINGS: &[&str] = &[
+    "INCR $s",
+    "INCR $s",
+    "SET $s $v GET",
+    "SET $s $v GET",
+    "SET $s $v",
+    "GET $s",
+    "MGET $s $p $s",
+    "MGET s0 s1 s2 s3",
+    "MSET $s $v $s $v",
+    "DEL $s $s",
+    "EXISTS $s $p $s",
+];
+const SIMPLE_ON_LISTS: &[&str] = &["RPUSH $l $v", "LPOP $l", "LRANGE $l 0 -1"];
+/// They use only their declared keys, which are on one shard.
+const SIMPLE_SCRIPTS: &[(&str, &str)] = &[
+    (
+        "local key = KEYS[1] return {redis.call('GET', key), redis.call('SET', key, ARGV[1])}",
+        "1 $s $v",
+    ),
+    (
+        "return redis.call('INCRBY', KEYS[2], redis.call('INCR', KEYS[1]))",
+        "2 s0 {s0}sum",
+    ),
+];
+
 const BLOCKING_POPS: &[&str] = &[
     "BLPOP $l",
     "BLPOP $l $l",
@@ -137,7 +172,8 @@ const UNSUBSCRIBES: &[&str] = &["UNSUBSCRIBE c0", "UNSUBSCRIBE c3", "PUNSUBSCRIB
 
 /// What a connection sends.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Role {
+pub enum Role {
+    /// Anything but subscriptions.
     Commands,
     /// Only what RESP2 allows a subscriber.
     Subscriber,
@@ -145,7 +181,8 @@ pub(super) enum Role {
     Mixed,
 }
 
-pub(super) struct Generator {
+/// Draws the requests of one round.
+pub struct Generator {
     rng: Rng,
     theme: &'static [&'static Family],
     /// The indices of the keys in use.
@@ -156,7 +193,8 @@ pub(super) struct Generator {
 }
 
 impl Generator {
-    pub(super) fn new(seed: u64, keys: u32) -> Self {
+    /// For a round on so many keys of each type, from 2 to 4.
+    pub fn new(seed: u64, keys: u32) -> Self {
         let mut rng = Rng::from_seed(seed);
         let first = rng.below(4);
         let indices = [0, 2, 1, 3].into_iter().map(|index| index ^ first);
@@ -170,11 +208,20 @@ impl Generator {
         }
     }
 
-    pub(super) fn has_lists(&self) -> bool {
+    /// For a round in which some connections send a [`simple_pipeline`](Self::simple_pipeline).
+    pub fn for_pipelines(seed: u64, keys: u32) -> Self {
+        let mut generator = Self::new(seed, keys);
+        generator.theme = pick(&mut generator.rng, PIPELINE_THEMES);
+        generator
+    }
+
+    /// Whether the round pushes and pops.
+    pub fn has_lists(&self) -> bool {
         self.theme.contains(&&LISTS)
     }
 
-    pub(super) fn role(&mut self) -> Role {
+    /// The role of the next connection.
+    pub fn role(&mut self) -> Role {
         match self.rng.below(4) {
             0 if self.theme.contains(&&CHANNELS) => Role::Subscriber,
             1 if self.theme.contains(&&CHANNELS) => Role::Mixed,
@@ -182,7 +229,8 @@ impl Generator {
         }
     }
 
-    pub(super) fn initial_writes(&mut self, may_push: bool) -> Vec<Request> {
+    /// What creates keys before the race.
+    pub fn initial_writes(&mut self, may_push: bool) -> Vec<Request> {
         let mut writes = vec![self.fill("MSET $s $v $s $v")];
         if self.theme.contains(&&SETS) {
             writes.extend([self.fill("SADD $z 0 2 $i"), self.fill("SADD $z 1 $i")]);
@@ -193,7 +241,8 @@ impl Generator {
         writes
     }
 
-    pub(super) fn final_reads(&self) -> Vec<Request> {
+    /// What shows the keys after the race.
+    pub fn final_reads(&self) -> Vec<Request> {
         let mut reads = vec!["MGET s0 s1 s2 s3".to_owned(), "DBSIZE".to_owned()];
         if self.has_lists() || self.theme.contains(&&SETS) {
             reads.extend(self.indices.iter().map(|i| format!("LRANGE l{i} 0 -1")));
@@ -205,7 +254,7 @@ impl Generator {
     }
 
     /// A pop without a timeout, and a push that ends it if it is among the first `waiters` that blocked.
-    pub(super) fn endless_pop(&mut self, waiters: u32) -> (Request, Request) {
+    pub fn endless_pop(&mut self, waiters: u32) -> (Request, Request) {
         let pop = self.blocking_pop("0");
         let values = " $v".repeat(waiters as usize);
         let push = self.fill(&format!("RPUSH {}{values}", pop[1].escape_ascii()));
@@ -213,7 +262,7 @@ impl Generator {
     }
 
     /// All that one connection sends.
-    pub(super) fn session(&mut self, role: Role, actions: u32, may_block: bool) -> Vec<Request> {
+    pub fn session(&mut self, role: Role, actions: u32, may_block: bool) -> Vec<Request> {
         let mut requests = Vec::new();
         let mut is_subscribed = [false; SUBSCRIBES.len()];
         for action in 0..actions {
@@ -239,6 +288,43 @@ impl Generator {
             requests.push(self.fill(UNSUBSCRIBES[which]));
         }
         requests
+    }
+
+    /// So many simple requests, of which a transaction without `WATCH` is one.
+    pub fn simple_pipeline(&mut self, actions: u64) -> Vec<Request> {
+        let mut requests = Vec::new();
+        for action in 1..=actions {
+            if action.is_multiple_of(ACTIONS_PER_TICKET) {
+                requests.push(request(["INCR", "ticket"]));
+            } else if self.has_transactions && self.rng.below(8) == 0 {
+                requests.push(request(["MULTI"]));
+                for _ in 0..=self.rng.below(3) {
+                    requests.push(self.simple_request());
+                }
+                requests.push(request(["EXEC"]));
+            } else {
+                requests.push(self.simple_request());
+            }
+        }
+        requests
+    }
+
+    /// A simple request that adds so many keys to a pipeline, and no choice to the search.
+    pub fn padding(&mut self, keys: usize) -> Request {
+        self.fill(&format!("EXISTS $s{}", " $p".repeat(keys)))
+    }
+
+    fn simple_request(&mut self) -> Request {
+        let templates = match self.rng.below(6) {
+            0 if self.has_scripts => {
+                let (source, arguments) = pick(&mut self.rng, SIMPLE_SCRIPTS);
+                return [request(["EVAL", source]), self.fill(arguments)].concat();
+            }
+            1 | 2 if self.has_lists() => SIMPLE_ON_LISTS,
+            _ => SIMPLE_ON_STRINGS,
+        };
+        let template = pick(&mut self.rng, templates);
+        self.fill(template)
     }
 
     fn transaction(&mut self, requests: &mut Vec<Request>) {
@@ -315,6 +401,7 @@ impl Generator {
                     self.last_value += 101;
                     self.last_value.to_string()
                 }
+                "p" => format!("p{}", self.rng.below(1000)),
                 "c" => pick(&mut self.rng, &["c0", "c3"]).to_owned(),
                 "i" => pick(&mut self.rng, &self.indices).to_string(),
                 prefix => format!("{prefix}{}", pick(&mut self.rng, &self.indices)),

@@ -4,12 +4,13 @@
 
 mod commands;
 
+pub use commands::{Generator, Role};
+
 use crate::checks::serializable::blocked_clients;
 use crate::client::{ANSWER_WITHIN, Client, Failure, Player};
 use crate::reply::{Request, request};
 use crate::swarm::pick;
 use crate::world::{TaskSet, simulated_time, sleep};
-use commands::{Generator, Role};
 use kevy_proto::rng::Rng;
 use std::time::Duration;
 
@@ -17,6 +18,10 @@ use std::time::Duration;
 const ACTIONS_PER_ROUND: u32 = 18;
 /// How many clients block in a known order before a round of lists.
 const WAITERS: u32 = 2;
+/// How many rounds with simple pipelines every second seed adds.
+const PIPELINE_ROUNDS: u32 = 8;
+/// How many clients send one in such a round, at most.
+const PIPELINES_MAX: u64 = 3;
 
 type Tasks = TaskSet<Result<(), Failure>>;
 
@@ -35,18 +40,38 @@ pub(super) async fn play(mut player: Player) -> Result<(), Failure> {
     }
     let mut coordinator = connect(&mut player, 0).await?;
     for left in (0..player.context.options.batches).rev() {
-        round(&mut player, &mut coordinator, left == 0).await?;
+        if left == 0 && player.context.options.seed.is_multiple_of(2) {
+            pipeline_rounds(&mut player, &mut coordinator).await?;
+        }
+        round(&mut player, &mut coordinator, 0, left == 0).await?;
     }
     Ok(())
 }
 
+/// They have their own random numbers, so that the requests of the other rounds do not depend on them.
+async fn pipeline_rounds(player: &mut Player, coordinator: &mut Client) -> Result<(), Failure> {
+    let own = Rng::from_seed(player.context.options.seed ^ 0x919e);
+    let saved = std::mem::replace(&mut player.rng, own);
+    for _ in 0..PIPELINE_ROUNDS {
+        let pipelines = 1 + player.rng.below(PIPELINES_MAX) as u32;
+        round(player, coordinator, pipelines, false).await?;
+    }
+    player.rng = saved;
+    Ok(())
+}
+
+/// The first `pipelines` clients send simple requests only.
 async fn round(
     player: &mut Player,
     coordinator: &mut Client,
+    pipelines: u32,
     is_last: bool,
 ) -> Result<(), Failure> {
     let options = player.context.options.clone();
-    let mut generator = Generator::new(player.rng.next_u64(), options.keys);
+    let mut generator = match pipelines {
+        0 => Generator::new(player.rng.next_u64(), options.keys),
+        _ => Generator::for_pipelines(player.rng.next_u64(), options.keys),
+    };
     coordinator.call(request(["FLUSHALL"])).await?;
     let (mut waiters, mut releases) = (Tasks::default(), Vec::new());
     if generator.has_lists() && player.rng.below(3) == 0 {
@@ -61,7 +86,7 @@ async fn round(
     exchange(coordinator, generator.initial_writes(releases.is_empty())).await?;
     // What a vanished client sent may run at any later time, so no round may follow.
     let may_vanish = is_last && options.faults.vanish_permille > 0;
-    race(player, &mut generator, may_vanish).await?;
+    race(player, &mut generator, pipelines, may_vanish).await?;
     exchange(coordinator, releases).await?;
     join(waiters).await?;
     exchange(coordinator, generator.final_reads()).await
@@ -71,6 +96,7 @@ async fn round(
 async fn race(
     player: &mut Player,
     generator: &mut Generator,
+    pipelines: u32,
     may_vanish: bool,
 ) -> Result<(), Failure> {
     let options = player.context.options.clone();
@@ -88,9 +114,14 @@ async fn race(
         };
         // Redis drops a blocked client at the end of its input.
         let may_block = ending != Ending::HalfClose;
-        let requests = generator.session(role, ACTIONS_PER_ROUND / options.clients, may_block);
+        let requests = if number <= pipelines {
+            generator.simple_pipeline(2 + player.rng.below(11))
+        } else {
+            generator.session(role, ACTIONS_PER_ROUND / options.clients, may_block)
+        };
         let mut rng = Rng::from_seed(player.rng.next_u64());
         let depth = match role {
+            Role::Commands if number <= pipelines => usize::MAX,
             Role::Commands => pick(&mut rng, &[options.pipeline as usize, 4, usize::MAX]),
             // A subscription that ends within its own pipeline sees few messages.
             Role::Subscriber | Role::Mixed => pick(&mut rng, &[1, 2, 4]),
