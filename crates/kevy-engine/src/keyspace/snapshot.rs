@@ -10,9 +10,9 @@
 use super::transfer::PIECE_FACTOR;
 use super::{Cursor, Entry, Keyspace, Transfer, TransferProgress};
 use crate::Effects;
-use crate::segmented::{POSITIONS, Place, position};
+use crate::segmented::{POSITIONS, Place, SegmentedTable, position};
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 /// A step that is asked for so many entries writes one piece of large values.
@@ -24,7 +24,7 @@ pub(super) struct Snapshot {
     /// The position that the walk comes to next: every entry before it was begun or came later.
     next: u64,
     /// Keys from `next` on that the walk is to leave out: begun already, or younger than the snapshot.
-    left_out: BTreeSet<Box<[u8]>>,
+    left_out: SegmentedTable<Box<[u8]>>,
     /// Large values that are not written to their end, by the key that holds them now. The walk waits for them.
     unfinished: BTreeMap<Box<[u8]>, Rest>,
     /// The same for those that were removed.
@@ -63,7 +63,8 @@ impl Keyspace {
         effects.set_database(self.database);
         self.snapshot = Some(Box::new(Snapshot {
             next: 0,
-            left_out: BTreeSet::new(),
+            // Another seed than the keys': under theirs, these would crowd at the end of the table.
+            left_out: SegmentedTable::new(self.table.hash(b"left out")),
             unfinished: BTreeMap::new(),
             removed: Vec::new(),
             effects,
@@ -134,7 +135,9 @@ impl Keyspace {
         };
         let mut large = Vec::new();
         for entry in step.entries {
-            if !snapshot.left_out.remove(entry.key()) && !snapshot.write_small(entry) {
+            if snapshot.left_out.remove_by_key(entry.key()).is_none()
+                && !snapshot.write_small(entry)
+            {
                 large.push(entry.key().to_vec());
             }
         }
@@ -190,11 +193,8 @@ impl Keyspace {
         if !self.dumps.is_empty() {
             self.leave_out_of_dumps(hash, key);
         }
-        if let Some(snapshot) = &mut self.snapshot
-            && position(hash) >= snapshot.next
-            && !snapshot.left_out.contains(key)
-        {
-            snapshot.left_out.insert(key.into());
+        if let Some(snapshot) = &mut self.snapshot {
+            snapshot.leave_out(hash, key);
         }
     }
 
@@ -235,19 +235,28 @@ impl Snapshot {
     /// Writes an entry, or begins to, unless that was done or it is younger than the snapshot.
     #[cold]
     fn write_ahead(&mut self, hash: u64, entry: &mut Entry) {
-        if position(hash) >= self.next && !self.left_out.contains(entry.key()) {
-            self.left_out.insert(entry.key().into());
-            if !self.write_small(entry) {
-                self.begin_large(entry);
-            }
+        if self.leave_out(hash, entry.key()) && !self.write_small(entry) {
+            self.begin_large(entry);
         }
+    }
+
+    /// Lets the walk skip a key. False if it does so already, or has passed it.
+    #[cold]
+    fn leave_out(&mut self, hash: u64, key: &[u8]) -> bool {
+        if position(hash) >= self.next
+            && let (hash, None) = self.left_out.place_of(key)
+        {
+            self.left_out.insert(hash, key.into());
+            return true;
+        }
+        false
     }
 
     /// As [`Snapshot::write_ahead`], for an entry that has left the table. The walk will not meet its key, unless that is added again.
     #[cold]
     pub(super) fn write_removed(&mut self, hash: u64, entry: &mut Entry) {
         if position(hash) >= self.next
-            && !self.left_out.remove(entry.key())
+            && self.left_out.remove_by_key(entry.key()).is_none()
             && !self.write_small(entry)
         {
             self.begin_large(entry);
