@@ -55,11 +55,11 @@ fn may_have_tag(key: &[u8]) -> bool {
         let zero_at_brace = word ^ (ONES * u64::from(b'{'));
         zero_at_brace.wrapping_sub(ONES) & !zero_at_brace & (ONES << 7) != 0
     };
-    if let (Some(first), Some(last)) = (key.first_chunk(), key.last_chunk()) {
+    if let (Some(first), Some(last)) = (key.first_chunk::<8>(), key.last_chunk()) {
         key.len() > 16
             || has_brace(u64::from_le_bytes(*first))
             || has_brace(u64::from_le_bytes(*last))
-    } else if let (Some(first), Some(last)) = (key.first_chunk(), key.last_chunk()) {
+    } else if let (Some(first), Some(last)) = (key.first_chunk::<4>(), key.last_chunk()) {
         has_brace(
             u64::from(u32::from_le_bytes(*first)) << 32 | u64::from(u32::from_le_bytes(*last)),
         )

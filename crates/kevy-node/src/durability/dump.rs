@@ -52,7 +52,7 @@ pub(crate) struct Dump {
 }
 
 impl Dump {
-    /// Latches all stores, which needs the permit, and begins.
+    /// Begins, while all stores are latched.
     pub(crate) fn begin(
         env: &Env,
         stores: &mut Stores,

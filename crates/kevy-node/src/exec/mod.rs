@@ -53,7 +53,7 @@ pub(crate) struct Exec {
     attachments: Vec<Attachment>,
     /// For replies of the node's own commands; kept for its memory.
     reply: BytesMut,
-    plan: run::keys::Plan,
+    plan: route::plan::Plan,
     /// On whose behalf the command at work runs.
     asker: Asker,
     parking: admit::parking::Parking,

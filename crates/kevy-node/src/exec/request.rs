@@ -23,6 +23,8 @@ use std::time::Duration;
 /// For how long one pipeline runs before its replies so far are sent, and other sessions have their turn. A client can then
 /// work on the first replies while the server makes the next.
 const TIME_SLICE: Duration = Duration::from_micros(500);
+/// How much longer it runs with the permit. No shard works while that passes to one that sleeps.
+const PERMIT_EXTENSION: Duration = Duration::from_micros(1500);
 /// The same by the size of the replies, so that output limits are looked at in time.
 const SLICE_BYTES: usize = 1024 * 1024;
 /// The largest buffer that is kept for the next reply.
@@ -146,7 +148,7 @@ impl Shard {
                     position = end;
                 }
                 Next::Batch(id) => {
-                    position += self.queue_for_owner((session, &decoder), &mut window, input, id)
+                    position += self.queue_for_owner((session, &decoder), &mut window, input, id);
                 }
                 // It is decoded again once it may run.
                 Next::Wait => break,
@@ -164,7 +166,12 @@ impl Shard {
 
     #[inline]
     pub(super) fn is_over(&self, slice: Slice, session: &Session) -> bool {
-        self.metrics.last_reading() > slice.end || session.replies.len_bytes() > slice.output_end
+        let now = self.metrics.last_reading();
+        (now > slice.end
+            && (self.shards() == 1
+                || !self.stores.has_permit()
+                || now > slice.end + PERMIT_EXTENSION))
+            || session.replies.len_bytes() > slice.output_end
     }
 
     /// Decodes the next requests. If they go into a batch, returns where they end.

@@ -167,9 +167,14 @@ impl Stats {
     /// Counts a call of the command with this number.
     #[inline]
     pub fn count_call(&mut self, index: usize) {
-        self.commands_processed += 1;
+        self.count_calls(index, 1);
+    }
+
+    #[inline]
+    pub(crate) fn count_calls(&mut self, index: usize, calls: u64) {
+        self.commands_processed += calls;
         if let Some(command) = self.command(index) {
-            command.calls += 1;
+            command.calls += calls;
         }
     }
 

@@ -75,6 +75,19 @@ impl Scripts {
             .unwrap_or(Analysis::UNKNOWN)
     }
 
+    /// Keeps the script of an `EVAL` that is about to run. Its errors are left to the run.
+    pub(crate) fn learn_ahead(&mut self, command: &Command, args: Args<'_>) {
+        let source = args.at(1);
+        if matches!(command.name, "eval" | "eval_ro")
+            && source.len() <= RECENT_SCRIPT_BYTES
+            && let digest = self.recent.digest(source)
+            && self.look_up(&digest).is_none()
+            && check_keys(args, ErrorReply::NotInteger).is_ok()
+        {
+            _ = self.learn_script(source);
+        }
+    }
+
     fn look_up(&mut self, digest: &Digest) -> Option<Analysis> {
         if self.known_version == self.version()
             && let Some(analysis) = self.known.get(digest)

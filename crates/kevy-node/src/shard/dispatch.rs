@@ -68,12 +68,18 @@ impl Shard {
         }
     }
 
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the retired messages")]
-    pub(super) fn dispatch_message(&mut self, from: ShardId, message: Message) {
-        // It may change what the requests in the open batch were admitted under.
-        if !matches!(message, Message::Dispatched(_) | Message::Wake) {
+    /// A message may change what the requests in the open batch were admitted under. A mark also tells that all earlier ones have run.
+    fn flush_batches_for(&mut self, message: &Message) {
+        if matches!(message, Message::Scope(of) if matches!(**of, ScopeMessage::Mark(_))) {
+            self.finish_batches();
+        } else if !matches!(message, Message::Dispatched(_) | Message::Wake) {
             self.submit_batch();
         }
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the retired messages")]
+    pub(super) fn dispatch_message(&mut self, from: ShardId, message: Message) {
+        self.flush_batches_for(&message);
         match message {
             Message::Join(shared) => self.join(shared),
 
@@ -119,12 +125,7 @@ impl Shard {
             Message::MonitorLeft => self.clients.discount_monitor(from),
             Message::ToNode(message) => self.take_node_message(from, &message),
             Message::FromNode(message) => self.take_shard_message(*message),
-            Message::Scope(message) => {
-                if matches!(*message, ScopeMessage::Mark(_)) {
-                    self.finish_batches();
-                }
-                self.take_scope_message(*message);
-            }
+            Message::Scope(message) => self.take_scope_message(*message),
             Message::StopAsking(id) => {
                 self.with_replication(|replication, cx| {
                     replication.stop_waiting_for_replicas(cx.log, (from, id));

@@ -1,4 +1,4 @@
-//! The slots of keys whose waiters only the holder of the permit may serve. Batches do not write to them.
+//! The slots of keys whose waiters only a unit with all stores may serve. Batches do not write to them.
 
 use kevy_proto::slot::slot_of;
 use std::sync::atomic::Ordering::Relaxed;

@@ -26,7 +26,7 @@ pub(crate) struct BlockedRequest {
     pub(crate) awaited: Awaited,
     /// The stores of all its keys.
     pub(crate) stores: Vec<ShardId>,
-    /// Only the holder of the permit serves it: it has several stores, or its client receives messages too.
+    /// Only a unit that holds all stores serves it, for example because it has several.
     pub(crate) is_ordered: bool,
     /// Cleared by whoever serves or cancels it, so that exactly one of the two happens.
     pub(crate) is_waiting: Mutex<bool>,

@@ -318,7 +318,7 @@ impl Shard {
         saves.then(|| self.durability.refusal_of_failed_save(&self.env))?
     }
 
-    /// Whether the stores together are a state that clients could read. The permit is held.
+    /// Whether the stores together are a state that clients could read. All stores are latched.
     pub(crate) fn is_whole(&self) -> bool {
         !self.is_closed() && self.read_refusal().is_none()
     }

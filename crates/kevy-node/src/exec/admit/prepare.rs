@@ -4,7 +4,7 @@ use crate::clients::{Session, notifies};
 use crate::exec::commands::NodeCommand;
 use crate::exec::parse::command_table::{Class, Found, Handler};
 use crate::exec::route::forward::may_write;
-use crate::exec::run::keys::Reach;
+use crate::exec::route::plan::Reach;
 use crate::exec::run::latching::Unavailable;
 use crate::scripting::Confinement;
 use crate::shard::Shard;
@@ -124,6 +124,13 @@ impl Shard {
         {
             return Ok(Next::Unit);
         }
+        // Otherwise the first call of each script would hold all stores.
+        if command.flags.contains(Flags::RUNS_SCRIPT)
+            && !self.stores.is_exclusive()
+            && self.may_batch(session)
+        {
+            self.scripts.learn_ahead(command, args);
+        }
         if !self.want_planned(reach, command, args) {
             return self.acquire_all().map(|()| Next::Unit);
         }
@@ -136,7 +143,7 @@ impl Shard {
                 self.stores.release();
                 return Ok(Next::Batch(id));
             }
-        } else if may_wait && session.is_listening() {
+        } else if may_wait && self.waits_in_order(session, command) {
             // An ordered waiter is registered under the permit.
             self.acquire_in_order()?;
         } else {
@@ -152,7 +159,7 @@ impl Shard {
     fn may_be_slow(&mut self, id: ShardId, found: Found, args: Args<'_>) -> bool {
         let command = found.on_keys();
         if command.flags.contains(Flags::RUNS_SCRIPT) {
-            return id != self.env.id() && self.scripts.analysis(command, args).may_loop;
+            return self.spares_clients(id) && self.scripts.analysis(command, args).may_loop;
         }
         (0..self.exec.plan.keys().len())
             .any(|at| self.may_be_slow_on(id, found, args.at(self.exec.plan.keys()[at].0)))

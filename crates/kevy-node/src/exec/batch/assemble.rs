@@ -1,17 +1,20 @@
 //! Puts the replies of a batch's parts back in the order of each session's requests.
 
-use super::part::{Part, Replies};
-use super::{Batch, Pipeline};
+use super::part::{Part, Replies, fetch};
+use super::{Batch, Pipeline, Reply, Request};
 use crate::clients::{Session, State};
-use crate::exec::parse::command_table::{Class, CommandTable};
 use crate::exec::reply::join::number;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_proto::command::Join;
+use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Attachment, Encoder, RespVersion};
 use smallvec::{SmallVec, smallvec};
 use std::collections::BTreeMap;
 use std::time::Duration;
+
+/// More would push the first out of the cache before they are copied.
+const FETCHED_BYTES: usize = 128 * 1024;
 
 impl Shard {
     /// Answers the sessions that have waited for this part alone.
@@ -19,6 +22,10 @@ impl Shard {
         let (place, store) = (part.stamp.batch, part.store);
         let batch = self.exec.batches.submitted[place].take();
         let mut batch = batch.expect("a batch waits for all of its parts");
+        if store != self.env.id() {
+            fetch(&part.replies.ends);
+            fetch(&part.replies.bytes[..part.replies.bytes.len().min(FETCHED_BYTES)]);
+        }
         batch.parts[store.index()] = Some(part);
         batch.missing -= 1;
         for at in 0..batch.part(store).callers.len() {
@@ -59,7 +66,7 @@ impl Shard {
             session
                 .replies
                 .complete_with(pipeline.reply_number, |out, attached| {
-                    batch.write_replies(pipeline, &self.commands, out, attached);
+                    batch.write_replies(pipeline, out, attached);
                 });
         }
         for replies in batch.replies(pipeline) {
@@ -85,22 +92,25 @@ impl Shard {
 
     fn count_calls(&mut self, batch: &Batch, pipeline: &Pipeline) {
         let has_refused = batch.replies(pipeline).any(|of| !of.refused.is_empty());
-        let is_refused = |at: usize| {
-            batch
-                .replies(pipeline)
-                .any(|of| of.refused.binary_search(&(at as u32)).is_ok())
-        };
-        for at in pipeline
-            .requests
-            .clone()
-            .filter(|at| !(has_refused && is_refused(*at)))
+        for alike in batch.requests[pipeline.requests.clone()]
+            .chunk_by(|one, other| one.index == other.index)
         {
-            let index = usize::from(batch.requests[at].index);
-            self.metrics.stats().count_call(index);
+            let is_refused = |request: &&Request| {
+                batch
+                    .replies(pipeline)
+                    .any(|of| of.refused.binary_search(&request.start).is_ok())
+            };
+            let refused = if has_refused {
+                alike.iter().filter(is_refused).count()
+            } else {
+                0
+            };
+            let (index, calls) = (alike[0].index.into(), (alike.len() - refused) as u64);
+            self.metrics.stats().count_calls(index, calls);
             // No part runs these.
-            if matches!(self.commands.class(index), Class::Multi | Class::Exec) {
+            if matches!(alike[0].reply, Reply::Multi(_) | Reply::Exec) {
                 self.metrics
-                    .count_duration(&self.env, index, Duration::ZERO, 1);
+                    .count_duration(&self.env, index, Duration::ZERO, calls);
             }
         }
         self.metrics.stats().transactions += pipeline.wide_units;
@@ -109,11 +119,11 @@ impl Shard {
     #[cold]
     fn log_slow_requests(&self, session: &Session, batch: &Batch, pipeline: &Pipeline) {
         let mut slow = BTreeMap::<_, Duration>::new();
-        for (request, took) in batch.replies(pipeline).flat_map(|of| &of.slow) {
-            *slow.entry(*request as usize).or_default() += *took;
+        for (start, took) in batch.replies(pipeline).flat_map(|of| &of.slow) {
+            *slow.entry(*start as usize).or_default() += *took;
         }
-        for (request, took) in slow.range(pipeline.requests.clone()) {
-            let (start, mut spans) = (batch.requests[*request].start as usize, Vec::new());
+        for (&start, took) in slow.range(pipeline.input.clone()) {
+            let mut spans = Vec::new();
             session
                 .decoder
                 .decode_whole(&batch.input, start, usize::MAX, &mut spans);
@@ -136,54 +146,100 @@ impl Batch {
     fn write_replies(
         &self,
         pipeline: &Pipeline,
-        commands: &CommandTable,
         out: &mut BytesMut,
         attached: &mut Vec<Attachment>,
     ) {
         /// What is encoded here is the same in all versions.
         const VERSION: RespVersion = RespVersion::V2;
-        let mut cursors: SmallVec<[usize; 16]> = smallvec![0; self.parts.len()];
+        let mut cursors: SmallVec<[_; 8]> = smallvec![Cursor::default(); self.parts.len()];
         for (store, first) in &pipeline.cursors {
-            cursors[store.index()] = *first;
+            cursors[store.index()] = Cursor::new(&self.part(*store).replies, *first);
         }
         if self.pipelines.len() == 1 {
             out.reserve(self.replies(pipeline).map(|of| of.bytes.len()).sum());
         }
-        let mut sources = self.sources[pipeline.first_source..].iter().map(|store| {
-            let cursor = &mut cursors[store.index()];
-            *cursor += 1;
-            (&self.part(*store).replies, *cursor - 1)
-        });
+        let (cursors, mut sources) = (&mut cursors[..], &self.sources[pipeline.first_source..]);
         for request in &self.requests[pipeline.requests.clone()] {
-            let count = usize::from(request.count);
-            let own = sources.by_ref().take(count);
-            match commands.class(request.index.into()) {
-                Class::Multi => {
+            match request.reply {
+                Reply::Whole(store) => cursors[store.index()].copy_next(out, attached),
+                Reply::Joined(how, count) => {
+                    let own: &[ShardId];
+                    (own, sources) = sources.split_at(count.into());
+                    if how == Join::ByPosition {
+                        Encoder::new(out, VERSION).array(own.len());
+                        for store in own {
+                            cursors[store.index()].copy_next(out, attached);
+                        }
+                        continue;
+                    }
+                    let replies = own.iter().map(|store| cursors[store.index()].next());
+                    if how == Join::Sum {
+                        Encoder::new(out, VERSION).integer(replies.map(number).sum());
+                    } else {
+                        // The shares of an `MSET` all say the same.
+                        out.extend_from_slice(replies.fold(&[], |_, reply| reply));
+                    }
+                }
+                Reply::Multi(count) => {
                     let mut reply = Encoder::new(out, VERSION);
                     reply.simple("OK");
                     (0..count).for_each(|_| reply.simple("QUEUED"));
-                    reply.array(count);
+                    reply.array(count.into());
                 }
-                Class::Split(Join::ByPosition) => {
-                    Encoder::new(out, VERSION).array(count);
-                    own.for_each(|(replies, at)| replies.copy(at, out, attached));
-                }
-                Class::Split(Join::Sum) => {
-                    let sum = own.map(|(replies, at)| number(replies.get(at))).sum();
-                    Encoder::new(out, VERSION).integer(sum);
-                }
-                // The shares of an `MSET` all say the same.
-                Class::Split(_)
-                | Class::OneKey
-                | Class::Together
-                | Class::Script
-                | Class::Exec
-                | Class::Other => {
-                    if let Some((replies, at)) = own.last() {
-                        replies.copy(at, out, attached);
-                    }
-                }
+                Reply::Exec => {}
             }
+        }
+    }
+}
+
+/// Reads the replies of a part in order.
+#[derive(Clone, Default)]
+struct Cursor<'a> {
+    bytes: &'a [u8],
+    /// Where the next reply begins, and what is left from there on.
+    start: usize,
+    ends: std::slice::Iter<'a, usize>,
+    attachments: &'a [Attachment],
+}
+
+impl<'a> Cursor<'a> {
+    fn new(replies: &'a Replies, first: usize) -> Self {
+        let start = first.checked_sub(1).map_or(0, |last| replies.ends[last]);
+        let earlier = replies.attachments.partition_point(|of| of.offset < start);
+        Self {
+            bytes: &replies.bytes,
+            start,
+            ends: replies.ends[first..].iter(),
+            attachments: &replies.attachments[earlier..],
+        }
+    }
+
+    /// The next reply, without its attachments.
+    #[inline]
+    fn next(&mut self) -> &'a [u8] {
+        let end = *self.ends.next().expect("each step has replied");
+        &self.bytes[std::mem::replace(&mut self.start, end)..end]
+    }
+
+    #[inline]
+    fn copy_next(&mut self, out: &mut BytesMut, attached: &mut Vec<Attachment>) {
+        out.extend_from_slice(self.next());
+        if !self.attachments.is_empty() {
+            self.attach(out.len(), attached);
+        }
+    }
+
+    /// Shares the attachments of the last reply, whose copy ends at `end`.
+    #[cold]
+    fn attach(&mut self, end: usize, attached: &mut Vec<Attachment>) {
+        while let [first, rest @ ..] = self.attachments
+            && first.offset < self.start
+        {
+            attached.push(Attachment {
+                offset: end - (self.start - first.offset),
+                bytes: first.bytes.clone(),
+            });
+            self.attachments = rest;
         }
     }
 }

@@ -1,24 +1,24 @@
 //! Sorts the requests of a pipeline into the parts of the open batch. Nothing is counted or run here, so they can be given back.
 
-use super::part::{Caller, Part, Share, Step};
-use super::{Batch, FULL_COST, Pipeline, Request};
+use super::part::{Argument, Caller, Part, Share, Step};
+use super::{Batch, FULL_COST, Pipeline, Reply, Request};
 use crate::base::Mutation;
 use crate::clients::{Session, State};
 use crate::exec::parse::command_table::Class;
 use crate::exec::parse::lookahead::{Decoded, Window};
 use crate::shard::Shard;
 use crate::store::ScopeSet;
-use kevy_proto::command::{Flags, Join, Keys};
+use kevy_proto::command::{Join, Keys};
 use kevy_proto::ids::ShardId;
-use kevy_proto::resp::{Decoder, Span};
+use kevy_proto::resp::{Args, Decoder, Span};
 use kevy_proto::slot::{SlotMap, slot_of};
 use smallvec::SmallVec;
 
 /// At this cost, or so many bytes, a session's requests in one batch end. Others wait behind them.
 const PIPELINE_COST: usize = 2048;
 const PIPELINE_BYTES: usize = 128 * 1024;
-/// What a script costs, in lookups.
-const SCRIPT_COST: usize = 4;
+/// What a script costs more than a lookup.
+const SCRIPT_COST: usize = 3;
 
 /// Adds one pipeline to a batch.
 struct Collector<'a> {
@@ -29,9 +29,11 @@ struct Collector<'a> {
     input: &'a [u8],
     /// Turns a position in `input` into one in the batch, by wrapping addition.
     shift: usize,
-    /// The first request and the first source of the unit at work, and whether it writes.
-    unit: (usize, usize, bool),
-    is_in_multi: bool,
+    /// The number of the `MULTI` whose commands are being added.
+    multi: Option<usize>,
+    /// The stores of a unit of several steps so far, and whether it writes.
+    unit_stores: SmallVec<[ShardId; 8]>,
+    unit_writes: bool,
 }
 
 impl Shard {
@@ -49,16 +51,30 @@ impl Shard {
         self.stores.release();
         let start = window.get(0).start;
         let mut collector = self.begin_pipeline(session, input, start);
-        let (mut end, most_cost) = (start, collector.batch.cost + PIPELINE_COST);
+        let (mut end, most_cost) = (start, collector.batch.cost() + PIPELINE_COST);
+        let has_scopes = self.env.has_scopes();
         while count > 0 {
-            for at in 0..count {
-                self.collect_request(&mut collector, window, at);
+            for (request, spans) in window.iter().take(count) {
+                let reply = if request.traits.class == Class::OneKey
+                    && collector.multi.is_none()
+                    && !has_scopes
+                {
+                    collector.add_whole(request, spans, &[1], (Share::All, true))
+                } else {
+                    self.collect_request(&mut collector, request, spans)
+                };
+                collector.batch.grows |= request.traits.may_grow;
+                collector.batch.requests.push(Request {
+                    start: collector.start_of(request),
+                    index: request.found.index as u16,
+                    reply,
+                });
             }
             end = window.get(count - 1).end;
             if count < window.len() || end == input.len() {
                 break;
             }
-            if collector.batch.cost >= most_cost || end - start >= PIPELINE_BYTES {
+            if collector.batch.cost() >= most_cost || end - start >= PIPELINE_BYTES {
                 collector.pipeline.is_cut = true;
                 break;
             }
@@ -92,7 +108,7 @@ impl Shard {
         let end = self.collect((session, decoder), window, input, count);
         let open = self.exec.batches.open.as_mut();
         let part = open.and_then(|open| open.parts[store.index()].as_mut());
-        part.expect("it has the request").cost += FULL_COST;
+        part.expect("it has the request").extra_cost += FULL_COST;
         end - start
     }
 
@@ -107,7 +123,7 @@ impl Shard {
             .batches
             .open
             .as_ref()
-            .is_some_and(|open| open.cost >= FULL_COST)
+            .is_some_and(|open| open.cost() >= FULL_COST)
         {
             self.submit_batch();
         }
@@ -117,7 +133,9 @@ impl Shard {
             .take()
             .or_else(|| batches.spare.pop())
             .unwrap_or_default();
-        batch.parts.resize_with(self.shards().into(), || None);
+        batch
+            .parts
+            .resize_with(self.shards().into(), || Some(Box::default()));
         Collector {
             pipeline: Pipeline {
                 connection: session.id,
@@ -133,7 +151,7 @@ impl Shard {
             },
             caller: Caller {
                 pipeline: batch.pipelines.len(),
-                steps: 0,
+                first_step: 0,
                 connection: session.id,
                 version: session.client.version,
                 database: session.selection.database,
@@ -143,18 +161,26 @@ impl Shard {
             map: self.env.map(),
             input,
             shift: batch.buffer.len().wrapping_sub(start),
-            unit: (0, 0, false),
-            is_in_multi: false,
+            multi: None,
+            unit_stores: SmallVec::new(),
+            unit_writes: false,
             batch,
         }
     }
 
-    #[inline]
-    fn collect_request(&mut self, collector: &mut Collector<'_>, window: &Window, at: usize) {
-        let (request, positions) = (window.get(at), &mut self.exec.batches.positions);
-        let args = window.args(at, collector.input);
-        let router = self.env.router().filter(|_| request.may_write());
-        if router.is_some() || matches!(request.class, Class::Together | Class::Script) {
+    #[inline(never)]
+    fn collect_request(
+        &mut self,
+        collector: &mut Collector<'_>,
+        request: &Decoded,
+        spans: &[Span],
+    ) -> Reply {
+        let (args, positions) = (
+            Args::new(collector.input, spans),
+            &mut self.exec.batches.positions,
+        );
+        let router = self.env.router().filter(|_| request.traits.may_write);
+        if router.is_some() || matches!(request.traits.class, Class::Together | Class::Script) {
             positions.clear();
             request.command().keys.positions(args, positions);
         }
@@ -169,165 +195,208 @@ impl Shard {
                 }
             }
         }
-        if request.class == Class::Script {
+        if request.traits.class == Class::Script {
             collector
                 .batch
                 .script_version
                 .get_or_insert(self.scripts.known_version());
         }
-        collector.add(request, window.spans(at), positions);
+        collector.add(request, spans, positions)
     }
 }
 
 impl Collector<'_> {
     /// `positions` are those of its keys, if it needs several together.
-    #[inline]
-    fn add(&mut self, request: &Decoded, spans: &[Span], positions: &[usize]) {
-        let first_source = self.batch.sources.len();
-        if !self.is_in_multi {
-            self.unit = (self.batch.requests.len(), first_source, false);
-        }
-        self.unit.2 |= request.may_write();
-        self.batch.grows |= request.found.handler.flags().contains(Flags::DENYOOM)
-            || matches!(request.class, Class::Script | Class::Multi);
-        match request.class {
-            Class::OneKey => self.add_whole(request, spans, &[1]),
-            Class::Together | Class::Script => self.add_whole(request, spans, positions),
+    fn add(&mut self, request: &Decoded, spans: &[Span], positions: &[usize]) -> Reply {
+        let reply = match request.traits.class {
+            class @ (Class::OneKey | Class::Together | Class::Script) => {
+                let store = request.store.expect("it was located");
+                let role = match self.multi {
+                    Some(_) => (Share::First, self.join_unit(store, request)),
+                    None => (Share::All, true),
+                };
+                let reply = self.add_whole(
+                    request,
+                    spans,
+                    if class == Class::OneKey {
+                        &[1]
+                    } else {
+                        positions
+                    },
+                    role,
+                );
+                if class == Class::Script {
+                    self.part(store).extra_cost += SCRIPT_COST;
+                    self.batch.extra_cost += SCRIPT_COST;
+                }
+                reply
+            }
             Class::Split(how) => self.add_shares(request, spans, how),
-            Class::Multi => self.is_in_multi = true,
+            Class::Multi => {
+                self.multi = Some(self.batch.requests.len());
+                Reply::Multi(0)
+            }
             Class::Exec => {
-                let commands = self.batch.requests.len() - self.unit.0 - 1;
-                self.batch.requests[self.unit.0].count = commands as u16;
-                self.is_in_multi = false;
+                let multi = self
+                    .multi
+                    .take()
+                    .expect("only whole transactions are selected");
+                let commands = self.batch.requests.len() - multi - 1;
+                self.batch.requests[multi].reply = Reply::Multi(commands as u16);
+                Reply::Exec
             }
             Class::Other => unreachable!("it was not selected"),
+        };
+        if self.multi.is_none() {
+            self.end_unit();
         }
-        if !self.is_in_multi && matches!(request.class, Class::Split(_) | Class::Exec) {
-            self.couple_parts();
-        }
-        self.batch.requests.push(Request {
-            start: request.start.wrapping_add(self.shift) as u32,
-            index: request.found.index as u16,
-            count: (self.batch.sources.len() - first_source) as u16,
-        });
+        reply
     }
 
-    #[inline]
-    fn add_whole(&mut self, request: &Decoded, spans: &[Span], positions: &[usize]) {
-        let (store, shift) = (request.store.expect("it was located"), self.shift);
-        let share = if self.is_in_multi {
-            Share::First
-        } else {
-            Share::All
-        };
-        let cost = if request.class == Class::Script {
-            SCRIPT_COST
-        } else {
-            1
-        };
-        self.batch.sources.push(store);
-        self.batch.cost += cost;
-        let part = self.begin_step(store, request, share, (spans.len(), positions.len()));
-        for position in positions {
-            part.keys.push((part.spans.len() + position) as u32);
+    #[expect(clippy::inline_always, reason = "the call costs as much as the body")]
+    #[inline(always)]
+    fn add_whole(
+        &mut self,
+        request: &Decoded,
+        spans: &[Span],
+        keys: &[usize],
+        role: (Share, bool),
+    ) -> Reply {
+        let store = request.store.expect("it was located");
+        let arguments = &mut self.add_step(store, request, spans.len(), role).arguments;
+        let first = arguments.len();
+        for span in spans {
+            arguments.push(Argument::new(*span, request.start));
         }
-        part.spans
-            .extend(spans.iter().map(|span| shifted(*span, shift)));
-        part.reply_count += 1;
-        part.cost += cost;
+        for position in keys {
+            arguments[first + position].mark_as_key();
+        }
+        Reply::Whole(store)
     }
 
     /// Gives each store the command with its own keys.
-    fn add_shares(&mut self, request: &Decoded, spans: &[Span], how: Join) {
+    fn add_shares(&mut self, request: &Decoded, spans: &[Span], how: Join) -> Reply {
         let Keys::Range { step, .. } = request.command().keys else {
             unreachable!("its class says so");
         };
-        let (number, shift) = (self.batch.requests.len() as u32, self.shift);
+        let (start, first_source) = (self.start_of(request), self.batch.sources.len());
         let mut share = Share::First;
         for key in spans[1..].chunks(step as usize) {
             let store = self
                 .map
                 .owner(slot_of(&self.input[key[0].start..][..key[0].length]));
-            let last = self.batch.parts[store.index()]
-                .as_ref()
-                .and_then(|of| of.steps.last());
-            let is_first = last.is_none_or(|step| step.request != number);
+            let is_first = self
+                .part(store)
+                .steps
+                .last()
+                .is_none_or(|step| step.start != start);
             if is_first {
-                let part = self.begin_step(store, request, share, (1, 0));
-                part.spans.push(shifted(spans[0], shift));
+                let role = (share, self.join_unit(store, request));
+                self.add_step(store, request, 1, role)
+                    .arguments
+                    .push(Argument::new(spans[0], request.start));
                 share = Share::Further;
             }
-            let part = self.batch.parts[store.index()]
-                .as_mut()
-                .expect("it has a step");
-            let step = part.steps.last_mut().expect("it has a step");
-            step.spans += key.len() as u16;
-            step.keys += 1;
-            part.keys.push(part.spans.len() as u32);
-            key.iter()
-                .for_each(|span| part.spans.push(shifted(*span, shift)));
-            part.cost += 1;
-            self.batch.cost += 1;
+            let part = self.part(store);
+            part.steps.last_mut().expect("it has a step").arguments += key.len() as u16;
+            let mut name = Argument::new(key[0], request.start);
+            name.mark_as_key();
+            part.arguments.push(name);
+            for value in &key[1..] {
+                part.arguments.push(Argument::new(*value, request.start));
+            }
+            part.extra_cost += usize::from(!is_first);
             if is_first || how == Join::ByPosition {
-                part.reply_count += 1;
+                part.extra_replies += usize::from(!is_first);
                 self.batch.sources.push(store);
             }
+            self.batch.extra_cost += 1;
         }
+        Reply::Joined(how, (self.batch.sources.len() - first_source) as u16)
     }
 
-    #[inline]
-    fn begin_step(
+    #[expect(clippy::inline_always, reason = "the call costs as much as the body")]
+    #[inline(always)]
+    fn add_step(
         &mut self,
         store: ShardId,
         request: &Decoded,
-        share: Share,
-        (spans, keys): (usize, usize),
+        arguments: usize,
+        (share, begins_unit): (Share, bool),
     ) -> &mut Part {
-        let part = self.batch.parts[store.index()].get_or_insert_default();
-        match part.callers.last_mut() {
-            Some(caller) if caller.pipeline == self.caller.pipeline => caller.steps += 1,
-            last => {
-                if last.is_none() {
-                    part.store = store;
-                    self.batch.stores.push(store);
-                }
-                part.callers.push(Caller {
-                    steps: 1,
-                    ..self.caller
-                });
-                self.pipeline.cursors.push((store, part.reply_count));
-            }
+        let (start, pipeline) = (self.start_of(request), self.caller.pipeline);
+        if self
+            .part(store)
+            .callers
+            .last()
+            .is_none_or(|last| last.pipeline != pipeline)
+        {
+            self.add_caller(store);
         }
-        part.writes |= request.may_write();
-        let is_earlier = |step: &Step| (step.request as usize) < self.unit.0;
+        let part = self.part(store);
+        part.writes |= request.traits.may_write;
         part.steps.push(Step {
-            request: self.batch.requests.len() as u32,
+            start,
             index: request.found.index as u16,
-            spans: spans as u16,
-            keys: keys as u16,
+            arguments: arguments as u16,
             share,
-            begins_unit: !self.is_in_multi || part.steps.last().is_none_or(is_earlier),
+            begins_unit,
         });
         part
     }
 
-    /// A unit of several steps is complete.
-    fn couple_parts(&mut self) {
-        let (_, first_source, writes) = self.unit;
-        let stores = &self.batch.sources[first_source..];
-        let is_wide = stores.iter().any(|store| *store != stores[0]);
+    #[cold]
+    fn add_caller(&mut self, store: ShardId) {
+        let part = self.batch.parts[store.index()].get_or_insert_default();
+        if part.callers.is_empty() {
+            part.store = store;
+            self.batch.stores.push(store);
+        }
+        let first_step = part.steps.len();
+        part.callers.push(Caller {
+            first_step,
+            ..self.caller
+        });
+        self.pipeline
+            .cursors
+            .push((store, first_step + part.extra_replies));
+    }
+
+    #[inline]
+    fn part(&mut self, store: ShardId) -> &mut Part {
+        self.batch.parts[store.index()]
+            .as_mut()
+            .expect("an open batch has all parts")
+    }
+
+    #[inline]
+    fn start_of(&self, request: &Decoded) -> u32 {
+        request.start.wrapping_add(self.shift) as u32
+    }
+
+    /// Returns whether the store is new to the unit.
+    fn join_unit(&mut self, store: ShardId, request: &Decoded) -> bool {
+        self.unit_writes |= request.traits.may_write;
+        let is_new = !self.unit_stores.contains(&store);
+        if is_new {
+            self.unit_stores.push(store);
+        }
+        is_new
+    }
+
+    fn end_unit(&mut self) {
+        let is_wide = self.unit_stores.len() > 1;
         self.pipeline.wide_units += u64::from(is_wide);
-        for store in stores {
-            let part = self.batch.parts[store.index()]
-                .as_mut()
-                .expect("it has a step");
+        let needs_group = std::mem::take(&mut self.unit_writes) && is_wide;
+        while let Some(store) = self.unit_stores.pop() {
+            let part = self.part(store);
             part.has_shares = true;
-            part.needs_group |= is_wide && writes;
+            part.needs_group |= needs_group;
         }
     }
 
     fn finish(mut self, requests: &[u8]) -> Batch {
-        assert!(!self.is_in_multi, "only whole transactions are selected");
+        assert!(self.multi.is_none(), "only whole transactions are selected");
         self.batch.buffer.extend_from_slice(requests);
         self.pipeline.input.end = self.batch.buffer.len();
         self.pipeline.requests.end = self.batch.requests.len();
@@ -335,10 +404,4 @@ impl Collector<'_> {
         self.batch.pipelines.push(self.pipeline);
         self.batch
     }
-}
-
-#[inline]
-fn shifted(span: Span, shift: usize) -> Span {
-    let start = span.start.wrapping_add(shift);
-    Span { start, ..span }
 }

@@ -1,7 +1,7 @@
 //! Runs the parts that are queued for a latched store, and returns them to their senders.
 
 use super::Pipelines;
-use super::part::{Caller, Part, Replies, Share, Step};
+use super::part::{Caller, Part, Replies, Share, Step, fetch};
 use crate::base::Mutation;
 use crate::clients::Asker;
 use crate::exec::parse::command_table::Class;
@@ -12,16 +12,20 @@ use crate::metrics::Failure;
 use crate::shard::Shard;
 use kevy_proto::command::{Flags, Join};
 use kevy_proto::ids::ShardId;
-use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
+use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion, Span};
+use smallvec::SmallVec;
 use std::mem::take;
+use std::ops::Range;
 
-/// How far a part has run: the next of each.
+/// How far a part has run.
 #[derive(Default)]
 struct Progress {
+    /// Up to here the steps are unpacked.
     step: usize,
+    argument: usize,
+    /// The arguments of those that were unpacked last, and the first of the next step.
+    spans: Vec<Span>,
     span: usize,
-    key: usize,
-    prefetched_key: usize,
 }
 
 impl Shard {
@@ -88,6 +92,7 @@ impl Shard {
 
     fn run_part(&mut self, part: &mut Part) {
         let (id, mut replies) = (part.store, take(&mut part.replies));
+        replies.is_abandoned = self.stores.get(id).is_abandoned;
         self.env.set_unix(part.stamp.unix);
         self.exec.unit.is_admitted = true;
         self.exec.unit.admitted_view = part.stamp.view;
@@ -95,15 +100,34 @@ impl Shard {
             self.depend_on(id);
         }
         self.metrics.start_stopwatch(&self.env);
-        let mut progress = Progress::default();
-        for caller in &part.callers {
-            self.run_steps(part, caller, &mut progress, &mut replies);
+        if part.stamp.sender != self.env.id() {
+            fetch(&part.steps);
+            fetch(&part.arguments);
+            // With more stores, most of the input is that of other parts.
+            if self.shards() == 2 {
+                fetch(&part.stamp.input);
+            }
         }
+        let mut progress = Progress {
+            spans: take(&mut self.exec.batches.spans),
+            ..Progress::default()
+        };
+        for (at, caller) in part.callers.iter().enumerate() {
+            let end = part
+                .callers
+                .get(at + 1)
+                .map_or(part.steps.len(), |next| next.first_step);
+            self.run_steps(
+                part,
+                (caller, caller.first_step..end),
+                &mut progress,
+                &mut replies,
+            );
+        }
+        self.exec.batches.spans = progress.spans;
         self.metrics.settle_stopwatch(&self.env);
         replies.attachments = take(&mut self.exec.attachments);
-        if self.stores.get(id).is_abandoned {
-            replies.is_abandoned = true;
-        } else {
+        if !replies.is_abandoned {
             let group = part.stamp.group.filter(|_| part.needs_group);
             replies.dependencies = self.end_part(id, group);
             self.complete_records(part);
@@ -125,7 +149,7 @@ impl Shard {
     fn run_steps(
         &mut self,
         part: &Part,
-        caller: &Caller,
+        (caller, steps): (&Caller, Range<usize>),
         at: &mut Progress,
         replies: &mut Replies,
     ) {
@@ -138,8 +162,8 @@ impl Shard {
             is_exceeded: false,
         };
         self.act_for(id, caller, limit);
-        for step in &part.steps[at.step..][..caller.steps] {
-            if self.stores.get(id).is_abandoned {
+        for (number, step) in steps.clone().zip(&part.steps[steps]) {
+            if replies.is_abandoned {
                 break;
             }
             if step.begins_unit && (self.clients.has_ready_keys() || (is_limited && part.writes)) {
@@ -150,21 +174,40 @@ impl Shard {
                     part.writes && !self.make_room_in(id) && step.share == Share::All;
                 self.act_for(id, caller, limit);
             }
-            at.key += usize::from(step.keys);
-            while at.prefetched_key < at.key {
-                let keys = at.prefetched_key..part.keys.len().min(at.prefetched_key + BATCH_KEYS);
-                at.prefetched_key = keys.end;
-                self.prefetch_in(id, keys.map(|key| part.key(key, input)));
+            if number == at.step {
+                self.unpack_steps(part, at);
             }
-            let args = Args::new(input, &part.spans[at.span..][..step.spans.into()]);
+            let args = Args::new(input, &at.spans[at.span..][..step.arguments.into()]);
             at.span += args.len();
             self.run_step(id, *step, (args, caller.version), replies);
         }
-        at.step += caller.steps;
+
         self.exec.unit.is_out_of_memory = false;
         if take(&mut self.exec.reply_limit).is_exceeded {
             replies.overflowed.push(caller.pipeline);
         }
+    }
+
+    /// Finds the arguments of the next steps, and prefetches their keys.
+    #[inline(never)]
+    fn unpack_steps(&mut self, part: &Part, at: &mut Progress) {
+        let mut keys = SmallVec::<[&[u8]; 2 * BATCH_KEYS]>::new();
+        at.spans.clear();
+        at.span = 0;
+        while keys.len() < BATCH_KEYS
+            && let Some(step) = part.steps.get(at.step)
+        {
+            for argument in &part.arguments[at.argument..][..step.arguments.into()] {
+                let span = argument.span(*step);
+                at.spans.push(span);
+                if argument.is_key() {
+                    keys.push(&part.stamp.input[span.start..][..span.length]);
+                }
+            }
+            at.argument += usize::from(step.arguments);
+            at.step += 1;
+        }
+        self.prefetch_in(part.store, &keys);
     }
 
     fn act_for(&mut self, id: ShardId, caller: &Caller, limit: ReplyLimit) {
@@ -207,6 +250,7 @@ impl Shard {
         } else {
             if class == Class::Script {
                 self.run_script(command, args, version, &mut replies.bytes);
+                replies.is_abandoned = self.stores.get(id).is_abandoned;
             } else if self.is_out_of_memory() && command.flags.contains(Flags::DENYOOM) {
                 return self.refuse_step(step, &ErrorReply::OutOfMemory, replies);
             } else if let Err(error) = self.run_and_record(id, call, &mut replies.bytes) {
@@ -223,7 +267,7 @@ impl Shard {
             && let Some(took) = self.metrics.settle_stopwatch(&self.env)
             && crate::metrics::is_slow(&self.env, took)
         {
-            replies.slow.push((step.request, took));
+            replies.slow.push((step.start, took));
         }
     }
 
@@ -234,7 +278,7 @@ impl Shard {
             .count_command_error(step.index.into(), Failure::Rejected, error);
         Encoder::new(&mut replies.bytes, RespVersion::V2).error(error);
         replies.end();
-        replies.refused.push(step.request);
+        replies.refused.push(step.start);
     }
 
     /// A slow script holds the latches: refuses the parts behind it, unless other stores may have run shares of their units.

@@ -11,8 +11,6 @@
 mod assemble;
 mod collect;
 mod execute;
-#[cfg(test)]
-mod model_tests;
 mod part;
 mod queues;
 mod select;
@@ -27,7 +25,9 @@ use crate::base::Slot;
 use crate::shard::Shard;
 use crate::store::ScopeSet;
 use bytes::{Bytes, BytesMut};
+use kevy_proto::command::Join;
 use kevy_proto::ids::{ConnectionId, ShardId};
+use kevy_proto::resp::Span;
 use kevy_scope::ScopeIndex;
 use part::Part;
 use smallvec::SmallVec;
@@ -36,8 +36,10 @@ use std::ops::Range;
 
 /// From this cost on a batch is submitted without waiting for the other connections of its turn.
 const FULL_COST: usize = 256;
-/// With so many connections to read, a turn collects their requests in common batches.
-const MANY_CONNECTIONS: usize = 16;
+/// With so many connections to read, a turn collects their requests in common batches. Fewer give no part worth sending.
+const MANY_CONNECTIONS: usize = 64;
+/// The same if some shards accept no connections.
+const MANY_BESIDE_COMPUTE_ONLY: usize = 16;
 /// How many empty batches a shard keeps for their buffers.
 const SPARE_BATCHES: usize = 16;
 
@@ -64,8 +66,9 @@ pub(super) struct Batches {
     is_gathering: bool,
     /// The shards have fewer cores than there are of them, so no work gains by going to another.
     shares_cores: bool,
-    /// A buffer, kept for its memory.
+    /// Buffers, kept for their memory.
     positions: Vec<usize>,
+    spans: Vec<Span>,
 }
 
 /// Requests of several sessions.
@@ -76,16 +79,16 @@ struct Batch {
     input: Bytes,
     pipelines: Vec<Pipeline>,
     requests: Vec<Request>,
-    /// The store of each reply that the requests are answered from, in order.
+    /// The store of each reply to a request that was split, in order.
     sources: Vec<ShardId>,
-    /// By store; `None` while a part is away, and before its first use.
+    /// By store; `None` while a part is away.
     parts: Vec<Option<Box<Part>>>,
     /// The stores whose parts are not empty.
     stores: Vec<ShardId>,
     /// How many parts are away.
     missing: usize,
-    /// As [`Part::cost`].
-    cost: usize,
+    /// What it costs beyond one lookup for each request.
+    extra_cost: usize,
     /// It has a request that is refused at `maxmemory`.
     grows: bool,
     /// The scopes that it writes.
@@ -120,11 +123,26 @@ struct Request {
     start: u32,
     /// The command's number in the command table.
     index: u16,
-    /// How many replies of parts make its own. For `MULTI`, how many commands follow.
-    count: u16,
+    reply: Reply,
+}
+
+/// What the reply to a request is made of.
+#[derive(Clone, Copy, Debug)]
+enum Reply {
+    /// The next reply of this store.
+    Whole(ShardId),
+    /// Those of so many sources.
+    Joined(Join, u16),
+    /// All that precedes the replies of a transaction of so many commands.
+    Multi(u16),
+    Exec,
 }
 
 impl Batch {
+    fn cost(&self) -> usize {
+        self.requests.len() + self.extra_cost
+    }
+
     fn part(&self, store: ShardId) -> &Part {
         self.parts[store.index()].as_ref().expect("it is not away")
     }
@@ -148,7 +166,7 @@ impl Batches {
         batch.requests.clear();
         batch.sources.clear();
         batch.scopes.clear();
-        (batch.cost, batch.grows) = (0, false);
+        (batch.extra_cost, batch.grows) = (0, false);
         (batch.input, batch.script_version) = (Bytes::new(), None);
         self.spare.push(batch);
     }
@@ -172,8 +190,15 @@ impl Shard {
     /// So many connections are read next; 0 once they have been.
     #[inline]
     pub(crate) fn expect_reads(&mut self, connections: usize) {
-        self.exec.batches.is_gathering = self.shards() > 1
-            && (connections >= MANY_CONNECTIONS || (connections > 1 && self.env.forces_batch()));
+        self.exec.batches.is_gathering = connections > 1 && self.shards() > 1 && {
+            let all_accept = self.env.settings().accepting_shards() == self.shards();
+            let many = if all_accept {
+                MANY_CONNECTIONS
+            } else {
+                MANY_BESIDE_COMPUTE_ONLY
+            };
+            connections >= many || self.env.forces_batch()
+        };
     }
 
     /// Whether single requests of many connections are being collected.
@@ -204,7 +229,7 @@ impl Shard {
     #[inline(never)]
     pub(crate) fn advance_batches(&mut self) -> bool {
         let batches = &mut self.exec.batches;
-        let is_due = |open: &Batch| !batches.is_gathering || open.cost >= FULL_COST;
+        let is_due = |open: &Batch| !batches.is_gathering || open.cost() >= FULL_COST;
         let is_due = batches
             .open
             .as_ref()

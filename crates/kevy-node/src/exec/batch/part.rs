@@ -1,5 +1,6 @@
 //! One store's share of a batch: what to run there, and later the replies.
 
+use super::select::LONGEST_REQUEST_BYTES;
 use crate::store::Dependencies;
 use bytes::{Bytes, BytesMut};
 use kevy_member::Written;
@@ -17,15 +18,13 @@ pub(crate) struct Part {
     pub(super) store: ShardId,
     pub(super) stamp: Stamp,
     /// The arguments of all steps, in order.
-    pub(super) spans: Vec<Span>,
-    /// The keys of all steps: the index of each in `spans`.
-    pub(super) keys: Vec<u32>,
+    pub(super) arguments: Vec<Argument>,
     pub(super) steps: Vec<Step>,
     pub(super) callers: Vec<Caller>,
-    /// How many replies the steps make.
-    pub(super) reply_count: usize,
-    /// About how long it takes, in lookups.
-    pub(super) cost: usize,
+    /// How many replies there are beyond one for each step.
+    pub(super) extra_replies: usize,
+    /// The same for [`Part::cost`].
+    pub(super) extra_cost: usize,
     pub(super) writes: bool,
     /// Some step is only a share of its unit, so the part cannot be refused.
     pub(super) has_shares: bool,
@@ -53,15 +52,54 @@ pub(super) struct Stamp {
 /// A request, with only those of its keys that are in the part's store.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Step {
-    /// The request's number in the batch.
-    pub(super) request: u32,
+    /// Where the request begins in the input.
+    pub(super) start: u32,
     /// The command's number in the command table.
     pub(super) index: u16,
-    pub(super) spans: u16,
-    pub(super) keys: u16,
+    pub(super) arguments: u16,
     pub(super) share: Share,
     /// Blocked clients may be served before it, and keys evicted.
     pub(super) begins_unit: bool,
+}
+
+/// Where an argument lies within its request. It is small, because it goes from one core's cache to another's.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Argument {
+    offset: u16,
+    /// With [`Argument::KEY`].
+    length: u16,
+}
+
+const _: () = assert!(LONGEST_REQUEST_BYTES < Argument::KEY as usize);
+
+impl Argument {
+    const KEY: u16 = 1 << 15;
+
+    #[inline]
+    pub(super) fn new(span: Span, request_start: usize) -> Self {
+        Self {
+            offset: (span.start - request_start) as u16,
+            length: span.length as u16,
+        }
+    }
+
+    #[inline]
+    pub(super) fn mark_as_key(&mut self) {
+        self.length |= Self::KEY;
+    }
+
+    #[inline]
+    pub(super) fn is_key(self) -> bool {
+        self.length >= Self::KEY
+    }
+
+    #[inline]
+    pub(super) fn span(self, step: Step) -> Span {
+        Span {
+            start: step.start as usize + usize::from(self.offset),
+            length: usize::from(self.length & !Self::KEY),
+        }
+    }
 }
 
 /// How much of its unit a step is.
@@ -79,7 +117,7 @@ pub(super) enum Share {
 pub(super) struct Caller {
     /// The number of its pipeline in the batch.
     pub(super) pipeline: usize,
-    pub(super) steps: usize,
+    pub(super) first_step: usize,
     pub(super) connection: ConnectionId,
     pub(super) version: RespVersion,
     pub(super) database: u32,
@@ -97,29 +135,41 @@ pub(super) struct Replies {
     pub(super) ends: Vec<usize>,
     pub(super) attachments: Vec<Attachment>,
     pub(super) dependencies: Dependencies,
-    /// The requests that did not run, in order.
+    /// The requests that did not run, by their starts.
     pub(super) refused: Vec<u32>,
-    /// The requests for the slow log.
+    /// Those for the slow log.
     pub(super) slow: Vec<(u32, Duration)>,
     /// The pipelines whose replies were cut at their output limit.
     pub(super) overflowed: Vec<usize>,
 }
 
 impl Part {
-    #[inline]
-    pub(super) fn key<'a>(&self, number: usize, input: &'a [u8]) -> &'a [u8] {
-        let span = self.spans[self.keys[number] as usize];
-        &input[span.start..span.start + span.length]
+    /// About how long it takes, in lookups.
+    pub(super) fn cost(&self) -> usize {
+        self.steps.len() + self.extra_cost
+    }
+
+    pub(super) fn keys<'a>(&self, input: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
+        let steps = self
+            .steps
+            .iter()
+            .flat_map(|step| std::iter::repeat_n(*step, step.arguments.into()));
+        let keys = self
+            .arguments
+            .iter()
+            .zip(steps)
+            .filter(|(argument, _)| argument.is_key());
+        keys.map(|(key, step)| key.span(step))
+            .map(|span| &input[span.start..][..span.length])
     }
 
     /// Empties it, and keeps its buffers.
     pub(super) fn clear(&mut self) {
         self.stamp = Stamp::default();
-        self.spans.clear();
-        self.keys.clear();
+        self.arguments.clear();
         self.steps.clear();
         self.callers.clear();
-        (self.reply_count, self.cost) = (0, 0);
+        (self.extra_replies, self.extra_cost) = (0, 0);
         (self.writes, self.has_shares, self.needs_group) = (false, false, false);
         let Replies {
             mut bytes,
@@ -140,35 +190,12 @@ impl Replies {
     pub(super) fn end(&mut self) {
         self.ends.push(self.bytes.len());
     }
+}
 
-    #[inline]
-    fn start(&self, number: usize) -> usize {
-        number.checked_sub(1).map_or(0, |last| self.ends[last])
-    }
-
-    /// A reply without its attachments.
-    #[inline]
-    pub(super) fn get(&self, number: usize) -> &[u8] {
-        &self.bytes[self.start(number)..self.ends[number]]
-    }
-
-    /// Appends a reply to a session's output.
-    #[inline]
-    pub(super) fn copy(&self, number: usize, out: &mut BytesMut, attached: &mut Vec<Attachment>) {
-        if !self.attachments.is_empty() {
-            self.share_attachments(number, out.len(), attached);
-        }
-        out.extend_from_slice(self.get(number));
-    }
-
-    #[cold]
-    fn share_attachments(&self, number: usize, offset: usize, attached: &mut Vec<Attachment>) {
-        let start = self.start(number);
-        let first = |from| self.attachments.partition_point(|of| of.offset < from);
-        let within = &self.attachments[first(start)..first(self.ends[number])];
-        attached.extend(within.iter().map(|of| Attachment {
-            offset: offset + of.offset - start,
-            bytes: of.bytes.clone(),
-        }));
+/// Reads each cache line of what another core has written. Done at once, the misses overlap.
+pub(super) fn fetch<T: Copy>(items: &[T]) {
+    const LINE_BYTES: usize = 64;
+    for item in items.iter().step_by(LINE_BYTES / size_of::<T>()) {
+        std::hint::black_box(*item);
     }
 }

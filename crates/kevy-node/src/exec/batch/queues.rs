@@ -1,7 +1,7 @@
 //! One queue for each store, with the parts that have their place in the order and have not run.
 //!
 //! Only the holder of a store's latch takes parts out, and it runs those that it finds before anything else. So a queued part
-//! counts as done: nobody can see its store without it. `model_tests` compiles this file against loom.
+//! counts as done: nobody can see its store without it. `tests/queue_model.rs` compiles this file against loom.
 
 use super::sync::{AtomicUsize, Mutex, MutexGuard};
 use crossbeam_utils::CachePadded;

@@ -4,7 +4,7 @@ use crate::base::Door;
 use crate::clients::Session;
 use crate::exec::admit::admission::Allowed;
 use crate::exec::parse::command_table::{Class, Found};
-use crate::exec::parse::lookahead::Window;
+use crate::exec::parse::lookahead::{Decoded, Window};
 use crate::exec::route::is_whole;
 use crate::scripting::Confinement;
 use crate::shard::Shard;
@@ -16,7 +16,7 @@ use kevy_proto::slot::slot_of;
 /// A shorter pipeline is quicker to run directly.
 const FEWEST_REQUESTS: usize = 8;
 /// A longer request runs where it has arrived: copying it costs as much as running it.
-const LONGEST_REQUEST_BYTES: usize = 16 * 1024;
+pub(super) const LONGEST_REQUEST_BYTES: usize = 16 * 1024;
 
 impl Shard {
     /// Whether the session's requests may go into a batch.
@@ -74,12 +74,22 @@ impl Shard {
         let checks_keys = matches!(session.peer.door, Door::Shard(_))
             || self.env.has_scopes()
             || self.stores.ordered_slots().any();
-        let (mut count, mut is_in_multi) = (0, false);
-        for at in 0..window.len() {
+        let is_short = |request: &Decoded| request.end - request.start <= LONGEST_REQUEST_BYTES;
+        let is_plain = |request: &Decoded| {
+            request.traits.class == Class::OneKey
+                && is_short(request)
+                && allowed == Allowed::Writes
+                && !checks_keys
+        };
+        let plain = (0..window.len())
+            .take_while(|at| is_plain(window.get(*at)))
+            .count();
+        let (mut count, mut is_in_multi) = (plain, false);
+        for at in plain..window.len() {
             let request = *window.get(at);
-            let is_selected = match request.class {
-                _ if request.end - request.start > LONGEST_REQUEST_BYTES => false,
-                Class::OneKey if !checks_keys && allowed == Allowed::Writes => true,
+            let is_selected = match request.traits.class {
+                _ if is_plain(&request) => true,
+                _ if !is_short(&request) => false,
                 Class::Multi => {
                     !std::mem::replace(&mut is_in_multi, true)
                         && session.watched.is_empty()
@@ -90,10 +100,10 @@ impl Shard {
                 Class::Other => false,
                 Class::OneKey | Class::Together | Class::Script | Class::Split(_) => {
                     let (command, args) = (request.command(), window.args(at, input));
-                    allowed.includes(request.may_write())
+                    allowed.includes(request.traits.may_write)
                         && is_whole(command.keys, args)
                         && (!checks_keys
-                            || self.admits_keys(session, command, args, request.may_write()))
+                            || self.admits_keys(session, command, args, request.traits.may_write))
                         && self.locate_request(window, at, input)
                 }
             };
@@ -131,10 +141,10 @@ impl Shard {
     fn locate_request(&mut self, window: &mut Window, at: usize, input: &[u8]) -> bool {
         let (request, args) = (window.get(at), window.args(at, input));
         let command = request.command();
-        if matches!(request.class, Class::OneKey | Class::Split(_)) {
+        if matches!(request.traits.class, Class::OneKey | Class::Split(_)) {
             return true;
         }
-        if request.class == Class::Script
+        if request.traits.class == Class::Script
             && self.scripts.analysis(command, args).confinement != Confinement::Keys
         {
             return false;
@@ -149,6 +159,11 @@ impl Shard {
         store.inspect(|store| window.locate(at, *store)).is_some()
     }
 
+    /// Whether other clients of this shard gain if the owner of a store runs a slow command.
+    pub(in crate::exec) fn spares_clients(&self, id: ShardId) -> bool {
+        id != self.env.id() && self.clients.connected() > 1
+    }
+
     /// Whether a command may take long on a key of another shard's store, which is latched. Running it here would hold up two shards.
     #[inline]
     pub(in crate::exec) fn may_be_slow_on(
@@ -157,8 +172,8 @@ impl Shard {
         found: Found,
         key: &[u8],
     ) -> bool {
-        id != self.env.id()
-            && self.metrics.grows_with_values(found.index)
+        self.metrics.grows_with_values(found.index)
+            && self.spares_clients(id)
             && self
                 .stores
                 .get(id)

@@ -21,10 +21,15 @@ const GROWTH_PER_BYTE: u64 = 16;
 
 impl Shard {
     /// Submits the open batch, if there is one. Leaves no latch held.
+    #[inline]
     pub(crate) fn submit_batch(&mut self) {
-        let Some(mut batch) = self.exec.batches.open.take() else {
-            return;
-        };
+        if self.exec.batches.open.is_some() {
+            self.submit_open_batch();
+        }
+    }
+
+    fn submit_open_batch(&mut self) {
+        let mut batch = self.exec.batches.open.take().expect("there is one");
         batch.input = batch.buffer.split().freeze();
         batch.stores.sort_unstable();
         if self.exec.is_attending {
@@ -35,7 +40,10 @@ impl Shard {
             self.stores.release();
             return self.hand_back(batch);
         }
-        let costs: SmallVec<[_; 8]> = batch.parts().map(|part| (part.store, part.cost)).collect();
+        let costs: SmallVec<[_; 8]> = batch
+            .parts()
+            .map(|part| (part.store, part.cost()))
+            .collect();
         self.enqueue(batch);
         self.stores.release();
         self.start_parts(&costs);
@@ -64,11 +72,11 @@ impl Shard {
 
     fn admits_part(&self, part: &Part, input: &[u8]) -> bool {
         let slots = self.stores.ordered_slots();
-        let is_awaited = |at| slots.contains(slot_of(part.key(at, input)));
+        let is_awaited = |key| slots.contains(slot_of(key));
         self.shared.queues.len(part.store) < QUEUED_PARTS
             // The other logs of a commit group would wait for a stalled store.
             && !(part.needs_group && self.stores.is_stalled(part.store))
-            && !(part.writes && slots.any() && (0..part.keys.len()).any(is_awaited))
+            && !(part.writes && slots.any() && part.keys(input).any(is_awaited))
     }
 
     fn enqueue(&mut self, mut batch: Batch) {
@@ -169,7 +177,7 @@ impl Shard {
     }
 
     /// The stores that owe this shard replies.
-    pub(super) fn awaited_stores(&self) -> SmallVec<[ShardId; 8]> {
+    fn awaited_stores(&self) -> SmallVec<[ShardId; 8]> {
         let mut stores = SmallVec::new();
         for batch in self.exec.batches.submitted.iter().flatten() {
             stores.extend(

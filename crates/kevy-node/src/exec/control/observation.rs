@@ -89,7 +89,7 @@ impl Shard {
         }
     }
 
-    /// `DEBUG POPULATE` in a database, for one store or, with the permit, for all.
+    /// `DEBUG POPULATE` in a database, for one store or, in an exclusive unit, for all.
     pub(in crate::exec) fn populate(
         &mut self,
         (only, database): (Option<ShardId>, u32),

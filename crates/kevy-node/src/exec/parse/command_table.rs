@@ -46,6 +46,27 @@ pub(in crate::exec) enum Class {
     Other,
 }
 
+/// What routing asks of every request, taken from the command's row.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::exec) struct Traits {
+    pub(in crate::exec) class: Class,
+    pub(in crate::exec) may_write: bool,
+    /// It may be refused at `maxmemory`.
+    pub(in crate::exec) may_grow: bool,
+}
+
+impl Traits {
+    fn of(named: &Named) -> Self {
+        let (class, flags) = (Class::of(named), named.handler.flags());
+        Self {
+            class,
+            may_write: flags.contains(Flags::WRITE) || class == Class::Script,
+            may_grow: flags.contains(Flags::DENYOOM)
+                || matches!(class, Class::Script | Class::Multi),
+        }
+    }
+}
+
 impl Class {
     fn of(named: &Named) -> Self {
         let command = match (named.full_name, named.handler) {
@@ -103,8 +124,8 @@ struct Rows {
     by_name: HashMap<&'static str, usize, foldhash::fast::FixedState>,
     /// Top-level commands and, behind them, subcommands.
     all: Vec<Named>,
-    /// The class of each.
-    classes: Vec<Class>,
+    /// Of each of them.
+    traits: Vec<Traits>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -155,7 +176,7 @@ impl Rows {
         let mut table = Self {
             by_name: HashMap::default(),
             all: Vec::new(),
-            classes: Vec::new(),
+            traits: Vec::new(),
         };
         for row in kevy_engine::commands::families().flatten() {
             table.add(row, Handler::Engine);
@@ -166,7 +187,7 @@ impl Rows {
         for row in crate::exec::commands::families().flatten() {
             table.add(row, Handler::Node);
         }
-        table.classes = table.all.iter().map(Class::of).collect();
+        table.traits = table.all.iter().map(Traits::of).collect();
         table
     }
 
@@ -217,7 +238,12 @@ impl CommandTable {
 
     #[inline]
     pub(in crate::exec) fn class(&self, index: usize) -> Class {
-        self.rows.classes[index]
+        self.traits(index).class
+    }
+
+    #[inline]
+    pub(in crate::exec) fn traits(&self, index: usize) -> Traits {
+        self.rows.traits[index]
     }
 
     /// The command of this number.

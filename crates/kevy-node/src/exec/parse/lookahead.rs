@@ -1,10 +1,10 @@
 //! Decodes the next requests of a pipeline in one go, so that they can be routed and prefetched together.
 
-use super::command_table::{Class, Found, Handler};
+use super::command_table::{Class, Found, Handler, Traits};
 use crate::exec::run::prefetch::BATCH_KEYS;
 use crate::shard::Shard;
 use kevy_engine::Command;
-use kevy_proto::command::{Flags, Keys};
+use kevy_proto::command::Keys;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Decoder, Span};
 use kevy_proto::slot::SlotMap;
@@ -30,7 +30,7 @@ pub(in crate::exec) struct Decoded {
     pub(in crate::exec) start: usize,
     pub(in crate::exec) end: usize,
     pub(in crate::exec) found: Found,
-    pub(in crate::exec) class: Class,
+    pub(in crate::exec) traits: Traits,
     /// The store of all its keys. Always known for [`Class::OneKey`].
     pub(in crate::exec) store: Option<ShardId>,
 }
@@ -40,11 +40,6 @@ impl Decoded {
     #[inline]
     pub(in crate::exec) fn command(&self) -> &'static Command {
         self.found.on_keys()
-    }
-
-    #[inline]
-    pub(in crate::exec) fn may_write(&self) -> bool {
-        self.class == Class::Script || self.found.handler.flags().contains(Flags::WRITE)
     }
 }
 
@@ -76,15 +71,22 @@ impl Window {
         &self.requests[self.taken + at]
     }
 
+    /// The next requests, each with its arguments.
     #[inline]
-    pub(in crate::exec) fn spans(&self, at: usize) -> &[Span] {
-        let (first, end) = self.get(at).spans;
-        &self.spans[first as usize..end as usize]
+    pub(in crate::exec) fn iter(&self) -> impl Iterator<Item = (&Decoded, &[Span])> {
+        self.requests[self.taken..]
+            .iter()
+            .map(|request| (request, self.spans(request)))
+    }
+
+    #[inline]
+    fn spans(&self, request: &Decoded) -> &[Span] {
+        &self.spans[request.spans.0 as usize..request.spans.1 as usize]
     }
 
     #[inline]
     pub(in crate::exec) fn args<'a>(&'a self, at: usize, input: &'a [u8]) -> Args<'a> {
-        Args::new(input, self.spans(at))
+        Args::new(input, self.spans(self.get(at)))
     }
 
     pub(in crate::exec) fn locate(&mut self, at: usize, store: ShardId) {
@@ -101,7 +103,9 @@ impl Window {
     #[inline]
     pub(in crate::exec) fn single_store(&self, at: usize) -> Option<ShardId> {
         let request = self.requests.get(self.taken + at)?;
-        request.store.filter(|_| request.class == Class::OneKey)
+        request
+            .store
+            .filter(|_| request.traits.class == Class::OneKey)
     }
 
     /// The key of each request that has a single one, and the first of counted keys, such as a script's. Each with its store.
@@ -112,9 +116,8 @@ impl Window {
         map: SlotMap,
     ) -> impl Iterator<Item = (ShardId, &'a [u8])> {
         self.requests.iter().filter_map(move |request| {
-            let (first, end) = request.spans;
-            let args = Args::new(input, &self.spans[first as usize..end as usize]);
-            if request.class == Class::OneKey {
+            let args = Args::new(input, self.spans(request));
+            if request.traits.class == Class::OneKey {
                 return Some((request.store?, args.at(1)));
             }
             let Handler::Engine(Command {
@@ -158,7 +161,8 @@ impl Shard {
             let Ok(found) = self.commands.find(args) else {
                 break;
             };
-            let (class, mut store) = (self.commands.class(found.index), None);
+            let traits = self.commands.traits(found.index);
+            let (class, mut store) = (traits.class, None);
             if class == Class::OneKey {
                 store = Some(map.owner_of_key(args.at(1)));
             } else if matches!(class, Class::Multi | Class::Exec | Class::Other) {
@@ -170,7 +174,7 @@ impl Shard {
                 start: position,
                 end,
                 found,
-                class,
+                traits,
                 store,
             });
             position = end;

@@ -1,6 +1,7 @@
 //! Where a request runs: a pure decision from its row, its keys and who owns them.
 
 pub(super) mod forward;
+pub(super) mod plan;
 pub(super) mod redirect;
 
 use crate::base::Door;

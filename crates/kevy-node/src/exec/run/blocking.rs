@@ -8,7 +8,7 @@ use crate::clients::{Asker, Mail, Selection, Session};
 use crate::shard::Shard;
 use crate::store::{BlockedRequest, Dependencies, KeyRef};
 use bytes::BytesMut;
-use kevy_engine::Wait;
+use kevy_engine::{Command, Wait};
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Encoder, ErrorReply, RequestBuffer};
 use parking_lot::Mutex;
@@ -37,6 +37,12 @@ impl Shard {
         }
     }
 
+    /// Whether even a waiter with one store is an ordered one: its reply has a place among messages, or serving it may unblock others.
+    pub(in crate::exec) fn waits_in_order(&self, session: &Session, command: &Command) -> bool {
+        self.shards() > 1
+            && (session.is_listening() || matches!(command.name, "blmove" | "brpoplpush"))
+    }
+
     fn enqueue_waiter(
         &mut self,
         session: &Session,
@@ -54,8 +60,7 @@ impl Shard {
             no_touch: session.client.no_touch,
             awaited: wait.awaited,
             stores: self.stores.held().to_vec(),
-            is_ordered: self.stores.held().len() > 1
-                || (self.shards() > 1 && session.is_listening()),
+            is_ordered: self.stores.held().len() > 1 || self.waits_in_order(session, call.command),
             is_waiting: Mutex::new(true),
         });
         let (args, mut positions) = (waiter.request.args(), Vec::new());

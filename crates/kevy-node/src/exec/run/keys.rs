@@ -1,17 +1,16 @@
 //! Runs a command of the engine on the stores of its keys, within a unit.
 
-use crate::base::{Door, Mutation};
-use crate::clients::Session;
+use crate::base::Mutation;
 use crate::exec::reply::join::{Part, body, join, number};
-use crate::exec::route::is_whole;
+use crate::exec::route::plan::{Plan, Reach};
 use crate::shard::Shard;
 use bytes::BytesMut;
-use kevy_engine::commands::{copy_database, sort_follows_patterns, sort_reach};
+use kevy_engine::commands::{copy_database, sort_reach};
 use kevy_engine::keyspace::{ExpiryMode, RenameByName};
 use kevy_engine::{Command, Context, Wait};
-use kevy_proto::command::{Flags, Join, Keys, Placement};
+use kevy_proto::command::{Flags, Join, Placement};
 use kevy_proto::ids::ShardId;
-use kevy_proto::resp::{Args, Encoder, ErrorReply, RequestBuffer, RespVersion, Span};
+use kevy_proto::resp::{Args, Encoder, ErrorReply, RequestBuffer, RespVersion};
 
 /// The largest reply buffer that is kept for reuse.
 const KEPT_REPLY_BYTES: usize = 64 * 1024;
@@ -19,39 +18,6 @@ const KEPT_REPLY_BYTES: usize = 64 * 1024;
 const FLUSH_OF_OTHER_DATABASE: ErrorReply = ErrorReply::text(
     "ERR FLUSHDB is refused because this connection's last SELECT failed: SELECT the database to flush",
 );
-
-/// Which stores a command needs.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::exec) enum Reach {
-    One(ShardId),
-    /// Those of its keys.
-    Several,
-    /// Its arguments do not tell.
-    #[default]
-    Any,
-}
-
-/// Where the keys of the next command are.
-#[derive(Debug, Default)]
-pub(in crate::exec) struct Plan {
-    reach: Reach,
-    /// The position of each key, and its store. Empty in a process of one shard.
-    keys: Vec<(usize, ShardId)>,
-    /// Buffers, kept for their memory.
-    positions: Vec<usize>,
-    spans: Vec<Span>,
-    reply: BytesMut,
-}
-
-impl Plan {
-    pub(in crate::exec) fn keys(&self) -> &[(usize, ShardId)] {
-        &self.keys
-    }
-
-    pub(in crate::exec) fn stores(&self) -> impl Iterator<Item = ShardId> {
-        self.keys.iter().map(|(_, id)| *id)
-    }
-}
 
 /// A command to run, and the protocol of its reply.
 #[derive(Clone, Copy, Debug)]
@@ -74,67 +40,7 @@ impl Call<'_> {
 /// What a blocking command waits for if it found nothing, or the error that it has replied.
 pub(in crate::exec) type Ran = Result<Option<Box<Wait>>, ErrorReply>;
 
-/// Whether it is a `SORT` that looks at keys which it does not name.
-pub(in crate::exec) fn follows_patterns(command: &Command, args: Args<'_>) -> bool {
-    command.flags.contains(Flags::MOVABLEKEYS) && sort_follows_patterns(args)
-}
-
 impl Shard {
-    /// Finds the stores of a command's keys.
-    #[inline]
-    pub(in crate::exec) fn plan(&mut self, command: &Command, args: Args<'_>) -> Reach {
-        self.exec.plan.reach = if self.shards() == 1 {
-            Reach::One(self.env.id())
-        } else {
-            self.locate(command, args)
-        };
-        self.exec.plan.reach
-    }
-
-    fn locate(&mut self, command: &Command, args: Args<'_>) -> Reach {
-        let Plan {
-            keys, positions, ..
-        } = &mut self.exec.plan;
-        keys.clear();
-        if let Keys::Range {
-            first: 1, last: 1, ..
-        } = command.keys
-        {
-            keys.push((1, self.env.map().owner_of_key(args.at(1))));
-        } else if is_whole(command.keys, args) {
-            positions.clear();
-            command.keys.positions(args, positions);
-            keys.extend(
-                positions
-                    .iter()
-                    .map(|at| (*at, self.env.map().owner_of_key(args.at(*at)))),
-            );
-        }
-        let is_keyless = matches!(
-            command.placement,
-            Placement::EveryShard(_) | Placement::Cursor(_)
-        );
-        match keys.split_first() {
-            _ if is_keyless || follows_patterns(command, args) => Reach::Any,
-            None => Reach::One(self.env.id()),
-            Some(((_, first), rest)) if rest.iter().all(|(_, id)| id == first) => {
-                Reach::One(*first)
-            }
-            Some(_) => Reach::Several,
-        }
-    }
-
-    /// Whether the planned command has one key, and came to the port of a shard that does not own it.
-    #[inline]
-    pub(in crate::exec) fn is_redirected(&self, session: &Session) -> bool {
-        matches!((session.peer.door, self.exec.plan.keys()), (Door::Shard(door), [(_, owner)]) if door != *owner)
-    }
-
-    /// The reply to a command that [`Shard::is_redirected`].
-    pub(in crate::exec) fn redirection(&self, session: &Session, args: Args<'_>) -> ErrorReply {
-        self.moved(session, args.at(self.exec.plan.keys[0].0))
-    }
-
     /// Runs a command of an `EXEC`, a script or a waiter, and appends its reply. Returns what it would wait for.
     pub(in crate::exec) fn run_command(
         &mut self,

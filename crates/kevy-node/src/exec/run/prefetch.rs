@@ -125,21 +125,23 @@ impl Shard {
         }
     }
 
-    /// Prefetches up to [`BATCH_KEYS`] keys of the only store of the unit.
+    /// Prefetches keys of the only store of the unit.
     #[inline]
-    pub(in crate::exec) fn prefetch_in<'a>(
-        &mut self,
-        id: ShardId,
-        keys: impl Iterator<Item = &'a [u8]>,
-    ) {
+    pub(in crate::exec) fn prefetch_in(&mut self, id: ShardId, keys: &[&[u8]]) {
         let prefetcher = &mut self.exec.prefetcher;
         if prefetcher.is_worthwhile {
             let keyspace = self
                 .stores
                 .get(id)
                 .database(self.exec.unit.selection.database);
-            keys.filter(|key| key.len() <= LONGEST_KEY_BYTES)
-                .for_each(|key| prefetcher.begin(id, keyspace, key));
+            let keys = keys
+                .iter()
+                .take(COMMAND_KEYS)
+                .filter(|key| key.len() <= LONGEST_KEY_BYTES);
+            prefetcher
+                .keys
+                .extend(keys.map(|key| keyspace.prefetch_segment(key)));
+            prefetcher.stores.resize(prefetcher.keys.len(), id);
             prefetcher.finish(&self.stores);
         }
     }

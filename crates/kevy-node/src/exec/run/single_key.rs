@@ -28,14 +28,16 @@ impl Shard {
         let mut id = window.single_store(0).filter(|_| self.is_usual(session))?;
         let mut end = None;
         while let Some(allowed) = self.begin_usual_unit(session, id) {
-            if !self.is_quick_and_admitted((id, allowed), window, 0, input) {
+            if !(self.takes_any_key(id, allowed)
+                || self.is_quick_and_admitted((id, allowed), window, 0, input))
+            {
                 self.stores.release_stores();
                 break;
             }
             end = Some(self.run_usual_unit(session, (id, allowed), window, (input, slice)));
             match window.single_store(0) {
                 Some(next) if session.state == State::Open && !self.is_over(slice, session) => {
-                    id = next
+                    id = next;
                 }
                 Some(_) | None => break,
             }
@@ -43,8 +45,13 @@ impl Shard {
         end
     }
 
-    /// Whether a request to the latched store is neither refused nor better left to the owner.
     #[inline]
+    fn takes_any_key(&self, id: ShardId, allowed: Allowed) -> bool {
+        allowed == Allowed::Writes && id == self.env.id() && self.scopes.is_none()
+    }
+
+    /// Whether a request to the latched store is neither refused nor better left to the owner.
+    #[inline(never)]
     fn is_quick_and_admitted(
         &mut self,
         (id, allowed): (ShardId, Allowed),
@@ -52,12 +59,9 @@ impl Shard {
         at: usize,
         input: &[u8],
     ) -> bool {
-        if allowed == Allowed::Writes && id == self.env.id() && self.scopes.is_none() {
-            return true;
-        }
         let (request, key) = (window.get(at), window.args(at, input).at(1));
-        allowed.includes(request.may_write())
-            && self.scope_admits(key, request.may_write())
+        allowed.includes(request.traits.may_write)
+            && self.scope_admits(key, request.traits.may_write)
             && !self.may_be_slow_on(id, request.found, key)
     }
 
@@ -111,17 +115,18 @@ impl Shard {
         if self.durability.has_log() {
             self.depend_on(id);
         }
+        let takes_any_key = self.takes_any_key(id, allowed);
         loop {
             let (request, args) = (window.get(0), window.args(0, input));
             self.run_usual(session, id, request.found, args);
             let end = request.end;
-            let is_done = (ends_at_write && request.may_write())
+            let is_done = (ends_at_write && request.traits.may_write)
                 || self.exec.reply_limit.is_exceeded
                 || self.metrics.is_measurement_due()
                 || self.is_over(slice, session);
             if !is_done
                 && window.single_store(1) == Some(id)
-                && self.is_quick_and_admitted((id, allowed), window, 1, input)
+                && (takes_any_key || self.is_quick_and_admitted((id, allowed), window, 1, input))
             {
                 window.advance();
                 continue;

@@ -290,7 +290,7 @@ impl Shard {
         let mut positions = Vec::new();
         command.keys.positions(args, &mut positions);
         !positions.is_empty()
-            && !super::keys::follows_patterns(command, args)
+            && !crate::exec::route::plan::follows_patterns(command, args)
             && positions.iter().all(|at| !unstable.contains(args.at(*at)))
     }
 

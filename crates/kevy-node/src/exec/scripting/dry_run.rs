@@ -4,7 +4,7 @@
 
 use super::run::split_arguments;
 use crate::exec::parse::command_table::Handler;
-use crate::exec::run::keys::Reach;
+use crate::exec::route::plan::Reach;
 use crate::exec::run::renames::{RENAMES_PER_REQUEST, is_rename};
 use crate::scripting::check_keys;
 use crate::shard::Shard;

@@ -258,7 +258,7 @@ impl Shard {
         dump
     }
 
-    /// The permit is held.
+    /// All stores are latched.
     fn changes_of_all_stores(&mut self) -> u64 {
         let ids = self.env.all_shards();
         ids.map(|id| self.stores.get(id).changes()).sum()

@@ -15,10 +15,6 @@ fn encode(lines: &[String]) -> Vec<u8> {
 }
 
 impl Process {
-    fn take(&mut self, client: Client) -> String {
-        String::from_utf8(self.received.remove(&client).unwrap_or_default()).expect("text")
-    }
-
     fn pipeline(&mut self, client: Client, lines: &[String]) -> String {
         self.send(client, &encode(lines));
         self.settle();
@@ -191,6 +187,31 @@ fn a_blocked_client_is_served_between_the_units_of_a_pipeline() {
         assert!(process.take(waiter).ends_with("$1\r\nb\r\n"));
         assert_eq!(process.batches(), 1);
     }
+}
+
+#[test]
+fn an_element_that_a_waiter_moves_goes_to_the_next_waiter_first() {
+    let (mut process, [client, mover], [near, far]) = two_shards();
+    let (waiter, target) = (process.connect(0, 2, Door::Main), key_on("target", 1, 2));
+    process.ask(mover, &format!("BRPOPLPUSH {far} {target} 0"));
+    process.ask(waiter, &format!("BLPOP {near} {target} 0"));
+    let mut lines = vec![format!("LLEN {target}"); 20];
+    lines[10] = format!("RPUSH {far} job");
+    assert_eq!(process.pipeline(client, &lines).matches(":0").count(), 19);
+    assert!(process.take(waiter).ends_with("job\r\n"));
+}
+
+#[test]
+fn a_confined_script_needs_no_other_store() {
+    let (mut process, [client, _], [near, _]) = two_shards();
+    assert!(
+        process.shards[1].stores.try_permit() && process.shards[1].stores.try_latch(ShardId(1))
+    );
+    process.send(
+        client,
+        &encode(&[format!("EVAL return(redis.call('incr',KEYS[1])) 1 {near}")]),
+    );
+    assert_eq!(process.output_of(client), ":1\r\n");
 }
 
 #[test]

@@ -16,7 +16,7 @@ impl Process {
         }
     }
 
-    fn take(&mut self, client: Client) -> String {
+    pub(super) fn take(&mut self, client: Client) -> String {
         String::from_utf8(self.received.remove(&client).unwrap_or_default()).expect("text")
     }
 }

@@ -1,7 +1,6 @@
-//! The queues under loom, which explores the interleavings of senders, owners and units. Latches and the permit are its mutexes.
+//! The queues of batches under loom, which explores the interleavings of senders, owners and units. Latches and the permit are its mutexes.
 
-#[expect(clippy::duplicate_mod, reason = "the same code, on loom's primitives")]
-#[path = "queues.rs"]
+#[path = "../src/exec/batch/queues.rs"]
 mod queues;
 
 mod sync {
