@@ -232,7 +232,8 @@ impl Feed {
 
     /// The caller holds all locks of the keys.
     pub(crate) fn close(&mut self) {
-        assert!(self.pending.is_empty(), "no batch is under way");
+        // Only a batch that a shutdown has abandoned can be left.
+        self.pending.clear();
         self.trim(self.end, 0);
         (self.is_open, self.acks.good, self.slowest) = (false, 0, None);
     }

@@ -105,3 +105,60 @@ fn maxmemory_is_checked_between_two_requests_of_a_pipeline() {
         ],
     );
 }
+
+#[test]
+fn requests_that_are_queued_behind_a_slow_script_are_told_so() {
+    let server = Spec::threads(2).accept_shards(1).start();
+    let (mut slow, mut other) = (server.connect(), server.connect());
+    let key = &key_on_each_shard("k", 2)[1];
+    other.run("CONFIG SET busy-reply-threshold 200");
+    slow.send(&request(&["EVAL", "while true do end", "1", key]))
+        .unwrap();
+    let mut count = 0;
+    let busy = loop {
+        match other.ask(&["INCR", key]) {
+            Reply::Error(text) => break text,
+            reply => {
+                count += 1;
+                assert_eq!(reply, Reply::Integer(count));
+            }
+        }
+    };
+    assert!(busy.starts_with("BUSY "), "{busy}");
+    assert_eq!(other.run("SCRIPT KILL"), ok());
+    assert!(slow.read().unwrap().error().contains("killed by user"));
+    assert_eq!(other.ask(&["INCR", key]), Reply::Integer(count + 1));
+}
+
+#[test]
+fn a_shutdown_in_the_middle_of_a_batch_leaves_no_half_of_a_unit() {
+    let spec = Spec::threads(2).accept_shards(1).durable();
+    let server = spec.clone().start();
+    let (mut client, mut other) = (server.connect(), server.connect());
+    let keys = key_on_each_shard("k", 2);
+    let script = "redis.call('set', KEYS[1], 'half') while true do end";
+    other.run("CONFIG SET busy-reply-threshold 20");
+    other.ask(&["SCRIPT", "LOAD", script]);
+    let mset = |value| ["MSET", &keys[0], value, &keys[1], value];
+    assert_eq!(other.ask(&mset("old")), ok());
+    let mut pipeline = request(&mset("new")).repeat(100);
+    pipeline.extend(request(&["EVAL", script, "1", &keys[1]]));
+    client.send(&pipeline).unwrap();
+    while !matches!(other.run("PING"), Reply::Error(_)) {}
+    other.send(b"SHUTDOWN NOSAVE\r\n").unwrap();
+    let (status, directory) = server.ended();
+    assert!(status.success());
+    let is_acknowledged = client.read().is_ok_and(|reply| reply == ok());
+
+    let server = spec.start_in(directory);
+    let mut client = server.connect();
+    while info(&mut client, "persistence", "loading") != "0" {
+        std::thread::yield_now();
+    }
+    let values = client.ask(&["MGET", &keys[0], &keys[1]]);
+    let both = |value| Reply::Array(vec![Reply::bulk(value); 2]);
+    assert!(
+        values == both("new") || (values == both("old") && !is_acknowledged),
+        "{values:?}"
+    );
+}

@@ -74,10 +74,15 @@ impl Shard {
         let checks_keys = matches!(session.peer.door, Door::Shard(_))
             || self.env.has_scopes()
             || self.stores.ordered_slots().any();
-        let is_short = |request: &Decoded| request.end - request.start <= LONGEST_REQUEST_BYTES;
+        // Under `maxmemory` a batch is admitted by its length.
+        let is_limited = self.env.settings().server.maxmemory > 0;
+        let is_small = |request: &Decoded| {
+            request.end - request.start <= LONGEST_REQUEST_BYTES
+                && !(is_limited && request.traits.may_amplify)
+        };
         let is_plain = |request: &Decoded| {
             request.traits.class == Class::OneKey
-                && is_short(request)
+                && is_small(request)
                 && allowed == Allowed::Writes
                 && !checks_keys
         };
@@ -89,7 +94,7 @@ impl Shard {
             let request = *window.get(at);
             let is_selected = match request.traits.class {
                 _ if is_plain(&request) => true,
-                _ if !is_short(&request) => false,
+                _ if !is_small(&request) => false,
                 Class::Multi => {
                     !std::mem::replace(&mut is_in_multi, true)
                         && session.watched.is_empty()

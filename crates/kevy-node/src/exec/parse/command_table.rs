@@ -53,6 +53,8 @@ pub(in crate::exec) struct Traits {
     pub(in crate::exec) may_write: bool,
     /// It may be refused at `maxmemory`.
     pub(in crate::exec) may_grow: bool,
+    /// It may need far more memory than its request has bytes.
+    pub(in crate::exec) may_amplify: bool,
 }
 
 impl Traits {
@@ -63,6 +65,12 @@ impl Traits {
             may_write: flags.contains(Flags::WRITE) || class == Class::Script,
             may_grow: flags.contains(Flags::DENYOOM)
                 || matches!(class, Class::Script | Class::Multi),
+            may_amplify: flags.contains(Flags::DENYOOM)
+                && (class == Class::Together
+                    || matches!(
+                        named.full_name,
+                        "setrange" | "setbit" | "bitfield" | "restore"
+                    )),
         }
     }
 }

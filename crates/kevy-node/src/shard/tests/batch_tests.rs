@@ -232,15 +232,16 @@ fn keyspace_events_keep_the_order_of_a_pipeline() {
 }
 
 #[test]
-fn a_batch_stops_growing_at_maxmemory() {
+fn a_batch_of_scripts_stops_growing_at_maxmemory() {
     let (mut process, [client, _], _) = two_shards();
     process.ask(
         client,
         "CONFIG SET maxmemory 4mb maxmemory-policy noeviction",
     );
     let lines: Vec<_> = (0..200)
-        .map(|n| format!("SETRANGE key{n} 1000000 x"))
+        .map(|n| format!("EVAL return(redis.call('setrange',KEYS[1],1000000,'x')) 1 key{n}"))
         .collect();
+    process.pipeline(client, &lines[..1]);
     let replies = process.pipeline(client, &lines);
     let refused = replies.matches("-OOM").count();
     assert!((195..200).contains(&refused), "{refused}");
@@ -249,6 +250,20 @@ fn a_batch_stops_growing_at_maxmemory() {
         format!(":{}\r\n", 200 - refused)
     );
     assert_eq!(process.batches(), 1);
+}
+
+#[test]
+fn maxmemory_refuses_exactly_the_requests_behind_a_large_allocation() {
+    let (mut process, [client, _], [near, far]) = two_shards();
+    process.ask(
+        client,
+        "CONFIG SET maxmemory 4mb maxmemory-policy noeviction",
+    );
+    let mut lines = vec![format!("SET {far} v"); 200];
+    lines[100] = format!("SETRANGE {near} 9999999 x");
+    let replies = process.pipeline(client, &lines);
+    assert!(replies.starts_with(&("+OK\r\n".repeat(100) + ":10000000")));
+    assert_eq!(replies.matches("-OOM").count(), 99);
 }
 
 #[test]
