@@ -240,14 +240,6 @@ impl Queues {
         fronts.map(|queued| queued.deliver_at).min()
     }
 
-    /// Whether replies to batches of `shard` are on their way to it.
-    pub(crate) fn coordinates(&self, shard: ShardId) -> bool {
-        let inner = self.inner.borrow();
-        let mut queued =
-            (0..self.shards).flat_map(|from| &inner.queues[self.pair(ShardId(from), shard)]);
-        queued.any(|of| matches!(of.message, Message::Dispatched(_)))
-    }
-
     pub(crate) fn mutation(&self) -> Option<Mutation> {
         self.sabotage?.mutation()
     }

@@ -42,6 +42,8 @@ pub struct ShardHost {
     turns_in_a_row: u32,
     /// A queue of the mesh was full in this turn.
     was_refused: bool,
+    /// Other shards owed it replies when this turn began.
+    expects_messages: bool,
     /// What was said over connections of elections and is no whole message yet.
     said: BTreeMap<Slot, BytesMut>,
     /// Clients that have subscribed. They write nothing, but a piece of a confirmation looks like an acknowledgement.
@@ -69,6 +71,7 @@ impl ShardHost {
             leaving: Vec::new(),
             turns_in_a_row: 0,
             was_refused: false,
+            expects_messages: false,
             said: BTreeMap::new(),
             subscribers: BTreeSet::new(),
             connecting: Rc::default(),
@@ -279,6 +282,7 @@ impl Transport for ShardHost {
             self.turns_in_a_row = 0;
         }
         self.was_refused = false;
+        self.expects_messages = patience.expects_messages;
         loop {
             // Whatever rang so far is seen now.
             self.process.inboxes[self.shard.index()].bell.silence();
@@ -317,7 +321,7 @@ impl Transport for ShardHost {
             }),
             Received::Closed => {
                 self.record(trace::Event::Ended { shard, slot });
-                if self.process.queues.coordinates(self.shard) {
+                if self.expects_messages {
                     self.process.marks.meet(Mark::ClosedMidTransaction);
                 }
             }

@@ -438,10 +438,15 @@ fn a_shutdown_sends_outstanding_replies_first() {
     let mut process = Process::new(2, 9);
     let [a, b] = [key_on("a", 0, 2), key_on("b", 1, 2)];
     let client = process.connect(0, 0, Door::Main);
-    process.send(
-        client,
-        format!("GET {b}\r\nMSET {a} 1 {b} 2\r\nPING\r\n").as_bytes(),
-    );
+    // The store is held, so the first two requests are queued for it.
+    assert!(process.shards[1].stores.try_latch(ShardId(1)));
+    let lines = [
+        format!("GET {b}"),
+        format!("MSET {a} 1 {b} 2"),
+        "PING".into(),
+    ];
+    process.send(client, &batch_tests::encode(&lines));
+    process.shards[1].stores.release();
     process.shards.iter_mut().for_each(Shard::handle_shutdown);
     for millis in 1..50 {
         let now = Now {

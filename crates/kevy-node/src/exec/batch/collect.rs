@@ -49,6 +49,10 @@ impl Shard {
     ) -> usize {
         self.metrics.settle_stopwatch(&self.env);
         self.stores.release();
+        let is_mutant = self.env.is_mutant(Mutation::ReorderedPipeline);
+        if is_mutant && window.get(0).traits.class != Class::Multi {
+            count = 1;
+        }
         let start = window.get(0).start;
         let mut collector = self.begin_pipeline(session, input, start);
         let (mut end, most_cost) = (start, collector.batch.cost() + PIPELINE_COST);
@@ -83,7 +87,7 @@ impl Shard {
         }
         window.clear();
         self.exec.batches.open = Some(collector.finish(&input[start..end]));
-        if !self.env.is_mutant(Mutation::ReorderedPipeline) {
+        if !is_mutant {
             session.state = State::Blocked;
         }
         end

@@ -3,7 +3,7 @@
 use super::*;
 use std::time::Duration;
 
-fn encode(lines: &[String]) -> Vec<u8> {
+pub(super) fn encode(lines: &[String]) -> Vec<u8> {
     let mut out = String::new();
     for line in lines {
         let _ = write!(out, "*{}\r\n", line.split(' ').count());
@@ -84,7 +84,10 @@ fn batches_reply_and_count_as_one_shard_does() {
         let [one, several] = [1, 2 + seed as u16 % 3].map(|shards| {
             let mut process = Process::new(shards, seed);
             let client = process.connect(0, 0, Door::Main);
-            let replies = process.pipeline(client, &lines);
+            let replies: String = lines
+                .chunks(25)
+                .map(|lines| process.pipeline(client, lines))
+                .collect();
             assert_eq!(process.batches() > 0, shards > 1);
             process.assert_nothing_is_left();
             replies
@@ -242,6 +245,7 @@ fn a_batch_of_scripts_stops_growing_at_maxmemory() {
         .map(|n| format!("EVAL return(redis.call('setrange',KEYS[1],1000000,'x')) 1 key{n}"))
         .collect();
     process.pipeline(client, &lines[..1]);
+    process.ask(client, "FLUSHALL");
     let replies = process.pipeline(client, &lines);
     let refused = replies.matches("-OOM").count();
     assert!((195..200).contains(&refused), "{refused}");
