@@ -50,13 +50,15 @@ impl Clients {
         host: ShardId,
         cause: Option<ConnectionId>,
     ) {
-        let map = env.map();
-        self.note_effects(
-            env,
-            stores,
-            |effect| key_of(effect).map_or(host, |key| map.owner_of_key(key)),
-            cause,
-        );
+        if !stores.effects().is_empty() {
+            let map = env.map();
+            self.note_effects(
+                env,
+                stores,
+                |effect| key_of(effect).map_or(host, |key| map.owner_of_key(key)),
+                cause,
+            );
+        }
         self.clear_effects(env, stores, host);
     }
 

@@ -121,6 +121,11 @@ impl Clients {
         }
     }
 
+    #[inline]
+    pub(crate) fn has_unposted_mail(&self) -> bool {
+        !self.broadcasts.is_empty() || !self.post.outgoing.is_empty()
+    }
+
     /// Posts what was mailed outside of units.
     pub(crate) fn post_all_mail(
         &mut self,

@@ -67,7 +67,7 @@ pub(crate) struct Exec {
 
     prefetcher: run::prefetch::Prefetcher,
     /// Kept for its memory.
-    window: parse::lookahead::Window,
+    window: Option<Box<parse::lookahead::Window>>,
     questions: control::questions::Questions,
     /// What the end of a question wants asked next, in place of a reply.
     follow_up: Option<(ControlRequest, query::Finish)>,
@@ -162,6 +162,9 @@ impl Shard {
 
     /// A turn begins.
     pub(crate) fn resume_yielded(&mut self) {
+        if !self.has_yielded() {
+            return;
+        }
         for slot in std::mem::take(&mut self.exec.yielded) {
             self.unpark(slot);
         }

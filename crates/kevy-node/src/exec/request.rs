@@ -100,7 +100,7 @@ impl Shard {
             self.stores.release();
         }
         let mut decoder = std::mem::take(&mut session.decoder);
-        let (mut window, mut position) = (std::mem::take(&mut self.exec.window), 0);
+        let (mut window, mut position) = (self.exec.window.take().unwrap_or_default(), 0);
         self.metrics.start_stopwatch(&self.env);
         let slice = Slice {
             end: self.metrics.last_reading() + TIME_SLICE,
@@ -155,11 +155,13 @@ impl Shard {
             }
         }
         window.clear();
-        self.exec.window = window;
+        self.exec.window = Some(window);
         if !self.exec.is_attending {
             self.stores.release();
         }
-        self.metrics.settle_stopwatch(&self.env);
+        if self.metrics.has_unsettled() {
+            self.metrics.settle_stopwatch(&self.env);
+        }
         session.decoder = decoder;
         position
     }

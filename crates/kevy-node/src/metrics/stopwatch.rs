@@ -83,6 +83,11 @@ impl Metrics {
             .push(self.stopwatch.current | FURTHER_SHARE);
     }
 
+    #[inline]
+    pub(crate) fn has_unsettled(&self) -> bool {
+        !self.stopwatch.unsettled.is_empty()
+    }
+
     /// Whether what has run is to be counted before anything else runs.
     #[inline]
     pub(crate) fn is_measurement_due(&self) -> bool {

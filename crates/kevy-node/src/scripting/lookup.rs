@@ -89,6 +89,18 @@ impl Scripts {
     }
 
     fn look_up(&mut self, digest: &Digest) -> Option<Analysis> {
+        if let Some((last, analysis)) = &self.last_known
+            && last == digest
+            && self.known_version == self.version()
+        {
+            return Some(*analysis);
+        }
+        let analysis = self.find_analysis(digest);
+        self.last_known = analysis.map(|analysis| (*digest, analysis));
+        analysis
+    }
+
+    fn find_analysis(&mut self, digest: &Digest) -> Option<Analysis> {
         if self.known_version == self.version()
             && let Some(analysis) = self.known.get(digest)
         {

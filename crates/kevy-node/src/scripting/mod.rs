@@ -49,6 +49,8 @@ pub(crate) struct Scripts {
     /// Scripts that the cache has at `known_version`. Locking it for each call would write to memory that all cores use.
     known: HashMap<Digest, Analysis, FixedState>,
     known_version: u64,
+    /// The one that was looked up last. A call asks several times.
+    last_known: Option<(Digest, Analysis)>,
     libraries: Libraries,
     /// The change of the shared libraries that `libraries` has.
     libraries_version: u64,
@@ -100,6 +102,7 @@ impl Scripts {
             recent: RecentDigests::default(),
             known: HashMap::default(),
             known_version: 0,
+            last_known: None,
             libraries: Libraries::default(),
             libraries_version: 0,
             flushes: 0,

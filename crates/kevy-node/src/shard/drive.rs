@@ -309,8 +309,12 @@ impl Driver {
         }
     }
 
+    #[inline]
     fn queue_events(&mut self) {
-        // Most turns have one event or none.
+        if self.events.is_empty() {
+            return;
+        }
+        // Most turns have one event.
         if self.events.len() > 1 {
             self.pending.borrow_mut().extend(self.events.drain(..));
         } else if let Some(event) = self.events.pop() {
@@ -436,8 +440,11 @@ fn take_messages<H: Host>(shard: &mut Shard, host: &RefCell<H>) -> bool {
 
 /// Sends what is for other shards; whether a full queue kept something back.
 fn send_messages<H: Host>(shard: &mut Shard, host: &RefCell<H>) -> bool {
-    let mut blocked = false;
     shard.collect_messages();
+    if shard.outbox.receivers().is_empty() {
+        return false;
+    }
+    let mut blocked = false;
     for at in (0..shard.outbox.receivers().len()).rev() {
         let to = shard.outbox.receivers()[at];
         while let Some(message) = shard.poll_message(to) {

@@ -299,14 +299,16 @@ impl Shard {
             if self.advance_execution() {
                 continue;
             }
+            if !self.outbox.has_own() && self.lifecycle.deferred.is_empty() {
+                return;
+            }
             let own = self
                 .outbox
                 .pop(self.env.id())
                 .map(|message| (self.env.id(), message));
-            let Some((from, message)) = own.or_else(|| self.lifecycle.deferred.pop_front()) else {
-                return;
-            };
-            self.dispatch_message(from, message);
+            if let Some((from, message)) = own.or_else(|| self.lifecycle.deferred.pop_front()) {
+                self.dispatch_message(from, message);
+            }
         }
     }
 

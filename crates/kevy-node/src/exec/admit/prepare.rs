@@ -149,7 +149,10 @@ impl Shard {
         } else {
             self.acquire(may_write(command) || may_wait)?;
         }
-        if may_write(command) && self.may_serve_ordered(session, command, args) {
+        if self.stores.ordered_slots().any()
+            && may_write(command)
+            && self.may_serve_ordered(session, command, args)
+        {
             self.acquire_all()?;
         }
         Ok(Next::Unit)

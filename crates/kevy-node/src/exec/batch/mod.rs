@@ -173,7 +173,10 @@ impl Batches {
 
     pub(super) fn check(&self) {
         assert!(!self.is_gathering, "that ends with the reads of a turn");
-        assert!(self.submitted.last().is_none_or(Option::is_some));
+        let Some(last) = self.submitted.last() else {
+            return;
+        };
+        assert!(last.is_some());
         for batch in self.submitted.iter().flatten() {
             let is_away = |store: &&ShardId| batch.parts[store.index()].is_none();
             assert_eq!(batch.stores.iter().filter(is_away).count(), batch.missing);

@@ -43,6 +43,9 @@ impl Shard {
         input: &[u8],
     ) -> usize {
         let is_forced = self.env.forces_batch();
+        if window.len() < FEWEST_REQUESTS && !is_forced && !self.is_gathering() {
+            return 0;
+        }
         let fewest = match window.len() {
             _ if is_forced => 1,
             // Giving the latches up would cost more than a few requests gain.

@@ -64,6 +64,12 @@ impl Outbox {
         Some(message)
     }
 
+    /// Whether this shard has sent itself a message.
+    #[inline]
+    pub(crate) fn has_own(&self) -> bool {
+        !self.queues[self.own.index()].is_empty()
+    }
+
     /// The other shards for which messages wait. Emptying a queue leaves those before it in their places.
     pub(crate) fn receivers(&self) -> &[ShardId] {
         &self.receivers

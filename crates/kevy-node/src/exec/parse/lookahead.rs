@@ -148,7 +148,8 @@ impl Shard {
     ) {
         window.clear();
         let (map, mut is_in_multi) = (self.env.map(), false);
-        while (window.requests.len() < BATCH_KEYS || is_in_multi)
+        while position < input.len()
+            && (window.requests.len() < BATCH_KEYS || is_in_multi)
             && window.spans.len() < WINDOW_ARGUMENTS
         {
             let first = window.spans.len();

@@ -239,6 +239,9 @@ impl Shard {
     }
 
     fn depend_on_all_read(&mut self, call: Call<'_>) {
+        if !self.durability.has_log() {
+            return;
+        }
         for at in 0..self.stores.held().len() {
             self.depend_on_read(self.stores.held()[at], call.command, call.args);
         }

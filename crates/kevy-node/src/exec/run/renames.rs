@@ -237,6 +237,9 @@ impl Shard {
     /// Copies the next piece of one session, or runs its request if its values are staged. Once a turn: writing a piece to the log
     /// takes longer than making it.
     pub(crate) fn drive_renames(&mut self) {
+        if self.exec.renames.waiting.is_empty() {
+            return;
+        }
         for _ in 0..STAGING_SESSIONS {
             let renames = &mut self.exec.renames;
             let active = renames.waiting.len().min(STAGING_SESSIONS);

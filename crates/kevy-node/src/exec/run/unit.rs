@@ -68,7 +68,11 @@ impl Shard {
     }
 
     /// Posts what was mailed outside of units.
+    #[inline]
     pub(crate) fn flush_mail(&mut self) {
+        if self.exec.unit.dependencies.is_empty() && !self.clients.has_unposted_mail() {
+            return;
+        }
         let dependencies = std::mem::take(&mut self.exec.unit.dependencies);
         self.clients
             .post_all_mail(&mut self.env, &self.stores, &dependencies);
