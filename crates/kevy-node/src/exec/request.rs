@@ -214,7 +214,6 @@ impl Shard {
     ) -> Next {
         let next = match found {
             Ok(found) => self.prepare(session, found, args),
-
             Err(_) => Next::Unlatched,
         };
         if matches!(next, Next::Wait | Next::Batch(_)) {

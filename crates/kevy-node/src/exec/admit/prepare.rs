@@ -85,7 +85,6 @@ impl Shard {
             }
             self.exec.asker = session.asker();
             self.exec.unit.no_touch = session.client.no_touch;
-
             self.exec.unit.scanned_store = self.scanned_store(session);
         }
         // What earlier units have sent precedes this reply, and must not reach a subscription that begins now.

@@ -215,6 +215,11 @@ impl Shard {
         !self.exec.batches.submitted.is_empty()
     }
 
+    /// Whether a session has come out of a batch, and is still to run its input.
+    pub(in crate::exec) fn is_released(&self, slot: Slot) -> bool {
+        self.exec.batches.released.contains(&slot)
+    }
+
     /// Whether this shard's store has parts to run.
     #[inline]
     pub(crate) fn has_own_parts(&self) -> bool {

@@ -28,7 +28,8 @@ impl Shard {
         }
         if session.is_input_closed {
             // As in Redis, a client that has closed its side does not wait for keys or replicas.
-            if session.state == State::Open || self.clients.abandon_waiting(&mut session) {
+            let is_done = session.state == State::Open && !self.is_released(slot);
+            if is_done || self.clients.abandon_waiting(&mut session) {
                 session.drain();
             }
             self.stop_asking(&session);

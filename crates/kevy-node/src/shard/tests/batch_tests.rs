@@ -271,6 +271,20 @@ fn maxmemory_refuses_exactly_the_requests_behind_a_large_allocation() {
 }
 
 #[test]
+fn requests_that_are_handed_back_run_although_their_client_has_closed_its_side() {
+    let (mut process, [client, other], [_, far]) = two_shards();
+    // Room for the key, but not for a batch of this length.
+    process.ask(other, "CONFIG SET maxmemory 20kb");
+    process.shards[0].expect_reads(100);
+    process.send(client, &encode(&vec![format!("INCR {far}"); 200]));
+    process.shards[0].expect_reads(0);
+    process.shards[0].submit_batch();
+    process.shards[0].handle_disconnected(client.1);
+    assert_eq!(process.ask(other, &format!("INCR {far}")), ":201\r\n");
+    assert_eq!(process.batches(), 0);
+}
+
+#[test]
 fn batches_go_on_in_a_full_cache() {
     let (mut process, [client, _], _) = two_shards();
     process.ask(
