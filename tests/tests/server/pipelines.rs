@@ -116,13 +116,12 @@ fn requests_that_are_queued_behind_a_slow_script_are_told_so() {
         .unwrap();
     let mut count = 0;
     let busy = loop {
-        match other.ask(&["INCR", key]) {
-            Reply::Error(text) => break text,
-            reply => {
-                count += 1;
-                assert_eq!(reply, Reply::Integer(count));
-            }
+        let reply = other.ask(&["INCR", key]);
+        if let Reply::Error(text) = reply {
+            break text;
         }
+        count += 1;
+        assert_eq!(reply, Reply::Integer(count));
     };
     assert!(busy.starts_with("BUSY "), "{busy}");
     assert_eq!(other.run("SCRIPT KILL"), ok());
