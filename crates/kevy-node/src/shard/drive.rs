@@ -3,8 +3,9 @@
 //! A turn: wait; hand in what happened (connections, bytes, messages, files, time); then drain what came out: messages
 //! so that other shards start early, then what is to be written, then replies. The shard decides everything; the loop only carries.
 
+mod attending;
+
 use super::Shard;
-use super::connections::Owner;
 use super::host::{Event, Host, Patience, Received, Sent};
 use super::shutdown::SHUTDOWN_GRACE;
 use crate::base::Slot;
@@ -40,7 +41,7 @@ pub async fn drive<H: Host + 'static>(
 ) -> io::Result<()> {
     let mut driver = Driver::new();
     let host = Rc::new(RefCell::new(host));
-    attend(&mut shard, &host, &driver.pending);
+    attending::attend(&mut shard, &host, &driver.pending);
     shard.exec.allow_attachments();
     shard.set_shares_cores(host.borrow().shares_cores());
     shard.env.set_clock(host.clone());
@@ -106,101 +107,6 @@ struct Driver {
 
 /// Events that have not been handled.
 type Pending = Rc<RefCell<VecDeque<Event>>>;
-
-/// Lets the shard see to its clients while a script is slow.
-fn attend<H: Host + 'static>(shard: &mut Shard, host: &Rc<RefCell<H>>, pending: &Pending) {
-    let (host, pending) = (Rc::clone(host), Rc::clone(pending));
-    let mut buffer = Vec::new();
-    shard.set_attendant(move |shard| {
-        // Most shards never come here.
-        buffer.resize(READ_BUFFER_BYTES, 0);
-        // The session at work is out of the table: its output keeps its place until it is back.
-        let announced: Vec<Slot> =
-            std::iter::from_fn(|| shard.env.sockets().poll_output()).collect();
-        let (present, at_work): (Vec<Slot>, _) = announced.into_iter().partition(|slot| {
-            shard.clients.session(*slot).is_some() || shard.owner_of(*slot) != Owner::Clients
-        });
-        present
-            .into_iter()
-            .for_each(|slot| shard.env.sockets().announce(slot));
-        let mut events: Vec<Event> = pending.borrow_mut().drain(..).collect();
-        host.borrow_mut().poll_events(&mut events);
-        for event in events {
-            let later = attend_to(shard, &host, event, &mut buffer);
-            pending.borrow_mut().extend(later);
-        }
-        shard.review_deferred();
-        for _ in 0..MESSAGES_PER_TURN {
-            let received = host.borrow_mut().receive_message();
-            let Some((from, message)) = received else {
-                break;
-            };
-            shard.handle_message_while_busy(from, message);
-        }
-        while shard.advance_batches() {}
-        send_messages(shard, &host);
-        send_replies(shard, &host);
-        at_work
-            .into_iter()
-            .for_each(|slot| shard.env.sockets().announce(slot));
-    });
-}
-
-/// Handles an event in the middle of a script; what has to wait until it is over comes back.
-fn attend_to<H: Host>(
-    shard: &mut Shard,
-    host: &RefCell<H>,
-    event: Event,
-    buffer: &mut [u8],
-) -> Option<Event> {
-    match event {
-        Event::Connected { slot, peer } => shard.handle_connected(slot, peer),
-        // Other nodes wait for the script's end.
-        Event::Readable(slot) if shard.owner_of(slot) != Owner::Clients => return Some(event),
-        Event::Readable(slot) => {
-            if !read_while_busy(shard, host, slot, buffer) {
-                return Some(Event::Readable(slot));
-            }
-        }
-        // What a script has half done cannot be saved, so it runs to its end, as in Redis.
-        Event::ShutdownRequested if shard.durability.has_save_points(&shard.env) => {
-            return Some(event);
-        }
-        Event::ShutdownRequested => {
-            shard.end_slow_scripts();
-            shard.lifecycle.stop_flags.must_not_wait = true;
-            return Some(event);
-        }
-        Event::Writable(_) | Event::NotConnected { .. } | Event::Disk { .. } => return Some(event),
-    }
-    None
-}
-
-/// Reads `slot` in the middle of a script; whether there is nothing left to be done for it afterwards.
-fn read_while_busy<H: Host>(
-    shard: &mut Shard,
-    host: &RefCell<H>,
-    slot: Slot,
-    buffer: &mut [u8],
-) -> bool {
-    loop {
-        if !shard.wants_bytes(slot) {
-            return false;
-        }
-        let received = host.borrow_mut().receive_bytes(slot, buffer);
-        match received {
-            Received::Bytes(count) => {
-                shard.handle_bytes_while_busy(slot, &buffer[..count]);
-                if count < buffer.len() {
-                    return true;
-                }
-            }
-            Received::Nothing => return true,
-            // Who is gone is forgotten when the shard is at rest.
-            Received::Closed => return false,
-        }
-    }
-}
 
 impl Driver {
     fn new() -> Self {
