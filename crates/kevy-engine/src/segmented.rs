@@ -156,6 +156,14 @@ impl<E: Keyed> SegmentedTable<E> {
         self.segments[place.segment as usize].get(place.position as usize)
     }
 
+    /// As [`SegmentedTable::get`], for a place that may be out of date or of another table.
+    #[inline]
+    pub(crate) fn get_stale(&self, place: Place) -> Option<&E> {
+        self.segments
+            .get(place.segment as usize)?
+            .get(place.position as usize)
+    }
+
     /// The entry at `place`, to be changed; its key must stay.
     #[inline]
     pub(crate) fn get_mut(&mut self, place: Place) -> Option<&mut E> {

@@ -3,9 +3,11 @@
 //! A lookup is four dependent loads: the segment, a slot of its index, the entry, and its bytes. A caller that takes each step for
 //! many keys before the next lets their cache misses overlap.
 
-use super::{Entry, Keyspace};
+use super::{Entry, Keyspace, is_due};
+use crate::Effects;
 use crate::raw::prefetch;
 use crate::segmented::Place;
+use kevy_proto::time::Now;
 
 /// A key on its way into the cache. It is only a hint, and the keyspace must not change between the steps.
 #[doc(hidden)]
@@ -44,6 +46,27 @@ impl Keyspace {
             true
         });
         key.place = place.unwrap_or(Place::NOWHERE);
+    }
+
+    /// As [`Keyspace::lookup`], without a search if `hint` has found this key. Any hint is allowed.
+    #[inline]
+    pub fn lookup_prefetched(
+        &mut self,
+        key: &[u8],
+        hint: Option<&Prefetch>,
+        now: Now,
+        effects: &mut Effects,
+    ) -> Option<&Entry> {
+        let has_key = |hint: &&Prefetch| {
+            let entry = self.table.get_stale(hint.place);
+            entry.is_some_and(|entry| entry.key() == key && !is_due(entry, now))
+        };
+        let Some(hint) = hint.filter(has_key) else {
+            return self.lookup(key, now, effects);
+        };
+        self.count(true);
+        self.touch(hint.place, now);
+        self.table.get(hint.place)
     }
 
     /// The last step.

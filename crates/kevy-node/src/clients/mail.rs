@@ -17,6 +17,9 @@ use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+/// With so much mail for one turn of a shard, no shard reads from clients. A turn sends a subscriber no more than its socket takes.
+const MAILBOX_BYTES: usize = 1024 * 1024;
+
 /// Something for sessions of one shard.
 #[derive(Debug)]
 pub(crate) enum Mail {
@@ -57,6 +60,7 @@ pub(crate) struct Mailboxes {
 #[derive(Debug, Default)]
 struct Mailbox {
     mail: Vec<(Mail, Dependencies)>,
+    /// With what was delivered in the present turn.
     bytes: usize,
 }
 
@@ -83,6 +87,8 @@ pub(super) struct Post {
     delivering: Dependencies,
     /// Sessions that mail has pushed over their output limit. One may be at work, so they are closed later.
     overflowing: Vec<Slot>,
+    /// Of this turn.
+    delivered_bytes: usize,
 }
 
 impl Clients {
@@ -173,7 +179,9 @@ impl Clients {
             }
             let before = mailbox.bytes;
             mailbox.bytes += mail.len_bytes();
-            stores.backpressure().note(before, mailbox.bytes);
+            stores
+                .backpressure()
+                .note(before, mailbox.bytes, MAILBOX_BYTES);
             mailbox.mail.push((mail, dependencies.clone()));
         }
     }
@@ -187,11 +195,13 @@ impl Clients {
     pub(crate) fn deliver_mail(&mut self, env: &mut Env, metrics: &Metrics, stores: &Stores) {
         let mailboxes = &self.shared.mailboxes;
         let mut boxes = mailboxes.boxes.lock();
-        let mailbox = std::mem::take(&mut boxes[env.id().index()]);
+        let mailbox = &mut boxes[env.id().index()];
+        let all = std::mem::take(&mut mailbox.mail);
+        self.post.delivered_bytes = mailbox.bytes;
         mailboxes.has_mail[env.id().index()].store(false, Ordering::SeqCst);
         drop(boxes);
-        stores.backpressure().note(mailbox.bytes, 0);
-        for (mail, dependencies) in mailbox.mail {
+
+        for (mail, dependencies) in all {
             self.post.delivering = dependencies;
             match mail {
                 Mail::Publication(publication, except) => self.deliver(env, &publication, except),
@@ -207,6 +217,29 @@ impl Clients {
             }
         }
         self.post.delivering = Dependencies::default();
+    }
+
+    /// Whether senders may be waiting for [`Clients::make_room_for_mail`].
+    #[inline]
+    pub(crate) fn holds_up_senders(&self, stores: &Stores) -> bool {
+        self.post.delivered_bytes > 0 && stores.backpressure().is_on()
+    }
+
+    /// A turn begins: what the last one has delivered was offered to the sockets.
+    #[inline]
+    pub(crate) fn make_room_for_mail(&mut self, env: &mut Env, stores: &Stores) {
+        if self.post.delivered_bytes == 0 {
+            return;
+        }
+        let mailbox = &mut self.shared.mailboxes.boxes.lock()[env.id().index()];
+        let before = mailbox.bytes;
+        mailbox.bytes -= std::mem::take(&mut self.post.delivered_bytes);
+        stores
+            .backpressure()
+            .note(before, mailbox.bytes, MAILBOX_BYTES);
+        if before > MAILBOX_BYTES {
+            env.other_shards().for_each(|other| env.wake(other));
+        }
     }
 
     /// As [`Clients::deliver_mail`], while `session` is at work and so out of the table.

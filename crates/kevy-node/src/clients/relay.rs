@@ -4,7 +4,7 @@
 use super::Clients;
 use super::mail::Mail;
 use super::subscriptions::Publication;
-use crate::store::Stores;
+use crate::store::{BACKLOG_BYTES, Stores};
 use bytes::Bytes;
 use kevy_proto::ids::ShardId;
 use std::sync::atomic::Ordering;
@@ -21,7 +21,9 @@ impl Relay {
         let before = self.bytes;
         self.bytes +=
             publication.channel.len() + publication.message.len() + size_of::<Publication>();
-        stores.backpressure().note(before, self.bytes);
+        stores
+            .backpressure()
+            .note(before, self.bytes, BACKLOG_BYTES);
         self.publications.push(publication);
     }
 }
@@ -58,7 +60,7 @@ impl Clients {
     /// On shard 0: hands them over.
     pub(crate) fn take_relayed(&mut self, stores: &Stores) -> Vec<Publication> {
         let relay = std::mem::take(&mut self.relay);
-        stores.backpressure().note(relay.bytes, 0);
+        stores.backpressure().note(relay.bytes, 0, BACKLOG_BYTES);
         relay.publications
     }
 }

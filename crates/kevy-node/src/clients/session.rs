@@ -173,6 +173,16 @@ pub(crate) enum State {
 }
 
 impl Session {
+    /// Puts requests that it has waited for in vain before its input. False if it has ended meanwhile.
+    pub(crate) fn put_back(&mut self, requests: &[u8]) -> bool {
+        let waits = self.state == State::Blocked;
+        if waits {
+            let later = std::mem::replace(&mut self.input, requests.into());
+            self.input.extend_from_slice(&later);
+        }
+        waits
+    }
+
     /// A session that starts now.
     pub fn new(id: ConnectionId, slot: Slot, peer: Peer, limits: Limits, now: Now) -> Self {
         Self {

@@ -22,9 +22,9 @@ use std::time::Duration;
 
 /// For how long one pipeline runs before its replies so far are sent, and other sessions have their turn. A client can then
 /// work on the first replies while the server makes the next.
-const TIME_SLICE: Duration = Duration::from_micros(500);
+pub(super) const TIME_SLICE: Duration = Duration::from_micros(500);
 /// How much longer it runs with the permit. No shard works while that passes to one that sleeps.
-const PERMIT_EXTENSION: Duration = Duration::from_micros(1500);
+pub(super) const PERMIT_EXTENSION: Duration = Duration::from_micros(1500);
 /// The same by the size of the replies, so that output limits are looked at in time.
 const SLICE_BYTES: usize = 1024 * 1024;
 /// The largest buffer that is kept for the next reply.
@@ -187,9 +187,9 @@ impl Shard {
     ) -> Option<usize> {
         self.look_ahead(window, decoder, input, position);
         if self.shards() > 1
-            && let count @ 1.. = self.worth_batching(session, window, input)
+            && let Some(end) = self.batch_window((session, decoder), window, input)
         {
-            return Some(self.collect((session, decoder), window, input, count));
+            return Some(end);
         }
         if window.len() > 1 {
             self.prefetch_window(session, window, input);

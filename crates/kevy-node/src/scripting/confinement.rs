@@ -40,6 +40,12 @@ impl Analysis {
     }
 }
 
+/// Whether a command gives a value another key or database.
+#[inline]
+pub(crate) fn is_rename(command: &Command) -> bool {
+    matches!(command.name, "rename" | "renamenx" | "move")
+}
+
 fn of_call(call: &CallSite) -> Confinement {
     let is_named = |name: &str| call.command().eq_ignore_ascii_case(name.as_bytes());
     let mut commands = kevy_engine::commands::families().flatten();
@@ -58,7 +64,7 @@ fn has_only_declared_keys(command: &Command, call: &CallSite) -> bool {
         && matches!(command.placement, Placement::Together | Placement::Split(_))
         && !command.flags.contains(Flags::MOVABLEKEYS)
         // These may have to be staged, after a dry run.
-        && !matches!(command.name, "rename" | "renamenx" | "move");
+        && !is_rename(command);
     let (end, has_open_keys) = match last {
         0.. => (last as usize + 1, false),
         _ => (call.len(), call.is_open()),

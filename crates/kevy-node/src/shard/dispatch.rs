@@ -54,7 +54,10 @@ impl Shard {
     /// Another shard said something beside a slow script. Replies are passed on; all else waits.
     pub(super) fn handle_message_while_busy(&mut self, from: ShardId, message: Message) {
         self.durability.look_again();
-        if matches!(message, Message::Dispatched(_) | Message::Wake) {
+        if matches!(
+            message,
+            Message::Dispatch(_) | Message::Dispatched(_) | Message::Wake
+        ) {
             self.dispatch_message(from, message);
         } else {
             self.lifecycle.deferred.push_back((from, message));
@@ -72,8 +75,12 @@ impl Shard {
     fn flush_batches_for(&mut self, message: &Message) {
         if matches!(message, Message::Scope(of) if matches!(**of, ScopeMessage::Mark(_))) {
             self.finish_batches();
-        } else if !matches!(message, Message::Dispatched(_) | Message::Wake) {
+        } else if !matches!(
+            message,
+            Message::Dispatch(_) | Message::Dispatched(_) | Message::Wake
+        ) {
             self.submit_batch();
+            self.recall_scripts();
         }
     }
 
@@ -83,6 +90,7 @@ impl Shard {
         match message {
             Message::Join(shared) => self.join(shared),
 
+            Message::Dispatch(pipelines) => self.run_delegated(pipelines),
             Message::Dispatched(pipelines) => self.take_pipelines(pipelines),
             Message::Wake => {}
             Message::Lock(lock) => self.take_lock(&lock),

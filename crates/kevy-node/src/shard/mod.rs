@@ -155,6 +155,7 @@ impl Shard {
             self.begin_turn_for_member();
         }
         self.set_time(now);
+        self.clients.make_room_for_mail(&mut self.env, &self.stores);
         self.end_pause_if_due();
         self.clients
             .end_overdue_waits(&mut self.env, &mut self.metrics, &self.stores);
@@ -255,6 +256,7 @@ impl Shard {
             || !self.stores.due_logs().is_empty()
             || self.env.has_wakes()
             || self.clients.has_events()
+            || self.clients.holds_up_senders(&self.stores)
             || !self.outbox.receivers().is_empty()
             || log.is_some_and(|log| log.is_collection_due(&self.stores))
         {

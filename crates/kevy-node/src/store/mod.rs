@@ -41,6 +41,7 @@ pub(crate) use log_buffer::{Recorded, Records};
 use ordered_slots::OrderedSlots;
 use parking_lot::{ArcMutexGuard, RawMutex};
 pub use reclaiming::{Garbage, Reclaimer};
+pub(crate) use shared::BACKLOG_BYTES;
 use shared::Backpressure;
 pub(crate) use shared::SharedStores;
 use std::fmt;
@@ -164,7 +165,7 @@ impl Stores {
         let (was_empty, before) = (buffer.is_empty(), buffer.len_bytes());
         buffer.commit(group);
         let after = buffer.len_bytes();
-        self.shared.backpressure.note(before, after);
+        self.shared.backpressure.note(before, after, BACKLOG_BYTES);
         self.has_large_commits |= before < EARLY_LOG_BYTES && after >= EARLY_LOG_BYTES;
         if was_empty {
             self.shared.progress[id.index()]
@@ -193,7 +194,9 @@ impl Stores {
         self.shared.progress[id.index()]
             .has_unlogged
             .store(false, Ordering::Release);
-        self.shared.backpressure.note(records.len_bytes(), 0);
+        self.shared
+            .backpressure
+            .note(records.len_bytes(), 0, BACKLOG_BYTES);
         self.get(id).log.sequence()
     }
 

@@ -18,8 +18,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize};
 
-/// How many bytes may wait for one shard, in its log buffer or in its mailbox, before no shard reads from clients.
-const BACKLOG_BYTES: usize = 64 * 1024 * 1024;
+/// How many bytes may wait in a log buffer, or for the replicas, before no shard reads from clients.
+pub(crate) const BACKLOG_BYTES: usize = 64 * 1024 * 1024;
 
 /// The stores of a process, and what orders their commits.
 #[derive(Debug)]
@@ -76,15 +76,15 @@ impl SharedStores {
     }
 }
 
-/// Counts the queues that are above [`BACKLOG_BYTES`].
+/// Counts the queues that are above their limits.
 #[derive(Debug, Default)]
 pub(crate) struct Backpressure(AtomicUsize);
 
 impl Backpressure {
     /// A queue has changed its size, in bytes.
     #[inline]
-    pub(crate) fn note(&self, before: usize, after: usize) {
-        match (before > BACKLOG_BYTES, after > BACKLOG_BYTES) {
+    pub(crate) fn note(&self, before: usize, after: usize, limit: usize) {
+        match (before > limit, after > limit) {
             (false, true) => _ = self.0.fetch_add(1, Relaxed),
             (true, false) => _ = self.0.fetch_sub(1, Relaxed),
             (true, true) | (false, false) => {}

@@ -43,8 +43,8 @@ impl Shard {
             && most - least <= least / 8
     }
 
-    /// Between the units of a part: evicts keys of its store while memory is short. False if it is short and no store has a key to evict.
-    pub(in crate::exec) fn make_room_in(&mut self, id: ShardId) -> bool {
+    /// Between the units of a part: evicts keys of its store while memory is short.
+    pub(in crate::exec) fn make_room_in(&mut self, id: ShardId) {
         let (policy, now) = (eviction_policy(self.env.settings()), self.env.now());
         for _ in 0..self.most_evictions() {
             if self.fits(|| self.stores.used_bytes_with(id)) {
@@ -54,13 +54,17 @@ impl Shard {
             let keyspace = &mut self.stores.get(id).keyspace;
             let candidates = (0..samples).filter_map(|_| candidate(keyspace, policy, now));
             let Some((_, key)) = candidates.max_by_key(|(score, _)| *score) else {
-                let mut counts = self.stores.key_counts(policy.wants_expiry()).enumerate();
-                return samples > 0
-                    && counts.any(|(other, count)| other != id.index() && count > 0);
+                break;
             };
             self.evict_latched(id, &key);
         }
-        true
+    }
+
+    /// Whether `maxmemory` is set, with a policy that may find nothing to evict.
+    pub(in crate::exec) fn may_run_out_of_memory(&self) -> bool {
+        let policy = eviction_policy(self.env.settings());
+        self.env.settings().server.maxmemory > 0
+            && (policy == EvictionPolicy::NoEviction || policy.wants_expiry())
     }
 
     fn most_evictions(&self) -> usize {

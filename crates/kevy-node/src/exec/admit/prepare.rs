@@ -131,6 +131,9 @@ impl Shard {
             self.scripts.learn_ahead(command, args);
         }
         if !self.want_planned(reach, command, args) {
+            if command.flags.contains(Flags::RUNS_SCRIPT) && !self.stores.try_permit() {
+                self.note_contended_script();
+            }
             return self.acquire_all().map(|()| Next::Unit);
         }
         let may_wait = command.flags.contains(Flags::BLOCKING);

@@ -19,6 +19,12 @@ const FETCHED_BYTES: usize = 128 * 1024;
 impl Shard {
     /// Answers the sessions that have waited for this part alone.
     pub(super) fn take_replies(&mut self, part: Box<Part>) {
+        self.answer_callers(part);
+        let submitted = &mut self.exec.batches.submitted;
+        while submitted.pop_if(|last| last.is_none()).is_some() {}
+    }
+
+    fn answer_callers(&mut self, part: Box<Part>) {
         let (place, store) = (part.stamp.batch, part.store);
         let batch = self.exec.batches.submitted[place].take();
         let mut batch = batch.expect("a batch waits for all of its parts");
@@ -28,6 +34,12 @@ impl Shard {
         }
         batch.parts[store.index()] = Some(part);
         batch.missing -= 1;
+        if batch.recall.is_some() {
+            let Some(ran) = self.take_back_scripts(batch) else {
+                return;
+            };
+            batch = ran;
+        }
         for at in 0..batch.part(store).callers.len() {
             let pipeline = batch.part(store).callers[at].pipeline;
             batch.pipelines[pipeline].missing -= 1;
@@ -40,7 +52,6 @@ impl Shard {
             batches.submitted[place] = Some(batch);
         } else {
             batches.recycle(batch);
-            while batches.submitted.pop_if(|last| last.is_none()).is_some() {}
         }
     }
 

@@ -37,7 +37,7 @@ struct Collector<'a> {
 }
 
 impl Shard {
-    /// Adds `count` selected requests to the open batch, with those behind them that can go too. The session then waits. Returns
+    /// Adds `count` selected requests to the open batch, with those behind them that `select` finds. The session then waits. Returns
     /// where they end in `input`.
     #[inline(never)]
     pub(in crate::exec) fn collect(
@@ -46,6 +46,7 @@ impl Shard {
         window: &mut Window,
         input: &[u8],
         mut count: usize,
+        select: fn(&mut Self, &Session, &mut Window, &[u8]) -> usize,
     ) -> usize {
         self.metrics.settle_stopwatch(&self.env);
         self.stores.release();
@@ -83,7 +84,7 @@ impl Shard {
                 break;
             }
             self.look_ahead(window, decoder, input, end);
-            count = self.select_requests(session, window, input);
+            count = select(self, session, window, input);
         }
         window.clear();
         self.exec.batches.open = Some(collector.finish(&input[start..end]));
@@ -109,7 +110,13 @@ impl Shard {
             return 0;
         }
         let start = window.get(0).start;
-        let end = self.collect((session, decoder), window, input, count);
+        let end = self.collect(
+            (session, decoder),
+            window,
+            input,
+            count,
+            Self::select_requests,
+        );
         let open = self.exec.batches.open.as_mut();
         let part = open.and_then(|open| open.parts[store.index()].as_mut());
         part.expect("it has the request").extra_cost += FULL_COST;
@@ -122,13 +129,7 @@ impl Shard {
         input: &'a [u8],
         start: usize,
     ) -> Collector<'a> {
-        if self
-            .exec
-            .batches
-            .open
-            .as_ref()
-            .is_some_and(|open| open.cost() >= FULL_COST)
-        {
+        if self.exec.batches.open.as_ref().is_some_and(Batch::is_full) {
             self.submit_batch();
         }
         let batches = &mut self.exec.batches;
@@ -158,7 +159,7 @@ impl Shard {
                 first_step: 0,
                 connection: session.id,
                 version: session.client.version,
-                database: session.selection.database,
+                selection: session.selection,
                 no_touch: session.client.no_touch,
                 longest_reply_bytes: self.longest_reply(session),
             },

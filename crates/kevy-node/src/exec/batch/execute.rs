@@ -10,7 +10,7 @@ use crate::exec::run::keys::Call;
 use crate::exec::{BATCH_KEYS, Message};
 use crate::metrics::Failure;
 use crate::shard::Shard;
-use kevy_proto::command::{Flags, Join};
+use kevy_proto::command::Join;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion, Span};
 use smallvec::SmallVec;
@@ -81,7 +81,7 @@ impl Shard {
         (exec.unit, exec.plan, exec.reply_limit, exec.asker) = prepared;
     }
 
-    fn return_part(&mut self, part: Box<Part>) {
+    pub(super) fn return_part(&mut self, part: Box<Part>) {
         if part.stamp.sender == self.env.id() {
             self.exec.batches.returned.push_back(part);
         } else {
@@ -161,7 +161,8 @@ impl Shard {
                 .saturating_add(replies.bytes.len()),
             is_exceeded: false,
         };
-        self.act_for(id, caller, limit);
+        self.act_for(caller, limit);
+        self.want_effects(id);
         for (number, step) in steps.clone().zip(&part.steps[steps]) {
             if replies.is_abandoned {
                 break;
@@ -169,20 +170,21 @@ impl Shard {
             if step.begins_unit && (self.clients.has_ready_keys() || (is_limited && part.writes)) {
                 limit = take(&mut self.exec.reply_limit);
                 self.serve_waiters();
-                // Only a whole unit can still be refused.
-                self.exec.unit.is_out_of_memory =
-                    part.writes && !self.make_room_in(id) && step.share == Share::All;
-                self.act_for(id, caller, limit);
+                if part.writes {
+                    self.make_room_in(id);
+                }
+                self.act_for(caller, limit);
+                self.want_effects(id);
             }
             if number == at.step {
                 self.unpack_steps(part, at);
             }
             let args = Args::new(input, &at.spans[at.span..][..step.arguments.into()]);
             at.span += args.len();
+
             self.run_step(id, *step, (args, caller.version), replies);
         }
 
-        self.exec.unit.is_out_of_memory = false;
         if take(&mut self.exec.reply_limit).is_exceeded {
             replies.overflowed.push(caller.pipeline);
         }
@@ -210,20 +212,24 @@ impl Shard {
         self.prefetch_in(part.store, &keys);
     }
 
-    fn act_for(&mut self, id: ShardId, caller: &Caller, limit: ReplyLimit) {
+    pub(super) fn act_for(&mut self, caller: &Caller, limit: ReplyLimit) {
         self.exec.unit.no_touch = caller.no_touch;
-        self.exec.unit.selection.database = caller.database;
+        self.exec.unit.selection = caller.selection;
         self.exec.asker = Asker {
             connection: Some(caller.connection),
             tracks: false,
         };
         self.exec.reply_limit = limit;
+    }
+
+    fn want_effects(&mut self, id: ShardId) {
         let (store, effects) = self.stores.with_effects(id);
         effects.want(store.is_observed() || self.durability.has_log());
     }
 
-    #[inline]
-    fn run_step(
+    #[expect(clippy::inline_always, reason = "the call costs as much as the body")]
+    #[inline(always)]
+    pub(super) fn run_step(
         &mut self,
         id: ShardId,
         step: Step,
@@ -243,16 +249,13 @@ impl Shard {
         };
         self.metrics.measure(&self.env, index, args.len());
         if class == Class::Split(Join::ByPosition) {
-            for key in args.skip(1).iter() {
-                self.reply_string_at(id, key, call, &mut replies.bytes);
-                replies.end();
-            }
+            self.reply_strings(id, args.skip(1).iter(), call, &mut replies.bytes, |end| {
+                replies.ends.push(end);
+            });
         } else {
             if class == Class::Script {
                 self.run_script(command, args, version, &mut replies.bytes);
-                replies.is_abandoned = self.stores.get(id).is_abandoned;
-            } else if self.is_out_of_memory() && command.flags.contains(Flags::DENYOOM) {
-                return self.refuse_step(step, &ErrorReply::OutOfMemory, replies);
+                replies.is_abandoned = self.stores.latched(id).is_abandoned;
             } else if let Err(error) = self.run_and_record(id, call, &mut replies.bytes) {
                 self.metrics.count_failed(&error);
             }

@@ -4,12 +4,14 @@
 //!   *batch*, which has one `part` for each store;
 //! * `submit` admits the batch, and adds its parts to the stores' `queues` in one step, which is its place in the order;
 //! * `execute` runs the parts of a latched store;
-//! * `assemble` puts the replies back in the order of the requests.
+//! * `assemble` puts the replies back in the order of the requests;
+//! * `delegate` leaves scripts that need all stores to one shard.
 //!
 //! A session waits while it has requests in a batch. Its shard does not.
 
 mod assemble;
 mod collect;
+mod delegate;
 mod execute;
 mod part;
 mod queues;
@@ -28,14 +30,17 @@ use bytes::{Bytes, BytesMut};
 use kevy_proto::command::Join;
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::Span;
+use kevy_proto::time::Instant;
 use kevy_scope::ScopeIndex;
 use part::Part;
 use smallvec::SmallVec;
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
-/// From this cost on a batch is submitted without waiting for the other connections of its turn.
-const FULL_COST: usize = 256;
+/// From this cost for each store on, a batch is submitted without waiting for the other connections of its turn.
+const FULL_COST: usize = 128;
 /// With so many connections to read, a turn collects their requests in common batches. Fewer give no part worth sending.
 const MANY_CONNECTIONS: usize = 64;
 /// The same if some shards accept no connections.
@@ -46,7 +51,7 @@ const SPARE_BATCHES: usize = 16;
 /// The queues of all stores.
 pub(crate) type Queues = queues::Queues<Box<Part>>;
 
-/// The replies of one store to pipelines of the shard that receives them. Hosts only carry it.
+/// A part of a batch on its way between shards. Hosts only carry it.
 #[derive(Debug, Default)]
 pub struct Pipelines(Box<Part>);
 
@@ -66,6 +71,8 @@ pub(super) struct Batches {
     is_gathering: bool,
     /// The shards have fewer cores than there are of them, so no work gains by going to another.
     shares_cores: bool,
+    /// Until then pipelines of unconfined scripts go to shard 0.
+    delegates_until: Instant,
     /// Buffers, kept for their memory.
     positions: Vec<usize>,
     spans: Vec<Span>,
@@ -95,6 +102,8 @@ struct Batch {
     scopes: Vec<ScopeIndex>,
     /// The version of the script cache that had its first script.
     script_version: Option<u64>,
+    /// If it is delegated: once this is set, no further script of it begins.
+    recall: Option<Arc<AtomicBool>>,
 }
 
 /// The requests of one session in a batch.
@@ -143,6 +152,10 @@ impl Batch {
         self.requests.len() + self.extra_cost
     }
 
+    fn is_full(&self) -> bool {
+        self.cost() >= FULL_COST * self.parts.len()
+    }
+
     fn part(&self, store: ShardId) -> &Part {
         self.parts[store.index()].as_ref().expect("it is not away")
     }
@@ -153,6 +166,23 @@ impl Batch {
 }
 
 impl Batches {
+    /// Takes the open batch, to which nothing is added any more.
+    fn close(&mut self) -> Option<Batch> {
+        let mut batch = self.open.take()?;
+        batch.input = batch.buffer.split().freeze();
+        batch.stores.sort_unstable();
+        Some(batch)
+    }
+
+    /// An empty place among the submitted batches.
+    fn free_place(&mut self) -> usize {
+        let free = self.submitted.iter().position(Option::is_none);
+        free.unwrap_or_else(|| {
+            self.submitted.push(None);
+            self.submitted.len() - 1
+        })
+    }
+
     fn recycle(&mut self, mut batch: Batch) {
         if self.spare.len() == SPARE_BATCHES {
             return;
@@ -167,7 +197,7 @@ impl Batches {
         batch.sources.clear();
         batch.scopes.clear();
         (batch.extra_cost, batch.grows) = (0, false);
-        (batch.input, batch.script_version) = (Bytes::new(), None);
+        (batch.input, batch.script_version, batch.recall) = (Bytes::new(), None, None);
         self.spare.push(batch);
     }
 
@@ -237,7 +267,7 @@ impl Shard {
     #[inline(never)]
     pub(crate) fn advance_batches(&mut self) -> bool {
         let batches = &mut self.exec.batches;
-        let is_due = |open: &Batch| !batches.is_gathering || open.cost() >= FULL_COST;
+        let is_due = |open: &Batch| !batches.is_gathering || open.is_full();
         let is_due = batches
             .open
             .as_ref()

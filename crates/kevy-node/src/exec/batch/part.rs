@@ -1,12 +1,15 @@
 //! One store's share of a batch: what to run there, and later the replies.
 
 use super::select::LONGEST_REQUEST_BYTES;
+use crate::clients::Selection;
 use crate::store::Dependencies;
 use bytes::{Bytes, BytesMut};
 use kevy_member::Written;
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::{Attachment, RespVersion, Span};
 use kevy_proto::time::UnixMillis;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 /// The largest reply buffer that is kept for reuse.
@@ -47,6 +50,8 @@ pub(super) struct Stamp {
     pub(super) view: Option<u64>,
     /// The records that are reserved for it in the feeds of scopes.
     pub(super) records: Written,
+    /// As in its batch.
+    pub(super) recall: Option<Arc<AtomicBool>>,
 }
 
 /// A request, with only those of its keys that are in the part's store.
@@ -120,7 +125,7 @@ pub(super) struct Caller {
     pub(super) first_step: usize,
     pub(super) connection: ConnectionId,
     pub(super) version: RespVersion,
-    pub(super) database: u32,
+    pub(super) selection: Selection,
     pub(super) no_touch: bool,
     pub(super) longest_reply_bytes: usize,
 }

@@ -10,11 +10,11 @@ use crate::scripting::Confinement;
 use crate::shard::Shard;
 use kevy_engine::Command;
 use kevy_proto::ids::ShardId;
-use kevy_proto::resp::Args;
+use kevy_proto::resp::{Args, Decoder};
 use kevy_proto::slot::slot_of;
 
 /// A shorter pipeline is quicker to run directly.
-const FEWEST_REQUESTS: usize = 8;
+pub(super) const FEWEST_REQUESTS: usize = 8;
 /// A longer request runs where it has arrived: copying it costs as much as running it.
 pub(super) const LONGEST_REQUEST_BYTES: usize = 16 * 1024;
 
@@ -34,15 +34,35 @@ impl Shard {
             || self.env.settings().monitoring.slowlog_log_slower_than == 0
     }
 
-    /// How many requests at the front of a new window are better run in a batch.
+    /// Puts the requests at the front of a new window into a batch, if that pays. Returns where they end in `input`.
     #[inline]
-    pub(in crate::exec) fn worth_batching(
+    pub(in crate::exec) fn batch_window(
         &mut self,
-        session: &Session,
+        (session, decoder): (&mut Session, &Decoder),
         window: &mut Window,
         input: &[u8],
-    ) -> usize {
-        let is_forced = self.env.forces_batch();
+    ) -> Option<usize> {
+        if let count @ 1.. = self.worth_batching(session, window, input) {
+            return Some(self.collect(
+                (session, decoder),
+                window,
+                input,
+                count,
+                Self::select_requests,
+            ));
+        }
+        window
+            .first()
+            .filter(|first| first.traits.class == Class::Script)?;
+        self.delegate_scripts((session, decoder), window, input)
+    }
+
+    /// How many requests at the front of a new window are better run in a batch.
+    #[inline]
+    fn worth_batching(&mut self, session: &Session, window: &mut Window, input: &[u8]) -> usize {
+        // Simulated pipelines are too short to reach a compute-only shard otherwise.
+        let is_forced = self.env.forces_batch()
+            || (self.env.is_simulated() && self.begins_with_compute_only(window));
         if window.len() < FEWEST_REQUESTS && !is_forced && !self.is_gathering() {
             return 0;
         }
@@ -64,6 +84,11 @@ impl Shard {
             return 0;
         }
         count
+    }
+
+    fn begins_with_compute_only(&self, window: &Window) -> bool {
+        let store = window.single_store(0);
+        store.is_some_and(|store| store.0 >= self.env.settings().accepting_shards())
     }
 
     /// How many requests at the front of the window can run in a batch. Finds the store of each that has only one.
@@ -152,8 +177,10 @@ impl Shard {
         if matches!(request.traits.class, Class::OneKey | Class::Split(_)) {
             return true;
         }
+        // A script can allocate any amount, and parts could not refuse what follows it in the order of the pipeline.
         if request.traits.class == Class::Script
-            && self.scripts.analysis(command, args).confinement != Confinement::Keys
+            && (self.may_run_out_of_memory()
+                || self.scripts.analysis(command, args).confinement != Confinement::Keys)
         {
             return false;
         }

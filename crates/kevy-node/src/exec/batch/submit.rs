@@ -29,9 +29,7 @@ impl Shard {
     }
 
     fn submit_open_batch(&mut self) {
-        let mut batch = self.exec.batches.open.take().expect("there is one");
-        batch.input = batch.buffer.split().freeze();
-        batch.stores.sort_unstable();
+        let batch = self.exec.batches.close().expect("there is one");
         if self.exec.is_attending {
             return self.hand_back(batch);
         }
@@ -59,8 +57,7 @@ impl Shard {
         };
         self.allowed(batch.stores.iter().copied())
             .includes(writers > 0)
-            && !(self.is_closed() || self.clients.has_pause() || self.is_order_observed())
-            && !self.env.config().process.scripts.is_busy()
+            && self.admits_batches()
             && (!batch.grows || has_room())
             && batch
                 .script_version
@@ -68,6 +65,14 @@ impl Shard {
             && batch
                 .parts()
                 .all(|part| self.admits_part(part, &batch.input))
+    }
+
+    /// Whether nothing holds requests back or watches them one by one.
+    pub(super) fn admits_batches(&self) -> bool {
+        !(self.is_closed()
+            || self.clients.has_pause()
+            || self.is_order_observed()
+            || self.env.config().process.scripts.is_busy())
     }
 
     fn admits_part(&self, part: &Part, input: &[u8]) -> bool {
@@ -88,14 +93,7 @@ impl Shard {
             !participants.is_empty() && self.durability.has_log() && !self.breaks_order();
         let group = is_group.then(|| self.stores.ledger().add_sealed(participants));
         let view = self.leased_view();
-        let submitted = &mut self.exec.batches.submitted;
-        let place = submitted
-            .iter()
-            .position(Option::is_none)
-            .unwrap_or_else(|| {
-                submitted.push(None);
-                submitted.len() - 1
-            });
+        let place = self.exec.batches.free_place();
         let parts = &mut batch.parts;
         self.shared.queues.push_all(&batch.stores, || {
             let stamp = Stamp {
@@ -106,6 +104,7 @@ impl Shard {
                 group,
                 view,
                 records: self.stores.reserve_for_followers(&batch.scopes, &writers),
+                recall: None,
             };
             batch.stores.iter().map(move |store| {
                 let mut part = parts[store.index()].take().expect("it is not empty");
@@ -114,7 +113,7 @@ impl Shard {
             })
         });
         batch.missing = batch.stores.len();
-        submitted[place] = Some(batch);
+        self.exec.batches.submitted[place] = Some(batch);
         self.metrics.stats().batches += 1;
     }
 
@@ -129,12 +128,12 @@ impl Shard {
         let (own, mut has_woken) = (self.env.id(), false);
         for &(store, cost) in costs.iter().filter(|(store, _)| *store != own) {
             let accepts = store.0 < self.env.settings().accepting_shards();
-            let is_small = cost
-                < if accepts {
+            let is_small =
+                cost < if accepts {
                     OWNER_COST
                 } else {
                     COMPUTE_ONLY_COST
-                };
+                } && (accepts || !self.env.is_simulated());
             let helps =
                 self.exec.batches.shares_cores || (is_small && self.shared.queues.len(store) <= 1);
             if !(helps && self.try_run_parts(store)) {
@@ -149,7 +148,7 @@ impl Shard {
 
     /// Its sessions run their requests one by one, which gives each its own refusal or wait.
     #[cold]
-    fn hand_back(&mut self, batch: Batch) {
+    pub(super) fn hand_back(&mut self, batch: Batch) {
         for pipeline in &batch.pipelines {
             let Some(session) = self.clients.session_of(pipeline.connection) else {
                 continue;
@@ -157,10 +156,8 @@ impl Shard {
             session
                 .replies
                 .complete(pipeline.reply_number, BytesMut::new());
-            if session.state == State::Blocked {
-                let mut input = BytesMut::from(&batch.input[pipeline.input.clone()]);
-                input.extend_from_slice(&session.input);
-                (session.input, session.state, session.may_batch) = (input, State::Open, false);
+            if session.put_back(&batch.input[pipeline.input.clone()]) {
+                (session.state, session.may_batch) = (State::Open, false);
             }
             self.exec.batches.released.push_back(session.slot);
         }

@@ -31,6 +31,8 @@ pub use crate::store::lock_table::{Access, Claim};
 pub enum Message {
     /// From shard 0, before anything else: what the shards share.
     Join(Arc<Shared>),
+    /// To shard 0: run these scripts.
+    Dispatch(Pipelines),
     /// A part of your batch has run.
     Dispatched(Pipelines),
     /// Take a turn: there is a part to run, mail, something to log, or a reply that need not wait any longer.
@@ -80,8 +82,6 @@ pub enum Message {
     Goodbye,
 
     // No shard sends the rest. They are kept for programs written against earlier releases.
-    #[doc(hidden)]
-    Dispatch(Pipelines),
     #[doc(hidden)]
     Requests(Box<Batch>),
     #[doc(hidden)]

@@ -1,8 +1,8 @@
 //! Finds the row of a command by its name.
 
 use crate::exec::commands::NodeCommand;
-use crate::exec::run::renames::is_rename;
 use crate::metrics::Speed;
+use crate::scripting::is_rename;
 use hashbrown::HashMap;
 use kevy_engine::Command;
 use kevy_proto::command::{Flags, Join, Keys, Placement, Row};
@@ -80,7 +80,9 @@ impl Class {
         let command = match (named.full_name, named.handler) {
             ("multi", _) => return Self::Multi,
             ("exec", _) => return Self::Exec,
-            ("eval" | "evalsha" | "eval_ro" | "evalsha_ro", _) => return Self::Script,
+            ("eval" | "evalsha" | "eval_ro" | "evalsha_ro" | "fcall" | "fcall_ro", _) => {
+                return Self::Script;
+            }
             ("sort" | "sort_ro", _) | (_, Handler::Node(_)) => return Self::Other,
             (_, Handler::Engine(command)) => command,
         };

@@ -204,32 +204,38 @@ impl Shard {
         Encoder::new(out, call.version).array(keys.len());
         self.stores.effects().want(true);
         for &(position, id) in &keys {
-            self.reply_string_at(id, call.args.at(position), call, out);
+            self.reply_strings(id, [call.args.at(position)].into_iter(), call, out, |_| {});
         }
         self.depend_on_all_read(call);
         self.exec.plan.keys = keys;
     }
 
-    /// Appends what `MGET` replies for one key.
+    /// Appends what `MGET` replies for keys of one store. `end` is told where each reply ends.
     #[inline]
-    pub(in crate::exec) fn reply_string_at(
+    pub(in crate::exec) fn reply_strings<'a>(
         &mut self,
         id: ShardId,
-        key: &[u8],
+        keys: impl ExactSizeIterator<Item = &'a [u8]>,
         call: Call<'_>,
         out: &mut BytesMut,
+        mut end: impl FnMut(usize),
     ) {
-        let mut reply = Encoder::new(out, call.version)
-            .with_limit(self.command_reply_limit())
-            .with_attachments(call.may_attach.then_some(&mut self.exec.attachments));
+        let (limit, now) = (self.command_reply_limit(), self.env.now());
         let (store, effects) = self.stores.with_effects(id);
         let keyspace = store.database(self.exec.unit.selection.database);
         keyspace.set_touching(!self.exec.unit.no_touch);
-        let entry = keyspace.lookup(key, self.env.now(), effects);
-        if entry.is_none_or(|entry| entry.reply_string(&mut reply).is_err()) {
-            reply.null();
+        let mut hints = self.exec.prefetcher.take_hints(keys.len()).iter();
+        for key in keys {
+            let mut reply = Encoder::new(out, call.version)
+                .with_limit(limit)
+                .with_attachments(call.may_attach.then_some(&mut self.exec.attachments));
+            let entry = keyspace.lookup_prefetched(key, hints.next(), now, effects);
+            if entry.is_none_or(|entry| entry.reply_string(&mut reply).is_err()) {
+                reply.null();
+            }
+            self.exec.reply_limit.is_exceeded |= reply.is_over_limit();
+            end(out.len());
         }
-        self.exec.reply_limit.is_exceeded |= reply.is_over_limit();
         if keyspace.has_events() || !effects.is_empty() {
             // Its only effects are those of expiry.
             let asker = std::mem::take(&mut self.exec.asker);

@@ -29,6 +29,9 @@ pub(in crate::exec) struct Prefetcher {
     /// The keys on their way, and the store of each. As pairs they would be copied unaligned, which stalls the processor.
     keys: Vec<Prefetch>,
     stores: Vec<ShardId>,
+    /// Where the last keys were found, and how many of those places were used.
+    found: Vec<Prefetch>,
+    used: usize,
     /// A buffer, kept for its memory.
     spans: Vec<Span>,
 }
@@ -54,6 +57,14 @@ impl Prefetcher {
         is_latched
     }
 
+    /// Hints for the next `count` keys. They fit as long as only `MGET` has run since they were prefetched.
+    #[inline]
+    pub(super) fn take_hints(&mut self, count: usize) -> &[Prefetch] {
+        let first = self.used;
+        self.used += count;
+        self.found.get(first..).unwrap_or_default()
+    }
+
     /// Takes the steps after the first, each for all keys.
     fn finish(&mut self, stores: &Stores) {
         if let [id] = *stores.held() {
@@ -62,6 +73,8 @@ impl Prefetcher {
         } else {
             self.take_steps(|id| &stores.latched(id).keyspace);
         }
+        std::mem::swap(&mut self.keys, &mut self.found);
+        self.used = 0;
         self.keys.clear();
         self.stores.clear();
     }

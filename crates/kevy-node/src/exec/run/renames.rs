@@ -8,6 +8,7 @@ use crate::base::{Mutation, NodeEvent, Slot};
 use crate::clients::{Session, State};
 use crate::exec::parse::command_table::{Found, Handler};
 use crate::replication::backlog_bytes;
+use crate::scripting::is_rename;
 use crate::shard::Shard;
 use crate::store::KeyRef;
 use kevy_engine::keyspace::{Keyspace, Staging, TransferProgress};
@@ -103,11 +104,6 @@ impl Renames {
         let mut in_line = self.waiting.iter().skip(STAGING_SESSIONS);
         assert!(in_line.all(|of| of.renames.iter().all(|of| of.staging.is_none())));
     }
-}
-
-#[inline]
-pub(in crate::exec) fn is_rename(command: &Command) -> bool {
-    matches!(command.name, "rename" | "renamenx") || is_move(command)
 }
 
 #[inline]

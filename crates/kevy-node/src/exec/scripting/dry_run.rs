@@ -5,8 +5,8 @@
 use super::run::split_arguments;
 use crate::exec::parse::command_table::Handler;
 use crate::exec::route::plan::Reach;
-use crate::exec::run::renames::{RENAMES_PER_REQUEST, is_rename};
-use crate::scripting::check_keys;
+use crate::exec::run::renames::RENAMES_PER_REQUEST;
+use crate::scripting::{check_keys, is_rename};
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::number::database_below;

@@ -235,7 +235,7 @@ fn keyspace_events_keep_the_order_of_a_pipeline() {
 }
 
 #[test]
-fn a_batch_of_scripts_stops_growing_at_maxmemory() {
+fn maxmemory_refuses_only_the_tail_of_a_pipeline_of_scripts() {
     let (mut process, [client, _], _) = two_shards();
     process.ask(
         client,
@@ -253,7 +253,7 @@ fn a_batch_of_scripts_stops_growing_at_maxmemory() {
         process.ask(client, "DBSIZE"),
         format!(":{}\r\n", 200 - refused)
     );
-    assert_eq!(process.batches(), 1);
+    assert!(replies.starts_with(&":1000001\r\n".repeat(200 - refused)));
 }
 
 #[test]
@@ -302,4 +302,95 @@ fn batches_go_on_in_a_full_cache() {
     }
     assert_eq!(process.batches(), batches + 1);
     assert!(!process.ask(client, "INFO stats").contains("evicted_keys:0"));
+}
+
+/// A client of shard 1 has sent 20 unconfined scripts, which are on their way to shard 0. The other client is of shard 1 too.
+fn delegating(script: &str) -> (Process, [Client; 2]) {
+    let mut process = Process::new(2, 0);
+    let clients = [0, 1].map(|slot| process.connect(1, slot, Door::Main));
+    process.ask(clients[1], "CONFIG SET maxmemory 4mb");
+    process.shards[1].note_contended_script();
+    let lines: Vec<_> = (0..20).map(|n| format!("EVAL {script} 0 key{n}")).collect();
+    process.send(clients[0], &encode(&lines));
+    assert_eq!(process.batches(), 1);
+    (process, clients)
+}
+
+#[test]
+fn shard_0_runs_the_unconfined_scripts_of_a_shard_that_had_to_wait() {
+    let (mut process, [client, _]) = delegating("return(redis.call('incr','n'))");
+    let replies = process.ask(client, "INCR n");
+    assert!(
+        replies.lines().eq((1..=21).map(|n| format!(":{n}"))),
+        "{replies}"
+    );
+    assert_eq!(process.shards[0].metrics.read_stats().foreign_parts, 1);
+    assert!(
+        process
+            .ask(client, "INFO commandstats")
+            .contains("cmdstat_eval:calls=20,")
+    );
+    process.assert_nothing_is_left();
+}
+
+#[test]
+fn delegated_scripts_that_are_not_admitted_are_refused_in_order() {
+    let (mut process, [client, other]) =
+        delegating("return(redis.call('setrange',ARGV[1],1000000,'x'))");
+    process.settle();
+    let replies = process.take(client);
+    let ran = replies
+        .lines()
+        .take_while(|line| *line == ":1000001")
+        .count();
+    assert!(
+        (1..6).contains(&ran) && replies.matches("-OOM").count() == 20 - ran,
+        "{replies}"
+    );
+    assert_eq!(process.ask(other, "DBSIZE"), format!(":{ran}\r\n"));
+}
+
+#[test]
+fn delegated_scripts_of_a_killed_client_do_not_run() {
+    let (mut process, [_, other]) = delegating("return(redis.call('incr','n'))");
+    assert_eq!(process.ask(other, "CLIENT KILL TYPE normal"), ":1\r\n");
+    assert_eq!(process.ask(other, "EXISTS n"), ":0\r\n");
+}
+
+#[test]
+fn publishers_wait_until_the_subscribers_shard_has_ended_its_turn() {
+    let (mut process, [publisher, _], _) = two_shards();
+    let subscriber = process.connect(1, 0, Door::Main);
+    process.ask(subscriber, "SUBSCRIBE c");
+    let request = encode(&[format!("PUBLISH c {}", "x".repeat(100_000))]);
+    for _ in 0..11 {
+        assert!(process.shards[0].wants_bytes(publisher.1));
+        process.send(publisher, &request);
+        process.shards[1].handle_message(ShardId(0), Message::Wake);
+    }
+    assert!(!process.shards[0].wants_bytes(publisher.1));
+    assert_eq!(process.shards[1].deadline(), Now::default().monotonic);
+    process.shards[1].handle_time(Now::default());
+    assert!(matches!(
+        process.shards[1].poll_message(ShardId(0)),
+        Some(Message::Wake)
+    ));
+    assert_eq!(process.shards[0].poll_readable(), Some(publisher.1));
+}
+
+#[test]
+fn mget_finds_the_keys_that_have_moved_since_they_were_prefetched() {
+    let (mut process, [client, _], _) = two_shards();
+    process
+        .shards
+        .iter_mut()
+        .for_each(|shard| shard.note_key_count(1 << 20));
+    process.ask(client, "MSET a 1 b 2 c 3 d 4 e 5 f 6");
+    let mut lines = vec!["MGET a b c d e f".to_owned(); 9];
+    lines[2] = "DEL a b".to_owned();
+    let rest = "$1\r\n3\r\n$1\r\n4\r\n$1\r\n5\r\n$1\r\n6\r\n";
+    let expected = format!("*6\r\n$1\r\n1\r\n$1\r\n2\r\n{rest}").repeat(2)
+        + ":2\r\n"
+        + &format!("*6\r\n$-1\r\n$-1\r\n{rest}").repeat(6);
+    assert_eq!(process.pipeline(client, &lines), expected);
 }

@@ -1,0 +1,185 @@
+//! Pipelines of scripts that may use any key. Only one such script runs at a time, so shards that compete for the permit leave
+//! them to shard 0, and the keys stay in one core's cache.
+//!
+//! Such a batch has one pipeline and one part, and no place in the order: each script is admitted when it runs. Those that
+//! shard 0 does not run go back to their session.
+
+use super::part::{Part, Replies};
+use super::select::{FEWEST_REQUESTS, LONGEST_REQUEST_BYTES};
+use super::{Batch, Pipelines};
+use crate::base::Door;
+use crate::clients::Session;
+use crate::exec::Message;
+use crate::exec::admit::admission::Allowed;
+use crate::exec::parse::command_table::Class;
+use crate::exec::parse::lookahead::Window;
+use crate::exec::reply::reply_limit::ReplyLimit;
+use crate::exec::request::{PERMIT_EXTENSION, TIME_SLICE};
+use crate::exec::route::is_whole;
+use crate::shard::Shard;
+use kevy_engine::Command;
+use kevy_proto::ids::ShardId;
+use kevy_proto::resp::{Args, Decoder};
+use std::mem::take;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+const RUNNER: ShardId = ShardId(0);
+/// For how long a shard delegates after one of its scripts had to wait for the permit.
+const DELEGATION_TIME: Duration = Duration::from_millis(100);
+
+impl Shard {
+    pub(crate) fn note_contended_script(&mut self) {
+        self.exec.batches.delegates_until = self.env.now().monotonic + DELEGATION_TIME;
+    }
+
+    /// Sends the scripts at the front of a new window to shard 0, if that pays. Returns where they end in `input`.
+    #[inline(never)]
+    pub(in crate::exec) fn delegate_scripts(
+        &mut self,
+        (session, decoder): (&mut Session, &Decoder),
+        window: &mut Window,
+        input: &[u8],
+    ) -> Option<usize> {
+        let is_redirectable =
+            session.client.readonly || matches!(session.peer.door, Door::Shard(_));
+        if self.env.id() == RUNNER
+            || is_redirectable
+            || self.stores.has_permit()
+            || !self.may_batch(session)
+        {
+            return None;
+        }
+        let fewest = if self.env.forces_batch() {
+            1
+        } else if self.env.now().monotonic < self.exec.batches.delegates_until {
+            FEWEST_REQUESTS
+        } else {
+            return None;
+        };
+        let count = select_scripts(window, input);
+        if count < fewest {
+            return None;
+        }
+        self.submit_batch();
+        let end = self.collect(
+            (session, decoder),
+            window,
+            input,
+            count,
+            |_, _, window, input| select_scripts(window, input),
+        );
+
+        let mut batch = self.exec.batches.close().expect("it has the scripts");
+        let mut part = batch.parts[RUNNER.index()].take().expect("it is not away");
+        let place = self.exec.batches.free_place();
+        (batch.missing, batch.recall) = (1, Some(Arc::default()));
+        (part.stamp.sender, part.stamp.batch) = (self.env.id(), place);
+        (part.stamp.input, part.stamp.recall) = (batch.input.clone(), batch.recall.clone());
+        self.exec.batches.submitted[place] = Some(batch);
+        self.metrics.stats().batches += 1;
+        self.send(RUNNER, Message::Dispatch(Pipelines(part)));
+        Some(end)
+    }
+
+    /// From now on no script begins that this shard has delegated. A client that is killed must not write afterwards.
+    pub(crate) fn recall_scripts(&self) {
+        let batches = self.exec.batches.submitted.iter().flatten();
+        for recall in batches.filter_map(|batch| batch.recall.as_ref()) {
+            recall.store(true, SeqCst);
+        }
+    }
+
+    /// Runs the first scripts of another shard's pipeline: as many as are admitted within a time slice.
+    pub(crate) fn run_delegated(&mut self, Pipelines(mut part): Pipelines) {
+        if let (false, Some(recall)) = (self.exec.is_attending, part.stamp.recall.take()) {
+            let mut replies = take(&mut part.replies);
+            self.metrics.start_stopwatch(&self.env);
+            self.run_scripts(&part, &recall, &mut replies);
+            self.metrics.settle_stopwatch(&self.env);
+            self.stores.release();
+            part.replies = replies;
+        }
+        self.return_part(part);
+    }
+
+    fn run_scripts(&mut self, part: &Part, recall: &AtomicBool, replies: &mut Replies) {
+        let end = self.metrics.last_reading() + TIME_SLICE + PERMIT_EXTENSION;
+        let (caller, mut arguments, mut spans) =
+            (&part.callers[0], part.arguments.iter(), Vec::new());
+        let limit = ReplyLimit {
+            bytes: caller.longest_reply_bytes,
+            is_exceeded: false,
+        };
+        for step in &part.steps {
+            spans.clear();
+            spans.extend(
+                arguments
+                    .by_ref()
+                    .take(step.arguments.into())
+                    .map(|argument| argument.span(*step)),
+            );
+            let args = Args::new(&part.stamp.input, &spans);
+            let command = self.commands.found(step.index.into()).on_keys();
+            if !self.admit_script(caller.selection.database, command, args) || recall.load(SeqCst) {
+                break;
+            }
+            self.act_for(caller, limit);
+            self.run_step(RUNNER, *step, (args, caller.version), replies);
+            replies.is_abandoned = self.exec.is_stopped;
+            if take(&mut self.exec.reply_limit).is_exceeded {
+                replies.overflowed.push(caller.pipeline);
+            }
+            self.end_unit(&mut replies.dependencies);
+            if !replies.overflowed.is_empty() || self.metrics.last_reading() > end {
+                break;
+            }
+        }
+    }
+
+    /// Begins the unit of a script. False if it would be refused or have to wait, which is left to its own shard.
+    fn admit_script(&mut self, database: u32, command: &Command, args: Args<'_>) -> bool {
+        self.exec.unit.wanted.clear();
+        (self.exec.unit.is_out_of_memory, self.exec.unit.unix_micros) = (false, None);
+        self.make_room()
+            && self.acquire_all().is_ok()
+            && self.begin_unit()
+            && self.admits_batches()
+            && self.allowed(self.env.all_shards()) == Allowed::Writes
+            && self.refusal_of_keys(command, args).is_none()
+            && self.foresee_renames(database, command, args).is_empty()
+    }
+
+    /// The part of a delegated batch is back. Returns the batch, without the scripts that have not run, unless none has.
+    pub(super) fn take_back_scripts(&mut self, mut batch: Batch) -> Option<Batch> {
+        let replies = &batch.part(RUNNER).replies;
+        let (count, scopes) = (replies.ends.len(), replies.dependencies.scopes());
+        if count == 0 {
+            self.hand_back(batch);
+            return None;
+        }
+        let pipeline = &mut batch.pipelines[0];
+        (pipeline.requests.end, pipeline.scopes) = (count, scopes);
+        if let Some(next) = batch.requests.get(count)
+            && let Some(session) = self.clients.session_of(pipeline.connection)
+        {
+            session.put_back(&batch.input[next.start as usize..]);
+        }
+        Some(batch)
+    }
+}
+
+/// How many scripts stand at the front of the window.
+fn select_scripts(window: &mut Window, input: &[u8]) -> usize {
+    let is_selected = |at: &usize| {
+        let request = window.get(*at);
+        request.traits.class == Class::Script
+            && request.end - request.start <= LONGEST_REQUEST_BYTES
+            && is_whole(request.command().keys, window.args(*at, input))
+    };
+    let count = (0..window.len()).take_while(is_selected).count();
+    (0..count).for_each(|at| window.locate(at, RUNNER));
+    count
+}
