@@ -24,7 +24,7 @@ pub const WRITE_BYTES: usize = 64 * 1024;
 const JOINED_BYTES: u64 = 1024 * 1024;
 /// How often `everysec` syncs.
 pub const SYNC_INTERVAL: Duration = Duration::from_secs(1);
-/// From how many written bytes on `everysec` syncs sooner. They stay in memory until they are durable.
+/// From how many written bytes on a sync is due under any policy. They stay in memory until they are durable.
 const EARLY_SYNC_BYTES: u64 = 2 * 1024 * 1024;
 /// Which part of the time the last sync took `always` waits before the next, for those who were just answered to ask
 /// again. Else clients fall into two groups, each of which waits for the other's sync and then for its own.
@@ -39,7 +39,7 @@ pub enum SyncPolicy {
     Always,
     /// Every second.
     EverySecond,
-    /// When the operating system likes to.
+    /// When the operating system likes to, or once 2 MiB are unsynced: they stay in memory in case a sync fails.
     Never,
 }
 
@@ -78,10 +78,8 @@ pub struct LogWriter {
     collecting_since: Option<Instant>,
     /// Where the next segment is to begin; nothing is written from there on until it has.
     roll_at: Option<u64>,
-    /// Whole frames that may have to be written (again), from `synced` on, or from `written` on if nothing is synced.
+    /// Whole frames that may have to be written (again), from `synced` on.
     frames: VecDeque<Bytes>,
-    /// Where in the log the first of `frames` begins.
-    frames_start: u64,
     /// Up to where the log was written. Invariant: `synced <= written <= sealed`.
     written: u64,
     /// Up to where it is durable.
@@ -115,7 +113,6 @@ impl LogWriter {
             collecting_since: None,
             roll_at: None,
             frames: VecDeque::new(),
-            frames_start: position,
             written: position,
             synced: position,
             sealed: position,
@@ -152,7 +149,7 @@ impl LogWriter {
 
     /// Bytes that are held because they are not written, or not known to be durable.
     pub fn held_bytes(&self) -> u64 {
-        self.end() - self.frames_start
+        self.end() - self.synced
     }
 
     /// The entries that are not known to be durable, encoded, frame by frame.
@@ -336,12 +333,16 @@ impl LogWriter {
             || match self.policy {
                 SyncPolicy::Always => now >= self.sync_after,
                 SyncPolicy::EverySecond => now >= self.next_periodic_sync(),
-                SyncPolicy::Never => false,
+                SyncPolicy::Never => self.holds_too_much(),
             }
     }
 
+    fn holds_too_much(&self) -> bool {
+        self.written - self.synced >= EARLY_SYNC_BYTES
+    }
+
     fn next_periodic_sync(&self) -> Instant {
-        if self.written - self.synced >= EARLY_SYNC_BYTES {
+        if self.holds_too_much() {
             self.last_sync
         } else {
             self.last_sync + SYNC_INTERVAL
@@ -361,9 +362,6 @@ impl LogWriter {
             self.written = end;
             self.retry_at = None;
         }
-        if self.policy == SyncPolicy::Never && self.synced >= self.sync_up_to {
-            self.forget_frames_before(self.written);
-        }
     }
 
     /// The sync under way has ended, well or not.
@@ -373,15 +371,14 @@ impl LogWriter {
         };
         if !well {
             // The kernel may have dropped the pages it could not write: what was written since is written again.
-            self.written = self.synced.max(self.frames_start);
+            self.written = self.synced;
             return self.fail(now);
         }
-        self.synced = end;
+        self.advance_synced(end);
         // A sync of what came before says nothing of a write that fails.
         if self.written == self.roll_at.unwrap_or(self.sealed) {
             self.retry_at = None;
         }
-        self.forget_frames_before(end);
         // A client alone never waits: nothing came after what it was answered.
         let took = now.saturating_since(self.last_sync);
         let others_wait = self.end() > end;
@@ -397,11 +394,11 @@ impl LogWriter {
         self.retry_at = Some(now + RETRY_AFTER);
     }
 
-    fn forget_frames_before(&mut self, position: u64) {
-        while self.frames_start < position
+    fn advance_synced(&mut self, position: u64) {
+        while self.synced < position
             && let Some(frame) = self.frames.pop_front()
         {
-            self.frames_start += frame.len() as u64;
+            self.synced += frame.len() as u64;
         }
     }
 
@@ -414,6 +411,7 @@ impl LogWriter {
         let sync = match self.policy {
             SyncPolicy::EverySecond if waits => Some(self.next_periodic_sync()),
             SyncPolicy::Always if waits => Some(self.sync_after),
+            SyncPolicy::Never if waits && self.holds_too_much() => Some(self.last_sync),
             SyncPolicy::EverySecond | SyncPolicy::Always | SyncPolicy::Never => None,
         };
         let may_write =
@@ -432,6 +430,11 @@ mod tests {
     use kevy_proto::rng::Rng;
 
     const BEGIN: u64 = 1000;
+    const POLICIES: [SyncPolicy; 3] = [
+        SyncPolicy::Always,
+        SyncPolicy::EverySecond,
+        SyncPolicy::Never,
+    ];
 
     fn at(millis: u64) -> Instant {
         Instant::from_nanos(millis * 1_000_000)
@@ -612,16 +615,35 @@ mod tests {
     }
 
     #[test]
-    fn never_keeps_nothing_that_is_written() {
+    fn never_syncs_only_to_bound_its_memory() {
         let mut log = writer(SyncPolicy::Never);
-        append(&mut log, 1);
-        assert!(log.poll_operation(at(0)).is_some());
-        log.handle_written(true, at(0));
-        append(&mut log, 2);
-        assert!(log.poll_operation(at(0)).is_some());
-        log.handle_written(true, at(0));
-        assert_eq!(log.held_bytes(), 0);
-        assert_eq!(log.poll_operation(at(100_000)), None);
+        let now = at(100_000);
+        for _ in 0..2 {
+            assert_eq!((log.poll_operation(now), log.deadline()), (None, None));
+            log.append(now, 1, |out| out.resize(EARLY_SYNC_BYTES as usize / 2, 0));
+            assert!(log.poll_operation(now).is_some());
+            log.handle_written(true, now);
+        }
+        assert_eq!(log.deadline(), Some(at(0)));
+        let sync = Operation::Sync { segment: 7 };
+        assert_eq!(log.poll_operation(now), Some(sync));
+        log.handle_synced(true, now);
+        assert_eq!((log.held_bytes(), log.deadline()), (0, None));
+    }
+
+    #[test]
+    fn frames_written_under_never_are_written_again_after_a_failed_sync() {
+        for policy in POLICIES {
+            let mut log = writer(SyncPolicy::Never);
+            append(&mut log, 1);
+            let write = log.poll_operation(at(0));
+            log.handle_written(true, at(0));
+            log.set_policy(policy);
+            log.request_sync();
+            assert!(log.poll_operation(at(0)).is_some());
+            log.handle_synced(false, at(0));
+            assert_eq!(log.poll_operation(at(0) + RETRY_AFTER), write);
+        }
     }
 
     #[test]
@@ -686,12 +708,7 @@ mod tests {
     fn what_is_durable_survives_any_crash() {
         for seed in 0..300 {
             let mut rng = Rng::from_seed(seed);
-            let policy = [
-                SyncPolicy::Always,
-                SyncPolicy::EverySecond,
-                SyncPolicy::Never,
-            ][rng.below(3) as usize];
-            let mut log = writer(policy);
+            let mut log = writer(POLICIES[rng.below(3) as usize]);
             // Some stand in one frame each, some in pieces.
             log.frame_bytes = [FRAME_BYTES, 100, 16, 7][rng.below(4) as usize];
             let (mut cache, mut disk) = (Vec::new(), Vec::new());
@@ -699,6 +716,11 @@ mod tests {
             let mut ends = Vec::new();
             for step in 0..200 {
                 let now = at(step * 37);
+                match rng.below(40) {
+                    0 => log.set_policy(POLICIES[rng.below(3) as usize]),
+                    1 => log.request_sync(),
+                    _ => {}
+                }
                 if rng.below(2) == 0 {
                     ends.push(append(&mut log, ends.len() as u64));
                 }
@@ -729,6 +751,9 @@ mod tests {
                     let well = rng.below(10) > 0;
                     if well {
                         disk = content;
+                    } else {
+                        // The kernel drops the dirty pages.
+                        cache.clone_from(&disk);
                     }
                     log.handle_synced(well, now);
                 }
