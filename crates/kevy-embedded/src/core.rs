@@ -3,7 +3,7 @@
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::held::Held;
-use crate::log::{self, Gate, Log};
+use crate::log::{self, Access, Gate, Log};
 use crate::member::{Member, Writes};
 use crate::pubsub::PubSub;
 use crate::reach::Reach;
@@ -192,17 +192,31 @@ impl Core {
         let reach = Reach::of(command, args, self.map);
         let (mut held, mut writes) = (self.hold(&reach)?, Writes::default());
         self.check_scopes(command, args, &mut writes)?;
+        let access = if command.is_write() {
+            Access::Write
+        } else {
+            Access::Read(command, args)
+        };
+        let seen = self.admit(&mut held, access)?;
         let ran = held
             .make_room(command)
             .and_then(|()| held.run(command, args, &reach));
         let settled = self.settle(held);
+        self.wait(&seen)?;
         let ran = ran?;
-        // A disk that fails does not keep anybody from reading.
+        // A disk that fails does not keep anybody from reading what is durable.
         if command.is_write() {
             settled?;
             self.confirm(&writes)?;
         }
         Ok(ran)
+    }
+
+    /// As [`Log::admit`], under `Always`.
+    #[inline]
+    pub(crate) fn admit(&self, held: &mut Held<'_>, access: Access<'_>) -> KevyResult<Gate> {
+        let log = self.log.as_ref().filter(|log| log.is_always);
+        log.map_or_else(|| Ok(Gate::default()), |log| log.admit(held, access))
     }
 
     /// Locks what `reach` needs.
@@ -363,6 +377,9 @@ impl Core {
             let Ok(mut held) = Held::lock(self, index, std::iter::empty()) else {
                 continue;
             };
+            if self.admit(&mut held, Access::Write).is_err() {
+                continue;
+            }
             let now = held.now;
             for (_, shard) in held.shards() {
                 let (keyspace, effects) = (&mut shard.keyspace, &mut shard.effects);

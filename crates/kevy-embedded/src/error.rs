@@ -84,7 +84,8 @@ pub enum KevyError {
     #[error("aborted: {0}")]
     Aborted(String),
     /// The log cannot be written: writes are refused until it can. If it happens while a write waits to be durable, that
-    /// write is in the store, and in the log as soon as the disk works again.
+    /// write is in the store, and in the log as soon as the disk works again. Under `Always`, reads that could see
+    /// it fail too until then.
     #[error("MISCONF the log cannot be written: {0}")]
     NotDurable(String),
     /// The data directory cannot be opened: what is wrong with it, and what helps.

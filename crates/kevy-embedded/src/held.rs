@@ -30,6 +30,8 @@ pub(crate) struct Held<'a> {
     changes_before: u64,
     /// Something was changed where entries met.
     has_changed_together: bool,
+    /// The locks were taken for a read. Set only under `Always`.
+    pub(crate) is_read: bool,
     /// When whatever is done took place.
     pub(crate) now: Now,
 }
@@ -59,6 +61,7 @@ impl<'a> Held<'a> {
             others,
             changes_before: 0,
             has_changed_together: false,
+            is_read: false,
             now: core.clock.now(),
         };
         // A store's own commands are in database 0. Following a server may have left another selected.
@@ -240,7 +243,7 @@ impl<'a> Held<'a> {
     }
 }
 
-fn keys_of(command: &Command, args: Args<'_>) -> RequestBuffer {
+pub(crate) fn keys_of(command: &Command, args: Args<'_>) -> RequestBuffer {
     let mut positions = Vec::new();
     command.keys.positions(args, &mut positions);
     RequestBuffer::from_slices(positions.iter().map(|position| args.at(*position)))

@@ -2,6 +2,7 @@
 
 use crate::config::Config;
 use crate::core::random;
+use crate::log::Pending;
 use crate::{KevyError, KevyResult};
 use bytes::BytesMut;
 use kevy_engine::keyspace::{ExpiryMode, ForeignKeys, Partition};
@@ -21,6 +22,8 @@ pub(crate) struct Shard {
     pub(crate) meeting: Keyspace,
     /// What was done and is not settled.
     pub(crate) effects: Effects,
+    /// What was logged under `Always` and may not be durable.
+    pub(crate) pending: Vec<Pending>,
     /// A panic has left the keys in doubt.
     pub(crate) is_broken: bool,
     /// Who takes a snapshot of the keys.
@@ -81,6 +84,7 @@ impl Shard {
             } else {
                 Effects::off()
             },
+            pending: Vec::new(),
             is_broken: false,
             walk: Walk::None,
         }

@@ -6,6 +6,7 @@ use crate::config::Config;
 use crate::core::Core;
 use crate::held::Held;
 use crate::info::Info;
+use crate::log::Access;
 use crate::log::OpenReport;
 use crate::pubsub::Subscription;
 use crate::reach::Reach;
@@ -145,12 +146,14 @@ impl Store {
         core.check_use(false)?;
         let owner = core.map.owner_of_key(key).index();
         let mut held = Held::lock(core, owner, std::iter::empty())?;
+        let seen = core.admit(&mut held, Access::ReadKey(key))?;
         let now = held.now;
         let shard = held.shard(owner)?;
         let found = shard.keyspace.string(key, now, &mut shard.effects);
         let value = found.map(|value| value.map(<[u8]>::to_vec));
-        // A disk that fails does not keep anybody from reading.
+        // A disk that fails does not keep anybody from reading what is durable.
         let _ = core.settle(held);
+        core.wait(&seen)?;
         Ok(value?)
     }
 
@@ -220,9 +223,10 @@ impl Store {
         work: impl FnOnce(&mut Transaction<'_>) -> KevyResult<T>,
     ) -> KevyResult<T> {
         let mut transaction = Transaction::begin(self.core(), reach)?;
-        let value = work(&mut transaction)?;
-        transaction.commit()?;
-        Ok(value)
+        match work(&mut transaction) {
+            Ok(value) => transaction.commit().map(|()| value),
+            Err(error) => transaction.abort().and(Err(error)),
+        }
     }
 
     // ---- messages ------------------------------------------------------------------------------------------------

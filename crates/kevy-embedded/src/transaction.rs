@@ -4,6 +4,7 @@ use crate::FromReply;
 use crate::call::Call;
 use crate::core::{Core, TransactionMark, decoded};
 use crate::held::Held;
+use crate::log::{Access, Gate};
 use crate::member::Writes;
 use crate::reach::Reach;
 use crate::{KevyError, KevyResult};
@@ -42,6 +43,8 @@ pub struct Transaction<'s> {
     /// What was at the keys that were changed.
     before: HashMap<Vec<u8>, Option<Detached>, RandomState>,
     writes: Writes,
+    /// Under `Always`, the earlier writes that it can see.
+    seen: Option<Gate>,
     _mark: TransactionMark,
 }
 
@@ -50,18 +53,20 @@ impl<'s> Transaction<'s> {
     pub(crate) fn begin(core: &'s Core, reach: &Reach) -> KevyResult<Self> {
         core.check_use(false)?;
         let mut held = core.hold(reach)?;
+        core.admit(&mut held, Access::Write)?;
         let now = held.now;
         for (_, shard) in held.shards() {
             let (keyspace, effects) = (&mut shard.keyspace, &mut shard.effects);
             while keyspace.expire_due(now, EXPIRED_AT_ONCE, effects) {}
         }
-        // Gone for everybody, durable or not.
-        let _ = core.settle_within(&mut held);
+        let gate = core.settle_within(&mut held);
+        let is_always = core.log.as_ref().is_some_and(|log| log.is_always);
         Ok(Self {
             core,
             held: Some(held),
             before: HashMap::default(),
             writes: Writes::default(),
+            seen: is_always.then_some(gate),
             _mark: core.mark_transaction(),
         })
     }
@@ -152,6 +157,13 @@ impl<'s> Transaction<'s> {
             return Err(KevyError::OutOfMemory);
         }
         decoded(&held.run(command, args, &reach)?)
+    }
+
+    /// Rolls back, and waits until what it saw is durable: the caller's error may tell of that.
+    pub(crate) fn abort(mut self) -> KevyResult<()> {
+        let (core, seen) = (self.core, self.seen.take());
+        drop(self);
+        seen.map_or(Ok(()), |seen| core.wait(&seen))
     }
 
     /// Everything counts.

@@ -7,10 +7,14 @@
 
 mod ledger;
 mod opening;
+mod pending;
+#[cfg(test)]
+mod tests;
 mod worker;
 
 pub use opening::OpenReport;
 pub(crate) use opening::{open, shards_of};
+pub(crate) use pending::{Access, Pending};
 pub(crate) use worker::start as start_worker;
 
 use crate::clock::Clock;
@@ -151,14 +155,19 @@ impl Log {
         if writers.len() > 1 {
             self.append_parts(held, &writers, now, &mut gate);
         } else if !writers.is_empty() {
-            let epoch = self.epoch();
+            let (epoch, is_read) = (self.epoch(), held.is_read);
             for (index, shard) in held.shards() {
                 if !shard.effects.is_empty() {
                     let mut state = self.shards[index].lock();
                     let effects = shard.effects.iter();
                     let push = |out: &mut _| push_effects(out, effects);
                     state.journal.append(now.monotonic, epoch, push);
+                    let end = state.journal.end();
                     self.hand_to_kernel(index, state, &mut gate);
+                    // A key that a read found expired is gone, durable or not.
+                    if !is_read {
+                        self.note_pending(shard, &[(index, end)]);
+                    }
                 }
             }
         }
@@ -199,6 +208,9 @@ impl Log {
             state.journal.append(now.monotonic, epoch, push);
             ends.push((index, state.journal.end()));
             self.hand_to_kernel(index, state, gate);
+        }
+        for (_, shard) in held.shards() {
+            self.note_pending(shard, &ends);
         }
         lock(&self.ledger).appended(ticket.sequence, ends);
         self.epoch.store(epoch, Ordering::Release);

@@ -4,7 +4,7 @@ use super::Member;
 use super::stores::Lent;
 use crate::core::{Core, lock};
 use crate::listener::Listener;
-use crate::log::Awaited;
+use crate::log::{Access, Awaited};
 use crate::reach::Reach;
 use crate::socket::{self, EVENTS, Socket};
 use bytes::Bytes;
@@ -245,9 +245,10 @@ impl Host {
 
 /// Lets the machine take one step. False if the shards cannot be used.
 fn work(machine: &mut Machine, core: &Core, may_write: bool) -> bool {
-    let Ok(held) = core.hold(&Reach::Each) else {
+    let Ok(mut held) = core.hold(&Reach::Each) else {
         return false;
     };
+    let may_write = may_write && core.admit(&mut held, Access::Write).is_ok();
     let (now, mut lent) = (held.now, Lent { core, held });
     machine.work(&mut lent, may_write, now);
     let has_changed = lent.held.has_changed();
