@@ -3,6 +3,9 @@
 //! What was written but not synced may be lost when power fails: each write by itself survives whole, not at all, or torn
 //! at any byte. Names are durable once their directory was synced: a new file may vanish, a removed one come back. When
 //! only the process dies, what the system took stays. Operations take time, fail, and find the disk full.
+//!
+//! A failed sync may drop dirty pages, as on Linux: readers still see the data, even after the process has died, but no later
+//! sync makes it durable unless it is written again.
 
 use crate::faults::{Stalls, Tripwire};
 use crate::world::{simulated_time, sleep};
@@ -69,6 +72,8 @@ struct File {
     durable: BytesMut,
     /// What readers see.
     content: BytesMut,
+    /// `content` without what failed syncs have dropped, and of the same length. `None` if they have dropped nothing.
+    undropped: Option<BytesMut>,
     /// What was written since the last sync, in order.
     unsynced: Vec<Unsynced>,
     /// Its name is durable.
@@ -102,9 +107,48 @@ impl File {
         Self {
             durable: content.into(),
             content: content.into(),
+            undropped: None,
             unsynced: Vec::new(),
             is_named: true,
         }
+    }
+
+    /// What a successful sync makes durable.
+    fn syncable(&self) -> &[u8] {
+        &self.undropped.as_ref().unwrap_or(&self.content)[..]
+    }
+
+    fn land(&mut self, offset: u64, bytes: &[u8]) {
+        write_at(&mut self.content, offset, bytes);
+        if let Some(undropped) = &mut self.undropped {
+            write_at(undropped, offset, bytes);
+        }
+    }
+
+    /// Drops any of the writes that the kernel has.
+    fn drop_dirty_pages(&mut self, rng: &mut Rng) {
+        for write in &mut self.unsynced {
+            if write.state != WriteState::Landed || rng.below(2) == 0 {
+                continue;
+            }
+            let undropped = self.undropped.get_or_insert_with(|| self.content.clone());
+            // The entry stays, empty: a sync under way has counted it.
+            let length = std::mem::take(&mut write.bytes).len();
+            let places = undropped.iter_mut().enumerate();
+            for (at, byte) in places.skip(write.offset as usize).take(length) {
+                *byte = self.durable.get(at).copied().unwrap_or(0);
+            }
+        }
+    }
+
+    /// Truncates and syncs.
+    fn cut(&mut self, length: usize) {
+        let mut cut = Self::whole(&self.syncable()[..length]);
+        if self.undropped.is_some() {
+            cut.undropped = Some(cut.durable.clone());
+            cut.content = BytesMut::from(&self.content[..length]);
+        }
+        *self = cut;
     }
 }
 
@@ -205,6 +249,7 @@ impl SimulatedDisk {
                 }
             }
             file.content = file.durable.clone();
+            file.undropped = None;
             file.is_named = true;
         }
     }
@@ -249,7 +294,7 @@ impl SimulatedDisk {
         let Some(file) = inner.files.get_mut(name).filter(|_| has_room) else {
             return false;
         };
-        write_at(&mut file.content, offset, bytes);
+        file.land(offset, bytes);
         file.unsynced.push(Unsynced {
             offset,
             bytes: bytes.clone(),
@@ -280,7 +325,7 @@ impl SimulatedDisk {
         let result = self.operate().await;
         if let Some(file) = self.inner.borrow_mut().files.get_mut(name) {
             if result.is_ok() {
-                write_at(&mut file.content, offset, &bytes);
+                file.land(offset, &bytes);
             }
             let mut writes = file.unsynced.iter_mut();
             if let Some(write) = writes.find(|write| !write.has_ended() && write.offset == offset) {
@@ -301,11 +346,18 @@ impl SimulatedDisk {
             // Logs are synced after each write: only what may have changed is copied.
             let offsets = file.unsynced.iter().map(|write| write.offset as usize);
             let from = offsets.fold(file.durable.len(), usize::min);
-            debug_assert!(file.content[..from] == file.durable[..from]);
-            (from, file.content[from..].to_vec(), ended.count())
+            debug_assert!(file.syncable()[..from] == file.durable[..from]);
+            (from, file.syncable()[from..].to_vec(), ended.count())
         };
-        self.operate().await?;
+        let result = self.operate().await;
         let mut inner = self.inner.borrow_mut();
+        if result.is_err() {
+            let Inner { rng, files, .. } = &mut *inner;
+            if let Some(file) = files.get_mut(name) {
+                file.drop_dirty_pages(rng);
+            }
+            return result;
+        }
         let was_named = match inner.files.get_mut(name) {
             None => true,
             Some(file) => {
@@ -344,8 +396,7 @@ impl SimulatedDisk {
                 self.operate().await?;
                 let mut inner = self.inner.borrow_mut();
                 let file = inner.files.get_mut(name).ok_or(io::ErrorKind::NotFound)?;
-                let content = file.content[..length as usize].to_vec();
-                *file = File::whole(&content);
+                file.cut(length as usize);
             }
             DiskAction::Remove => {
                 self.operate().await?;
@@ -454,6 +505,31 @@ mod tests {
                 assert_eq!(disk.perform("f", READ).await.unwrap(), b""[..]);
             });
         }
+    }
+
+    #[test]
+    fn a_failed_sync_may_lose_what_is_not_written_again() {
+        let mut outcomes = std::collections::BTreeSet::new();
+        for seed in 0..40 {
+            let mut disk = SimulatedDisk::new(seed, DiskFaults::default());
+            run(async {
+                disk.perform("f", write(0, b"1234")).await.unwrap();
+                disk.set_faults(DiskFaults {
+                    error_permille: 1000,
+                    ..DiskFaults::default()
+                });
+                disk.perform("f", DiskAction::Sync).await.unwrap_err();
+                disk.set_faults(DiskFaults::default());
+                disk.crash(Crash::Process);
+                disk.perform("f", write(2, b"34")).await.unwrap();
+                disk.perform("f", DiskAction::Sync).await.unwrap();
+                assert_eq!(disk.perform("f", READ).await.unwrap(), b"1234"[..]);
+                disk.crash(Crash::Power);
+                outcomes.insert(disk.perform("f", READ).await.unwrap().to_vec());
+            });
+        }
+        let outcomes: Vec<Vec<u8>> = outcomes.into_iter().collect();
+        assert_eq!(outcomes, [[0, 0, b'3', b'4'], *b"1234"]);
     }
 
     #[test]
