@@ -100,6 +100,7 @@ fn sink(input: &[u8], ends: &[usize]) -> Vec<SinkEffect> {
     let mut sink = Sink::new(config, Some(position), Rng::from_seed(1), now);
     let mut capabilities = Capabilities::default();
     (capabilities.publications, capabilities.members) = (true, true);
+    capabilities.cuts = true;
     sink.set_capabilities(capabilities);
     sink.handle_timeout(now);
     sink.handle_connected(LINK, now);

@@ -33,6 +33,9 @@ pub(crate) fn subscribe(
         if let Some(mark) = mark_of(event) {
             marks.meet(mark);
         }
+        if let NodeEvent::Refused(client) = event {
+            marks.note_refused(client);
+        }
         handle(name, event);
     })));
     Subscription(())

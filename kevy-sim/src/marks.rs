@@ -179,17 +179,28 @@ impl Mark {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Marks {
     counts: RefCell<[u64; Mark::ALL.len()]>,
+    /// The names of clients that were refused a request.
+    refused: RefCell<std::collections::BTreeSet<Vec<u8>>>,
 }
 
 impl Default for Marks {
     fn default() -> Self {
         Self {
             counts: RefCell::new([0; Mark::ALL.len()]),
+            refused: RefCell::default(),
         }
     }
 }
 
 impl Marks {
+    pub(crate) fn note_refused(&self, name: &[u8]) {
+        self.refused.borrow_mut().insert(name.to_vec());
+    }
+
+    pub(crate) fn was_refused(&self, name: &str) -> bool {
+        self.refused.borrow().contains(name.as_bytes())
+    }
+
     /// Counts one meeting.
     pub fn meet(&self, mark: Mark) {
         self.counts.borrow_mut()[mark as usize] += 1;

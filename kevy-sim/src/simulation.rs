@@ -1,6 +1,7 @@
 //! One simulation from beginning to end: prepare, let the clients play, audit what is left, stop the node, check the history.
 
 use crate::checks::Violation;
+use crate::checks::prefix::Witness;
 use crate::client::{Client, Context, Failure, NODE, Player};
 use crate::cluster;
 use crate::faults::Threads;
@@ -262,6 +263,16 @@ async fn play(player: Player) -> Result<(), Violation> {
     outcome.map_err(|failure| liveness(&format!("client {number}"), &failure))
 }
 
+async fn witness(context: Context, are_playing: Rc<Cell<bool>>) -> Result<(), Violation> {
+    let mut witness = Witness::new(&context, false);
+    while are_playing.get() {
+        witness
+            .step(Duration::from_millis(5), Some((NODE, "")), &[NODE])
+            .await?;
+    }
+    Ok(())
+}
+
 fn liveness(who: &str, failure: &Failure) -> Violation {
     Violation::new("liveness", format!("{who}: {failure:?}"))
 }
@@ -314,11 +325,18 @@ impl Auditor {
         for number in 0..self.context.options.clients {
             clients.spawn(play(Player::new(self.context.clone(), number)));
         }
+        let mut witnesses = TaskSet::default();
+        if self.context.options.disk.is_some() && self.context.options.has_witness() {
+            witnesses.spawn(witness(self.context.clone(), Rc::clone(&self.are_playing)));
+        }
         self.are_playing.set(true);
         while let Some(played) = clients.join_next().await {
             violations.borrow_mut().extend(played.err());
         }
         self.are_playing.set(false);
+        if let Some(Err(violation)) = witnesses.join_next().await {
+            violations.borrow_mut().push(violation);
+        }
     }
 
     /// Nobody but us is connected, no key is locked, and expired keys go away by themselves.

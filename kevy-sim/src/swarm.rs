@@ -121,6 +121,9 @@ pub struct Faults {
     pub loss_permille: u64,
 }
 
+/// A seed modulo this decides whether order is checked, and which nodes lack cuts. All nodes of a simulation agree in it.
+const ORDER_VARIANTS: u64 = 13;
+
 impl Options {
     /// What `seed` decides, with the workload that belongs to it unless another is given.
     pub fn from_seed(seed: u64, workload: Option<Workload>) -> Self {
@@ -153,6 +156,7 @@ impl Options {
             replication: None,
             cluster: None,
             scopes: None,
+
             has_small_pieces: seed % 5 == 1,
         }
     }
@@ -164,7 +168,8 @@ impl Options {
 
     /// The seed of node `number` of several.
     pub(crate) fn seed_of_node(&self, number: usize) -> u64 {
-        Rng::from_seed(self.seed ^ (number as u64 + 1) << 24).next_u64()
+        let drawn = Rng::from_seed(self.seed ^ (number as u64 + 1) << 24).next_u64();
+        (drawn >> 8) * ORDER_VARIANTS + self.seed % ORDER_VARIANTS
     }
 
     /// The settings of a node with a log, whatever its role.
@@ -194,6 +199,20 @@ impl Options {
             }
         }
         settings
+    }
+
+    /// Whether a further client checks the order of writes. The other seeds keep their quiet times, and may use database 0 alone.
+    pub(crate) fn has_witness(&self) -> bool {
+        self.seed % ORDER_VARIANTS < 6
+    }
+
+    /// Whether this node replicates without cuts, as earlier releases do.
+    pub(crate) fn lacks_cuts(&self) -> bool {
+        match self.seed % ORDER_VARIANTS {
+            ..8 => false,
+            8..10 => Rng::from_seed(self.seed).below(2) == 0,
+            _ => true,
+        }
     }
 
     /// From which size on a value is large, unless that is as in production.

@@ -18,7 +18,7 @@ const SHARDS: u16 = 2;
 const CONTENTS: &str = "contents.txt";
 
 /// The format that is written.
-const FORMAT: u32 = 2;
+const FORMAT: u32 = 3;
 /// The databases that its sample uses beside 0.
 const DATABASES: [u32; 2] = [3, 7];
 
@@ -125,10 +125,15 @@ fn files_of_format_1_are_read() {
 
 #[test]
 fn files_of_format_2_are_read() {
+    read(2);
+}
+
+#[test]
+fn files_of_format_3_are_read() {
     if std::env::var_os("KEVY_BLESS").is_some() {
         make(&samples(FORMAT));
     }
-    read(2);
+    read(3);
 }
 
 fn read(format: u32) {

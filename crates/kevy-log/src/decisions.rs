@@ -8,6 +8,7 @@
 use super::file_inspection::{FileInspection, FileState};
 use super::inspection::ShardInspection;
 use super::pieces::framed;
+use super::prerequisites::Ends;
 use bytes::{Bytes, BytesMut};
 use kevy_proto::ids::TransactionId;
 use kevy_proto::log::{Entry, FileKind, push_dropped, push_skipped};
@@ -19,6 +20,8 @@ pub(super) enum Decision {
     Dropped(u64, Vec<TransactionId>),
     /// Of what stands before only entries up to this epoch count.
     Skipped(u64),
+    /// The logs ended here, so entries that need more of them do not count.
+    Ended(Ends),
 }
 
 impl Decision {
@@ -27,11 +30,11 @@ impl Decision {
         match entry {
             Entry::Dropped { run, transactions } => Some(Self::Dropped(*run, transactions.clone())),
             Entry::Skipped { above } => Some(Self::Skipped(*above)),
+            Entry::Reached(_) => Ends::of(entry).map(Self::Ended),
             Entry::Effects(_)
             | Entry::Part(..)
             | Entry::EarlierRunsSettled
             | Entry::Position(_)
-            | Entry::Reached(_)
             | Entry::SnapshotBegin(_)
             | Entry::SnapshotEnd { .. }
             | Entry::Piece(_) => None,
@@ -46,6 +49,7 @@ pub(super) fn frame_of(decisions: &[Decision], position: u64) -> Bytes {
         match decision {
             Decision::Dropped(run, transactions) => push_dropped(&mut entries, *run, transactions),
             Decision::Skipped(above) => push_skipped(&mut entries, *above),
+            Decision::Ended(ends) => ends.encode(&mut entries),
         }
     }
     framed(position, 0, 0, &entries)

@@ -16,7 +16,7 @@ use super::operation::{DiskAction, TEMPORARY_SUFFIX};
 use super::piece::LoadProgress;
 use super::replay::{changes_libraries, replay_selected};
 use super::rollback::{read_checkpoint, roll_back};
-use super::survey::{Survey, judge};
+use super::survey::Survey;
 use super::texts::{read_layout, read_manifests};
 use crate::{DirectoryWriter, Disk};
 use bytes::Bytes;
@@ -270,12 +270,12 @@ async fn load(
         .iter()
         .map(|loader| loader.survey().clone())
         .collect();
-    let judgement = judge(&surveys);
+
     let mut loaded = Loaded::default();
     for (index, loader) in loaders.iter_mut().enumerate() {
         let mut keyspace = Keyspace::new(opener.seed);
         keyspace.set_expiry_mode(ExpiryMode::Ignore);
-        loader.begin_load(&judgement);
+        loader.recover(&surveys);
         let target = Some((&mut keyspace, opener.now));
         let report = |_, keys| report(index, keys);
         loaded.libraries = run_pass(disk, loader, end_of(index), target, report).await?;

@@ -197,11 +197,13 @@ fn note(survey: &mut Survey, skipped: &mut Vec<(u64, u64)>, header: &SegmentHead
     let Some((frame, entry)) = met else {
         if in_log {
             survey.begin_run(header.run);
+            survey.note_end(header.position);
         }
         return;
     };
     if in_log {
         survey.note_epoch(frame.epoch);
+        survey.note_end(frame.position + frame.len_bytes() as u64);
     }
     if let Entry::Skipped { above } = entry {
         skipped.push((frame.position, *above));

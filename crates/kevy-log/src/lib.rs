@@ -30,6 +30,7 @@ pub mod memory_disk;
 mod operation;
 mod piece;
 mod pieces;
+mod prerequisites;
 mod repair;
 mod replay;
 mod rollback;

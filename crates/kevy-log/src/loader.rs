@@ -7,14 +7,18 @@
 //! Nothing is repaired by guessing. Bytes behind the last durable frame that are not whole are a torn tail: the loader
 //! says where to cut. Anything else that does not fit is damage: loading ends with file and offset.
 
+mod entries;
+mod unsynced;
+
 use super::counting::Counting;
-use super::decisions::Decision;
+
 use super::expected::Expected;
 use super::load_fault::{LoadFault, LoadReason};
 use super::manifest::{Files, Manifest};
 use super::piece::{LoadProgress, Piece, TornTail};
 use super::pieces::Joiner;
-use super::survey::{Judgement, Survey};
+use super::prerequisites::{Ends, Rollbacks};
+use super::survey::{Judgement, Survey, judge, short_ends};
 use bytes::{Buf, BytesMut};
 use kevy_proto::ids::TransactionId;
 use kevy_proto::log::{
@@ -48,7 +52,11 @@ pub struct Loader {
     skipped: Vec<(u64, u64)>,
     /// As was found out now, of all of it.
     above: Option<u64>,
+    rollbacks: Rollbacks,
+    /// Set if a prerequisite was found unmet now.
+    ends: Option<Ends>,
     torn: Option<TornTail>,
+    unsynced: unsynced::Unsynced,
     run: u64,
     /// What the state read so far is as replication counts it.
     counting: Counting,
@@ -104,7 +112,10 @@ impl Loader {
             newly_dropped: BTreeMap::new(),
             skipped: Vec::new(),
             above: None,
+            rollbacks: Rollbacks::default(),
+            ends: None,
             torn: None,
+            unsynced: unsynced::Unsynced::default(),
             run: 0,
             counting: Counting::default(),
             snapshot_bytes: 0,
@@ -134,7 +145,25 @@ impl Loader {
         &self.survey
     }
 
-    /// Begins the second pass: without what was found not to count.
+    /// Begins the second pass, which loads this shard's share of a prefix of the history. `surveys` has one element per shard.
+    pub fn recover(&mut self, surveys: &[Survey]) {
+        self.ends = short_ends(surveys);
+        if let Some(ends) = &self.ends {
+            self.rollbacks.add(u64::MAX, ends.clone());
+        }
+        self.begin_load(&judge(surveys));
+    }
+
+    /// Whether [`Loader::recover`] has found that some log lacks writes which preceded those of another.
+    pub fn rolls_back(&self) -> bool {
+        self.ends.is_some()
+    }
+
+    pub(crate) fn ends(&self) -> Option<&Ends> {
+        self.ends.as_ref()
+    }
+
+    /// As [`Loader::recover`], but drops only incomplete transactions and what follows them.
     pub fn begin_load(&mut self, judgement: &Judgement) {
         self.newly_dropped.clone_from(&judgement.dropped);
         for (run, known) in &self.dropped {
@@ -247,6 +276,7 @@ impl Loader {
         self.at += 1;
         self.reader = Reader::default();
         if self.at == self.files.len() {
+            self.survey.note_end(self.end());
             LoadProgress::Done
         } else {
             LoadProgress::Reading
@@ -324,6 +354,9 @@ impl Loader {
             if result.is_err() {
                 break;
             }
+            if self.at + 1 == self.files.len() {
+                self.note_unsynced(&frame, &bytes[..length]);
+            }
             bytes.advance(length);
             self.reader.offset += length as u64;
             if header.kind == FileKind::Log {
@@ -350,87 +383,6 @@ impl Loader {
         });
         self.reader.joiner = joiner;
         read.map_err(|fault| self.fault(self.reader.offset, LoadReason::Entry(fault)))
-    }
-
-    fn read_entry(
-        &mut self,
-        frame: &Frame<'_>,
-        kind: FileKind,
-        entry: &Entry<'_>,
-        apply: &mut impl FnMut(Requests<'_>),
-    ) {
-        if let Entry::SnapshotEnd { keys } = entry {
-            self.reader.keys = Some(*keys);
-        }
-        match self.pass {
-            Pass::Survey => {
-                self.note_what_does_not_count(entry, frame.position);
-                self.survey.note(entry);
-            }
-            Pass::Load => self.load_entry(frame, entry, kind == FileKind::Log, apply),
-        }
-    }
-
-    fn load_entry(
-        &mut self,
-        frame: &Frame<'_>,
-        entry: &Entry<'_>,
-        in_log: bool,
-        apply: &mut impl FnMut(Requests<'_>),
-    ) {
-        let is_skipped = in_log && self.is_skipped(frame, entry);
-        match entry {
-            Entry::Position(position) if !is_skipped => {
-                self.counting.restart(position);
-            }
-            Entry::Effects(requests) => {
-                self.counting.count(in_log, is_skipped, false);
-                if !is_skipped {
-                    apply(*requests);
-                }
-            }
-            Entry::Part(part, requests) => {
-                let is_dropped = self.is_dropped(part.id);
-                self.counting.count(in_log, is_skipped, is_dropped);
-                if !is_skipped && !is_dropped {
-                    apply(*requests);
-                }
-            }
-            Entry::Position(_)
-            | Entry::Reached(_)
-            | Entry::Dropped { .. }
-            | Entry::Skipped { .. }
-            | Entry::EarlierRunsSettled
-            | Entry::SnapshotBegin(_)
-            | Entry::SnapshotEnd { .. }
-            | Entry::Piece(_) => {}
-        }
-    }
-
-    /// Keeps what earlier recoveries decided about this log, for as long as it is there.
-    fn note_what_does_not_count(&mut self, entry: &Entry<'_>, position: u64) {
-        match Decision::of(entry) {
-            Some(Decision::Skipped(above)) => self.skipped.push((position, above)),
-            Some(Decision::Dropped(run, transactions)) => {
-                self.dropped.entry(run).or_default().extend(transactions);
-            }
-            None => {}
-        }
-    }
-
-    fn is_skipped(&self, frame: &Frame<'_>, entry: &Entry<'_>) -> bool {
-        if self.skipped.is_empty() {
-            return false;
-        }
-        let epoch = epoch_of(frame, entry);
-        let mut skipped = self.skipped.iter();
-        skipped.any(|(before, above)| frame.position < *before && epoch > *above)
-    }
-
-    fn is_dropped(&self, id: TransactionId) -> bool {
-        let all = [&self.dropped, &self.newly_dropped];
-        let mut of_run = all.into_iter().filter_map(|dropped| dropped.get(&self.run));
-        of_run.any(|dropped| dropped.contains(&id))
     }
 
     /// The file has no more bytes: whether that is how it should end.

@@ -8,6 +8,7 @@
 //! entries may depend on a part that lacks its counterpart, so everything of its epoch and later is dropped on all shards. An
 //! *isolated* part, which release 0.1.0 and embedded stores write, is dropped alone: nobody saw it before it was durable.
 
+use super::prerequisites::{Ends, prerequisites_of};
 use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::log::{Entry, SurveyedRun, TransactionPart};
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,8 +24,14 @@ pub struct Survey {
     /// Runs that found out which epoch was the last to count of what was there before, and that epoch. Nothing else was written until
     /// all shards had made it durable.
     skipped: BTreeMap<u64, u64>,
+    /// The same for the ends of the logs, if those runs found a prerequisite unmet.
+    ends: BTreeMap<u64, Ends>,
     /// The latest epoch met.
     epoch: u64,
+    /// How far other logs must reach for all of this one to count. Sorted.
+    needs: Vec<(ShardId, u64)>,
+    /// Where this log ends, once that is known.
+    end: Option<u64>,
 }
 
 /// The transactions of one run of the process that a shard has logged and that other shards may lack. Each run has its own numbers.
@@ -43,6 +50,8 @@ struct OpenPart {
     participants: Vec<ShardId>,
     epoch: u64,
     is_isolated: bool,
+    /// The prerequisites before it.
+    needs: Vec<(ShardId, u64)>,
 }
 
 impl OpenParts {
@@ -53,6 +62,10 @@ impl OpenParts {
 
     /// A part is logged.
     pub fn note(&mut self, part: &TransactionPart) {
+        self.note_behind(part, Vec::new());
+    }
+
+    fn note_behind(&mut self, part: &TransactionPart, needs: Vec<(ShardId, u64)>) {
         let coordinator = part.id.coordinator;
         let settled = self.settled_below.entry(coordinator).or_default();
         *settled = part.settled_below.max(*settled);
@@ -68,6 +81,7 @@ impl OpenParts {
             participants: part.participants.clone(),
             epoch: part.epoch,
             is_isolated: part.is_isolated,
+            needs,
         };
         self.open.insert(part.id, open);
     }
@@ -114,9 +128,9 @@ impl Survey {
         match entry {
             Entry::Effects(_)
             | Entry::Position(_)
-            | Entry::Reached(_)
             | Entry::SnapshotEnd { .. }
             | Entry::Piece(_) => {}
+            Entry::Reached(_) => self.note_reached(entry),
             Entry::Part(part, _) => self.note_part(part),
             Entry::Dropped { run, transactions } => {
                 let run = self.runs.entry(*run).or_default();
@@ -137,8 +151,30 @@ impl Survey {
     /// Looks at a part that the run under way writes.
     pub fn note_part(&mut self, part: &TransactionPart) {
         let run = self.order.last().copied().unwrap_or_default();
-        self.runs.entry(run).or_default().note(part);
+        self.runs
+            .entry(run)
+            .or_default()
+            .note_behind(part, self.needs.clone());
         self.note_epoch(part.epoch);
+    }
+
+    /// The log is whole up to here.
+    pub(crate) fn note_end(&mut self, end: u64) {
+        self.end = Some(end);
+    }
+
+    fn note_reached(&mut self, entry: &Entry<'_>) {
+        if let Some(ends) = Ends::of(entry) {
+            self.ends
+                .insert(self.order.last().copied().unwrap_or_default(), ends);
+            self.needs.clear();
+        }
+        for &(shard, position) in prerequisites_of(entry).unwrap_or_default() {
+            match self.needs.binary_search_by_key(&shard, |(known, _)| *known) {
+                Ok(at) => self.needs[at].1 = position.max(self.needs[at].1),
+                Err(at) => self.needs.insert(at, (shard, position)),
+            }
+        }
     }
 
     fn settle_earlier_runs(&mut self) {
@@ -147,6 +183,7 @@ impl Survey {
         self.order.retain(|run| *run == last);
         self.runs.retain(|run, _| *run == last);
         self.skipped.clear();
+        self.ends.clear();
     }
 
     /// What a snapshot said of the log before it. It took the place of the log only when all of its parts were settled; only
@@ -159,6 +196,7 @@ impl Survey {
                     participants: participants.clone(),
                     epoch: 0,
                     is_isolated: false,
+                    needs: Vec::new(),
                 };
                 (*id, part)
             });
@@ -191,10 +229,31 @@ impl Survey {
     }
 }
 
+/// The runs that knew all earlier ones to be settled, and those earlier ones.
+fn settled_runs(surveys: &[Survey]) -> (BTreeSet<u64>, BTreeSet<u64>) {
+    let settled: BTreeSet<u64> = surveys.iter().filter_map(|s| s.settled_before).collect();
+    let proven = surveys.iter().flat_map(|s| s.before(&settled)).collect();
+    (settled, proven)
+}
+
+/// The ends of the logs, if one is too short for a prerequisite of another.
+pub(crate) fn short_ends(surveys: &[Survey]) -> Option<Ends> {
+    let (settled, proven) = settled_runs(surveys);
+    let mut ends = Ends(surveys.iter().map(|s| s.end.unwrap_or(u64::MAX)).collect());
+    // A recovery that was interrupted has made some logs longer.
+    let decided = surveys.iter().flat_map(|survey| &survey.ends);
+    for (_, earlier) in decided.filter(|(run, _)| !settled.contains(run) && !proven.contains(run)) {
+        for (end, earlier) in ends.0.iter_mut().zip(&earlier.0) {
+            *end = (*end).min(*earlier);
+        }
+    }
+    surveys.iter().any(|s| !ends.meet(&s.needs)).then_some(ends)
+}
+
 /// Judges transactions. `surveys` has one element per shard, in the order of their numbers.
 pub fn judge(surveys: &[Survey]) -> Judgement {
-    let settled: BTreeSet<u64> = surveys.iter().filter_map(|s| s.settled_before).collect();
-    let proven: BTreeSet<u64> = surveys.iter().flat_map(|s| s.before(&settled)).collect();
+    let (settled, proven) = settled_runs(surveys);
+    let ends = short_ends(surveys);
     let runs: BTreeSet<u64> = surveys
         .iter()
         .flat_map(|s| s.runs.keys().copied())
@@ -209,13 +268,13 @@ pub fn judge(surveys: &[Survey]) -> Judgement {
     judgement.above = open.map(|(_, above)| *above).min();
     for run in runs.into_iter().filter(|run| !proven.contains(run)) {
         let of_shards: Vec<Option<&OpenParts>> = surveys.iter().map(|s| s.runs.get(&run)).collect();
-        judgement.judge_run(run, &of_shards);
+        judgement.judge_run(run, &of_shards, ends.as_ref());
     }
     judgement
 }
 
 impl Judgement {
-    fn judge_run(&mut self, number: u64, shards: &[Option<&OpenParts>]) {
+    fn judge_run(&mut self, number: u64, shards: &[Option<&OpenParts>], ends: Option<&Ends>) {
         let known = || shards.iter().flatten();
         let is_settled = |id: &TransactionId| known().any(|run| run.has_settled(id));
         let has = |shard: &ShardId, id: &TransactionId| {
@@ -227,7 +286,8 @@ impl Judgement {
             .collect();
         let mut torn = BTreeSet::new();
         for (id, part) in known().flat_map(|run| &run.open) {
-            let lacks = part.participants.iter().any(|shard| !has(shard, id));
+            let lacks = part.participants.iter().any(|shard| !has(shard, id))
+                || ends.is_some_and(|ends| !ends.meet(&part.needs));
             if !lacks || is_settled(id) || dropped.contains(id) {
                 continue;
             }

@@ -16,6 +16,8 @@ pub struct Backlog {
     last_offset: u64,
     held_bytes: usize,
     limit_bytes: usize,
+    /// Entries from this offset on may exceed the limit by so many bytes.
+    reserve: Option<(u64, usize)>,
 }
 
 /// An entry that is kept.
@@ -48,6 +50,7 @@ impl Backlog {
             entries: BlockQueue::default(),
             last_offset,
             held_bytes: 0,
+            reserve: None,
             limit_bytes,
         }
     }
@@ -66,8 +69,24 @@ impl Backlog {
         self.last_offset
     }
 
+    pub(crate) fn set_reserve(&mut self, reserve: Option<(u64, usize)>) {
+        self.reserve = reserve;
+        self.shrink();
+    }
+
+    pub(crate) fn uses_reserve(&self) -> bool {
+        self.held_bytes > self.limit_bytes && self.entries.len() > 1
+    }
+
+    /// Whether the oldest entry stays, although the limit is exceeded.
+    fn is_reserved(&self) -> bool {
+        self.reserve.is_some_and(|(from, bytes)| {
+            from <= self.first_offset() && self.held_bytes - self.limit_bytes <= bytes
+        })
+    }
+
     fn shrink(&mut self) {
-        while self.held_bytes > self.limit_bytes && self.entries.len() > 1 {
+        while self.held_bytes > self.limit_bytes && !self.is_reserved() && self.entries.len() > 1 {
             let oldest = self.entries.pop_front();
             self.held_bytes -= oldest.map_or(0, |entry| cost_bytes(&entry.payload));
         }

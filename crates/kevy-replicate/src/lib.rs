@@ -3,7 +3,7 @@
 //! * [`Source`]: the primary's side of one shard's stream, for all its replicas. It keeps the newest entries in a [`Backlog`],
 //!   which is also the send buffer of every replica.
 //! * [`Sink`]: the replica's side of one shard's stream: when to connect, what to say, what to apply, and when to begin anew.
-//! * [`Together`]: on a replica, the shards' streams side by side: transactions over several shards become visible at once.
+//! * [`Together`]: on a replica, the shards' streams side by side: they are applied from one consistent cut to the next.
 //! * [`Finder`]: on a replica outside of a cluster that elects, asks the members for the primary when its own is gone.
 //! * `psync`: the replica's side of Redis's own protocol, for following a Redis or a Valkey.
 //! * [`client`]: a blocking reader of a stream for other people's programs; the only file here that does I/O.
@@ -15,6 +15,8 @@
 mod backlog;
 mod backoff;
 pub mod client;
+mod compat;
+mod cuts;
 mod finder;
 #[doc(hidden)]
 pub mod psync;
@@ -36,7 +38,8 @@ pub use sink::{
 };
 pub use source::{
     CloseReason, HANDSHAKE_TIMEOUT, HEARTBEAT, LinkId, MAX_SNAPSHOT_ATTEMPTS, NoSnapshot,
-    ReplicaStatus, SNAPSHOT_PENDING_BYTES, SnapshotTransfer, Source, SourceConfig, SourceEvent,
+    ReplicaStatus, SNAPSHOT_PENDING_BYTES, SYNC_RESERVE_BYTES, SnapshotTransfer, Source,
+    SourceConfig, SourceEvent,
 };
 pub use together::Together;
 pub use wire::DecodedFrame;

@@ -1,6 +1,7 @@
 //! What goes together, and what a state says of transactions.
 
 use crate::TransactionKey;
+use crate::cuts::CUT;
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::SurveyedRun;
 use kevy_proto::replication::HistoryId;
@@ -43,6 +44,14 @@ pub struct Contained {
 }
 
 impl Contained {
+    /// For a snapshot from a stream with cuts. What it contains does not matter: the next cut that all shards reach is consistent.
+    pub fn before_cut() -> Self {
+        Self {
+            others: vec![(CUT, 0)],
+            ..Self::default()
+        }
+    }
+
     /// What a snapshot of `branch` contains, by its first entry and the offsets that it names for the `others`.
     pub fn of_snapshot(
         branch: Option<HistoryId>,

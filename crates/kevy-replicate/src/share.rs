@@ -1,8 +1,7 @@
 //! A stream that tells of all keys, followed by a node of several shards (`single_source`): each of them reads all of it, counts
 //! all of its entries, and takes what concerns its own keys.
 //!
-//! What concerns several shards is a transaction whose parts have all come when each shard has come to it: [`crate::Together`]
-//! lets them go at once.
+//! Each entry is a transaction whose parts have all come when each shard has come to it: [`crate::Together`] lets them go at once.
 
 use crate::{Contained, Incoming, Position, TransactionKey};
 use bytes::{Bytes, BytesMut};
@@ -47,22 +46,11 @@ impl Share {
         }
     }
 
-    /// Cuts an entry down to this shard's requests, which may be none. Gives all shards that it concerns, in order.
-    pub(crate) fn cut(self, entry: &mut Incoming) -> Vec<ShardId> {
-        let map = SlotMap::new(self.shards);
-        let requests = requests_of(&entry.payload);
-        let mut owners = Vec::new();
-        requests.for_each(|args| match key_of_effect(args) {
-            Some(key) => owners.push(map.owner_of_key(key)),
-            None => owners.extend((0..self.shards).map(ShardId)),
-        });
-        owners.sort_unstable();
-        owners.dedup();
-        if owners != [self.shard] {
-            let own = self.own(&requests).entry;
-            entry.payload = own;
+    /// Cuts an entry down to this shard's requests, which may be none.
+    pub(crate) fn cut(self, entry: &mut Incoming) {
+        if self.shards > 1 {
+            entry.payload = self.own(&requests_of(&entry.payload)).entry;
         }
-        owners
     }
 
     /// The name of entry `offset` as a transaction over several shards.

@@ -51,6 +51,7 @@ pub enum Entry<'a> {
     /// What the state is at this point as replication counts it. From here on each entry of effects, and each part, counts one.
     Position(Position),
     /// In a snapshot for a replica: what the other shards had logged when it was begun or later, as replication counts it.
+    /// In a log: positions of other logs, without which the following entries do not count.
     Reached(Vec<(ShardId, u64)>),
     /// The first entry of a snapshot: what the log before it told about transactions, by runs in their order.
     SnapshotBegin(Vec<SurveyedRun>),

@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 /// The optional parts of the protocol that a replica understands and wants. A primary skips those that it does not know.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Capabilities {
     /// `publish`: what the primary's clients publish.
     pub publications: bool,
@@ -14,6 +15,8 @@ pub struct Capabilities {
     pub members: bool,
     /// `databases`: it applies effects in other databases than 0.
     pub databases: bool,
+    /// `cuts`: it follows all streams, and applies them from cut to cut.
+    pub cuts: bool,
 }
 
 impl Capabilities {
@@ -26,6 +29,7 @@ impl Capabilities {
             capabilities.publications |= name == b"publish";
             capabilities.members |= name == b"members";
             capabilities.databases |= name == b"databases";
+            capabilities.cuts |= name == b"cuts";
         }
         capabilities
     }
@@ -36,6 +40,7 @@ impl Capabilities {
             (self.publications, "publish"),
             (self.members, "members"),
             (self.databases, "databases"),
+            (self.cuts, "cuts"),
         ];
         let names: Vec<_> = all.iter().filter(|(is, _)| *is).map(|of| of.1).collect();
         (!names.is_empty()).then(|| names.join(","))

@@ -25,6 +25,7 @@
 //! A [`Push`] is sent only to a replica that has named its kind among its [`Capabilities`].
 
 mod capabilities;
+mod cut;
 mod decode;
 mod handshake;
 mod history;
@@ -35,6 +36,7 @@ mod publications;
 mod push;
 
 pub use capabilities::Capabilities;
+pub use cut::{CutRange, push_ordered};
 pub use decode::{StreamFault, StreamLimits, decode_message, decode_push};
 pub use handshake::{Answer, Handshake, MAX_REPLICA_ID_BYTES, PeerRequest, RequestFault, Terms};
 pub use history::{Branch, Continuity, History, HistoryId, MAX_BRANCHES, Position};

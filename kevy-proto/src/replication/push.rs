@@ -1,7 +1,7 @@
-//! What a primary sends beside the stream: it has no offset, is not acknowledged, and is never sent again.
+//! What a primary sends beside the stream: it has no offset, and is not acknowledged.
 
 use super::message::push_line;
-use super::{LINE_END, Members, Publications, StreamFault};
+use super::{CutRange, LINE_END, Members, Publications, StreamFault};
 use bytes::{Bytes, BytesMut};
 
 /// The first byte of a push. No other message begins with it.
@@ -9,6 +9,8 @@ pub const PUSH_PREFIX: u8 = b'>';
 
 pub(super) const PUBLISH: &str = "publish";
 pub(super) const MEMBERS: &str = "members";
+pub(super) const ORDERED: &str = "ordered";
+pub(super) const CUT: &str = "cut";
 
 /// A message outside the offsets.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,6 +20,10 @@ pub enum Push {
     Publications(Publications),
     /// What a member knows of its cluster.
     Members(Members),
+    /// Before the answer to a handshake: this connection carries cuts.
+    Ordered,
+    /// Cuts lie here.
+    Cut(CutRange),
     /// A kind that this version does not know.
     Unknown,
 }
@@ -31,6 +37,8 @@ impl Push {
         let push = match core::str::from_utf8(kind) {
             Ok(PUBLISH) => Publications::parse(payload).map(Self::Publications),
             Ok(MEMBERS) => Members::parse(&payload).map(Self::Members),
+            Ok(ORDERED) => Some(Self::Ordered),
+            Ok(CUT) => CutRange::parse(&payload).map(Self::Cut),
             Ok(_) | Err(_) => Some(Self::Unknown),
         };
         push.ok_or(StreamFault::Envelope)

@@ -6,6 +6,7 @@ pub mod expiry;
 pub mod linearizable;
 pub mod moves;
 pub mod order;
+pub(crate) mod prefix;
 pub mod queues;
 pub mod register;
 pub(crate) mod renames;

@@ -209,6 +209,7 @@ impl Scene for Play {
 
     async fn administrate(self: Rc<Self>, number: u32) {
         publications::start(&self);
+        crate::members::spawn_witness(&self, |play| Some((play.observer.primary()?, "")));
         clients::administrate(self, number).await;
     }
 

@@ -12,7 +12,7 @@ pub(crate) use driver::{Stage, simulate};
 pub(crate) use findings::Findings;
 pub use timeline::{Moment, Role, Timeline, What};
 pub(crate) use troubles::{Cut, Remedy, Troubles};
-pub(crate) use visitor::{AWAY, Visitor};
+pub(crate) use visitor::{AWAY, Visitor, spawn_witness};
 
 use crate::checks::Violation;
 use crate::checks::durability::PowerLosses;

@@ -3,15 +3,18 @@
 
 use super::{Scene, name_of, other_than};
 use crate::checks::durability::Ack;
+use crate::checks::prefix::Witness;
 use crate::client::{Client, Context, Failure};
 use crate::reply::{Reply, Request};
-use crate::world::{simulated_time, sleep, timeout};
+use crate::world::{simulated_time, sleep, spawn, timeout};
 use kevy_proto::rng::Rng;
 use std::rc::Rc;
 use std::time::Duration;
 
 /// How long a client waits for replies before it goes elsewhere.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// The longest pause between two chains.
+const WITNESS_PAUSE: Duration = Duration::from_millis(600);
 /// How long it rests when it was refused.
 pub(crate) const AWAY: Duration = Duration::from_millis(100);
 
@@ -94,4 +97,22 @@ impl<P: Scene> Visitor<P> {
         self.client = Some(client);
         Ok(replies)
     }
+}
+
+/// Checks the order of writes on all members until the scene is over. `writer` chooses a member, and a prefix that it may write.
+pub(crate) fn spawn_witness<P: Scene>(play: &Rc<P>, writer: fn(&P) -> Option<(usize, &str)>) {
+    if !play.context().options.has_witness() {
+        return;
+    }
+    let play = Rc::clone(play);
+    spawn(async move {
+        let mut witness = Witness::new(play.context(), false);
+        let nodes: Vec<_> = (0..play.options().members).map(name_of).collect();
+        while !play.is_over() {
+            let writer = writer(&play).map(|(member, prefix)| (name_of(member), prefix));
+            if let Err(violation) = witness.step(WITNESS_PAUSE, writer, &nodes).await {
+                play.accuse(violation);
+            }
+        }
+    });
 }

@@ -20,6 +20,7 @@ pub use options::{REPLICAS_MAX, ReplicationOptions};
 
 use crate::checks::Violation;
 use crate::checks::durability::PowerLosses;
+use crate::checks::prefix::Witness;
 use crate::checks::replica::{self, Fact, NodeNumber};
 use crate::client::Context;
 use crate::faults::Threads;
@@ -117,6 +118,7 @@ impl Play {
             + 3
             + renaming
             + u32::from(self.has_swaps())
+            + u32::from(self.context.options.has_witness())
     }
 
     fn has_swaps(&self) -> bool {
@@ -358,7 +360,25 @@ async fn run_clients(play: Rc<Play>) {
         let swapping = databases::swap(its, play.clients() - 1);
         clients.spawn(actors::work(one, swapping, "swapping"));
     }
+    if play.context.options.has_witness() {
+        let (one, its) = start(&play);
+        clients.spawn(actors::work(one, witness(its), "the witness"));
+    }
     clients.join_all().await;
+}
+
+async fn witness(play: Rc<Play>) -> Result<(), crate::client::Failure> {
+    let mut witness = Witness::new(&play.context, play.options().flush_permille > 0);
+    let (pause_max, nodes) = (
+        play.options().lasts / 30,
+        &NODES[..=play.options().replicas],
+    );
+    while !play.over.get() {
+        if let Err(violation) = witness.step(pause_max, Some((NODES[0], "")), nodes).await {
+            play.accuse(violation);
+        }
+    }
+    Ok(())
 }
 
 /// Writes the keys that are there at first.

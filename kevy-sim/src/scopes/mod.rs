@@ -183,6 +183,12 @@ impl Scene for Play {
         if forwarding::is_on(&self.context().options) {
             spawn(forwarding::work(Rc::clone(&self), number));
         }
+        if number == 0 {
+            members::spawn_witness(&self, |play| {
+                let scope = play.context().options.seed as usize % play.prefixes.len();
+                Some((play.observer.writer(scope)?, &play.prefixes[scope]))
+            });
+        }
         if number == 0 && self.context().options.large_value_bytes().is_some() {
             for scope in 0..self.prefixes.len() {
                 spawn(renames::work(Rc::clone(&self), scope));

@@ -79,6 +79,12 @@ pub enum Sabotage {
     HalfVisibleBatch,
     /// Two stores run batches in opposite orders.
     OppositeOrders,
+    /// A replica applies one shard's stream ahead of the others.
+    ShardAhead,
+    /// Recovery cuts each shard's log separately.
+    SeparateRecovery,
+    /// A pipeline's writes to several shards form no commit group.
+    UngroupedPipeline,
 }
 
 impl Sabotage {
@@ -93,6 +99,9 @@ impl Sabotage {
             Self::Unordered | Self::ReorderedPipeline => Some(Mutation::ReorderedPipeline),
             Self::HalfVisibleBatch => Some(Mutation::HalfVisibleBatch),
             Self::OppositeOrders => Some(Mutation::OppositeOrders),
+            Self::ShardAhead => Some(Mutation::ShardAhead),
+            Self::SeparateRecovery => Some(Mutation::SeparateRecovery),
+            Self::UngroupedPipeline => Some(Mutation::UngroupedPipeline),
             Self::HalfRunScript => Some(Mutation::HalfRunScript),
             Self::ForgedGrants => Some(Mutation::PartialWrite),
             Self::LostEntries => Some(Mutation::LostEntries),

@@ -413,6 +413,7 @@ impl Mesh for ShardHost {
         };
         Injection::new(self.process.queues.mutation(), is_contended)
             .with_listener(crate::events::dispatch)
+            .without_cuts(self.process.options.lacks_cuts())
             .with_large_value_bytes(self.process.options.large_value_bytes())
     }
 

@@ -14,8 +14,8 @@ use bytes::Bytes;
 use kevy_engine::keyspace::ExpiryMode;
 use kevy_log::fs::{DirectoryLock, FileDisk};
 use kevy_log::{
-    DirectoryFault, DiskAction, Journal, Judgement, Loader, Opener, at_once, judge, open_directory,
-    read_layout, run_pass,
+    DirectoryFault, DiskAction, Journal, Judgement, Loader, Opener, Survey, at_once, judge,
+    open_directory, read_layout, run_pass,
 };
 use kevy_proto::resp::RequestBuffer;
 use kevy_proto::time::Now;
@@ -89,10 +89,10 @@ pub(crate) fn open(
         loaders.push(loader);
     }
     let judgement = judge(&surveys);
-    let libraries = load(directory, &mut loaders, &judgement, shards, now)?;
+    let libraries = load(directory, &mut loaders, &surveys, shards, now)?;
     let epoch = judgement.epoch + 1;
     let (mut journals, policy) = (Vec::new(), policy(config.appendfsync));
-    for (file, loader) in files.into_iter().zip(&loaders) {
+    for (file, loader) in files.into_iter().zip(&mut loaders) {
         if let Some(torn) = loader.torn_tail() {
             tracing::warn!("{torn}");
             for repair in torn.repairs(now.unix.0) {
@@ -100,6 +100,9 @@ pub(crate) fn open(
             }
         }
         // The process may have died before what was read was durable.
+        if let Some(rewrite) = loader.take_rewrite() {
+            perform(&mut disk, &loader.last_file(), rewrite)?;
+        }
         perform(&mut disk, &loader.last_file(), DiskAction::Sync)?;
         journals.push(Journal::resume(file, policy, loader, clock.monotonic()));
     }
@@ -141,7 +144,7 @@ fn unusable(fault: DirectoryFault) -> KevyError {
 fn load(
     directory: &Path,
     loaders: &mut [Loader],
-    judgement: &Judgement,
+    surveys: &[Survey],
     shards: &mut [Shard],
     now: Now,
 ) -> KevyResult<Vec<Vec<RequestBuffer>>> {
@@ -155,7 +158,7 @@ fn load(
         };
         let mode = shard.keyspace.expiry_mode();
         shard.keyspace.set_expiry_mode(ExpiryMode::Ignore);
-        loader.begin_load(judgement);
+        loader.recover(surveys);
         let (disk, target) = (&mut FileDisk::new(directory), (&mut shard.keyspace, now));
         let libraries = at_once(run_pass(disk, loader, u64::MAX, Some(target), report));
         shard.keyspace.set_expiry_mode(mode);

@@ -67,6 +67,7 @@ impl<'a> Follower<'a> {
             capabilities.publications = index == 0;
             capabilities.members = true;
             capabilities.databases = true;
+            capabilities.cuts = true;
             sink.set_capabilities(capabilities);
             self.streams.push(Stream {
                 sink,
@@ -101,6 +102,8 @@ impl<'a> Follower<'a> {
     /// If the store is closed or broken.
     pub(super) fn advance(&mut self, now: Now) -> KevyResult<()> {
         self.take_effects(now);
+        self.together
+            .set_syncing(self.streams.iter().any(|own| own.snapshot.is_some()));
         while let Some(release) = self.together.poll_release() {
             self.release(&release, now.monotonic);
             self.take_effects(now);
@@ -250,7 +253,11 @@ impl<'a> Follower<'a> {
                 stream.has_caught_up = true;
                 self.applier.replace(id, snapshot.keyspace);
                 let branch = position.history.tip().map(|tip| tip.id);
-                let contained = Contained::of_snapshot(branch, snapshot.run, snapshot.reached);
+                let contained = if stream.sink.has_cuts() {
+                    Contained::before_cut()
+                } else {
+                    Contained::of_snapshot(branch, snapshot.run, snapshot.reached)
+                };
                 self.together.handle_contained(id, &contained, branch);
                 self.tell_position(id);
             }

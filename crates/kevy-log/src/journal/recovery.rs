@@ -19,6 +19,9 @@ impl Journal {
 
     /// Logs and syncs what recovery has dropped, once the first segment has begun.
     pub fn log_dropped(&mut self, loader: &Loader, now: Instant, epoch: u64) {
+        if let Some(ends) = loader.ends() {
+            self.append(now, epoch, |out| ends.encode(out));
+        }
         for (&run, transactions) in loader.newly_dropped() {
             let transactions: Vec<_> = transactions.iter().copied().collect();
             self.append(now, epoch, |out| push_dropped(out, run, &transactions));

@@ -26,6 +26,8 @@ pub enum NodeEvent<'a> {
     SnapshotRejected(&'a str),
     /// The primary's snapshot replaced the shard's keys in memory.
     SnapshotInstalled,
+    /// A request of the client with this name was refused.
+    Refused(&'a [u8]),
     /// A hidden replica serves reads again.
     Shown,
     /// A snapshot was written to disk.

@@ -60,6 +60,12 @@ pub enum Mutation {
     HalfVisibleBatch,
     /// Every other store runs its newest part first.
     OppositeOrders,
+    /// A replica applies each stream as it comes, without waiting for cuts.
+    ShardAhead,
+    /// Recovery keeps all of each log, whatever the others have lost.
+    SeparateRecovery,
+    /// A write does not depend on the unanswered requests of its connection.
+    UngroupedPipeline,
 }
 
 type IsContended = dyn FnMut(&[ShardId]) -> bool;
@@ -72,6 +78,7 @@ pub struct Injection {
     is_contended: Option<Box<IsContended>>,
     listener: Option<fn(NodeEvent<'_>)>,
     large_value_bytes: Option<usize>,
+    lacks_cuts: bool,
 }
 
 impl Injection {
@@ -85,6 +92,7 @@ impl Injection {
             is_contended: Some(Box::new(is_contended)),
             listener: None,
             large_value_bytes: None,
+            lacks_cuts: false,
         }
     }
 
@@ -92,6 +100,13 @@ impl Injection {
     #[must_use]
     pub fn with_listener(mut self, listener: fn(NodeEvent<'_>)) -> Self {
         self.listener = Some(listener);
+        self
+    }
+
+    /// Lets the node replicate without cuts, as earlier releases do.
+    #[must_use]
+    pub fn without_cuts(mut self, lacks_cuts: bool) -> Self {
+        self.lacks_cuts = lacks_cuts;
         self
     }
 
@@ -136,6 +151,10 @@ impl Env {
     #[inline]
     pub(crate) fn forces_batch(&mut self) -> bool {
         self.is_contended(&[])
+    }
+
+    pub(crate) fn has_cuts(&self) -> bool {
+        self.shards() > 1 && !(cfg!(feature = "mutations") && self.injection.lacks_cuts)
     }
 
     pub(crate) fn large_value_bytes(&self) -> Option<usize> {

@@ -104,6 +104,10 @@ impl Durability {
             session.replies.let_go();
             return true;
         }
+        if is_first {
+            session.gated = Dependencies::default();
+        }
+        session.gated.merge_commits(&hold.dependencies);
         session.replies.hold_until(number);
         self.gate.held.entry(slot).or_default().push_back(hold);
         self.release_output(env, stores, clients, slot, authority)

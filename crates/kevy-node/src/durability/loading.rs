@@ -63,6 +63,8 @@ enum Step {
     /// The others' surveys are awaited.
     Compare,
     Load,
+    /// The unsynced end of the log is written again.
+    Rewrite,
     /// What was read becomes durable: the process may have died before it was.
     Settle,
     /// The torn tail is copied.
@@ -123,11 +125,19 @@ impl Loading {
                 let [copy, cut] = self.loader.torn_tail()?.repairs(unix_ms);
                 if self.step == Step::Cut { cut } else { copy }
             }
-            Step::Settle => DiskOperation {
-                task: DiskTask::Load,
-                file: self.loader.last_file(),
-                action: DiskAction::Sync,
-            },
+            Step::Rewrite | Step::Settle => {
+                let rewrite = self.loader.take_rewrite();
+                self.step = if rewrite.is_some() {
+                    Step::Rewrite
+                } else {
+                    Step::Settle
+                };
+                DiskOperation {
+                    task: DiskTask::Load,
+                    file: self.loader.last_file(),
+                    action: rewrite.unwrap_or(DiskAction::Sync),
+                }
+            }
             Step::Compare
             | Step::Open
             | Step::SettleDropped(_)
@@ -202,7 +212,16 @@ impl Loading {
         report_judgement(env, &judgement);
         self.surveys = Vec::new();
         self.epoch = judgement.epoch;
-        self.loader.begin_load(&judgement);
+        if env.is_mutant(crate::base::Mutation::SeparateRecovery) {
+            self.loader.begin_load(&judgement);
+        } else {
+            self.loader.recover(&surveys);
+        }
+        if self.loader.rolls_back() && env.id() == ShardId(0) {
+            tracing::warn!(
+                "A log has lost its last writes. The writes that followed them are rolled back on all shards"
+            );
+        }
         self.step = Step::Load;
     }
 
@@ -219,7 +238,7 @@ impl Loading {
             Journal::resume(config, SyncPolicy::EverySecond, &self.loader, now.monotonic);
         journal.limit_files(self.largest_file_bytes);
         let fsync = env.settings().persistence.appendfsync;
-        Log::new(journal, fsync, self.epoch + 1, now)
+        Log::new(journal, fsync, self.epoch + 1, env)
     }
 }
 
@@ -272,6 +291,8 @@ impl Durability {
                     .note_loaded(env, loading.loader.replicated());
             }
             (Ok(_), _) => {}
+            // A copy-on-write file system needs room for that, and a full disk must not prevent a start.
+            (Err(fault), Step::Rewrite) if fault.is_lack_of_room() => {}
             (Err(fault), _) if loading.has_torn_tail() && fault.is_lack_of_room() => {
                 loading.retry_at = env.now().monotonic + RETRY_AFTER;
             }

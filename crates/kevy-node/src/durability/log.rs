@@ -1,6 +1,7 @@
 //! The open log of one shard.
 
 use super::Event;
+use super::prerequisites::Prerequisites;
 use super::reloading::Reloads;
 use super::replicated::Replicated;
 use super::settle::Unsettled;
@@ -11,8 +12,9 @@ use kevy_config::AppendFsync;
 use kevy_log::{
     Checkpoint, DiskFault, DiskResult, DiskTask, Journal, JournalNews, ShardImage, SyncPolicy,
 };
+use kevy_proto::ids::ShardId;
 use kevy_proto::log::TransactionPart;
-use kevy_proto::time::{Instant, Now};
+use kevy_proto::time::Instant;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -27,6 +29,8 @@ const SETTLE_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Log {
     pub(super) journal: Journal,
+    pub(super) owner: ShardId,
+    pub(super) prerequisites: Prerequisites,
     pub(super) snapshots: SnapshotControl,
     pub(super) reloads: Reloads,
     pub(super) fsync: AppendFsync,
@@ -51,20 +55,25 @@ pub(crate) struct Log {
     pub(super) events: Vec<Event>,
 }
 
-/// An entry for the replication stream.
+/// Something for the replication stream.
 #[derive(Debug)]
-pub(crate) struct Appended {
-    pub(crate) entry: Bytes,
-    /// Where the log ends behind it.
-    pub(crate) end: u64,
-    pub(crate) part: Option<TransactionPart>,
+pub(crate) enum Appended {
+    Entry {
+        entry: Bytes,
+        /// Where the log ends behind it.
+        end: u64,
+        part: Option<TransactionPart>,
+    },
+    Cut(u64),
 }
 
 impl Log {
-    pub(super) fn new(journal: Journal, fsync: AppendFsync, first_epoch: u64, now: Now) -> Self {
+    pub(super) fn new(journal: Journal, fsync: AppendFsync, first_epoch: u64, env: &Env) -> Self {
         let mut opened = Self {
             journal,
-            snapshots: SnapshotControl::new(now),
+            snapshots: SnapshotControl::new(env.now()),
+            owner: env.id(),
+            prerequisites: Prerequisites::default(),
             reloads: VecDeque::new(),
             fsync,
             replicated: None,
@@ -117,7 +126,9 @@ impl Log {
         self.journal.end()
     }
 
+    /// Asks for a sync of the log and its prerequisites.
     pub(crate) fn request_sync(&mut self) {
+        self.prerequisites.want(self.journal.end());
         self.journal.request_sync();
     }
 
@@ -127,7 +138,7 @@ impl Log {
         if now >= self.settle_at {
             self.settle_at = now + SETTLE_INTERVAL;
             if self.unsettled.unsynced_parts() > 0 {
-                self.journal.request_sync();
+                self.request_sync();
             }
         }
     }

@@ -16,6 +16,7 @@ mod gate;
 mod lending;
 mod loading;
 mod log;
+mod prerequisites;
 mod reloading;
 mod replicated;
 mod saving;

@@ -52,6 +52,8 @@ impl Commit {
     }
 }
 
+/// About what the position of another log takes in an entry.
+const PREREQUISITE_BYTES: usize = 10;
 /// How many parts may be unsynced before a sync is asked for, whatever the policy says.
 const UNSYNCED_PARTS: usize = 4096;
 
@@ -139,7 +141,7 @@ impl Log {
             .parts
             .front()
             .map_or(u64::MAX, |part| part.start);
-        self.journal.synced().min(first)
+        self.durable().min(first)
     }
 
     /// Up to where the log survives what `appendfsync` promises to survive: a power loss, or only a kill of the process.
@@ -220,7 +222,13 @@ impl Log {
         let Some((mut records, sequence)) = taken else {
             return;
         };
-        self.journal.reserve(records.entry_bytes());
+        let has_entries = records.has_entries();
+        if has_entries {
+            self.journal.reserve(
+                records.entry_bytes() + PREREQUISITE_BYTES * usize::from(env.shards() - 1),
+            );
+            self.log_prerequisites(env, stores);
+        }
         for recorded in records.hand_out() {
             match recorded {
                 Recorded::Shared(group, effects) => {
@@ -230,10 +238,16 @@ impl Log {
                     self.log_effects(env, commit.as_ref(), &effects);
                 }
                 Recorded::Long(effects) => self.log_long(effects),
+                Recorded::Cut(number) => self.appended.push_back(Appended::Cut(number)),
             }
         }
-        self.unsettled.new_keys.unread = records;
-        self.note_logged(env, sequence);
+        if has_entries {
+            self.unsettled.new_keys.unread = records;
+            self.note_logged(env, sequence);
+        } else {
+            records.clear();
+            self.unsettled.spare = records;
+        }
     }
 
     /// Logs and streams plain effects from their own buffer.
@@ -242,7 +256,8 @@ impl Log {
         let entry = self.journal.append_long(self.commit_epoch, effects);
         if self.is_streamed {
             let (end, part) = (self.end(), None);
-            self.appended.push_back(Appended { entry, end, part });
+            self.appended
+                .push_back(Appended::Entry { entry, end, part });
         }
     }
 
@@ -271,7 +286,7 @@ impl Log {
         let mut entry = BytesMut::new();
         push(&mut entry);
         self.append(env, |out| out.extend_from_slice(&entry));
-        self.appended.push_back(Appended {
+        self.appended.push_back(Appended::Entry {
             entry: entry.freeze(),
             end: self.end(),
             part: part.cloned(),
@@ -306,7 +321,7 @@ impl Log {
             .parts
             .push_back(LoggedPart { group, start, end });
         if self.unsettled.unsynced_parts() > UNSYNCED_PARTS {
-            self.journal.request_sync();
+            self.request_sync();
         }
     }
 

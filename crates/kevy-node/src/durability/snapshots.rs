@@ -147,6 +147,9 @@ impl SnapshotControl {
 impl Log {
     /// A snapshot cannot be undone, so it takes the place of the log only once all that it holds is stable.
     pub(super) fn settle_snapshot(&mut self) {
+        if self.journal.snapshot_number().is_some() {
+            self.prerequisites.want(self.snapshots.position);
+        }
         if let Some(number) = self.journal.snapshot_number()
             && self.stable() >= self.snapshots.position
         {
@@ -425,6 +428,9 @@ impl Log {
 
     /// When the disk, or a snapshot, needs a turn at the latest.
     pub(crate) fn disk_deadline(&self, env: &Env) -> Option<Instant> {
+        if self.prerequisites.has_requests() {
+            return Some(env.now().monotonic);
+        }
         if self.journal.wants_entries() {
             return Some(self.snapshots.next_walk.max(env.now().monotonic));
         }

@@ -31,7 +31,7 @@ impl Durability {
         let (now, policy) = (env.now(), SyncPolicy::EverySecond);
         let mut journal = Journal::new(config, policy, 0, Survey::default(), 0, now.monotonic);
         journal.limit_files(self.largest_file_bytes);
-        let mut log = Log::new(journal, env.settings().persistence.appendfsync, 1, now);
+        let mut log = Log::new(journal, env.settings().persistence.appendfsync, 1, env);
         log.is_serving = true;
         log.journal
             .settle_earlier_runs(now.monotonic, log.commit_epoch);

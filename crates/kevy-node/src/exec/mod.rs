@@ -64,6 +64,8 @@ pub(crate) struct Exec {
     upstream: run::upstream::Applier,
     /// How long the member has worked on keys in this turn.
     member_time: std::time::Duration,
+    /// The member's last commits. It is ordered like a session.
+    member_commits: crate::store::Dependencies,
 
     prefetcher: run::prefetch::Prefetcher,
     /// Kept for its memory.

@@ -16,6 +16,7 @@ use kevy_proto::replication::Position;
 use kevy_proto::resp::{Args, Encoder, RespVersion};
 use kevy_replicate::{Incoming, Sink, SinkEffect, SinkReport};
 
+const KEPT_REPLY_BYTES: usize = 1024;
 /// How many entries are taken from the sink before they are applied.
 const BATCH_ENTRIES: usize = 1024;
 /// After how many bytes of entries a turn takes no further one. A piece of a large value counts as that many.
@@ -39,7 +40,7 @@ impl Replication {
             self.take_effect(cx, effect);
         }
         self.budget.is_behind = !self.may_take_entries(cx.env);
-        self.apply_pending(cx.log);
+        self.apply_pending(cx.env, cx.log);
         self.pending.len() >= BATCH_ENTRIES
     }
 
@@ -82,6 +83,9 @@ impl Replication {
                         shard = cx.env.id().0,
                         "Partial resync: continuing from this shard's offset"
                     );
+                    if self.fetches_without_cuts(cx.env) {
+                        self.tell_node(NodeMessage::Syncing);
+                    }
                     self.adopt(
                         cx,
                         &Position {
@@ -123,6 +127,14 @@ impl Replication {
         }
     }
 
+    /// Whether this elected member fetches from a voter. Its shards do so one by one, so the state is hidden until all are done.
+    fn fetches_without_cuts(&self, env: &Env) -> bool {
+        env.has_cuts()
+            && self
+                .sink()
+                .is_some_and(|sink| sink.aim().catch_up.is_some())
+    }
+
     /// The history of what is here is known better.
     fn adopt(&mut self, cx: &mut Context<'_>, position: &Position) {
         let Position { history, offset } = position.clone();
@@ -139,9 +151,10 @@ impl Replication {
     }
 
     /// Applies what may be applied, at once or when nobody has locks that it would undercut.
-    pub(super) fn apply_pending(&mut self, log: &Log) {
+    pub(super) fn apply_pending(&mut self, env: &Env, log: &Log) {
         let is_faulty = log.fault().is_some();
-        if self.pending.is_empty() || self.is_apply_queued || is_faulty {
+        let must_hide = || self.fetches_without_cuts(env) && !self.is_hidden_everywhere;
+        if self.pending.is_empty() || self.is_apply_queued || is_faulty || must_hide() {
             return;
         }
 
@@ -156,10 +169,10 @@ impl Replication {
     }
 
     fn apply_all_pending(&mut self, cx: &mut Context<'_>) {
-        let pending = std::mem::take(&mut self.pending);
-        let Some(last) = pending.back().map(|entry| entry.offset) else {
+        let pending = Vec::from(std::mem::take(&mut self.pending));
+        if pending.is_empty() {
             return;
-        };
+        }
         cx.stores.own().keyspace.set_expiry_mode(ExpiryMode::Ignore);
         for entry in &pending {
             self.carry_out_entry(cx, entry);
@@ -167,17 +180,20 @@ impl Replication {
                 .append(cx.env, |out| push_encoded_effects(out, &entry.requests()));
             self.mirror(entry);
         }
-        let shown = cx.stores.own().log.shown();
-        self.end_applying(cx, last);
-        if pending.iter().all(|of| is_hidden_piece(of.requests())) {
-            cx.stores.own().log.hide_behind(shown);
-        }
+        self.end_applying(cx, &pending);
     }
 
     /// What was applied can be seen, and is told.
-    pub(super) fn end_applying(&mut self, cx: &mut Context<'_>, last: u64) {
+    pub(super) fn end_applying(&mut self, cx: &mut Context<'_>, entries: &[Incoming]) {
         cx.stores.own().keyspace.set_expiry_mode(ExpiryMode::Hide);
+        let Some(last) = entries.last().map(|entry| entry.offset) else {
+            return;
+        };
+        let shown = cx.stores.own().log.shown();
         cx.log.note_logged_directly(cx.env, cx.stores);
+        if entries.iter().all(|of| is_hidden_piece(of.requests())) {
+            cx.stores.own().log.hide_behind(shown);
+        }
         cx.clients
             .post_all_mail(cx.env, cx.stores, &Dependencies::default());
         self.mark_applied(cx.log, last);
@@ -209,13 +225,16 @@ impl Replication {
         let requests = entry.requests();
         cx.log.note_keys(&requests);
         requests.for_each(|args| {
-            if !Self::carry_out_request(cx, args) {
+            if !Self::carry_out_request(cx, args, &mut self.reply) {
                 let name = split_effect(args).1.at(0);
                 failed.get_or_insert_with(|| String::from_utf8_lossy(name).into_owned());
             }
         });
         cx.clients
             .announce_effects(cx.env, cx.stores, cx.env.id(), None);
+        if self.reply.capacity() > KEPT_REPLY_BYTES {
+            self.reply = BytesMut::new();
+        }
         if let Some(name) = failed {
             cx.env.emit(NodeEvent::EntryRejected(entry.offset));
             tracing::error!(
@@ -231,7 +250,7 @@ impl Replication {
         }
     }
 
-    fn carry_out_request(cx: &mut Context<'_>, args: Args<'_>) -> bool {
+    fn carry_out_request(cx: &mut Context<'_>, args: Args<'_>, reply: &mut BytesMut) -> bool {
         if changes_libraries(args) {
             return cx.scripts.replay_libraries(args);
         }
@@ -248,10 +267,10 @@ impl Replication {
             store.keyspace.note_for_stagings(args);
         }
         let (database, args) = split_effect(args);
-        let mut reply = BytesMut::new();
+        reply.clear();
         let mut context = kevy_engine::Context {
             keyspace: store.database(database),
-            reply: Encoder::new(&mut reply, RespVersion::V2),
+            reply: Encoder::new(reply, RespVersion::V2),
             effects,
             now: cx.env.now(),
             wait: None,

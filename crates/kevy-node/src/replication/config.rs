@@ -4,12 +4,22 @@ use crate::base::{Env, Mutation};
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::{Capabilities, History, Position};
 use kevy_proto::rng::Rng;
-use kevy_replicate::{Share, Sink, SinkConfig, Source, SourceConfig};
+use kevy_replicate::{SYNC_RESERVE_BYTES, Share, Sink, SinkConfig, Source, SourceConfig};
 use std::time::Duration;
 
 /// A source for this shard, whose state is of this history.
 pub(super) fn new_source(env: &Env, history: History, offset: u64) -> Source {
     let mut source = Source::new(source_config(env), history, offset);
+    // Simulated writes are too few to exceed a fixed reserve.
+    let reserve_bytes = if env.is_simulated() {
+        0
+    } else {
+        SYNC_RESERVE_BYTES
+    };
+    source.set_sync_reserve(reserve_bytes / usize::from(env.shards()));
+    if env.has_cuts() {
+        source.offer_cuts();
+    }
     if env.elects()
         && !env.is_mutant(Mutation::CountedOutsider)
         && let Ok(Some(membership)) = env.settings().membership()
@@ -45,6 +55,7 @@ pub(super) fn new_sink(env: &mut Env, position: Option<Position>) -> Sink {
     capabilities.publications = env.id() == ShardId(0);
     capabilities.members = !env.elects();
     capabilities.databases = true;
+    capabilities.cuts = env.has_cuts() && !env.is_mutant(Mutation::ShardAhead);
     sink.set_capabilities(capabilities);
     sink
 }

@@ -15,7 +15,7 @@ use kevy_log::{IncomingSnapshot, ReceivedSnapshot};
 
 use kevy_proto::replication::Position;
 
-use kevy_replicate::Contained;
+use kevy_replicate::{Contained, Sink};
 
 /// A snapshot that comes, or takes its place.
 #[derive(Debug)]
@@ -179,10 +179,11 @@ impl Replication {
             sink.installed(now);
         }
         self.restart_marks(offset);
-        let contained = share(env).map_or_else(
-            || Contained::of_snapshot(tip, run, reached),
-            |share| share.contained(&position),
-        );
+        let contained = match share(env) {
+            Some(share) => share.contained(&position),
+            None if self.sink().is_some_and(Sink::has_cuts) => Contained::before_cut(),
+            None => Contained::of_snapshot(tip, run, reached),
+        };
         self.tell_node(NodeMessage::Contained(contained, tip));
         self.tell_node(NodeMessage::Position(position));
         self.tell_node(NodeMessage::SyncEnded);

@@ -72,7 +72,14 @@ impl Marks {
 impl Replication {
     /// Puts what the log has appended into the stream. To be called before any of it can be acknowledged.
     pub(crate) fn stream_appended(&mut self, env: &Env, log: &mut Log) {
-        while let Some(Appended { entry, end, part }) = log.poll_appended() {
+        while let Some(appended) = log.poll_appended() {
+            let (entry, end, part) = match appended {
+                Appended::Entry { entry, end, part } => (entry, end, part),
+                Appended::Cut(number) => {
+                    self.stream_cut(env, number);
+                    continue;
+                }
+            };
             debug_assert!(
                 !self.is_replica() || self.follows_redis(),
                 "a replica of a kevy writes nothing itself"

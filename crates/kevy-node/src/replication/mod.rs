@@ -2,20 +2,21 @@
 //!
 //! ```text
 //! primary   command -> log entry -+-> journal                  links: sockets <-> Source / Sink
-//!                                 +-> Source -> links          release: transactions over shards become visible at once
+//!                                 +-> Source -> links          release: a cut becomes visible at once
 //! replica   links -> Sink -> apply -> keys, journal, Source    install: a snapshot takes the place of the keys
-//!                         -> parts -> node (shard 0) -> release
+//!                         -> cuts -> node (shard 0) -> release
 //! ```
 //!
 //! On a primary every entry of the log is an entry of the stream, in the same order. On a replica every entry of the stream is
 //! carried out and logged as one entry, so that the log counts what is applied; a [`Position`] in the log says from where.
-//! What the shards of a replica have to agree on (which transactions are whole, whether the state may be shown) is decided by
+//! What the shards of a replica have to agree on (which cut is next, whether the state may be shown) is decided by
 //! shard 0, its [`node`].
 
 mod apply;
 mod asking;
 mod change;
 mod config;
+mod cuts;
 mod discovery;
 mod events;
 mod full_sync;
@@ -61,6 +62,7 @@ use crate::store::{Stores, StreamProgress};
 use asking::Question;
 use config::new_source;
 use crossbeam_utils::CachePadded;
+use cuts::{Cutting, SharedCuts};
 use discovery::Discovery;
 pub(crate) use events::Event;
 use full_sync::FullSync;
@@ -96,6 +98,7 @@ pub(crate) struct Replication {
     source: Source,
     role: Role,
     links: Links,
+    cutting: Cutting,
     /// What of the log is not known to be durable, as the stream counts it.
     marks: Marks,
     /// Transactions over several shards that this run wrote.
@@ -111,6 +114,8 @@ pub(crate) struct Replication {
     /// A place in the queue of locks was taken for them.
     is_apply_queued: bool,
     budget: apply::Budget,
+    /// For the replies to applied commands; kept for its memory.
+    reply: bytes::BytesMut,
     /// Whether readers may see the state. Not while it is no state that the primary had.
     is_shown: bool,
     /// What is here may be a mixture of two states: only a whole snapshot ends that.
@@ -149,6 +154,7 @@ pub(crate) struct Replication {
 pub(crate) struct SharedStreams {
     by_shard: Box<[CachePadded<StreamStatus>]>,
     pub(crate) redis: SharedRedis,
+    cuts: CachePadded<SharedCuts>,
 }
 
 #[derive(Debug, Default)]
@@ -165,6 +171,7 @@ impl SharedStreams {
         Self {
             by_shard: (0..shards).map(|_| CachePadded::default()).collect(),
             redis: SharedRedis::default(),
+            cuts: CachePadded::default(),
         }
     }
 }
@@ -237,6 +244,7 @@ impl Replication {
             source: new_source(cx.env, history, offset),
             role: Role::Primary,
             links: Links::default(),
+            cutting: Cutting::default(),
             marks: Marks::default(),
             open: OpenParts::default(),
             full_sync: None,
@@ -245,6 +253,7 @@ impl Replication {
             pending: VecDeque::new(),
             is_apply_queued: false,
             budget: apply::Budget::default(),
+            reply: bytes::BytesMut::new(),
             is_shown: true,
             is_partially_synced: false,
             is_diverged: false,
@@ -358,6 +367,8 @@ impl Replication {
             sink.handle_timeout(now);
         }
         self.note_durable_offsets(cx.log);
+        self.publish_leading();
+        self.publish_written(cx);
         let progress = StreamProgress {
             last: self.source.last_offset(),
             slowest: self.source.slowest_offset(now, REPLICA_SILENCE),
@@ -381,6 +392,7 @@ impl Replication {
         Instant::earliest(&[
             self.budget.is_behind.then_some(env.now().monotonic),
             self.full_sync_deadline(env),
+            self.cut_deadline(env),
             wait,
             self.change_deadline(),
             self.finder_deadline(),

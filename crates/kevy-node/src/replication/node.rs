@@ -161,6 +161,8 @@ pub(crate) struct Node {
     pub(super) releasing: Option<Releasing>,
     /// The next one, which waits until nothing is shown.
     pub(super) next: Option<Release>,
+    /// The shards of the last one.
+    pub(super) last_writers: Vec<ShardId>,
     /// What the node is about to become.
     pub(super) change: Option<Change>,
 }
@@ -175,6 +177,7 @@ impl Node {
             leads_when_shown: None,
             releasing: None,
             next: None,
+            last_writers: Vec::new(),
             change: None,
         }
     }

@@ -1,4 +1,4 @@
-//! Transactions over several shards become visible on a replica at once: the shards hold still, let go of what waited, apply it
+//! The entries up to a cut become visible on a replica at once: the shards hold still, let go of what waited, apply it
 //! as one transaction of this node's, and go on.
 //!
 //! Stores are claimed in the order of their numbers, so that nobody waits in a circle (decision record 0004).
@@ -18,15 +18,11 @@ use kevy_replicate::{Incoming, Release, Sink};
 pub(super) struct Releasing {
     id: TransactionId,
     release: Release,
-    step: Step,
-}
-
-#[derive(Debug)]
-enum Step {
-    /// The locks of this shard, by its place in the release, are awaited.
-    Locking(usize),
-    /// So many have not answered; these have their parts, and keep them until they are told what becomes of them.
-    Preparing(usize, Vec<ShardId>),
+    /// How many of its shards have granted their claims, and how many have answered whether they have their entries.
+    granted: usize,
+    answered: usize,
+    /// Those that have them, and keep them until they are told what becomes of them.
+    keepers: Vec<ShardId>,
 }
 
 impl Replication {
@@ -38,43 +34,49 @@ impl Replication {
         let Some(first) = first else {
             return;
         };
+        for &(shard, generation, up_to) in &release.shards {
+            self.tell_shard(
+                shard,
+                ShardMessage::Prepare {
+                    id,
+                    generation,
+                    up_to,
+                },
+            );
+        }
         if let Some(node) = self.node.as_deref_mut() {
             node.releasing = Some(Releasing {
                 id,
                 release,
-                step: Step::Locking(0),
+                granted: 0,
+                answered: 0,
+                keepers: Vec::new(),
             });
         }
         self.events.push(Event::AskForClaim(first, id));
     }
 
-    /// A shard holds still; whether it is for a release.
-    pub(crate) fn release_granted(&mut self, id: TransactionId) -> bool {
-        let Some(releasing) = self.node.as_mut().and_then(|node| node.releasing.as_mut()) else {
-            return false;
+    fn releasing(&mut self, id: TransactionId) -> Option<&mut Releasing> {
+        self.node
+            .as_mut()?
+            .releasing
+            .as_mut()
+            .filter(|releasing| releasing.id == id)
+    }
+
+    /// A shard holds still.
+    pub(crate) fn release_granted(&mut self, cx: &mut Context<'_>, id: TransactionId) {
+        let Some(releasing) = self.releasing(id) else {
+            return;
         };
-        let Step::Locking(at) = releasing.step else {
-            return false;
-        };
-        if releasing.id != id {
-            return false;
+        releasing.granted += 1;
+        if let Some(&(next, ..)) = releasing.release.shards.get(releasing.granted) {
+            self.events.push(Event::AskForClaim(next, id));
+        } else {
+            self.decide_release(cx);
+            self.advance_node(cx);
+            self.stop_following_if_still(cx.env);
         }
-        let shards = releasing.release.shards.clone();
-        if let Some((next, ..)) = shards.get(at + 1) {
-            releasing.step = Step::Locking(at + 1);
-            self.events.push(Event::AskForClaim(*next, id));
-            return true;
-        }
-        releasing.step = Step::Preparing(shards.len(), Vec::new());
-        for (shard, generation, up_to) in shards {
-            let prepare = ShardMessage::Prepare {
-                id,
-                generation,
-                up_to,
-            };
-            self.tell_shard(shard, prepare);
-        }
-        true
     }
 
     /// Keeps parts for a release, if they still wait.
@@ -92,33 +94,33 @@ impl Replication {
         id: TransactionId,
         has: bool,
     ) {
-        let Some(node) = self.node.as_deref_mut() else {
+        if let Some(releasing) = self.releasing(id) {
+            releasing.answered += 1;
+            releasing.keepers.extend(has.then_some(from));
+            self.decide_release(cx);
+        }
+    }
+
+    /// Ends the release once all shards hold still and have answered.
+    fn decide_release(&mut self, cx: &mut Context<'_>) {
+        let is_ready = |of: &mut Releasing| of.granted.min(of.answered) == of.release.shards.len();
+        let Some(Releasing {
+            id,
+            release,
+            mut keepers,
+            ..
+        }) = self
+            .node
+            .as_mut()
+            .and_then(|node| node.releasing.take_if(is_ready))
+        else {
             return;
         };
-        let Some(releasing) = &mut node.releasing else {
-            return;
-        };
-        let Step::Preparing(left, keepers) = &mut releasing.step else {
-            return;
-        };
-        if releasing.id != id {
-            return;
-        }
-        if has {
-            keepers.push(from);
-        }
-        *left -= 1;
-        if *left > 0 {
-            return;
-        }
-        let mut keepers = std::mem::take(keepers);
         keepers.sort_unstable();
-        if let Some(Releasing { release, .. }) = node.releasing.take() {
-            if keepers.len() == release.shards.len() {
-                self.let_go_everywhere(cx, id, &release, keepers);
-            } else {
-                self.call_off_release(id, &release, &keepers);
-            }
+        if keepers.len() == release.shards.len() {
+            self.let_go_everywhere(cx, id, &release, keepers);
+        } else {
+            self.call_off_release(id, &release, &keepers);
         }
     }
 
@@ -134,7 +136,9 @@ impl Replication {
             for (shard, ..) in &release.shards {
                 node.together.handle_released(*shard, release);
             }
+            node.last_writers.clone_from(&writers);
         }
+        self.shared.cuts.add_unwritten(writers.len());
         let commit = cx.log.commit_of(cx.stores, writers);
         for (shard, _, up_to) in &release.shards {
             self.events.push(match &commit {
@@ -192,12 +196,12 @@ impl Replication {
             self.mirror(entry);
         }
 
+        cx.log.log_prerequisites(cx.env, cx.stores);
         log_released(cx.env, cx.log, &group, commit);
-        if let Some(last) = group.last() {
-            self.end_applying(cx, last.offset);
-        }
+        self.note_unwritten(cx.log.end());
+        self.end_applying(cx, &group);
         self.events.push(Event::ReleaseClaim(id));
-        self.apply_pending(cx.log);
+        self.apply_pending(cx.env, cx.log);
     }
 
     /// Entries up to `up_to`, which may be applied; those behind them wait for their turn.
@@ -224,10 +228,11 @@ fn log_released(env: &Env, log: &mut Log, group: &[Incoming], commit: &Commit) {
     let part = commit.part();
     let append = |log: &mut Log| {
         log.append(env, |out| {
-            for entry in group {
+            for (at, entry) in group.iter().enumerate() {
                 match &part {
-                    Some(part) => push_encoded_part(out, part, &entry.requests()),
-                    None => push_encoded_effects(out, &entry.requests()),
+                    // The others are in the part's frame, and so stand and fall with it.
+                    Some(part) if at == 0 => push_encoded_part(out, part, &entry.requests()),
+                    Some(_) | None => push_encoded_effects(out, &entry.requests()),
                 }
             }
         });

@@ -6,6 +6,7 @@
 //!
 //! Keys are replaced, and parts of transactions applied alone, only in `Hidden`. A crash there rolls back to the checkpoint.
 
+use super::cuts::SharedCuts;
 use super::events::Notice;
 use super::node::{Node, ShardMessage};
 use super::{Context, Replication};
@@ -63,14 +64,15 @@ enum Action {
 
 /// What the next action depends on outside of the [`Node`].
 #[derive(Clone, Copy)]
-struct Circumstances {
+struct Circumstances<'a> {
+    cuts: &'a SharedCuts,
     is_stopping: bool,
     is_catching_up: bool,
     is_writing_checkpoint: bool,
 }
 
 impl Node {
-    fn poll_action(&mut self, circumstances: Circumstances) -> Option<Action> {
+    fn poll_action(&mut self, circumstances: Circumstances<'_>) -> Option<Action> {
         use Visibility::{Checkpointing, Committing, Hidden, Hiding, Pinning, Settling, Shown};
         let shards = self.syncing.len() as u16;
         let (visibility, action) = match self.visibility {
@@ -93,7 +95,7 @@ impl Node {
         Some(action)
     }
 
-    fn poll_streams(&mut self, circumstances: Circumstances) -> Option<(Visibility, Action)> {
+    fn poll_streams(&mut self, circumstances: Circumstances<'_>) -> Option<(Visibility, Action)> {
         let (shards, is_hidden) = (
             self.syncing.len() as u16,
             self.visibility == Visibility::Hidden,
@@ -118,7 +120,14 @@ impl Node {
         if must_hide && !is_hidden {
             return Some((Visibility::Hiding(shards), Action::Tell(ShardMessage::Hide)));
         }
-        if may_go_on && let Some(release) = self.next.take() {
+        // A kill must not keep a release without the one before. A log that has both sees to that.
+        let is_ordered = |next: &mut Release| {
+            next.shards
+                .iter()
+                .any(|(shard, ..)| self.last_writers.contains(shard))
+                || circumstances.cuts.poll_written()
+        };
+        if may_go_on && let Some(release) = self.next.take_if(is_ordered) {
             self.is_whole_after_release = is_hidden && !must_hide;
             return Some((self.visibility, Action::Release(release)));
         }
@@ -133,6 +142,7 @@ impl Node {
                 self.together.handle_full(shard);
             }
         }
+        self.together.set_syncing(self.syncing.contains(&true));
         self.together.poll_release()
     }
 }
@@ -142,6 +152,7 @@ impl Replication {
     pub(super) fn advance_node(&mut self, cx: &mut Context<'_>) {
         loop {
             let circumstances = Circumstances {
+                cuts: &self.shared.cuts,
                 is_stopping: self.is_stopping(),
                 is_catching_up: cx.catch_up.is_under_way,
                 is_writing_checkpoint: cx.log.is_writing_checkpoint(),

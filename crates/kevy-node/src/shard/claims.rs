@@ -74,7 +74,7 @@ impl Shard {
     /// A shard holds a claim for this one.
     pub(super) fn note_granted(&mut self, from: ShardId, id: TransactionId) {
         if !self.take_grant(from, id) {
-            self.with_replication(|replication, _| replication.release_granted(id));
+            self.with_replication(|replication, cx| replication.release_granted(cx, id));
         }
     }
 }

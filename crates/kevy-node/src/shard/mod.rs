@@ -191,6 +191,9 @@ impl Shard {
         self.advance_stable();
         self.collect_log();
         if self.replication.is_some() {
+            if self.take_due_cut() {
+                self.collect_log();
+            }
             self.drive_roles();
         }
         self.publish_admission();

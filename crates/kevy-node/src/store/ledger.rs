@@ -85,6 +85,13 @@ impl Ledger {
         group.participants.clone()
     }
 
+    /// Admits no further store to any group.
+    pub(crate) fn seal_last(&self) {
+        if let Some(group) = self.groups.lock().back_mut() {
+            group.is_sealed = true;
+        }
+    }
+
     /// All groups before this one are written to all of their logs.
     pub(crate) fn written_below(&self) -> u64 {
         self.written_below.load(Ordering::Acquire)

@@ -37,6 +37,8 @@ pub(crate) struct Records {
     /// The effects of those records that have a buffer of their own, by the record's number.
     long: Vec<(usize, RequestList)>,
     long_bytes: usize,
+    /// The numbers of the cuts, by that of the empty record that stands for each.
+    cuts: Vec<(usize, u64)>,
 }
 
 /// A future log entry.
@@ -46,6 +48,8 @@ pub(crate) enum Recorded<'a> {
     Shared(Option<u64>, Requests<'a>),
     /// Effects in a buffer that can become a frame.
     Long(RequestList),
+    /// No entry: the cut with this number lies here.
+    Cut(u64),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -62,7 +66,11 @@ impl Records {
     pub(crate) fn hand_out(&mut self) -> impl Iterator<Item = Recorded<'_>> {
         self.long_bytes = 0;
         let mut long = std::mem::take(&mut self.long).into_iter().peekable();
+        let mut cuts = std::mem::take(&mut self.cuts).into_iter().peekable();
         self.iter().enumerate().map(move |(at, (group, effects))| {
+            if let Some((_, cut)) = cuts.next_if(|(number, _)| *number == at) {
+                return Recorded::Cut(cut);
+            }
             match long.next_if(|(number, _)| *number == at) {
                 Some((_, effects)) => Recorded::Long(effects),
                 None => Recorded::Shared(group, effects),
@@ -80,6 +88,10 @@ impl Records {
 
     pub(crate) fn len_bytes(&self) -> usize {
         self.end() + self.long_bytes
+    }
+
+    pub(crate) fn has_entries(&self) -> bool {
+        self.list.len() > self.cuts.len()
     }
 
     /// Where the last record ends in the shared buffer.
@@ -204,6 +216,19 @@ impl LogBuffer {
             }
         }
         self.advance();
+    }
+
+    /// Marks a cut, which also ends an open part.
+    pub(super) fn cut(&mut self, number: u64) {
+        assert!(!self.has_staged(), "no command is at work");
+        let (end, records) = (self.records.end(), &mut self.records);
+        records.cuts.push((records.list.len(), number));
+        records.list.push(Record {
+            start: end,
+            end,
+            effects: 0,
+            group: None,
+        });
     }
 
     /// Counts a commit. The owner calls it for what it logs directly.

@@ -12,6 +12,7 @@ mod latches;
 mod ledger;
 pub mod lock_table;
 mod log_buffer;
+mod log_positions;
 mod ordered_slots;
 mod readers;
 mod reclaiming;
@@ -38,6 +39,7 @@ use latches::Latch;
 use ledger::Ledger;
 pub(crate) use lock_table::{Access, Claim, Ticket};
 pub(crate) use log_buffer::{Recorded, Records};
+use log_positions::{LogPosition, LogPositions};
 use ordered_slots::OrderedSlots;
 use parking_lot::{ArcMutexGuard, RawMutex};
 pub use reclaiming::{Garbage, Reclaimer};
@@ -122,6 +124,11 @@ impl Stores {
     }
 
     #[inline]
+    pub(crate) fn log_positions(&self) -> &LogPositions {
+        &self.shared.log_positions
+    }
+
+    #[inline]
     pub(crate) fn ordered_slots(&self) -> &OrderedSlots {
         &self.shared.ordered_slots
     }
@@ -168,11 +175,31 @@ impl Stores {
         self.shared.backpressure.note(before, after, BACKLOG_BYTES);
         self.has_large_commits |= before < EARLY_LOG_BYTES && after >= EARLY_LOG_BYTES;
         if was_empty {
-            self.shared.progress[id.index()]
-                .has_unlogged
-                .store(true, Ordering::Release);
-            self.ask_to_log(id);
+            self.note_unlogged(id);
         }
+    }
+
+    /// A cut lies behind the commits of a latched store.
+    pub(crate) fn commit_cut(&mut self, id: ShardId, number: u64) {
+        self.get(id).log.cut(number);
+        self.note_unlogged(id);
+    }
+
+    #[inline]
+    fn note_unlogged(&mut self, id: ShardId) {
+        self.shared.progress[id.index()]
+            .has_unlogged
+            .store(true, Ordering::Release);
+        self.ask_to_log(id);
+    }
+
+    /// The stores in which `dependencies` has commits that no client may have heard of yet.
+    #[inline]
+    pub(crate) fn unsettled(&self, dependencies: &Dependencies) -> impl Iterator<Item = ShardId> {
+        dependencies
+            .iter()
+            .filter(|(id, _, last)| !self.watermark(*id).is_settled(*last))
+            .map(|(id, ..)| id)
     }
 
     /// Whether a log buffer has become large since the last call.
@@ -209,6 +236,7 @@ impl Stores {
             self.watermark(id).settle(sequence);
         }
         self.ledger().settle_all();
+        self.log_positions().lock().fill(LogPosition::default());
     }
 
     /// The log of `owner` has something to write or to acknowledge.

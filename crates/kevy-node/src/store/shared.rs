@@ -4,6 +4,7 @@ use super::admission::{Admission, Admissions};
 use super::data::Store;
 use super::latches::Table;
 use super::ledger::Ledger;
+use super::log_positions::LogPositions;
 use super::ordered_slots::OrderedSlots;
 use super::reclaiming::LazyFree;
 use super::watermark::Watermark;
@@ -27,6 +28,7 @@ pub(crate) struct SharedStores {
     pub(super) table: Table,
     pub(super) admissions: Admissions,
     pub(super) ledger: CachePadded<Ledger>,
+    pub(super) log_positions: LogPositions,
     pub(super) backpressure: Backpressure,
     pub(super) clock: CachePadded<ExpiryClock>,
     pub(super) ordered_slots: Arc<OrderedSlots>,
@@ -64,6 +66,7 @@ impl SharedStores {
             table: Table::new(stores),
             admissions: Admissions::new(shards, &Admission::initial(config)),
             ledger: CachePadded::default(),
+            log_positions: LogPositions::new(shards),
             backpressure: Backpressure::default(),
             clock: ExpiryClock(AtomicI64::new(config.now.unix.0)).into(),
             ordered_slots,

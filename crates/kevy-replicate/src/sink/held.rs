@@ -1,4 +1,4 @@
-//! Entries that have come and are not applied: most go straight on, parts of transactions wait for the others.
+//! Entries that have come and are not applied: they wait for a cut. In a stream without cuts only parts of transactions wait.
 
 use crate::Share;
 use crate::share::requests_of;
@@ -40,7 +40,7 @@ pub struct TransactionKey {
     pub id: TransactionId,
 }
 
-/// A part that waits for the other shards' parts.
+/// A part, or a cut, that waits for those of the other shards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartNotice {
     /// Whose part.
@@ -109,13 +109,14 @@ impl Class {
             Self::Dropped(transactions) if !transactions.is_empty() => return Self::Skipped,
             Self::Plain | Self::Part { .. } | Self::Dropped(_) => {}
         }
-        let participants = share.cut(entry);
-        if participants.len() > 1 && participants.contains(&share.shard) {
+        share.cut(entry);
+        // Every entry waits for all shards, so that none runs ahead.
+        if share.shards > 1 {
             // What comes behind it on this shard says that everything before it is here.
             Self::Part {
                 id: Share::transaction(entry.offset),
                 settled_below: entry.offset,
-                participants,
+                participants: (0..share.shards).map(ShardId).collect(),
             }
         } else {
             Self::Plain
@@ -127,8 +128,10 @@ impl Class {
 pub(super) struct Held {
     queue: VecDeque<Incoming>,
     bytes: usize,
-    /// Parts that wait, by their offsets.
+    /// Parts or cuts that wait, by their offsets.
     blocked: VecDeque<(u64, TransactionKey)>,
+    /// In a stream with cuts: up to here entries may be applied.
+    released: Option<u64>,
     /// The last entry that has come.
     pub(super) received: u64,
     pub(super) generation: u64,
@@ -144,8 +147,41 @@ impl Held {
         *self = Self {
             received: offset,
             generation: self.generation + 1,
+            released: self.released.map(|_| offset),
             ..Self::default()
         };
+    }
+
+    /// A connection begins.
+    pub(super) fn expect_cuts(&mut self, has_cuts: bool) {
+        self.released = has_cuts.then(|| self.released_to());
+    }
+
+    pub(super) fn has_cuts(&self) -> bool {
+        self.released.is_some()
+    }
+
+    /// A cut lies behind all that has come. Returns whether entries wait for it.
+    pub(super) fn push_cut(&mut self, key: TransactionKey) -> bool {
+        let waits = self.released_to() < self.received;
+        if waits
+            && self
+                .blocked
+                .back()
+                .is_none_or(|(offset, _)| *offset < self.received)
+        {
+            self.blocked.push_back((self.received, key));
+        }
+        waits
+    }
+
+    /// Whether nothing can leave before a cut comes.
+    pub(super) fn lacks_cut(&self) -> bool {
+        self.blocked.is_empty()
+            && self
+                .queue
+                .front()
+                .is_some_and(|entry| entry.offset > self.released_to())
     }
 
     pub(super) fn push(&mut self, entry: Incoming, part: Option<TransactionKey>) {
@@ -159,8 +195,12 @@ impl Held {
 
     /// Up to which offset entries may be applied.
     pub(super) fn released_to(&self) -> u64 {
-        let blocked = self.blocked.front();
-        blocked.map_or(self.received, |(offset, _)| offset - 1)
+        let before_part = || {
+            self.blocked
+                .front()
+                .map_or(self.received, |(offset, _)| offset - 1)
+        };
+        self.released.unwrap_or_else(before_part)
     }
 
     /// Whether an entry waits to be taken, and may be.
@@ -185,6 +225,9 @@ impl Held {
     }
 
     pub(super) fn release(&mut self, up_to: u64) {
+        self.released = self
+            .released
+            .map(|before| before.max(up_to.min(self.received)));
         self.promised = None;
         while self.blocked.pop_front_if(|(at, _)| *at <= up_to).is_some() {}
     }
@@ -209,7 +252,7 @@ impl Held {
         self.generation += 1;
         let waited = self.blocked.len();
         self.blocked.retain(|(offset, _)| *offset <= kept);
-        self.blocked.len() < waited
+        self.blocked.len() < waited || self.has_cuts()
     }
 
     pub(super) fn bytes(&self) -> usize {

@@ -13,6 +13,9 @@ use kevy_proto::replication::{
 };
 use kevy_proto::time::Instant;
 
+/// How many bytes of entries may come without a cut. Then a snapshot is asked for.
+const UNCUT_BYTES: u64 = 4 << 30;
+
 /// A snapshot on its way.
 #[derive(Debug)]
 pub(super) struct Loading {
@@ -31,7 +34,7 @@ impl Sink {
         self.input.extend_from_slice(bytes);
         while self.is_open() {
             let taken = match self.input.first() {
-                Some(&PUSH_PREFIX) => self.take_push(),
+                Some(&PUSH_PREFIX) => self.take_push(now),
                 Some(_) | None => self.take_message(now),
             };
             match taken {
@@ -115,6 +118,7 @@ impl Sink {
     }
 
     fn begin_link(&mut self, terms: &Terms, now: Instant) {
+        self.held.expect_cuts(self.pushes.is_ordered);
         self.epoch = Some(terms.epoch);
         self.primary_last = terms.offset;
         self.primary_port = terms.port;
@@ -253,7 +257,11 @@ impl Sink {
         };
         match class {
             Err(fault) => self.refuse_entry(fault, now),
+            Ok(_) if self.held.lacks_cut() && self.held.bytes() as u64 > UNCUT_BYTES => {
+                self.distrust(SinkReport::Doubted, now);
+            }
             Ok(Class::Plain) => self.held.push(entry, None),
+            Ok(Class::Part { .. }) if self.held.has_cuts() => self.held.push(entry, None),
             Ok(Class::Part {
                 id,
                 settled_below,

@@ -202,7 +202,7 @@ impl Sink {
     pub fn wants_bytes(&self) -> bool {
         !self.end_handed
             && !self.held.has_promised()
-            && self.held.bytes() < self.config.held_bytes
+            && (self.held.bytes() < self.config.held_bytes || self.held.lacks_cut())
             && self.held.blocked_parts() < MAX_HELD_PARTS
     }
 
@@ -253,7 +253,7 @@ impl Sink {
     fn connect(&mut self, now: Instant) {
         self.link = LinkId(self.link.0 + 1);
         self.state = State::Connecting { since: now };
-        self.pushes.is_fenced = false;
+        (self.pushes.is_fenced, self.pushes.is_ordered) = (false, false);
         self.effects.push_back(SinkEffect::Connect(self.link));
     }
 
@@ -349,6 +349,11 @@ impl Sink {
     /// From now on streams are taken from such primaries. To be followed by [`Sink::retarget`].
     pub fn set_aim(&mut self, aim: Aim) {
         self.aim = aim;
+    }
+
+    /// From whom streams are taken.
+    pub fn aim(&self) -> Aim {
+        self.aim
     }
 
     /// Whether it follows nobody.

@@ -1,10 +1,13 @@
 //! What comes beside the stream. Publications wait here until readers see the writes that preceded them, on all shards.
 
-use super::{Sink, State};
+use super::{PartNotice, Sink, SinkEffect, SinkReport, State, TransactionKey};
 use crate::PUBLICATION_BYTES;
+use crate::cuts::CUT;
 use bytes::{Buf, Bytes};
+use kevy_proto::ids::TransactionId;
 use kevy_proto::replication::{
-    Capabilities, History, HistoryId, Members, Publications, Push, StreamFault, decode_push,
+    Capabilities, CutRange, History, HistoryId, Members, Publications, Push, StreamFault,
+    decode_push,
 };
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
@@ -24,6 +27,8 @@ pub(super) struct Pushes {
     members: Option<Members>,
     /// It has said on this connection that it is not the primary, or has no lease.
     pub(super) is_fenced: bool,
+    /// It has said that this connection carries cuts.
+    pub(super) is_ordered: bool,
 }
 
 impl Pushes {
@@ -52,7 +57,7 @@ impl Sink {
     }
 
     /// Handles the push at the start of the input; false if it is not all there.
-    pub(super) fn take_push(&mut self) -> Result<bool, StreamFault> {
+    pub(super) fn take_push(&mut self, now: Instant) -> Result<bool, StreamFault> {
         let Some(([kind, payload], length)) = decode_push(&self.input, &self.config.limits)? else {
             return Ok(false);
         };
@@ -60,7 +65,11 @@ impl Sink {
         let payload = Bytes::copy_from_slice(&self.input[payload]);
         let push = Push::parse(&self.input[kind], payload)?;
         self.input.advance(length);
-        if let Push::Members(members) = push {
+        if push == Push::Ordered && matches!(self.state, State::Greeting { .. }) {
+            self.pushes.is_ordered = self.pushes.wanted.cuts;
+        } else if let Push::Cut(cut) = push {
+            self.take_cut(cut, now);
+        } else if let Push::Members(members) = push {
             self.pushes.is_fenced = !members.leads;
             self.pushes.members = Some(members);
         } else if let Push::Publications(publications) = push
@@ -71,6 +80,36 @@ impl Sink {
             self.pushes.hold(branch, publications);
         }
         Ok(true)
+    }
+
+    fn take_cut(&mut self, cut: CutRange, now: Instant) {
+        let fits = self.has_cuts()
+            && matches!(self.state, State::Streaming)
+            && cut.offset == self.held.received;
+        let Some(history) = self.stream_branch().filter(|_| fits) else {
+            return self.lose(SinkReport::OutOfPlace, now);
+        };
+        let key = TransactionKey {
+            history,
+            id: TransactionId {
+                coordinator: CUT,
+                sequence: cut.last,
+            },
+        };
+        // A notice without participants says that no entry waits.
+        let participants = self.held.push_cut(key).then_some(CUT).into_iter().collect();
+        self.effects.push_back(SinkEffect::Part(PartNotice {
+            key,
+            offset: cut.offset,
+            participants,
+            settled_below: cut.first,
+            generation: self.held.generation,
+        }));
+    }
+
+    /// Whether the last connection carried cuts. A snapshot from it is [`Contained::before_cut`](crate::Contained::before_cut).
+    pub fn has_cuts(&self) -> bool {
+        self.held.has_cuts()
     }
 
     /// What the upstream has said of its cluster since the last call.

@@ -4,7 +4,7 @@ use super::link::{CloseReason, Link, LinkId, LinkState};
 use super::{Role, Source, SourceEvent};
 use bytes::{Buf, BytesMut};
 use kevy_proto::replication::{
-    Answer, Capabilities, Continuity, Handshake, Members, PeerRequest, Terms, VERSION,
+    Answer, Capabilities, Continuity, Handshake, Members, PeerRequest, Terms, VERSION, push_ordered,
 };
 use kevy_proto::resp::Decoded;
 use kevy_proto::time::Instant;
@@ -236,7 +236,14 @@ impl Source {
         if let Some(before) = before {
             self.close(before, CloseReason::Replaced);
         }
+        let makes_cuts = self.makes_cuts();
         if let Some(open) = self.links.get_mut(&link) {
+            if makes_cuts && open.capabilities.cuts {
+                let mut out = BytesMut::new();
+                push_ordered(&mut out);
+                open.queue(out.freeze());
+                open.next_cut = Some(0);
+            }
             open.replica = Some(handshake.id.clone());
             open.heard_at = now;
             open.next = handshake.from.saturating_add(1);
@@ -278,6 +285,13 @@ impl Source {
         }
         if offset >= open.next {
             return self.close(link, CloseReason::FalseAcknowledgement);
+        }
+        let has_caught_up =
+            offset > 0 && open.synced_bytes.is_some() && !self.backlog.uses_reserve();
+        if has_caught_up {
+            self.links
+                .entry(link)
+                .and_modify(|open| open.synced_bytes = None);
         }
         if slot.acknowledge(offset, durable, last, now) {
             self.events.push_back(SourceEvent::Acknowledged);

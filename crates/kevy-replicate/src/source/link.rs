@@ -91,6 +91,8 @@ pub(super) struct Link {
     pub(super) replica: Option<String>,
     /// The first entry that has not been handed to the connection.
     pub(super) next: u64,
+    /// The same for cuts, if it gets them.
+    pub(super) next_cut: Option<u64>,
     pub(super) input: BytesMut,
     pub(super) decoder: Decoder,
     /// What has been handed to the connection and not been taken: a bounded batch, an entry, or chunks of a snapshot.
@@ -102,6 +104,10 @@ pub(super) struct Link {
     /// A heartbeat is due; on a connection that takes nothing they do not pile up.
     pub(super) beat_due: bool,
     pub(super) snapshot_attempts: u32,
+    /// From the start of its snapshot until it has caught up: how many bytes that has had.
+    pub(super) synced_bytes: Option<usize>,
+    /// How many heartbeats have been due since it last took bytes.
+    pub(super) stalled_beats: u32,
     pub(super) capabilities: Capabilities,
     pub(super) publications: Unsent,
     /// It is to hear of the members; as with heartbeats, that does not pile up.
@@ -115,6 +121,7 @@ impl Link {
             state: LinkState::Greeting,
             replica: None,
             next: 0,
+            next_cut: None,
             input: BytesMut::new(),
             decoder: Decoder::with_limits(REQUEST_LIMITS),
             outgoing: VecDeque::new(),
@@ -123,6 +130,8 @@ impl Link {
             beat_at: now + HEARTBEAT,
             beat_due: false,
             snapshot_attempts: 0,
+            synced_bytes: None,
+            stalled_beats: 0,
             capabilities: Capabilities::default(),
             publications: Unsent::default(),
             members_due: false,
@@ -143,6 +152,7 @@ impl Link {
         if self.beat_at <= now {
             self.beat_at = now + HEARTBEAT;
             self.beat_due = self.is_accepted();
+            self.stalled_beats = self.stalled_beats.saturating_add(1);
         }
     }
 

@@ -11,6 +11,7 @@
 //! Nothing is copied for a replica but what is being sent at the moment: a replica that takes nothing costs nothing, and when
 //! the backlog has moved past it, it begins anew with a snapshot.
 
+mod cuts;
 mod handshake;
 mod link;
 mod members;
@@ -22,13 +23,13 @@ mod transmit;
 
 pub use link::{CloseReason, LinkId};
 pub use slot::ReplicaStatus;
-pub use snapshot::{MAX_SNAPSHOT_ATTEMPTS, NoSnapshot, SNAPSHOT_PENDING_BYTES};
+pub use snapshot::{MAX_SNAPSHOT_ATTEMPTS, NoSnapshot, SNAPSHOT_PENDING_BYTES, SYNC_RESERVE_BYTES};
 pub use transfer::SnapshotTransfer;
 
 use crate::Backlog;
 use bytes::Bytes;
 use kevy_proto::ids::ShardId;
-use kevy_proto::replication::{Epoch, History, HistoryId, Members};
+use kevy_proto::replication::{CutRange, Epoch, History, HistoryId, Members};
 use kevy_proto::time::Instant;
 use link::{Link, LinkState};
 use slot::Slot;
@@ -211,6 +212,10 @@ pub struct Source {
     members_needed: usize,
     /// There are keys in other databases than 0.
     has_databases: bool,
+    offers_cuts: bool,
+    sync_reserve_bytes: Option<usize>,
+    /// Those of the newest branch: at most one for each entry of the backlog.
+    cuts: VecDeque<CutRange>,
 }
 
 #[derive(Debug)]
@@ -239,6 +244,9 @@ impl Source {
             members: None,
             members_needed: 0,
             has_databases: false,
+            offers_cuts: false,
+            sync_reserve_bytes: None,
+            cuts: VecDeque::new(),
         }
     }
 
@@ -247,6 +255,7 @@ impl Source {
     pub fn lead(&mut self, id: HistoryId, epoch: Epoch) {
         self.history.fork(id, epoch, self.backlog.last_offset());
         self.role = Role::Leads;
+        self.cuts.clear();
         self.close_all(CloseReason::HistoryChanged);
     }
 
@@ -296,6 +305,7 @@ impl Source {
 
     fn push(&mut self, epoch: Epoch, payload: Bytes) -> u64 {
         let first_before = self.backlog.first_offset();
+        self.reserve_for_syncs();
         let offset = self.backlog.push(epoch, payload);
         if self.backlog.first_offset() != first_before {
             self.drop_fallen();
@@ -362,6 +372,9 @@ impl Source {
         silent
             .into_iter()
             .for_each(|id| self.close(id, CloseReason::Silent));
+        self.postpone_stalled_snapshots();
+        self.reserve_for_syncs();
+        self.drop_fallen();
         let window = self.config.reconnect_window;
         self.slots
             .retain(|_, slot| slot.gone_at.is_none_or(|at| now < at + window));

@@ -13,6 +13,11 @@ pub const SNAPSHOT_PENDING_BYTES: usize = 1 << 20;
 /// How often a snapshot may be outrun by the backlog before the connection is closed.
 pub const MAX_SNAPSHOT_ATTEMPTS: u32 = 3;
 
+/// What a node gives to [`Source::set_sync_reserve`], over all of its shards.
+pub const SYNC_RESERVE_BYTES: usize = 256 << 20;
+/// After so many heartbeats without taking a byte, a replica no longer holds up the snapshot of others.
+const STALLED_BEATS: u32 = 4;
+
 /// No snapshot is under way for this connection: it went, or the snapshot was outrun.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("no snapshot is under way for this connection")]
@@ -43,6 +48,7 @@ impl Source {
         link.queue(out.freeze());
         let digest = Box::default();
         link.state = LinkState::Loading { offset, digest };
+        link.synced_bytes = Some(0);
         self.drop_fallen();
         Ok(())
     }
@@ -72,6 +78,7 @@ impl Source {
             return Err(NoSnapshot);
         };
         let mut out = BytesMut::new();
+        link.synced_bytes = link.synced_bytes.map(|before| before + bytes.len());
         while !bytes.is_empty() {
             let chunk = bytes.split_to(bytes.len().min(MAX_CHUNK_BYTES));
             digest.add(&chunk);
@@ -97,6 +104,7 @@ impl Source {
         push_snapshot_end(&mut out, offset, &digest.totals());
         link.queue(out.freeze());
         link.next = offset + 1;
+        link.next_cut = link.next_cut.map(|_| 0);
         link.state = LinkState::Live;
         link.snapshot_attempts = 0;
         Ok(())
@@ -116,14 +124,52 @@ impl Source {
         self.close(id, CloseReason::SnapshotFailed);
     }
 
+    /// Lets the backlog grow for a replica from the start of its snapshot until it has caught up: by `bytes`, and by as much as the
+    /// snapshot has sent.
+    pub fn set_sync_reserve(&mut self, bytes: usize) {
+        self.sync_reserve_bytes = Some(bytes);
+    }
+
+    pub(super) fn reserve_for_syncs(&mut self) {
+        let needs = self.links.values().filter_map(|link| {
+            let bytes = link.synced_bytes?.saturating_add(self.sync_reserve_bytes?);
+            match link.state {
+                LinkState::Loading { offset, .. } => Some((offset + 1, bytes)),
+                LinkState::Live => Some((link.next, bytes)),
+                LinkState::Greeting | LinkState::Waiting { .. } | LinkState::Closing => None,
+            }
+        });
+        self.backlog
+            .set_reserve(needs.reduce(|one, other| (one.0.min(other.0), one.1.max(other.1))));
+    }
+
+    /// A stalled replica leaves its snapshot if another replica waits. It gets a new one once it reads again.
+    pub(super) fn postpone_stalled_snapshots(&mut self) {
+        let syncing = self.links.iter().filter(|(_, link)| {
+            matches!(
+                link.state,
+                LinkState::Loading { .. } | LinkState::Waiting { .. }
+            )
+        });
+        let (stalled, others): (Vec<_>, Vec<_>) = syncing
+            .map(|(id, link)| (*id, link.stalled_beats))
+            .partition(|(_, beats)| *beats >= STALLED_BEATS);
+        if !others.is_empty() {
+            for (id, _) in stalled {
+                self.snapshot_restart(id);
+            }
+        }
+    }
+
     /// Whoever needs an entry that is no longer kept begins anew.
     pub(super) fn drop_fallen(&mut self) {
         let (first, next_offset) = (self.backlog.first_offset(), self.next_offset());
         let mut outrun = Vec::new();
         for (id, link) in &mut self.links {
-            let replica = link.replica.clone().unwrap_or_default();
+            let name = || link.replica.clone().unwrap_or_default();
             let event = match &link.state {
                 LinkState::Live if link.next < first => {
+                    let replica = name();
                     let slot = self.slots.get_mut(&replica);
                     slot.into_iter().for_each(Slot::begin_full_sync);
                     SourceEvent::FellOut {
@@ -134,7 +180,10 @@ impl Source {
                 LinkState::Loading { offset, .. } if offset + 1 < first => {
                     link.snapshot_attempts += 1;
                     outrun.extend((link.snapshot_attempts >= MAX_SNAPSHOT_ATTEMPTS).then_some(*id));
-                    SourceEvent::SnapshotOutrun { link: *id, replica }
+                    SourceEvent::SnapshotOutrun {
+                        link: *id,
+                        replica: name(),
+                    }
                 }
                 LinkState::Greeting
                 | LinkState::Waiting { .. }

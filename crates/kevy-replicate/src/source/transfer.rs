@@ -1,4 +1,4 @@
-//! One snapshot for all replicas that wait for one. The slowest sets the pace.
+//! One snapshot for all replicas that wait for one. The slowest sets the pace, unless it stalls.
 
 use super::{LinkId, Source};
 use bytes::Bytes;

@@ -26,6 +26,7 @@ impl Source {
             link.outgoing.push_front(next.split_off(room));
         }
         link.outgoing_bytes -= next.len();
+        link.stalled_beats = 0;
         Some(next)
     }
 
@@ -38,8 +39,10 @@ impl Source {
                     LinkState::Waiting { announced } => !announced || link.beat_due,
                     LinkState::Loading { .. } => link.beat_due,
                     LinkState::Live => {
+                        let (last, cut) = self.next_stretch(link);
                         link.beat_due
-                            || link.next <= self.sendable_offset()
+                            || link.next <= last
+                            || cut.is_some()
                             || link.publications.is_due(link.next)
                     }
                     LinkState::Greeting | LinkState::Closing => false,
@@ -85,7 +88,9 @@ impl Source {
     }
 
     fn refill_entries(&mut self, id: LinkId, room: usize) {
-        let last = self.sendable_offset();
+        let Some((last, cut)) = self.links.get(&id).map(|link| self.next_stretch(link)) else {
+            return;
+        };
         let Some(link) = self.links.get_mut(&id) else {
             return;
         };
@@ -109,6 +114,10 @@ impl Source {
                 break;
             }
             link.next += 1;
+        }
+        if let Some(cut) = cut.filter(|_| link.next > last) {
+            cut.encode(&mut batch);
+            link.next_cut = Some(cut.last + 1);
         }
         if !batch.is_empty() {
             link.queue(batch.freeze());

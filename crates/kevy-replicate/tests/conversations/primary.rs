@@ -401,3 +401,43 @@ fn a_large_entry_is_sent_in_pieces_as_it_stands() {
     let expected = [entry(1, 1, &payload), entry(2, 1, &effects(2, 0))].concat();
     assert_eq!(out, expected);
 }
+
+#[test]
+fn the_backlog_grows_for_a_full_sync_up_to_its_reserve_and_shrinks_again() {
+    for (reserve_bytes, converges) in [(50_000, true), (1000, false)] {
+        let mut source = source(5000, 10);
+        source.set_sync_reserve(reserve_bytes);
+        greet(&mut source, 1, &at(B, 1, 10));
+        source.snapshot_begin(LinkId(1), 10).expect("wanted");
+        for number in 0..100 {
+            source.append(effects(number, 100));
+        }
+        assert_eq!(source.snapshot_end(LinkId(1)).is_ok(), converges);
+        source.append(effects(0, 100));
+        assert_eq!(said(&mut source, 1).contains("\r\n:11\r\n"), converges);
+        source.handle_timeout(seconds(1));
+        assert!(source.backlog().held_bytes() <= 5000);
+    }
+}
+
+#[test]
+fn a_stalled_replica_leaves_its_snapshot_only_for_another_replica() {
+    let mut source = source(5000, 10);
+    greet(&mut source, 1, &at(B, 1, 10));
+    source.snapshot_begin(LinkId(1), 10).expect("wanted");
+    (1..10).for_each(|second| source.handle_timeout(seconds(second)));
+    assert!(source.takes_snapshot(LinkId(1)));
+    greet(
+        &mut source,
+        2,
+        &Handshake {
+            id: "r2".into(),
+            ..at(B, 1, 10)
+        },
+    );
+    source.handle_timeout(seconds(10));
+    assert!(!source.takes_snapshot(LinkId(1)));
+    assert!(source.wants_snapshot().eq([LinkId(2)]));
+    assert!(said(&mut source, 1).contains("+FULLSYNC"));
+    assert_eq!(source.wants_snapshot().count(), 2);
+}

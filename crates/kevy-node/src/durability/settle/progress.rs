@@ -10,6 +10,7 @@ use kevy_proto::ids::ShardId;
 impl Log {
     /// Tells the ledger which parts are written, and learns which groups are written everywhere.
     pub(crate) fn advance_written(&mut self, env: &Env, stores: &mut Stores) {
+        self.publish_shown(env, stores);
         let is_mutant = env.is_mutant(Mutation::IgnoredLedger);
         let (end, unsettled) = (self.journal.written(), &mut self.unsettled);
         let written = unsettled.parts.partition_point(|part| part.end <= end);
@@ -33,9 +34,10 @@ impl Log {
 
     /// Tells the ledger which parts are durable, and learns which groups are settled.
     pub(crate) fn advance_stable(&mut self, env: &mut Env, stores: &mut Stores) {
+        self.exchange_syncs(env, stores);
         self.advance_written(env, stores);
         let is_mutant = env.is_mutant(Mutation::IgnoredLedger);
-        let (synced, unsettled) = (self.journal.synced(), &mut self.unsettled);
+        let (synced, unsettled) = (self.durable(), &mut self.unsettled);
 
         let durable = unsettled.parts.partition_point(|part| part.end <= synced);
         if durable > unsettled.durable_parts {
@@ -125,6 +127,7 @@ impl Log {
         let commits =
             std::iter::from_fn(|| unsettled.commits.pop_front_if(|(_, end)| *end <= settled));
         if let Some((sequence, _)) = commits.last() {
+            self.publish_shown(env, stores);
             let waiting = stores.watermark(owner).settle(sequence);
             for shard in waiting.into_iter().chain([env.id()]) {
                 env.wake(shard);

@@ -130,6 +130,9 @@ impl Shard {
         {
             self.scripts.learn_ahead(command, args);
         }
+        if may_write(command) {
+            self.want_preceding(session);
+        }
         if !self.want_planned(reach, command, args) {
             if command.flags.contains(Flags::RUNS_SCRIPT) && !self.stores.try_permit() {
                 self.note_contended_script();
@@ -138,6 +141,7 @@ impl Shard {
         }
         let may_wait = command.flags.contains(Flags::BLOCKING);
         if let Reach::One(id) = reach
+            && self.exec.unit.wanted.iter().all(|other| *other == id)
             && self.commands.class(found.index) != Class::Other
             && self.may_batch(session)
         {
@@ -158,6 +162,15 @@ impl Shard {
             self.acquire_all()?;
         }
         Ok(Next::Unit)
+    }
+
+    #[inline]
+    fn want_preceding(&mut self, session: &Session) {
+        if self.shards() > 1 {
+            let mut wanted = std::mem::take(&mut self.exec.unit.wanted);
+            wanted.extend(self.preceding_stores(session));
+            self.exec.unit.wanted = wanted;
+        }
     }
 
     /// As [`Shard::may_be_slow_on`], for the planned command.
@@ -234,6 +247,7 @@ impl Shard {
             .iter()
             .map(|key| self.env.map().owner_of_key(&key.key));
         self.exec.unit.wanted.extend(watched);
+        self.want_preceding(session);
         let mut is_known = true;
         for queued in session.queue.iter().flat_map(|queue| queue.iter()) {
             is_known &= match self.commands.found(queued.index).handler {

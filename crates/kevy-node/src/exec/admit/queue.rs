@@ -48,6 +48,8 @@ impl Shard {
         index: Option<usize>,
         error: &ErrorReply,
     ) {
+        self.env
+            .emit(crate::base::NodeEvent::Refused(&session.client.name));
         if let Some(index) = index {
             self.metrics.stats().count_failure(index, Failure::Rejected);
         }

@@ -1,5 +1,6 @@
 //! Sorts the requests of a pipeline into the parts of the open batch. Nothing is counted or run here, so they can be given back.
 
+use super::delegate::select_scripts;
 use super::part::{Argument, Caller, Part, Share, Step};
 use super::{Batch, FULL_COST, Pipeline, Reply, Request};
 use crate::base::Mutation;
@@ -20,6 +21,13 @@ const PIPELINE_BYTES: usize = 128 * 1024;
 /// What a script costs more than a lookup.
 const SCRIPT_COST: usize = 3;
 
+/// How a batch runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Ordered,
+    Delegated,
+}
+
 /// Adds one pipeline to a batch.
 struct Collector<'a> {
     batch: Batch,
@@ -34,19 +42,21 @@ struct Collector<'a> {
     /// The stores of a unit of several steps so far, and whether it writes.
     unit_stores: SmallVec<[ShardId; 8]>,
     unit_writes: bool,
+    /// Some request may write.
+    writes: bool,
 }
 
 impl Shard {
-    /// Adds `count` selected requests to the open batch, with those behind them that `select` finds. The session then waits. Returns
+    /// Adds `count` selected requests to the open batch, with those behind them that can go too. The session then waits. Returns
     /// where they end in `input`.
     #[inline(never)]
-    pub(in crate::exec) fn collect(
+    pub(super) fn collect(
         &mut self,
         (session, decoder): (&mut Session, &Decoder),
         window: &mut Window,
         input: &[u8],
         mut count: usize,
-        select: fn(&mut Self, &Session, &mut Window, &[u8]) -> usize,
+        kind: Kind,
     ) -> usize {
         self.metrics.settle_stopwatch(&self.env);
         self.stores.release();
@@ -69,6 +79,7 @@ impl Shard {
                     self.collect_request(&mut collector, request, spans)
                 };
                 collector.batch.grows |= request.traits.may_grow;
+                collector.writes |= request.traits.may_write;
                 collector.batch.requests.push(Request {
                     start: collector.start_of(request),
                     index: request.found.index as u16,
@@ -84,9 +95,19 @@ impl Shard {
                 break;
             }
             self.look_ahead(window, decoder, input, end);
-            count = select(self, session, window, input);
+            count = match kind {
+                Kind::Ordered => self.select_requests(session, window, input),
+                Kind::Delegated => select_scripts(window, input),
+            };
         }
         window.clear();
+        if collector.writes
+            && self.durability.has_log()
+            && !self.env.is_mutant(Mutation::UngroupedPipeline)
+            && kind == Kind::Ordered
+        {
+            collector.group_with(self.preceding_stores(session));
+        }
         self.exec.batches.open = Some(collector.finish(&input[start..end]));
         if !is_mutant {
             session.state = State::Blocked;
@@ -110,13 +131,7 @@ impl Shard {
             return 0;
         }
         let start = window.get(0).start;
-        let end = self.collect(
-            (session, decoder),
-            window,
-            input,
-            count,
-            Self::select_requests,
-        );
+        let end = self.collect((session, decoder), window, input, count, Kind::Ordered);
         let open = self.exec.batches.open.as_mut();
         let part = open.and_then(|open| open.parts[store.index()].as_mut());
         part.expect("it has the request").extra_cost += FULL_COST;
@@ -169,6 +184,7 @@ impl Shard {
             multi: None,
             unit_stores: SmallVec::new(),
             unit_writes: false,
+            writes: false,
             batch,
         }
     }
@@ -397,6 +413,26 @@ impl Collector<'_> {
             let part = self.part(store);
             part.has_shares = true;
             part.needs_group |= needs_group;
+        }
+    }
+
+    /// The pipeline writes: a crash must keep all of it or none, and only with what its session has seen in the `preceding` stores.
+    fn group_with(&mut self, preceding: impl Iterator<Item = ShardId>) {
+        for store in preceding {
+            if self
+                .pipeline
+                .cursors
+                .iter()
+                .all(|(known, _)| *known != store)
+            {
+                self.add_caller(store);
+            }
+        }
+        if self.pipeline.cursors.len() > 1 {
+            for at in 0..self.pipeline.cursors.len() {
+                let part = self.part(self.pipeline.cursors[at].0);
+                (part.has_shares, part.needs_group) = (true, true);
+            }
         }
     }
 

@@ -4,6 +4,7 @@
 //! Such a batch has one pipeline and one part, and no place in the order: each script is admitted when it runs. Those that
 //! shard 0 does not run go back to their session.
 
+use super::collect::Kind;
 use super::part::{Part, Replies};
 use super::select::{FEWEST_REQUESTS, LONGEST_REQUEST_BYTES};
 use super::{Batch, Pipelines};
@@ -64,13 +65,7 @@ impl Shard {
             return None;
         }
         self.submit_batch();
-        let end = self.collect(
-            (session, decoder),
-            window,
-            input,
-            count,
-            |_, _, window, input| select_scripts(window, input),
-        );
+        let end = self.collect((session, decoder), window, input, count, Kind::Delegated);
 
         let mut batch = self.exec.batches.close().expect("it has the scripts");
         let mut part = batch.parts[RUNNER.index()].take().expect("it is not away");
@@ -78,6 +73,11 @@ impl Shard {
         (batch.missing, batch.recall) = (1, Some(Arc::default()));
         (part.stamp.sender, part.stamp.batch) = (self.env.id(), place);
         (part.stamp.input, part.stamp.recall) = (batch.input.clone(), batch.recall.clone());
+        for seen in [&session.dependencies, &session.gated] {
+            if self.stores.unsettled(seen).next().is_some() {
+                part.replies.dependencies.merge_commits(seen);
+            }
+        }
         self.exec.batches.submitted[place] = Some(batch);
         self.metrics.stats().batches += 1;
         self.send(RUNNER, Message::Dispatch(Pipelines(part)));
@@ -123,11 +123,16 @@ impl Shard {
             );
             let args = Args::new(&part.stamp.input, &spans);
             let command = self.commands.found(step.index.into()).on_keys();
+            self.exec.unit.wanted.clear();
+            self.exec
+                .unit
+                .wanted
+                .extend(self.stores.unsettled(&replies.dependencies));
             if !self.admit_script(caller.selection.database, command, args) || recall.load(SeqCst) {
                 break;
             }
             self.act_for(caller, limit);
-            self.run_step(RUNNER, *step, (args, caller.version), replies);
+            self.run_step((RUNNER, false), *step, (args, caller.version), replies);
             replies.is_abandoned = self.exec.is_stopped;
             if take(&mut self.exec.reply_limit).is_exceeded {
                 replies.overflowed.push(caller.pipeline);
@@ -141,7 +146,6 @@ impl Shard {
 
     /// Begins the unit of a script. False if it would be refused or have to wait, which is left to its own shard.
     fn admit_script(&mut self, database: u32, command: &Command, args: Args<'_>) -> bool {
-        self.exec.unit.wanted.clear();
         (self.exec.unit.is_out_of_memory, self.exec.unit.unix_micros) = (false, None);
         self.make_room()
             && self.acquire_all().is_ok()
@@ -172,7 +176,7 @@ impl Shard {
 }
 
 /// How many scripts stand at the front of the window.
-fn select_scripts(window: &mut Window, input: &[u8]) -> usize {
+pub(super) fn select_scripts(window: &mut Window, input: &[u8]) -> usize {
     let is_selected = |at: &usize| {
         let request = window.get(*at);
         request.traits.class == Class::Script

@@ -71,6 +71,10 @@ impl Shard {
             let Some(mut part) = next else {
                 break;
             };
+            if let Some(cut) = part.cut {
+                self.stores.commit_cut(id, cut);
+                continue;
+            }
             unix = unix.max(part.stamp.unix);
             self.run_part(&mut part);
             self.return_part(part);
@@ -163,6 +167,9 @@ impl Shard {
         };
         self.act_for(caller, limit);
         self.want_effects(id);
+        // If nobody watches the keys, the effects of many steps are recorded at once.
+        let store = self.stores.get(id);
+        let defers_effects = !(store.is_observed() || store.keyspace.has_stagings());
         for (number, step) in steps.clone().zip(&part.steps[steps]) {
             if replies.is_abandoned {
                 break;
@@ -177,14 +184,16 @@ impl Shard {
                 self.want_effects(id);
             }
             if number == at.step {
+                self.record_any_effects(id);
                 self.unpack_steps(part, at);
             }
             let args = Args::new(input, &at.spans[at.span..][..step.arguments.into()]);
             at.span += args.len();
 
-            self.run_step(id, *step, (args, caller.version), replies);
+            self.run_step((id, defers_effects), *step, (args, caller.version), replies);
         }
 
+        self.record_any_effects(id);
         if take(&mut self.exec.reply_limit).is_exceeded {
             replies.overflowed.push(caller.pipeline);
         }
@@ -231,7 +240,7 @@ impl Shard {
     #[inline(always)]
     pub(super) fn run_step(
         &mut self,
-        id: ShardId,
+        (id, defers_effects): (ShardId, bool),
         step: Step,
         (args, version): (Args<'_>, RespVersion),
         replies: &mut Replies,
@@ -256,8 +265,16 @@ impl Shard {
             if class == Class::Script {
                 self.run_script(command, args, version, &mut replies.bytes);
                 replies.is_abandoned = self.stores.latched(id).is_abandoned;
-            } else if let Err(error) = self.run_and_record(id, call, &mut replies.bytes) {
-                self.metrics.count_failed(&error);
+            } else {
+                let out = &mut replies.bytes;
+                let ran = if defers_effects {
+                    self.call_engine(id, call, out)
+                } else {
+                    self.run_and_record(id, call, out)
+                };
+                if let Err(error) = ran {
+                    self.metrics.count_failed(&error);
+                }
             }
             replies.end();
         }

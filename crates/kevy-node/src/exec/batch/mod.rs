@@ -5,12 +5,13 @@
 //! * `submit` admits the batch, and adds its parts to the stores' `queues` in one step, which is its place in the order;
 //! * `execute` runs the parts of a latched store;
 //! * `assemble` puts the replies back in the order of the requests;
-//! * `delegate` leaves scripts that need all stores to one shard.
+//! * `delegate` leaves scripts that need all stores to one shard, and `cut` marks a place of the order for replicas.
 //!
 //! A session waits while it has requests in a batch. Its shard does not.
 
 mod assemble;
 mod collect;
+mod cut;
 mod delegate;
 mod execute;
 mod part;

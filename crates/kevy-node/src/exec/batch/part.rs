@@ -20,6 +20,8 @@ const KEPT_BYTES: usize = 256 * 1024;
 pub(crate) struct Part {
     pub(super) store: ShardId,
     pub(super) stamp: Stamp,
+    /// It has no steps and no sender, and only marks this cut.
+    pub(super) cut: Option<u64>,
     /// The arguments of all steps, in order.
     pub(super) arguments: Vec<Argument>,
     pub(super) steps: Vec<Step>,
@@ -29,9 +31,9 @@ pub(crate) struct Part {
     /// The same for [`Part::cost`].
     pub(super) extra_cost: usize,
     pub(super) writes: bool,
-    /// Some step is only a share of its unit, so the part cannot be refused.
+    /// Other parts count on it, so it cannot be refused.
     pub(super) has_shares: bool,
-    /// Such a unit writes and has several stores.
+    /// A pipeline of it writes and has several stores.
     pub(super) needs_group: bool,
     pub(super) replies: Replies,
 }

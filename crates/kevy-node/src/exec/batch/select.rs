@@ -1,5 +1,6 @@
 //! Which requests go into a batch.
 
+use super::collect::Kind;
 use crate::base::Door;
 use crate::clients::Session;
 use crate::exec::admit::admission::Allowed;
@@ -43,13 +44,7 @@ impl Shard {
         input: &[u8],
     ) -> Option<usize> {
         if let count @ 1.. = self.worth_batching(session, window, input) {
-            return Some(self.collect(
-                (session, decoder),
-                window,
-                input,
-                count,
-                Self::select_requests,
-            ));
+            return Some(self.collect((session, decoder), window, input, count, Kind::Ordered));
         }
         window
             .first()

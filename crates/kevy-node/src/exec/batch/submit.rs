@@ -11,7 +11,7 @@ use kevy_proto::slot::slot_of;
 use smallvec::SmallVec;
 
 /// How many parts may wait for one store. Further requests wait in their sessions, which are then no longer read.
-const QUEUED_PARTS: usize = 1024;
+pub(super) const QUEUED_PARTS: usize = 1024;
 /// From this cost on a part is worth waking its owner for.
 const OWNER_COST: usize = 48;
 /// The same for an owner that accepts no connections, and so has nothing else to do.

@@ -7,6 +7,7 @@ use crate::store::Dependencies;
 use kevy_engine::keyspace::ForeignKeys;
 use kevy_engine::{Effects, Keyspace};
 use kevy_proto::ids::ShardId;
+use smallvec::SmallVec;
 use std::time::Duration;
 
 /// After so much time for the member a turn takes no further step. The log is written several times a turn, and each would allow one.
@@ -90,7 +91,17 @@ impl kevy_member::Stores for Lent<'_> {
             self.0.commit_staged();
             self.0.held_store(0).log.hide_behind(shown);
         }
-        self.0.end_unit(&mut Dependencies::default());
+        let preceding: SmallVec<[_; 8]> = self
+            .0
+            .stores
+            .unsettled(&self.0.exec.member_commits)
+            .collect();
+        for id in preceding {
+            self.0.stores.get(id);
+        }
+        let mut commits = Dependencies::default();
+        self.0.end_unit(&mut commits);
+        self.0.exec.member_commits.merge_commits(&commits);
     }
 
     fn has_room(&mut self) -> bool {

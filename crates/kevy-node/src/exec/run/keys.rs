@@ -160,18 +160,28 @@ impl Shard {
     ) -> Ran {
         let asker = self.exec.asker;
         let ran = self.call_engine(id, call, out);
+        self.record_any_effects(id);
+        self.exec.asker = asker;
+        ran
+    }
+
+    #[inline]
+    pub(in crate::exec) fn record_any_effects(&mut self, id: ShardId) {
         let (store, effects) = self.stores.with_effects(id);
         if effects.changes() > 0 || !effects.is_empty() || store.keyspace.has_events() {
             self.record_effects(id);
         }
-        self.exec.asker = asker;
-        ran
     }
 
     /// Leaves the effects to be recorded, and in `asker` their cause.
     #[expect(clippy::inline_always, reason = "the call costs as much as the body")]
     #[inline(always)]
-    fn call_engine(&mut self, id: ShardId, call: Call<'_>, out: &mut BytesMut) -> Ran {
+    pub(in crate::exec) fn call_engine(
+        &mut self,
+        id: ShardId,
+        call: Call<'_>,
+        out: &mut BytesMut,
+    ) -> Ran {
         let limit = self.command_reply_limit();
         self.exec.unit.has_written |= call.command.is_write();
         let (store, effects) = self.stores.with_effects(id);

@@ -1,6 +1,7 @@
 //! The unit at work and its end: effects are committed, and latches released.
 
-use crate::clients::Selection;
+use crate::base::Mutation;
+use crate::clients::{Selection, Session};
 use crate::shard::Shard;
 use crate::store::{Dependencies, Store, key_of};
 use kevy_engine::Command;
@@ -36,6 +37,8 @@ pub(in crate::exec) struct Unit {
     /// It is a part of a batch, which its sender has admitted under this view of scopes.
     pub(in crate::exec) is_admitted: bool,
     pub(in crate::exec) admitted_view: Option<u64>,
+    /// It commits a group even if it changes nothing, because its write is done later by another unit.
+    pub(in crate::exec) needs_group: bool,
 }
 
 impl Shard {
@@ -195,7 +198,9 @@ impl Shard {
     pub(in crate::exec) fn commit_staged(&mut self) {
         let count = self.stores.held().len();
         let has_written = std::mem::take(&mut self.exec.unit.has_written);
-        if !(0..count).any(|at| self.held_store(at).log.has_staged()) {
+        if !std::mem::take(&mut self.exec.unit.needs_group)
+            && !(0..count).any(|at| self.held_store(at).log.has_staged())
+        {
             return;
         }
         self.commit_for_followers(has_written);
@@ -209,6 +214,20 @@ impl Shard {
                 self.depend_on(id);
             }
         }
+    }
+
+    /// The stores in which a session's earlier requests have seen commits that a kill could undo. Its next write forms a commit
+    /// group with them, so that it does not survive alone.
+    #[inline]
+    pub(in crate::exec) fn preceding_stores(
+        &self,
+        session: &Session,
+    ) -> impl Iterator<Item = ShardId> {
+        let stores = self
+            .stores
+            .unsettled(&session.dependencies)
+            .chain(self.stores.unsettled(&session.gated));
+        stores.filter(|_| !self.env.is_mutant(Mutation::UngroupedPipeline))
     }
 
     /// The commit group for a write to all latched stores.

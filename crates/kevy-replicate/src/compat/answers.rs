@@ -1,13 +1,13 @@
 //! What becomes of a release: all shards let go what they were to, or none does.
 
-use super::Together;
+use super::CutSearch;
 use crate::Release;
 use kevy_proto::ids::ShardId;
 
-impl Together {
+impl CutSearch {
     /// A shard has let go what it was to, and will apply it before anything else. Only now what its parts say of earlier ones is
     /// known to hold here.
-    pub fn handle_released(&mut self, shard: ShardId, release: &Release) {
+    pub(crate) fn handle_released(&mut self, shard: ShardId, release: &Release) {
         for part in release.parts.iter().filter(|part| part.shard == shard) {
             let lane = self.lanes.get_mut(shard.index());
             let news = lane.and_then(|lane| lane.settle(&part.key, part.settled_below));
@@ -20,7 +20,7 @@ impl Together {
 
     /// Not all shards have what they were to let go: none of them does. `kept` are those that have theirs. Returns who has to start
     /// over: these, and whoever takes part in what was found since, which counts on what is called off.
-    pub fn call_off(&mut self, release: &Release, kept: &[ShardId]) -> Vec<ShardId> {
+    pub(crate) fn call_off(&mut self, release: &Release, kept: &[ShardId]) -> Vec<ShardId> {
         let mut again = kept.to_vec();
         for (shard, ..) in &release.shards {
             self.handle_refused(*shard, release);

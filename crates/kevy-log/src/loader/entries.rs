@@ -1,0 +1,91 @@
+//! What each pass does with an entry.
+
+use super::{Loader, Pass, epoch_of};
+use crate::decisions::Decision;
+use kevy_proto::ids::TransactionId;
+use kevy_proto::log::{Entry, FileKind, Frame, Requests};
+
+impl Loader {
+    pub(super) fn read_entry(
+        &mut self,
+        frame: &Frame<'_>,
+        kind: FileKind,
+        entry: &Entry<'_>,
+        apply: &mut impl FnMut(Requests<'_>),
+    ) {
+        if let Entry::SnapshotEnd { keys } = entry {
+            self.reader.keys = Some(*keys);
+        }
+        match self.pass {
+            Pass::Survey => {
+                self.note_what_does_not_count(entry, frame.position);
+                self.survey.note(entry);
+            }
+            Pass::Load => self.load_entry(frame, entry, kind == FileKind::Log, apply),
+        }
+    }
+
+    fn load_entry(
+        &mut self,
+        frame: &Frame<'_>,
+        entry: &Entry<'_>,
+        in_log: bool,
+        apply: &mut impl FnMut(Requests<'_>),
+    ) {
+        let is_skipped = in_log
+            && (self.rollbacks.is_void(frame.position, entry) || self.is_skipped(frame, entry));
+        match entry {
+            Entry::Position(position) if !is_skipped => {
+                self.counting.restart(position);
+            }
+            Entry::Effects(requests) => {
+                self.counting.count(in_log, is_skipped, false);
+                if !is_skipped {
+                    apply(*requests);
+                }
+            }
+            Entry::Part(part, requests) => {
+                let is_dropped = self.is_dropped(part.id);
+                self.counting.count(in_log, is_skipped, is_dropped);
+                if !is_skipped && !is_dropped {
+                    apply(*requests);
+                }
+            }
+            Entry::Position(_)
+            | Entry::Reached(_)
+            | Entry::Dropped { .. }
+            | Entry::Skipped { .. }
+            | Entry::EarlierRunsSettled
+            | Entry::SnapshotBegin(_)
+            | Entry::SnapshotEnd { .. }
+            | Entry::Piece(_) => {}
+        }
+    }
+
+    /// Keeps what earlier recoveries decided about this log, for as long as it is there.
+    fn note_what_does_not_count(&mut self, entry: &Entry<'_>, position: u64) {
+        match Decision::of(entry) {
+            Some(Decision::Skipped(above)) => self.skipped.push((position, above)),
+            Some(Decision::Ended(ends)) => self.rollbacks.add(position, ends),
+            Some(Decision::Dropped(run, transactions)) => {
+                self.dropped.entry(run).or_default().extend(transactions);
+            }
+            None => {}
+        }
+    }
+
+    fn is_skipped(&self, frame: &Frame<'_>, entry: &Entry<'_>) -> bool {
+        if self.skipped.is_empty() {
+            return false;
+        }
+        let epoch = epoch_of(frame, entry);
+        let mut skipped = self.skipped.iter();
+        skipped.any(|(before, above)| frame.position < *before && epoch > *above)
+    }
+
+    fn is_dropped(&self, id: TransactionId) -> bool {
+        let all = [&self.dropped, &self.newly_dropped];
+        let mut of_run = all.into_iter().filter_map(|dropped| dropped.get(&self.run));
+        of_run.any(|dropped| dropped.contains(&id))
+    }
+}

@@ -1,0 +1,72 @@
+//! What a log says of the other logs, so that recovery keeps a write only with those that were acknowledged before it (decision 0021).
+//!
+//! Both statements are `Reached` entries. A *prerequisite* names positions of other logs: what follows counts only if they reach that
+//! far. A recovery that finds one unmet logs the *ends* that it saw, because the logs grow again.
+
+use bytes::BytesMut;
+use kevy_proto::ids::ShardId;
+use kevy_proto::log::{Entry, push_reached};
+
+/// The first pair of an entry of ends.
+const ENDS: (ShardId, u64) = (ShardId(u16::MAX), 0);
+
+/// Where the log of each shard ends.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Ends(pub(crate) Vec<u64>);
+
+impl Ends {
+    pub(crate) fn of(entry: &Entry<'_>) -> Option<Self> {
+        let Entry::Reached(pairs) = entry else {
+            return None;
+        };
+        let ends = pairs.strip_prefix(&[ENDS])?;
+        Some(Self(ends.iter().map(|(_, end)| *end).collect()))
+    }
+
+    pub(crate) fn encode(&self, out: &mut BytesMut) {
+        let ends = (0..).map(ShardId).zip(self.0.iter().copied());
+        push_reached(out, &[ENDS].into_iter().chain(ends).collect::<Vec<_>>());
+    }
+
+    pub(crate) fn meet(&self, prerequisites: &[(ShardId, u64)]) -> bool {
+        prerequisites
+            .iter()
+            .all(|(shard, position)| self.0.get(shard.index()).is_none_or(|end| position <= end))
+    }
+}
+
+pub(crate) fn prerequisites_of<'a>(entry: &'a Entry<'_>) -> Option<&'a [(ShardId, u64)]> {
+    let Entry::Reached(pairs) = entry else {
+        return None;
+    };
+    (!pairs.starts_with(&[ENDS])).then_some(pairs)
+}
+
+/// Finds the entries of one log that stand behind an unmet prerequisite.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Rollbacks {
+    /// Each recovery's position in the log, and the ends that it saw. In order.
+    recoveries: Vec<(u64, Ends)>,
+    void_until: u64,
+}
+
+impl Rollbacks {
+    pub(crate) fn add(&mut self, position: u64, ends: Ends) {
+        self.recoveries.push((position, ends));
+    }
+
+    /// Takes the next entry of the log, with the position of its frame. Returns whether it was rolled back.
+    pub(crate) fn is_void(&mut self, position: u64, entry: &Entry<'_>) -> bool {
+        if position >= self.void_until
+            && let Some(prerequisites) = prerequisites_of(entry)
+        {
+            let is_unmet = |(at, ends): &&(u64, Ends)| position < *at && !ends.meet(prerequisites);
+            self.void_until = self
+                .recoveries
+                .iter()
+                .find(is_unmet)
+                .map_or(0, |(at, _)| *at);
+        }
+        position < self.void_until
+    }
+}

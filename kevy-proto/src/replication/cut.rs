@@ -1,0 +1,78 @@
+//! Cuts: points in all streams of a primary, before which lies a prefix of its history.
+
+use super::push::{CUT, ORDERED, push_frame};
+use bytes::{BufMut, BytesMut};
+
+/// The cuts with these numbers lie at one point of a stream. Numbers grow within a branch, and are the same in all streams.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CutRange {
+    /// The first number.
+    pub first: u64,
+    /// The last number. It is not below the first.
+    pub last: u64,
+    /// The last entry before them.
+    pub offset: u64,
+}
+
+impl CutRange {
+    /// One cut, behind the entry at `offset`.
+    pub fn new(number: u64, offset: u64) -> Self {
+        Self {
+            first: number,
+            last: number,
+            offset,
+        }
+    }
+
+    pub(super) fn parse(payload: &[u8]) -> Option<Self> {
+        let [first, last, offset] = payload.as_chunks().0.first_chunk()?.map(u64::from_le_bytes);
+        (first <= last).then_some(Self {
+            first,
+            last,
+            offset,
+        })
+    }
+
+    /// Appends it as a push.
+    pub fn encode(self, out: &mut BytesMut) {
+        let numbers = [self.first, self.last, self.offset];
+        push_frame(out, CUT, size_of_val(&numbers), |out| {
+            for number in numbers {
+                out.put_u64_le(number);
+            }
+        });
+    }
+}
+
+/// Appends the push by which a primary says that this connection carries cuts.
+pub fn push_ordered(out: &mut BytesMut) {
+    push_frame(out, ORDERED, 1, |out| out.put_u8(b'1'));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replication::{Push, StreamLimits, decode_push};
+
+    fn parse(bytes: BytesMut) -> Option<Push> {
+        let bytes = bytes.freeze();
+        let ([kind, payload], _) = decode_push(&bytes, &StreamLimits::default()).ok()??;
+        Push::parse(&bytes[kind], bytes.slice(payload)).ok()
+    }
+
+    #[test]
+    fn cuts_are_read_back_unless_their_numbers_descend() {
+        let mut out = BytesMut::new();
+        push_ordered(&mut out);
+        assert_eq!(parse(out.split()), Some(Push::Ordered));
+        for last in [6, 7, 9] {
+            let cut = CutRange {
+                last,
+                ..CutRange::new(7, 300)
+            };
+            cut.encode(&mut out);
+            assert_eq!(parse(out.split()), (last >= 7).then_some(Push::Cut(cut)));
+        }
+    }
+}
