@@ -33,6 +33,9 @@ fn written(shards: u16) -> TempDir {
     let server = durable(shards).start();
     let mut connection = server.connect();
     assert_eq!(connection.run("CONFIG SET appendfsync always"), Reply::ok());
+    // So that every key follows a write of shard 0.
+    let first = &key_on_each_shard("first:", shards)[0];
+    assert_eq!(connection.run(&format!("SET {first} 1")), Reply::ok());
     for number in 0..KEYS {
         let reply = connection.run(&format!("SET {} {number}", key(number)));
         assert_eq!(reply, Reply::ok());
@@ -83,11 +86,13 @@ fn names_in(bytes: &[u8]) -> BTreeSet<usize> {
     (0..KEYS).filter(is_in).collect()
 }
 
-/// The keys that are left if the log of shard 0 ends at `offset`.
+/// The keys that are left if the log of shard 0 ends at `offset`: those written before the first lost one.
 fn left(directory: &Path, offset: usize) -> BTreeSet<usize> {
     let bytes = fs::read(directory.join(segment(0))).expect("the segment");
     let lost = names_in(&bytes[offset..]);
-    (0..KEYS).filter(|number| !lost.contains(number)).collect()
+    (0..KEYS)
+        .take_while(|number| offset > 0 && !lost.contains(number))
+        .collect()
 }
 
 /// Starts a server and looks which keys it has.
@@ -358,6 +363,40 @@ fn transactions_whose_parts_were_cut_are_judged_at_the_next_start() {
     let mut connection = server.connect();
     let reply = connection.run(&format!("EXISTS {}", keys.join(" ")));
     assert_eq!(reply.integer(), 0, "all or nothing");
+}
+
+#[test]
+fn a_repair_leaves_no_half_transaction_and_no_later_write() {
+    let server = durable(4).start_in(written(4));
+    let mut connection = server.connect();
+    let keys = key_on_each_shard("pair:", 4);
+    for request in [
+        format!("MSET {} damaged {} damaged", keys[0], keys[1]),
+        format!("SET {} later", keys[2]),
+        format!("MSET {} later {} later", keys[1], keys[3]),
+    ] {
+        assert_eq!(connection.run(&request), Reply::ok());
+    }
+    // The next run settles the transactions.
+    let (_, directory) = found(4, server.stop(Signal::TERM).1);
+    change(directory.path(), "1.shard-0.3.log", |bytes| {
+        let at = bytes.windows(7).position(|window| window == b"damaged");
+        bytes[at.expect("the value")] ^= 1;
+    });
+    let words = [
+        "repaired: shard 0",
+        "repaired: shard 1",
+        "repaired: shard 2",
+        "repaired: shard 3",
+    ];
+    assert_ended(&check(directory.path(), true), 0, &words);
+    let report = check(directory.path(), false).stdout;
+    assert!(!report.contains("dropped"), "{report}");
+    let (found, directory) = found(4, directory);
+    assert_eq!(found.len(), KEYS);
+    let server = durable(4).start_in(directory);
+    let reply = server.connect().run(&format!("EXISTS {}", keys.join(" ")));
+    assert_eq!(reply.integer(), 0);
 }
 
 #[test]

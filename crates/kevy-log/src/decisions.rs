@@ -7,11 +7,13 @@
 
 use super::file_inspection::{FileInspection, FileState};
 use super::inspection::ShardInspection;
+use super::loader::epoch_of;
 use super::pieces::framed;
-use super::prerequisites::Ends;
+use super::prerequisites::{Ends, Rollbacks};
 use bytes::{Bytes, BytesMut};
 use kevy_proto::ids::TransactionId;
-use kevy_proto::log::{Entry, FileKind, push_dropped, push_skipped};
+use kevy_proto::log::{Entry, FileKind, Frame, push_dropped, push_skipped};
+use std::collections::BTreeSet;
 
 /// What a start decided.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,6 +41,34 @@ impl Decision {
             | Entry::SnapshotEnd { .. }
             | Entry::Piece(_) => None,
         }
+    }
+}
+
+/// Which entries of one log its decisions cancel, by the loader's rules.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Decided {
+    pub(crate) rollbacks: Rollbacks,
+    skipped: Vec<(u64, u64)>,
+    dropped: BTreeSet<(u64, TransactionId)>,
+}
+
+impl Decided {
+    pub(crate) fn add(&mut self, position: u64, decision: &Decision) {
+        match decision {
+            Decision::Dropped(run, ids) => self.dropped.extend(ids.iter().map(|id| (*run, *id))),
+            Decision::Skipped(above) => self.skipped.push((position, *above)),
+            Decision::Ended(ends) => self.rollbacks.add(position, ends.clone()),
+        }
+    }
+
+    /// Takes the next entry of the log.
+    pub(crate) fn cancels(&mut self, run: u64, frame: &Frame<'_>, entry: &Entry<'_>) -> bool {
+        let skips = |(before, above): &(u64, u64)| {
+            frame.position < *before && epoch_of(frame, entry) > *above
+        };
+        self.rollbacks.is_void(frame.position, entry)
+            || self.skipped.iter().any(skips)
+            || matches!(entry, Entry::Part(part, _) if self.dropped.contains(&(run, part.id)))
     }
 }
 
@@ -98,16 +128,19 @@ fn logs(shard: &ShardInspection) -> impl DoubleEndedIterator<Item = &FileInspect
 
 /// The runs that any log has after `run`. All shards begin a run together, so a log that does not have `run` begins later.
 fn later_runs(all: &[ShardInspection], run: u64) -> Vec<u64> {
-    let mut later = Vec::new();
+    let (mut earlier, mut later) = (Vec::new(), Vec::new());
     for shard in all {
         let runs: Vec<u64> = logs(shard).filter_map(|file| file.run).collect();
         let behind = runs.iter().rposition(|of_file| *of_file == run);
+        earlier.extend_from_slice(&runs[..behind.unwrap_or(0)]);
         for run in &runs[behind.map_or(0, |at| at + 1)..] {
             if !later.contains(run) {
                 later.push(*run);
             }
         }
     }
+    // Unless a repair has cut that log before `run`.
+    later.retain(|run| !earlier.contains(run));
     later
 }
 

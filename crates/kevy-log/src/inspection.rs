@@ -4,18 +4,17 @@
 //! this goes on: a person who has to decide wants to know what is whole before a fault and what can be read behind it.
 //! What to do about a fault is a matter of [`repair`](super::repair).
 
-use super::decisions::Decision;
+use super::decisions::{Decided, Decision};
 use super::directory::{DirectoryFault, is_unfinished, list};
 use super::expected::Expected;
-use super::file_inspection::{FileInspection, FileReader, Met};
-use super::loader::epoch_of;
+use super::file_inspection::{FileInspection, FileReader, FileState, Met};
 use super::manifest::{Files, LAYOUT_FILE, Layout, Manifest};
 use super::rollback::read_checkpoint;
-use super::survey::{Judgement, Survey, judge};
+use super::survey::{Judgement, Survey, judge, short_ends};
 use super::texts::{read_layout, read_manifest};
 use crate::Disk;
 use kevy_proto::ids::{ShardId, TransactionId};
-use kevy_proto::log::{Entry, FileKind, SegmentHeader};
+use kevy_proto::log::{Entry, FileKind, Frame, SegmentHeader, SurveyedRun};
 
 /// A data directory, looked through.
 #[derive(Clone, Debug)]
@@ -28,7 +27,7 @@ pub struct Inspection {
     pub dropped: Vec<(u64, TransactionId)>,
     /// Of what is not known to be durable only entries up to this epoch count at the next start, if not all do.
     pub above: Option<u64>,
-    /// How many entries do not count because of that.
+    /// How many entries do not count because of that, or because they follow writes that another log has lost.
     pub skipped_entries: u64,
     /// Files that are none of the state, in byte order.
     pub leftovers: Vec<(String, Leftover)>,
@@ -44,9 +43,11 @@ pub struct ShardInspection {
     /// The snapshot if there is one, and the segments in order.
     pub files: Vec<FileInspection>,
     survey: Survey,
-    /// What earlier starts decided not to count, as the loader keeps it.
-    skipped: Vec<(u64, u64)>,
-    /// The same and what they dropped, also behind a fault, each with the run that decided it.
+    /// What the snapshot says of the transactions in it.
+    pub(crate) snapshot_runs: Vec<SurveyedRun>,
+    /// What earlier starts decided, up to the first fault, each with its position.
+    pub(crate) logged: Vec<(u64, Decision)>,
+    /// The same, also behind a fault, each with the run that decided it.
     decisions: Vec<(u64, Decision)>,
 }
 
@@ -92,8 +93,15 @@ pub async fn inspect_directory(
         leftovers: leftovers(disk, layout, &shards).await?,
         shards,
     };
-    if let Some(above) = judgement.above {
-        inspection.skipped_entries = count_skipped(disk, layout, &inspection.shards, above).await;
+    let ended = short_ends(&surveys).map(Decision::Ended);
+    let next: Vec<_> = ended
+        .into_iter()
+        .chain(judgement.above.map(Decision::Skipped))
+        .collect();
+    if !next.is_empty() {
+        for shard in &inspection.shards {
+            inspection.skipped_entries += count_skipped(disk, layout, shard, &next).await?;
+        }
     }
     Ok(inspection)
 }
@@ -109,6 +117,77 @@ impl ShardInspection {
     /// Whether a server starts with all of it. A torn tail is fine.
     pub fn is_whole(&self) -> bool {
         self.manifest.is_ok() && self.files.iter().all(FileInspection::is_whole)
+    }
+
+    /// The segments with a valid header, up to and including the first damaged one.
+    pub(crate) fn readable_logs(&self) -> impl Iterator<Item = &FileInspection> {
+        let whole = self.files.iter().take_while(|file| file.is_whole()).count();
+        self.files.iter().take(whole + 1).filter(|file| {
+            file.kind == FileKind::Log
+                && file.run.is_some()
+                && !matches!(file.state, FileState::Unreadable(_))
+        })
+    }
+
+    /// The position up to which a snapshot has replaced the log.
+    pub(crate) fn start(&self) -> u64 {
+        let snapshot = self
+            .manifest
+            .as_ref()
+            .ok()
+            .and_then(|manifest| manifest.snapshot);
+        snapshot.map_or(0, |snapshot| snapshot.position)
+    }
+
+    /// The position up to which the log is whole.
+    pub(crate) fn end(&self) -> u64 {
+        self.readable_logs()
+            .last()
+            .map_or(self.start(), |file| file.positions.1)
+    }
+
+    pub(crate) fn decided(&self) -> Decided {
+        let mut decided = Decided::default();
+        for (position, decision) in &self.logged {
+            decided.add(*position, decision);
+        }
+        decided
+    }
+
+    /// Hands each entry of the log before the first fault to `visit`, with its run.
+    pub(crate) async fn reread(
+        &self,
+        disk: &mut impl Disk,
+        layout: Layout,
+        mut visit: impl FnMut(u64, &Frame<'_>, &Entry<'_>),
+    ) -> Result<(), DirectoryFault> {
+        for file in self.readable_logs() {
+            let expected = Expected {
+                kind: file.kind,
+                shard: self.shard,
+                shards: layout.shards,
+                number: file.number,
+                position: None,
+            };
+            let reader = FileReader::new(super::directory::files(layout), expected, false);
+            let visit = |header: &SegmentHeader, met: Met<'_>| {
+                if let Some((frame, entry)) = met {
+                    visit(header.run, frame, entry);
+                }
+            };
+            let again = reader.read(disk, visit, &mut |_| {}).await;
+            match again.state {
+                FileState::Unreadable(fault) => {
+                    return Err(DirectoryFault::Disk(again.file, fault));
+                }
+                FileState::Missing => return Err(DirectoryFault::Missing(again.file)),
+                FileState::Damaged(fault) if again.positions != file.positions => {
+                    return Err(DirectoryFault::Load(fault));
+                }
+                FileState::Damaged(_) | FileState::Whole | FileState::Torn { .. } => {}
+            }
+        }
+        Ok(())
     }
 
     /// What the start of `run` decided about earlier ones, as far as it can be read.
@@ -130,7 +209,8 @@ async fn inspect_shard(
         manifest: read_manifest(disk, layout, shard).await,
         files: Vec::new(),
         survey: Survey::default(),
-        skipped: Vec::new(),
+        snapshot_runs: Vec::new(),
+        logged: Vec::new(),
         decisions: Vec::new(),
     };
     let Ok(manifest) = inspection.manifest else {
@@ -148,19 +228,15 @@ async fn inspect_shard(
             ..expected
         };
         let reader = FileReader::new(files, expected, is_last);
-        // Behind a fault nothing counts any more.
-        let ShardInspection {
-            survey,
-            skipped,
-            decisions,
-            ..
-        } = &mut inspection;
         let visit = |header: &SegmentHeader, met: Met<'_>| {
             let decision = met.and_then(|(_, entry)| Decision::of(entry));
             let of_run = decision.map(|decision| (header.run, decision));
-            decisions.extend(of_run.filter(|_| header.kind == FileKind::Log));
+            inspection
+                .decisions
+                .extend(of_run.filter(|_| header.kind == FileKind::Log));
+            // Behind a fault nothing counts any more.
             if is_whole {
-                note(survey, skipped, header, met);
+                note(&mut inspection, header, met);
             }
         };
         let file = reader.read(disk, visit, progress).await;
@@ -170,6 +246,8 @@ async fn inspect_shard(
         }
         inspection.files.push(file);
     }
+    let end = inspection.end();
+    inspection.survey.note_end(end);
     inspection
 }
 
@@ -192,23 +270,25 @@ fn expectations(manifest: Manifest) -> Vec<Expected> {
 }
 
 /// As the loader does it in its first pass.
-fn note(survey: &mut Survey, skipped: &mut Vec<(u64, u64)>, header: &SegmentHeader, met: Met<'_>) {
+fn note(shard: &mut ShardInspection, header: &SegmentHeader, met: Met<'_>) {
     let in_log = header.kind == FileKind::Log;
     let Some((frame, entry)) = met else {
         if in_log {
-            survey.begin_run(header.run);
-            survey.note_end(header.position);
+            shard.survey.begin_run(header.run);
         }
         return;
     };
     if in_log {
-        survey.note_epoch(frame.epoch);
-        survey.note_end(frame.position + frame.len_bytes() as u64);
+        shard.survey.note_epoch(frame.epoch);
+        shard
+            .logged
+            .extend(Decision::of(entry).map(|decision| (frame.position, decision)));
+    } else if let Entry::SnapshotBegin(runs) = entry {
+        shard.snapshot_runs.clone_from(runs);
     }
-    if let Entry::Skipped { above } = entry {
-        skipped.push((frame.position, *above));
+    if in_log || !matches!(entry, Entry::Reached(_)) {
+        shard.survey.note(entry);
     }
-    survey.note(entry);
 }
 
 /// What was found out just now, not by an earlier start.
@@ -223,46 +303,25 @@ fn newly_dropped(judgement: &Judgement, surveys: &[Survey]) -> Vec<(u64, Transac
     all.filter(|dropped| !known.contains(dropped)).collect()
 }
 
-/// How many entries of later epochs than `above` are there that no earlier start has skipped.
+/// How many writes the `next` decisions cancel that no earlier one has.
 async fn count_skipped(
     disk: &mut impl Disk,
     layout: Layout,
-    shards: &[ShardInspection],
-    above: u64,
-) -> u64 {
-    let files = Files {
-        generation: layout.generation,
-    };
-    let mut count = 0;
-    for shard in shards {
-        let logs = shard.files.iter();
-        let logs = logs.filter(|file| file.kind == FileKind::Log);
-        for file in logs.take_while(|file| file.is_whole()) {
-            let Ok(manifest) = &shard.manifest else {
-                break;
-            };
-            let expected = Expected {
-                kind: file.kind,
-                shard: shard.shard,
-                shards: manifest.shards,
-                number: file.number,
-                position: None,
-            };
-            let is_last = file.number == manifest.segments.1;
-            let reader = FileReader::new(files, expected, is_last);
-            let visit = |_: &SegmentHeader, met: Met<'_>| {
-                let Some((frame, entry)) = met else { return };
-                let epoch = epoch_of(frame, entry);
-                let is_write = matches!(entry, Entry::Effects(_) | Entry::Part(..));
-                let mut known = shard.skipped.iter();
-                let was_skipped =
-                    known.any(|(before, above)| frame.position < *before && epoch > *above);
-                count += u64::from(is_write && epoch > above && !was_skipped);
-            };
-            reader.read(disk, visit, &mut |_| {}).await;
-        }
+    shard: &ShardInspection,
+    next: &[Decision],
+) -> Result<u64, DirectoryFault> {
+    let (mut before, mut after) = (shard.decided(), shard.decided());
+    for decision in next {
+        after.add(u64::MAX, decision);
     }
-    count
+    let mut count = 0;
+    let visit = |run, frame: &Frame<'_>, entry: &Entry<'_>| {
+        let was_cancelled = before.cancels(run, frame, entry);
+        let is_write = matches!(entry, Entry::Effects(_) | Entry::Part(..));
+        count += u64::from(after.cancels(run, frame, entry) && is_write && !was_cancelled);
+    };
+    shard.reread(disk, layout, visit).await?;
+    Ok(count)
 }
 
 // ---- other files -----------------------------------------------------------------------------------------------------

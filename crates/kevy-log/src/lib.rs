@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod checkpoint;
+mod consistent_cut;
 mod counting;
 #[cfg(test)]
 mod damage;
@@ -59,7 +60,7 @@ pub use manifest::{Files, LAYOUT_FILE, Layout, Manifest, ManifestFault, Snapshot
 pub use operation::{DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask, TEMPORARY_SUFFIX};
 pub use piece::{LoadProgress, Piece, TornTail};
 pub use pieces::FRAME_BYTES;
-pub use repair::{Cut, KeptCopy, Remedy, cut_log, remedy};
+pub use repair::{Cut, KeptCopy, Remedy, RepairPlan, cut_log, plan_repair, remedy};
 pub use replay::replay;
 #[doc(hidden)]
 pub use replay::{COMMANDS, changes_libraries};

@@ -15,6 +15,9 @@ const ENDS: (ShardId, u64) = (ShardId(u16::MAX), 0);
 pub(crate) struct Ends(pub(crate) Vec<u64>);
 
 impl Ends {
+    /// Logged by a repair that cannot leave a prefix: no later recovery checks the prerequisites before it.
+    pub(crate) const WAIVER: Self = Self(Vec::new());
+
     pub(crate) fn of(entry: &Entry<'_>) -> Option<Self> {
         let Entry::Reached(pairs) = entry else {
             return None;
@@ -55,16 +58,26 @@ impl Rollbacks {
         self.recoveries.push((position, ends));
     }
 
+    /// The position of the last waiver, or 0.
+    pub(crate) fn waived_until(&self) -> u64 {
+        let last = self
+            .recoveries
+            .iter()
+            .rfind(|(_, ends)| *ends == Ends::WAIVER);
+        last.map_or(0, |(at, _)| *at)
+    }
+
     /// Takes the next entry of the log, with the position of its frame. Returns whether it was rolled back.
     pub(crate) fn is_void(&mut self, position: u64, entry: &Entry<'_>) -> bool {
         if position >= self.void_until
             && let Some(prerequisites) = prerequisites_of(entry)
         {
-            let is_unmet = |(at, ends): &&(u64, Ends)| position < *at && !ends.meet(prerequisites);
             self.void_until = self
                 .recoveries
                 .iter()
-                .find(is_unmet)
+                .filter(|(at, _)| position < *at)
+                .take_while(|(_, ends)| *ends != Ends::WAIVER)
+                .find(|(_, ends)| !ends.meet(prerequisites))
                 .map_or(0, |(at, _)| *at);
         }
         position < self.void_until

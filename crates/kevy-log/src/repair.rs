@@ -8,9 +8,13 @@
 //! 3. the segment is cut, or begun anew if not even its header is whole;
 //! 4. the segments that do not count any more are removed.
 //!
-//! Transactions over several shards whose parts stood in the cut are judged at the next start as after any crash. What earlier
+//! [`plan_repair`] also cuts from the other logs whatever depends on the lost entries. What earlier
 //! starts decided about what is left stays: if the cut would take it ([`decisions`](super::decisions)) it is written anew, in
 //! one step with the cut, before the manifest is replaced. Where nobody can know it, nothing is cut.
+
+mod plan;
+
+pub use plan::{RepairPlan, plan_repair};
 
 use super::decisions::{self, Decision};
 use super::directory::{DirectoryFault, perform};
@@ -42,6 +46,8 @@ pub struct Cut {
     decisions: Vec<Decision>,
     /// Where in the log the cut is.
     position: u64,
+    /// The log is damaged further on. It must not look whole until it is cut, so the manifest is replaced last.
+    is_before_damage: bool,
     /// Files that go wholly or from an offset on, with what their copies are called.
     pub copies: Vec<KeptCopy>,
     /// The manifest from then on.
@@ -71,6 +77,7 @@ pub enum Remedy {
 }
 
 /// Says what can be done about a shard of a directory with `all` these. `unix_ms` goes into the names of copies.
+/// It ignores what other logs need of this one: see [`plan_repair`].
 pub fn remedy(shard: &ShardInspection, all: &[ShardInspection], unix_ms: i64) -> Remedy {
     let manifest = match &shard.manifest {
         Ok(manifest) => *manifest,
@@ -108,6 +115,7 @@ pub fn remedy(shard: &ShardInspection, all: &[ShardInspection], unix_ms: i64) ->
         offset,
         decisions,
         position: before.unwrap_or(bad).positions.1,
+        is_before_damage: false,
         lost_bytes: 0,
         lost: Count::default(),
         copies: Vec::new(),
@@ -173,11 +181,17 @@ impl Cut {
         if offset == 0 {
             self.lost.add(file.whole);
         }
-        self.copies.push(KeptCopy {
+        self.copies.push(KeptCopy::of(file, offset, unix_ms));
+    }
+}
+
+impl KeptCopy {
+    fn of(file: &FileInspection, offset: u64, unix_ms: i64) -> Self {
+        Self {
             file: file.file.clone(),
             offset,
             kept_in: format!("{}.damaged-{unix_ms}", file.file),
-        });
+        }
     }
 }
 
@@ -200,6 +214,9 @@ pub async fn cut_log(
     let manifest = cut.manifest;
     if !cut.decisions.is_empty() {
         cut_and_decide(disk, &files.segment(cut.shard, cut.segment), cut).await?;
+    } else if cut.is_before_damage {
+        let name = files.segment(cut.shard, cut.segment);
+        perform(disk, &name, DiskAction::Cut { length: cut.offset }).await?;
     }
     let text = Bytes::from(manifest.to_string());
     let name = files.manifest(cut.shard);

@@ -50,6 +50,8 @@ struct OpenPart {
     participants: Vec<ShardId>,
     epoch: u64,
     is_isolated: bool,
+    /// A snapshot has it, so it was settled.
+    is_in_snapshot: bool,
     /// The prerequisites before it.
     needs: Vec<(ShardId, u64)>,
 }
@@ -58,6 +60,7 @@ impl OpenParts {
     fn has_settled(&self, id: &TransactionId) -> bool {
         let below = self.settled_below.get(&id.coordinator);
         below.is_some_and(|below| id.sequence < *below)
+            || self.open.get(id).is_some_and(|part| part.is_in_snapshot)
     }
 
     /// A part is logged.
@@ -81,6 +84,7 @@ impl OpenParts {
             participants: part.participants.clone(),
             epoch: part.epoch,
             is_isolated: part.is_isolated,
+            is_in_snapshot: false,
             needs,
         };
         self.open.insert(part.id, open);
@@ -164,10 +168,25 @@ impl Survey {
     }
 
     fn note_reached(&mut self, entry: &Entry<'_>) {
-        if let Some(ends) = Ends::of(entry) {
-            self.ends
-                .insert(self.order.last().copied().unwrap_or_default(), ends);
-            self.needs.clear();
+        match Ends::of(entry) {
+            Some(ends) if ends == Ends::WAIVER => {
+                self.needs.clear();
+                for part in self.runs.values_mut().flat_map(|run| run.open.values_mut()) {
+                    part.needs.clear();
+                }
+            }
+            Some(ends) => {
+                // What was met is still needed: the other log may lose its unsynced end before that recovery completes.
+                for (shard, needed) in &mut self.needs {
+                    *needed = ends
+                        .0
+                        .get(shard.index())
+                        .map_or(*needed, |end| (*needed).min(*end));
+                }
+                self.ends
+                    .insert(self.order.last().copied().unwrap_or_default(), ends);
+            }
+            None => {}
         }
         for &(shard, position) in prerequisites_of(entry).unwrap_or_default() {
             match self.needs.binary_search_by_key(&shard, |(known, _)| *known) {
@@ -196,6 +215,7 @@ impl Survey {
                     participants: participants.clone(),
                     epoch: 0,
                     is_isolated: false,
+                    is_in_snapshot: true,
                     needs: Vec::new(),
                 };
                 (*id, part)

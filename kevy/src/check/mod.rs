@@ -10,10 +10,10 @@ use crate::glommio_host::entropy::HostEntropy;
 use crate::startup::{StartError, data_directory};
 use futures_lite::future::block_on;
 use kevy_log::fs::FileDisk;
+use kevy_log::plan_repair;
 use kevy_node::host::{Clock, Entropy};
 use kevy_node::log::{
-    Cut, DirectoryFault, Files, Inspection, LAYOUT_FILE, Remedy, check_rollback, cut_log,
-    inspect_directory, remedy,
+    Cut, DirectoryFault, Files, Inspection, LAYOUT_FILE, check_rollback, cut_log, inspect_directory,
 };
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
@@ -85,6 +85,7 @@ fn check(directory: &Path, wants_repair: bool) -> Result<(String, bool), CheckEr
     }
     repair(&mut disk, &inspection, &mut text)?;
     let again = inspect(&mut disk)?;
+    report::describe_transactions(&mut text, &again);
     text.push_str(report::verdict(&again, wants_repair));
     Ok((text, again.is_whole()))
 }
@@ -116,19 +117,22 @@ fn repair(
     text: &mut String,
 ) -> Result<(), CheckError> {
     let unix_ms = HostClock::start().now().unix.0;
-    for shard in &inspection.shards {
-        match remedy(shard, &inspection.shards, unix_ms) {
-            Remedy::Whole => {}
-            Remedy::Beyond(reason) => {
-                // Writing to a string does not fail.
-                let _ = writeln!(text, "not repaired: shard {}: {reason}", shard.shard);
-            }
-            Remedy::Cut(cut) => {
-                cut_shard(disk, inspection, &cut)?;
-                text.push_str(&report::describe_cut(&cut));
-            }
+    let plan = block_on(plan_repair(disk, inspection, unix_ms))?;
+    for (shard, reason) in &plan.refused {
+        // Writing to a string does not fail.
+        let _ = writeln!(text, "not repaired: shard {shard}: {reason}");
+    }
+    for cut in &plan.cuts {
+        cut_shard(disk, inspection, cut)?;
+        let is_damaged = inspection
+            .shards
+            .iter()
+            .any(|shard| shard.shard == cut.shard && !shard.is_whole());
+        if is_damaged || cut.lost_bytes > 0 {
+            text.push_str(&report::describe_cut(cut));
         }
     }
+    text.push_str(&report::describe_later_snapshots(&plan.later_snapshots));
     Ok(())
 }
 

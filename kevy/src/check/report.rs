@@ -3,6 +3,7 @@
 use kevy_node::log::{
     Cut, FileInspection, FileState, Inspection, Leftover, Manifest, ShardInspection,
 };
+use kevy_proto::ids::ShardId;
 use kevy_proto::log::FileKind;
 use std::fmt::Write;
 
@@ -95,7 +96,8 @@ fn describe_file(text: &mut String, file: &FileInspection) {
     };
 }
 
-fn describe_transactions(text: &mut String, inspection: &Inspection) {
+/// What the next start rolls back.
+pub(super) fn describe_transactions(text: &mut String, inspection: &Inspection) {
     let dropped = &inspection.dropped;
     if !dropped.is_empty() {
         let _ = write!(
@@ -119,7 +121,26 @@ fn describe_transactions(text: &mut String, inspection: &Inspection) {
              and later are dropped at the next start",
             inspection.skipped_entries
         );
+    } else if inspection.skipped_entries > 0 {
+        let _ = writeln!(
+            text,
+            "write order: {} entries follow writes that another log has lost, and are dropped at the next start",
+            inspection.skipped_entries
+        );
     }
+}
+
+/// The warning of a repair that could not leave a prefix of the history.
+pub(super) fn describe_later_snapshots(shards: &[ShardId]) -> String {
+    if shards.is_empty() {
+        return String::new();
+    }
+    let shards: Vec<String> = shards.iter().map(ToString::to_string).collect();
+    format!(
+        "WARNING: write order and atomicity are lost. A snapshot (shard {}) may hold writes that followed the lost ones, \
+         so only the damaged logs were truncated and transactions may be partial. Restoring a backup is the better choice\n",
+        shards.join(", ")
+    )
 }
 
 fn kind_of(leftover: Leftover) -> &'static str {

@@ -2,6 +2,7 @@
 //! is left after a repair.
 
 mod decisions;
+mod prefix;
 mod sample;
 
 use super::directory::{DirectoryFault, load_directory};
@@ -10,7 +11,7 @@ use super::inspection::{Inspection, Leftover, inspect_directory};
 use super::load_fault::{LoadFault, LoadReason};
 use super::manifest::LAYOUT_FILE;
 use super::memory_disk::MemoryDisk;
-use super::repair::{Remedy, cut_log, remedy};
+use super::repair::{Remedy, cut_log, plan_repair, remedy};
 use crate::at_once;
 use kevy_engine::Keyspace;
 use kevy_proto::ids::ShardId;
@@ -48,10 +49,8 @@ fn fault(inspection: &Inspection) -> Option<LoadFault> {
 /// Cuts whatever can be cut.
 fn repair(disk: &mut MemoryDisk) -> Result<(), DirectoryFault> {
     let inspection = inspect(disk);
-    for shard in &inspection.shards {
-        if let Remedy::Cut(cut) = remedy(shard, &inspection.shards, UNIX_MS) {
-            at_once(cut_log(disk, &inspection, &cut, 1))?;
-        }
+    for cut in at_once(plan_repair(disk, &inspection, UNIX_MS))?.cuts {
+        at_once(cut_log(disk, &inspection, &cut, 1))?;
     }
     Ok(())
 }
@@ -308,12 +307,12 @@ fn check_snapshot(disk: &MemoryDisk, name: &str) {
 fn what_a_newer_version_wrote_is_not_cut() {
     let Sample { mut disk, .. } = sample();
     let content = disk.files.get_mut(&last()).unwrap();
-    content[8] = 3;
+    content[8] = 4;
     let sum = kevy_proto::log::checksum(&content[..44]);
     content[44..48].copy_from_slice(&sum.to_le_bytes());
     let inspection = inspect(&disk);
     let reason = fault(&inspection).expect("a fault").reason;
-    assert_eq!(reason, LoadReason::Header(SegmentFault::Format(3)));
+    assert_eq!(reason, LoadReason::Header(SegmentFault::Format(4)));
     let found = remedy(&inspection.shards[0], &inspection.shards, UNIX_MS);
     assert!(matches!(found, Remedy::Beyond(_)), "{found:?}");
 }

@@ -17,6 +17,8 @@ impl Loader {
             self.reader.keys = Some(*keys);
         }
         match self.pass {
+            // In a snapshot these are replication offsets.
+            Pass::Survey if kind == FileKind::Snapshot && matches!(entry, Entry::Reached(_)) => {}
             Pass::Survey => {
                 self.note_what_does_not_count(entry, frame.position);
                 self.survey.note(entry);

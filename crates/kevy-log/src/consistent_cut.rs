@@ -1,0 +1,250 @@
+//! The greatest consistent cut of logs of which some are damaged. A frame stays only with the frames before it, its prerequisites,
+//! and all parts of its transactions, whether settled or not.
+
+use super::decisions::{Decided, Decision};
+use super::directory::DirectoryFault;
+use super::inspection::ShardInspection;
+use super::manifest::Layout;
+use super::prerequisites::prerequisites_of;
+use crate::Disk;
+use kevy_proto::ids::{ShardId, TransactionId};
+use kevy_proto::log::{Entry, FileKind, Frame, SurveyedRun};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A transaction with its run.
+type Name = (u64, TransactionId);
+
+struct Part {
+    position: u64,
+    epoch: u64,
+    participants: Vec<ShardId>,
+}
+
+/// The frame at `position` needs the log of `shard` up to `end`.
+#[derive(Clone, Copy)]
+struct Need {
+    position: u64,
+    shard: ShardId,
+    end: u64,
+}
+
+/// What ties one log, up to its first damage, to the others. Entries that were rolled back tie nothing.
+pub(crate) struct Dependencies<'a> {
+    shard: &'a ShardInspection,
+    pub(crate) end: u64,
+    prerequisites: Vec<Need>,
+    /// An earlier repair has waived the prerequisites before this position.
+    waived: u64,
+    parts: BTreeMap<Name, Part>,
+    /// The latest epoch of each run.
+    epochs: BTreeMap<u64, u64>,
+}
+
+impl<'a> Dependencies<'a> {
+    /// Reads a log. `kept` are the decisions that stood behind its damage.
+    pub(crate) async fn read(
+        disk: &mut impl Disk,
+        layout: Layout,
+        shard: &'a ShardInspection,
+        kept: &[Decision],
+    ) -> Result<Self, DirectoryFault> {
+        let mut decided = shard.decided();
+        for decision in kept {
+            decided.add(u64::MAX, decision);
+        }
+        let mut log = Self {
+            shard,
+            end: shard.end(),
+            prerequisites: Vec::new(),
+            waived: decided.rollbacks.waived_until(),
+            parts: BTreeMap::new(),
+            epochs: BTreeMap::new(),
+        };
+        let visit =
+            |run, frame: &Frame<'_>, entry: &Entry<'_>| log.note(&mut decided, run, frame, entry);
+        shard.reread(disk, layout, visit).await?;
+        Ok(log)
+    }
+
+    fn note(&mut self, decided: &mut Decided, run: u64, frame: &Frame<'_>, entry: &Entry<'_>) {
+        let position = frame.position;
+        // The decisions that an interrupted repair has appended do not stand in for the frames that it cut.
+        let is_last = position + frame.len_bytes() as u64 == self.end;
+        if is_last && frame.epoch == 0 && Decision::of(entry).is_some() {
+            self.end = position;
+        }
+        let epoch = self.epochs.entry(run).or_default();
+        *epoch = frame.epoch.max(*epoch);
+        if decided.rollbacks.is_void(position, entry) {
+            return;
+        }
+        for &(shard, end) in prerequisites_of(entry).unwrap_or_default() {
+            self.prerequisites.push(Need {
+                position,
+                shard,
+                end,
+            });
+        }
+        if let Entry::Part(part, _) = entry
+            && !decided.cancels(run, frame, entry)
+        {
+            let found = Part {
+                position,
+                epoch: part.epoch,
+                participants: part.participants.clone(),
+            };
+            self.parts.insert((run, part.id), found);
+        }
+    }
+
+    fn binding(&self) -> impl Iterator<Item = &Need> {
+        self.prerequisites
+            .iter()
+            .filter(|need| need.position >= self.waived)
+    }
+
+    /// Whether a prerequisite lies beyond the end of its log.
+    pub(crate) fn has_unmet(&self, logs: &[Self]) -> bool {
+        self.binding().any(|need| {
+            logs.get(need.shard.index())
+                .is_some_and(|log| log.end < need.end)
+        })
+    }
+
+    /// The first file that `run` wrote. Runs are random numbers, which only the files put in order.
+    fn place_of(&self, run: u64) -> Option<usize> {
+        self.shard
+            .files
+            .iter()
+            .position(|file| file.run == Some(run))
+    }
+
+    fn snapshot_run(&self) -> Option<u64> {
+        self.shard
+            .files
+            .first()
+            .filter(|file| file.kind == FileKind::Snapshot)?
+            .run
+    }
+
+    /// Whether this participant's snapshot was taken after a transaction of `holder`.
+    fn has_in_snapshot(&self, (run, id): Name, holder: &Self) -> bool {
+        let has = |surveyed: &SurveyedRun| {
+            let settles =
+                |(by, below): &(ShardId, u64)| *by == id.coordinator && id.sequence < *below;
+            surveyed.run == run
+                && (surveyed.settled_below.iter().any(settles)
+                    || surveyed.open.iter().any(|(open, _)| *open == id))
+        };
+        let is_later = |own| match holder.place_of(own) {
+            Some(place) => holder.place_of(run) < Some(place),
+            // The holder has lost that run, or has replaced it with a snapshot.
+            None => holder.snapshot_run().is_none() || self.shard.is_whole(),
+        };
+        self.shard.snapshot_runs.iter().any(has)
+            || (self.place_of(run).is_none() && self.snapshot_run().is_some_and(is_later))
+    }
+
+    /// How far this log must reach for a transaction of `holder` to be whole.
+    fn end_for(&self, name: Name, epoch: u64, holder: &Self) -> u64 {
+        if let Some(part) = self.parts.get(&name) {
+            return part.position.saturating_add(1);
+        }
+        // If a later run went on without the part, this damage has not taken it.
+        let went_on = self.epochs.iter().any(|(run, latest)| {
+            let places = self.place_of(name.0).zip(self.place_of(*run));
+            places.map_or(*latest > epoch, |(of_part, other)| of_part < other)
+        });
+        if went_on || self.has_in_snapshot(name, holder) {
+            0
+        } else {
+            u64::MAX
+        }
+    }
+
+    /// Whether the snapshot has a part of a transaction that the cut takes from another log.
+    fn has_half_in_snapshot(&self, logs: &[Self], cut: &[u64]) -> bool {
+        logs.iter().zip(cut).any(|(log, end)| {
+            let is_cut = |(name, part): (&Name, &Part)| {
+                part.position >= *end
+                    && part.participants.contains(&self.shard.shard)
+                    && !self.parts.contains_key(name)
+                    && self.has_in_snapshot(*name, log)
+            };
+            let is_lost = |run: &SurveyedRun| {
+                run.open.iter().any(|(id, participants)| {
+                    participants.contains(&log.shard.shard)
+                        && !run.dropped.contains(id)
+                        && log.end_for((run.run, *id), u64::MAX, self) > *end
+                })
+            };
+            log.parts.iter().any(is_cut)
+                || (!log.shard.is_whole() && self.shard.snapshot_runs.iter().any(is_lost))
+        })
+    }
+
+    /// Whether the snapshot is known to need nothing that `damaged` has lost. A snapshot does not record its prerequisites, but they
+    /// only grow: either a later one is met, or the other log had seen all of the snapshot before the damage.
+    fn snapshot_precedes(&self, damaged: &Self) -> bool {
+        let (own, other, start) = (self.shard.shard, damaged.shard.shard, self.shard.start());
+        own == other
+            || start == 0
+            || self
+                .prerequisites
+                .iter()
+                .any(|need| need.shard == other && need.end <= damaged.end)
+            || damaged
+                .prerequisites
+                .iter()
+                .any(|need| need.shard == own && need.end >= start)
+    }
+}
+
+/// Where each log must end.
+pub(crate) fn greatest_cut(logs: &[Dependencies<'_>]) -> Vec<u64> {
+    // For each log: the end that is needed of it, by which log, at which position.
+    let mut needed = vec![Vec::new(); logs.len()];
+    for (index, log) in logs.iter().enumerate() {
+        let of_parts = log.parts.iter().flat_map(|(name, part)| {
+            part.participants.iter().filter_map(move |&shard| {
+                let end = logs.get(shard.index())?.end_for(*name, part.epoch, log);
+                Some(Need {
+                    position: part.position,
+                    shard,
+                    end,
+                })
+            })
+        });
+        for need in log.binding().copied().chain(of_parts) {
+            if let Some(needs) = needed.get_mut(need.shard.index()) {
+                needs.push((need.end, index, need.position));
+            }
+        }
+    }
+    for needs in &mut needed {
+        needs.sort_unstable();
+    }
+    let mut cut: Vec<u64> = logs.iter().map(|log| log.end).collect();
+    let mut shortened: BTreeSet<usize> = (0..logs.len()).collect();
+    while let Some(log) = shortened.pop_first() {
+        while let Some((_, by, position)) = needed[log].pop_if(|(end, ..)| *end > cut[log]) {
+            cut[by] = cut[by].min(position);
+            shortened.insert(by);
+        }
+    }
+    cut
+}
+
+/// The shards whose snapshots hold writes beyond `cut`, or may do so.
+pub(crate) fn snapshots_beyond(logs: &[Dependencies<'_>], cut: &[u64]) -> Vec<ShardId> {
+    let is_ordered = logs.iter().any(|log| !log.prerequisites.is_empty());
+    let is_beyond = |log: &&Dependencies<'_>| {
+        let mut damaged = logs.iter().filter(|other| !other.shard.is_whole());
+        log.has_half_in_snapshot(logs, cut)
+            || (is_ordered && damaged.any(|other| !log.snapshot_precedes(other)))
+    };
+    logs.iter()
+        .filter(is_beyond)
+        .map(|log| log.shard.shard)
+        .collect()
+}
