@@ -10,7 +10,7 @@ use kevy_tests::members::{Members, Writers, assert_kept};
 use kevy_tests::process::{self, Signal};
 use kevy_tests::proxy::Proxy;
 use kevy_tests::reply::Reply;
-use kevy_tests::slots::shard_of;
+
 use std::net::Ipv4Addr;
 use std::time::Instant;
 
@@ -81,7 +81,7 @@ fn through_proxies(viewer: usize, seen: usize) -> Ipv4Addr {
 }
 
 #[test]
-fn e5_who_is_elected_fetches_what_its_voters_have_more() {
+fn a_member_that_misses_one_stream_shows_none_of_the_writes_and_is_not_elected() {
     let mut members = Members::start_at(3, 2, "", through_proxies);
     let (election, streams) = members.inner_ports(0);
     let proxies = |viewer| {
@@ -89,7 +89,7 @@ fn e5_who_is_elected_fetches_what_its_voters_have_more() {
         let streams = streams.iter().map(|port| Proxy::at(host, *port));
         (Proxy::at(host, election), streams.collect::<Vec<_>>())
     };
-    let ((_of_b, to_b), (_of_c, to_c)) = (proxies(1), proxies(2));
+    let ((_of_b, to_b), _of_c) = (proxies(1), proxies(2));
     let primary = members.primary();
     if primary != 0 {
         // It is known there by the address of a proxy.
@@ -100,27 +100,19 @@ fn e5_who_is_elected_fetches_what_its_voters_have_more() {
     assert_eq!(members.primary_but(primary.max(1)), 0);
     await_follower(&members, 1);
     await_follower(&members, 2);
-    // From now on b hears nothing of shard 1, and c nothing of shard 0.
+    // From now on b hears nothing of shard 1.
     to_b[1].mute(true, false);
-    to_c[0].mute(true, false);
+
     let mut client = members.connect(0);
     let names: Vec<String> = (0..200).map(|n| format!("key:{n}")).collect();
     for name in &names {
         assert_eq!(client.ask(&["SET", name, name]), Reply::ok());
     }
-    for (index, shard) in [(1, 0), (2, 1)] {
-        let expected = names.iter().filter(|n| shard_of(n.as_bytes(), 2) == shard);
-        let expected = expected.count() as i64;
-        let has_its_half = process::poll(|| {
-            let size = members.connect(index).run("DBSIZE");
-            (size == Reply::Integer(expected)).then_some(())
-        });
-        assert!(has_its_half.is_some(), "{}", members.words(index));
-    }
+    assert_eq!(client.run("WAIT 1 0"), Reply::Integer(1));
+    assert_eq!(members.connect(1).run("DBSIZE"), Reply::Integer(0));
     members.kill(0);
     let new = members.primary_but(0);
-    let words = members.words(new);
-    assert!(words.contains("1 shards have to catch up"), "{words}");
+    assert_eq!(new, 2, "{}", members.words(new));
     assert_kept(&mut members.connect(new), &names);
     await_follower(&members, 3 - new);
     members.start_again(0);
