@@ -210,8 +210,14 @@ fn the_checks_find_entries_that_are_lost() {
 }
 
 #[test]
-fn the_checks_find_replies_that_leave_too_early() {
-    let mutants = ["ignored-ledger", "reply-before-write"].map(|name| {
+fn the_checks_find_writes_that_a_crash_loses_or_reorders() {
+    let mutants = [
+        "ignored-ledger",
+        "reply-before-write",
+        "separate-recovery",
+        "ungrouped-pipeline",
+    ]
+    .map(|name| {
         let run = Run {
             sabotage: Sabotage::from_name(name),
             ..Run::default()

@@ -153,15 +153,8 @@ impl<E: Keyed> SegmentedTable<E> {
     /// The entry at `place`.
     #[inline]
     pub(crate) fn get(&self, place: Place) -> Option<&E> {
-        self.segments[place.segment as usize].get(place.position as usize)
-    }
-
-    /// As [`SegmentedTable::get`], for a place that may be out of date or of another table.
-    #[inline]
-    pub(crate) fn get_stale(&self, place: Place) -> Option<&E> {
-        self.segments
-            .get(place.segment as usize)?
-            .get(place.position as usize)
+        let segment = self.segments.get(place.segment as usize)?;
+        segment.get(place.position as usize)
     }
 
     /// The entry at `place`, to be changed; its key must stay.

@@ -113,34 +113,32 @@ mod tests {
     }
 
     /// With four shards `a` belongs to the last, `b` to the first, `foo` to the third.
-    fn cut(shard: u16, requests: &[&[&str]]) -> (Vec<u16>, Vec<String>) {
+    fn cut(shard: u16, requests: &[&[&str]]) -> Vec<String> {
         let reader = Share {
             shard: ShardId(shard),
             shards: 4,
         };
         let mut entry = entry(requests);
-        let owners = reader.cut(&mut entry);
-        let owners = owners.iter().map(|owner| owner.0).collect();
-        (owners, words(&entry))
+        reader.cut(&mut entry);
+        words(&entry)
     }
 
     #[test]
     fn each_shard_takes_what_concerns_its_keys() {
         let both: &[&[&str]] = &[&["SET", "a", "1"], &["SET", "b", "2"], &["DEL", "a"]];
         let a = vec!["SET a 1".to_owned(), "DEL a".to_owned()];
-        assert_eq!(cut(3, both), (vec![0, 3], a));
-        assert_eq!(cut(0, both), (vec![0, 3], vec!["SET b 2".to_owned()]));
-        assert_eq!(cut(1, both), (vec![0, 3], vec![]));
+        assert_eq!(cut(3, both), a);
+        assert_eq!(cut(0, both), vec!["SET b 2".to_owned()]);
+        assert!(cut(1, both).is_empty());
         let group: &[&[&str]] = &[&["XGROUP", "CREATE", "foo", "g", "0"]];
         let all = vec!["XGROUP CREATE foo g 0".to_owned()];
-        assert_eq!(cut(2, group), (vec![2], all));
-        assert_eq!(cut(1, group), (vec![2], vec![]));
+        assert_eq!(cut(2, group), all);
+        assert!(cut(1, group).is_empty());
         let flush = vec!["FLUSHALL".to_owned()];
         for shard in 0..4 {
-            let all = vec![0, 1, 2, 3];
-            assert_eq!(cut(shard, &[&["FLUSHALL"]]), (all, flush.clone()));
+            assert_eq!(cut(shard, &[&["FLUSHALL"]]), flush);
         }
-        assert_eq!(cut(0, &[]), (vec![], vec![]));
+        assert!(cut(0, &[]).is_empty());
     }
 
     #[test]

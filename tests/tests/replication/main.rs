@@ -8,6 +8,7 @@ mod discovery;
 mod failures;
 mod from_redis;
 mod links;
+mod order;
 mod publications;
 mod refusals;
 mod renames;

@@ -156,7 +156,7 @@ impl Writer {
         // else has what a crash may have left of it.
         let offset = u64::from(!is_empty);
         let mut source = Source::new(source_config, History::unknown(), offset);
-        source.set_sync_reserve(kevy_replicate::SYNC_RESERVE_BYTES);
+        source.set_sync_reserve(config.embed_writer_backlog);
         let branch = u128::from(random()) << 64 | u128::from(random());
         source.lead(HistoryId(branch), Epoch(0));
         Ok(Self {

@@ -58,7 +58,7 @@ impl Keyspace {
         effects: &mut Effects,
     ) -> Option<&Entry> {
         let has_key = |hint: &&Prefetch| {
-            let entry = self.table.get_stale(hint.place);
+            let entry = self.table.get(hint.place);
             entry.is_some_and(|entry| entry.key() == key && !is_due(entry, now))
         };
         let Some(hint) = hint.filter(has_key) else {

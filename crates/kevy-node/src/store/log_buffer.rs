@@ -307,6 +307,7 @@ mod tests {
             keys
         };
         let entries = log.records.hand_out().map(|recorded| match recorded {
+            Recorded::Cut(_) => unreachable!("there is none"),
             Recorded::Shared(group, requests) => (group, keys(requests)),
             Recorded::Long(effects) => (None, keys(effects.requests()).to_uppercase()),
         });
