@@ -17,18 +17,22 @@ const USUAL_ENTRY_BYTES: usize = 1024;
 /// The next frame of a file.
 #[derive(Debug, Default)]
 pub(crate) struct FrameBuffer {
-    /// Invariant: empty, or room for the header and at least one byte of entries.
+    /// Invariant: behind `closed` empty, or room for the header and at least one byte of entries.
     bytes: BytesMut,
+    /// The length of the complete frames in front. They stay here so that one write takes them all without a copy.
+    closed: usize,
 }
 
 impl FrameBuffer {
-    /// How long the frame is with its header; 0 without entries.
+    /// How long the frames are with their headers; 0 without entries.
     pub(crate) fn len_bytes(&self) -> usize {
         self.bytes.len()
     }
 
     pub(crate) fn entries(&self) -> &[u8] {
-        self.bytes.get(FRAME_HEADER_BYTES..).unwrap_or_default()
+        self.bytes
+            .get(self.closed + FRAME_HEADER_BYTES..)
+            .unwrap_or_default()
     }
 
     /// Makes room for so many more bytes of entries.
@@ -53,7 +57,7 @@ impl FrameBuffer {
     /// Lets `push` append entries.
     #[inline]
     pub(crate) fn append(&mut self, push: impl FnOnce(&mut BytesMut)) {
-        if self.bytes.is_empty() {
+        if self.bytes.len() == self.closed {
             self.reserve(0);
             self.bytes.extend_from_slice(&[0; FRAME_HEADER_BYTES]);
         } else if self.bytes.capacity() - self.bytes.len() < USUAL_ENTRY_BYTES {
@@ -61,14 +65,34 @@ impl FrameBuffer {
         }
         push(&mut self.bytes);
         if self.entries().is_empty() {
-            self.bytes.clear();
+            self.bytes.truncate(self.closed);
         }
     }
 
-    /// The frame at `position`, with the header that [`encode_frame`] makes. There must be entries.
+    /// Completes the open frame, if there is one, with the header that [`encode_frame`] makes. The first frame is at `position`.
+    pub(crate) fn close(&mut self, position: u64, synced: u64, epoch: u64) {
+        if let Some((header, entries)) =
+            self.bytes[self.closed..].split_at_mut_checked(FRAME_HEADER_BYTES)
+        {
+            header.copy_from_slice(&encode_frame(
+                position + self.closed as u64,
+                synced,
+                epoch,
+                entries,
+            ));
+            self.closed = self.bytes.len();
+        }
+    }
+
+    /// The complete frames.
+    pub(crate) fn closed_frames(&self) -> &[u8] {
+        &self.bytes[..self.closed]
+    }
+
+    /// As [`FrameBuffer::close`], and takes all frames. There must be one.
     pub(crate) fn seal(&mut self, position: u64, synced: u64, epoch: u64) -> Bytes {
-        let (header, entries) = self.bytes.split_at_mut(FRAME_HEADER_BYTES);
-        header.copy_from_slice(&encode_frame(position, synced, epoch, entries));
+        self.close(position, synced, epoch);
+        self.closed = 0;
         // What is left of an oversized block would keep all of it allocated.
         if self.bytes.capacity() > LARGE_BLOCK_BYTES {
             std::mem::take(&mut self.bytes).freeze()

@@ -7,7 +7,7 @@
 use super::frame_buffer::FrameBuffer;
 use super::pieces::{FRAME_BYTES, framed, in_frames};
 use bytes::{Bytes, BytesMut};
-use kevy_proto::log::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES, encode_frame};
+use kevy_proto::log::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES, decode_frame, encode_frame};
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -78,7 +78,7 @@ pub struct LogWriter {
     collecting_since: Option<Instant>,
     /// Where the next segment is to begin; nothing is written from there on until it has.
     roll_at: Option<u64>,
-    /// Whole frames that may have to be written (again), from `synced` on.
+    /// Runs of whole frames that may have to be written (again), from `synced` on.
     frames: VecDeque<Bytes>,
     /// Up to where the log was written. Invariant: `synced <= written <= sealed`.
     written: u64,
@@ -154,7 +154,20 @@ impl LogWriter {
 
     /// The entries that are not known to be durable, encoded, frame by frame.
     pub fn undurable(&self) -> impl Iterator<Item = &[u8]> {
-        let frames = self.frames.iter().map(|frame| &frame[FRAME_HEADER_BYTES..]);
+        let mut end = self.synced;
+        let runs = self
+            .frames
+            .iter()
+            .map(|run| &run[..])
+            .chain([self.next_frame.closed_frames()]);
+        let frames = runs.flat_map(move |mut run| {
+            end += run.len() as u64;
+            std::iter::from_fn(move || {
+                let frame = decode_frame(run, end - run.len() as u64).ok()?;
+                run = &run[frame.len_bytes()..];
+                Some(frame.entries)
+            })
+        });
         frames.chain(std::iter::once(self.next_frame.entries()))
     }
 
@@ -168,7 +181,10 @@ impl LogWriter {
     /// stands in several, of which the last makes it count.
     pub fn append(&mut self, now: Instant, epoch: u64, push: impl FnOnce(&mut BytesMut)) {
         if epoch != self.epoch {
-            self.seal();
+            self.next_frame.close(self.sealed, self.synced, self.epoch);
+            if self.next_frame.len_bytes() as u64 >= JOINED_BYTES {
+                self.seal();
+            }
             self.epoch = epoch;
         }
         let start = self.next_frame.entries().len();
@@ -178,6 +194,10 @@ impl LogWriter {
             let all = std::mem::take(&mut self.next_frame);
             let (earlier, last) = all.entries().split_at(start);
             self.collecting_since = None;
+            if let frames @ [_, ..] = all.closed_frames() {
+                self.sealed += frames.len() as u64;
+                self.frames.push_back(Bytes::copy_from_slice(frames));
+            }
             self.copy_to_frames(earlier);
             self.copy_to_frames(last);
         } else {
@@ -768,5 +788,21 @@ mod tests {
                 assert_eq!(read, counted, "seed {seed}");
             }
         }
+    }
+
+    #[test]
+    fn frames_of_several_epochs_are_written_and_listed_in_order() {
+        let now = Instant::default();
+        let mut writer = writer(SyncPolicy::EverySecond);
+        for epoch in 1..=5 {
+            writer.append(now, epoch, |out| out.extend_from_slice(&[epoch as u8]));
+            if epoch == 3 {
+                let Some(Operation::Write { bytes, .. }) = writer.poll_write(now) else {
+                    panic!("a write is due")
+                };
+                assert_eq!(bytes.len(), 3 * (FRAME_HEADER_BYTES + 1));
+            }
+        }
+        assert!(writer.undurable().eq([[1], [2], [3], [4], [5]]));
     }
 }
