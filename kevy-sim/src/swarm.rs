@@ -1,7 +1,7 @@
 //! A seed decides everything: how many shards and clients, how slow the network and the mesh, where bytes are cut, which faults
 //! come. Every third seed has no fault at all, so that what fails there needs none.
 
-use crate::cluster::ClusterOptions;
+use crate::cluster::{Aim, ClusterOptions};
 use crate::replication::ReplicationOptions;
 use crate::scopes::ScopesOptions;
 use crate::turmoil_host::DiskFaults;
@@ -201,14 +201,26 @@ impl Options {
         settings
     }
 
+    fn order_variant(&self) -> u64 {
+        // With cuts, members hardly ever lack different entries, which these scenarios are about.
+        let scatters = self
+            .cluster
+            .as_ref()
+            .is_some_and(|of| matches!(of.aim, Aim::Scattered | Aim::MidCatchUp));
+        match self.seed % ORDER_VARIANTS {
+            2..8 if scatters && self.scopes.is_none() => ORDER_VARIANTS - 1,
+            variant => variant,
+        }
+    }
+
     /// Whether a further client checks the order of writes. The other seeds keep their quiet times, and may use database 0 alone.
     pub(crate) fn has_witness(&self) -> bool {
-        self.seed % ORDER_VARIANTS < 6
+        self.order_variant() < 6
     }
 
     /// Whether this node replicates without cuts, as earlier releases do.
     pub(crate) fn lacks_cuts(&self) -> bool {
-        match self.seed % ORDER_VARIANTS {
+        match self.order_variant() {
             ..8 => false,
             8..10 => Rng::from_seed(self.seed).below(2) == 0,
             _ => true,

@@ -6,6 +6,7 @@
 //! | `durable_before_said` | what a vote or an epoch that is told depends on is on the teller's disk |
 //! | `one_vote_per_epoch` | nobody tells two candidates that they have its vote of one epoch |
 //! | `majority_of_the_table` | who says that it was elected was told so by a majority of all members |
+//! | `caught_up` | a new primary has all entries of a majority of its voters |
 //! | `vote_for_behind` | no voter was further than the candidate that it votes for |
 //! | `promise_kept` | who promised on a round gives no vote of a higher epoch before `down_after` is over since that round, unless the epoch was given up, over restarts |
 //! | `lower_epoch_changes_nothing` | who has told of an epoch promises nothing to a lower one |
@@ -65,6 +66,8 @@ pub(super) struct Words {
     tellers: Vec<Teller>,
     /// By epoch and candidate: whose votes it was told to have, itself included. Disks may have been lost since.
     supporters: BTreeMap<(u64, usize), BTreeSet<usize>>,
+    /// Likewise: the positions that each voter has told first.
+    voted_at: BTreeMap<(u64, usize), BTreeMap<usize, Positions>>,
     /// The newest epoch of which somebody said that it was given up.
     given_up: u64,
 }
@@ -82,6 +85,7 @@ impl Words {
             tick,
             tellers: tellers.collect(),
             supporters: BTreeMap::new(),
+            voted_at: BTreeMap::new(),
             given_up: 0,
         }
     }
@@ -151,6 +155,7 @@ impl Words {
             Standing::Elected => self.look_for_majority(word, epoch)?,
             Standing::Primary => {
                 self.look_for_majority(word, epoch)?;
+                self.look_whether_caught_up(word, heartbeat)?;
                 for teller in &mut self.tellers {
                     if let Some(had) = &mut teller.lost
                         && had.last() != Some(&heartbeat.positions)
@@ -215,6 +220,8 @@ impl Words {
             let what = format!("votes for n{first} and for n{candidate} in epoch {epoch}");
             return Err(wrong(word, "one_vote_per_epoch", &what));
         }
+        let voters = self.voted_at.entry((epoch, candidate)).or_default();
+        voters.entry(word.from).or_insert_with(|| positions.clone());
         let supporters = self.supporters.entry((epoch, candidate)).or_default();
         supporters.extend([word.from, candidate]);
         // A majority without this member was free of promises, so the lease is over: its late vote only helps to catch up.
@@ -224,6 +231,44 @@ impl Words {
             return Ok(());
         }
         self.look_for_promises(word, epoch)
+    }
+
+    fn look_whether_caught_up(&self, word: &Word<'_>, heartbeat: &Heartbeat) -> Verdict {
+        let Some(voters) = self.voted_at.get(&(heartbeat.epoch.0, word.from)) else {
+            return Ok(());
+        };
+        let newest = voters
+            .values()
+            .flat_map(Positions::shards)
+            .map(|shard| shard.epoch)
+            .max();
+        // In its own epoch a shard has at least the opening entry more than it has inherited.
+        let is_lacking = |voter: &Positions| {
+            heartbeat
+                .positions
+                .shards()
+                .iter()
+                .zip(voter.shards())
+                .any(|(own, theirs)| {
+                    Some(theirs.epoch) == newest
+                        && own.offset < theirs.offset + u64::from(own.epoch == heartbeat.epoch)
+                })
+        };
+        let covered = voters
+            .iter()
+            .filter(|(member, at)| **member != word.from && !is_lacking(at))
+            .count();
+        if covered < self.tellers.len() / 2 {
+            return Err(wrong(
+                word,
+                "caught_up",
+                &format!(
+                    "leads at {:?}, and its voters had {voters:?}",
+                    heartbeat.positions
+                ),
+            ));
+        }
+        Ok(())
     }
 
     fn look_for_promises(&self, word: &Word<'_>, epoch: u64) -> Verdict {

@@ -65,6 +65,34 @@ pub(super) struct Worker {
     writers: Vec<usize>,
 }
 
+/// Writes to a scope's former writer as soon as another has opened. The observer sees to it that this is not acknowledged.
+pub(super) async fn probe_former_writer(play: Rc<Play>, scope: usize) {
+    const FIRST_NUMBER: u32 = 800;
+    let mut visitor = Worker::new(&play, FIRST_NUMBER + scope as u32).visitor;
+    let (key, count) = (
+        format!("{}probe", play.prefixes[scope]),
+        (COUNT_FROM * (scope as i64 + 1)).to_string(),
+    );
+    let mut known = None;
+    while !play.is_over() {
+        sleep(AWAY).await;
+        if let Some(writer) = play.observer.writer(scope)
+            && let Some(former) = known.replace(writer)
+            && former != writer
+        {
+            visitor.go_to(former);
+            visitor
+                .ask(vec![
+                    request(["MULTI"]),
+                    request(["INCRBY", &key, &count]),
+                    request(["DEL", &key]),
+                    request(["EXEC"]),
+                ])
+                .await;
+        }
+    }
+}
+
 /// One round of a client in one scope: it counts, reads a value, and perhaps replaces it.
 struct Round {
     client: u32,

@@ -184,6 +184,10 @@ impl Scene for Play {
             spawn(forwarding::work(Rc::clone(&self), number));
         }
         if number == 0 {
+            for scope in 0..self.prefixes.len() {
+                spawn(clients::probe_former_writer(Rc::clone(&self), scope));
+            }
+
             members::spawn_witness(&self, |play| {
                 let scope = play.context().options.seed as usize % play.prefixes.len();
                 Some((play.observer.writer(scope)?, &play.prefixes[scope]))
