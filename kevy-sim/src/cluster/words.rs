@@ -251,7 +251,7 @@ impl Words {
                 .zip(voter.shards())
                 .any(|(own, theirs)| {
                     Some(theirs.epoch) == newest
-                        && own.offset < theirs.offset + u64::from(own.epoch == heartbeat.epoch)
+                        && own.offset < theirs.offset + u64::from(own.epoch > theirs.epoch)
                 })
         };
         let covered = voters

@@ -16,7 +16,7 @@ const HINTS: &[(&str, u64)] = &[
     ("lease-from-arrival", 190),
     ("lease-from-arrival", 166),
     ("no-checkpoint", 607),
-    ("open-before-catch-up", 53),
+    ("open-before-catch-up", 82),
     ("shown-abandoned", 130),
     ("skip-lease", 55),
     ("trust-old-words", 48),
