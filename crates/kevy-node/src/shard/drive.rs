@@ -204,11 +204,12 @@ impl Driver {
         if has_ended {
             shard.advance_stable();
         }
-        let has_borrowed = shard.durability.write_lent_logs(
-            &mut shard.env,
-            &mut shard.stores,
-            |owner, operation| host.borrow_mut().write_for(owner, operation),
-        );
+        let has_borrowed = !shard.stores.due_logs().is_empty()
+            && shard.durability.write_lent_logs(
+                &mut shard.env,
+                &mut shard.stores,
+                |owner, operation| host.borrow_mut().write_for(owner, operation),
+            );
         if has_ended || has_borrowed {
             shard.replicate();
             self.start_operations(shard, host);

@@ -162,7 +162,9 @@ impl Shard {
         self.resume_yielded();
         self.retry_stalled();
         self.drive_renames();
-        self.drive_snapshots();
+        if self.durability.log().is_some() {
+            self.drive_snapshots();
+        }
         self.drive_dumps();
         if now.monotonic >= self.lifecycle.next_cron {
             self.run_cron();
