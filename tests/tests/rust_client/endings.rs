@@ -111,9 +111,9 @@ fn a_process_killed_in_the_middle_of_its_pipelines() {
         ]);
     let mut client = Process::spawn("redis-benchmark", command, directory.path());
     let mut main = server.connect();
-    // It is at work when its keys are there.
+    // Some shards may serve it before others have accepted their connections.
     for _ in 0..TRIES {
-        if main.run("DBSIZE").integer() > 500 {
+        if main.run("DBSIZE").integer() > 500 && connected(&mut main) > 20 {
             break;
         }
         thread::sleep(Duration::from_millis(20));
