@@ -40,7 +40,7 @@ use disk_thread::DiskThread;
 use executor::Outstanding;
 use futures_lite::future::or;
 use kevy_node::host::{
-    Clock, Event, FitClients, Mesh, Patience, Received, Sent, Slot, Storage, Transport,
+    Clock, Event, FitClients, Mesh, Patience, ProxySync, Received, Sent, Slot, Storage, Transport,
 };
 use kevy_node::log::DiskOperation;
 use kevy_node::message::Message;
@@ -144,7 +144,7 @@ impl GlommioHost {
                     GlommioDisk::new(directory, Arc::clone(&parts.segment), outstanding.clone())
                 }),
             syncer: directory
-                .map(|_| Syncer::start(parts.mesh.bell()))
+                .map(|_| Syncer::start(parts.mesh.bell(), &parts.segment))
                 .transpose()?,
             segment: parts.segment,
             segments: parts.segments,
@@ -404,6 +404,10 @@ impl Mesh for GlommioHost {
 }
 
 impl Storage for GlommioHost {
+    fn sync_for(&mut self, request: ProxySync) {
+        self.segments[request.owner().index()].sync_for(request);
+    }
+
     fn largest_file_bytes(&self) -> u64 {
         getrlimit(Resource::Fsize).current.unwrap_or(u64::MAX)
     }

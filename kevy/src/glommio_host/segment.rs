@@ -1,16 +1,22 @@
 //! Writes to a log by plain system calls, because replies wait for them. The ring would hand a write to a worker thread, which
 //! costs more than the copy to the page cache, and may queue it behind a sync.
 
+use super::syncer::Request;
+use kevy_node::host::ProxySync;
 use kevy_node::log::{DiskAction, DiskOperation, DiskTask};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::mpsc::Sender;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 /// The segment of one shard's log that was written last. All shards share its descriptor.
 #[derive(Debug, Default)]
-pub(crate) struct OpenSegment(Mutex<Option<Named>>);
+pub(crate) struct OpenSegment {
+    open: Mutex<Option<Named>>,
+    syncer: Mutex<Weak<Sender<Request>>>,
+}
 
 type Named = (Arc<str>, Arc<File>);
 
@@ -47,6 +53,22 @@ impl OpenSegment {
         (*name == operation.file).then(|| Arc::clone(file))
     }
 
+    pub(super) fn set_syncer(&self, syncer: Weak<Sender<Request>>) {
+        *self.syncer.lock().unwrap_or_else(PoisonError::into_inner) = syncer;
+    }
+
+    /// Passes a request to the owner's thread. Earlier segments were synced before this one began.
+    pub(super) fn sync_for(&self, request: ProxySync) {
+        let syncer = self
+            .syncer
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .upgrade();
+        if let (Some(syncer), Some((_, file))) = (syncer, &*self.lock()) {
+            let _ = syncer.send(Request::Proxy(Arc::clone(file), request));
+        }
+    }
+
     /// Closes it if it has this name.
     pub(crate) fn close(&self, name: &str) {
         self.lock().take_if(|(open, _)| **open == *name);
@@ -57,6 +79,6 @@ impl OpenSegment {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Named>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

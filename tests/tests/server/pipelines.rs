@@ -161,3 +161,27 @@ fn a_shutdown_in_the_middle_of_a_batch_leaves_no_half_of_a_unit() {
         "{values:?}"
     );
 }
+
+#[test]
+fn an_endless_script_on_one_shard_holds_up_no_writer_of_another() {
+    let server = Spec::threads(2).accept_shards(1).durable().start();
+    let [mut slow, mut wide, mut writer] = [(); 3].map(|()| server.connect());
+    let keys = key_on_each_shard("k", 2);
+    writer.run("CONFIG SET busy-reply-threshold 3600000");
+    // Leaves a commit group unsynced in both logs.
+    let mset = ["MSET", &keys[0], "0", &keys[1], "0"];
+    for _ in 0..3 {
+        assert_eq!(wide.ask(&mset), ok());
+    }
+    slow.send(&request(&["EVAL", "while true do end", "1", &keys[1]]))
+        .unwrap();
+    // For longer than a write may stay unsynced.
+    for count in 1..=60 {
+        assert_eq!(writer.ask(&["INCR", &keys[0]]), Reply::Integer(count));
+        std::thread::sleep(std::time::Duration::from_millis(100));
+        if count == 50 {
+            wide.send(&request(&mset).repeat(100)).unwrap();
+        }
+    }
+    server.stop(Signal::KILL);
+}

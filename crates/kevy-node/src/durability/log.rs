@@ -2,6 +2,7 @@
 
 use super::Event;
 use super::prerequisites::Prerequisites;
+use super::proxy_sync::ProxySyncs;
 use super::reloading::Reloads;
 use super::replicated::Replicated;
 use super::settle::Unsettled;
@@ -31,6 +32,7 @@ pub(crate) struct Log {
     pub(super) journal: Journal,
     pub(super) owner: ShardId,
     pub(super) prerequisites: Prerequisites,
+    pub(super) proxy_syncs: ProxySyncs,
     pub(super) snapshots: SnapshotControl,
     pub(super) reloads: Reloads,
     pub(super) fsync: AppendFsync,
@@ -74,6 +76,7 @@ impl Log {
             snapshots: SnapshotControl::new(env.now()),
             owner: env.id(),
             prerequisites: Prerequisites::default(),
+            proxy_syncs: ProxySyncs::default(),
             reloads: VecDeque::new(),
             fsync,
             replicated: None,

@@ -17,6 +17,7 @@ mod lending;
 mod loading;
 mod log;
 mod prerequisites;
+mod proxy_sync;
 mod reloading;
 mod replicated;
 mod saving;
@@ -38,6 +39,7 @@ use loading::Loading;
 pub(crate) use log::{Appended, Log};
 use std::sync::Arc;
 
+pub use proxy_sync::ProxySync;
 #[doc(hidden)]
 pub use saving::{DataDirectory, Listing, SWITCHED_FILE, UNFINISHED_FILE};
 pub use settle::Commit;
@@ -95,6 +97,8 @@ pub(crate) struct Durability {
     /// The host's limit on the size of a file.
     largest_file_bytes: u64,
     backups: Vec<backups::Backup>,
+    /// For the host to start.
+    proxy_syncs: Vec<ProxySync>,
     gate: Gate,
     events: Vec<Event>,
 }
@@ -109,6 +113,7 @@ impl Durability {
             journal_operations: 0,
             largest_file_bytes: u64::MAX,
             backups: Vec::new(),
+            proxy_syncs: Vec::new(),
             gate: Gate::default(),
             events: Vec::new(),
         }

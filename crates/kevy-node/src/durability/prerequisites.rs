@@ -29,6 +29,7 @@ pub(super) struct Prerequisites {
     asked: u64,
     /// What the others have been told, and what was last seen of them.
     shown: u64,
+    is_rewriting: bool,
     synced: u64,
     version: u64,
 }
@@ -102,6 +103,18 @@ impl Log {
         }
     }
 
+    /// Names the prerequisites of a snapshot that has just begun, so that a repair can tell what it needs.
+    pub(super) fn repeat_prerequisites(&mut self, env: &Env) {
+        let named: Vec<_> = env
+            .all_shards()
+            .zip(self.prerequisites.named.iter().copied())
+            .filter(|(shard, _)| *shard != self.owner)
+            .collect();
+        if !named.is_empty() {
+            self.append(env, |out| push_reached(out, &named));
+        }
+    }
+
     /// To be called before anybody learns that more of the log is written.
     #[inline]
     pub(super) fn publish_shown(&mut self, env: &Env, stores: &Stores) {
@@ -114,6 +127,10 @@ impl Log {
         } else {
             self.journal.written()
         };
+        let is_rewriting = self.journal.written() < self.prerequisites.shown;
+        if std::mem::replace(&mut self.prerequisites.is_rewriting, is_rewriting) != is_rewriting {
+            stores.log_positions().lock()[self.owner.index()].rewrites += 1;
+        }
         if shown > self.prerequisites.shown {
             self.prerequisites.shown = shown;
             stores.log_positions().lock()[self.owner.index()].shown = shown;

@@ -13,6 +13,7 @@ use kevy_proto::log::{
 };
 use kevy_proto::resp::RequestBuffer;
 use kevy_proto::time::Instant;
+use kevy_replicate::Incoming;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,6 +55,10 @@ impl Commit {
 
 /// About what the position of another log takes in an entry.
 const PREREQUISITE_BYTES: usize = 10;
+
+/// Room for what precedes the effects of an entry, and for what a part has beyond that.
+const ENTRY_HEAD_BYTES: usize = 4;
+const PART_HEAD_BYTES: usize = 20;
 /// How many parts may be unsynced before a sync is asked for, whatever the policy says.
 const UNSYNCED_PARTS: usize = 4096;
 
@@ -97,6 +102,7 @@ struct ChangedKeys {
     is_all: bool,
     /// Effects whose keys are looked for only if a log fails.
     unread: Records,
+    unread_entries: Vec<Incoming>,
 }
 
 impl ChangedKeys {
@@ -108,6 +114,9 @@ impl ChangedKeys {
     }
 
     fn read_all(&mut self) {
+        for entry in std::mem::take(&mut self.unread_entries) {
+            self.add(&entry.requests());
+        }
         for (_, effects) in std::mem::take(&mut self.unread).iter() {
             self.add(&effects);
         }
@@ -125,6 +134,21 @@ impl Unsettled {
         assert!(
             self.commits.iter().is_sorted() && self.commits.back().is_none_or(|(_, at)| *at <= end)
         );
+    }
+
+    /// Under `everysec`: the time of the oldest commits that a power loss could undo, and where they end.
+    pub(super) fn oldest(&self) -> Option<(Instant, u64)> {
+        self.ages.front().copied()
+    }
+
+    /// The log survives a power loss up to `position`.
+    #[inline]
+    pub(super) fn forget_ages(&mut self, position: u64) {
+        while self
+            .ages
+            .pop_front_if(|(_, end)| *end <= position)
+            .is_some()
+        {}
     }
 
     /// How many parts wait for a sync of this log.
@@ -184,6 +208,11 @@ impl Log {
     /// Notes the keys of effects that are logged without the log buffer.
     pub(crate) fn note_keys(&mut self, effects: &Requests<'_>) {
         self.unsettled.new_keys.add(effects);
+    }
+
+    /// The same for entries of the primary.
+    pub(crate) fn note_entries(&mut self, entries: Vec<Incoming>) {
+        self.unsettled.new_keys.unread_entries = entries;
     }
 
     /// Whether the log buffer is to be collected now.
@@ -263,13 +292,19 @@ impl Log {
 
     /// Logs one entry of a primary: a part of `commit`, or plain effects.
     fn log_effects(&mut self, env: &Env, commit: Option<&Commit>, effects: &Requests<'_>) {
+        let bytes = effects.bytes().len() + ENTRY_HEAD_BYTES;
         match commit.and_then(Commit::part) {
             Some(part) => self.log_part(&part, |log| {
-                log.log_counted(env, Some(&part), |out| {
-                    push_encoded_part(out, &part, effects);
-                });
+                log.log_counted(
+                    env,
+                    Some(&part),
+                    bytes + PART_HEAD_BYTES + part.participants.len(),
+                    |out| {
+                        push_encoded_part(out, &part, effects);
+                    },
+                );
             }),
-            None => self.log_counted(env, None, |out| push_encoded_effects(out, effects)),
+            None => self.log_counted(env, None, bytes, |out| push_encoded_effects(out, effects)),
         }
     }
 
@@ -278,12 +313,13 @@ impl Log {
         &mut self,
         env: &Env,
         part: Option<&TransactionPart>,
+        expected_bytes: usize,
         push: impl FnOnce(&mut BytesMut),
     ) {
         if !self.is_streamed {
             return self.append(env, push);
         }
-        let mut entry = BytesMut::new();
+        let mut entry = BytesMut::with_capacity(expected_bytes);
         push(&mut entry);
         self.append(env, |out| out.extend_from_slice(&entry));
         self.appended.push_back(Appended::Entry {

@@ -258,6 +258,7 @@ impl Log {
         snapshots.running = Some((kind, now));
         snapshots.changes_before = changes;
         snapshots.position = journal.end();
+        self.repeat_prerequisites(env);
     }
 
     /// Whether a file is being written, or about to be.

@@ -10,6 +10,8 @@ impl Shard {
         if self.stores.has_joined() {
             self.look_after_store();
             self.save_if_due();
+            self.stores.watch_neighbour();
+            self.durability.sync_for_others(&self.env, &self.stores);
         }
         self.durability.look_again();
         for slot in self.clients.idle_clients(&self.env) {

@@ -67,6 +67,9 @@ pub async fn drive<H: Host + 'static>(
             host.borrow_mut().start(operation);
         }
         driver.turn(&mut shard, &host);
+        while let Some(request) = shard.durability.poll_proxy_sync() {
+            host.borrow_mut().sync_for(request);
+        }
         if let Some(failure) = shard.failure() {
             return Err(io::Error::other(failure.to_owned()));
         }

@@ -5,6 +5,7 @@
 
 use crate::base::Injection;
 pub use crate::base::{Clock, Door, FitClients, Peer, Slot};
+pub use crate::durability::ProxySync;
 use crate::exec::Message;
 pub use crate::store::{Garbage, Reclaimer};
 pub use kevy_log::Disk;
@@ -209,6 +210,9 @@ pub trait Storage {
     fn largest_file_bytes(&self) -> u64 {
         u64::MAX
     }
+
+    /// Begins a sync of any shard's log that goes on while its owner is busy. If it fails, so must the owner's next sync.
+    fn sync_for(&mut self, _request: ProxySync) {}
 
     /// Does a write to the log of another, idle shard at once. If this returns false, that shard starts the operation itself.
     fn write_for(&mut self, _owner: ShardId, _operation: &DiskOperation) -> bool {

@@ -16,7 +16,7 @@ use parking_lot::{ArcMutexGuard, Mutex, RawMutex};
 use smallvec::SmallVec;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::{AtomicU8, AtomicUsize};
 use std::time::Duration;
 
 /// How often a taken latch is looked at before the attempt fails: a few microseconds, longer than most commands hold it.
@@ -24,13 +24,16 @@ const SPINS: u32 = 128;
 /// How long one wait lasts. Between two the caller looks for a slow script.
 const WAIT: Duration = Duration::from_millis(5);
 
+/// Two crons have found the same holder, or somebody has waited for it in vain.
+const STALLED: u8 = 2;
+
 /// All stores of a process.
 #[derive(Debug)]
 pub(super) struct Table {
     by_shard: Box<[Arc<Mutex<Store>>]>,
     permit: Arc<Mutex<CachePadded<()>>>,
-    /// By store: somebody has waited in vain for the present holder of its latch.
-    stalled: Box<[AtomicBool]>,
+    /// By store: how often the present holder of its latch was found there, up to [`STALLED`].
+    stalled: Box<[AtomicU8]>,
     /// Memory of all keys and values. Kept up only under `maxmemory`, as are `sizes`.
     used_bytes: CachePadded<AtomicUsize>,
     sizes: Box<[CachePadded<Size>]>,
@@ -55,7 +58,7 @@ impl Table {
         let stores: Box<[_]> = stores.map(|store| Arc::new(Mutex::new(store))).collect();
         Self {
             sizes: stores.iter().map(|_| CachePadded::default()).collect(),
-            stalled: stores.iter().map(|_| AtomicBool::new(false)).collect(),
+            stalled: stores.iter().map(|_| AtomicU8::new(0)).collect(),
             by_shard: stores,
             permit: Arc::default(),
 
@@ -216,15 +219,25 @@ impl Stores {
         self.assert_may_wait();
         let is_latched = self.latch_with(id, |store| store.try_lock_arc_for(WAIT));
         if !is_latched {
-            self.shared.table.stalled[id.index()].store(true, Relaxed);
+            self.shared.table.stalled[id.index()].store(STALLED, Relaxed);
         }
         is_latched
+    }
+
+    /// Once a cron: looks for a slow command on the next store, even if nobody waits for its latch.
+    pub(crate) fn watch_neighbour(&self) {
+        let table = &self.shared.table;
+        let next = (self.own.index() + 1) % table.by_shard.len();
+        if self.latches[next].guard.is_none() && table.by_shard[next].is_locked() {
+            let _ = table.stalled[next]
+                .fetch_update(Relaxed, Relaxed, |count| Some(STALLED.min(count + 1)));
+        }
     }
 
     /// Whether a slow command holds the store. Only a hint.
     pub(crate) fn is_stalled(&self, id: ShardId) -> bool {
         let table = &self.shared.table;
-        table.stalled[id.index()].load(Relaxed) && table.by_shard[id.index()].is_locked()
+        table.stalled[id.index()].load(Relaxed) == STALLED && table.by_shard[id.index()].is_locked()
     }
 
     #[inline]
@@ -324,8 +337,8 @@ impl Stores {
     fn unlock(&mut self) {
         while let Some(id) = self.locked.pop() {
             let stalled = &self.shared.table.stalled[id.index()];
-            if stalled.load(Relaxed) {
-                stalled.store(false, Relaxed);
+            if stalled.load(Relaxed) > 0 {
+                stalled.store(0, Relaxed);
             }
             self.latches[id.index()].guard = None;
         }

@@ -18,6 +18,8 @@ pub(crate) struct LogPosition {
     /// No client has heard of anything behind this. A kill takes nothing before it.
     pub(crate) shown: u64,
     pub(crate) synced: u64,
+    /// Counts the starts and ends of rewrites after a failed sync. While it is odd, a sync does not reach `shown`.
+    pub(crate) rewrites: u64,
     pub(crate) is_sync_wanted: bool,
     /// The shards to wake after the next sync.
     pub(crate) waiting: Vec<ShardId>,

@@ -58,12 +58,7 @@ impl Log {
             unsettled.written_parts -= 1;
         }
         let stable = self.stable();
-        while self
-            .unsettled
-            .ages
-            .pop_front_if(|(_, end)| *end <= stable)
-            .is_some()
-        {}
+        self.unsettled.forget_ages(stable);
         self.settle_snapshot();
         while let Some((_, caller)) = self.unsettled.callers.pop_front_if(|(at, _)| *at <= stable) {
             self.events.push(Event::Reply(caller, Reply::Done));
