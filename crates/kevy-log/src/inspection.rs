@@ -10,11 +10,11 @@ use super::expected::Expected;
 use super::file_inspection::{FileInspection, FileReader, FileState, Met};
 use super::manifest::{Files, LAYOUT_FILE, Layout, Manifest};
 use super::rollback::read_checkpoint;
-use super::survey::{Judgement, Survey, judge, short_ends};
+use super::survey::{Judgement, Survey, judge, short_ends, truncation};
 use super::texts::{read_layout, read_manifest};
 use crate::Disk;
 use kevy_proto::ids::{ShardId, TransactionId};
-use kevy_proto::log::{Entry, FileKind, Frame, SegmentHeader, SurveyedRun};
+use kevy_proto::log::{Entry, FileKind, Frame, SEGMENT_HEADER_BYTES, SegmentHeader, SurveyedRun};
 
 /// A data directory, looked through.
 #[derive(Clone, Debug)]
@@ -84,6 +84,17 @@ pub async fn inspect_directory(
         shards.push(inspect_shard(disk, layout, ShardId(index), &mut count).await);
     }
     let surveys: Vec<Survey> = shards.iter().map(|shard| shard.survey.clone()).collect();
+    if shards.iter().all(ShardInspection::is_whole) {
+        for shard in &mut shards {
+            if let Some((last, fault)) = shard
+                .files
+                .last_mut()
+                .zip(truncation(&surveys, shard.shard))
+            {
+                last.state = FileState::Damaged(fault);
+            }
+        }
+    }
     let judgement = judge(&surveys);
     let mut inspection = Inspection {
         layout,
@@ -247,7 +258,13 @@ async fn inspect_shard(
         inspection.files.push(file);
     }
     let end = inspection.end();
-    inspection.survey.note_end(end);
+    let in_file = inspection.readable_logs().last().map(|last| {
+        (
+            last.file.as_str().into(),
+            end - last.positions.0 + SEGMENT_HEADER_BYTES as u64,
+        )
+    });
+    inspection.survey.note_end(end, in_file.unwrap_or_default());
     inspection
 }
 

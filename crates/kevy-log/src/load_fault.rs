@@ -26,7 +26,7 @@ pub enum LoadReason {
     Damaged(FrameFault),
     /// A frame holds what this version does not know.
     Entry(EntryFault),
-    /// A snapshot ends before its last entry.
+    /// A snapshot ends before its last entry, or a log before entries that were durable.
     Incomplete,
     /// A snapshot rebuilds another number of keys than it says.
     Keys {

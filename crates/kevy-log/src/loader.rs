@@ -18,9 +18,9 @@ use super::manifest::{Files, Manifest};
 use super::piece::{LoadProgress, Piece, TornTail};
 use super::pieces::Joiner;
 use super::prerequisites::{Ends, Rollbacks};
-use super::survey::{Judgement, Survey, judge, short_ends};
+use super::survey::{Judgement, Survey, judge, short_ends, truncation};
 use bytes::{Buf, BytesMut};
-use kevy_proto::ids::TransactionId;
+use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::log::{
     Entry, FileKind, Frame, Requests, SEGMENT_HEADER_BYTES, SegmentHeader, Verdict, decode_frame,
     judge_fault,
@@ -55,6 +55,8 @@ pub struct Loader {
     rollbacks: Rollbacks,
     /// Set if a prerequisite was found unmet now.
     ends: Option<Ends>,
+    /// Of any shard's log: then none may begin to write.
+    truncation: Option<LoadFault>,
     torn: Option<TornTail>,
     unsynced: unsynced::Unsynced,
     run: u64,
@@ -114,6 +116,7 @@ impl Loader {
             above: None,
             rollbacks: Rollbacks::default(),
             ends: None,
+            truncation: None,
             torn: None,
             unsynced: unsynced::Unsynced::default(),
             run: 0,
@@ -148,6 +151,8 @@ impl Loader {
     /// Begins the second pass, which loads this shard's share of a prefix of the history. `surveys` has one element per shard.
     pub fn recover(&mut self, surveys: &[Survey]) {
         self.ends = short_ends(surveys);
+        self.truncation =
+            (0..self.manifest.shards).find_map(|shard| truncation(surveys, ShardId(shard)));
         if let Some(ends) = &self.ends {
             self.rollbacks.add(u64::MAX, ends.clone());
         }
@@ -228,6 +233,9 @@ impl Loader {
         bytes: &[u8],
         mut apply: impl FnMut(Requests<'_>),
     ) -> Result<LoadProgress, LoadFault> {
+        if let Some(fault) = &self.truncation {
+            return Err(fault.clone());
+        }
         self.read_bytes += bytes.len() as u64;
         self.reader.is_at_end = bytes.len() < PIECE_BYTES;
         self.reader.bytes.extend_from_slice(bytes);
@@ -274,9 +282,9 @@ impl Loader {
             self.snapshot_keys = self.reader.keys.filter(|_| self.pass == Pass::Load);
         }
         self.at += 1;
-        self.reader = Reader::default();
+        let offset = std::mem::take(&mut self.reader).offset;
         if self.at == self.files.len() {
-            self.survey.note_end(self.end());
+            self.survey.note_end(self.end(), (self.last_file(), offset));
             LoadProgress::Done
         } else {
             LoadProgress::Reading

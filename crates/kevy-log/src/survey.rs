@@ -9,9 +9,11 @@
 //! *isolated* part, which release 0.1.0 and embedded stores write, is dropped alone: nobody saw it before it was durable.
 
 use super::prerequisites::{Ends, prerequisites_of};
+use crate::{LoadFault, LoadReason};
 use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::log::{Entry, SurveyedRun, TransactionPart};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// What one shard's log tells about transactions over several shards.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,6 +34,10 @@ pub struct Survey {
     needs: Vec<(ShardId, u64)>,
     /// Where this log ends, once that is known.
     end: Option<u64>,
+    /// Its last file, and the same place there.
+    end_in_file: (Arc<str>, u64),
+    /// The last part with prerequisites that a later one calls settled, and its run.
+    last_settled: Option<(u64, TransactionId, OpenPart)>,
 }
 
 /// The transactions of one run of the process that a shard has logged and that other shards may lack. Each run has its own numbers.
@@ -68,18 +74,25 @@ impl OpenParts {
         self.note_behind(part, Vec::new());
     }
 
-    fn note_behind(&mut self, part: &TransactionPart, needs: Vec<(ShardId, u64)>) {
+    /// Returns the last part that this one settles.
+    fn note_behind(
+        &mut self,
+        part: &TransactionPart,
+        needs: Vec<(ShardId, u64)>,
+    ) -> Option<(TransactionId, OpenPart)> {
         let coordinator = part.id.coordinator;
         let settled = self.settled_below.entry(coordinator).or_default();
+        let is_news = part.settled_below > *settled;
         *settled = part.settled_below.max(*settled);
-        let settled = *settled;
         let id = |sequence| TransactionId {
             coordinator,
             sequence,
         };
-        self.open
-            .extract_if(id(0)..id(settled), |_, _| true)
-            .for_each(drop);
+        let last = is_news.then(|| {
+            self.open
+                .extract_if(id(0)..id(part.settled_below), |_, _| true)
+                .last()
+        });
         let open = OpenPart {
             participants: part.participants.clone(),
             epoch: part.epoch,
@@ -88,6 +101,7 @@ impl OpenParts {
             needs,
         };
         self.open.insert(part.id, open);
+        last.flatten()
     }
 
     /// As a snapshot states it.
@@ -155,15 +169,26 @@ impl Survey {
     /// Looks at a part that the run under way writes.
     pub fn note_part(&mut self, part: &TransactionPart) {
         let run = self.order.last().copied().unwrap_or_default();
-        self.runs
+        if let Some((id, settled)) = self
+            .runs
             .entry(run)
             .or_default()
-            .note_behind(part, self.needs.clone());
+            .note_behind(part, self.needs.clone())
+            && !settled.needs.is_empty()
+        {
+            self.last_settled = Some((run, id, settled));
+        }
         self.note_epoch(part.epoch);
     }
 
+    /// Only recovery needs them.
+    pub(crate) fn forget_prerequisites(&mut self) {
+        self.needs = Vec::new();
+    }
+
     /// The log is whole up to here.
-    pub(crate) fn note_end(&mut self, end: u64) {
+    pub(crate) fn note_end(&mut self, end: u64, in_file: (Arc<str>, u64)) {
+        self.end_in_file = in_file;
         self.end = Some(end);
     }
 
@@ -171,6 +196,7 @@ impl Survey {
         match Ends::of(entry) {
             Some(ends) if ends == Ends::WAIVER => {
                 self.needs.clear();
+                self.last_settled = None;
                 for part in self.runs.values_mut().flat_map(|run| run.open.values_mut()) {
                     part.needs.clear();
                 }
@@ -268,6 +294,32 @@ pub(crate) fn short_ends(surveys: &[Survey]) -> Option<Ends> {
         }
     }
     surveys.iter().any(|s| !ends.meet(&s.needs)).then_some(ends)
+}
+
+/// The fault of a log that lacks what another knows to have been durable. No crash does that, and no rollback would keep transactions whole.
+pub(crate) fn truncation(surveys: &[Survey], shard: ShardId) -> Option<LoadFault> {
+    let own = surveys.get(shard.index())?;
+    let is_short = |needs: &[(ShardId, u64)]| {
+        needs
+            .iter()
+            .any(|(of, needed)| *of == shard && own.end.is_some_and(|end| end < *needed))
+    };
+    let lacks = |(run, id, part): &(u64, TransactionId, OpenPart)| {
+        is_short(&part.needs)
+            || (part.participants.contains(&shard)
+                && own
+                    .runs
+                    .get(run)
+                    .is_some_and(|run| !run.open.contains_key(id) && !run.has_settled(id)))
+    };
+    surveys
+        .iter()
+        .any(|other| is_short(&other.needs) && other.last_settled.as_ref().is_some_and(lacks))
+        .then(|| LoadFault {
+            file: Arc::clone(&own.end_in_file.0),
+            offset: own.end_in_file.1,
+            reason: LoadReason::Incomplete,
+        })
 }
 
 /// Judges transactions. `surveys` has one element per shard, in the order of their numbers.

@@ -376,3 +376,19 @@ fn half_a_group_in_a_snapshot_is_reported_and_rolls_nothing_back() {
     logs.damage(0);
     logs.expect_repair("a g1", &[ShardId(1)]);
 }
+
+#[test]
+fn a_log_without_its_settled_parts_is_damaged_until_it_is_repaired() {
+    for later_groups in 2..5 {
+        let mut logs = Logs::new();
+        logs.group([0, 1], "a", false);
+        let length = logs.file(0).len();
+        for _ in 0..later_groups {
+            logs.write(1, "b");
+            logs.group([0, 1], "lost", false);
+        }
+        logs.file(0).truncate(length);
+        assert!(load(&logs.disk).is_err() && !inspect(&logs.disk).is_whole());
+        logs.expect_repair("a0 a1 b", &[]);
+    }
+}

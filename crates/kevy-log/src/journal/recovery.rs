@@ -13,7 +13,8 @@ impl Journal {
         loader: &Loader,
         now: Instant,
     ) -> Self {
-        let (end, survey) = (loader.end(), loader.survey().clone());
+        let (end, mut survey) = (loader.end(), loader.survey().clone());
+        survey.forget_prerequisites();
         Self::new(config, policy, end, survey, loader.snapshot_bytes(), now)
     }
 
