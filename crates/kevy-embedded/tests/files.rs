@@ -302,3 +302,33 @@ fn a_panic_does_not_keep_the_end_from_being_clean() {
     assert_eq!(s.get(b"k").unwrap(), Some(b"v".to_vec()));
     assert_eq!(s.open_report().torn, []);
 }
+
+#[test]
+fn a_power_loss_keeps_no_write_without_the_earlier_ones() -> Result<(), Box<dyn std::error::Error>>
+{
+    let (running, image) = (directory(), directory());
+    let copy = |part: &str| -> std::io::Result<()> {
+        for file in fs::read_dir(&running)?
+            .flatten()
+            .filter(|file| file.file_name().to_string_lossy().contains(part))
+        {
+            fs::copy(file.path(), image.path().join(file.file_name()))?;
+        }
+        Ok(())
+    };
+    let store = open(running.path(), 2);
+    // Shard 0 has `b`, and shard 1 `a`. Only the log of shard 0 keeps its end.
+    store.set(b"a", b"1")?;
+    copy("")?;
+    store.set(b"b", b"1")?;
+    store.set(b"a", b"2")?;
+    store.set(b"b", b"2")?;
+    copy("shard-0")?;
+    for _ in 0..2 {
+        let recovered = open(image.path(), 2);
+        for key in [b"a", b"b"] {
+            assert_eq!(recovered.get(key)?.as_deref(), Some(&b"1"[..]));
+        }
+    }
+    Ok(())
+}

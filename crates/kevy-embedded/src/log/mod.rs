@@ -5,13 +5,16 @@
 //! back. Locks are taken in this order: a shard's keys, `commit`, its log, the ledger. A worker never waits for keys: whoever holds
 //! them may wait for the worker.
 
+mod info;
 mod ledger;
 mod opening;
 mod pending;
+mod prerequisites;
 #[cfg(test)]
 mod tests;
 mod worker;
 
+pub use info::LogInfo;
 pub use opening::OpenReport;
 pub(crate) use opening::{open, shards_of};
 pub(crate) use pending::{Access, Pending};
@@ -44,6 +47,8 @@ pub(crate) struct Log {
     clock: Clock,
     shards: Box<[ShardLog]>,
     ledger: Mutex<Ledger>,
+    /// How far each log is written. No other lock is taken under this one.
+    written: Mutex<Vec<u64>>,
     /// Held while the parts of a transaction are logged, so a kill can tear only the newest one.
     commit: Mutex<()>,
     /// The epoch of the last transaction whose parts are all logged. Recovery drops a torn transaction's epoch and all later
@@ -73,6 +78,8 @@ pub(crate) struct ShardLog {
 #[derive(Debug)]
 struct State {
     journal: Journal,
+    /// By shard: the last position that this log has named as a prerequisite.
+    named: Vec<u64>,
     /// For writes on the callers' threads.
     disk: FileDisk,
     /// Until when the worker sleeps if nobody wakes it; `None`: it does not sleep.
@@ -86,8 +93,8 @@ struct State {
 #[derive(Debug, Default)]
 struct Snapshots {
     is_wanted: bool,
-    /// The one under way waits for transactions below this number.
-    running: Option<u64>,
+    /// The one under way waits for transactions below this number, and for its prerequisites.
+    running: Option<(u64, Vec<Awaited>)>,
     /// A walk over the keys is to be given up.
     abandons_walk: bool,
     begun: u64,
@@ -112,33 +119,6 @@ pub(crate) struct Gate {
     fault: Option<String>,
 }
 
-/// What the files are like.
-///
-/// ```
-/// use kevy_embedded::{Config, LogInfo, Store};
-///
-/// # let directory = tempfile::tempdir()?;
-/// let store = Store::open(Config::default().with_persist(&directory))?;
-/// store.set(b"k", b"v")?;
-/// let log: LogInfo = store.info().log.expect("it has files");
-/// assert!(log.log_bytes > 0 && log.fault.is_none());
-/// # Ok::<(), kevy_embedded::KevyError>(())
-/// ```
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct LogInfo {
-    /// Bytes of the log since the last snapshots.
-    pub log_bytes: u64,
-    /// Bytes of those snapshots.
-    pub snapshot_bytes: u64,
-    /// Bytes of the log that are not known to be durable.
-    pub held_bytes: u64,
-    /// Snapshots completed since the store was opened, of all shards together.
-    pub snapshots: u64,
-    /// Why the log cannot be written now, if it cannot.
-    pub fault: Option<String>,
-}
-
 impl Log {
     // ---- what is written -----------------------------------------------------------------------------------------
 
@@ -159,6 +139,7 @@ impl Log {
             for (index, shard) in held.shards() {
                 if !shard.effects.is_empty() {
                     let mut state = self.shards[index].lock();
+                    self.log_prerequisites(index, &mut state, now.monotonic, epoch);
                     let effects = shard.effects.iter();
                     let push = |out: &mut _| push_effects(out, effects);
                     state.journal.append(now.monotonic, epoch, push);
@@ -202,6 +183,11 @@ impl Log {
                 continue;
             }
             let mut state = self.shards[index].lock();
+            self.log_prerequisites(index, &mut state, now.monotonic, epoch);
+            // Those of the last part include all earlier ones.
+            if writers.last() == Some(&index) {
+                ends.extend(state.prerequisites());
+            }
             state.journal.note_part(&part);
             let effects = shard.effects.iter();
             let push = |out: &mut _| push_part(out, &part, effects);
@@ -242,6 +228,7 @@ impl Log {
                 state = shard.await_progress(state);
             }
         }
+        self.publish_written(index, &state);
         shard.wake_if_due(&mut state);
         drop(state);
         // The entry falls with an earlier transaction that another shard could not write.
@@ -413,23 +400,6 @@ impl Log {
         }
         Ok(())
     }
-
-    /// What the files are like.
-    pub(crate) fn info(&self) -> LogInfo {
-        let mut info = LogInfo::default();
-        for shard in &self.shards {
-            let state = shard.lock();
-            let (log_bytes, snapshot_bytes) = state.journal.sizes();
-            info.log_bytes += log_bytes;
-            info.snapshot_bytes += snapshot_bytes;
-            info.held_bytes += state.journal.held_bytes();
-            info.snapshots += state.snapshots.ended;
-            info.fault = info
-                .fault
-                .or_else(|| state.journal.fault().map(ToString::to_string));
-        }
-        info
-    }
 }
 
 impl ShardLog {
@@ -438,6 +408,7 @@ impl ShardLog {
             synced: AtomicU64::new(journal.synced()),
             state: Mutex::new(State {
                 journal,
+                named: Vec::new(),
                 disk,
                 sleeps_until: None,
                 is_poked: false,

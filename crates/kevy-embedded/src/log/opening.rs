@@ -51,7 +51,7 @@ pub struct OpenReport {
     pub torn: Vec<(String, usize)>,
     /// Transactions over several shards that a crash has torn and that were dropped whole.
     pub dropped_transactions: usize,
-    /// Whether more was dropped than those: what came after one of them and was not durable yet.
+    /// Whether more was dropped than those: what came after one of them, or after a lost write, and was not durable yet.
     pub dropped_later: bool,
 }
 
@@ -122,6 +122,7 @@ pub(crate) fn open(
         clock,
         shards: journals.into_iter().zip(libraries).map(shard_log).collect(),
         ledger: Mutex::default(),
+        written: Mutex::new(vec![0; shards.len()]),
         commit: Mutex::default(),
         epoch: AtomicU64::new(epoch),
         is_always: config.appendfsync == crate::AppendFsync::Always,
@@ -185,7 +186,7 @@ fn report(loaders: &[Loader], judgement: &Judgement, shards: &[Shard]) -> OpenRe
             .map(|torn| (torn.file.to_string(), torn.bytes.len()))
             .collect(),
         dropped_transactions: judgement.dropped.values().map(BTreeSet::len).sum(),
-        dropped_later: judgement.above.is_some(),
+        dropped_later: judgement.above.is_some() || loaders.iter().any(Loader::rolls_back),
     }
 }
 

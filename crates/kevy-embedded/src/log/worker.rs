@@ -92,6 +92,7 @@ impl Worker<'_> {
         self.shard
             .synced
             .store(state.journal.synced(), Ordering::Release);
+        self.log.publish_written(self.index, &state);
         let is_faulty = state.journal.fault().is_some();
         self.shard.is_faulty.store(is_faulty, Ordering::Relaxed);
         match news {
@@ -174,19 +175,24 @@ impl Worker<'_> {
         state.journal.begin_snapshot(None);
         let libraries = self.shard.libraries.iter().map(RequestBuffer::args);
         state.journal.push_entries(libraries);
+        let prerequisites = state.prerequisites().collect();
         let snapshots = &mut state.snapshots;
         snapshots.is_wanted = false;
         snapshots.begun += 1;
-        snapshots.running = Some(below);
+        snapshots.running = Some((below, prerequisites));
         snapshots.failure = None;
     }
 
     /// Lets the snapshot take the place of the log once everything that it holds is durable everywhere.
     fn settle(&self) {
-        let running = self.shard.lock().snapshots.running;
-        let Some(below) = running else { return };
+        let running = self.shard.lock().snapshots.running.clone();
+        let Some((below, prerequisites)) = running else {
+            return;
+        };
         let synced = |index: usize| self.log.synced(index);
-        if crate::core::lock(&self.log.ledger).is_settled_below(below, synced) {
+        if self.log.is_durable(&prerequisites)
+            && crate::core::lock(&self.log.ledger).is_settled_below(below, synced)
+        {
             let mut state = self.shard.lock();
             if let Some(number) = state.journal.snapshot_number() {
                 state.journal.settle_snapshot(number);
