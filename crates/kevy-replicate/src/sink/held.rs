@@ -139,6 +139,8 @@ pub(super) struct Held {
     promised: Option<u64>,
     /// That too much waits has been told.
     pub(super) full_reported: bool,
+    /// The primary is gone. The cuts that it has sent can be applied until the next connection is due.
+    pub(super) is_draining: bool,
 }
 
 impl Held {

@@ -210,7 +210,9 @@ impl Sink {
     pub fn deadline(&self) -> Option<Instant> {
         match &self.state {
             State::Stopped => None,
-            State::Resting { until } => self.is_settled().then_some(*until),
+            State::Resting { until } => {
+                (self.held.is_draining || self.is_settled()).then_some(*until)
+            }
             State::Connecting { since } | State::Greeting { since } => {
                 Some(*since + self.config.handshake_timeout)
             }
@@ -227,7 +229,11 @@ impl Sink {
         match &self.state {
             State::Stopped => {}
             State::Resting { until } => {
-                if *until <= now && self.is_settled() {
+                let is_due = *until <= now;
+                if is_due && self.held.is_draining {
+                    self.forget_held();
+                }
+                if is_due && self.is_settled() {
                     self.connect(now);
                 }
             }
@@ -305,7 +311,13 @@ impl Sink {
     pub fn handle_closed(&mut self, link: LinkId, now: Instant) {
         let open = !matches!(self.state, State::Stopped | State::Resting { .. });
         if link == self.link && open {
-            self.end_link(now);
+            if matches!(self.state, State::Streaming) && self.has_cuts() {
+                let until = now + self.backoff.next();
+                self.leave_link(State::Resting { until });
+                self.held.is_draining = true;
+            } else {
+                self.end_link(now);
+            }
             self.report(SinkReport::Lost);
         }
     }
@@ -329,11 +341,15 @@ impl Sink {
     }
 
     fn leave(&mut self, next: State) {
+        self.leave_link(next);
+        self.forget_held();
+    }
+
+    fn leave_link(&mut self, next: State) {
         let left = std::mem::replace(&mut self.state, next);
         if matches!(left, State::Loading(_)) {
             self.effects.push_back(SinkEffect::SnapshotAbort);
         }
-        self.forget_held();
         self.input.clear();
         (self.greeting, self.ack_due) = (None, false);
         (self.mark, self.epoch) = (None, None);
@@ -343,7 +359,7 @@ impl Sink {
         if self.held.drop_unreleased() {
             self.effects.push_back(SinkEffect::PartsForgotten);
         }
-        self.held.full_reported = false;
+        (self.held.full_reported, self.held.is_draining) = (false, false);
     }
 
     /// From now on streams are taken from such primaries. To be followed by [`Sink::retarget`].

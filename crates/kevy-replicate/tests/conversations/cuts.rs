@@ -141,3 +141,18 @@ fn a_snapshot_is_consistent_only_once_a_common_cut_is_applied() {
     pair.together.call_off(&release, &[]);
     assert!(pair.together.poll_release().is_none() && !pair.together.is_whole());
 }
+
+#[test]
+fn cuts_from_a_primary_that_is_gone_are_still_applied() {
+    let mut pair = Pair::new(true, true);
+    pair.write([1, 1]);
+    pair.carry(0);
+    pair.sinks[0].handle_closed(LINK, NOW);
+    assert_eq!(pair.deliver(1), [1, 1]);
+    let sink = &mut pair.sinks[0];
+    sink.handle_timeout(sink.deadline().expect("it connects again"));
+    assert_eq!(
+        effects_of(sink),
+        [SinkEffect::PartsForgotten, SinkEffect::Connect(LinkId(2))]
+    );
+}
