@@ -1,7 +1,7 @@
 //! The effects of commands: what the log keeps and replicas apply.
 
 use alloc::vec::Vec;
-use kevy_proto::log::{DATABASE_TAG, RequestList, Requests};
+use kevy_proto::log::{DATABASE_TAG, LABEL, RequestList, Requests};
 use kevy_proto::resp::{Args, Span};
 
 /// Collects the effects of commands as canonical requests, in order.
@@ -14,6 +14,7 @@ use kevy_proto::resp::{Args, Span};
 #[derive(Debug, Default)]
 pub struct Effects {
     wanted: bool,
+    wants_labels: bool,
     /// The database of the next effects.
     database: u32,
     list: RequestList,
@@ -96,6 +97,39 @@ impl Effects {
             self.unnoticed.push(self.starts.len());
         }
         self.keep(request.iter().copied());
+    }
+
+    /// From now on the effects kept include [labels](LABEL).
+    #[doc(hidden)]
+    pub fn want_labels(&mut self) {
+        self.wants_labels = true;
+    }
+
+    /// Lets `emit` add effects on `key` for which replicas publish `event`, or nothing if that is empty.
+    #[inline]
+    pub(crate) fn labelled(&mut self, key: &[u8], event: &str, emit: impl FnOnce(&mut Self)) {
+        let first = self.len();
+        emit(self);
+        self.label(first, key, event);
+    }
+
+    /// The same for the effects from number `first` on.
+    #[inline]
+    pub(crate) fn label(&mut self, first: usize, key: &[u8], event: &str) {
+        if self.wants_labels {
+            self.keep_label(self.len() - first, key, event);
+        }
+    }
+
+    #[inline(never)]
+    fn keep_label(&mut self, count: usize, key: &[u8], event: &str) {
+        debug_assert!(event.is_empty() || crate::events::labelled(event.as_bytes()).is_some());
+        self.emit_unnoticed(&[
+            LABEL,
+            key,
+            itoa::Buffer::new().format(count).as_bytes(),
+            event.as_bytes(),
+        ]);
     }
 
     /// Moves the effects of `other` behind these. Either they have no tags, or database 0 is chosen here.
@@ -194,6 +228,7 @@ impl Effects {
         if self.is_empty() {
             *self = Self {
                 wanted: self.wanted,
+                wants_labels: self.wants_labels,
                 database: self.database,
                 changes: self.changes,
                 ..Self::default()

@@ -125,6 +125,77 @@ pub struct Event {
     pub key: Vec<u8>,
 }
 
+/// What a labelled command has done to its key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Change {
+    /// Changed it in place, so the `new` and `del` of its effects hold.
+    Edit,
+    /// Made a new key, whatever was there.
+    Create,
+    /// Anything else: no event of its effects holds.
+    Replace,
+}
+
+/// The event that a label names. A later version may know more.
+pub(crate) fn labelled(name: &[u8]) -> Option<(EventClasses, Change, &'static str)> {
+    const EVENTS: &[(EventClasses, Change, &[&str])] = &[
+        (
+            EventClasses::STRING,
+            Change::Edit,
+            &["incrby", "set", "append", "pfadd"],
+        ),
+        (EventClasses::HASH, Change::Edit, &["hincrby", "hset"]),
+        (
+            EventClasses::SORTED_SET,
+            Change::Edit,
+            &[
+                "zincr",
+                "zpopmin",
+                "zpopmax",
+                "zremrangebyrank",
+                "zremrangebyscore",
+                "zremrangebylex",
+            ],
+        ),
+        (
+            EventClasses::GENERIC,
+            Change::Create,
+            &["rename_to", "move_to", "copy_to", "restore"],
+        ),
+        (
+            EventClasses::GENERIC,
+            Change::Replace,
+            &["rename_from", "move_from"],
+        ),
+        (EventClasses::NEW, Change::Replace, &["new"]),
+        (EventClasses::LIST, Change::Replace, &["sortstore"]),
+        (
+            EventClasses::SET,
+            Change::Replace,
+            &["sunionstore", "sinterstore", "sdiffstore"],
+        ),
+        (
+            EventClasses::SORTED_SET,
+            Change::Replace,
+            &[
+                "zunionstore",
+                "zinterstore",
+                "zdiffstore",
+                "zrangestore",
+                "geosearchstore",
+                "georadiusstore",
+            ],
+        ),
+    ];
+    EVENTS.iter().find_map(|(class, change, names)| {
+        Some((
+            *class,
+            *change,
+            *names.iter().find(|known| known.as_bytes() == name)?,
+        ))
+    })
+}
+
 /// Events that happened and were not taken yet, in order.
 #[derive(Debug, Default)]
 pub(crate) struct Events {
@@ -134,6 +205,8 @@ pub(crate) struct Events {
     noted: Vec<(u32, Event)>,
     /// A key that went because it became empty: its `del` comes after the event of the command that emptied it.
     emptied: Option<Vec<u8>>,
+    /// On a replica: where the events of each effect begin in `noted`.
+    starts: Vec<usize>,
 }
 
 impl Events {
@@ -162,6 +235,48 @@ impl Events {
         if self.wanted.any(class) && !is_staging_key(key) {
             let key = key.to_vec();
             self.noted.push((self.database, Event { name, key }));
+        }
+    }
+
+    #[inline]
+    pub(crate) fn begin_entry(&mut self) {
+        self.starts.clear();
+    }
+
+    #[inline]
+    pub(crate) fn begin_effect(&mut self) {
+        if self.wanted != EventClasses::NONE {
+            self.end_emptied();
+            self.starts.push(self.noted.len());
+        }
+    }
+
+    /// Replaces the events of the last `count` effects.
+    pub(crate) fn relabel(&mut self, key: &[u8], count: usize, name: &[u8]) {
+        if self.wanted == EventClasses::NONE {
+            return;
+        }
+        let event = labelled(name);
+        if event.is_none() && !name.is_empty() {
+            return;
+        }
+        self.end_emptied();
+        let start = self
+            .starts
+            .get(self.starts.len().saturating_sub(count))
+            .map_or(self.noted.len(), |start| self.noted.len().min(*start));
+        let replaced = self.noted.split_off(start);
+        let Some((class, change, name)) = event else {
+            return;
+        };
+        let keeps =
+            |kept| change == Change::Edit && replaced.iter().any(|(_, event)| event.name == kept);
+        if change == Change::Create || keeps("new") {
+            self.push(EventClasses::NEW, "new", key);
+        }
+        self.push(class, name, key);
+        if keeps("del") {
+            self.push(EventClasses::GENERIC, "del", key);
         }
     }
 

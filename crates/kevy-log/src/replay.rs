@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 use kevy_engine::commands::CommandIndex;
 use kevy_engine::{Context, Effects, Keyspace};
-use kevy_proto::log::{Requests, split_effect};
+use kevy_proto::log::{Requests, is_label, split_effect};
 use kevy_proto::resp::{Args, Encoder, RespVersion};
 use kevy_proto::time::Now;
 use std::sync::LazyLock;
@@ -32,7 +32,7 @@ pub(super) fn replay_selected(
     let mut reply = BytesMut::new();
     let (mut failed, selected) = (None, keyspace.database());
     requests.for_each(|args| {
-        if !selects(args) {
+        if is_label(args) || !selects(args) {
             return;
         }
         let (database, args) = split_effect(args);

@@ -351,13 +351,24 @@ impl<'a> Entries<'a> {
         Ok(*first)
     }
 
+    #[inline]
     fn number(&mut self) -> Result<u64, EntryFault> {
+        if let [number @ ..0x80, rest @ ..] = self.rest {
+            self.rest = rest;
+            return Ok((*number).into());
+        }
+        self.long_number()
+    }
+
+    #[inline(never)]
+    fn long_number(&mut self) -> Result<u64, EntryFault> {
         let (number, rest) = decode::u64(self.rest).map_err(|_| EntryFault::Malformed)?;
         self.rest = rest;
         Ok(number)
     }
 
     /// A number of things, each of which takes a byte at least: nothing is allocated for what cannot be there.
+    #[inline]
     fn bounded_count(&mut self) -> Result<usize, EntryFault> {
         let count = self.number()?;
         if count > self.rest.len() as u64 {

@@ -26,6 +26,7 @@ mod effect;
 mod entry;
 mod frame;
 mod frames;
+mod label;
 mod segment;
 
 pub use effect::{DATABASE_TAG, MAX_DATABASES, key_of_effect, split_effect};
@@ -39,6 +40,7 @@ pub use frame::{
     FRAME_HEADER_BYTES, Frame, FrameFault, Verdict, decode_frame, encode_frame, judge_fault,
 };
 pub use frames::{Frames, SegmentEnd};
+pub use label::{LABEL, is_label, without_labels};
 pub use segment::{FileKind, SEGMENT_HEADER_BYTES, SegmentFault, SegmentHeader};
 
 /// The checksum of everything kevy writes: CRC-32C (Castagnoli), as iSCSI and ext4 use it.

@@ -17,6 +17,8 @@ pub struct Capabilities {
     pub databases: bool,
     /// `cuts`: it follows all streams, and applies them from cut to cut.
     pub cuts: bool,
+    /// `labels`: it publishes keyspace events, and wants the [labels](crate::log::LABEL) that name them.
+    pub labels: bool,
 }
 
 impl Capabilities {
@@ -30,6 +32,7 @@ impl Capabilities {
             capabilities.members |= name == b"members";
             capabilities.databases |= name == b"databases";
             capabilities.cuts |= name == b"cuts";
+            capabilities.labels |= name == b"labels";
         }
         capabilities
     }
@@ -41,6 +44,7 @@ impl Capabilities {
             (self.members, "members"),
             (self.databases, "databases"),
             (self.cuts, "cuts"),
+            (self.labels, "labels"),
         ];
         let names: Vec<_> = all.iter().filter(|(is, _)| *is).map(|of| of.1).collect();
         (!names.is_empty()).then(|| names.join(","))

@@ -5,6 +5,7 @@ mod basics;
 mod bug_classes;
 mod commands;
 mod discovery;
+mod events;
 mod failures;
 mod from_redis;
 mod links;

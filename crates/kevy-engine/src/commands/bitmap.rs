@@ -307,6 +307,8 @@ fn store(ctx: &mut Context<'_>, key: &[u8], value: &[u8]) {
     } else {
         // `SET` alone would make the short string compact again.
         ctx.effects.emit(&[b"SET", key, b""]);
-        ctx.effects.emit(&[b"APPEND", key, value]);
+        ctx.effects.labelled(key, "", |effects| {
+            effects.emit(&[b"APPEND", key, value]);
+        });
     }
 }

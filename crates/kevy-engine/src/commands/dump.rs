@@ -89,7 +89,9 @@ fn restore(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         };
         access.set_access(options.idle_seconds, options.frequency);
         access.note_event(EventClasses::GENERIC, "restore");
+        let first = cx.effects.len();
         emit_effects(cx, (key, &logged), text.as_deref(), deadline);
+        cx.effects.label(first, key, "restore");
     }
     cx.reply.ok();
     Ok(())

@@ -192,22 +192,27 @@ fn move_key(cx: &mut Context<'_>, from: &[u8], to: &[u8]) {
     let is_by_name = cx.effects.wanted() && cx.keyspace.renames_by_name(from, to);
     let staged = cx.keyspace.take_staged(from, (cx.keyspace.database(), to));
     if !is_by_name {
-        cx.effects.emit(&[b"DEL", from]);
+        cx.effects.labelled(from, "rename_from", |effects| {
+            effects.emit(&[b"DEL", from]);
+        });
     }
     // An expired entry in the way goes first, with its effect and count.
     cx.keyspace.remove(to, cx.now, cx.effects);
     cx.keyspace.rename(from, to);
     if is_by_name {
         // Readers find the changed keys at argument 1 of each effect.
-        cx.effects.emit_unnoticed(&[b"DEL", to]);
+        cx.effects.labelled(to, "", |effects| {
+            effects.emit_unnoticed(&[b"DEL", to]);
+        });
         cx.effects.emit(&[b"RENAME", from, to]);
     } else if cx.effects.wanted()
         && let Some(moved) = cx.keyspace.held(to)
     {
-        match staged {
-            Some(staged) => staged.emit_rename(moved, cx.effects),
-            None => moved.emit_effects(cx.effects),
-        }
+        cx.effects
+            .labelled(to, "rename_to", |effects| match staged {
+                Some(staged) => staged.emit_rename(moved, effects),
+                None => moved.emit_effects(effects),
+            });
     }
     cx.keyspace.note_event(EventClasses::NEW, "new", to);
     cx.keyspace
@@ -220,7 +225,11 @@ fn move_key(cx: &mut Context<'_>, from: &[u8], to: &[u8]) {
 fn place(cx: &mut Context<'_>, entry: Detached) {
     // An expired entry in the way goes first, with its effect and count.
     cx.keyspace.remove(entry.key(), cx.now, cx.effects);
-    entry.emit_effects(cx.effects);
+    cx.effects.in_database(cx.keyspace.database(), |effects| {
+        effects.labelled(entry.key(), "copy_to", |effects| {
+            entry.emit_effects(effects);
+        });
+    });
     cx.keyspace
         .note_event(EventClasses::NEW, "new", entry.key());
     cx.keyspace.put(entry);
@@ -235,12 +244,17 @@ fn move_to_database(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorRep
     let is_movable = exists_in(cx, from, key) && !exists_in(cx, to, key);
     let entry = is_movable.then(|| cx.keyspace.take(key)).flatten();
     if let Some(entry) = entry.map(|entry| entry.with_database(to)) {
-        if let Some(staged) = cx.keyspace.take_staged(key, (to, key)) {
-            cx.effects.emit(&[b"DEL", key]);
-            staged.emit_rename(entry.entry(), cx.effects);
-        } else if cx.keyspace.rename_by_name() == RenameByName::Never {
-            cx.effects.emit(&[b"DEL", key]);
-            entry.emit_effects(cx.effects);
+        let staged = cx.keyspace.take_staged(key, (to, key));
+        if staged.is_some() || cx.keyspace.rename_by_name() == RenameByName::Never {
+            cx.effects
+                .labelled(key, "move_from", |of| of.emit(&[b"DEL", key]));
+            let first = cx.effects.len();
+            match staged {
+                Some(staged) => staged.emit_rename(entry.entry(), cx.effects),
+                None => entry.emit_effects(cx.effects),
+            }
+            cx.effects
+                .in_database(to, |of| of.label(first, key, "move_to"));
         } else {
             // Readers find the changed keys at argument 1 of each effect.
             cx.effects.in_database(to, |of| of.emit(&[b"DEL", key]));

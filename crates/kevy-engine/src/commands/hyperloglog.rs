@@ -222,7 +222,9 @@ fn pfmerge(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     hyperloglog::forget_count(&mut bytes);
     store(&mut access, &bytes);
     access.note_event(EventClasses::STRING, "pfadd");
+    let first = cx.effects.len();
     emit_value(cx, key);
+    cx.effects.label(first, key, "pfadd");
     cx.reply.ok();
     Ok(())
 }

@@ -104,6 +104,7 @@ fn store(cx: &mut Context<'_>, destination: &[u8], found: &[Option<Vec<u8>>]) {
         );
     }
     let before = cx.keyspace.remove(destination, cx.now, cx.effects);
+    let first = cx.effects.len();
     if before {
         cx.effects.emit(&[b"DEL", destination]);
     }
@@ -113,7 +114,8 @@ fn store(cx: &mut Context<'_>, destination: &[u8], found: &[Option<Vec<u8>>]) {
         .keyspace
         .set_collection(destination, list, cx.now, cx.effects);
     let event = (EventClasses::LIST, "sortstore");
-    cx.keyspace.note_stored(event, destination, (before, now));
+    cx.keyspace
+        .note_stored(event, destination, (before, now), (cx.effects, first));
 }
 
 /// In which order elements come.

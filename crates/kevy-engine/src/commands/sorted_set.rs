@@ -27,6 +27,7 @@ pub(super) fn store(
     event: &'static str,
 ) -> usize {
     let before = cx.keyspace.remove(key, cx.now, cx.effects);
+    let first = cx.effects.len();
     if before {
         cx.effects.emit(&[b"DEL", key]);
     }
@@ -34,7 +35,8 @@ pub(super) fn store(
     emit_additions(key, set.elements(), cx.effects);
     let now = cx.keyspace.set_collection(key, set, cx.now, cx.effects);
     let event = (EventClasses::SORTED_SET, event);
-    cx.keyspace.note_stored(event, key, (before, now));
+    cx.keyspace
+        .note_stored(event, key, (before, now), (cx.effects, first));
     count
 }
 

@@ -23,6 +23,7 @@ mod databases;
 mod detached;
 mod dump;
 mod entry;
+mod events;
 mod eviction;
 mod exchange;
 mod expiry;
@@ -64,10 +65,10 @@ pub(crate) use transfer::{HIDDEN, HIDDEN_AT};
 pub use transfer::{Transfer, TransferProgress, is_full_piece, is_hidden_piece};
 pub use walk::{Cursor, Partition, ScanStep};
 
+use crate::Effects;
 use crate::events::Events;
 use crate::segmented::{Keyed, Place, SegmentedTable};
 use crate::value::EncodingLimits;
-use crate::{Effects, Event, EventClasses};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use expiry::Deadlines;
@@ -348,50 +349,6 @@ impl Keyspace {
     /// Whether accesses are noted (`CLIENT NO-TOUCH`).
     pub fn set_touching(&mut self, touching: bool) {
         self.touching = touching;
-    }
-
-    /// Chooses which events are noted from now on.
-    pub fn want_events(&mut self, classes: EventClasses) {
-        self.events.want(classes);
-    }
-
-    /// Notes that something happened to `key`, if events of its class are wanted.
-    #[inline]
-    pub fn note_event(&mut self, class: EventClasses, name: &'static str, key: &[u8]) {
-        self.events.note(class, name, key);
-    }
-
-    /// Notes what a command did that stores its result in `key`: it is there now, or not, and was there before, or not.
-    pub(crate) fn note_stored(
-        &mut self,
-        (class, name): (EventClasses, &'static str),
-        key: &[u8],
-        (before, now): (bool, bool),
-    ) {
-        if now && !before {
-            self.note_event(EventClasses::NEW, "new", key);
-        }
-        if now {
-            self.note_event(class, name, key);
-        } else if before {
-            self.note_event(EventClasses::GENERIC, "del", key);
-        }
-    }
-
-    /// Whether there are events to take.
-    #[inline]
-    pub fn has_events(&self) -> bool {
-        !self.events.is_empty()
-    }
-
-    /// Takes the events noted, in order.
-    pub fn take_events(&mut self) -> Vec<Event> {
-        self.events.take()
-    }
-
-    /// The same, each with its database.
-    pub fn take_events_with_databases(&mut self) -> Vec<(u32, Event)> {
-        self.events.take_with_databases()
     }
 
     /// The longest string that a command may make, in bytes.

@@ -19,6 +19,26 @@ pub struct Prefetch {
 
 #[doc(hidden)]
 impl Keyspace {
+    /// How many keys are prefetched together: somewhat more misses than a core can have outstanding.
+    pub const PREFETCHED_KEYS: usize = 32;
+
+    /// All steps, for the first [`Keyspace::PREFETCHED_KEYS`] keys.
+    pub fn prefetch_keys<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
+        let mut all = [Prefetch {
+            hash: 0,
+            place: Place::NOWHERE,
+        }; Self::PREFETCHED_KEYS];
+        let mut count = 0;
+        for (hint, key) in all.iter_mut().zip(keys) {
+            *hint = self.prefetch_segment(key);
+            count += 1;
+        }
+        let hints = &mut all[..count];
+        hints.iter().for_each(|key| self.prefetch_slot(key));
+        hints.iter_mut().for_each(|key| self.prefetch_entry(key));
+        hints.iter().for_each(|key| self.prefetch_bytes(key));
+    }
+
     /// The first step.
     #[expect(
         clippy::inline_always,

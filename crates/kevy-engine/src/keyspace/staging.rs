@@ -14,7 +14,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::BytesMut;
 use core::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use kevy_proto::log::{Requests, key_of_effect, push_request, split_effect};
+use kevy_proto::log::{Requests, is_label, key_of_effect, push_request, split_effect};
 use kevy_proto::resp::Args;
 use kevy_proto::slot::{hash_part, slot_of};
 
@@ -203,6 +203,9 @@ impl Keyspace {
     /// Takes an effect that goes into this keyspace's log, other than those of a staging itself.
     #[cold]
     pub fn note_for_stagings(&mut self, effect: Args<'_>) {
+        if is_label(effect) {
+            return;
+        }
         let piece_bytes = self.piece_bytes();
         let (Some(stagings), Some(key)) = (&mut self.stagings, key_of_effect(effect)) else {
             return;

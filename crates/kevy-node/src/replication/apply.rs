@@ -8,10 +8,10 @@ use crate::base::{Env, Mutation, NodeEvent};
 use crate::durability::Log;
 use crate::store::{Dependencies, Waiting, key_of};
 use bytes::BytesMut;
-use kevy_engine::keyspace::{ExpiryMode, is_full_piece, is_hidden_piece};
+use kevy_engine::keyspace::{ExpiryMode, Keyspace, is_full_piece, is_hidden_piece};
 use kevy_log::changes_libraries;
 use kevy_proto::ids::ShardId;
-use kevy_proto::log::{push_encoded_effects, split_effect};
+use kevy_proto::log::{Requests, push_encoded_effects, split_effect};
 use kevy_proto::replication::Position;
 use kevy_proto::resp::{Args, Encoder, RespVersion};
 use kevy_replicate::{Incoming, Sink, SinkEffect, SinkReport};
@@ -112,7 +112,7 @@ impl Replication {
             SinkEffect::SnapshotBegin { .. } => self.begin_install(cx.env),
             SinkEffect::SnapshotChunk(chunk) => self.take_chunk(cx.env, &chunk),
             SinkEffect::SnapshotEnd(position) => self.end_install(cx.env, position),
-            SinkEffect::SnapshotAbort => self.abort_install(),
+            SinkEffect::SnapshotAbort => self.abort_install(cx.env),
             SinkEffect::Report(report) => match report.primary_shards() {
                 Some(shards)
                     if !cx.env.elects()
@@ -128,7 +128,7 @@ impl Replication {
     }
 
     /// Whether this elected member fetches from a voter. Its shards do so one by one, so the state is hidden until all are done.
-    fn fetches_without_cuts(&self, env: &Env) -> bool {
+    pub(super) fn fetches_without_cuts(&self, env: &Env) -> bool {
         env.has_cuts()
             && self
                 .sink()
@@ -173,25 +173,24 @@ impl Replication {
         if pending.is_empty() {
             return;
         }
-        cx.stores.own().keyspace.set_expiry_mode(ExpiryMode::Ignore);
-        for entry in &pending {
-            self.carry_out_entry(cx, entry);
+        for requests in self.carry_out_entries(cx, &pending) {
             cx.log
-                .append(cx.env, |out| push_encoded_effects(out, &entry.requests()));
-            self.mirror(entry);
+                .append(cx.env, |out| push_encoded_effects(out, &requests));
         }
-        self.end_applying(cx, &pending);
+        self.end_applying(cx, pending);
     }
 
     /// What was applied can be seen, and is told.
-    pub(super) fn end_applying(&mut self, cx: &mut Context<'_>, entries: &[Incoming]) {
+    pub(super) fn end_applying(&mut self, cx: &mut Context<'_>, entries: Vec<Incoming>) {
         cx.stores.own().keyspace.set_expiry_mode(ExpiryMode::Hide);
         let Some(last) = entries.last().map(|entry| entry.offset) else {
             return;
         };
         let shown = cx.stores.own().log.shown();
+        let is_hidden = entries.iter().all(|of| is_hidden_piece(of.requests()));
+        cx.log.note_entries(entries);
         cx.log.note_logged_directly(cx.env, cx.stores);
-        if entries.iter().all(|of| is_hidden_piece(of.requests())) {
+        if is_hidden {
             cx.stores.own().log.hide_behind(shown);
         }
         cx.clients
@@ -213,18 +212,47 @@ impl Replication {
         }
     }
 
-    /// Does what an entry says to the keys.
-    pub(super) fn carry_out_entry(&mut self, cx: &mut Context<'_>, entry: &Incoming) {
-        if entry.void {
-            return;
+    /// Applies entries to the keys, and returns their effects.
+    pub(super) fn carry_out_entries<'a>(
+        &mut self,
+        cx: &mut Context<'_>,
+        entries: &'a [Incoming],
+    ) -> Vec<Requests<'a>> {
+        cx.stores.own().keyspace.set_expiry_mode(ExpiryMode::Ignore);
+        let all: Vec<_> = entries.iter().map(Incoming::requests).collect();
+        let (mut keys, mut count) = (
+            all.iter().flat_map(|requests| requests.first_arguments()),
+            0_usize,
+        );
+        for (entry, requests) in entries.iter().zip(&all) {
+            self.carry_out_entry(cx, entry.offset, requests, |keyspace| {
+                if count.is_multiple_of(Keyspace::PREFETCHED_KEYS) {
+                    keyspace.prefetch_keys(&mut keys);
+                }
+                count += 1;
+            });
+            // For replicas of this node, should it become a primary.
+            self.source
+                .mirror(entry.offset, entry.epoch, entry.payload.clone());
         }
+        drop(keys);
+        all
+    }
+
+    fn carry_out_entry(
+        &mut self,
+        cx: &mut Context<'_>,
+        offset: u64,
+        requests: &Requests<'_>,
+        mut before_each: impl FnMut(&Keyspace),
+    ) {
         let is_observed = cx.stores.own().is_observed();
         cx.stores.effects().want(is_observed);
 
         let mut failed = None;
-        let requests = entry.requests();
-        cx.log.note_keys(&requests);
+        cx.stores.own().keyspace.begin_entry();
         requests.for_each(|args| {
+            before_each(&cx.stores.own().keyspace);
             if !Self::carry_out_request(cx, args, &mut self.reply) {
                 let name = split_effect(args).1.at(0);
                 failed.get_or_insert_with(|| String::from_utf8_lossy(name).into_owned());
@@ -236,11 +264,10 @@ impl Replication {
             self.reply = BytesMut::new();
         }
         if let Some(name) = failed {
-            cx.env.emit(NodeEvent::EntryRejected(entry.offset));
+            cx.env.emit(NodeEvent::EntryRejected(offset));
             tracing::error!(
                 shard = cx.env.id().0,
-                "Cannot apply entry {} of the primary's stream ({name}); requesting a full sync",
-                entry.offset
+                "Cannot apply entry {offset} of the primary's stream ({name}); requesting a full sync"
             );
             let now = cx.env.now().monotonic;
             if let Some(sink) = self.sink_mut() {
@@ -267,9 +294,13 @@ impl Replication {
             store.keyspace.note_for_stagings(args);
         }
         let (database, args) = split_effect(args);
+        let keyspace = store.database(database);
+        if keyspace.take_label(args) {
+            return true;
+        }
         reply.clear();
         let mut context = kevy_engine::Context {
-            keyspace: store.database(database),
+            keyspace,
             reply: Encoder::new(reply, RespVersion::V2),
             effects,
             now: cx.env.now(),
@@ -278,12 +309,6 @@ impl Replication {
         kevy_log::COMMANDS
             .find(args)
             .is_ok_and(|command| context.run(command, args).is_ok())
-    }
-
-    /// Keeps an entry for replicas of this node, should it become a primary.
-    pub(super) fn mirror(&mut self, entry: &Incoming) {
-        let payload = entry.payload.clone();
-        self.source.mirror(entry.offset, entry.epoch, payload);
     }
 }
 

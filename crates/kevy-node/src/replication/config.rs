@@ -55,6 +55,7 @@ pub(super) fn new_sink(env: &mut Env, position: Option<Position>) -> Sink {
     capabilities.publications = env.id() == ShardId(0);
     capabilities.members = !env.elects();
     capabilities.databases = true;
+    capabilities.labels = true;
     capabilities.cuts = env.has_cuts() && !env.is_mutant(Mutation::ShardAhead);
     sink.set_capabilities(capabilities);
     sink

@@ -60,9 +60,14 @@ impl Replication {
     }
 
     /// It will not be completed: what is here stays, and is shown again if it may be.
-    pub(super) fn abort_install(&mut self) {
+    pub(super) fn abort_install(&mut self, env: &Env) {
         self.install = None;
-        if !self.is_partially_synced {
+        self.end_sync(env);
+    }
+
+    /// An elected member stays hidden until it leads: its other shards may be anywhere in their fetches.
+    fn end_sync(&mut self, env: &Env) {
+        if !self.is_partially_synced && !self.fetches_without_cuts(env) {
             self.tell_node(NodeMessage::SyncEnded);
         }
     }
@@ -98,7 +103,7 @@ impl Replication {
                     sink.refuse_snapshot(env.now().monotonic);
                 }
                 env.emit(NodeEvent::SnapshotRejected(&fault));
-                self.abort_install();
+                self.abort_install(env);
             }
         }
     }
@@ -186,6 +191,6 @@ impl Replication {
         };
         self.tell_node(NodeMessage::Contained(contained, tip));
         self.tell_node(NodeMessage::Position(position));
-        self.tell_node(NodeMessage::SyncEnded);
+        self.end_sync(env);
     }
 }

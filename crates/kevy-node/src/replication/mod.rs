@@ -235,6 +235,7 @@ impl Replication {
     ) -> Self {
         let (shards, is_first) = (cx.env.shards(), cx.env.id() == ShardId(0));
         cx.log.begin_streaming();
+        cx.stores.effects().want_labels();
         Self {
             shared,
             has_marked: false,

@@ -8,9 +8,8 @@ use super::node::{NodeMessage, ShardMessage};
 use super::{Context, Replication};
 use crate::base::Env;
 use crate::durability::{Commit, Log};
-use kevy_engine::keyspace::ExpiryMode;
 use kevy_proto::ids::{ShardId, TransactionId};
-use kevy_proto::log::{push_encoded_effects, push_encoded_part};
+use kevy_proto::log::{Requests, push_encoded_effects, push_encoded_part};
 use kevy_replicate::{Incoming, Release, Sink};
 
 /// A release under way.
@@ -190,16 +189,11 @@ impl Replication {
             sink.release(up_to);
         }
         let group = self.take_released(cx, up_to);
-        cx.stores.own().keyspace.set_expiry_mode(ExpiryMode::Ignore);
-        for entry in &group {
-            self.carry_out_entry(cx, entry);
-            self.mirror(entry);
-        }
-
+        let effects = self.carry_out_entries(cx, &group);
         cx.log.log_prerequisites(cx.env, cx.stores);
-        log_released(cx.env, cx.log, &group, commit);
+        log_released(cx.env, cx.log, &effects, commit);
         self.note_unwritten(cx.log.end());
-        self.end_applying(cx, &group);
+        self.end_applying(cx, group);
         self.events.push(Event::ReleaseClaim(id));
         self.apply_pending(cx.env, cx.log);
     }
@@ -224,15 +218,21 @@ impl Replication {
 }
 
 /// Logs entries as one transaction, in one piece: an entry each, as replication counts them.
-fn log_released(env: &Env, log: &mut Log, group: &[Incoming], commit: &Commit) {
+fn log_released(env: &Env, log: &mut Log, group: &[Requests<'_>], commit: &Commit) {
     let part = commit.part();
     let append = |log: &mut Log| {
         log.append(env, |out| {
+            out.reserve(
+                group
+                    .iter()
+                    .map(|entry| entry.bytes().len() + size_of::<u64>())
+                    .sum(),
+            );
             for (at, entry) in group.iter().enumerate() {
                 match &part {
                     // The others are in the part's frame, and so stand and fall with it.
-                    Some(part) if at == 0 => push_encoded_part(out, part, &entry.requests()),
-                    Some(_) | None => push_encoded_effects(out, &entry.requests()),
+                    Some(part) if at == 0 => push_encoded_part(out, part, entry),
+                    Some(_) | None => push_encoded_effects(out, entry),
                 }
             }
         });

@@ -4,6 +4,7 @@ use super::Stores;
 use kevy_engine::Effects;
 use kevy_member::{Feeds, Recorder, Written};
 use kevy_proto::ids::ShardId;
+use kevy_proto::log::is_label;
 use kevy_scope::ScopeIndex;
 use std::sync::Arc;
 
@@ -16,7 +17,10 @@ pub(super) struct Feeding {
 
 impl Feeding {
     fn stage(&mut self, feeds: &Feeds, effects: &Effects) {
-        effects.iter().for_each(|of| self.recorder.stage(feeds, of));
+        effects
+            .iter()
+            .filter(|of| !is_label(*of))
+            .for_each(|of| self.recorder.stage(feeds, of));
     }
 }
 

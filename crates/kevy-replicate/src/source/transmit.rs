@@ -3,6 +3,7 @@
 use super::Source;
 use super::link::{LinkId, LinkState};
 use bytes::{Bytes, BytesMut};
+use kevy_proto::log::without_labels;
 use kevy_proto::replication::{Answer, LINE_END, push_entry, push_entry_header, push_ping};
 
 /// The most bytes that small entries are gathered into.
@@ -101,12 +102,18 @@ impl Source {
                 debug_assert!(false, "a live connection lacks an entry");
                 break;
             };
-            if entry.payload.len() <= COPY_BYTES {
-                push_entry(&mut batch, link.next, entry.epoch, &entry.payload);
+            let unlabelled = if link.capabilities.labels {
+                None
+            } else {
+                without_labels(&entry.payload).map(BytesMut::freeze)
+            };
+            let payload = unlabelled.as_ref().unwrap_or(&entry.payload);
+            if payload.len() <= COPY_BYTES {
+                push_entry(&mut batch, link.next, entry.epoch, payload);
             } else if batch.is_empty() {
-                push_entry_header(&mut batch, link.next, entry.epoch, entry.payload.len());
+                push_entry_header(&mut batch, link.next, entry.epoch, payload.len());
                 link.queue(batch.split().freeze());
-                link.queue(entry.payload.clone());
+                link.queue(payload.clone());
                 link.queue(Bytes::from_static(LINE_END));
                 link.next += 1;
                 break;

@@ -1,6 +1,7 @@
 //! The requests of an entry.
 
 use super::{Entries, push_number};
+use crate::log::DATABASE_TAG;
 use crate::resp::{Args, Span};
 use alloc::vec::Vec;
 use bytes::BytesMut;
@@ -45,6 +46,26 @@ impl<'a> Requests<'a> {
     /// Hands each request to `run`, in order.
     pub fn for_each(&self, mut run: impl FnMut(Args<'_>)) {
         self.walk(|args, _| run(args));
+    }
+
+    /// The word behind the name of each request, which is usually its key.
+    #[doc(hidden)]
+    pub fn first_arguments(self) -> impl Iterator<Item = &'a [u8]> {
+        let mut reader = Entries { rest: self.bytes };
+        (0..self.count).map(move |_| {
+            let (mut wanted, mut argument) = (1, &[][..]);
+            for at in 0..reader.bounded_count().unwrap_or_default() {
+                let length = reader.bounded_count().unwrap_or_default();
+                let (word, rest) = reader.rest.split_at(length);
+                reader.rest = rest;
+                if at == wanted {
+                    argument = word;
+                } else if at == 0 && word.first() == Some(&DATABASE_TAG) {
+                    wanted = 2;
+                }
+            }
+            argument
+        })
     }
 
     /// Hands each request to `run`, with its bytes as they are encoded.

@@ -127,6 +127,7 @@ fn compute(
     };
     let (value, deadline) = edit_or_create(cx, key, set)??;
     cx.keyspace.note_event(EventClasses::HASH, event, key);
+    let first = cx.effects.len();
     cx.effects.emit(&[b"HSET", key, name, &value]);
     if let Some(deadline) = deadline {
         let mut digits = itoa::Buffer::new();
@@ -134,5 +135,8 @@ fn compute(
         cx.effects
             .emit(&[b"HPEXPIREAT", key, at, b"FIELDS", b"1", name]);
     }
+    // Replicas of Redis get the result of `HINCRBYFLOAT`.
+    cx.effects
+        .label(first, key, if event == "hincrby" { event } else { "hset" });
     Ok(value)
 }

@@ -276,7 +276,9 @@ fn emit_deadlines(cx: &mut Context<'_>, key: &[u8], order: &Order<'_>, deadlines
             for (name, deadline) in names(order.pairs).zip(deadlines) {
                 if deadline.is_some() && !seen.contains(&name) {
                     seen.push(name);
+                    let first = cx.effects.len();
                     emit_deadline(cx, key, *deadline, alloc::vec![name]);
+                    cx.effects.label(first, key, "");
                 }
             }
         }

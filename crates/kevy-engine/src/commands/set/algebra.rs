@@ -123,6 +123,7 @@ fn store_combined(
     let sets = sets_at(cx.keyspace, cx.now, cx.effects, args.skip(2))?;
     let combined = combine(&sets, combination, &limits);
     let before = cx.keyspace.remove(destination, cx.now, cx.effects);
+    let first = cx.effects.len();
     if before {
         cx.effects.emit(&[b"DEL", destination]);
     }
@@ -132,7 +133,8 @@ fn store_combined(
         .keyspace
         .set_collection(destination, combined, cx.now, cx.effects);
     let event = (EventClasses::SET, combination.store_event());
-    cx.keyspace.note_stored(event, destination, (before, now));
+    cx.keyspace
+        .note_stored(event, destination, (before, now), (cx.effects, first));
     Ok(())
 }
 

@@ -185,10 +185,14 @@ pub(in crate::commands) fn add<'a>(
         cx.keyspace
             .edit_or_create(key, cx.now, cx.effects, change)??
     };
+    let first = cx.effects.len();
     emit_additions(key, outcome.changes.iter().copied(), cx.effects);
     if !outcome.changes.is_empty() {
         let event = if options.increment { "zincr" } else { "zadd" };
         cx.keyspace.note_event(EventClasses::SORTED_SET, event, key);
+        if options.increment {
+            cx.effects.label(first, key, event);
+        }
     }
     match (options.increment, outcome.score) {
         (true, Some(score)) => cx.reply.double(score),

@@ -147,8 +147,10 @@ fn take(
             End::Max => "zpopmax",
         };
         cx.keyspace.note_event(EventClasses::SORTED_SET, event, key);
+        cx.effects.labelled(key, event, |effects| {
+            emit_removals(key, popped.iter().map(|(m, _)| &m[..]), effects);
+        });
     }
-    emit_removals(key, popped.iter().map(|(m, _)| &m[..]), cx.effects);
     Ok(popped)
 }
 

@@ -105,7 +105,9 @@ fn remove_range(
         let (mut first, mut last) = (itoa::Buffer::new(), itoa::Buffer::new());
         let first = first.format(ranks.start).as_bytes();
         let last = last.format(ranks.end - 1).as_bytes();
-        cx.effects.emit(&[b"ZREMRANGEBYRANK", key, first, last]);
+        cx.effects.labelled(key, event, |effects| {
+            effects.emit(&[b"ZREMRANGEBYRANK", key, first, last]);
+        });
         cx.keyspace.note_event(EventClasses::SORTED_SET, event, key);
     }
     cx.reply.length(ranks.len());

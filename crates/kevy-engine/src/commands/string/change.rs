@@ -42,7 +42,9 @@ fn append(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let Some(length) = access.string()?.map(<[u8]>::len) else {
         access.set_string(tail, Expiry::Never);
         access.note_event(EventClasses::STRING, "append");
-        ctx.effects.emit(&[b"SET", key, tail]);
+        ctx.effects.labelled(key, "append", |effects| {
+            effects.emit(&[b"SET", key, tail]);
+        });
         ctx.reply.length(tail.len());
         return Ok(());
     };

@@ -92,7 +92,9 @@ fn add(ctx: &mut Context<'_>, key: &[u8], by: i64) -> Result<(), ErrorReply> {
     let text = digits.format(new).as_bytes();
     access.set_string(text, Expiry::Keep);
     access.note_event(EventClasses::STRING, "incrby");
-    emit_set(ctx.effects, key, text, access.expiry());
+    ctx.effects.labelled(key, "incrby", |effects| {
+        emit_set(effects, key, text, access.expiry());
+    });
     ctx.reply.integer(new);
     Ok(())
 }
@@ -109,7 +111,9 @@ fn incrbyfloat(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> 
         .ok_or(ErrorReply::IncrementNotFinite)?;
     access.set_string(&new, Expiry::Keep);
     access.note_event(EventClasses::STRING, "incrbyfloat");
-    emit_set(ctx.effects, key, &new, access.expiry());
+    ctx.effects.labelled(key, "set", |effects| {
+        emit_set(effects, key, &new, access.expiry());
+    });
     ctx.reply.bulk(&new);
     Ok(())
 }

@@ -247,7 +247,11 @@ fn store_until(
     if matches!(expiry, Expiry::At(_)) {
         access.note_event(EventClasses::GENERIC, "expire");
     }
+    let first = effects.len();
     emit_set(effects, key, value, access.expiry());
+    if matches!(expiry, Expiry::Keep) {
+        effects.label(first, key, "set");
+    }
 }
 
 fn setnx(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {

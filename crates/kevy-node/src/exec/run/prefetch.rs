@@ -11,8 +11,8 @@ use kevy_proto::command::Keys;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Span};
 
-/// How many keys are prefetched together: somewhat more misses than a core can have outstanding.
-pub(crate) const BATCH_KEYS: usize = 32;
+pub(crate) const BATCH_KEYS: usize = Keyspace::PREFETCHED_KEYS;
+
 /// How many keys of one command are prefetched. More would push the first out of the cache.
 const COMMAND_KEYS: usize = 512;
 /// With fewer keys in the process, they are in the cache anyway.

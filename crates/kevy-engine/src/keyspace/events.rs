@@ -1,0 +1,80 @@
+//! The events of a keyspace, for notifications.
+
+use super::Keyspace;
+use crate::{Effects, Event, EventClasses};
+use alloc::vec::Vec;
+use kevy_proto::log::LABEL;
+use kevy_proto::number::parse_i64;
+use kevy_proto::resp::Args;
+
+impl Keyspace {
+    /// Chooses which events are noted from now on.
+    pub fn want_events(&mut self, classes: EventClasses) {
+        self.events.want(classes);
+    }
+
+    /// Notes that something happened to `key`, if events of its class are wanted.
+    #[inline]
+    pub fn note_event(&mut self, class: EventClasses, name: &'static str, key: &[u8]) {
+        self.events.note(class, name, key);
+    }
+
+    /// Notes what a command did that stores its result in `key`: it is there now, or not, and was there before, or not. Its effects
+    /// begin with number `first`.
+    pub(crate) fn note_stored(
+        &mut self,
+        (class, name): (EventClasses, &'static str),
+        key: &[u8],
+        (before, now): (bool, bool),
+        (effects, mut first): (&mut Effects, usize),
+    ) {
+        if now && !before {
+            self.note_event(EventClasses::NEW, "new", key);
+            effects.label(first, key, "new");
+            first = effects.len();
+        }
+        if now {
+            self.note_event(class, name, key);
+            effects.label(first, key, name);
+        } else if before {
+            self.note_event(EventClasses::GENERIC, "del", key);
+        }
+    }
+
+    /// A replica begins to apply an entry. It takes no events before the end.
+    #[doc(hidden)]
+    #[inline]
+    pub fn begin_entry(&mut self) {
+        self.events.begin_entry();
+    }
+
+    /// To be called before each effect of that entry, without its tag. Returns whether it is a label, which is not to be run.
+    #[doc(hidden)]
+    #[inline]
+    pub fn take_label(&mut self, effect: Args<'_>) -> bool {
+        let is_label = effect.at(0) == LABEL;
+        if !is_label {
+            self.events.begin_effect();
+        } else if let Some(count @ 0..) = parse_i64(effect.at(2)) {
+            self.events
+                .relabel(effect.at(1), count as usize, effect.at(3));
+        }
+        is_label
+    }
+
+    /// Whether there are events to take.
+    #[inline]
+    pub fn has_events(&self) -> bool {
+        !self.events.is_empty()
+    }
+
+    /// Takes the events noted, in order.
+    pub fn take_events(&mut self) -> Vec<Event> {
+        self.events.take()
+    }
+
+    /// The same, each with its database.
+    pub fn take_events_with_databases(&mut self) -> Vec<(u32, Event)> {
+        self.events.take_with_databases()
+    }
+}
