@@ -44,6 +44,8 @@ pub(crate) struct Feed {
     limit_bytes: usize,
     /// The member has sent everything, and is to be woken by the next record.
     is_awaited: bool,
+    /// A client has asked how far followers are.
+    is_waited_for: bool,
     acks: Acks,
     /// The least offset that a connected follower has reached, also in a full sync.
     slowest: Option<u64>,
@@ -177,6 +179,9 @@ impl Feeds {
             let open = all().filter(|scope| self.lock(*scope).is_open);
             scopes.extend(open.max_by_key(|scope| self.good_followers(*scope)));
         }
+        scopes
+            .iter()
+            .for_each(|scope| self.lock(*scope).is_waited_for = true);
         Written(
             scopes
                 .into_iter()
@@ -290,6 +295,10 @@ impl Feed {
     /// Asks to be woken by the next record.
     pub(crate) fn await_record(&mut self) {
         self.is_awaited = true;
+    }
+
+    pub(crate) fn take_waited(&mut self) -> bool {
+        std::mem::take(&mut self.is_waited_for)
     }
 
     fn reserved_end(&self) -> u64 {

@@ -218,23 +218,50 @@ impl Keys<'_> {
     /// # Errors
     /// The name of the first that is not of this scope, or fails. Those before it are applied.
     pub(crate) fn apply(&mut self, requests: &Requests<'_>) -> Result<(), String> {
-        let mut result = Ok(());
-        requests.for_each(|effect| {
-            if result.is_ok() && !self.apply_effect(effect) {
-                result = Err(split_effect(effect).1.at(0).escape_ascii().to_string());
-            }
-        });
+        self.apply_all(&[*requests])
+    }
+
+    /// As [`Keys::apply`], for several entries.
+    pub(crate) fn apply_all(&mut self, entries: &[Requests<'_>]) -> Result<(), String> {
+        let (mut result, mut replayer) = (Ok(()), Replayer::default());
+        let (mut keys, mut count) = (entries.iter().flat_map(|of| of.first_arguments()), 0_usize);
+        for requests in entries {
+            requests.for_each(|effect| {
+                if count.is_multiple_of(Keyspace::PREFETCHED_KEYS) {
+                    self.prefetch(&mut keys);
+                }
+                count += 1;
+                if result.is_ok() && !self.apply_effect(effect, &mut replayer) {
+                    result = Err(split_effect(effect).1.at(0).escape_ascii().to_string());
+                }
+            });
+        }
         result
     }
 
-    fn apply_effect(&mut self, effect: Args<'_>) -> bool {
+    fn prefetch<'a>(&mut self, keys: impl Iterator<Item = &'a [u8]>) {
+        let mut located = Vec::with_capacity(Keyspace::PREFETCHED_KEYS);
+        located.extend(
+            keys.take(Keyspace::PREFETCHED_KEYS)
+                .map(|key| (self.stores.index_of(key), key)),
+        );
+        while let [(index, _), _, ..] = located[..] {
+            let of_store = located.extract_if(.., |(other, _)| *other == index);
+            self.stores
+                .get(index)
+                .0
+                .prefetch_keys(of_store.map(|(_, key)| key));
+        }
+    }
+
+    fn apply_effect(&mut self, effect: Args<'_>, replayer: &mut Replayer) -> bool {
         let key = key_of(effect).filter(|key| self.table.lookup(key) == Some(self.scope));
         let Some(key) = key else {
             return false;
         };
         let index = self.stores.index_of(key);
         let (keyspace, effects) = self.stores.get(index);
-        if !replay(keyspace, effect, self.now) {
+        if !replayer.replay(keyspace, effect, self.now) {
             return false;
         }
         effects.emit_again(effect);
@@ -250,34 +277,46 @@ pub(crate) fn push_entry(out: &mut BytesMut, entry: &Entry, effects: &mut Effect
     push_effects(out, effects.iter());
 }
 
-/// Runs an effect as a log is replayed: what was alive for its writer is alive here. False if it fails, or is no effect.
-pub(crate) fn replay(keyspace: &mut Keyspace, effect: Args<'_>, now: Now) -> bool {
-    let Some(key) = key_of(effect) else {
-        return false;
-    };
-    let (database, effect) = split_effect(effect);
-    let Ok(command) = COMMANDS.find(effect) else {
-        return false;
-    };
-    keyspace.select(database);
-    let mut positions = Vec::new();
-    command.keys.positions(effect, &mut positions);
-    let has_one_key = !positions.is_empty() && positions.iter().all(|at| effect.at(*at) == key);
-    if !has_one_key && key_of_staged_rename(effect).is_none() {
-        return false;
+/// Buffers for running effects.
+#[derive(Default)]
+pub(crate) struct Replayer {
+    positions: Vec<usize>,
+    reply: BytesMut,
+    effects: Effects,
+}
+
+impl Replayer {
+    /// Runs an effect as a log is replayed: what was alive for its writer is alive here. False if it fails, or is no effect.
+    pub(crate) fn replay(&mut self, keyspace: &mut Keyspace, effect: Args<'_>, now: Now) -> bool {
+        let Some(key) = key_of(effect) else {
+            return false;
+        };
+        let (database, effect) = split_effect(effect);
+        let Ok(command) = COMMANDS.find(effect) else {
+            return false;
+        };
+        keyspace.select(database);
+        let positions = &mut self.positions;
+        positions.clear();
+        command.keys.positions(effect, positions);
+        let has_one_key = !positions.is_empty() && positions.iter().all(|at| effect.at(*at) == key);
+        if !has_one_key && key_of_staged_rename(effect).is_none() {
+            return false;
+        }
+        let mode = keyspace.expiry_mode();
+        self.reply.clear();
+        keyspace.set_expiry_mode(ExpiryMode::Ignore);
+        let mut context = Context {
+            keyspace,
+            reply: Encoder::new(&mut self.reply, RespVersion::V2),
+            effects: &mut self.effects,
+            now,
+            wait: None,
+        };
+        let result = context.run(command, effect);
+        keyspace.set_expiry_mode(mode);
+        result.is_ok()
     }
-    let (mode, mut reply) = (keyspace.expiry_mode(), BytesMut::new());
-    keyspace.set_expiry_mode(ExpiryMode::Ignore);
-    let mut context = Context {
-        keyspace,
-        reply: Encoder::new(&mut reply, RespVersion::V2),
-        effects: &mut Effects::off(),
-        now,
-        wait: None,
-    };
-    let result = context.run(command, effect);
-    keyspace.set_expiry_mode(mode);
-    result.is_ok()
 }
 
 /// The key of an effect that has come from another member, and so may be empty.

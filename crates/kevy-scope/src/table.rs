@@ -18,6 +18,9 @@ pub struct ScopeTable {
 /// What stands for the prefix of the keys under no scope. No configured prefix ends with it.
 pub const UNSCOPED: &str = "*";
 
+/// Up to so many scopes are tried one by one.
+const SCANNED_SCOPES: usize = 4;
+
 /// One scope.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scope {
@@ -151,6 +154,18 @@ impl ScopeTable {
 
     /// The scope of a key: the one with the longest prefix that the key begins with.
     pub fn lookup(&self, key: &[u8]) -> Option<ScopeIndex> {
+        if self.named().len() <= SCANNED_SCOPES {
+            // Prefixes are short, so a loop beats a call of `memcmp`.
+            let begins = |prefix: &[u8]| {
+                prefix.len() <= key.len() && prefix.iter().zip(key).all(|(one, other)| one == other)
+            };
+            let longest = self
+                .named()
+                .iter()
+                .rposition(|scope| begins(scope.prefix.as_bytes()));
+            return longest.map(|at| ScopeIndex(at as u16)).or(self.unscoped);
+        }
+
         let after = self
             .named()
             .partition_point(|scope| scope.prefix.as_bytes() <= key);

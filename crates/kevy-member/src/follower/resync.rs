@@ -5,7 +5,7 @@
 //! the file again if the writer's pieces turn out to be the same.
 
 use crate::context::Context;
-use crate::keys::{Cursor, KEYS_PER_STEP, Keys, Name, entries_of, first_key, replay};
+use crate::keys::{Cursor, KEYS_PER_STEP, Keys, Name, Replayer, entries_of, first_key};
 use bytes::BytesMut;
 use kevy_engine::digest::{Digest, TransferDigest};
 use kevy_engine::keyspace::{Entry, Transfer, TransferProgress, Value};
@@ -448,7 +448,8 @@ fn has_same_value(key: &Name, entry: &Entry, requests: &Requests<'_>, now: Now) 
         return false;
     }
     let mut scratch = Keyspace::new(0);
-    requests.for_each(|effect| _ = replay(&mut scratch, effect, now));
+    let mut replayer = Replayer::default();
+    requests.for_each(|effect| _ = replayer.replay(&mut scratch, effect, now));
     scratch.held(entry.key()).is_some_and(|new| {
         new.deadline() == entry.deadline()
             && Digest::of_value(new, now) == Digest::of_value(entry, now)

@@ -423,10 +423,9 @@ impl Session {
             && self.has_entries(cx)
             && let Some(LinkFrame::Records(offset, entries)) = cx.links.pop(self.link)
         {
-            for requests in entries_of(&entries) {
-                keys.apply(&requests)?;
-                has_piece |= is_full_piece(requests);
-            }
+            let records: Vec<_> = entries_of(&entries).collect();
+            keys.apply_all(&records)?;
+            has_piece = records.into_iter().any(is_full_piece);
             self.advance(offset);
             bytes += entries.len() + 1;
         }

@@ -322,7 +322,11 @@ impl Member {
         }
         let others = Instant::earliest(&[self.heartbeats.deadline(cx), cx.storage.deadline()]);
         let due = cx.ownership.deadline();
-        others.map_or(due, |other| other.min(due))
+        let sends = self
+            .scopes
+            .iter()
+            .filter_map(|scope| scope.source.as_ref()?.deadline());
+        sends.chain(others).fold(due, Instant::min)
     }
 
     /// Whether [`Member::work`] would do something. While the log cannot take writes, pass false for `may_write`.

@@ -3,6 +3,7 @@
 //! **Standbys.** A follower that may take over is told so only behind everything that was written before, and from then on
 //! `min_replicas_to_write` waits for it. To go on without it, the writer first establishes a new generation.
 
+mod pacing;
 mod subscriber;
 
 use crate::context::Context;
@@ -12,6 +13,7 @@ use crate::{Action, LinkId, Notice};
 use kevy_proto::scope::{Generation, StreamPosition, Subscription};
 use kevy_proto::time::Instant;
 use kevy_scope::{Mutation, ScopeIndex};
+use pacing::Pacer;
 use std::time::Duration;
 use subscriber::End;
 pub(crate) use subscriber::Subscriber;
@@ -29,6 +31,7 @@ pub(crate) struct Source {
     followers: Vec<Follower>,
     /// The barrier behind which nothing is written any more.
     closing: Option<u64>,
+    pacer: Pacer,
 }
 
 /// What the writer knows of another member.
@@ -76,6 +79,7 @@ impl Source {
             parent,
             followers: cx.ownership.config().members.iter().map(follower).collect(),
             closing: None,
+            pacer: Pacer::default(),
         }
     }
 
@@ -154,6 +158,11 @@ impl Source {
         }
     }
 
+    /// When [`Source::drive`] is due even without news.
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.pacer.deadline().filter(|_| self.closing.is_none())
+    }
+
     /// Takes acknowledgements, sends records, and chooses the standbys.
     pub(crate) fn drive(&mut self, cx: &mut Context) {
         let (scope, record) = (self.scope, cx.ownership.record(self.scope));
@@ -164,21 +173,27 @@ impl Source {
             self.closing.get_or_insert_with(|| cx.barriers.request());
             return;
         }
-        if self
-            .followers
-            .iter()
-            .any(|follower| follower.subscriber.is_some())
+        let is_urgent = cx.feeds.lock(scope).take_waited() || cx.policy.min_replicas > 0;
+        let is_paused = self.pacer.is_paused(is_urgent, cx.now);
+        if !is_paused
+            && self
+                .followers
+                .iter()
+                .any(|follower| follower.subscriber.is_some())
         {
             cx.feeds.lock(scope).await_record();
         }
         let end = cx.feeds.lock(scope).end();
+        if !is_paused {
+            self.pacer.note_sent(end, cx.now);
+        }
         let (stream, offset) = (self.start.stream, end);
         cx.notice(Notice::Wrote(scope, StreamPosition { stream, offset }));
         for (index, follower) in self.followers.iter_mut().enumerate() {
             let result = follower
                 .subscriber
                 .as_mut()
-                .map(|of| of.drive(cx, self.generation));
+                .map(|of| of.drive(cx, self.generation, is_paused));
             follower.note_result(cx, (scope, index), result);
             follower.note_progress(end, cx.now);
         }

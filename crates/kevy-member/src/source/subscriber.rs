@@ -42,6 +42,8 @@ pub(crate) struct Subscriber {
     bytes: u64,
     steps: u64,
     has_cancelled_stagings: bool,
+    /// The last send has left no record behind.
+    is_caught_up: bool,
     large: LargeKeys,
 }
 
@@ -102,6 +104,7 @@ impl Subscriber {
             bytes: 0,
             steps: 0,
             has_cancelled_stagings: false,
+            is_caught_up: false,
             large: LargeKeys::default(),
         }
     }
@@ -161,7 +164,12 @@ impl Subscriber {
         }
     }
 
-    pub(super) fn drive(&mut self, cx: &mut Context, generation: Generation) -> Result<(), End> {
+    pub(super) fn drive(
+        &mut self,
+        cx: &mut Context,
+        generation: Generation,
+        is_paused: bool,
+    ) -> Result<(), End> {
         self.take_frames(cx)?;
         if let Some(fault) = cx.links.fault(self.link) {
             return Err(End::Lost(fault.to_owned()));
@@ -173,9 +181,16 @@ impl Subscriber {
             Phase::Starting(offset) => self.start(cx, generation, offset),
             Phase::Merging | Phase::Merged(_) | Phase::Scanning(_) | Phase::Streaming => {}
         }
+        if is_paused && self.is_caught_up {
+            return Ok(());
+        }
+        self.is_caught_up = false;
         while self.phase == Phase::Streaming && cx.has_window(self.link) {
             let entries = match &self.take_records(cx)?[..] {
-                [] => break,
+                [] => {
+                    self.is_caught_up = true;
+                    break;
+                }
                 [record] => record.clone(),
                 records => records.concat().into(),
             };
