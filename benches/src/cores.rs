@@ -5,7 +5,7 @@
 
 use std::str::FromStr;
 
-use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
+use rustix::thread::{CpuSet, Pid, sched_getaffinity, sched_setaffinity};
 
 use crate::error::{Doing, Error};
 
@@ -75,11 +75,28 @@ pub fn usable() -> Result<Vec<usize>, Error> {
 /// # Errors
 /// [`Error::Io`] when none of them exists or is allowed.
 pub fn pin(cores: &[usize]) -> Result<(), Error> {
+    pin_thread(None, cores)
+}
+
+/// Moves all threads of a running process.
+pub(crate) fn move_process(pid: u32, cores: &Cores) -> Result<(), Error> {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task"))
+        .doing(|| format!("list the threads of {pid}"))?;
+    for thread in threads.flatten() {
+        if let Ok(id) = thread.file_name().to_string_lossy().parse() {
+            // It may have ended, or be a worker of the kernel.
+            let _ = pin_thread(Pid::from_raw(id), cores.list());
+        }
+    }
+    Ok(())
+}
+
+fn pin_thread(thread: Option<Pid>, cores: &[usize]) -> Result<(), Error> {
     let mut set = CpuSet::new();
     for core in cores {
         set.set(*core);
     }
-    sched_setaffinity(None, &set).doing(|| format!("pin to cores {cores:?}"))
+    sched_setaffinity(thread, &set).doing(|| format!("pin to cores {cores:?}"))
 }
 
 /// Runs `action` with the calling thread pinned to `cores` (if any), then restores its affinity.

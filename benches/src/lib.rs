@@ -10,10 +10,12 @@
 mod application;
 pub mod control;
 pub mod cores;
+mod deployed;
 pub mod error;
 mod eviction;
 mod expiry;
 pub mod gate;
+mod group;
 pub mod idle;
 mod instructions;
 pub mod interrupt;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Parser;
 
 use crate::cores::{self, Cores};
+use crate::deployed::DeployedOptions;
 use crate::error::{Doing, Error};
 use crate::eviction::EvictionOptions;
 use crate::expiry::ExpiryOptions;
@@ -206,6 +207,8 @@ pub(crate) struct CommandLine {
     pub(crate) large_values: LargeValueOptions,
     #[command(flatten)]
     pub(crate) scaling: ScalingOptions,
+    #[command(flatten)]
+    pub(crate) deployed: DeployedOptions,
 }
 
 fn at_least_one(text: &str) -> Result<usize, String> {

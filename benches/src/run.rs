@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
+use crate::deployed::{self, DeployedOptions};
 use crate::error::{Doing, Error};
 use crate::eviction::{self, EvictionOptions};
 use crate::expiry::{self, ExpiryOptions};
@@ -34,6 +35,9 @@ pub(crate) fn dispatch(mut line: CommandLine) -> Result<Vec<String>, Error> {
     if line.scaling.is_on {
         scaling::apply_defaults(&mut line.options);
         return run_scaling(&line.options, &line.scaling);
+    }
+    if line.deployed.is_on {
+        return run_deployed(&line.options, &line.deployed);
     }
     if line.workloads {
         line.options.select_workloads();
@@ -280,6 +284,14 @@ fn run_scaling(options: &Options, selected: &ScalingOptions) -> Result<Vec<Strin
         scaling::write_plot(&result, path)?;
     }
     Ok(scaling::findings(&result, &options.floor))
+}
+
+fn run_deployed(options: &Options, selected: &DeployedOptions) -> Result<Vec<String>, Error> {
+    let (plan, setup) = prepare(options)?;
+    let rows = deployed::measure(options, &plan.baseline, &setup, selected)?;
+    println!("{}", deployed::table(&rows));
+    write_json(options.json.as_deref(), &rows)?;
+    Ok(deployed::findings(&rows, &options.floor))
 }
 
 fn write_json(path: Option<&Path>, results: &impl Serialize) -> Result<(), Error> {

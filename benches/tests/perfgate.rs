@@ -355,6 +355,22 @@ fn scaling_fails_on_error_replies() {
 }
 
 #[test]
+fn deployed_reports_every_workload_and_gates_by_pipeline() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_perfgate"));
+    command.arg("--kevy").arg(stand_in(directory.path(), ""));
+    command.args("--deployed --deployments alone --no-pin --rounds 1 --keys 500 -c 4 --window-ms 10 --floor 1:1e9".split(' '));
+    let output = command.output().expect("perfgate starts");
+    let (table, errors) = (text(&output.stdout), text(&output.stderr));
+    assert_eq!(errors.matches("P=1: ratio").count(), 2, "{errors}");
+    assert_eq!(
+        (output.status.code(), table.matches("alone").count()),
+        (Some(1), 5),
+        "{table}"
+    );
+}
+
+#[test]
 fn usage_faults_exit_with_two() {
     for bad in [
         &["--kevy", "/nowhere/kevy"][..],

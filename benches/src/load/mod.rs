@@ -22,7 +22,7 @@ pub(crate) use self::batch::Kind;
 use self::connection::{Client, Connection};
 pub use self::connection::{Faults, Tally};
 pub(crate) use self::lockstep::Lockstep;
-pub(crate) use self::prepared::{Commands, DEEP_PIPELINE, PreparedBatch, Replay};
+pub(crate) use self::prepared::{Commands, DEEP_PIPELINE, PreparedBatch, Replay, check_errors};
 use crate::cores::{self, Cores};
 use crate::error::{Doing, Error};
 use crate::workload::{Cell, Tape};

@@ -9,7 +9,9 @@ use mio::net::TcpStream;
 
 use super::Client;
 use super::connection::{Tally, write_rest};
-use crate::control::encode;
+use crate::control::{Control, encode};
+use crate::error::Error;
+use crate::launch::Running;
 use crate::reply::{Skipper, Token};
 
 /// From this depth on a batch ends with a marker. In a shorter one the extra command would distort the cost of a request.
@@ -51,6 +53,19 @@ impl PreparedBatch {
         } else {
             End::Tokens(self.commands)
         }
+    }
+}
+
+/// Fails if the server has sent any error reply.
+pub(crate) fn check_errors(server: &Running) -> Result<(), Error> {
+    let mut errors = Control::connect(server.addr)?.info("errorstats")?;
+    // The answer to PINGs during the start.
+    errors.remove("errorstat_LOADING");
+    match errors.iter().min() {
+        Some((name, count)) => Err(Error::Reply(format!(
+            "the server counted error replies: {name} {count}"
+        ))),
+        None => Ok(()),
     }
 }
 

@@ -12,7 +12,7 @@ use crate::control::{ANSWER_TIMEOUT, Control, Value};
 use crate::cores::Cores;
 use crate::error::{Doing, Error};
 use crate::launch::{self, Launch, Running, Target};
-use crate::load::{DEEP_PIPELINE, Load, PreparedBatch, Replay};
+use crate::load::{DEEP_PIPELINE, Load, PreparedBatch, Replay, check_errors};
 use crate::measure::{preload, slot_rows};
 use crate::{interrupt, procfs};
 
@@ -273,16 +273,4 @@ fn load_script(control: &mut Control, workload: Workload) -> Result<String, Erro
         return Err(Error::Reply(format!("SCRIPT LOAD answered {reply}")));
     };
     Ok(String::from_utf8_lossy(digest).into_owned())
-}
-
-fn check_errors(server: &Running) -> Result<(), Error> {
-    let mut errors = Control::connect(server.addr)?.info("errorstats")?;
-    // The answer to PINGs during the start.
-    errors.remove("errorstat_LOADING");
-    match errors.iter().min() {
-        Some((name, count)) => Err(Error::Reply(format!(
-            "the server counted error replies: {name} {count}"
-        ))),
-        None => Ok(()),
-    }
 }
