@@ -2,10 +2,12 @@
 
 mod audit;
 mod faults;
+mod order;
 mod scopes;
 mod workload;
 
 pub use audit::audit;
 pub use faults::Cluster;
+pub use order::OrderAudit;
 pub use scopes::ScopedCluster;
 pub use workload::{History, Workload};

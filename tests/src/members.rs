@@ -13,7 +13,8 @@ use std::fs;
 use std::io::Write;
 use std::net::Ipv4Addr;
 use std::os::unix::process::ExitStatusExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 use tempfile::TempDir;
 
@@ -25,6 +26,8 @@ pub struct Members {
     cluster: String,
     config: String,
     has_all_ports: bool,
+    /// In place of the binary under test.
+    binary: Option<PathBuf>,
     /// At which address a member, the first, finds another, the second.
     host: fn(usize, usize) -> Ipv4Addr,
     all: Vec<Member>,
@@ -87,6 +90,7 @@ impl Members {
             cluster: String::new(),
             config: config.into(),
             has_all_ports: false,
+            binary: None,
             host: |_, _| Ipv4Addr::LOCALHOST,
             all: (0..count).map(member).collect(),
         }
@@ -126,6 +130,11 @@ impl Members {
     pub fn set_threads(&mut self, index: usize, threads: u16) {
         assert!(threads <= self.shards, "it has too few ports");
         self.all[index].threads = threads;
+    }
+
+    /// Sets another build of kevy for the next start of each member.
+    pub fn set_binary(&mut self, binary: Option<PathBuf>) {
+        self.binary = binary;
     }
 
     /// Starts all members.
@@ -187,7 +196,7 @@ impl Members {
         );
         let path = directory.join("kevy.toml");
         fs::write(&path, text).expect("the directory is writable");
-        let mut command = bare_kevy();
+        let mut command = self.binary.as_ref().map_or_else(bare_kevy, Command::new);
         command.args(["--bind", "127.0.0.1"]);
         command.arg("--config").arg(path);
         command.arg("--dir").arg(directory).current_dir(directory);

@@ -1,4 +1,4 @@
-//! Three real members under cross-shard load and random faults lose no acknowledged write, and recover by themselves.
+//! Three real members under cross-shard load and random faults lose no acknowledged write, keep writes in order, and recover by themselves.
 //!
 //! `KEVY_CHAOS_SECONDS` (60) sets for how long faults are injected. `KEVY_CHAOS_SEED` repeats the faults of a run, though not
 //! the timing of its processes.
@@ -6,7 +6,7 @@
 //! With scopes there are four members, and a round has each of its faults once. Only one round runs unless `KEVY_CHAOS_SECONDS` is set.
 
 use fastrand::Rng;
-use kevy_tests::chaos::{Cluster, ScopedCluster, Workload, audit};
+use kevy_tests::chaos::{Cluster, OrderAudit, ScopedCluster, Workload, audit};
 use kevy_tests::members::Members;
 use kevy_tests::reply::Reply;
 use std::time::{Duration, Instant};
@@ -50,14 +50,15 @@ fn seeded() -> Rng {
     Rng::with_seed(seed)
 }
 
-fn survives_chaos(persistence: &str) {
+fn survives_chaos(config: &str) {
     let mut rng = seeded();
-    let mut cluster = Cluster::start(&format!("{REPLICATION}{persistence}"), rng.fork());
+    let mut cluster = Cluster::start(config, rng.fork());
     cluster.members.primary();
     let end = Instant::now() + Duration::from_secs(variable("KEVY_CHAOS_SECONDS").unwrap_or(60));
     for round in (0..).take_while(|round| *round == 0 || Instant::now() < end) {
         let round_end = end.min(Instant::now() + ROUND);
         let workload = Workload::start(&cluster.members.ports(), round, &mut rng);
+        let order = OrderAudit::start("", &cluster.members.ports(), round);
         if round == 0 {
             force_a_full_sync(&mut cluster.members, &workload);
         }
@@ -65,18 +66,22 @@ fn survives_chaos(persistence: &str) {
             cluster.disturb();
             workload.await_more(rng.usize(20..600));
         }
+        order.end();
         let acknowledged = workload.acknowledged();
         let histories = workload.end();
         let members = &cluster.members;
         members.write_everywhere("SET audited 1");
         members.await_same();
-        for index in 0..members.count() {
-            let mut connection = members.connect(index);
-            histories
-                .iter()
-                .for_each(|history| audit(&mut connection, history));
+        // Without it a failover may lose the last writes.
+        if config.contains("min_replicas_to_write") {
+            for index in 0..members.count() {
+                let mut connection = members.connect(index);
+                histories
+                    .iter()
+                    .for_each(|history| audit(&mut connection, history));
+            }
+            println!("round {round}: {acknowledged} acknowledged writes are on every member");
         }
-        println!("round {round}: {acknowledged} acknowledged writes are on every member");
         members.await_reply(members.primary(), "FLUSHALL", |reply| *reply == Reply::ok());
     }
 }
@@ -86,19 +91,26 @@ fn scopes_survive_chaos(persistence: &str) {
     let end = Instant::now() + Duration::from_secs(variable("KEVY_CHAOS_SECONDS").unwrap_or(0));
     for round in (0..).take_while(|round| *round == 0 || Instant::now() < end) {
         let loads = cluster.load(round);
+        let order = cluster.watch_order(round);
         cluster.disturb(&loads);
+        order.into_iter().for_each(OrderAudit::end);
         cluster.audit(loads);
     }
 }
 
 #[test]
 fn with_the_default_everysec() {
-    survives_chaos("");
+    survives_chaos(REPLICATION);
+}
+
+#[test]
+fn with_asynchronous_replication() {
+    survives_chaos("replication_buffer_size = 100000\n");
 }
 
 #[test]
 fn with_always() {
-    survives_chaos(ALWAYS);
+    survives_chaos(&format!("{REPLICATION}{ALWAYS}"));
 }
 
 #[test]

@@ -1,7 +1,10 @@
 //! The directories that a cluster of release 0.1.0 left after a kill open whole (`tests/data/cluster-0.1.0/README.md`).
+//! A running group of a release can be upgraded one member at a time.
 
 use kevy_tests::binary::repository;
+use kevy_tests::chaos::{Workload, audit};
 use kevy_tests::members::Members;
+use kevy_tests::process::Signal;
 use kevy_tests::reply::Reply;
 use std::collections::BTreeSet;
 use std::fs;
@@ -40,4 +43,40 @@ fn a_killed_cluster_of_the_last_release_keeps_every_acknowledged_write() -> std:
         }
     }
     Ok(())
+}
+
+#[test]
+#[ignore = "needs the binary of a release, which tests/upgrade builds"]
+fn a_rolling_upgrade_under_load_loses_no_acknowledged_write() {
+    let released = std::env::var_os("KEVY_RELEASED_BINARY").expect("tests/upgrade sets it");
+    // The primary goes last, first, and in between.
+    for (config, steps) in [
+        ("", [1, 2, 0]),
+        ("", [0, 1, 2]),
+        ("min_replicas_to_write = 1\n", [1, 0, 2]),
+    ] {
+        let mut members = Members::new(3, 2, config);
+        members.set_binary(Some(released.clone().into()));
+        let mut members = members.start_all();
+        members.write_everywhere("SET started 1");
+        let primary = members.primary();
+        let workload = Workload::start(&members.ports(), 0, &mut fastrand::Rng::with_seed(1));
+        members.set_binary(None);
+        for index in steps.map(|step| (primary + step) % 3) {
+            workload.await_more(2000);
+            members.signal(index, Signal::TERM);
+            members.await_exit(index);
+            members.start_again(index);
+            members.write_everywhere("SET upgraded 1");
+        }
+        workload.await_more(2000);
+        println!("{} acknowledged writes", workload.acknowledged());
+        let histories = workload.end();
+        members.write_everywhere("SET audited 1");
+        for index in 0..3 {
+            for history in &histories {
+                audit(&mut members.connect(index), history);
+            }
+        }
+    }
 }

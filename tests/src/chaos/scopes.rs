@@ -2,6 +2,7 @@
 //!
 //! Each fault ends with every scope back at the writer that the table names, so that the next one knows whom it hits.
 
+use super::OrderAudit;
 use super::audit::{audit, holdings};
 use super::workload::Workload;
 use crate::connection::request;
@@ -85,6 +86,11 @@ impl ScopedCluster {
     pub fn load(&mut self, round: usize) -> [Workload; 3] {
         let ports = self.members.ports();
         PREFIXES.map(|prefix| Workload::start_under(prefix, &ports, round, &mut self.rng))
+    }
+
+    /// Starts to watch the order of the writes to each scope.
+    pub fn watch_order(&self, round: usize) -> [OrderAudit; 2] {
+        SCOPES.map(|scope| OrderAudit::start(scope.prefix, &self.members.ports(), round))
     }
 
     /// Injects each fault once, in random order. After each, the cluster must recover by itself.
