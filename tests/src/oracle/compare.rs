@@ -73,14 +73,20 @@ const ALLOWED: &[Allowed] = &[
         },
     },
     Allowed {
-        reason: "HELP ends in the words of Redis 7.2; 7.0 says Prints",
+        reason: "HELP has the syntax lines of Redis, but kevy's own descriptions",
         applies: |args, redis, kevy| {
             let of_help = args
                 .get(1)
                 .is_some_and(|word| word.eq_ignore_ascii_case(b"HELP"));
-            let redis = String::from_utf8_lossy(redis);
-            let in_new_words = redis.replacen("    Prints this help.", "    Print this help.", 1);
-            of_help && in_new_words.as_bytes() == kevy
+            let syntax = |reply: &[u8]| -> Vec<String> {
+                let text = String::from_utf8_lossy(reply);
+                text.lines()
+                    .skip(1)
+                    .filter(|line| !line.starts_with("+ "))
+                    .map(String::from)
+                    .collect()
+            };
+            of_help && !syntax(redis).is_empty() && syntax(redis) == syntax(kevy)
         },
     },
     Allowed {
