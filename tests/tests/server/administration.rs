@@ -113,7 +113,7 @@ fn what_takes_long_is_a_latency_event() {
         client
             .run("LATENCY DOCTOR")
             .text()
-            .starts_with("Dave, I have observed")
+            .contains("1. command: 1 samples")
     );
     assert_eq!(client.run("LATENCY RESET"), Reply::Integer(1));
 }

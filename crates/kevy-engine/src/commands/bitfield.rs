@@ -24,7 +24,7 @@ pub(super) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::DENYOOM),
         since: "3.2.0",
         complexity: "O(1) for each subcommand specified",
-        summary: "Perform arbitrary bitfield integer operations on strings",
+        summary: "Reads, writes and adds to integers that are packed into a string.",
         run: bitfield,
         ..in_group("bitmap")
     },
@@ -34,7 +34,7 @@ pub(super) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY.with(Flags::FAST),
         since: "6.0.0",
         complexity: "O(1) for each subcommand specified",
-        summary: "Perform arbitrary bitfield integer operations on strings. Read-only variant of BITFIELD",
+        summary: "Reads integers that are packed into a string.",
         run: bitfield_ro,
         ..in_group("bitmap")
     },

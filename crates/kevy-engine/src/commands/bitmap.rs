@@ -21,7 +21,7 @@ pub(super) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::DENYOOM),
         since: "2.2.0",
         complexity: "O(1)",
-        summary: "Sets or clears the bit at offset in the string value stored at key",
+        summary: "Writes one bit of a string.",
         run: setbit,
         ..in_group("bitmap")
     },
@@ -31,7 +31,7 @@ pub(super) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY.with(Flags::FAST),
         since: "2.2.0",
         complexity: "O(1)",
-        summary: "Returns the bit value at offset in the string value stored at key",
+        summary: "Reads one bit of a string.",
         run: getbit,
         ..in_group("bitmap")
     },
@@ -41,7 +41,7 @@ pub(super) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY,
         since: "2.6.0",
         complexity: "O(N)",
-        summary: "Count set bits in a string",
+        summary: "Tells how many bits of a string are 1.",
         run: bitcount,
         ..in_group("bitmap")
     },
@@ -51,7 +51,7 @@ pub(super) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY,
         since: "2.8.7",
         complexity: "O(N)",
-        summary: "Find first bit set or clear in a string",
+        summary: "Tells where a string first has a 0 bit or a 1 bit.",
         run: bitpos,
         ..in_group("bitmap")
     },
@@ -66,7 +66,7 @@ pub(super) const COMMANDS: &[Command] = &[
         },
         since: "2.6.0",
         complexity: "O(N)",
-        summary: "Perform bitwise operations between strings",
+        summary: "Combines strings bit by bit, and stores the result.",
         run: bitop,
         ..in_group("bitmap")
     },

@@ -39,7 +39,7 @@ const RESTORE: Command = Row {
     flags: Flags::WRITE.with(Flags::DENYOOM),
     since: "2.6.0",
     complexity: "O(1) to create the new key and additional O(N*M) to reconstruct the serialized value, where N is the number of objects composing the value and M their average size. For small string values the time complexity is thus O(1)+O(1*M) where M is small, so simply O(1). However for sorted set values the complexity is O(N*M*log(N)) because inserting values into sorted sets is O(log(N)).",
-    summary: "Creates a key from the serialized form of a value.",
+    summary: "Writes a key from the output of DUMP.",
     run: restore,
     ..in_group("generic")
 };

@@ -21,7 +21,7 @@ pub(super) const COMMANDS: &[Command] = &[
         placement: Placement::Split(Join::Sum),
         since: "1.0.0",
         complexity: "O(N) where N is the number of keys that will be removed. When a key to remove holds a value other than a string, the individual complexity for this key is O(M) where M is the number of elements in the list, set, sorted set or hash. Removing a single key that holds a string value is O(1).",
-        summary: "Deletes one or more keys.",
+        summary: "Removes keys.",
         run: del,
         ..in_group("generic")
     },
@@ -89,7 +89,7 @@ pub(super) const COMMANDS: &[Command] = &[
         keys: TWO_KEYS,
         since: "1.0.0",
         complexity: "O(1)",
-        summary: "Renames a key, only if the new name does not exist.",
+        summary: "Gives a key another name unless that is taken.",
         run: renamenx,
         ..in_group("generic")
     },
@@ -100,7 +100,7 @@ pub(super) const COMMANDS: &[Command] = &[
         keys: TWO_KEYS,
         since: "6.2.0",
         complexity: "O(N) worst case for collections, where N is the number of nested items. O(1) for string values.",
-        summary: "Copies the value of a key to a new key.",
+        summary: "Duplicates a value under another key.",
         run: copy,
         ..in_group("generic")
     },
@@ -110,7 +110,7 @@ pub(super) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::FAST),
         since: "1.0.0",
         complexity: "O(1)",
-        summary: "Moves a key to another database.",
+        summary: "Puts a key into a different database.",
         run: move_to_database,
         ..in_group("generic")
     },

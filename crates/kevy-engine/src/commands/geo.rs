@@ -24,7 +24,7 @@ pub(super) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::DENYOOM),
         since: "3.2.0",
         complexity: "O(log(N)) for each item added, where N is the number of elements in the sorted set.",
-        summary: "Add one or more geospatial items in the geospatial index represented using a sorted set",
+        summary: "Stores named places by their coordinates.",
         run: geoadd,
         ..in_group("geo")
     },
@@ -34,7 +34,7 @@ pub(super) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY,
         since: "3.2.0",
         complexity: "O(log(N))",
-        summary: "Returns the distance between two members of a geospatial index",
+        summary: "Tells how far apart two places are.",
         run: geodist,
         ..in_group("geo")
     },
@@ -44,7 +44,7 @@ pub(super) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY,
         since: "3.2.0",
         complexity: "O(log(N)) for each member requested, where N is the number of elements in the sorted set.",
-        summary: "Returns members of a geospatial index as standard geohash strings",
+        summary: "Encodes places as geohashes.",
         run: geohash,
         ..in_group("geo")
     },
@@ -54,7 +54,7 @@ pub(super) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY,
         since: "3.2.0",
         complexity: "O(N) where N is the number of members requested.",
-        summary: "Returns longitude and latitude of members of a geospatial index",
+        summary: "Reads the coordinates of places.",
         run: geopos,
         ..in_group("geo")
     },

@@ -28,7 +28,7 @@ pub(super) const COMMANDS: &[Command] = &[
         arity: -2,
         since: "4.0.0",
         complexity: "Depends on subcommand.",
-        summary: "A container for memory diagnostics commands.",
+        summary: "Inspects memory use.",
         run: no_subcommand,
         subcommands: &[Row {
             name: "usage",
@@ -36,7 +36,7 @@ pub(super) const COMMANDS: &[Command] = &[
             flags: Flags::READONLY,
             since: "4.0.0",
             complexity: "O(N) where N is the number of samples.",
-            summary: "Estimates the memory usage of a key.",
+            summary: "Tells how many bytes a key takes with its value.",
             run: usage,
             ..KEYED
         }],
@@ -49,7 +49,7 @@ pub(super) const COMMANDS: &[Command] = &[
         arity: -2,
         flags: ADMIN,
         keys: Keys::None,
-        summary: "A container for debugging commands.",
+        summary: "Helps with testing and troubleshooting.",
         run: no_subcommand,
         subcommands: &[
             Row {

@@ -26,7 +26,7 @@ pub(super) const COMMANDS: &[Command] = &[
         placement: Placement::EveryShard(Join::Concat),
         since: "1.0.0",
         complexity: "O(N) with N being the number of keys in the database, under the assumption that the key names in the database and the given pattern have limited length.",
-        summary: "Returns all key names that match a pattern.",
+        summary: "Lists every key whose name fits a glob.",
         run: keys,
         ..in_group("generic")
     },
@@ -50,7 +50,7 @@ pub(super) const COMMANDS: &[Command] = &[
         placement: Placement::EveryShard(Join::Weighted),
         since: "1.0.0",
         complexity: "O(1)",
-        summary: "Returns a random key name.",
+        summary: "Picks any key.",
         run: randomkey,
         ..in_group("generic")
     },
@@ -62,7 +62,7 @@ pub(super) const COMMANDS: &[Command] = &[
         placement: Placement::EveryShard(Join::Sum),
         since: "1.0.0",
         complexity: "O(1)",
-        summary: "Returns the number of keys.",
+        summary: "Counts the keys of the selected database.",
         run: dbsize,
         ..in_group("server")
     },
@@ -74,7 +74,7 @@ pub(super) const COMMANDS: &[Command] = &[
         placement: Placement::EveryShard(Join::Same),
         since: "1.0.0",
         complexity: "O(N) where N is the total number of keys in all databases",
-        summary: "Removes all keys of all databases.",
+        summary: "Empties every database.",
         run: flushall,
         ..in_group("server")
     },
@@ -98,7 +98,7 @@ pub(super) const COMMANDS: &[Command] = &[
         placement: Placement::EveryShard(Join::Same),
         since: "4.0.0",
         complexity: "O(N) where N is the count of clients watching or blocking on keys from both databases.",
-        summary: "Swaps two databases.",
+        summary: "Exchanges the contents of two databases.",
         run: swapdb,
         ..in_group("server")
     },

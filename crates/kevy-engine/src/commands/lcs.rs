@@ -16,7 +16,7 @@ pub(super) const COMMANDS: &[Command] = &[Row {
     keys: TWO_KEYS,
     since: "7.0.0",
     complexity: "O(N*M) where N and M are the lengths of s1 and s2, respectively",
-    summary: "Find longest common substring",
+    summary: "Compares two strings for the longest subsequence that they share.",
     run: lcs,
     ..in_group("string")
 }];

@@ -15,42 +15,37 @@ pub(super) const COMMANDS: &[Command] = &[Row {
     keys: Keys::None,
     since: "2.2.3",
     complexity: "Depends on subcommand.",
-    summary: "A container for object introspection commands.",
+    summary: "Inspects how a value is stored and used.",
     run: help,
     subcommands: &[
         row(
             "encoding",
             "2.2.3",
-            "Returns the internal encoding of a value.",
+            "Names the layout of a value in memory.",
             encoding,
         ),
         row(
             "freq",
             "4.0.0",
-            "Returns the logarithmic access frequency counter of a key.",
+            "Tells how often a key is used, as LFU eviction counts it.",
             freq,
         ),
         Row {
             arity: 2,
             flags: Flags::LOADING.with(Flags::STALE),
             keys: Keys::None,
-            ..row(
-                "help",
-                "6.2.0",
-                "Returns helpful text about the different subcommands.",
-                help,
-            )
+            ..row("help", "6.2.0", "Lists the subcommands.", help)
         },
         row(
             "idletime",
             "2.2.3",
-            "Returns the time since the last access of a key.",
+            "Tells for how many seconds a key has been unused.",
             idletime,
         ),
         row(
             "refcount",
             "2.2.3",
-            "Returns the number of references to the value of a key.",
+            "Replies 1 for any key, because values are never shared.",
             refcount,
         ),
     ],
@@ -132,22 +127,18 @@ fn refcount(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
 }
 
 fn help(cx: &mut Context<'_>, _args: Args<'_>) -> Result<(), ErrorReply> {
-    const LINES: [&str; 15] = [
+    const LINES: [&str; 11] = [
         "OBJECT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
         "ENCODING <key>",
-        "    Return the kind of internal representation used in order to store the value",
-        "    associated with a <key>.",
+        "    Names the layout of a value in memory.",
         "FREQ <key>",
-        "    Return the access frequency index of the <key>. The returned integer is",
-        "    proportional to the logarithm of the recent access frequency of the key.",
+        "    Tells how often a key is used, as LFU eviction counts it.",
         "IDLETIME <key>",
-        "    Return the idle time of the <key>, that is the approximated number of",
-        "    seconds elapsed since the last access to the key.",
+        "    Tells for how many seconds a key has been unused.",
         "REFCOUNT <key>",
-        "    Return the number of references of the value associated with the specified",
-        "    <key>.",
+        "    Replies 1 for any key, because values are never shared.",
         "HELP",
-        "    Print this help.",
+        "    Lists the subcommands.",
     ];
     reply_help(&mut cx.reply, &LINES);
     Ok(())

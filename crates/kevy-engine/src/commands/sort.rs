@@ -33,7 +33,7 @@ pub(super) const COMMANDS: &[Command] = &[
         },
         since: "1.0.0",
         complexity: COMPLEXITY,
-        summary: "Sorts the elements of a list, a set or a sorted set, optionally storing the result.",
+        summary: "Orders a collection by its elements or by other keys, and can store the result.",
         run: |cx, args| sort(cx, args, true),
         ..in_group("generic")
     },
@@ -43,7 +43,7 @@ pub(super) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY.with(Flags::MOVABLEKEYS),
         since: "7.0.0",
         complexity: COMPLEXITY,
-        summary: "Returns the sorted elements of a list, a set or a sorted set.",
+        summary: "As SORT, without STORE.",
         run: |cx, args| sort(cx, args, false),
         ..in_group("generic")
     },

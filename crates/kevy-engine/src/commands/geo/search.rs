@@ -23,7 +23,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY,
         since: "6.2.0",
         complexity: "O(N+log(M)) where N is the number of elements in the grid-aligned bounding box area around the shape provided as the filter and M is the number of items inside the shape",
-        summary: "Query a sorted set representing a geospatial index to fetch members inside an area of a box or a circle",
+        summary: "Finds the places in a circle or a box.",
         run: geosearch,
         ..in_group("geo")
     },
@@ -34,7 +34,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         keys: TWO_KEYS,
         since: "6.2.0",
         complexity: "O(N+log(M)) where N is the number of elements in the grid-aligned bounding box area around the shape provided as the filter and M is the number of items inside the shape",
-        summary: "Query a sorted set representing a geospatial index to fetch members inside an area of a box or a circle, and store the result in another key",
+        summary: "As GEOSEARCH, writing the result to a key.",
         run: geosearchstore,
         ..in_group("geo")
     },
@@ -48,7 +48,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         },
         since: "3.2.0",
         complexity: "O(N+log(M)) where N is the number of elements inside the bounding box of the circular area delimited by center and radius and M is the number of items inside the index.",
-        summary: "Query a sorted set representing a geospatial index to fetch members matching a given maximum distance from a point",
+        summary: "Finds the places around a point, and can store them.",
         run: georadius,
         ..in_group("geo")
     },
@@ -58,7 +58,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY,
         since: "3.2.10",
         complexity: "O(N+log(M)) where N is the number of elements inside the bounding box of the circular area delimited by center and radius and M is the number of items inside the index.",
-        summary: "A read-only variant for GEORADIUS",
+        summary: "As GEORADIUS, without STORE.",
         run: georadius_ro,
         ..in_group("geo")
     },
@@ -72,7 +72,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         },
         since: "3.2.0",
         complexity: "O(N+log(M)) where N is the number of elements inside the bounding box of the circular area delimited by center and radius and M is the number of items inside the index.",
-        summary: "Query a sorted set representing a geospatial index to fetch members matching a given maximum distance from a member",
+        summary: "Finds the places around a stored one, and can store them.",
         run: georadiusbymember,
         ..in_group("geo")
     },
@@ -82,7 +82,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY,
         since: "3.2.10",
         complexity: "O(N+log(M)) where N is the number of elements inside the bounding box of the circular area delimited by center and radius and M is the number of items inside the index.",
-        summary: "A read-only variant for GEORADIUSBYMEMBER",
+        summary: "As GEORADIUSBYMEMBER, without STORE.",
         run: georadiusbymember_ro,
         ..in_group("geo")
     },

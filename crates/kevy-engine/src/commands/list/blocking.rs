@@ -19,7 +19,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
     BLPOP,
     Row {
         name: "brpop",
-        summary: "Remove and get the last element in a list, or block until one is available",
+        summary: "As RPOP on the first of several lists, waiting while all are empty.",
         run: |cx, args| pop_first(cx, args, End::Right),
         ..BLPOP
     },
@@ -30,7 +30,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         keys: COUNTED_AFTER_TIMEOUT,
         since: "7.0.0",
         complexity: "O(N+M) where N is the number of provided keys and M is the number of elements returned.",
-        summary: "Pop elements from a list, or block until one is available",
+        summary: "As LMPOP, waiting while all lists are empty.",
         run: blmpop,
         ..in_group("list")
     },
@@ -41,7 +41,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         keys: TWO_KEYS,
         since: "6.2.0",
         complexity: "O(1)",
-        summary: "Pop an element from a list, push it to another list and return it; or block until one is available",
+        summary: "Moves an element between lists, waiting while the source is empty.",
         run: blmove,
         ..in_group("list")
     },
@@ -52,7 +52,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         keys: TWO_KEYS,
         since: "2.2.0",
         complexity: "O(1)",
-        summary: "Pop an element from a list, push it to another list and return it; or block until one is available",
+        summary: "Moves an element between lists, waiting while the source is empty.",
         run: brpoplpush,
         ..in_group("list")
     },
@@ -65,7 +65,7 @@ const BLPOP: Command = Row {
     keys: KEYS_BEFORE_TIMEOUT,
     since: "2.0.0",
     complexity: "O(N) where N is the number of provided keys.",
-    summary: "Remove and get the first element in a list, or block until one is available",
+    summary: "As LPOP on the first of several lists, waiting while all are empty.",
     run: |cx, args| pop_first(cx, args, End::Left),
     ..in_group("list")
 };

@@ -17,7 +17,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::DENYOOM),
         since: "1.0.0",
         complexity: "O(N) where N is the length of the list. Setting either the first or the last element of the list is O(1).",
-        summary: "Sets an element of a list by its index.",
+        summary: "Overwrites one position of a list.",
         run: lset,
         ..in_group("list")
     },
@@ -27,7 +27,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::DENYOOM),
         since: "2.2.0",
         complexity: "O(N) where N is the number of elements to traverse before seeing the value pivot. This means that inserting somewhere on the left end on the list (head) can be considered O(1) and inserting somewhere on the right end (tail) is O(N).",
-        summary: "Adds an element before or after another element of a list.",
+        summary: "Adds to a list beside a given element.",
         run: linsert,
         ..in_group("list")
     },
@@ -37,7 +37,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE,
         since: "1.0.0",
         complexity: "O(N+M) where N is the length of the list and M is the number of elements removed.",
-        summary: "Removes equal elements from a list.",
+        summary: "Drops occurrences of a value from a list.",
         run: lrem,
         ..in_group("list")
     },

@@ -18,7 +18,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::FAST),
         since: "1.0.0",
         complexity: "O(N) where N is the number of elements returned",
-        summary: "Removes and returns the first elements of a list.",
+        summary: "Takes elements from the head of a list.",
         run: |cx, args| pop_one_or_count(cx, args, "lpop", End::Left),
         ..in_group("list")
     },
@@ -28,7 +28,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::FAST),
         since: "1.0.0",
         complexity: "O(N) where N is the number of elements returned",
-        summary: "Removes and returns the last elements of a list.",
+        summary: "Takes elements from the tail of a list.",
         run: |cx, args| pop_one_or_count(cx, args, "rpop", End::Right),
         ..in_group("list")
     },

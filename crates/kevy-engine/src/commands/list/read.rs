@@ -18,7 +18,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY.with(Flags::FAST),
         since: "1.0.0",
         complexity: "O(1)",
-        summary: "Returns the length of a list.",
+        summary: "Counts the elements of a list.",
         run: llen,
         ..in_group("list")
     },
@@ -28,7 +28,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY,
         since: "1.0.0",
         complexity: "O(N) where N is the number of elements to traverse to get to the element at index. This makes asking for the first or the last element of the list O(1).",
-        summary: "Returns an element of a list by its index.",
+        summary: "Reads one position of a list.",
         run: lindex,
         ..in_group("list")
     },
@@ -38,7 +38,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY,
         since: "1.0.0",
         complexity: "O(S+N) where S is the distance of start offset from HEAD for small lists, from nearest end (HEAD or TAIL) for large lists; and N is the number of elements in the specified range.",
-        summary: "Returns a range of elements of a list.",
+        summary: "Reads a list between two positions.",
         run: lrange,
         ..in_group("list")
     },

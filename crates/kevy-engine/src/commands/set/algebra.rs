@@ -23,7 +23,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
     },
     Command {
         complexity: INTERSECTION_COMPLEXITY,
-        summary: "Stores the intersection of sets in a key.",
+        summary: "As SINTER, writing the result to a key.",
         ..row("sinterstore", -3, STORE, ALL_KEYS, |cx, args| {
             store_combined(cx, args, Combination::Intersection)
         })
@@ -31,7 +31,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
     Command {
         since: "7.0.0",
         complexity: INTERSECTION_COMPLEXITY,
-        summary: "Returns the number of members of the intersection of sets.",
+        summary: "Counts the members that several sets share.",
         ..row(
             "sintercard",
             -3,
@@ -42,14 +42,14 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
     },
     Command {
         complexity: TOTAL_COMPLEXITY,
-        summary: "Returns the union of sets.",
+        summary: "Lists the members that are in any of several sets.",
         ..row("sunion", -2, Flags::READONLY, ALL_KEYS, |cx, args| {
             reply_combined(cx, args, Combination::Union)
         })
     },
     Command {
         complexity: TOTAL_COMPLEXITY,
-        summary: "Stores the union of sets in a key.",
+        summary: "As SUNION, writing the result to a key.",
         ..row("sunionstore", -3, STORE, ALL_KEYS, |cx, args| {
             store_combined(cx, args, Combination::Union)
         })

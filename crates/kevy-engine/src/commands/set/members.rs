@@ -12,7 +12,7 @@ use kevy_proto::resp::{Args, ErrorReply};
 pub(in crate::commands) const COMMANDS: &[Command] = &[
     Command {
         complexity: "O(1) for each element added, so O(N) to add N elements when the command is called with multiple arguments.",
-        summary: "Adds members to a set.",
+        summary: "Puts members into a set.",
         ..row(
             "sadd",
             -3,
@@ -23,11 +23,11 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
     },
     Command {
         complexity: "O(N) where N is the number of members to be removed.",
-        summary: "Removes members from a set.",
+        summary: "Takes given members out of a set.",
         ..row("srem", -3, Flags::WRITE.with(Flags::FAST), ONE_KEY, srem)
     },
     Command {
-        summary: "Moves a member from one set to another.",
+        summary: "Transfers a member between sets.",
         ..row("smove", 4, Flags::WRITE.with(Flags::FAST), TWO_KEYS, smove)
     },
     Command {
@@ -53,7 +53,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         )
     },
     Command {
-        summary: "Returns the number of members of a set.",
+        summary: "Tells the size of a set.",
         ..row(
             "scard",
             2,
@@ -64,7 +64,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
     },
     Command {
         complexity: "O(N) where N is the set cardinality.",
-        summary: "Returns all members of a set.",
+        summary: "Reads a whole set.",
         ..row("smembers", 2, Flags::READONLY, ONE_KEY, smembers)
     },
     Command {

@@ -17,7 +17,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
         since: "1.2.0",
         complexity: "O(log(N)) for each item added, where N is the number of elements in the sorted set.",
-        summary: "Add one or more members to a sorted set, or update its score if it already exists",
+        summary: "Gives scores to new or existing members of a sorted set.",
         run: zadd,
         ..in_group("sorted-set")
     },
@@ -27,7 +27,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
         since: "1.2.0",
         complexity: "O(log(N)) where N is the number of elements in the sorted set.",
-        summary: "Increment the score of a member in a sorted set",
+        summary: "Adds a number to a member's score.",
         run: zincrby,
         ..in_group("sorted-set")
     },

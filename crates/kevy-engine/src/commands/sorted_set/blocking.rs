@@ -19,8 +19,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
     BZPOPMIN,
     Row {
         name: "bzpopmax",
-        summary: "Remove and return the member with the highest score from one or more sorted sets, or block until one \
-            is available",
+        summary: "As ZPOPMAX on the first of several keys, waiting while all are empty.",
         run: |cx, args| pop(cx, args, End::Max),
         ..BZPOPMIN
     },
@@ -32,7 +31,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         since: "7.0.0",
         complexity: "O(K) + O(M*log(N)) where K is the number of provided keys, N being the number of elements in the \
             sorted set, and M being the number of elements popped.",
-        summary: "Remove and return members with scores in a sorted set or block until one is available",
+        summary: "As ZMPOP, waiting while all keys are empty.",
         run: bzmpop,
         ..in_group("sorted-set")
     },
@@ -45,8 +44,7 @@ const BZPOPMIN: Command = Row {
     keys: KEYS_BEFORE_TIMEOUT,
     since: "5.0.0",
     complexity: "O(log(N)) with N being the number of elements in the sorted set.",
-    summary: "Remove and return the member with the lowest score from one or more sorted sets, or block until one \
-        is available",
+    summary: "As ZPOPMIN on the first of several keys, waiting while all are empty.",
     run: |cx, args| pop(cx, args, End::Min),
     ..in_group("sorted-set")
 };

@@ -23,7 +23,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         keys: COUNTED_KEYS,
         since: "6.2.0",
         complexity: "O(N)+O(M*log(M)) with N being the sum of the sizes of the input sorted sets, and M being the number of elements in the resulting sorted set.",
-        summary: "Add multiple sorted sets",
+        summary: "Lists the members that are in any of several sorted sets, with combined scores.",
         run: zunion,
         ..in_group("sorted-set")
     },
@@ -34,7 +34,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         keys: COUNTED_KEYS,
         since: "6.2.0",
         complexity: "O(N*K)+O(M*log(M)) worst case with N being the smallest input sorted set, K being the number of input sorted sets and M being the number of elements in the resulting sorted set.",
-        summary: "Intersect multiple sorted sets",
+        summary: "Lists the members that several sorted sets share, with combined scores.",
         run: zinter,
         ..in_group("sorted-set")
     },
@@ -45,7 +45,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         keys: COUNTED_KEYS,
         since: "6.2.0",
         complexity: "O(L + (N-K)log(N)) worst case where L is the total number of elements in all the sets, N is the size of the first set, and K is the size of the result set.",
-        summary: "Subtract multiple sorted sets",
+        summary: "Lists the members that only the first of several sorted sets has.",
         run: zdiff,
         ..in_group("sorted-set")
     },
@@ -56,7 +56,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         keys: DESTINATION_AND_COUNTED,
         since: "2.0.0",
         complexity: "O(N)+O(M log(M)) with N being the sum of the sizes of the input sorted sets, and M being the number of elements in the resulting sorted set.",
-        summary: "Add multiple sorted sets and store the resulting sorted set in a new key",
+        summary: "As ZUNION, writing the result to a key.",
         run: zunionstore,
         ..in_group("sorted-set")
     },
@@ -67,7 +67,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         keys: DESTINATION_AND_COUNTED,
         since: "2.0.0",
         complexity: "O(N*K)+O(M*log(M)) worst case with N being the smallest input sorted set, K being the number of input sorted sets and M being the number of elements in the resulting sorted set.",
-        summary: "Intersect multiple sorted sets and store the resulting sorted set in a new key",
+        summary: "As ZINTER, writing the result to a key.",
         run: zinterstore,
         ..in_group("sorted-set")
     },
@@ -78,7 +78,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         keys: DESTINATION_AND_COUNTED,
         since: "6.2.0",
         complexity: "O(L + (N-K)log(N)) worst case where L is the total number of elements in all the sets, N is the size of the first set, and K is the size of the result set.",
-        summary: "Subtract multiple sorted sets and store the resulting sorted set in a new key",
+        summary: "As ZDIFF, writing the result to a key.",
         run: zdiffstore,
         ..in_group("sorted-set")
     },
@@ -89,7 +89,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         keys: COUNTED_KEYS,
         since: "7.0.0",
         complexity: "O(N*K) worst case with N being the smallest input sorted set, K being the number of input sorted sets.",
-        summary: "Intersect multiple sorted sets and return the cardinality of the result",
+        summary: "Counts the members that several sorted sets share.",
         run: zintercard,
         ..in_group("sorted-set")
     },

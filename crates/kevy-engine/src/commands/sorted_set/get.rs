@@ -16,7 +16,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY.with(Flags::FAST),
         since: "1.2.0",
         complexity: "O(1)",
-        summary: "Get the score associated with the given member in a sorted set",
+        summary: "Reads a member's score.",
         run: zscore,
         ..in_group("sorted-set")
     },
@@ -26,7 +26,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY.with(Flags::FAST),
         since: "6.2.0",
         complexity: "O(N) where N is the number of members being requested.",
-        summary: "Get the score associated with the given members in a sorted set",
+        summary: "Reads the scores of several members.",
         run: zmscore,
         ..in_group("sorted-set")
     },
@@ -36,7 +36,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY.with(Flags::FAST),
         since: "1.2.0",
         complexity: "O(1)",
-        summary: "Get the number of members in a sorted set",
+        summary: "Tells the size of a sorted set.",
         run: zcard,
         ..in_group("sorted-set")
     },
@@ -46,7 +46,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY.with(Flags::FAST),
         since: "2.0.0",
         complexity: "O(log(N))",
-        summary: "Determine the index of a member in a sorted set",
+        summary: "Tells a member's position, counted from the lowest score.",
         run: zrank,
         ..in_group("sorted-set")
     },
@@ -56,7 +56,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY.with(Flags::FAST),
         since: "2.0.0",
         complexity: "O(log(N))",
-        summary: "Determine the index of a member in a sorted set, with scores ordered from high to low",
+        summary: "Tells a member's position, counted from the highest score.",
         run: zrevrank,
         ..in_group("sorted-set")
     },
@@ -66,7 +66,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY.with(Flags::FAST),
         since: "2.0.0",
         complexity: "O(log(N)) with N being the number of elements in the sorted set.",
-        summary: "Count the members in a sorted set with scores within the given values",
+        summary: "Counts the members between two scores.",
         run: zcount,
         ..in_group("sorted-set")
     },
@@ -76,7 +76,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY.with(Flags::FAST),
         since: "2.8.9",
         complexity: "O(log(N)) with N being the number of elements in the sorted set.",
-        summary: "Count the number of members in a sorted set between a given lexicographical range",
+        summary: "Counts the members between two names.",
         run: zlexcount,
         ..in_group("sorted-set")
     },

@@ -20,7 +20,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::FAST),
         since: "5.0.0",
         complexity: "O(log(N)*M) with N being the number of elements in the sorted set, and M being the number of elements popped.",
-        summary: "Remove and return members with the lowest scores in a sorted set",
+        summary: "Takes members from the low end of a sorted set.",
         run: zpopmin,
         ..in_group("sorted-set")
     },
@@ -30,7 +30,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::FAST),
         since: "5.0.0",
         complexity: "O(log(N)*M) with N being the number of elements in the sorted set, and M being the number of elements popped.",
-        summary: "Remove and return members with the highest scores in a sorted set",
+        summary: "Takes members from the high end of a sorted set.",
         run: zpopmax,
         ..in_group("sorted-set")
     },
@@ -41,7 +41,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         keys: COUNTED_KEYS,
         since: "7.0.0",
         complexity: "O(K) + O(M*log(N)) where K is the number of provided keys, N being the number of elements in the sorted set, and M being the number of elements popped.",
-        summary: "Remove and return members with scores in a sorted set",
+        summary: "Takes members from one end of the first sorted set that has any.",
         run: zmpop,
         ..in_group("sorted-set")
     },

@@ -21,7 +21,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[Row {
     flags: Flags::READONLY,
     since: "6.2.0",
     complexity: "O(N) where N is the number of elements returned",
-    summary: "Get one or multiple random elements from a sorted set",
+    summary: "Samples a sorted set.",
     run: zrandmember,
     ..in_group("sorted-set")
 }];

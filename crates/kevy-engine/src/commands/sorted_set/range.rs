@@ -19,7 +19,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY,
         since: "1.2.0",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements returned.",
-        summary: "Return a range of members in a sorted set",
+        summary: "Reads a sorted set between two positions, scores or names.",
         run: zrange,
         ..in_group("sorted-set")
     },
@@ -30,7 +30,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         keys: TWO_KEYS,
         since: "6.2.0",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements stored into the destination key.",
-        summary: "Store a range of members from sorted set into another key",
+        summary: "As ZRANGE, writing the result to a key.",
         run: zrangestore,
         ..in_group("sorted-set")
     },
@@ -40,7 +40,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY,
         since: "1.0.5",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements being returned. If M is constant (e.g. always asking for the first 10 elements with LIMIT), you can consider it O(log(N)).",
-        summary: "Return a range of members in a sorted set, by score",
+        summary: "As ZRANGE with BYSCORE.",
         run: zrangebyscore,
         ..in_group("sorted-set")
     },
@@ -50,7 +50,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY,
         since: "2.2.0",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements being returned. If M is constant (e.g. always asking for the first 10 elements with LIMIT), you can consider it O(log(N)).",
-        summary: "Return a range of members in a sorted set, by score, with scores ordered from high to low",
+        summary: "As ZRANGE with BYSCORE and REV.",
         run: zrevrangebyscore,
         ..in_group("sorted-set")
     },
@@ -60,7 +60,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY,
         since: "2.8.9",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements being returned. If M is constant (e.g. always asking for the first 10 elements with LIMIT), you can consider it O(log(N)).",
-        summary: "Return a range of members in a sorted set, by lexicographical range",
+        summary: "As ZRANGE with BYLEX.",
         run: zrangebylex,
         ..in_group("sorted-set")
     },
@@ -70,7 +70,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY,
         since: "2.8.9",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements being returned. If M is constant (e.g. always asking for the first 10 elements with LIMIT), you can consider it O(log(N)).",
-        summary: "Return a range of members in a sorted set, by lexicographical range, ordered from higher to lower strings",
+        summary: "As ZRANGE with BYLEX and REV.",
         run: zrevrangebylex,
         ..in_group("sorted-set")
     },
@@ -80,7 +80,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY,
         since: "1.2.0",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements returned.",
-        summary: "Return a range of members in a sorted set, by index, with scores ordered from high to low",
+        summary: "As ZRANGE with REV.",
         run: zrevrange,
         ..in_group("sorted-set")
     },

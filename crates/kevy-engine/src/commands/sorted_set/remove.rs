@@ -17,7 +17,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::FAST),
         since: "1.2.0",
         complexity: "O(M*log(N)) with N being the number of elements in the sorted set and M the number of elements to be removed.",
-        summary: "Remove one or more members from a sorted set",
+        summary: "Takes given members out of a sorted set.",
         run: zrem,
         ..in_group("sorted-set")
     },
@@ -27,7 +27,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE,
         since: "2.0.0",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements removed by the operation.",
-        summary: "Remove all members in a sorted set within the given indexes",
+        summary: "Drops the members between two positions.",
         run: zremrangebyrank,
         ..in_group("sorted-set")
     },
@@ -37,7 +37,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE,
         since: "1.2.0",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements removed by the operation.",
-        summary: "Remove all members in a sorted set within the given scores",
+        summary: "Drops the members between two scores.",
         run: zremrangebyscore,
         ..in_group("sorted-set")
     },
@@ -47,7 +47,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE,
         since: "2.8.9",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements removed by the operation.",
-        summary: "Remove all members in a sorted set between the given lexicographical range",
+        summary: "Drops the members between two names.",
         run: zremrangebylex,
         ..in_group("sorted-set")
     },

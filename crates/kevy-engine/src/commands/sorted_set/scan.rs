@@ -17,7 +17,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[Row {
     flags: Flags::READONLY,
     since: "2.8.0",
     complexity: "O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to return back to 0. N is the number of elements inside the collection..",
-    summary: "Incrementally iterate sorted sets elements and associated scores",
+    summary: "Reads a sorted set page by page.",
     run: zscan,
     ..in_group("sorted-set")
 }];

@@ -19,8 +19,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::FAST),
         since: "5.0.0",
         complexity: "O(log N) with N being the number of messages in the PEL of the consumer group.",
-        summary: "Changes (or acquires) ownership of a message in a consumer group, as if the message was delivered \
-            to the specified consumer.",
+        summary: "Hands given pending entries to another consumer.",
         run: xclaim,
         ..in_group("stream")
     },
@@ -30,8 +29,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::FAST),
         since: "6.2.0",
         complexity: "O(1) if COUNT is small.",
-        summary: "Changes (or acquires) ownership of messages in a consumer group, as if the messages were delivered \
-            to the specified consumer.",
+        summary: "Hands entries that have been pending for long to another consumer.",
         run: xautoclaim,
         ..in_group("stream")
     },

@@ -25,7 +25,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         keys: Keys::None,
         since: "5.0.0",
         complexity: "Depends on subcommand.",
-        summary: "A container for consumer groups commands",
+        summary: "Manages the consumer groups of a stream.",
         run: help,
         subcommands: SUBCOMMANDS,
         ..in_group("stream")
@@ -36,9 +36,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::FAST),
         since: "5.0.0",
         complexity: "O(1) for each message ID processed.",
-        summary: "Marks a pending message as correctly processed, effectively removing it from the pending entries \
-            list of the consumer group. Return value of the command is the number of messages successfully \
-            acknowledged, that is, the IDs we were actually able to resolve in the PEL.",
+        summary: "Confirms delivered entries, so that they are no longer pending.",
         run: xack,
         ..in_group("stream")
     },
@@ -48,42 +46,42 @@ const SUBCOMMANDS: &[Command] = &[
     Row {
         arity: -5,
         flags: Flags::WRITE.with(Flags::DENYOOM),
-        ..row("create", "Create a consumer group.", create)
+        ..row(
+            "create",
+            "Starts a group at an ID. MKSTREAM also makes a missing stream.",
+            create,
+        )
     },
     Row {
         flags: Flags::WRITE.with(Flags::DENYOOM),
         since: "6.2.0",
         ..row(
             "createconsumer",
-            "Create a consumer in a consumer group.",
+            "Registers a name with a group.",
             create_consumer,
         )
     },
     row(
         "delconsumer",
-        "Delete a consumer from a consumer group.",
+        "Drops a consumer and its pending entries.",
         delete_consumer,
     ),
     Row {
         arity: 4,
         complexity: "O(N) where N is the number of entries in the group's pending entries list (PEL).",
-        ..row("destroy", "Destroy a consumer group.", destroy)
+        ..row("destroy", "Drops a group with all of its state.", destroy)
     },
     Row {
         arity: 2,
         flags: Flags::LOADING.with(Flags::STALE),
         keys: Keys::None,
-        ..row(
-            "help",
-            "Show helpful text about the different subcommands",
-            help,
-        )
+        ..row("help", "Lists the subcommands.", help)
     },
     Row {
         arity: -5,
         ..row(
             "setid",
-            "Set a consumer group to an arbitrary last delivered ID value.",
+            "Chooses the ID after which a group goes on reading.",
             set_id,
         )
     },
@@ -309,24 +307,20 @@ fn edit_group<R>(
 }
 
 fn help(cx: &mut Context<'_>, _args: Args<'_>) -> Result<(), ErrorReply> {
-    const LINES: [&str; 17] = [
+    const LINES: [&str; 13] = [
         "XGROUP <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
         "CREATE <key> <groupname> <id|$> [option]",
-        "    Create a new consumer group. Options are:",
-        "    * MKSTREAM",
-        "      Create the empty stream if it does not exist.",
-        "    * ENTRIESREAD entries_read",
-        "      Set the group's entries_read counter (internal use).",
+        "    Starts a group at an ID. MKSTREAM also makes a missing stream.",
         "CREATECONSUMER <key> <groupname> <consumer>",
-        "    Create a new consumer in the specified group.",
+        "    Registers a name with a group.",
         "DELCONSUMER <key> <groupname> <consumer>",
-        "    Remove the specified consumer.",
+        "    Drops a consumer and its pending entries.",
         "DESTROY <key> <groupname>",
-        "    Remove the specified group.",
+        "    Drops a group with all of its state.",
         "SETID <key> <groupname> <id|$> [ENTRIESREAD entries_read]",
-        "    Set the current group ID and entries_read counter.",
+        "    Chooses the ID after which a group goes on reading.",
         "HELP",
-        "    Print this help.",
+        "    Lists the subcommands.",
     ];
     reply_help(&mut cx.reply, &LINES);
     Ok(())

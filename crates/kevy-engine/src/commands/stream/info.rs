@@ -18,31 +18,31 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[Row {
     keys: Keys::None,
     since: "5.0.0",
     complexity: "Depends on subcommand.",
-    summary: "A container for stream introspection commands",
+    summary: "Inspects a stream and its readers.",
     run: help,
     subcommands: &[
         Row {
             arity: 4,
             ..row(
                 "consumers",
-                "List the consumers in a consumer group",
+                "Describes each reader of one group.",
                 consumers,
             )
         },
-        row("groups", "List the consumer groups of a stream", groups),
+        row("groups", "Describes how far each group has read.", groups),
         Row {
             arity: 2,
             flags: Flags::LOADING.with(Flags::STALE),
             keys: Keys::None,
-            ..row(
-                "help",
-                "Show helpful text about the different subcommands",
-                help,
-            )
+            ..row("help", "Lists the subcommands.", help)
         },
         Row {
             arity: -3,
-            ..row("stream", "Get information about a stream", stream)
+            ..row(
+                "stream",
+                "Describes a stream; with FULL, also its entries and groups.",
+                stream,
+            )
         },
     ],
     ..in_group("stream")
@@ -66,13 +66,13 @@ fn help(cx: &mut Context<'_>, _args: Args<'_>) -> Result<(), ErrorReply> {
     const LINES: [&str; 9] = [
         "XINFO <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
         "CONSUMERS <key> <groupname>",
-        "    Show consumers of <groupname>.",
+        "    Describes each reader of one group.",
         "GROUPS <key>",
-        "    Show the stream consumer groups.",
+        "    Describes how far each group has read.",
         "STREAM <key> [FULL [COUNT <count>]",
-        "    Show information about the stream.",
+        "    Describes a stream; with FULL, also its entries and groups.",
         "HELP",
-        "    Print this help.",
+        "    Lists the subcommands.",
     ];
     reply_help(&mut cx.reply, &LINES);
     Ok(())

@@ -20,8 +20,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[Row {
         call is O(1). O(M), where M is the total number of entries scanned when used with the IDLE filter. When the \
         command returns just the summary and the list of consumers is small, it runs in O(1) time; otherwise, an \
         additional O(N) time for iterating every consumer.",
-    summary: "Return information and entries from a stream consumer group pending entries list, that are messages \
-        fetched but never acknowledged.",
+    summary: "Shows which deliveries of a group are unconfirmed.",
     run: xpending,
     ..in_group("stream")
 }];

@@ -17,7 +17,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY.with(Flags::FAST),
         since: "5.0.0",
         complexity: "O(1)",
-        summary: "Return the number of entries in a stream",
+        summary: "Counts the entries of a stream.",
         run: xlen,
         ..in_group("stream")
     },
@@ -27,7 +27,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY,
         since: "5.0.0",
         complexity: RANGE_COMPLEXITY,
-        summary: "Return a range of elements in a stream, with IDs matching the specified IDs interval",
+        summary: "Reads a stream between two IDs, oldest first.",
         run: xrange,
         ..in_group("stream")
     },
@@ -37,8 +37,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY,
         since: "5.0.0",
         complexity: REVERSE_COMPLEXITY,
-        summary: "Return a range of elements in a stream, with IDs matching the specified IDs interval, in reverse \
-            order (from greater to smaller IDs) compared to XRANGE",
+        summary: "Reads a stream between two IDs, newest first.",
         run: xrevrange,
         ..in_group("stream")
     },

@@ -28,8 +28,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         complexity: "For each stream mentioned: O(N) with N being the number of elements being returned, it means \
             that XREAD-ing with a fixed COUNT is O(1). Note that when the BLOCK option is used, XADD will pay O(M) \
             time in order to serve the M clients blocked on the stream getting new data.",
-        summary: "Return never seen elements in multiple streams, with IDs greater than the ones reported by the \
-            caller for each stream. Can block.",
+        summary: "Reads what follows given IDs in streams, and can wait for it.",
         run: xread,
         ..in_group("stream")
     },
@@ -43,8 +42,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
             (e.g. always asking for the first 10 elements with COUNT), you can consider it O(1). On the other side \
             when XREADGROUP blocks, XADD will pay the O(N) time in order to serve the N clients blocked on the \
             stream getting new data.",
-        summary: "Return new entries from a stream using a consumer group, or access the history of the pending \
-            entries for a given consumer. Can block.",
+        summary: "Delivers new or pending entries to a consumer, and can wait for them.",
         run: xreadgroup,
         ..in_group("stream")
     },

@@ -22,7 +22,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
         since: "5.0.0",
         complexity: "O(1) when adding a new entry, O(N) when trimming where N being the number of entries evicted.",
-        summary: "Appends a new entry to a stream",
+        summary: "Writes an entry at the end of a stream.",
         run: xadd,
         ..in_group("stream")
     },
@@ -34,7 +34,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         complexity: "O(N), with N being the number of evicted entries. Constant times are very small however, since \
             entries are organized in macro nodes containing multiple entries that can be released with a single \
             deallocation.",
-        summary: "Trims the stream to (approximately if '~' is passed) a certain size",
+        summary: "Drops the oldest entries of a stream.",
         run: xtrim,
         ..in_group("stream")
     },
@@ -44,8 +44,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::FAST),
         since: "5.0.0",
         complexity: "O(1) for each single item to delete in the stream, regardless of the stream size.",
-        summary: "Removes the specified entries from the stream. Returns the number of items actually deleted, that \
-            may be different from the number of IDs passed in case certain IDs do not exist.",
+        summary: "Drops entries by their IDs.",
         run: xdel,
         ..in_group("stream")
     },
@@ -55,7 +54,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
         since: "5.0.0",
         complexity: "O(1)",
-        summary: "An internal command for replicating stream values",
+        summary: "Overwrites the last ID and the counters of a stream.",
         run: xsetid,
         ..in_group("stream")
     },

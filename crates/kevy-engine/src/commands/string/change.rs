@@ -17,7 +17,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         complexity: "O(1). The amortized time complexity is O(1) assuming the appended value is small and the already \
             present value is of any size, since the dynamic string library used by Redis will double the free space \
             available on every reallocation.",
-        summary: "Append a value to a key",
+        summary: "Adds bytes at the end of a string.",
         run: append,
         ..in_group("string")
     },
@@ -29,7 +29,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         complexity: "O(1), not counting the time taken to copy the new string in place. Usually, this string is very \
             small so the amortized complexity is O(1). Otherwise, complexity is O(M) with M being the length of the \
             value argument.",
-        summary: "Overwrite part of a string at key starting at the specified offset",
+        summary: "Writes bytes into a string at an offset.",
         run: setrange,
         ..in_group("string")
     },

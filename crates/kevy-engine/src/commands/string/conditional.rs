@@ -36,7 +36,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY.with(Flags::FAST),
         since: "8.4.0",
         complexity: "O(N) where N is the length of the string.",
-        summary: "Get the XXH3 hash of a string",
+        summary: "Computes a checksum of a string, for conditional writes.",
         run: digest,
         ..in_group("string")
     },

@@ -20,7 +20,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY.with(Flags::FAST),
         since: "1.0.0",
         complexity: "O(1)",
-        summary: "Get the value of a key",
+        summary: "Reads a string.",
         run: get,
         ..in_group("string")
     },
@@ -30,7 +30,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::FAST),
         since: "6.2.0",
         complexity: "O(1)",
-        summary: "Get the value of a key and optionally set its expiration",
+        summary: "Reads a string, and can change or clear its expiry.",
         run: getex,
         ..in_group("string")
     },
@@ -40,7 +40,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::FAST),
         since: "6.2.0",
         complexity: "O(1)",
-        summary: "Get the value of a key and delete the key",
+        summary: "Reads a string and removes its key.",
         run: getdel,
         ..in_group("string")
     },
@@ -52,7 +52,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         placement: Placement::Split(Join::ByPosition),
         since: "1.0.0",
         complexity: "O(N) where N is the number of keys to retrieve.",
-        summary: "Get the values of all the given keys",
+        summary: "Reads several strings at once.",
         run: mget,
         ..in_group("string")
     },
@@ -62,7 +62,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY.with(Flags::FAST),
         since: "2.2.0",
         complexity: "O(1)",
-        summary: "Get the length of the value stored in a key",
+        summary: "Counts the bytes of a string.",
         run: strlen,
         ..in_group("string")
     },
@@ -72,7 +72,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY,
         since: "2.4.0",
         complexity: RANGE_COMPLEXITY,
-        summary: "Get a substring of the string stored at a key",
+        summary: "Reads the bytes of a string between two offsets.",
         run: getrange,
         ..in_group("string")
     },
@@ -82,7 +82,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY,
         since: "1.0.0",
         complexity: RANGE_COMPLEXITY,
-        summary: "Get a substring of the string stored at a key",
+        summary: "Reads the bytes of a string between two offsets.",
         run: getrange,
         ..in_group("string")
     },

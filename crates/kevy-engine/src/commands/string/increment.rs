@@ -19,7 +19,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: FLAGS,
         since: "1.0.0",
         complexity: "O(1)",
-        summary: "Increment the integer value of a key by one",
+        summary: "Adds 1 to a counter.",
         run: incr,
         ..in_group("string")
     },
@@ -29,7 +29,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: FLAGS,
         since: "1.0.0",
         complexity: "O(1)",
-        summary: "Decrement the integer value of a key by one",
+        summary: "Subtracts 1 from a counter.",
         run: decr,
         ..in_group("string")
     },
@@ -39,7 +39,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: FLAGS,
         since: "1.0.0",
         complexity: "O(1)",
-        summary: "Increment the integer value of a key by the given amount",
+        summary: "Adds an integer to a counter.",
         run: incrby,
         ..in_group("string")
     },
@@ -49,7 +49,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: FLAGS,
         since: "1.0.0",
         complexity: "O(1)",
-        summary: "Decrement the integer value of a key by the given number",
+        summary: "Subtracts an integer from a counter.",
         run: decrby,
         ..in_group("string")
     },
@@ -59,7 +59,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: FLAGS,
         since: "2.6.0",
         complexity: "O(1)",
-        summary: "Increment the float value of a key by the given amount",
+        summary: "Adds a decimal number to a counter.",
         run: incrbyfloat,
         ..in_group("string")
     },

@@ -26,7 +26,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::DENYOOM),
         since: "1.0.0",
         complexity: "O(1)",
-        summary: "Set the string value of a key",
+        summary: "Writes a string, optionally with a condition and an expiry.",
         run: set,
         ..in_group("string")
     },
@@ -36,7 +36,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
         since: "1.0.0",
         complexity: "O(1)",
-        summary: "Set the value of a key, only if the key does not exist",
+        summary: "Writes a string unless the key is taken.",
         run: setnx,
         ..in_group("string")
     },
@@ -46,7 +46,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::DENYOOM),
         since: "2.0.0",
         complexity: "O(1)",
-        summary: "Set the value and expiration of a key",
+        summary: "Writes a string that lives for a number of seconds.",
         run: setex,
         ..in_group("string")
     },
@@ -56,7 +56,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::DENYOOM),
         since: "2.6.0",
         complexity: "O(1)",
-        summary: "Set the value and expiration in milliseconds of a key",
+        summary: "Writes a string that lives for a number of milliseconds.",
         run: psetex,
         ..in_group("string")
     },
@@ -66,7 +66,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
         since: "1.0.0",
         complexity: "O(1)",
-        summary: "Set the string value of a key and return its old value",
+        summary: "Writes a string and replies with the one it replaces.",
         run: getset,
         ..in_group("string")
     },
@@ -78,7 +78,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         placement: Placement::Split(Join::Same),
         since: "1.0.1",
         complexity: "O(N) where N is the number of keys to set.",
-        summary: "Set multiple keys to multiple values",
+        summary: "Writes several strings at once.",
         run: mset,
         ..in_group("string")
     },
@@ -89,7 +89,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         keys: KEYS_AND_VALUES,
         since: "1.0.1",
         complexity: "O(N) where N is the number of keys to set.",
-        summary: "Set multiple keys to multiple values, only if none of the keys exist",
+        summary: "Writes several strings, or none if any key is taken.",
         run: msetnx,
         ..in_group("string")
     },

@@ -21,13 +21,13 @@ const ADMIN: Flags = PLAIN.with(Flags::ADMIN);
 pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
     name: "client",
     since: "2.4.0",
-    summary: "A container for client connection commands.",
+    summary: "Inspects and controls connections.",
     subcommands: &[
         NodeCommand {
             name: "id",
             arity: 2,
             flags: PLAIN,
-            summary: "Returns the unique client ID.",
+            summary: "Tells this connection's number.",
             run: id,
             ..ROW
         },
@@ -43,7 +43,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             name: "list",
             arity: -2,
             flags: ADMIN,
-            summary: "Lists open connections.",
+            summary: "Describes connections, one on each line.",
             run: list,
             ..ROW
         },
@@ -61,7 +61,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             flags: ADMIN,
             since: "5.0.0",
             complexity: "O(log N) where N is the number of client connections",
-            summary: "Unblock a client blocked in a blocking command from a different connection",
+            summary: "Ends another connection's blocking command.",
             run: super::blocking::unblock,
             ..ROW
         },
@@ -129,7 +129,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             arity: 2,
             flags: PLAIN,
             since: "6.0.0",
-            summary: "Returns the client ID to which the connection's tracking notifications are redirected.",
+            summary: "Tells which connection gets this one's invalidations.",
             run: tracking::get_redirection,
             ..ROW
         },
@@ -138,7 +138,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             arity: -3,
             flags: PLAIN,
             since: "6.0.0",
-            summary: "Controls server-assisted client-side caching for the connection.",
+            summary: "Turns invalidation messages on or off.",
             run: tracking::tracking,
             ..ROW
         },
@@ -147,7 +147,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             arity: 3,
             flags: PLAIN,
             since: "6.0.0",
-            summary: "Instructs the server whether to track the keys in the next request.",
+            summary: "Decides whether the next read is tracked, under OPTIN or OPTOUT.",
             run: tracking::caching,
             ..ROW
         },
@@ -156,7 +156,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             arity: 2,
             flags: PLAIN,
             since: "6.2.0",
-            summary: "Returns information about server-assisted client-side caching for the connection.",
+            summary: "Shows this connection's tracking options.",
             run: tracking::tracking_info,
             ..ROW
         },
@@ -165,7 +165,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             arity: -3,
             flags: ADMIN,
             since: "3.0.0",
-            summary: "Suspends commands processing.",
+            summary: "Holds writes, or all commands, for some milliseconds.",
             run: monitor::pause,
             ..ROW
         },
@@ -174,7 +174,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             arity: 2,
             flags: ADMIN,
             since: "6.2.0",
-            summary: "Resumes processing commands from paused clients.",
+            summary: "Ends a pause early.",
             run: monitor::unpause,
             ..ROW
         },

@@ -54,7 +54,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         name: "cluster",
         group: "cluster",
         since: "3.0.0",
-        summary: "A container for cluster commands.",
+        summary: "Shows the shards as a Redis Cluster.",
         subcommands: SUBCOMMANDS,
         ..ROW
     },
@@ -105,7 +105,12 @@ const SUBCOMMANDS: &[NodeCommand] = &[
     ),
     sub("nodes", 2, nodes, "Returns the nodes, a line each."),
     sub("info", 2, info, "Returns the state of the cluster."),
-    sub("myid", 2, my_id, "Returns the id of this node."),
+    sub(
+        "myid",
+        2,
+        my_id,
+        "Tells under which ID this port appears in the cluster.",
+    ),
     sub(
         "myshardid",
         2,
@@ -118,7 +123,12 @@ const SUBCOMMANDS: &[NodeCommand] = &[
         links,
         "Returns the links to other nodes: none, they are threads.",
     ),
-    sub("keyslot", 3, key_slot, "Returns the slot of a key."),
+    sub(
+        "keyslot",
+        3,
+        key_slot,
+        "Computes which slot a key belongs to.",
+    ),
     sub(
         "countkeysinslot",
         3,
@@ -323,5 +333,5 @@ const CLUSTER_HELP: &[&str] = &[
     "SLOTS",
     "    Return information about slots range mappings.",
     "HELP",
-    "    Print this help.",
+    "    Lists the subcommands.",
 ];

@@ -19,7 +19,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
     name: "config",
     group: "server",
     since: "2.0.0",
-    summary: "A container for server configuration commands.",
+    summary: "Reads and changes settings.",
     subcommands: &[
         NodeCommand {
             name: "get",
@@ -47,7 +47,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             flags: ADMIN,
             group: "server",
             since: "2.8.0",
-            summary: "Persists the effective configuration to file.",
+            summary: "Saves the present settings in the file that the server started with.",
             run: rewrite,
             ..ROW
         },
@@ -274,13 +274,13 @@ impl Shard {
 const CONFIG_HELP: &[&str] = &[
     "CONFIG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "GET <pattern>",
-    "    Return parameters matching the glob-like <pattern> and their values.",
+    "    Reads the settings whose names fit a glob.",
     "SET <directive> <value>",
-    "    Set the configuration <directive> to <value>.",
+    "    Changes settings while the server runs.",
     "RESETSTAT",
-    "    Reset statistics reported by the INFO command.",
+    "    Sets the counters of INFO to zero.",
     "REWRITE",
-    "    Rewrite the configuration file.",
+    "    Saves the present settings in the file that the server started with.",
     "HELP",
-    "    Print this help.",
+    "    Lists the subcommands.",
 ];

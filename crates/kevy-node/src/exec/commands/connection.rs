@@ -21,7 +21,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         name: "ping",
         arity: -1,
         flags: Flags::FAST,
-        summary: "Returns the server's liveliness response.",
+        summary: "Replies PONG, or its argument.",
         run: ping,
         ..ROW
     },
@@ -29,7 +29,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         name: "echo",
         arity: 2,
         flags: ALWAYS.with(Flags::FAST),
-        summary: "Returns the given string.",
+        summary: "Replies with its argument.",
         run: echo,
         ..ROW
     },
@@ -46,7 +46,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         name: "quit",
         arity: -1,
         flags: NO_AUTH,
-        summary: "Closes the connection.",
+        summary: "Disconnects after replying.",
         run: quit,
         ..ROW
     },
@@ -55,7 +55,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         arity: 1,
         flags: NO_AUTH,
         since: "6.2.0",
-        summary: "Resets the connection.",
+        summary: "Makes the connection as it was when new.",
         run: reset,
         ..ROW
     },
@@ -63,7 +63,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         name: "select",
         arity: 2,
         flags: ALWAYS.with(Flags::FAST),
-        summary: "Changes the selected database.",
+        summary: "Chooses the database for later commands.",
         run: select,
         ..ROW
     },

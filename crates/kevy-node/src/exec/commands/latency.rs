@@ -19,7 +19,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
     name: "latency",
     group: "server",
     since: "2.8.13",
-    summary: "A container for latency diagnostics commands.",
+    summary: "Inspects recorded delays.",
     subcommands: &[
         NodeCommand {
             name: "latest",
@@ -28,7 +28,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             group: "server",
             since: "2.8.13",
             complexity: "O(1)",
-            summary: "Returns the latest latency samples for all events.",
+            summary: "Shows the newest and the longest delay of each kind.",
             run: latest,
             ..ROW
         },
@@ -39,7 +39,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             group: "server",
             since: "2.8.13",
             complexity: "O(1)",
-            summary: "Returns timestamp-latency samples for an event.",
+            summary: "Lists the recorded delays of one kind.",
             run: history,
             ..ROW
         },
@@ -50,7 +50,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             group: "server",
             since: "2.8.13",
             complexity: "O(1)",
-            summary: "Returns a latency graph for an event.",
+            summary: "Draws the delays of one kind as text.",
             run: graph,
             ..ROW
         },
@@ -61,7 +61,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             group: "server",
             since: "2.8.13",
             complexity: "O(1)",
-            summary: "Returns a human-readable latency analysis report.",
+            summary: "Sums the recorded delays up in words.",
             run: doctor,
             ..ROW
         },
@@ -72,7 +72,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             group: "server",
             since: "7.0.0",
             complexity: "O(N) where N is the number of commands with latency information being retrieved.",
-            summary: "Returns the cumulative distribution of latencies of a subset or all commands.",
+            summary: "Counts calls of commands by how long they took.",
             run: histogram,
             ..ROW
         },
@@ -83,7 +83,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             group: "server",
             since: "2.8.13",
             complexity: "O(1)",
-            summary: "Resets the latency data for one or more events.",
+            summary: "Forgets recorded delays.",
             run: reset,
             ..ROW
         },
@@ -255,19 +255,17 @@ fn put_histogram(histogram: &Histogram, reply: &mut Encoder<'_>) {
 const LATENCY_HELP: &[&str] = &[
     "LATENCY <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "DOCTOR",
-    "    Return a human readable latency analysis report.",
+    "    Sums the recorded delays up in words.",
     "GRAPH <event>",
-    "    Return an ASCII latency graph for the <event> class.",
+    "    Draws the delays of one kind as text.",
     "HISTORY <event>",
-    "    Return time-latency samples for the <event> class.",
+    "    Lists the recorded delays of one kind.",
     "LATEST",
-    "    Return the latest latency samples for all events.",
+    "    Shows the newest and the longest delay of each kind.",
     "RESET [<event> ...]",
-    "    Reset latency data of one or more <event> classes.",
-    "    (default: reset all data for all event classes)",
+    "    Forgets recorded delays.",
     "HISTOGRAM [COMMAND ...]",
-    "    Return a cumulative distribution of latencies in the format of a histogram for the specified command names.",
-    "    If no commands are specified then all histograms are replied.",
+    "    Counts calls of commands by how long they took.",
     "HELP",
-    "    Print this help.",
+    "    Lists the subcommands.",
 ];

@@ -13,7 +13,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
     name: "memory",
     group: "server",
     since: "4.0.0",
-    summary: "A container for memory diagnostics commands.",
+    summary: "Inspects memory use.",
     subcommands: &[
         NodeCommand {
             name: "stats",
@@ -21,7 +21,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             group: "server",
             since: "4.0.0",
             complexity: "O(1)",
-            summary: "Returns details about memory usage.",
+            summary: "Breaks memory use down into figures.",
             run: stats,
             ..ROW
         },
@@ -31,7 +31,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             group: "server",
             since: "4.0.0",
             complexity: "O(1)",
-            summary: "Outputs a memory problems report.",
+            summary: "Compares present memory use with its peak, in words.",
             run: doctor,
             ..ROW
         },
@@ -41,7 +41,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             group: "server",
             since: "4.0.0",
             complexity: "Depends on how much memory is allocated, could be slow",
-            summary: "Asks the allocator to release memory.",
+            summary: "Gives free memory back to the operating system.",
             run: purge,
             ..ROW
         },
@@ -51,7 +51,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             group: "server",
             since: "4.0.0",
             complexity: "Depends on how much memory is allocated, could be slow",
-            summary: "Returns the allocator's statistics.",
+            summary: "Exists for compatibility; see MEMORY STATS.",
             run: malloc_stats,
             ..ROW
         },
@@ -65,10 +65,10 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
     ..ROW
 }];
 
-/// With less data than this Redis's doctor has nothing to say, in bytes.
+/// With less data than this `MEMORY DOCTOR` has nothing to say, in bytes.
 const EMPTY_BYTES: u64 = 5 << 20;
-const EMPTY: &str = "Hi Sam, this instance is empty or is using very little memory, my issues detector can't be used in these conditions. Please, leave for your mission on Earth and fill it with some data. The new Sam and I will be back to our programming as soon as I finished rebooting.\n";
-const HEALTHY: &str = "Hi Sam, I can't find any memory issue in your instance. I can only account for what occurs on this base.\n";
+const EMPTY: &str = "There is too little data to judge memory use.\n";
+const HEALTHY: &str = "Memory use is near its peak. MEMORY STATS has the figures.\n";
 /// The peak is high from this part of what is used on.
 const PEAK_FACTOR: f64 = 1.5;
 
@@ -170,7 +170,7 @@ fn doctor(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answ
             EMPTY.to_owned()
         } else if peak as f64 > used as f64 * PEAK_FACTOR {
             format!(
-                "Sam, I detected a few issues in this Redis instance memory implants:\n\n * Peak memory: In the past this instance used more than 150% the memory that is currently using ({peak} bytes, now {used}). The allocator is normally not able to release memory after a peak, so you can expect to see a big fragmentation ratio, however this is actually harmless and is only due to the memory peak.\n"
+                "The data takes {used} bytes, well below its peak of {peak}, so the process may hold free memory. MEMORY PURGE releases what it can.\n"
             )
         } else {
             HEALTHY.to_owned()
@@ -202,16 +202,15 @@ fn malloc_stats(
 const MEMORY_HELP: &[&str] = &[
     "MEMORY <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "DOCTOR",
-    "    Return memory problems reports.",
+    "    Compares present memory use with its peak, in words.",
     "MALLOC-STATS",
-    "    Return internal statistics report from the memory allocator.",
+    "    Exists for compatibility; see MEMORY STATS.",
     "PURGE",
-    "    Attempt to purge dirty pages for reclamation by the allocator.",
+    "    Gives free memory back to the operating system.",
     "STATS",
-    "    Return information about the memory usage of the server.",
+    "    Breaks memory use down into figures.",
     "USAGE <key> [SAMPLES <count>]",
-    "    Return memory in bytes used by <key> and its value. Nested values are",
-    "    sampled up to <count> times (default: 5, 0 means sample all).",
+    "    Tells how many bytes a key takes with its value.",
     "HELP",
-    "    Print this help.",
+    "    Lists the subcommands.",
 ];

@@ -17,7 +17,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
     arity: 1,
     flags: ALWAYS.with(Flags::NOSCRIPT).with(Flags::ADMIN),
     group: "server",
-    summary: "Listens for all requests received by the server in real-time.",
+    summary: "Shows every command as it runs.",
     run: monitor,
     ..ROW
 }];

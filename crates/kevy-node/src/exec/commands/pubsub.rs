@@ -45,25 +45,25 @@ const ASKING: NodeCommand = NodeCommand {
 pub(super) const COMMANDS: &[NodeCommand] = &[
     NodeCommand {
         name: "subscribe",
-        summary: "Listens for messages published to channels.",
+        summary: "Starts to receive from channels.",
         run: |shard, session, args, reply| subscribe(shard, session, args, reply, &CHANNEL),
         ..SUBSCRIBING
     },
     NodeCommand {
         name: "unsubscribe",
-        summary: "Stops listening to messages published to channels.",
+        summary: "Leaves some channels, or all.",
         run: |shard, session, args, reply| unsubscribe(shard, session, args, reply, &CHANNEL),
         ..UNSUBSCRIBING
     },
     NodeCommand {
         name: "psubscribe",
-        summary: "Listens for messages published to channels that match patterns.",
+        summary: "Starts to receive from channels whose names fit globs.",
         run: |shard, session, args, reply| subscribe(shard, session, args, reply, &PATTERN),
         ..SUBSCRIBING
     },
     NodeCommand {
         name: "punsubscribe",
-        summary: "Stops listening to messages published to channels that match patterns.",
+        summary: "Leaves some globs, or all.",
         run: |shard, session, args, reply| unsubscribe(shard, session, args, reply, &PATTERN),
         ..UNSUBSCRIBING
     },
@@ -72,7 +72,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         // Cluster clients send it to the owner of the channel's slot; here every port reaches all.
         keys: ALL_KEYS,
         since: "7.0.0",
-        summary: "Listens for messages published to shard channels.",
+        summary: "As SUBSCRIBE, for shard channels.",
         run: |shard, session, args, reply| subscribe(shard, session, args, reply, &SHARD_CHANNEL),
         ..SUBSCRIBING
     },
@@ -81,13 +81,13 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         // Cluster clients send it to the owner of the channel's slot; here every port reaches all.
         keys: ALL_KEYS,
         since: "7.0.0",
-        summary: "Stops listening to messages published to shard channels.",
+        summary: "As UNSUBSCRIBE, for shard channels.",
         run: |shard, session, args, reply| unsubscribe(shard, session, args, reply, &SHARD_CHANNEL),
         ..UNSUBSCRIBING
     },
     NodeCommand {
         name: "publish",
-        summary: "Posts a message to a channel.",
+        summary: "Delivers a message to a channel's subscribers.",
         run: |shard, session, args, reply| publish(shard, session, args, reply, false),
         ..PUBLISHING
     },
@@ -96,7 +96,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         // Cluster clients send it to the owner of the channel's slot; here every port reaches all.
         keys: ONE_KEY,
         since: "7.0.0",
-        summary: "Posts a message to a shard channel.",
+        summary: "As PUBLISH, for a shard channel.",
         run: |shard, session, args, reply| publish(shard, session, args, reply, true),
         ..PUBLISHING
     },
@@ -359,16 +359,15 @@ pub(crate) fn refused_to_subscribers(full_name: &str) -> ErrorReply {
 const PUBSUB_HELP: &[&str] = &[
     "PUBSUB <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "CHANNELS [<pattern>]",
-    "    Return the currently active channels matching a <pattern> (default: '*').",
+    "    Lists the channels that have subscribers.",
     "NUMPAT",
-    "    Return number of subscriptions to patterns.",
+    "    Counts the globs that have subscribers.",
     "NUMSUB [<channel> ...]",
-    "    Return the number of subscribers for the specified channels, excluding",
-    "    pattern subscriptions(default: no channels).",
+    "    Counts who has subscribed to each channel by name.",
     "SHARDCHANNELS [<pattern>]",
-    "    Return the currently active shard level channels matching a <pattern> (default: '*').",
+    "    As CHANNELS, for shard channels.",
     "SHARDNUMSUB [<shardchannel> ...]",
-    "    Return the number of subscribers for the specified shard level channel(s)",
+    "    As NUMSUB, for shard channels.",
     "HELP",
-    "    Print this help.",
+    "    Lists the subcommands.",
 ];

@@ -33,7 +33,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         arity: 1,
         flags: ALWAYS.with(Flags::NOSCRIPT).with(Flags::FAST),
         since: "2.8.12",
-        summary: "Returns the replication role.",
+        summary: "Tells whether this is a primary or a replica, and of whom.",
         run: role,
         ..REPLICATION
     },

@@ -137,7 +137,7 @@ const SCOPE_HELP: &[&str] = &[
     "TAKEOVER <prefix>",
     "    Write a scope that has no writer with the keys that are here. Writes may be lost.",
     "HELP",
-    "    Print this help.",
+    "    Lists the subcommands.",
 ];
 
 fn member(name: &[u8]) -> Result<NodeId, ErrorReply> {

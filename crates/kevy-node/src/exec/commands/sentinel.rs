@@ -385,5 +385,5 @@ const SENTINEL_HELP: &[&str] = &[
     "SENTINELS <master-name>",
     "    Show the other members.",
     "HELP",
-    "    Print this help.",
+    "    Lists the subcommands.",
 ];

@@ -30,7 +30,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         arity: 1,
         flags: ALWAYS.with(Flags::FAST),
         since: "2.6.0",
-        summary: "Returns the server's time.",
+        summary: "Reads the server's clock, in seconds and microseconds.",
         run: time,
         ..SERVER
     },
@@ -179,9 +179,9 @@ fn acl_list(_: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut Bytes
 const ACL_HELP: &[&str] = &[
     "ACL <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "LIST",
-    "    Show users details in config file format.",
+    "    Describes the only user.",
     "WHOAMI",
-    "    Return the current connection username.",
+    "    Names the only user.",
     "HELP",
-    "    Print this help.",
+    "    Lists the subcommands.",
 ];

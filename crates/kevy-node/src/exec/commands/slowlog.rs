@@ -17,7 +17,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
     name: "slowlog",
     group: "server",
     since: "2.2.12",
-    summary: "A container for slow log commands.",
+    summary: "Inspects the commands that took long.",
     subcommands: &[
         NodeCommand {
             name: "get",
@@ -26,7 +26,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             group: "server",
             since: "2.2.12",
             complexity: "O(N) where N is the number of entries returned",
-            summary: "Returns the slow log's entries.",
+            summary: "Lists the newest slow commands: 10 by default, all with -1.",
             run: get,
             ..ROW
         },
@@ -36,7 +36,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             flags: ADMIN,
             group: "server",
             since: "2.2.12",
-            summary: "Returns the number of entries in the slow log.",
+            summary: "Counts the slow commands on record.",
             run: len,
             ..ROW
         },
@@ -47,7 +47,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             group: "server",
             since: "2.2.12",
             complexity: "O(N) where N is the number of entries in the slowlog",
-            summary: "Clears all entries from the slow log.",
+            summary: "Forgets the slow commands.",
             run: reset,
             ..ROW
         },
@@ -111,14 +111,11 @@ fn reset(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut Byte
 const SLOWLOG_HELP: &[&str] = &[
     "SLOWLOG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "GET [<count>]",
-    "    Return top <count> entries from the slowlog (default: 10, -1 mean all).",
-    "    Entries are made of:",
-    "    id, timestamp, time in microseconds, arguments array, client IP and port,",
-    "    client name",
+    "    Lists the newest slow commands: 10 by default, all with -1.",
     "LEN",
-    "    Return the length of the slowlog.",
+    "    Counts the slow commands on record.",
     "RESET",
-    "    Reset the slowlog.",
+    "    Forgets the slow commands.",
     "HELP",
-    "    Print this help.",
+    "    Lists the subcommands.",
 ];

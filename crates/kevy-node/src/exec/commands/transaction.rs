@@ -24,7 +24,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
     NodeCommand {
         name: "multi",
         since: "1.2.0",
-        summary: "Starts a transaction.",
+        summary: "Queues the following commands until EXEC.",
         run: multi,
         ..TRANSACTION
     },
@@ -33,7 +33,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         flags: ALWAYS.with(Flags::NOSCRIPT).with(Flags::SKIP_SLOWLOG),
         since: "1.2.0",
         complexity: "Depends on commands in the transaction",
-        summary: "Executes all commands in a transaction.",
+        summary: "Runs the queued commands atomically.",
         run: exec,
         ..TRANSACTION
     },
@@ -41,7 +41,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         name: "discard",
         since: "2.0.0",
         complexity: "O(N), when N is the number of queued commands",
-        summary: "Discards a transaction.",
+        summary: "Drops the queued commands.",
         run: discard,
         ..TRANSACTION
     },
@@ -51,14 +51,14 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         keys: ALL_KEYS,
         since: "2.2.0",
         complexity: "O(1) for every key.",
-        summary: "Monitors changes to keys to determine the execution of a transaction.",
+        summary: "Lets the next EXEC fail if any of these keys changes.",
         run: watch,
         ..TRANSACTION
     },
     NodeCommand {
         name: "unwatch",
         since: "2.2.0",
-        summary: "Forgets about watched keys of a transaction.",
+        summary: "Cancels WATCH.",
         run: unwatch,
         ..TRANSACTION
     },

@@ -52,38 +52,38 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "eval",
         since: "2.6.0",
-        summary: "Executes a server-side Lua script.",
+        summary: "Runs Lua code atomically.",
         ..SCRIPT
     },
     Command {
         name: "eval_ro",
         flags: READ_FLAGS,
-        summary: "Executes a read-only server-side Lua script.",
+        summary: "As EVAL, refusing writes.",
         ..SCRIPT
     },
     Command {
         name: "evalsha",
         since: "2.6.0",
-        summary: "Executes a server-side Lua script by SHA1 digest.",
+        summary: "As EVAL, for cached code that is named by its SHA-1.",
         ..SCRIPT
     },
     Command {
         name: "evalsha_ro",
         flags: READ_FLAGS,
-        summary: "Executes a read-only server-side Lua script by SHA1 digest.",
+        summary: "As EVALSHA, refusing writes.",
         ..SCRIPT
     },
     Command {
         name: "fcall",
         complexity: "Depends on the function that is executed.",
-        summary: "Invokes a function.",
+        summary: "Runs a function of a loaded library atomically.",
         ..SCRIPT
     },
     Command {
         name: "fcall_ro",
         flags: READ_FLAGS,
         complexity: "Depends on the function that is executed.",
-        summary: "Invokes a read-only function.",
+        summary: "As FCALL, for functions that do not write.",
         ..SCRIPT
     },
     Command {
@@ -93,12 +93,12 @@ pub(crate) const COMMANDS: &[Command] = &[
         keys: Keys::None,
         placement: Placement::Node,
         complexity: "Depends on subcommand.",
-        summary: "A container for function commands.",
+        summary: "Manages libraries of Lua functions.",
         subcommands: &[
             Command {
                 name: "load",
                 complexity: "O(1) (considering compilation time is redundant)",
-                summary: "Creates a library.",
+                summary: "Installs a library from its source.",
                 ..CHANGE
             },
             Command {
@@ -106,7 +106,7 @@ pub(crate) const COMMANDS: &[Command] = &[
                 arity: 3,
                 flags: Flags::WRITE.with(Flags::NOSCRIPT).with(Flags::RUNS_SCRIPT),
                 complexity: "O(1)",
-                summary: "Deletes a library and its functions.",
+                summary: "Uninstalls one library.",
                 ..CHANGE
             },
             Command {
@@ -114,13 +114,13 @@ pub(crate) const COMMANDS: &[Command] = &[
                 arity: -2,
                 flags: Flags::WRITE.with(Flags::NOSCRIPT).with(Flags::RUNS_SCRIPT),
                 complexity: "O(N) where N is the number of functions deleted",
-                summary: "Deletes all libraries and functions.",
+                summary: "Uninstalls every library.",
                 ..CHANGE
             },
             Command {
                 name: "restore",
                 complexity: "O(N) where N is the number of functions on the payload",
-                summary: "Restores all libraries from a payload.",
+                summary: "Installs the output of FUNCTION DUMP.",
                 ..CHANGE
             },
         ],
