@@ -24,6 +24,8 @@ pub mod election;
 pub mod ids;
 pub mod log;
 pub mod number;
+#[doc(hidden)]
+pub mod pacing;
 pub mod replication;
 pub mod resp;
 pub mod rng;

@@ -13,7 +13,7 @@ use crate::{Action, LinkId, Notice};
 use kevy_proto::scope::{Generation, StreamPosition, Subscription};
 use kevy_proto::time::Instant;
 use kevy_scope::{Mutation, ScopeIndex};
-use pacing::Pacer;
+use pacing::Pacing;
 use std::time::Duration;
 use subscriber::End;
 pub(crate) use subscriber::Subscriber;
@@ -31,7 +31,7 @@ pub(crate) struct Source {
     followers: Vec<Follower>,
     /// The barrier behind which nothing is written any more.
     closing: Option<u64>,
-    pacer: Pacer,
+    pacing: Pacing,
 }
 
 /// What the writer knows of another member.
@@ -79,7 +79,7 @@ impl Source {
             parent,
             followers: cx.ownership.config().members.iter().map(follower).collect(),
             closing: None,
-            pacer: Pacer::default(),
+            pacing: Pacing::default(),
         }
     }
 
@@ -160,7 +160,7 @@ impl Source {
 
     /// When [`Source::drive`] is due even without news.
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.pacer.deadline().filter(|_| self.closing.is_none())
+        self.pacing.deadline().filter(|_| self.closing.is_none())
     }
 
     /// Takes acknowledgements, sends records, and chooses the standbys.
@@ -174,7 +174,7 @@ impl Source {
             return;
         }
         let is_urgent = cx.feeds.lock(scope).take_waited() || cx.policy.min_replicas > 0;
-        let is_paused = self.pacer.is_paused(is_urgent, cx.now);
+        let is_paused = self.pacing.is_paused(is_urgent, cx.now);
         if !is_paused
             && self
                 .followers
@@ -185,7 +185,7 @@ impl Source {
         }
         let end = cx.feeds.lock(scope).end();
         if !is_paused {
-            self.pacer.note_sent(end, cx.now);
+            self.pacing.note_sent(end, cx.now);
         }
         let (stream, offset) = (self.start.stream, end);
         cx.notice(Notice::Wrote(scope, StreamPosition { stream, offset }));

@@ -1,22 +1,21 @@
-//! Under load, records are sent in batches: each send costs every follower a write to its logs and an acknowledgement.
+//! Under load, records are sent in batches, unless clients wait for followers.
 
+use kevy_proto::pacing::Pacer;
 use kevy_proto::time::Instant;
 use std::time::Duration;
-
-/// The pause after a send of several records.
-const SEND_INTERVAL: Duration = Duration::from_millis(2);
 
 /// For so long after a client has waited for followers there are no pauses.
 const URGENT_FOR: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Default)]
-pub(super) struct Pacer {
+pub(super) struct Pacing {
     sent: u64,
+    pacer: Pacer,
     paused_until: Option<Instant>,
     urgent_until: Instant,
 }
 
-impl Pacer {
+impl Pacing {
     pub(super) fn is_paused(&mut self, is_urgent: bool, now: Instant) -> bool {
         if is_urgent {
             self.urgent_until = now + URGENT_FOR;
@@ -28,8 +27,9 @@ impl Pacer {
 
     /// The records up to `end` go out now.
     pub(super) fn note_sent(&mut self, end: u64, now: Instant) {
-        if end > std::mem::replace(&mut self.sent, end) + 1 && self.urgent_until <= now {
-            self.paused_until = Some(now + SEND_INTERVAL);
+        if end > std::mem::replace(&mut self.sent, end) && self.urgent_until <= now {
+            self.pacer.note_send(now);
+            self.paused_until = Some(self.pacer.ready_at()).filter(|at| now < *at);
         }
     }
 
@@ -44,10 +44,10 @@ mod tests {
 
     #[test]
     fn only_load_that_nobody_waits_for_is_paced() {
-        let (mut pacer, now) = (Pacer::default(), Instant::default());
+        let (mut pacer, now) = (Pacing::default(), Instant::default());
         pacer.note_sent(1, now);
         assert!(!pacer.is_paused(false, now));
-        pacer.note_sent(5, now);
+        (2..9).for_each(|end| pacer.note_sent(end, now));
         assert!(pacer.is_paused(false, now));
         let now = pacer.deadline().unwrap();
         assert!(!pacer.is_paused(false, now));

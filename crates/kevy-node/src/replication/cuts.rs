@@ -3,15 +3,14 @@
 use super::{Context, Replication};
 use crate::base::Env;
 use kevy_proto::ids::ShardId;
+use kevy_proto::pacing::{Pacer, SEND_INTERVAL};
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize};
 use std::time::Duration;
 
-/// The least time between two cuts, unless a client waits for replicas. Each costs every shard of every node a turn.
-const CUT_INTERVAL: Duration = Duration::from_millis(2);
-/// The same while no replica is connected. One that returns holds the entries of this time at once.
+/// The least time between two cuts while no replica is connected. One that returns holds the entries of this time at once.
 const IDLE_CUT_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
@@ -31,6 +30,7 @@ pub(super) struct Cutting {
     /// The last cut that has reached its stream, and when.
     seen: u64,
     seen_at: Instant,
+    pacer: Pacer,
     retry_at: Instant,
     is_leading: bool,
     /// On a replica: where its unwritten shares end in the log.
@@ -57,14 +57,14 @@ impl Replication {
         if !self.source.needs_cut() || self.cutting.seen < self.shared.cuts.last.load(SeqCst) {
             return None;
         }
-        let interval = if !self.source.has_ordered_replicas() {
-            IDLE_CUT_INTERVAL
+        let due = if !self.source.has_ordered_replicas() {
+            self.cutting.seen_at + IDLE_CUT_INTERVAL
         } else if env.settings().replication.min_replicas_to_write > 0 || !self.waits.is_empty() {
-            Duration::ZERO
+            self.cutting.seen_at
         } else {
-            CUT_INTERVAL
+            self.cutting.pacer.ready_at()
         };
-        Some((self.cutting.seen_at + interval).max(self.cutting.retry_at))
+        Some(due.max(self.cutting.retry_at))
     }
 
     /// The number for a new cut. The permit is held. There is none before all shards have opened the epoch, or it could split that entry.
@@ -74,12 +74,13 @@ impl Replication {
     }
 
     pub(crate) fn postpone_cut(&mut self, env: &Env) {
-        self.cutting.retry_at = env.now().monotonic + CUT_INTERVAL;
+        self.cutting.retry_at = env.now().monotonic + SEND_INTERVAL;
     }
 
     /// A cut lies behind all that is in the stream.
     pub(super) fn stream_cut(&mut self, env: &Env, number: u64) {
         (self.cutting.seen, self.cutting.seen_at) = (number, env.now().monotonic);
+        self.cutting.pacer.note_send(self.cutting.seen_at);
         if self.cutting.is_leading {
             self.source.cut(number);
         }

@@ -1,0 +1,51 @@
+//! Paces replication that no client waits for. Each send costs every replica a write to its logs and an acknowledgement.
+
+use crate::time::Instant;
+use core::time::Duration;
+
+/// The time between two sends under steady load.
+pub const SEND_INTERVAL: Duration = Duration::from_millis(5);
+
+/// So many sends may follow each other at once after a quiet time.
+const BURST: u32 = 8;
+
+/// A token bucket.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Pacer {
+    full_at: Instant,
+    ready_at: Instant,
+}
+
+impl Pacer {
+    /// Counts a send, also one that could not wait.
+    pub fn note_send(&mut self, now: Instant) {
+        let owed = (self.full_at.saturating_since(now) + SEND_INTERVAL).min(SEND_INTERVAL * BURST);
+        self.full_at = now + owed;
+        self.ready_at = now + owed.saturating_sub(SEND_INTERVAL * (BURST - 1));
+    }
+
+    /// When the next send may go.
+    pub fn ready_at(&self) -> Instant {
+        self.ready_at
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_burst_goes_at_once_and_nothing_waits_longer_than_the_interval() {
+        let (mut pacer, mut now) = (Pacer::default(), Instant::default());
+        for _ in 0..2 {
+            for sent in 1..100 {
+                pacer.note_send(now);
+                assert_eq!(
+                    pacer.ready_at(),
+                    now + SEND_INTERVAL * u32::from(sent >= BURST)
+                );
+            }
+            now = now + SEND_INTERVAL * BURST;
+        }
+    }
+}
