@@ -1,5 +1,6 @@
 //! A client of a simulated node: it sends pipelines in pieces, reads replies with a time limit, and may vanish.
 
+use crate::checks::errors;
 use crate::history::History;
 use crate::marks::{Mark, Marks};
 use crate::reply::{Reply, Request, request};
@@ -280,6 +281,16 @@ impl Client {
     fn complete(&mut self, operation: usize, reply: Reply) {
         self.pending.pop_front();
         let history = &self.context.history;
+        if let Reply::Error(text) = &reply
+            && let Some(asked) = history.operation(operation)
+            && let Err(violation) = errors::check(
+                &self.context.options,
+                asked.name(),
+                &String::from_utf8_lossy(text),
+            )
+        {
+            self.context.marks.note_unexpected(violation);
+        }
         history.complete(operation, reply, simulated_time());
         self.record("receives", operation);
     }

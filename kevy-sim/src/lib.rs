@@ -20,6 +20,7 @@ pub mod history;
 pub mod marks;
 pub mod members;
 pub mod migration;
+pub mod mutant;
 mod node_log;
 pub mod replication;
 pub mod reply;

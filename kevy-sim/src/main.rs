@@ -3,11 +3,12 @@
 #![forbid(unsafe_code)]
 
 use clap::Parser;
-use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::builder::PossibleValuesParser;
 use kevy_elect::Mutation;
 use kevy_sim::cluster::{Aim, MUTATIONS, mutation_named, name_of_mutation};
 use kevy_sim::marks::{Mark, Marks};
 use kevy_sim::members::Timeline;
+use kevy_sim::mutant::{Mutant, with_mutant};
 use kevy_sim::scopes;
 use kevy_sim::simulation::{Report, Run, simulate};
 use kevy_sim::swarm::{Options, replay_command};
@@ -92,8 +93,8 @@ struct Arguments {
     #[arg(long, requires = "seed")]
     trace: Option<PathBuf>,
     /// Break the node on purpose: then a violation is what should come.
-    #[arg(long, value_parser = PossibleValuesParser::new(Sabotage::VARIANTS).try_map(|name| Sabotage::from_name(&name).ok_or("no such sabotage")))]
-    sabotage: Option<Sabotage>,
+    #[arg(long, value_parser = PossibleValuesParser::new([Sabotage::VARIANTS, Mutant::VARIANTS].concat()))]
+    sabotage: Option<String>,
 }
 
 /// What is simulated.
@@ -183,7 +184,7 @@ impl Arguments {
     fn run(&self) -> Run {
         Run {
             keep_text: self.trace.is_some(),
-            sabotage: self.sabotage,
+            sabotage: self.sabotage.as_deref().and_then(Sabotage::from_name),
             mutation: self.mutation.unwrap_or_default(),
             scope_mutation: self.scope_mutation.unwrap_or_default(),
             deaf: self.deaf,
@@ -252,9 +253,8 @@ fn main() -> ExitCode {
 fn run_one(arguments: &Arguments, seed: u64) -> ExitCode {
     let options = arguments.options(seed);
     println!("{options}");
-    let run = arguments.run();
     let started = Instant::now();
-    let report = announced(&options, &run);
+    let report = announced(&options, arguments);
     if let (Some(path), Some(text)) = (&arguments.trace, &report.text)
         && let Err(error) = std::fs::write(path, text)
     {
@@ -328,7 +328,7 @@ fn simulate_all(
                     if !arguments.is_wanted(&options) {
                         continue;
                     }
-                    let report = announced(&options, &arguments.run());
+                    let report = announced(&options, arguments);
                     // Who receives goes last.
                     let _ = sender.send((options, report));
                 }
@@ -343,9 +343,13 @@ fn simulate_all(
     });
 }
 
-fn announced(options: &Options, run: &Run) -> Report {
+fn announced(options: &Options, arguments: &Arguments) -> Report {
     REPLAY.set(replay_command(options));
-    simulate(options.clone(), run)
+    let mutant = arguments
+        .sabotage
+        .as_ref()
+        .and_then(|name| name.parse().ok());
+    with_mutant(mutant, || simulate(options.clone(), &arguments.run()))
 }
 
 fn verdict(arguments: &Arguments, options: &Options, report: &Report) -> ExitCode {
@@ -363,9 +367,10 @@ fn verdict(arguments: &Arguments, options: &Options, report: &Report) -> ExitCod
 
 /// The flags that break the node on purpose, which a replay needs too.
 fn mutant_flags(arguments: &Arguments) -> String {
-    let sabotage = arguments.sabotage.map_or(String::new(), |sabotage| {
-        format!(" --sabotage {}", <&str>::from(sabotage))
-    });
+    let sabotage = arguments
+        .sabotage
+        .as_ref()
+        .map_or(String::new(), |sabotage| format!(" --sabotage {sabotage}"));
     let mutation = arguments.mutation.map_or(String::new(), |mutation| {
         format!(" --mutation {}", name_of_mutation(mutation))
     });

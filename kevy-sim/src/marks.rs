@@ -1,7 +1,8 @@
 //! "Sometimes" marks: situations that a run over many seeds must have met at least once. A run that never met one tested less
 //! than it claims, and fails.
 
-use std::cell::RefCell;
+use crate::checks::Violation;
+use std::cell::{OnceCell, RefCell};
 use strum::VariantArray;
 
 /// A situation worth having met. They stand in groups, from [`Mark::IN_MEMORY`] to [`Mark::SCOPED`], which are ranges of them.
@@ -181,6 +182,8 @@ pub struct Marks {
     counts: RefCell<[u64; Mark::ALL.len()]>,
     /// The names of clients that were refused a request.
     refused: RefCell<std::collections::BTreeSet<Vec<u8>>>,
+    /// The first error reply that nothing explains.
+    unexpected: OnceCell<Violation>,
 }
 
 impl Default for Marks {
@@ -188,6 +191,7 @@ impl Default for Marks {
         Self {
             counts: RefCell::new([0; Mark::ALL.len()]),
             refused: RefCell::default(),
+            unexpected: OnceCell::new(),
         }
     }
 }
@@ -199,6 +203,14 @@ impl Marks {
 
     pub(crate) fn was_refused(&self, name: &str) -> bool {
         self.refused.borrow().contains(name.as_bytes())
+    }
+
+    pub(crate) fn note_unexpected(&self, violation: Violation) {
+        self.unexpected.get_or_init(|| violation);
+    }
+
+    pub(crate) fn unexpected(&self) -> Option<Violation> {
+        self.unexpected.get().cloned()
     }
 
     /// Counts one meeting.

@@ -62,7 +62,7 @@ impl Report {
         simulated: Duration,
     ) -> Self {
         Self {
-            violation,
+            violation: violation.or_else(|| context.marks.unexpected()),
             hash: context.trace.hash(),
             events: context.trace.events(),
             simulated,

@@ -3,6 +3,7 @@
 mod seeds;
 
 use kevy_sim::marks::Mark;
+use kevy_sim::mutant::{Mutant, with_mutant};
 use kevy_sim::simulation::{Run, simulate};
 use kevy_sim::swarm::Options;
 use kevy_sim::turmoil_host::Sabotage;
@@ -42,9 +43,9 @@ fn many_seeds_have_compute_only_shards() {
     assert!(options.filter(|o| o.accept_shards < o.shards).count() >= 80);
 }
 
-fn is_caught(sabotage: Sabotage) -> bool {
+fn is_caught(sabotage: impl Into<Option<Sabotage>>) -> bool {
     let run = Run {
-        sabotage: Some(sabotage),
+        sabotage: sabotage.into(),
         ..Run::default()
     };
     let mut violations = (0..24).filter_map(|seed| simulate(drawn(seed), &run).violation);
@@ -63,12 +64,16 @@ fn a_short_path_that_ignores_watchers_and_waiters_is_caught() {
 
 #[test]
 fn a_half_visible_batch_is_caught() {
-    assert!(is_caught(Sabotage::HalfVisibleBatch));
+    assert!(with_mutant(Some(Mutant::HalfVisibleBatch), || is_caught(
+        None
+    )));
 }
 
 #[test]
 fn two_batches_in_opposite_orders_are_caught() {
-    assert!(is_caught(Sabotage::OppositeOrders));
+    assert!(with_mutant(Some(Mutant::OppositeOrders), || is_caught(
+        None
+    )));
 }
 
 #[test]

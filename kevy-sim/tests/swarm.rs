@@ -226,3 +226,12 @@ fn the_checks_find_writes_that_a_crash_loses_or_reorders() {
     });
     mutants::catch(on_disk, SEEDS * DISK_FACTOR, &mutants);
 }
+
+#[test]
+fn an_unexpected_error_reply_fails_a_seed() {
+    mutants::catch(
+        on_disk,
+        SEEDS * DISK_FACTOR,
+        &[("wrong-refusal", Run::default())],
+    );
+}

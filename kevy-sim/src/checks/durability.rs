@@ -34,27 +34,35 @@ pub(crate) struct PowerLoss {
     pub(crate) node: usize,
     pub(crate) since: Duration,
     pub(crate) at: Duration,
+    /// The node had no write that was sent after this.
+    pub(crate) until: Duration,
 }
 
 /// The power losses of one simulation under `everysec` or `no`.
 #[derive(Debug, Default)]
 pub(crate) struct PowerLosses(RefCell<Vec<PowerLoss>>);
 
-impl PowerLosses {
-    pub(crate) fn record(&self, number: usize, node: &Node, at: Duration) {
-        let (Some(options), Some(disk)) = (node.options.disk, &node.disk) else {
-            return;
-        };
+impl PowerLoss {
+    /// `None` if it can cost nothing.
+    pub(crate) fn of(number: usize, node: &Node, at: Duration) -> Option<Self> {
+        let (options, disk) = (node.options.disk?, node.disk.as_ref()?);
         let since = match options.appendfsync {
-            AppendFsync::Always => return,
+            AppendFsync::Always => return None,
             AppendFsync::Everysec => disk.stalls.synced_before(at),
             AppendFsync::No => Duration::ZERO,
         };
-        self.0.borrow_mut().push(PowerLoss {
+        Some(Self {
             node: number,
             since,
             at,
-        });
+            until: at,
+        })
+    }
+}
+
+impl PowerLosses {
+    pub(crate) fn record(&self, losses: impl IntoIterator<Item = PowerLoss>) {
+        self.0.borrow_mut().extend(losses);
     }
 
     pub(crate) fn all(&self) -> Vec<PowerLoss> {
@@ -71,7 +79,7 @@ impl Losses for PowerLosses {
     fn may_lose(&self, ack: Ack) -> bool {
         self.0.borrow().iter().any(|loss| {
             ack.holder.is_none_or(|holder| holder == loss.node)
-                && ack.sent <= loss.at
+                && ack.sent <= loss.until
                 && loss.since <= ack.received
         })
     }
@@ -116,7 +124,12 @@ mod tests {
     /// Node 0 acknowledges `n` at second `n`, up to `last`. `node` loses the power at second 5. Then the key holds `value`.
     fn passes(node: usize, last: u64, value: i64) -> bool {
         let [since, at] = [3, 5].map(Duration::from_secs);
-        let losses = PowerLosses(RefCell::new(vec![PowerLoss { node, since, at }]));
+        let losses = PowerLosses(RefCell::new(vec![PowerLoss {
+            node,
+            since,
+            at,
+            until: at,
+        }]));
         let mut counter = Counter::default();
         for n in 1..=last {
             let sent = Duration::from_secs(n);

@@ -2,6 +2,7 @@
 //! breaks the promise.
 
 pub(crate) mod durability;
+pub(crate) mod errors;
 pub mod expiry;
 pub mod linearizable;
 pub mod moves;

@@ -13,7 +13,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// No other client uses this database or number.
-const DATABASE: &str = "7";
+pub(crate) const DATABASE: u64 = 7;
 const CLIENT: u32 = 900;
 const CHAIN_KEYS: usize = 8;
 /// How many of the newest chains are looked at.
@@ -171,7 +171,7 @@ impl Witness {
                 ..self.context.clone()
             };
             let mut client = Client::connect(context, CLIENT, &mut self.rng).await?;
-            let mut greeting = vec![request(["SELECT", DATABASE])];
+            let mut greeting = vec![request(["SELECT", &DATABASE.to_string()])];
             greeting.extend(
                 self.context
                     .options
@@ -203,6 +203,28 @@ impl Chain {
                 .chain(self.keys.iter().map(String::as_str)),
         )
     }
+}
+
+/// Checks all keys that a backup has in [`DATABASE`].
+pub(crate) fn check_backup<'a>(
+    context: &Context,
+    keys: impl Iterator<Item = &'a String>,
+    may_flush: bool,
+) -> Result<(), String> {
+    let mut chains = BTreeMap::<_, [bool; CHAIN_KEYS]>::new();
+    for key in keys {
+        if let [chain, at, _] = key.split('.').collect::<Vec<_>>()[..]
+            && let Ok(at) = at.parse::<usize>()
+        {
+            chains.entry(format!("chain{chain}")).or_default()[at] = true;
+        }
+    }
+    let gap = chains.iter().find(|(name, present)| {
+        !context.marks.was_refused(name) && !is_prefix(*present, may_flush)
+    });
+    gap.map_or(Ok(()), |(name, present)| {
+        Err(format!("it has {present:?} of {name}"))
+    })
 }
 
 fn is_prefix(present: &[bool], may_flush: bool) -> bool {

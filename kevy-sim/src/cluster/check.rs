@@ -31,7 +31,7 @@ pub(super) fn check(operations: Vec<Operation>) -> Result<(), Violation> {
 pub(super) fn allow_for(operations: &mut [Operation], loss: PowerLoss, failover: Duration) {
     for operation in operations {
         let is_read = matches!(operation.name(), "GET" | "MGET");
-        if operation.invoked_at <= if is_read { failover } else { loss.at } {
+        if operation.invoked_at <= if is_read { failover } else { loss.until } {
             operation.outcome.take_if(|outcome| {
                 outcome.returned_at >= loss.since && !matches!(outcome.reply, Reply::Error(_))
             });
@@ -74,7 +74,16 @@ mod tests {
                 operation(4, (10, 11), "GET r0", bulk("1")),
             ];
             let [since, at, failover] = [since, 6, 9].map(Duration::from_millis);
-            allow_for(&mut history, PowerLoss { node: 0, since, at }, failover);
+            allow_for(
+                &mut history,
+                PowerLoss {
+                    node: 0,
+                    since,
+                    at,
+                    until: at,
+                },
+                failover,
+            );
             assert_eq!(check_name(history), found);
         }
     }

@@ -12,6 +12,7 @@ mod abandoned;
 mod aims;
 mod audit;
 mod bank;
+mod bystanders;
 mod check;
 mod clients;
 mod crash_points;
@@ -31,9 +32,9 @@ pub use mutants::{MUTATIONS, mutation_named, name_of_mutation};
 pub use options::{ClusterOptions, MEMBERS_MAX};
 
 use crate::checks::Violation;
-use crate::checks::durability::Counter;
+use crate::checks::durability::{Counter, PowerLoss};
 use crate::history::History;
-use crate::members::{Findings, Scene, Shared, Stage, What, number_of};
+use crate::members::{Findings, Role, Scene, Shared, Stage, What, number_of};
 use crate::simulation::Run;
 use crate::swarm::Options;
 use crate::turmoil_host::{Hooks, Node, OnElection};
@@ -60,6 +61,7 @@ const PRIMARY_WITHIN: Duration = Duration::from_secs(30);
 pub(crate) struct Play {
     shared: Shared,
     observer: Observer,
+    bystanders: RefCell<bystanders::Bystanders>,
     crash_points: CrashPoints,
     /// What members told each other, unless nobody listens.
     words: Option<RefCell<Words>>,
@@ -121,6 +123,7 @@ impl Scene for Play {
                 RefCell::new(Words::new(options.timing(), options.tick, drifts))
             }),
             facts: History::default(),
+            bystanders: RefCell::default(),
             counted: RefCell::default(),
             jobs: RefCell::default(),
             published: RefCell::default(),
@@ -198,6 +201,10 @@ impl Scene for Play {
     fn see_event(&self, name: &str, event: NodeEvent<'_>) {
         self.observer.see_event(name, event);
         if let Some(member) = number_of(name) {
+            // Hosts take turns: a client may be a tick ahead.
+            let at = simulated_time() + self.options().tick;
+            self.power_losses()
+                .record(self.bystanders.borrow_mut().see_event(member, event, at));
             self.crash_points
                 .see_event(member, self.observer.role(member), event);
         }
@@ -209,7 +216,11 @@ impl Scene for Play {
 
     async fn administrate(self: Rc<Self>, number: u32) {
         publications::start(&self);
-        crate::members::spawn_witness(&self, |play| Some((play.observer.primary()?, "")));
+        crate::members::spawn_witness(
+            &self,
+            outsider::is_present(&self.context().options),
+            |play| Some((play.observer.primary()?, "")),
+        );
         clients::administrate(self, number).await;
     }
 
@@ -254,7 +265,14 @@ impl Scene for Play {
         if let (true, Some(words)) = (is_wiped, &self.words) {
             words.borrow_mut().forget(member);
         }
+        if matches!(self.observer.role(member), Role::Primary | Role::Fenced) {
+            self.bystanders.borrow_mut().note_write(member, at);
+        }
         self.observer.crashed(at, member, is_wiped);
+    }
+
+    fn lost_power(&self, loss: PowerLoss) {
+        self.bystanders.borrow_mut().note_loss(loss);
     }
 
     fn started(&self, at: Duration, member: usize) {

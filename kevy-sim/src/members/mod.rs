@@ -15,7 +15,7 @@ pub(crate) use troubles::{Cut, Remedy, Troubles};
 pub(crate) use visitor::{AWAY, Visitor, spawn_witness};
 
 use crate::checks::Violation;
-use crate::checks::durability::PowerLosses;
+use crate::checks::durability::{PowerLoss, PowerLosses};
 use crate::client::Context;
 use crate::cluster::{ClusterOptions, MEMBERS_MAX};
 use crate::simulation::Run;
@@ -134,6 +134,11 @@ pub(crate) trait Scene: Sized + 'static {
 
     /// A member does not run any more, and perhaps its disk is lost.
     fn crashed(&self, at: Duration, member: usize, is_wiped: bool);
+
+    /// That crash may have cost it writes.
+    fn lost_power(&self, loss: PowerLoss) {
+        self.power_losses().record([loss]);
+    }
 
     /// It runs again.
     fn started(&self, _at: Duration, _member: usize) {}

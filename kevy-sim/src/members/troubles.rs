@@ -2,6 +2,7 @@
 
 use super::restarts::Exit;
 use super::{Scene, Stage, What, name_of, other_than};
+use crate::checks::durability::PowerLoss;
 use crate::faults::Threads;
 use crate::marks::Mark;
 use crate::swarm::pick;
@@ -233,7 +234,11 @@ impl<P: Scene> Troubles<P> {
             disk.crash(crash);
             match crash {
                 _ if is_wiped => disk.wipe(),
-                Crash::Power => self.play.power_losses().record(member, node, sim.elapsed()),
+                Crash::Power => {
+                    if let Some(loss) = PowerLoss::of(member, node, sim.elapsed()) {
+                        self.play.lost_power(loss);
+                    }
+                }
                 // The simulated kernel never writes back by itself.
                 Crash::Process => disk.stalls.note(sim.elapsed(), down_for),
             }

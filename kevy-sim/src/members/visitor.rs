@@ -1,7 +1,7 @@
 //! A client that goes from member to member. Links between clients and members are always good: a member that is cut off from all
 //! others keeps its clients, and must not tell them what is not true.
 
-use super::{Scene, name_of, other_than};
+use super::{OUTSIDER, Scene, name_of, other_than};
 use crate::checks::durability::Ack;
 use crate::checks::prefix::Witness;
 use crate::client::{Client, Context, Failure};
@@ -99,15 +99,22 @@ impl<P: Scene> Visitor<P> {
     }
 }
 
-/// Checks the order of writes on all members until the scene is over. `writer` chooses a member, and a prefix that it may write.
-pub(crate) fn spawn_witness<P: Scene>(play: &Rc<P>, writer: fn(&P) -> Option<(usize, &str)>) {
+/// Checks the order of writes on all nodes until the scene is over. `writer` chooses a member, and a prefix that it may write.
+pub(crate) fn spawn_witness<P: Scene>(
+    play: &Rc<P>,
+    has_outsider: bool,
+    writer: fn(&P) -> Option<(usize, &str)>,
+) {
     if !play.context().options.has_witness() {
         return;
     }
     let play = Rc::clone(play);
     spawn(async move {
         let mut witness = Witness::new(play.context(), false);
-        let nodes: Vec<_> = (0..play.options().members).map(name_of).collect();
+        let nodes: Vec<_> = (0..play.options().members)
+            .chain(has_outsider.then_some(OUTSIDER))
+            .map(name_of)
+            .collect();
         while !play.is_over() {
             let writer = writer(&play).map(|(member, prefix)| (name_of(member), prefix));
             if let Err(violation) = witness.step(WITNESS_PAUSE, writer, &nodes).await {

@@ -2,7 +2,7 @@
 
 use super::Play;
 use super::actors::{GROUP, Visitor, group_key};
-use crate::checks::Violation;
+use crate::checks::{Violation, prefix};
 use crate::client::{ANSWER_WITHIN, Failure};
 use crate::turmoil_host::MAIN_PORT;
 use crate::world::timeout;
@@ -26,7 +26,7 @@ pub(super) async fn back_up(play: Rc<Play>, client: u32) -> Result<(), Failure> 
         let node = super::NODES[visitor.rng.below(play.options().replicas as u64 + 1) as usize];
         // A node may be down, refuse, or crash meanwhile.
         if let Ok(Some(file)) = timeout(ANSWER_WITHIN, fetch(node)).await
-            && let Err(what) = check(&file, play.options().writers)
+            && let Err(what) = check(&file, &play)
         {
             play.accuse(Violation::new("backup_is_whole", format!("{node}: {what}")));
         }
@@ -46,12 +46,19 @@ async fn fetch(node: &str) -> Option<Vec<u8>> {
     Some(rest.strip_prefix(b"\r\n")?.strip_suffix(mark)?.to_vec())
 }
 
-fn check(file: &[u8], writers: u32) -> Result<(), String> {
-    for keys in read(file).map_err(|fault| fault.to_string())?.values() {
+fn check(file: &[u8], play: &Play) -> Result<(), String> {
+    for (database, keys) in read(file).map_err(|fault| fault.to_string())? {
+        if database == prefix::DATABASE {
+            prefix::check_backup(
+                &play.context,
+                keys.keys(),
+                play.options().flush_permille > 0,
+            )?;
+        }
         if let Some((key, _)) = keys.iter().find(|(_, values)| values.len() > 1) {
             return Err(format!("{key} is there twice"));
         }
-        for writer in 0..writers {
+        for writer in 0..play.options().writers {
             let values = GROUP.map(|part| keys.get(&group_key(writer, part)));
             if values.iter().any(|value| *value != values[0]) {
                 return Err(format!("the group of writer {writer} is {values:?}"));

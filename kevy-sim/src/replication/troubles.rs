@@ -1,6 +1,7 @@
 //! What goes wrong with nodes and links, one thing after another and several at once, until everything is healed.
 
 use super::{NODES, Play, Stage, heal_disk};
+use crate::checks::durability::PowerLoss;
 use crate::checks::replica::{Fact, NodeNumber};
 use crate::faults::Threads;
 use crate::marks::Mark;
@@ -164,7 +165,7 @@ impl Troubles {
         if is_power && node == 0 {
             self.play
                 .power_losses
-                .record(node, &self.nodes[node], sim.elapsed());
+                .record(PowerLoss::of(node, &self.nodes[node], sim.elapsed()));
         }
         if let Some(disk) = &self.nodes[node].disk {
             disk.crash(if is_power {

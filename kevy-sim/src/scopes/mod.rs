@@ -188,7 +188,7 @@ impl Scene for Play {
                 spawn(clients::probe_former_writer(Rc::clone(&self), scope));
             }
 
-            members::spawn_witness(&self, |play| {
+            members::spawn_witness(&self, false, |play| {
                 let scope = play.context().options.seed as usize % play.prefixes.len();
                 Some((play.observer.writer(scope)?, &play.prefixes[scope]))
             });

@@ -75,16 +75,6 @@ pub enum Sabotage {
     LateSync,
     /// A backup begins in each store only when its walk comes there.
     StaggeredDump,
-    /// A command does not wait for the parts of batches that are queued for its stores.
-    HalfVisibleBatch,
-    /// Two stores run batches in opposite orders.
-    OppositeOrders,
-    /// A replica applies one shard's stream ahead of the others.
-    ShardAhead,
-    /// Recovery cuts each shard's log separately.
-    SeparateRecovery,
-    /// A pipeline's writes to several shards form no commit group.
-    UngroupedPipeline,
 }
 
 impl Sabotage {
@@ -97,11 +87,6 @@ impl Sabotage {
     fn mutation(self) -> Option<Mutation> {
         match self {
             Self::Unordered | Self::ReorderedPipeline => Some(Mutation::ReorderedPipeline),
-            Self::HalfVisibleBatch => Some(Mutation::HalfVisibleBatch),
-            Self::OppositeOrders => Some(Mutation::OppositeOrders),
-            Self::ShardAhead => Some(Mutation::ShardAhead),
-            Self::SeparateRecovery => Some(Mutation::SeparateRecovery),
-            Self::UngroupedPipeline => Some(Mutation::UngroupedPipeline),
             Self::HalfRunScript => Some(Mutation::HalfRunScript),
             Self::ForgedGrants => Some(Mutation::PartialWrite),
             Self::LostEntries => Some(Mutation::LostEntries),
@@ -250,7 +235,7 @@ impl Queues {
     }
 
     pub(crate) fn mutation(&self) -> Option<Mutation> {
-        self.sabotage?.mutation()
+        crate::mutant::injected().or_else(|| self.sabotage?.mutation())
     }
 
     fn pair(&self, from: ShardId, to: ShardId) -> usize {

@@ -1,5 +1,6 @@
 //! A mutant counts as caught only if the default sweep would fail on it.
 
+use kevy_sim::mutant::with_mutant;
 use kevy_sim::simulation::{Run, simulate};
 use kevy_sim::swarm::Options;
 
@@ -23,15 +24,18 @@ const HINTS: &[(&str, u64)] = &[
     ("vote-for-behind", 46),
 ];
 
-/// Asserts that each mutant fails one of the first `seeds` seeds that kevy itself passes.
+/// Asserts that each mutant fails one of the first `seeds` seeds that kevy itself passes. Its name may be that of a `Mutant`.
 pub(crate) fn catch(kind: fn(u64) -> Options, seeds: u64, mutants: &[(&str, Run)]) {
     let mut survivors = Vec::new();
     for (name, run) in mutants {
         let mut order: Vec<_> = (0..seeds).collect();
         order.sort_by_key(|seed| !HINTS.contains(&(name, *seed)));
-        let mut failures = order
-            .into_iter()
-            .filter_map(|seed| Some((seed, simulate(kind(seed), run).violation?)));
+        let mut failures = order.into_iter().filter_map(|seed| {
+            Some((
+                seed,
+                with_mutant(name.parse().ok(), || simulate(kind(seed), run)).violation?,
+            ))
+        });
         match failures.find(|(seed, _)| simulate(kind(*seed), &Run::default()).violation.is_none())
         {
             Some((seed, violation)) => println!("{name}: seed {seed}, {}", violation.check),

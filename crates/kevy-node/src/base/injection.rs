@@ -66,6 +66,8 @@ pub enum Mutation {
     SeparateRecovery,
     /// A write does not depend on the unanswered requests of its connection.
     UngroupedPipeline,
+    /// A failing disk is reported as a syntax error.
+    WrongRefusal,
 }
 
 type IsContended = dyn FnMut(&[ShardId]) -> bool;

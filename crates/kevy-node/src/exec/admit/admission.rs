@@ -303,6 +303,9 @@ impl Shard {
             return Some(error);
         }
         match self.durability.log_fault(&self.env) {
+            Some(_) if self.env.is_mutant(crate::base::Mutation::WrongRefusal) => {
+                Some(ErrorReply::Syntax)
+            }
             Some(fault) => Some(misconf(fault)),
             None => self
                 .refusal_when_stopped()

@@ -1,0 +1,46 @@
+//! Further bugs to inject into the node. [`Sabotage`](crate::turmoil_host::Sabotage) and `Run` are exhaustive, and so cannot grow.
+
+use kevy_node::shard::Mutation;
+use std::cell::Cell;
+
+thread_local! {
+    static INJECTED: Cell<Option<Mutant>> = const { Cell::new(None) };
+}
+
+/// A bug that some check must find.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::EnumString, strum::VariantNames)]
+#[strum(serialize_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Mutant {
+    /// A command does not wait for the parts of batches that are queued for its stores.
+    HalfVisibleBatch,
+    /// Two stores run batches in opposite orders.
+    OppositeOrders,
+    /// A replica applies one shard's stream ahead of the others.
+    ShardAhead,
+    /// Recovery cuts each shard's log separately.
+    SeparateRecovery,
+    /// A pipeline's writes to several shards form no commit group.
+    UngroupedPipeline,
+    /// A failing disk is reported as a syntax error.
+    WrongRefusal,
+}
+
+/// Gives `mutant` to the nodes that `simulate` starts on this thread.
+pub fn with_mutant<T>(mutant: Option<Mutant>, simulate: impl FnOnce() -> T) -> T {
+    let before = INJECTED.replace(mutant);
+    let result = simulate();
+    INJECTED.set(before);
+    result
+}
+
+pub(crate) fn injected() -> Option<Mutation> {
+    Some(match INJECTED.get()? {
+        Mutant::HalfVisibleBatch => Mutation::HalfVisibleBatch,
+        Mutant::OppositeOrders => Mutation::OppositeOrders,
+        Mutant::ShardAhead => Mutation::ShardAhead,
+        Mutant::SeparateRecovery => Mutation::SeparateRecovery,
+        Mutant::UngroupedPipeline => Mutation::UngroupedPipeline,
+        Mutant::WrongRefusal => Mutation::WrongRefusal,
+    })
+}
