@@ -42,7 +42,7 @@ use std::sync::atomic::AtomicBool;
 
 /// From this cost for each store on, a batch is submitted without waiting for the other connections of its turn.
 const FULL_COST: usize = 128;
-/// With so many connections to read, a turn collects their requests in common batches. Fewer give no part worth sending.
+/// With so many connections to read, a turn collects their single requests in common batches. Fewer give no part worth sending.
 const MANY_CONNECTIONS: usize = 64;
 /// The same if some shards accept no connections.
 const MANY_BESIDE_COMPUTE_ONLY: usize = 16;
@@ -68,7 +68,9 @@ pub(super) struct Batches {
     returned: VecDeque<Box<Part>>,
     /// Sessions that wait no more.
     released: VecDeque<Slot>,
-    /// More connections are about to be read.
+    /// More connections are about to be read, whose pipelines can join the open batch.
+    expects_more: bool,
+    /// They are so many that single requests join it too.
     is_gathering: bool,
     /// The shards have fewer cores than there are of them, so no work gains by going to another.
     shares_cores: bool,
@@ -203,7 +205,7 @@ impl Batches {
     }
 
     pub(super) fn check(&self) {
-        assert!(!self.is_gathering, "that ends with the reads of a turn");
+        assert!(!self.expects_more, "that ends with the reads of a turn");
         let Some(last) = self.submitted.last() else {
             return;
         };
@@ -224,6 +226,7 @@ impl Shard {
     /// So many connections are read next; 0 once they have been.
     #[inline]
     pub(crate) fn expect_reads(&mut self, connections: usize) {
+        self.exec.batches.expects_more = connections > 1;
         self.exec.batches.is_gathering = connections > 1 && self.shards() > 1 && {
             let all_accept = self.env.settings().accepting_shards() == self.shards();
             let many = if all_accept {
@@ -268,7 +271,12 @@ impl Shard {
     #[inline(never)]
     pub(crate) fn advance_batches(&mut self) -> bool {
         let batches = &mut self.exec.batches;
-        let is_due = |open: &Batch| !batches.is_gathering || open.is_full();
+        // Writes gain by sharing a commit group. Reads would only wait.
+        let is_due = |open: &Batch| {
+            open.is_full()
+                || !(batches.is_gathering
+                    || (batches.expects_more && open.parts().any(|part| part.needs_group)))
+        };
         let is_due = batches
             .open
             .as_ref()
