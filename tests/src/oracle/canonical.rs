@@ -22,7 +22,7 @@ pub(super) fn canonical(args: &Args, bytes: Vec<u8>) -> Vec<u8> {
         b"CONFIG" if is(1, "GET") => sorted(&in_pairs(parsed(&bytes))),
         b"HGETALL" => sorted(&in_pairs(parsed(&bytes))),
         b"XPENDING" if args.len() > 3 => masked(&parsed(&bytes)),
-        b"XINFO" => masked(&parsed(&bytes)),
+        b"XINFO" if args.len() > 2 => masked(&parsed(&bytes)),
         _ => bytes,
     }
 }

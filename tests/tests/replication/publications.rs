@@ -47,7 +47,7 @@ fn a_replica_has_no_events_for_the_hidden_key_of_a_staged_rename() {
     heard[..2].sort();
     let event = |name, key| format!("pmessage __keyevent@0__:* __keyevent@0__:{name} {key}");
     let expected = [
-        ("del", &keys[0]),
+        ("rename_from", &keys[0]),
         ("rename_to", &keys[1]),
         ("del", &keys[1]),
     ];
