@@ -42,6 +42,8 @@ pub(crate) struct Feed {
     pending: VecDeque<Pending>,
     bytes: usize,
     limit_bytes: usize,
+    /// A full sync needs the records behind this offset, for which the limit grows by so many bytes.
+    reserve: Option<(u64, usize)>,
     /// The member has sent everything, and is to be woken by the next record.
     is_awaited: bool,
     /// A client has asked how far followers are.
@@ -239,6 +241,7 @@ impl Feed {
     pub(crate) fn close(&mut self) {
         // Only a batch that a shutdown has abandoned can be left.
         self.pending.clear();
+        self.reserve = None;
         self.trim(self.end, 0);
         (self.is_open, self.acks.good, self.slowest) = (false, 0, None);
     }
@@ -288,6 +291,14 @@ impl Feed {
             .map_or(0, |offset| self.end.saturating_sub(offset))
     }
 
+    pub(crate) fn set_reserve(&mut self, reserve: Option<(u64, usize)>) {
+        self.reserve = reserve;
+    }
+
+    pub(crate) fn uses_reserve(&self) -> bool {
+        self.bytes > self.limit_bytes
+    }
+
     pub(crate) fn set_slowest(&mut self, offset: Option<u64>) {
         self.slowest = offset;
     }
@@ -323,10 +334,17 @@ impl Feed {
         self.bytes += record.len() + RECORD_OVERHEAD_BYTES;
         self.records.push_back(record);
         // One record above the limit stays, or no follower would ever get past it.
-        while self.bytes > self.limit_bytes && self.records.len() > 1 {
+        while self.bytes > self.limit_for_oldest() && self.records.len() > 1 {
             self.pop();
         }
         std::mem::take(&mut self.is_awaited)
+    }
+
+    fn limit_for_oldest(&self) -> usize {
+        let before = self.end - self.records.len() as u64;
+        let reserve = self.reserve.filter(|(offset, _)| *offset <= before);
+        self.limit_bytes
+            .saturating_add(reserve.map_or(0, |(_, bytes)| bytes))
     }
 
     fn pop(&mut self) {
@@ -436,6 +454,19 @@ mod tests {
         let feed = feeds.lock(scope);
         assert!(!feed.continues(0) && feed.continues(1) && !feed.continues(4));
         assert_eq!((feed.read(1, 1).len(), feed.read(1, 100).len()), (1, 2));
+    }
+
+    #[test]
+    fn a_full_sync_keeps_its_records_beyond_the_limit_until_the_reserve_is_used() {
+        let (feeds, scope) = feeds(100);
+        feeds.lock(scope).set_reserve(Some((2, 1000)));
+        let write_ten = || (0..10).for_each(|_| _ = write(&feeds, &["p:1"]));
+        write_ten();
+        assert!(!feeds.lock(scope).continues(1));
+        assert!(feeds.lock(scope).continues(2));
+        write_ten();
+        write_ten();
+        assert!(!feeds.lock(scope).continues(2));
     }
 
     #[test]

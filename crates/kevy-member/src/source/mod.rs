@@ -211,6 +211,13 @@ impl Source {
         let connected = self.followers.iter().filter(|of| of.subscriber.is_some());
         feed.set_slowest(connected.filter_map(|of| of.resumes_at).min());
         feed.trim(needed.min().unwrap_or(end), cx.policy.backlog_bytes);
+        let is_in_use = feed.uses_reserve();
+        feed.set_reserve(
+            self.followers
+                .iter_mut()
+                .filter_map(|of| of.subscriber.as_mut()?.reserve(is_in_use))
+                .min(),
+        );
     }
 
     fn choose_standbys(&mut self, cx: &mut Context, end: u64) {

@@ -22,6 +22,9 @@ use std::collections::VecDeque;
 /// How often the pieces of one key begin. A value that is replaced again and again is then sent whole.
 const ATTEMPTS: u32 = 3;
 
+/// How much the backlog may grow for a full sync, beside what that has sent.
+const SYNC_RESERVE_BYTES: usize = 256 << 20;
+
 #[derive(Debug)]
 pub(crate) struct Subscriber {
     link: LinkId,
@@ -44,6 +47,8 @@ pub(crate) struct Subscriber {
     has_cancelled_stagings: bool,
     /// The last send has left no record behind.
     is_caught_up: bool,
+    /// From the start of a full sync until the follower is within the backlog again.
+    has_reserve: bool,
     large: LargeKeys,
 }
 
@@ -105,6 +110,7 @@ impl Subscriber {
             steps: 0,
             has_cancelled_stagings: false,
             is_caught_up: false,
+            has_reserve: false,
             large: LargeKeys::default(),
         }
     }
@@ -144,6 +150,13 @@ impl Subscriber {
             Phase::Scanning(_) => Some(self.sent),
             Phase::Streaming => Some(self.ack.map_or(self.base, |(applied, _)| applied)),
         }
+    }
+
+    /// Behind which offset it needs records beyond the backlog's limit, and how many bytes of them it may have.
+    pub(super) fn reserve(&mut self, is_in_use: bool) -> Option<(u64, usize)> {
+        self.has_reserve &= is_in_use || self.ack.is_none();
+        let offset = self.resumes_at().filter(|_| self.has_reserve)?;
+        Some((offset, SYNC_RESERVE_BYTES + self.bytes as usize))
     }
 
     /// Sends a frame of a move, behind the records so far.
@@ -228,6 +241,7 @@ impl Subscriber {
         let offset = offset.filter(|offset| feed.continues(*offset));
         self.sent = offset.unwrap_or(feed.end());
         self.base = self.sent;
+        self.has_reserve = offset.is_none();
         self.phase = offset.map_or(Phase::Scanning(Cursor::default()), |_| Phase::Streaming);
         let start = LinkFrame::Start {
             position: StreamPosition {
