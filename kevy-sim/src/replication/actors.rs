@@ -290,6 +290,8 @@ fn write_anything(rng: &mut Rng) -> Request {
         0 => vec!["INCRBY", "counter", &n],
         1 => vec!["INCRBYFLOAT", "float", "1.7"],
         2 => vec!["SETRANGE", &string, &b, &n],
+        // SET refuses the 0 that PEXPIRE takes.
+        3 if lives == "0" => vec!["SET", &string, &n, "PX", "1"],
         3 => vec!["SET", &string, &n, "PX", &lives],
         4 => vec!["PERSIST", &string],
         5 => vec!["PEXPIRE", &string, &lives],
