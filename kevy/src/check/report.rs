@@ -20,7 +20,9 @@ pub(super) fn describe(inspection: &Inspection) -> String {
     for shard in &inspection.shards {
         describe_shard(&mut text, shard);
     }
-    describe_transactions(&mut text, inspection);
+    if inspection.is_whole() {
+        describe_transactions(&mut text, inspection);
+    }
     for (name, leftover) in &inspection.leftovers {
         let _ = writeln!(text, "other file: {name}: {}", kind_of(*leftover));
     }

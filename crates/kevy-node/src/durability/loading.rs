@@ -46,8 +46,7 @@ pub(crate) struct Loading {
     opened: Vec<bool>,
     /// Shards that know that all can.
     ready: Vec<bool>,
-    /// The latest epoch of any log.
-    epoch: u64,
+    judgement: Judgement,
 
     began: Instant,
     next_report: Instant,
@@ -93,7 +92,7 @@ impl Loading {
             surveys: vec![None; usize::from(shards)],
             opened: vec![false; usize::from(shards)],
             ready: vec![false; usize::from(shards)],
-            epoch: 0,
+            judgement: Judgement::default(),
 
             began: now,
             retry_at: now,
@@ -209,24 +208,24 @@ impl Loading {
             return;
         };
         let judgement = judge(&surveys);
-        report_judgement(env, &judgement);
         self.surveys = Vec::new();
-        self.epoch = judgement.epoch;
         if env.is_mutant(crate::base::Mutation::SeparateRecovery) {
             self.loader.begin_load(&judgement);
         } else {
             self.loader.recover(&surveys);
         }
-        if self.loader.rolls_back() && env.id() == ShardId(0) {
-            tracing::warn!(
-                "A log has lost its last writes. The writes that followed them are rolled back on all shards"
-            );
-        }
+        self.judgement = judgement;
         self.step = Step::Load;
     }
 
     /// Everything is loaded: from now on the shard logs.
     fn open_log(&mut self, env: &Env) -> Log {
+        report_judgement(env, &self.judgement);
+        if self.loader.rolls_back() && env.id() == ShardId(0) {
+            tracing::warn!(
+                "A log has lost its last writes. The writes that followed them are rolled back on all shards"
+            );
+        }
         self.step = Step::Open;
         if let Some(torn) = self.loader.torn_tail() {
             env.emit(NodeEvent::TornTail);
@@ -238,7 +237,7 @@ impl Loading {
             Journal::resume(config, SyncPolicy::EverySecond, &self.loader, now.monotonic);
         journal.limit_files(self.largest_file_bytes);
         let fsync = env.settings().persistence.appendfsync;
-        Log::new(journal, fsync, self.epoch + 1, env)
+        Log::new(journal, fsync, self.judgement.epoch + 1, env)
     }
 }
 
