@@ -151,12 +151,13 @@ impl<'a> Reader<'a> {
                 continue;
             };
             if state == play.steps.get() || play.is_orphaned.get() {
-                let requests = vec![request(["REPLICAOF", "NO", "ONE"]), request(["INCR", "a"])];
-                match self.ask(requests).await.as_deref() {
-                    Some([Reply::Simple(_), sum]) if number(sum) == Some(state as i64 + 1) => {
-                        return Ok(());
-                    }
-                    Some([Reply::Simple(_), sum @ Reply::Integer(_)]) => {
+                let promoted = self.ask(vec![request(["REPLICAOF", "NO", "ONE"])]).await;
+                if !matches!(promoted.as_deref(), Some([Reply::Simple(_)])) {
+                    continue;
+                }
+                match self.ask(vec![request(["INCR", "a"])]).await.as_deref() {
+                    Some([sum]) if number(sum) == Some(state as i64 + 1) => return Ok(()),
+                    Some([sum @ Reply::Integer(_)]) => {
                         return Err(Violation::new("cut-over", format!("{sum:?} after {state}")));
                     }
                     Some(_) | None => {}
