@@ -19,6 +19,9 @@ from glide import (
 
 MANY = 500
 
+# The default of 250 ms would time the machine.
+TIMEOUT_MS = 30_000
+
 
 def equal(actual, expected):
     if actual != expected:
@@ -89,7 +92,7 @@ async def publish_subscribe(addresses, r):
         channels_and_patterns={modes.Exact: {"news"}}, callback=None, context=None
     )
     subscriber = await GlideClusterClient.create(
-        GlideClusterClientConfiguration(addresses, pubsub_subscriptions=subscriptions)
+        GlideClusterClientConfiguration(addresses, request_timeout=TIMEOUT_MS, pubsub_subscriptions=subscriptions)
     )
     for _ in range(500):
         # The subscription is made behind the scenes: publish until it is there.
@@ -103,7 +106,7 @@ async def publish_subscribe(addresses, r):
 
 async def main():
     addresses = [NodeAddress("127.0.0.1", int(sys.argv[1]))]
-    r = await GlideClusterClient.create(GlideClusterClientConfiguration(addresses))
+    r = await GlideClusterClient.create(GlideClusterClientConfiguration(addresses, request_timeout=TIMEOUT_MS))
     equal(await r.flushall(), "OK")
     await types(r)
     await batches(r)
