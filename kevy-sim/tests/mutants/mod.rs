@@ -9,8 +9,8 @@ const HINTS: &[(&str, u64)] = &[
     ("blank-votes", 29),
     ("counted-outsider", 109),
     ("discard-tail", 38),
-    ("forget-down-after", 200),
-    ("forget-first-write", 52),
+    ("forget-down-after", 82),
+    ("forget-first-write", 70),
     ("forgotten-members", 25),
     ("ignored-ledger", 273),
     ("late-sync", 29),
@@ -20,7 +20,7 @@ const HINTS: &[(&str, u64)] = &[
     ("open-before-catch-up", 82),
     ("shown-abandoned", 130),
     ("skip-lease", 55),
-    ("trust-old-words", 48),
+    ("trust-old-words", 30),
     ("vote-for-behind", 46),
 ];
 
