@@ -100,6 +100,10 @@ impl Shard {
                     .clients
                     .add_session(&mut self.env, &mut self.metrics, slot, peer);
             }
+            // Another shard may have answered a client already, so the server counts as started.
+            Door::Election | Door::Replication if self.durability.is_about_to_serve() => {
+                return self.lifecycle.early_peers.push((slot, peer));
+            }
             Door::Election if self.scopes.is_some() => {
                 self.with_control(|control, env| control.connected(env, slot, None))
             }

@@ -94,6 +94,10 @@ impl Shard {
         self.start_replication(recovered);
         self.with_log(|log, env, stores, _| log.want_snapshot_if_due(env, stores));
         self.note_replicated();
+        for (slot, peer) in std::mem::take(&mut self.lifecycle.early_peers) {
+            self.handle_connected(slot, peer);
+            self.env.sockets().read_again(slot);
+        }
         for message in self.lifecycle.early.drain(..).rev() {
             self.lifecycle.deferred.push_front(message);
         }

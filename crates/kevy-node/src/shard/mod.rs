@@ -84,6 +84,8 @@ struct Lifecycle {
     deferred: VecDeque<(ShardId, Message)>,
     /// Messages that wait until this shard serves.
     early: Vec<(ShardId, Message)>,
+    /// Connections of replicas and members that wait until this shard serves.
+    early_peers: Vec<(host::Slot, host::Peer)>,
     next_cron: Instant,
     /// A database has keys that clients cannot select, and the log has said so.
     has_hidden_database: bool,

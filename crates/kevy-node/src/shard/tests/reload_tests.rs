@@ -87,6 +87,15 @@ impl Durable {
 
     /// Everything that is under way goes one step further.
     pub(super) fn turn(&mut self) {
+        self.turn_disks();
+        self.process.settle();
+        for shard in &self.process.shards {
+            assert_eq!(shard.failure(), None);
+        }
+    }
+
+    /// Time passes and file operations end, but no message is carried.
+    pub(super) fn turn_disks(&mut self) {
         self.millis += 5;
         let now = Now {
             monotonic: Instant::from_nanos(self.millis * 1_000_000),
@@ -99,10 +108,6 @@ impl Durable {
                 let result = at_once(done);
                 self.process.shards[index].handle_disk(operation.task, result);
             }
-        }
-        self.process.settle();
-        for shard in &self.process.shards {
-            assert_eq!(shard.failure(), None);
         }
     }
 

@@ -55,3 +55,31 @@ fn a_replica_that_is_loading_does_not_pass_for_a_primary() {
     let role = process.ask(client, "ROLE");
     assert!(role.starts_with("*5\r\n$5\r\nslave\r\n"), "{role}");
 }
+
+#[test]
+fn once_one_shard_serves_no_shard_turns_a_replica_away() {
+    let mut settings = Settings::default();
+    settings.replication.role = ReplicationRole::Primary;
+    let mut primary =
+        Durable::loading(settings, 3, AppendFsync::Everysec, MemoryDisk::default(), 1);
+    assert!((0..10_000).any(|_| {
+        primary.turn_disks();
+        primary.process.step();
+        !primary.process.shards.iter().all(Shard::is_loading)
+    }));
+    let late = primary
+        .process
+        .shards
+        .iter()
+        .position(Shard::is_loading)
+        .expect("shards begin one by one");
+    let (_, slot) = primary.process.connect(late as u16, 0, Door::Replication);
+    assert!(!primary.process.shards[late].wants_bytes(slot));
+    primary.process.settle();
+    let shard = &mut primary.process.shards[late];
+    assert_eq!(
+        (shard.poll_close(), shard.poll_readable()),
+        (None, Some(slot))
+    );
+    assert!(shard.wants_bytes(slot));
+}
