@@ -2,6 +2,7 @@
 
 use super::args;
 use crate::connection::{Args, Connection};
+use crate::reply;
 
 /// Which Redis the oracle is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,6 +113,31 @@ const REDIS_8: &[Rule] = &[
     }),
 ];
 
+/// Where every Redis is wrong. The engine's tests compare these cases with brute force.
+const ANY_REDIS: &[Rule] = &[
+    // A search misses places if they or its center lie at longitude 180 exactly.
+    (Known::State, |case| {
+        let count = |bytes| {
+            let reply = reply::decode(bytes).ok().flatten()?.0;
+            reply
+                .as_integer()
+                .or(reply.as_items().map(|items| items.len() as i64))
+        };
+        let starts =
+            |word: &Vec<u8>, name: &str| word.to_ascii_uppercase().starts_with(name.as_bytes());
+        // The score 2^53 is such a place too.
+        let is_at_180 = |step: &Args| {
+            step.iter().any(|word| starts(word, "GEO")) && has(step, "180")
+                || has(step, "9007199254740993")
+        };
+        case.args
+            .first()
+            .is_some_and(|name| starts(name, "GEOSEARCH") || starts(name, "GEORADIUS"))
+            && case.before.iter().any(is_at_180)
+            && count(case.redis).is_some_and(|found| count(case.kevy) > Some(found))
+    }),
+];
+
 impl Version {
     /// Asks a Redis.
     pub(super) fn of(redis: &mut Connection) -> Self {
@@ -132,7 +158,10 @@ impl Version {
             Self::Redis7_0 => REDIS_7_0,
             Self::Redis8 => REDIS_8,
         };
-        let rule = rules.iter().find(|(_, applies)| applies(case));
+        let rule = rules
+            .iter()
+            .chain(ANY_REDIS)
+            .find(|(_, applies)| applies(case));
         rule.map(|(known, _)| *known)
     }
 
@@ -186,7 +215,7 @@ fn has(args: &Args, option: &str) -> bool {
 fn without_counters(reply: &[u8]) -> String {
     let mut text = String::from_utf8_lossy(reply).into_owned();
     for name in ["entries-read", "lag"] {
-        let name = format!("{:?}, ", crate::reply::Reply::bulk(name));
+        let name = format!("{:?}, ", reply::Reply::bulk(name));
         let mut parts = text.split(&name);
         let first = parts.next().unwrap_or_default();
         let rest = parts.map(|part| {
