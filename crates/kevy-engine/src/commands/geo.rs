@@ -1,6 +1,7 @@
 //! Places on earth, as sorted sets whose scores are geohashes: `GEOADD GEODIST GEOHASH GEOPOS`, and searches in [`search`].
 
 mod cell;
+mod cover;
 pub(super) mod search;
 mod sphere;
 
@@ -23,7 +24,7 @@ pub(super) const COMMANDS: &[Command] = &[
         arity: -5,
         flags: Flags::WRITE.with(Flags::DENYOOM),
         since: "3.2.0",
-        complexity: "O(log(N)) for each item added, where N is the number of elements in the sorted set.",
+        complexity: "O(M log N) for M of N members",
         summary: "Stores named places by their coordinates.",
         run: geoadd,
         ..in_group("geo")
@@ -43,7 +44,7 @@ pub(super) const COMMANDS: &[Command] = &[
         arity: -2,
         flags: Flags::READONLY,
         since: "3.2.0",
-        complexity: "O(log(N)) for each member requested, where N is the number of elements in the sorted set.",
+        complexity: "O(N) for N members named",
         summary: "Encodes places as geohashes.",
         run: geohash,
         ..in_group("geo")
@@ -53,7 +54,7 @@ pub(super) const COMMANDS: &[Command] = &[
         arity: -2,
         flags: Flags::READONLY,
         since: "3.2.0",
-        complexity: "O(N) where N is the number of members requested.",
+        complexity: "O(N) for N members named",
         summary: "Reads the coordinates of places.",
         run: geopos,
         ..in_group("geo")

@@ -1,5 +1,6 @@
 //! Searches around a place: `GEOSEARCH GEOSEARCHSTORE` and the older `GEORADIUS` family.
 
+use super::cover::score_ranges;
 use super::sphere::{Point, Region, Shape};
 use super::{circle, point, put_distance, put_point, rectangle};
 use crate::commands::columns::in_group;
@@ -22,7 +23,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: -7,
         flags: Flags::READONLY,
         since: "6.2.0",
-        complexity: "O(N+log(M)) where N is the number of elements in the grid-aligned bounding box area around the shape provided as the filter and M is the number of items inside the shape",
+        complexity: "O(log N + M) for N members, M of them near the shape; O(M log M) to sort them",
         summary: "Finds the places in a circle or a box.",
         run: geosearch,
         ..in_group("geo")
@@ -33,7 +34,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::DENYOOM),
         keys: TWO_KEYS,
         since: "6.2.0",
-        complexity: "O(N+log(M)) where N is the number of elements in the grid-aligned bounding box area around the shape provided as the filter and M is the number of items inside the shape",
+        complexity: "O(log N + M) for N members, M of them near the shape; O(M log M) to sort them",
         summary: "As GEOSEARCH, writing the result to a key.",
         run: geosearchstore,
         ..in_group("geo")
@@ -47,7 +48,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
             option: "store|storedist",
         },
         since: "3.2.0",
-        complexity: "O(N+log(M)) where N is the number of elements inside the bounding box of the circular area delimited by center and radius and M is the number of items inside the index.",
+        complexity: "O(log N + M) for N members, M of them near the shape; O(M log M) to sort them",
         summary: "Finds the places around a point, and can store them.",
         run: georadius,
         ..in_group("geo")
@@ -57,7 +58,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: -6,
         flags: Flags::READONLY,
         since: "3.2.10",
-        complexity: "O(N+log(M)) where N is the number of elements inside the bounding box of the circular area delimited by center and radius and M is the number of items inside the index.",
+        complexity: "O(log N + M) for N members, M of them near the shape; O(M log M) to sort them",
         summary: "As GEORADIUS, without STORE.",
         run: georadius_ro,
         ..in_group("geo")
@@ -71,7 +72,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
             option: "store|storedist",
         },
         since: "3.2.0",
-        complexity: "O(N+log(M)) where N is the number of elements inside the bounding box of the circular area delimited by center and radius and M is the number of items inside the index.",
+        complexity: "O(log N + M) for N members, M of them near the shape; O(M log M) to sort them",
         summary: "Finds the places around a stored one, and can store them.",
         run: georadiusbymember,
         ..in_group("geo")
@@ -81,7 +82,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: -5,
         flags: Flags::READONLY,
         since: "3.2.10",
-        complexity: "O(N+log(M)) where N is the number of elements inside the bounding box of the circular area delimited by center and radius and M is the number of items inside the index.",
+        complexity: "O(log N + M) for N members, M of them near the shape; O(M log M) to sort them",
         summary: "As GEORADIUSBYMEMBER, without STORE.",
         run: georadiusbymember_ro,
         ..in_group("geo")
@@ -408,11 +409,10 @@ fn place_of(set: &SortedSet, member: &[u8]) -> Result<Point, ErrorReply> {
     Ok(Point::of_score(score))
 }
 
-/// The places in a region, cell by cell; stops when there are `enough`, if that is not 0.
+/// The places in a region, in the order of their scores; stops when there are `enough`, if that is not 0.
 fn places_in(set: &SortedSet, region: &Region, enough: usize) -> Vec<Found> {
     let mut found = Vec::new();
-    for cell in region.cells() {
-        let scores = cell.scores();
+    for scores in score_ranges(region) {
         let start = set.position_by_score(|score| score < scores.start);
         let end = set.position_by_score(|score| score < scores.end);
         for (member, score) in set.range(start..end, false) {

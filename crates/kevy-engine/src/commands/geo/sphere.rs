@@ -1,13 +1,11 @@
 //! Distances and areas on the sphere that Redis takes for the earth.
 
-use super::cell::{Area, Cell, Interval, LATITUDES, LONGITUDES, MAX_STEP, interleave};
+use super::cell::{Cell, Interval, LATITUDES, LONGITUDES, MAX_STEP, interleave};
 use alloc::vec::Vec;
-use core::f64::consts::PI;
+use core::f64::consts::{FRAC_PI_2, PI};
 
 /// The earth's radius, metres.
 const EARTH_RADIUS: f64 = 6_372_797.560_856;
-/// Half the width of the Mercator map, metres.
-const MERCATOR_MAX: f64 = 20_037_726.37;
 /// The alphabet of geohashes as people write them.
 const ALPHABET: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
 /// Characters of a geohash as people write it.
@@ -41,7 +39,7 @@ impl Point {
         let (from, to) = (radians(self.latitude), radians(other.latitude));
         let u = libm::sin((to - from) / 2.0);
         let a = u * u + libm::cos(from) * libm::cos(to) * v * v;
-        2.0 * EARTH_RADIUS * libm::asin(libm::sqrt(a))
+        2.0 * EARTH_RADIUS * libm::asin(libm::sqrt(a.min(1.0)))
     }
 
     /// The geohash as people write it: 11 characters over latitudes from pole to pole, of which the last carries no bits.
@@ -50,8 +48,8 @@ impl Point {
             min: -90.0,
             max: 90.0,
         };
-        let x = LONGITUDES.part_of(self.longitude, MAX_STEP);
-        let y = ALL_LATITUDES.part_of(self.latitude, MAX_STEP);
+        let x = LONGITUDES.part_of(self.longitude);
+        let y = ALL_LATITUDES.part_of(self.latitude);
         let bits = interleave(x, y);
         let character = |at: u32| {
             let index = (2 * MAX_STEP)
@@ -114,114 +112,39 @@ impl Region {
         }
     }
 
-    /// The cells that cover the region: the one around the center, then its neighbours where they are needed, in the
-    /// order in which they are searched.
-    pub(super) fn cells(&self) -> Vec<Cell> {
-        let bounds = self.bounds();
-        let mut step = self.step();
-        let mut center = Cell::around(self.center, step);
-        if step > 1 && !is_covered(center, bounds) {
-            step -= 1;
-            center = Cell::around(self.center, step);
-        }
-        let (area, mut cells) = (center.area(), alloc::vec![center]);
-        for (east, north) in DIRECTIONS {
-            let is_beyond = |by: i8, area: Interval, bounds: Interval| match by {
-                1.. => area.max > bounds.max,
-                0 => false,
-                ..0 => area.min < bounds.min,
-            };
-            let is_useless = step >= 2
-                && (is_beyond(east, area.longitude, bounds.longitude)
-                    || is_beyond(north, area.latitude, bounds.latitude));
-            if !is_useless {
-                cells.push(center.neighbour(east, north));
-            }
-        }
-        without_repetitions(cells)
+    /// How many degrees it extends north and south of its center.
+    pub(super) fn latitude_reach(&self) -> f64 {
+        degrees(match self.shape {
+            Shape::Circle { radius } => self.angle(radius),
+            Shape::Box { height, .. } => self.angle(height / 2.0),
+        })
     }
 
-    /// Degrees from edge to edge, with the wider of the northern and the southern edge.
-    fn bounds(&self) -> Area {
-        let (width, height) = match self.shape {
-            Shape::Circle { radius } => (radius, radius),
-            Shape::Box { width, height } => (width / 2.0, height / 2.0),
-        };
-        let (width, height) = (self.unit_metres * width, self.unit_metres * height);
-        let Point {
-            longitude,
-            latitude,
-        } = self.center;
-        let high = degrees(height / EARTH_RADIUS);
-        let edge = if latitude < 0.0 {
-            latitude - high
-        } else {
-            latitude + high
-        };
-        let wide = degrees(width / EARTH_RADIUS / libm::cos(radians(edge)));
-        Area {
-            longitude: Interval {
-                min: longitude - wide,
-                max: longitude + wide,
-            },
-            latitude: Interval {
-                min: latitude - high,
-                max: latitude + high,
-            },
-        }
-    }
-
-    /// The step whose cells are about as large as the region.
-    fn step(&self) -> u32 {
-        let radius = match self.shape {
-            Shape::Circle { radius } => radius,
-            Shape::Box { width, height } => {
-                libm::sqrt((width / 2.0) * (width / 2.0) + (height / 2.0) * (height / 2.0))
-            }
-        };
-        let mut range = radius * self.unit_metres;
-        if range == 0.0 {
-            return MAX_STEP;
-        }
-        let mut step = 1;
-        while range < MERCATOR_MAX {
-            range *= 2.0;
-            step += 1;
-        }
-        // Two larger cells, so that the neighbours cover the region in most cases; more towards the poles.
+    /// How many degrees it extends east and west of its center, at most 180.
+    pub(super) fn longitude_reach(&self) -> f64 {
         let latitude = self.center.latitude.abs();
-        step -= 2 + i32::from(latitude > 66.0) + i32::from(latitude > 80.0);
-        step.clamp(1, MAX_STEP as i32) as u32
+        let reach = match self.shape {
+            Shape::Circle { radius } => angle_at_pole(self.angle(radius), latitude),
+            // A box is measured between points of one latitude, so it spans the most degrees nearest to a pole. The meridian
+            // halfway between two such points meets their arc at a right angle.
+            Shape::Box { width, .. } => {
+                let highest = (latitude + self.latitude_reach()).min(LATITUDES.max);
+                angle_at_pole(self.angle(width / 4.0), highest).map(|half| 2.0 * half)
+            }
+        };
+        reach.map_or(180.0, degrees)
+    }
+
+    /// A length in the region's unit as an arc, in radians.
+    fn angle(&self, length: f64) -> f64 {
+        length * self.unit_metres / EARTH_RADIUS
     }
 }
 
-/// Columns east and rows north of the neighbours, in the order in which they are searched.
-const DIRECTIONS: [(i8, i8); 8] = [
-    (0, 1),
-    (0, -1),
-    (1, 0),
-    (-1, 0),
-    (1, 1),
-    (-1, 1),
-    (1, -1),
-    (-1, -1),
-];
-
-/// Whether a cell and its neighbours reach to all bounds.
-fn is_covered(center: Cell, bounds: Area) -> bool {
-    center.neighbour(0, 1).area().latitude.max >= bounds.latitude.max
-        && center.neighbour(0, -1).area().latitude.min <= bounds.latitude.min
-        && center.neighbour(1, 0).area().longitude.max >= bounds.longitude.max
-        && center.neighbour(-1, 0).area().longitude.min <= bounds.longitude.min
-}
-
-/// Where few cells cover the earth neighbours are the same: each is searched once.
-fn without_repetitions(cells: Vec<Cell>) -> Vec<Cell> {
-    let mut different: Vec<Cell> = Vec::with_capacity(cells.len());
-    for cell in cells {
-        if !different.contains(&cell) {
-            different.push(cell);
-        }
-    }
-    different
+/// The angle between the meridian of a point at `latitude` and one that passes it at the distance `arc`, by the law of sines.
+/// `None` if a pole is that close, and so every meridian.
+fn angle_at_pole(arc: f64, latitude: f64) -> Option<f64> {
+    let sine = libm::sin(arc.min(FRAC_PI_2)) / libm::cos(radians(latitude));
+    // Near 1 the arc sine magnifies rounding errors.
+    (sine < 0.999_999).then(|| libm::asin(sine))
 }

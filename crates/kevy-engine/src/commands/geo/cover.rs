@@ -1,0 +1,130 @@
+//! The ranges of scores that a search has to read.
+//!
+//! A region lies within a rectangle of the grid, or two if it crosses the date line. An aligned square of 2^n by 2^n cells has
+//! consecutive scores, so the rectangle is tiled with the smallest such squares of which a few suffice.
+
+use super::cell::{LATITUDES, LONGITUDES, MAX_STEP, interleave};
+use super::sphere::Region;
+use alloc::vec::Vec;
+use core::ops::{Range, RangeInclusive};
+
+/// More squares fit a rectangle more closely, but each costs two searches of the set.
+const MAX_SQUARES: u64 = 12;
+/// Added on every side against rounding errors, in degrees: about a metre.
+const MARGIN: f64 = 1e-5;
+
+/// Ascending, disjoint ranges that include the score of every place in `region`.
+pub(super) fn score_ranges(region: &Region) -> Vec<Range<f64>> {
+    let center = region.center;
+    let height = region.latitude_reach() + MARGIN;
+    let width = (region.longitude_reach() + MARGIN).min(180.0);
+    let mut squares = Vec::new();
+    for turn in [-360.0, 0.0, 360.0] {
+        if let Some(columns) = LONGITUDES.parts_around(center.longitude + turn, width)
+            && let Some(rows) = LATITUDES.parts_around(center.latitude, height)
+        {
+            tile(&columns, &rows, &mut squares);
+        }
+    }
+    squares.sort_unstable_by_key(|square| square.start);
+    squares.dedup_by(|next, merged| {
+        let touches = next.start <= merged.end;
+        if touches {
+            merged.end = merged.end.max(next.end);
+        }
+        touches
+    });
+    let scores = |range: Range<u64>| range.start as f64..range.end as f64;
+    squares.into_iter().map(scores).collect()
+}
+
+fn tile(columns: &RangeInclusive<u32>, rows: &RangeInclusive<u32>, squares: &mut Vec<Range<u64>>) {
+    let coarse =
+        |parts: &RangeInclusive<u32>, level: u32| parts.start() >> level..=parts.end() >> level;
+    let count = |level| coarse(columns, level).count() as u64 * coarse(rows, level).count() as u64;
+    // Not from 0: above 2^53 a double cannot hold the bounds of a single cell.
+    let level = (1..MAX_STEP)
+        .find(|level| count(*level) <= MAX_SQUARES)
+        .unwrap_or(MAX_STEP);
+    for column in coarse(columns, level) {
+        for row in coarse(rows, level) {
+            let start = interleave(column, row) << (2 * level);
+            squares.push(start..start + (1 << (2 * level)));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::cell::Cell;
+    use super::super::sphere::{Point, Shape};
+    use super::*;
+    use proptest::prelude::*;
+
+    fn coordinate(limit: f64) -> impl Strategy<Value = f64> {
+        let near_edge = (-7.0..1.0).prop_map(move |exponent| limit - libm::exp10(exponent));
+        let size = prop_oneof![Just(0.0), Just(limit), near_edge, 0.0..limit];
+        (size, any::<bool>()).prop_map(|(size, is_negative)| if is_negative { -size } else { size })
+    }
+
+    fn point() -> impl Strategy<Value = Point> {
+        (coordinate(LONGITUDES.max), coordinate(LATITUDES.max)).prop_map(|(longitude, latitude)| {
+            Point {
+                longitude,
+                latitude,
+            }
+        })
+    }
+
+    fn region(center: Point, shape: Shape) -> Region {
+        Region {
+            center,
+            shape,
+            unit_metres: 1.0,
+        }
+    }
+
+    proptest! {
+        /// Each place also lies on the border of some of the regions.
+        #[test]
+        fn every_place_that_brute_force_finds_is_covered_once(
+            center in point(),
+            places in prop::collection::vec(point(), 40),
+        ) {
+            let scores: Vec<f64> = places.iter().map(|place| Cell::of(*place).score()).collect();
+            for border in scores.iter().map(|score| Point::of_score(*score)) {
+                let corner = Point { latitude: border.latitude, ..center };
+                let (width, height) = (2.0 * border.distance(corner), 2.0 * center.distance(corner));
+                for shape in [
+                    Shape::Circle { radius: center.distance(border) },
+                    Shape::Circle { radius: f64::INFINITY },
+                    Shape::Box { width, height },
+                    Shape::Box { width, height: f64::INFINITY },
+                    Shape::Box { width: f64::INFINITY, height },
+                ] {
+                    let region = region(center, shape);
+                    prop_assert!(region.distance_within(border).is_some());
+                    let ranges = score_ranges(&region);
+                    for score in &scores {
+                        if region.distance_within(Point::of_score(*score)).is_some() {
+                            let covering = ranges.iter().filter(|range| range.contains(score));
+                            prop_assert_eq!(covering.count(), 1, "{} in {:?}", score, region);
+                        }
+                    }
+                }
+            }
+        }
+
+        #[test]
+        fn a_cover_is_not_much_larger_than_its_circle(
+            longitude in -170.0..170.0,
+            latitude in -60.0..60.0,
+            radius in 100.0..100_000.0,
+        ) {
+            let region = region(Point { longitude, latitude }, Shape::Circle { radius });
+            let cells: f64 = score_ranges(&region).iter().map(|range| range.end - range.start).sum();
+            let share = region.longitude_reach() / LONGITUDES.max * region.latitude_reach() / LATITUDES.max;
+            prop_assert!(cells <= 8.0 * share * libm::exp2(52.0));
+        }
+    }
+}
