@@ -24,7 +24,7 @@ pub struct Row<H: 'static> {
     pub group: &'static str,
     /// The Redis version that introduced it.
     pub since: &'static str,
-    /// Redis's documented time complexity.
+    /// Its time complexity.
     pub complexity: &'static str,
     /// What it does, in one line.
     pub summary: &'static str,

@@ -54,7 +54,7 @@ pub(crate) fn run(configuration: Configuration, config_file: Option<PathBuf>) ->
         describe_process(config_file),
     ) {
         Ok(()) => {
-            tracing::info!("kevy is now ready to exit, bye bye...");
+            tracing::info!("Shutdown complete");
             ExitCode::SUCCESS
         }
         Err(error) => {

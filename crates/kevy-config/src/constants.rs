@@ -14,9 +14,7 @@ pub const CONSTANTS: [Constant; 12] = [
     Constant {
         name: "activedefrag",
         value: "no",
-        live: Live::Fixed(
-            "Active defragmentation cannot be enabled: it requires a Redis server compiled with a modified Jemalloc like the one shipped by default with the Redis source distribution",
-        ),
+        live: Live::Fixed("Active defragmentation cannot be enabled: kevy has no such setting"),
         about: "The allocator is not defragmented.",
         ..CONSTANT
     },

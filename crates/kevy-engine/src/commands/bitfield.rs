@@ -23,7 +23,7 @@ pub(super) const COMMANDS: &[Command] = &[
         arity: -2,
         flags: Flags::WRITE.with(Flags::DENYOOM),
         since: "3.2.0",
-        complexity: "O(1) for each subcommand specified",
+        complexity: "O(N) for N operations",
         summary: "Reads, writes and adds to integers that are packed into a string.",
         run: bitfield,
         ..in_group("bitmap")
@@ -33,7 +33,7 @@ pub(super) const COMMANDS: &[Command] = &[
         arity: -2,
         flags: Flags::READONLY.with(Flags::FAST),
         since: "6.0.0",
-        complexity: "O(1) for each subcommand specified",
+        complexity: "O(N) for N operations",
         summary: "Reads integers that are packed into a string.",
         run: bitfield_ro,
         ..in_group("bitmap")

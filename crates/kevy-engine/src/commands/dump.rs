@@ -17,7 +17,7 @@ pub(super) const COMMANDS: &[Command] = &[
         arity: 2,
         flags: Flags::READONLY,
         since: "2.6.0",
-        complexity: "O(1) to access the key and additional O(N*M) to serialize it, where N is the number of objects composing the value and M their average size. For small string values the time complexity is thus O(1)+O(1*M) where M is small, so simply O(1).",
+        complexity: "O(N) for N bytes of value",
         summary: "Returns a serialized form of the value that a key holds.",
         run: dump,
         ..in_group("generic")
@@ -38,7 +38,7 @@ const RESTORE: Command = Row {
     arity: -4,
     flags: Flags::WRITE.with(Flags::DENYOOM),
     since: "2.6.0",
-    complexity: "O(1) to create the new key and additional O(N*M) to reconstruct the serialized value, where N is the number of objects composing the value and M their average size. For small string values the time complexity is thus O(1)+O(1*M) where M is small, so simply O(1). However for sorted set values the complexity is O(N*M*log(N)) because inserting values into sorted sets is O(log(N)).",
+    complexity: "O(N) for N bytes of value; O(M log M) for a sorted set of M members",
     summary: "Writes a key from the output of DUMP.",
     run: restore,
     ..in_group("generic")

@@ -20,7 +20,7 @@ pub(super) const COMMANDS: &[Command] = &[
         keys: ALL_KEYS,
         placement: Placement::Split(Join::Sum),
         since: "1.0.0",
-        complexity: "O(N) where N is the number of keys that will be removed. When a key to remove holds a value other than a string, the individual complexity for this key is O(M) where M is the number of elements in the list, set, sorted set or hash. Removing a single key that holds a string value is O(1).",
+        complexity: "O(N) for N keys, plus the elements that they hold",
         summary: "Removes keys.",
         run: del,
         ..in_group("generic")
@@ -32,7 +32,7 @@ pub(super) const COMMANDS: &[Command] = &[
         keys: ALL_KEYS,
         placement: Placement::Split(Join::Sum),
         since: "4.0.0",
-        complexity: "O(1) for each key removed regardless of its size. Then the command does O(N) work to reclaim memory, where N is the number of allocations the deleted objects were composed of.",
+        complexity: "O(N) for N keys; large values are freed in the background",
         summary: "Deletes one or more keys; here the same as DEL.",
         run: del,
         ..in_group("generic")
@@ -44,7 +44,7 @@ pub(super) const COMMANDS: &[Command] = &[
         keys: ALL_KEYS,
         placement: Placement::Split(Join::Sum),
         since: "1.0.0",
-        complexity: "O(N) where N is the number of keys to check.",
+        complexity: "O(N) for N keys",
         summary: "Counts how many of the given keys exist, each as often as it is given.",
         run: exists,
         ..in_group("generic")
@@ -56,7 +56,7 @@ pub(super) const COMMANDS: &[Command] = &[
         keys: ALL_KEYS,
         placement: Placement::Split(Join::Sum),
         since: "3.2.1",
-        complexity: "O(N) where N is the number of keys that will be touched.",
+        complexity: "O(N) for N keys",
         summary: "Notes an access of the given keys and counts those that exist.",
         run: touch,
         ..in_group("generic")
@@ -99,7 +99,7 @@ pub(super) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::DENYOOM),
         keys: TWO_KEYS,
         since: "6.2.0",
-        complexity: "O(N) worst case for collections, where N is the number of nested items. O(1) for string values.",
+        complexity: "O(N) for N bytes of value",
         summary: "Duplicates a value under another key.",
         run: copy,
         ..in_group("generic")

@@ -30,28 +30,28 @@ const READ: Flags = Flags::READONLY.with(Flags::FAST);
 const READ_ALL: Flags = Flags::READONLY;
 
 /// What is O(1) for each of the fields given.
-const PER_PAIR: &str = "O(1) for each field/value pair added, so O(N) to add N field/value pairs when the command is called with multiple field/value pairs.";
-const OF_HASH: &str = "O(N) where N is the size of the hash.";
+const PER_PAIR: &str = "O(N) for N fields named";
+const OF_HASH: &str = "O(N) for a hash of N fields";
 
 /// The commands of this family but those about field expiry.
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     row("hset", -4, GROW, "2.0.0", PER_PAIR, "Sets fields of a hash and counts the new ones.", change::hset),
-    row("hmset", -4, GROW, "2.0.0", "O(N) where N is the number of fields being set.", "Sets fields of a hash.", change::hmset),
+    row("hmset", -4, GROW, "2.0.0", "O(N) for N fields named", "Sets fields of a hash.", change::hmset),
     row("hsetnx", 4, GROW, "2.0.0", "O(1)", "Sets a field of a hash, only if it does not exist.", change::hsetnx),
-    row("hdel", -3, WRITE, "2.0.0", "O(N) where N is the number of fields to be removed.", "Removes fields of a hash; without fields the hash goes.", change::hdel),
+    row("hdel", -3, WRITE, "2.0.0", "O(N) for N fields named", "Removes fields of a hash; without fields the hash goes.", change::hdel),
     row("hincrby", 4, GROW, "2.0.0", "O(1)", "Adds an integer to a field of a hash.", change::hincrby),
     row("hincrbyfloat", 4, GROW, "2.6.0", "O(1)", "Adds a float to a field of a hash.", change::hincrbyfloat),
     row("hget", 3, READ, "2.0.0", "O(1)", "Reads one field of a hash.", read::hget),
-    row("hmget", -3, READ, "2.0.0", "O(N) where N is the number of fields being requested.", "Returns the values of the given fields of a hash.", read::hmget),
+    row("hmget", -3, READ, "2.0.0", "O(N) for N fields named", "Returns the values of the given fields of a hash.", read::hmget),
     row("hlen", 2, READ, "2.0.0", "O(1)", "Counts the fields of a hash.", read::hlen),
     row("hstrlen", 3, READ, "3.2.0", "O(1)", "Counts the bytes in one field of a hash.", read::hstrlen),
     row("hexists", 3, READ, "2.0.0", "O(1)", "Tells whether a hash has a field.", read::hexists),
     row("hkeys", 2, READ_ALL, "2.0.0", OF_HASH, "Returns the names of all fields of a hash.", read::hkeys),
     row("hvals", 2, READ_ALL, "2.0.0", OF_HASH, "Returns the values of all fields of a hash.", read::hvals),
     row("hgetall", 2, READ_ALL, "2.0.0", OF_HASH, "Returns all fields of a hash with their values.", read::hgetall),
-    row("hrandfield", -2, READ_ALL, "6.2.0", "O(N) where N is the number of fields returned", "Returns random fields of a hash.", random::hrandfield),
-    row("hscan", -3, READ_ALL, "2.8.0", "O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to return back to 0. N is the number of elements inside the collection.", "Iterates over the fields of a hash, some at each call.", read::hscan),
+    row("hrandfield", -2, READ_ALL, "6.2.0", "O(N) for N results", "Returns random fields of a hash.", random::hrandfield),
+    row("hscan", -3, READ_ALL, "2.8.0", "O(1) per call, O(N) to scan all N", "Iterates over the fields of a hash, some at each call.", read::hscan),
 ];
 
 const fn row(

@@ -20,7 +20,7 @@ pub(super) const COMMANDS: &[Command] = &[
         arity: -2,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
         since: "2.8.9",
-        complexity: "O(1) to add every element.",
+        complexity: "O(N) for N elements given",
         summary: "Adds elements to a HyperLogLog; says whether its count may have changed.",
         run: pfadd,
         ..in_group("hyperloglog")
@@ -31,7 +31,7 @@ pub(super) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY.with(Flags::MAY_REPLICATE),
         keys: ALL_KEYS,
         since: "2.8.9",
-        complexity: "O(1) with a very small average constant time when called with a single key. O(N) with N being the number of keys, and much bigger constant times, when called with multiple keys.",
+        complexity: "O(N) for N keys, of up to 16,384 registers each",
         summary: "Estimates how many different elements HyperLogLogs hold together.",
         run: pfcount,
         ..in_group("hyperloglog")
@@ -42,7 +42,7 @@ pub(super) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::DENYOOM),
         keys: ALL_KEYS,
         since: "2.8.9",
-        complexity: "O(N) to merge N HyperLogLogs, but with high constant times.",
+        complexity: "O(N) for N keys, of up to 16,384 registers each",
         summary: "Adds the elements of HyperLogLogs to the first of them.",
         run: pfmerge,
         ..in_group("hyperloglog")

@@ -27,7 +27,7 @@ pub(super) const COMMANDS: &[Command] = &[
         name: "memory",
         arity: -2,
         since: "4.0.0",
-        complexity: "Depends on subcommand.",
+        complexity: "See the subcommands",
         summary: "Inspects memory use.",
         run: no_subcommand,
         subcommands: &[Row {
@@ -35,7 +35,7 @@ pub(super) const COMMANDS: &[Command] = &[
             arity: -3,
             flags: Flags::READONLY,
             since: "4.0.0",
-            complexity: "O(N) where N is the number of samples.",
+            complexity: "O(N) for N samples",
             summary: "Tells how many bytes a key takes with its value.",
             run: usage,
             ..KEYED

@@ -25,7 +25,7 @@ pub(super) const COMMANDS: &[Command] = &[
         keys: Keys::None,
         placement: Placement::EveryShard(Join::Concat),
         since: "1.0.0",
-        complexity: "O(N) with N being the number of keys in the database, under the assumption that the key names in the database and the given pattern have limited length.",
+        complexity: "O(N) for a database of N keys",
         summary: "Lists every key whose name fits a glob.",
         run: keys,
         ..in_group("generic")
@@ -37,7 +37,7 @@ pub(super) const COMMANDS: &[Command] = &[
         keys: Keys::None,
         placement: Placement::Cursor(1),
         since: "2.8.0",
-        complexity: "O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to return back to 0. N is the number of elements inside the collection.",
+        complexity: "O(1) per call, O(N) to scan all N",
         summary: "Iterates over the key names, some at each call.",
         run: scan,
         ..in_group("generic")
@@ -73,7 +73,7 @@ pub(super) const COMMANDS: &[Command] = &[
         keys: Keys::None,
         placement: Placement::EveryShard(Join::Same),
         since: "1.0.0",
-        complexity: "O(N) where N is the total number of keys in all databases",
+        complexity: "O(N) for a server with N keys",
         summary: "Empties every database.",
         run: flushall,
         ..in_group("server")
@@ -85,7 +85,7 @@ pub(super) const COMMANDS: &[Command] = &[
         keys: Keys::None,
         placement: Placement::EveryShard(Join::Same),
         since: "1.0.0",
-        complexity: "O(N) where N is the number of keys in the selected database",
+        complexity: "O(N) for a database of N keys",
         summary: "Removes all keys of the selected database.",
         run: flushdb,
         ..in_group("server")
@@ -97,7 +97,7 @@ pub(super) const COMMANDS: &[Command] = &[
         keys: Keys::None,
         placement: Placement::EveryShard(Join::Same),
         since: "4.0.0",
-        complexity: "O(N) where N is the count of clients watching or blocking on keys from both databases.",
+        complexity: "O(N) for N keys that clients watch or wait for",
         summary: "Exchanges the contents of two databases.",
         run: swapdb,
         ..in_group("server")

@@ -15,7 +15,7 @@ pub(super) const COMMANDS: &[Command] = &[Row {
     flags: Flags::READONLY,
     keys: TWO_KEYS,
     since: "7.0.0",
-    complexity: "O(N*M) where N and M are the lengths of s1 and s2, respectively",
+    complexity: "O(N M) for strings of N and M bytes",
     summary: "Compares two strings for the longest subsequence that they share.",
     run: lcs,
     ..in_group("string")

@@ -14,7 +14,7 @@ pub(super) const COMMANDS: &[Command] = &[Row {
     flags: Flags::NONE,
     keys: Keys::None,
     since: "2.2.3",
-    complexity: "Depends on subcommand.",
+    complexity: "See the subcommands",
     summary: "Inspects how a value is stored and used.",
     run: help,
     subcommands: &[

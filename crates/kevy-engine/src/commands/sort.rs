@@ -49,7 +49,7 @@ pub(super) const COMMANDS: &[Command] = &[
     },
 ];
 
-const COMPLEXITY: &str = "O(N+M*log(M)) where N is the number of elements in the list or set to sort, and M the number of returned elements. When the elements are not sorted, complexity is O(N).";
+const COMPLEXITY: &str = "O(N log N) for N elements";
 
 fn sort(cx: &mut Context<'_>, args: Args<'_>, may_store: bool) -> Result<(), ErrorReply> {
     let options = Options::read(args, may_store)?;

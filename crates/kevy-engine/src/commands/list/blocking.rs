@@ -29,7 +29,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::BLOCKING).with(Flags::MOVABLEKEYS),
         keys: COUNTED_AFTER_TIMEOUT,
         since: "7.0.0",
-        complexity: "O(N+M) where N is the number of provided keys and M is the number of elements returned.",
+        complexity: "O(K + M) for K keys and M results",
         summary: "As LMPOP, waiting while all lists are empty.",
         run: blmpop,
         ..in_group("list")
@@ -64,7 +64,7 @@ const BLPOP: Command = Row {
     flags: POP,
     keys: KEYS_BEFORE_TIMEOUT,
     since: "2.0.0",
-    complexity: "O(N) where N is the number of provided keys.",
+    complexity: "O(N) for N keys",
     summary: "As LPOP on the first of several lists, waiting while all are empty.",
     run: |cx, args| pop_first(cx, args, End::Left),
     ..in_group("list")

@@ -16,7 +16,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: 4,
         flags: Flags::WRITE.with(Flags::DENYOOM),
         since: "1.0.0",
-        complexity: "O(N) where N is the length of the list. Setting either the first or the last element of the list is O(1).",
+        complexity: "O(N) for a list of N elements; O(1) at its ends",
         summary: "Overwrites one position of a list.",
         run: lset,
         ..in_group("list")
@@ -26,7 +26,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: 5,
         flags: Flags::WRITE.with(Flags::DENYOOM),
         since: "2.2.0",
-        complexity: "O(N) where N is the number of elements to traverse before seeing the value pivot. This means that inserting somewhere on the left end on the list (head) can be considered O(1) and inserting somewhere on the right end (tail) is O(N).",
+        complexity: "O(N) for a list of N elements",
         summary: "Adds to a list beside a given element.",
         run: linsert,
         ..in_group("list")
@@ -36,7 +36,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: 4,
         flags: Flags::WRITE,
         since: "1.0.0",
-        complexity: "O(N+M) where N is the length of the list and M is the number of elements removed.",
+        complexity: "O(N) for a list of N elements",
         summary: "Drops occurrences of a value from a list.",
         run: lrem,
         ..in_group("list")
@@ -46,7 +46,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: 4,
         flags: Flags::WRITE,
         since: "1.0.0",
-        complexity: "O(N) where N is the number of elements to be removed by the operation.",
+        complexity: "O(N) for N elements dropped",
         summary: "Removes all elements of a list outside of a range.",
         run: ltrim,
         ..in_group("list")

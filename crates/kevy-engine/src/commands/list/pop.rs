@@ -17,7 +17,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: -2,
         flags: Flags::WRITE.with(Flags::FAST),
         since: "1.0.0",
-        complexity: "O(N) where N is the number of elements returned",
+        complexity: "O(N) for N results",
         summary: "Takes elements from the head of a list.",
         run: |cx, args| pop_one_or_count(cx, args, "lpop", End::Left),
         ..in_group("list")
@@ -27,7 +27,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: -2,
         flags: Flags::WRITE.with(Flags::FAST),
         since: "1.0.0",
-        complexity: "O(N) where N is the number of elements returned",
+        complexity: "O(N) for N results",
         summary: "Takes elements from the tail of a list.",
         run: |cx, args| pop_one_or_count(cx, args, "rpop", End::Right),
         ..in_group("list")
@@ -38,7 +38,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::MOVABLEKEYS),
         keys: COUNTED_KEYS,
         since: "7.0.0",
-        complexity: "O(N+M) where N is the number of provided keys and M is the number of elements returned.",
+        complexity: "O(K + M) for K keys and M results",
         summary: "Removes and returns elements of the first list that has any.",
         run: lmpop,
         ..in_group("list")

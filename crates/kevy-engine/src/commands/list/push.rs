@@ -45,7 +45,7 @@ const fn row(
         arity: -3,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
         since,
-        complexity: "O(1) for each element added, so O(N) to add N elements when the command is called with multiple arguments.",
+        complexity: "O(N) for N elements given",
         summary,
         run,
         ..in_group("list")

@@ -27,7 +27,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: 3,
         flags: Flags::READONLY,
         since: "1.0.0",
-        complexity: "O(N) where N is the number of elements to traverse to get to the element at index. This makes asking for the first or the last element of the list O(1).",
+        complexity: "O(N) for a list of N elements; O(1) at its ends",
         summary: "Reads one position of a list.",
         run: lindex,
         ..in_group("list")
@@ -37,7 +37,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: 4,
         flags: Flags::READONLY,
         since: "1.0.0",
-        complexity: "O(S+N) where S is the distance of start offset from HEAD for small lists, from nearest end (HEAD or TAIL) for large lists; and N is the number of elements in the specified range.",
+        complexity: "O(N + M) to skip N elements and return M",
         summary: "Reads a list between two positions.",
         run: lrange,
         ..in_group("list")
@@ -47,7 +47,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: -3,
         flags: Flags::READONLY,
         since: "6.0.6",
-        complexity: "O(N) where N is the number of elements in the list, for the average case. When searching for elements near the head or the tail of the list, or when the MAXLEN option is provided, the command may run in constant time.",
+        complexity: "O(N) for a list of N elements",
         summary: "Returns the indices of equal elements of a list.",
         run: lpos,
         ..in_group("list")

@@ -71,9 +71,8 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
 ];
 
 const STORE: Flags = Flags::WRITE.with(Flags::DENYOOM);
-const INTERSECTION_COMPLEXITY: &str =
-    "O(N*M) worst case where N is the cardinality of the smallest set and M is the number of sets.";
-const TOTAL_COMPLEXITY: &str = "O(N) where N is the total number of elements in all given sets.";
+const INTERSECTION_COMPLEXITY: &str = "O(K N) for K sets, the smallest with N members";
+const TOTAL_COMPLEXITY: &str = "O(N) for N members in all inputs";
 
 /// How sets become one.
 #[derive(Clone, Copy)]

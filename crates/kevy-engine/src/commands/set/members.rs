@@ -11,7 +11,7 @@ use kevy_proto::resp::{Args, ErrorReply};
 /// The commands of this family.
 pub(in crate::commands) const COMMANDS: &[Command] = &[
     Command {
-        complexity: "O(1) for each element added, so O(N) to add N elements when the command is called with multiple arguments.",
+        complexity: "O(N) for N elements given",
         summary: "Puts members into a set.",
         ..row(
             "sadd",
@@ -22,7 +22,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         )
     },
     Command {
-        complexity: "O(N) where N is the number of members to be removed.",
+        complexity: "O(N) for N members named",
         summary: "Takes given members out of a set.",
         ..row("srem", -3, Flags::WRITE.with(Flags::FAST), ONE_KEY, srem)
     },
@@ -42,7 +42,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
     },
     Command {
         since: "6.2.0",
-        complexity: "O(N) where N is the number of elements being checked for membership",
+        complexity: "O(N) for N members named",
         summary: "Says for each of the given members whether it is in a set.",
         ..row(
             "smismember",
@@ -63,13 +63,13 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         )
     },
     Command {
-        complexity: "O(N) where N is the set cardinality.",
+        complexity: "O(N) for a set of N members",
         summary: "Reads a whole set.",
         ..row("smembers", 2, Flags::READONLY, ONE_KEY, smembers)
     },
     Command {
         since: "2.8.0",
-        complexity: "O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to return back to 0. N is the number of elements inside the collection.",
+        complexity: "O(1) per call, O(N) to scan all N",
         summary: "Iterates over the members of a set, some at each call.",
         ..row("sscan", -3, Flags::READONLY, ONE_KEY, sscan)
     },

@@ -15,12 +15,12 @@ const MOST_REPEATED: u64 = 1 << 24;
 /// The commands of this family.
 pub(in crate::commands) const COMMANDS: &[Command] = &[
     Command {
-        complexity: "Without the count argument O(1), otherwise O(N) where N is the value of the passed count.",
+        complexity: "O(N) for N results",
         summary: "Removes and returns random members of a set.",
         ..row("spop", -2, Flags::WRITE.with(Flags::FAST), ONE_KEY, spop)
     },
     Command {
-        complexity: "Without the count argument O(1), otherwise O(N) where N is the absolute value of the passed count.",
+        complexity: "O(N) for N results",
         summary: "Returns random members of a set.",
         ..row("srandmember", -2, Flags::READONLY, ONE_KEY, srandmember)
     },

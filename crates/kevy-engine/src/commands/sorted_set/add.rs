@@ -16,7 +16,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: -4,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
         since: "1.2.0",
-        complexity: "O(log(N)) for each item added, where N is the number of elements in the sorted set.",
+        complexity: "O(M log N) for M of N members",
         summary: "Gives scores to new or existing members of a sorted set.",
         run: zadd,
         ..in_group("sorted-set")
@@ -26,7 +26,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: 4,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
         since: "1.2.0",
-        complexity: "O(log(N)) where N is the number of elements in the sorted set.",
+        complexity: "O(log N) for N members",
         summary: "Adds a number to a member's score.",
         run: zincrby,
         ..in_group("sorted-set")

@@ -29,8 +29,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::BLOCKING).with(Flags::MOVABLEKEYS),
         keys: COUNTED_AFTER_TIMEOUT,
         since: "7.0.0",
-        complexity: "O(K) + O(M*log(N)) where K is the number of provided keys, N being the number of elements in the \
-            sorted set, and M being the number of elements popped.",
+        complexity: "O(K + M log N) for K keys, and M of N members",
         summary: "As ZMPOP, waiting while all keys are empty.",
         run: bzmpop,
         ..in_group("sorted-set")
@@ -43,7 +42,7 @@ const BZPOPMIN: Command = Row {
     flags: POP,
     keys: KEYS_BEFORE_TIMEOUT,
     since: "5.0.0",
-    complexity: "O(log(N)) with N being the number of elements in the sorted set.",
+    complexity: "O(log N) for N members",
     summary: "As ZPOPMIN on the first of several keys, waiting while all are empty.",
     run: |cx, args| pop(cx, args, End::Min),
     ..in_group("sorted-set")

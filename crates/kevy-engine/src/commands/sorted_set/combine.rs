@@ -22,7 +22,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY.with(Flags::MOVABLEKEYS),
         keys: COUNTED_KEYS,
         since: "6.2.0",
-        complexity: "O(N)+O(M*log(M)) with N being the sum of the sizes of the input sorted sets, and M being the number of elements in the resulting sorted set.",
+        complexity: "O(N + M log M) for N members in all inputs and M results",
         summary: "Lists the members that are in any of several sorted sets, with combined scores.",
         run: zunion,
         ..in_group("sorted-set")
@@ -33,7 +33,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY.with(Flags::MOVABLEKEYS),
         keys: COUNTED_KEYS,
         since: "6.2.0",
-        complexity: "O(N*K)+O(M*log(M)) worst case with N being the smallest input sorted set, K being the number of input sorted sets and M being the number of elements in the resulting sorted set.",
+        complexity: "O(K N + M log M) for K sets, the smallest with N members, and M results",
         summary: "Lists the members that several sorted sets share, with combined scores.",
         run: zinter,
         ..in_group("sorted-set")
@@ -44,7 +44,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY.with(Flags::MOVABLEKEYS),
         keys: COUNTED_KEYS,
         since: "6.2.0",
-        complexity: "O(L + (N-K)log(N)) worst case where L is the total number of elements in all the sets, N is the size of the first set, and K is the size of the result set.",
+        complexity: "O(N + M log M) for N members in all inputs and M results",
         summary: "Lists the members that only the first of several sorted sets has.",
         run: zdiff,
         ..in_group("sorted-set")
@@ -55,7 +55,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::MOVABLEKEYS),
         keys: DESTINATION_AND_COUNTED,
         since: "2.0.0",
-        complexity: "O(N)+O(M log(M)) with N being the sum of the sizes of the input sorted sets, and M being the number of elements in the resulting sorted set.",
+        complexity: "O(N + M log M) for N members in all inputs and M results",
         summary: "As ZUNION, writing the result to a key.",
         run: zunionstore,
         ..in_group("sorted-set")
@@ -66,7 +66,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::MOVABLEKEYS),
         keys: DESTINATION_AND_COUNTED,
         since: "2.0.0",
-        complexity: "O(N*K)+O(M*log(M)) worst case with N being the smallest input sorted set, K being the number of input sorted sets and M being the number of elements in the resulting sorted set.",
+        complexity: "O(K N + M log M) for K sets, the smallest with N members, and M results",
         summary: "As ZINTER, writing the result to a key.",
         run: zinterstore,
         ..in_group("sorted-set")
@@ -77,7 +77,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::MOVABLEKEYS),
         keys: DESTINATION_AND_COUNTED,
         since: "6.2.0",
-        complexity: "O(L + (N-K)log(N)) worst case where L is the total number of elements in all the sets, N is the size of the first set, and K is the size of the result set.",
+        complexity: "O(N + M log M) for N members in all inputs and M results",
         summary: "As ZDIFF, writing the result to a key.",
         run: zdiffstore,
         ..in_group("sorted-set")
@@ -88,7 +88,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY.with(Flags::MOVABLEKEYS),
         keys: COUNTED_KEYS,
         since: "7.0.0",
-        complexity: "O(N*K) worst case with N being the smallest input sorted set, K being the number of input sorted sets.",
+        complexity: "O(K N) for K sets, the smallest with N members",
         summary: "Counts the members that several sorted sets share.",
         run: zintercard,
         ..in_group("sorted-set")

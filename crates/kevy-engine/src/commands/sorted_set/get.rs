@@ -25,7 +25,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: -3,
         flags: Flags::READONLY.with(Flags::FAST),
         since: "6.2.0",
-        complexity: "O(N) where N is the number of members being requested.",
+        complexity: "O(N) for N members named",
         summary: "Reads the scores of several members.",
         run: zmscore,
         ..in_group("sorted-set")
@@ -65,7 +65,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: 4,
         flags: Flags::READONLY.with(Flags::FAST),
         since: "2.0.0",
-        complexity: "O(log(N)) with N being the number of elements in the sorted set.",
+        complexity: "O(log N) for N members",
         summary: "Counts the members between two scores.",
         run: zcount,
         ..in_group("sorted-set")
@@ -75,7 +75,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: 4,
         flags: Flags::READONLY.with(Flags::FAST),
         since: "2.8.9",
-        complexity: "O(log(N)) with N being the number of elements in the sorted set.",
+        complexity: "O(log N) for N members",
         summary: "Counts the members between two names.",
         run: zlexcount,
         ..in_group("sorted-set")

@@ -19,7 +19,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: -2,
         flags: Flags::WRITE.with(Flags::FAST),
         since: "5.0.0",
-        complexity: "O(log(N)*M) with N being the number of elements in the sorted set, and M being the number of elements popped.",
+        complexity: "O(M log N) for M of N members",
         summary: "Takes members from the low end of a sorted set.",
         run: zpopmin,
         ..in_group("sorted-set")
@@ -29,7 +29,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: -2,
         flags: Flags::WRITE.with(Flags::FAST),
         since: "5.0.0",
-        complexity: "O(log(N)*M) with N being the number of elements in the sorted set, and M being the number of elements popped.",
+        complexity: "O(M log N) for M of N members",
         summary: "Takes members from the high end of a sorted set.",
         run: zpopmax,
         ..in_group("sorted-set")
@@ -40,7 +40,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::MOVABLEKEYS),
         keys: COUNTED_KEYS,
         since: "7.0.0",
-        complexity: "O(K) + O(M*log(N)) where K is the number of provided keys, N being the number of elements in the sorted set, and M being the number of elements popped.",
+        complexity: "O(K + M log N) for K keys, and M of N members",
         summary: "Takes members from one end of the first sorted set that has any.",
         run: zmpop,
         ..in_group("sorted-set")

@@ -20,7 +20,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[Row {
     arity: -2,
     flags: Flags::READONLY,
     since: "6.2.0",
-    complexity: "O(N) where N is the number of elements returned",
+    complexity: "O(N) for N results",
     summary: "Samples a sorted set.",
     run: zrandmember,
     ..in_group("sorted-set")

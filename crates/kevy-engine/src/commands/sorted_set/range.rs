@@ -18,7 +18,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: -4,
         flags: Flags::READONLY,
         since: "1.2.0",
-        complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements returned.",
+        complexity: "O(log N + M) for M of N members",
         summary: "Reads a sorted set between two positions, scores or names.",
         run: zrange,
         ..in_group("sorted-set")
@@ -29,7 +29,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::DENYOOM),
         keys: TWO_KEYS,
         since: "6.2.0",
-        complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements stored into the destination key.",
+        complexity: "O(log N + M) for M of N members",
         summary: "As ZRANGE, writing the result to a key.",
         run: zrangestore,
         ..in_group("sorted-set")
@@ -39,7 +39,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: -4,
         flags: Flags::READONLY,
         since: "1.0.5",
-        complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements being returned. If M is constant (e.g. always asking for the first 10 elements with LIMIT), you can consider it O(log(N)).",
+        complexity: "O(log N + M) for M of N members",
         summary: "As ZRANGE with BYSCORE.",
         run: zrangebyscore,
         ..in_group("sorted-set")
@@ -49,7 +49,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: -4,
         flags: Flags::READONLY,
         since: "2.2.0",
-        complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements being returned. If M is constant (e.g. always asking for the first 10 elements with LIMIT), you can consider it O(log(N)).",
+        complexity: "O(log N + M) for M of N members",
         summary: "As ZRANGE with BYSCORE and REV.",
         run: zrevrangebyscore,
         ..in_group("sorted-set")
@@ -59,7 +59,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: -4,
         flags: Flags::READONLY,
         since: "2.8.9",
-        complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements being returned. If M is constant (e.g. always asking for the first 10 elements with LIMIT), you can consider it O(log(N)).",
+        complexity: "O(log N + M) for M of N members",
         summary: "As ZRANGE with BYLEX.",
         run: zrangebylex,
         ..in_group("sorted-set")
@@ -69,7 +69,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: -4,
         flags: Flags::READONLY,
         since: "2.8.9",
-        complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements being returned. If M is constant (e.g. always asking for the first 10 elements with LIMIT), you can consider it O(log(N)).",
+        complexity: "O(log N + M) for M of N members",
         summary: "As ZRANGE with BYLEX and REV.",
         run: zrevrangebylex,
         ..in_group("sorted-set")
@@ -79,7 +79,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: -4,
         flags: Flags::READONLY,
         since: "1.2.0",
-        complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements returned.",
+        complexity: "O(log N + M) for M of N members",
         summary: "As ZRANGE with REV.",
         run: zrevrange,
         ..in_group("sorted-set")

@@ -16,7 +16,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: -3,
         flags: Flags::WRITE.with(Flags::FAST),
         since: "1.2.0",
-        complexity: "O(M*log(N)) with N being the number of elements in the sorted set and M the number of elements to be removed.",
+        complexity: "O(M log N) for M of N members",
         summary: "Takes given members out of a sorted set.",
         run: zrem,
         ..in_group("sorted-set")
@@ -26,7 +26,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: 4,
         flags: Flags::WRITE,
         since: "2.0.0",
-        complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements removed by the operation.",
+        complexity: "O(log N + M) for M of N members",
         summary: "Drops the members between two positions.",
         run: zremrangebyrank,
         ..in_group("sorted-set")
@@ -36,7 +36,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: 4,
         flags: Flags::WRITE,
         since: "1.2.0",
-        complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements removed by the operation.",
+        complexity: "O(log N + M) for M of N members",
         summary: "Drops the members between two scores.",
         run: zremrangebyscore,
         ..in_group("sorted-set")
@@ -46,7 +46,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: 4,
         flags: Flags::WRITE,
         since: "2.8.9",
-        complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements removed by the operation.",
+        complexity: "O(log N + M) for M of N members",
         summary: "Drops the members between two names.",
         run: zremrangebylex,
         ..in_group("sorted-set")

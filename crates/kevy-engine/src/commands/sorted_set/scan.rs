@@ -16,7 +16,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[Row {
     arity: -3,
     flags: Flags::READONLY,
     since: "2.8.0",
-    complexity: "O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to return back to 0. N is the number of elements inside the collection..",
+    complexity: "O(1) per call, O(N) to scan all N",
     summary: "Reads a sorted set page by page.",
     run: zscan,
     ..in_group("sorted-set")

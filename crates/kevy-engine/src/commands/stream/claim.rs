@@ -18,7 +18,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: -6,
         flags: Flags::WRITE.with(Flags::FAST),
         since: "5.0.0",
-        complexity: "O(log N) with N being the number of messages in the PEL of the consumer group.",
+        complexity: "O(M log N) for M of N pending entries",
         summary: "Hands given pending entries to another consumer.",
         run: xclaim,
         ..in_group("stream")
@@ -28,7 +28,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: -6,
         flags: Flags::WRITE.with(Flags::FAST),
         since: "6.2.0",
-        complexity: "O(1) if COUNT is small.",
+        complexity: "O(M log N) for M of N pending entries",
         summary: "Hands entries that have been pending for long to another consumer.",
         run: xautoclaim,
         ..in_group("stream")

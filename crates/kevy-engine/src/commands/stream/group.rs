@@ -24,7 +24,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::NONE,
         keys: Keys::None,
         since: "5.0.0",
-        complexity: "Depends on subcommand.",
+        complexity: "See the subcommands",
         summary: "Manages the consumer groups of a stream.",
         run: help,
         subcommands: SUBCOMMANDS,
@@ -35,7 +35,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: -4,
         flags: Flags::WRITE.with(Flags::FAST),
         since: "5.0.0",
-        complexity: "O(1) for each message ID processed.",
+        complexity: "O(M log N) for M of N pending entries",
         summary: "Confirms delivered entries, so that they are no longer pending.",
         run: xack,
         ..in_group("stream")
@@ -68,7 +68,7 @@ const SUBCOMMANDS: &[Command] = &[
     ),
     Row {
         arity: 4,
-        complexity: "O(N) where N is the number of entries in the group's pending entries list (PEL).",
+        complexity: "O(N) for N pending entries",
         ..row("destroy", "Drops a group with all of its state.", destroy)
     },
     Row {

@@ -17,7 +17,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[Row {
     flags: Flags::NONE,
     keys: Keys::None,
     since: "5.0.0",
-    complexity: "Depends on subcommand.",
+    complexity: "See the subcommands",
     summary: "Inspects a stream and its readers.",
     run: help,
     subcommands: &[

@@ -16,10 +16,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[Row {
     arity: -3,
     flags: Flags::READONLY,
     since: "5.0.0",
-    complexity: "O(N) with N being the number of elements returned, so asking for a small fixed number of entries per \
-        call is O(1). O(M), where M is the total number of entries scanned when used with the IDLE filter. When the \
-        command returns just the summary and the list of consumers is small, it runs in O(1) time; otherwise, an \
-        additional O(N) time for iterating every consumer.",
+    complexity: "O(N) for N pending entries visited; the summary visits each consumer",
     summary: "Shows which deliveries of a group are unconfirmed.",
     run: xpending,
     ..in_group("stream")

@@ -43,10 +43,8 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
     },
 ];
 
-const RANGE_COMPLEXITY: &str = "O(N) with N being the number of elements being returned. If N is constant (e.g. \
-    always asking for the first 10 elements with COUNT), you can consider it O(1).";
-const REVERSE_COMPLEXITY: &str = "O(N) with N being the number of elements returned. If N is constant (e.g. always \
-    asking for the first 10 elements with COUNT), you can consider it O(1).";
+const RANGE_COMPLEXITY: &str = "O(log N + M) for M of N entries";
+const REVERSE_COMPLEXITY: &str = "O(log N + M) for M of N entries";
 
 fn xlen(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let stream = cx

@@ -25,9 +25,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
             .with(Flags::MOVABLEKEYS),
         keys: Keys::AfterOption { option: "STREAMS" },
         since: "5.0.0",
-        complexity: "For each stream mentioned: O(N) with N being the number of elements being returned, it means \
-            that XREAD-ing with a fixed COUNT is O(1). Note that when the BLOCK option is used, XADD will pay O(M) \
-            time in order to serve the M clients blocked on the stream getting new data.",
+        complexity: "O(log N + M) per stream, for M of N entries",
         summary: "Reads what follows given IDs in streams, and can wait for it.",
         run: xread,
         ..in_group("stream")
@@ -38,10 +36,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::BLOCKING).with(Flags::MOVABLEKEYS),
         keys: Keys::AfterOption { option: "STREAMS" },
         since: "5.0.0",
-        complexity: "For each stream mentioned: O(M) with M being the number of elements returned. If M is constant \
-            (e.g. always asking for the first 10 elements with COUNT), you can consider it O(1). On the other side \
-            when XREADGROUP blocks, XADD will pay the O(N) time in order to serve the N clients blocked on the \
-            stream getting new data.",
+        complexity: "O(log N + M) per stream, for M of N entries",
         summary: "Delivers new or pending entries to a consumer, and can wait for them.",
         run: xreadgroup,
         ..in_group("stream")

@@ -21,7 +21,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: -5,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
         since: "5.0.0",
-        complexity: "O(1) when adding a new entry, O(N) when trimming where N being the number of entries evicted.",
+        complexity: "O(1), plus the entries trimmed",
         summary: "Writes an entry at the end of a stream.",
         run: xadd,
         ..in_group("stream")
@@ -31,9 +31,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: -4,
         flags: Flags::WRITE,
         since: "5.0.0",
-        complexity: "O(N), with N being the number of evicted entries. Constant times are very small however, since \
-            entries are organized in macro nodes containing multiple entries that can be released with a single \
-            deallocation.",
+        complexity: "O(N) for N entries trimmed",
         summary: "Drops the oldest entries of a stream.",
         run: xtrim,
         ..in_group("stream")
@@ -43,7 +41,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: -3,
         flags: Flags::WRITE.with(Flags::FAST),
         since: "5.0.0",
-        complexity: "O(1) for each single item to delete in the stream, regardless of the stream size.",
+        complexity: "O(M log N) for M of N entries",
         summary: "Drops entries by their IDs.",
         run: xdel,
         ..in_group("stream")

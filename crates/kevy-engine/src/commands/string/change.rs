@@ -14,9 +14,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: 3,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
         since: "2.0.0",
-        complexity: "O(1). The amortized time complexity is O(1) assuming the appended value is small and the already \
-            present value is of any size, since the dynamic string library used by Redis will double the free space \
-            available on every reallocation.",
+        complexity: "O(N) amortized for N bytes written",
         summary: "Adds bytes at the end of a string.",
         run: append,
         ..in_group("string")
@@ -26,9 +24,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: 4,
         flags: Flags::WRITE.with(Flags::DENYOOM),
         since: "2.2.0",
-        complexity: "O(1), not counting the time taken to copy the new string in place. Usually, this string is very \
-            small so the amortized complexity is O(1). Otherwise, complexity is O(M) with M being the length of the \
-            value argument.",
+        complexity: "O(N) amortized for N bytes written",
         summary: "Writes bytes into a string at an offset.",
         run: setrange,
         ..in_group("string")

@@ -15,7 +15,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: -2,
         flags: Flags::WRITE.with(Flags::FAST),
         since: "8.4.0",
-        complexity: "O(N) where N is the length of the string.",
+        complexity: "O(N) for N bytes of value",
         summary: "Delete a key if its value or digest is, or is not, the one given",
         run: delex,
         ..in_group("string")
@@ -25,7 +25,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: 3,
         flags: Flags::WRITE.with(Flags::FAST),
         since: "9.0.0",
-        complexity: "O(N) where N is the length of the string.",
+        complexity: "O(N) for N bytes of value",
         summary: "Delete a key if its value is the one given",
         run: delifeq,
         ..in_group("string")
@@ -35,7 +35,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         arity: 2,
         flags: Flags::READONLY.with(Flags::FAST),
         since: "8.4.0",
-        complexity: "O(N) where N is the length of the string.",
+        complexity: "O(N) for N bytes of value",
         summary: "Computes a checksum of a string, for conditional writes.",
         run: digest,
         ..in_group("string")

@@ -8,9 +8,7 @@ use kevy_proto::command::{ALL_KEYS, Flags, Join, Placement, Row};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// Redis documents the same for `GETRANGE` and `SUBSTR`.
-const RANGE_COMPLEXITY: &str = "O(N) where N is the length of the returned string. The complexity is ultimately \
-    determined by the returned length, but because creating a substring from an existing string is very cheap, it can \
-    be considered O(1) for small strings.";
+const RANGE_COMPLEXITY: &str = "O(N) for N bytes returned";
 
 /// The commands of this file.
 pub(in crate::commands) const COMMANDS: &[Command] = &[
@@ -51,7 +49,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         keys: ALL_KEYS,
         placement: Placement::Split(Join::ByPosition),
         since: "1.0.0",
-        complexity: "O(N) where N is the number of keys to retrieve.",
+        complexity: "O(N) for N keys",
         summary: "Reads several strings at once.",
         run: mget,
         ..in_group("string")

@@ -77,7 +77,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         keys: KEYS_AND_VALUES,
         placement: Placement::Split(Join::Same),
         since: "1.0.1",
-        complexity: "O(N) where N is the number of keys to set.",
+        complexity: "O(N) for N keys",
         summary: "Writes several strings at once.",
         run: mset,
         ..in_group("string")
@@ -88,7 +88,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::DENYOOM),
         keys: KEYS_AND_VALUES,
         since: "1.0.1",
-        complexity: "O(N) where N is the number of keys to set.",
+        complexity: "O(N) for N keys",
         summary: "Writes several strings, or none if any key is taken.",
         run: msetnx,
         ..in_group("string")
@@ -99,7 +99,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.with(Flags::DENYOOM),
         keys: Keys::CountedPairs { count_at: 1 },
         since: "8.4.0",
-        complexity: "O(N) where N is the number of keys to set.",
+        complexity: "O(N) for N keys",
         summary: "Set multiple keys to multiple values, with one condition and one expiration",
         run: msetex,
         ..in_group("string")

@@ -36,7 +36,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
             .with(Flags::NO_ASYNC_LOADING)
             .with(Flags::NO_MULTI),
         group: "server",
-        complexity: "O(N) where N is the total number of keys in all databases",
+        complexity: "O(N) for a server with N keys",
         summary: "Sends an RDB file of this moment and closes the connection; only for backups.",
         run: sync,
         ..ROW

@@ -60,7 +60,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             arity: -3,
             flags: ADMIN,
             since: "5.0.0",
-            complexity: "O(log N) where N is the number of client connections",
+            complexity: "O(N) for N clients",
             summary: "Ends another connection's blocking command.",
             run: super::blocking::unblock,
             ..ROW

@@ -17,7 +17,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
     flags: ALWAYS,
     group: "server",
     since: "2.8.13",
-    complexity: "O(N) where N is the total number of commands",
+    complexity: "O(N) for N commands",
     summary: "Describes the commands that kevy has.",
     run: all,
     subcommands: &[

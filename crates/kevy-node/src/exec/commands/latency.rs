@@ -71,7 +71,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             flags: ADMIN,
             group: "server",
             since: "7.0.0",
-            complexity: "O(N) where N is the number of commands with latency information being retrieved.",
+            complexity: "O(N) for N commands",
             summary: "Counts calls of commands by how long they took.",
             run: histogram,
             ..ROW

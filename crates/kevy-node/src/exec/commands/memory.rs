@@ -40,7 +40,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             arity: 2,
             group: "server",
             since: "4.0.0",
-            complexity: "Depends on how much memory is allocated, could be slow",
+            complexity: "Grows with the memory in use",
             summary: "Gives free memory back to the operating system.",
             run: purge,
             ..ROW
@@ -50,7 +50,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             arity: 2,
             group: "server",
             since: "4.0.0",
-            complexity: "Depends on how much memory is allocated, could be slow",
+            complexity: "Grows with the memory in use",
             summary: "Exists for compatibility; see MEMORY STATS.",
             run: malloc_stats,
             ..ROW

@@ -16,7 +16,7 @@ const SAVING: NodeCommand = NodeCommand {
         .with(Flags::NO_ASYNC_LOADING)
         .with(Flags::NO_MULTI),
     group: "server",
-    complexity: "O(N) where N is the total number of keys in all databases",
+    complexity: "O(N) for a server with N keys",
     ..ROW
 };
 

@@ -25,7 +25,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             flags: ADMIN,
             group: "server",
             since: "2.2.12",
-            complexity: "O(N) where N is the number of entries returned",
+            complexity: "O(N) for N results",
             summary: "Lists the newest slow commands: 10 by default, all with -1.",
             run: get,
             ..ROW
@@ -46,7 +46,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             flags: ADMIN,
             group: "server",
             since: "2.2.12",
-            complexity: "O(N) where N is the number of entries in the slowlog",
+            complexity: "O(N) for N entries",
             summary: "Forgets the slow commands.",
             run: reset,
             ..ROW

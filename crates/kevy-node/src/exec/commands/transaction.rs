@@ -32,7 +32,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         name: "exec",
         flags: ALWAYS.with(Flags::NOSCRIPT).with(Flags::SKIP_SLOWLOG),
         since: "1.2.0",
-        complexity: "Depends on commands in the transaction",
+        complexity: "That of the queued commands",
         summary: "Runs the queued commands atomically.",
         run: exec,
         ..TRANSACTION
@@ -40,7 +40,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
     NodeCommand {
         name: "discard",
         since: "2.0.0",
-        complexity: "O(N), when N is the number of queued commands",
+        complexity: "O(N) for N commands",
         summary: "Drops the queued commands.",
         run: discard,
         ..TRANSACTION
@@ -50,7 +50,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         arity: -2,
         keys: ALL_KEYS,
         since: "2.2.0",
-        complexity: "O(1) for every key.",
+        complexity: "O(N) for N keys",
         summary: "Lets the next EXEC fail if any of these keys changes.",
         run: watch,
         ..TRANSACTION

@@ -30,7 +30,7 @@ const SCRIPT: Command = Row {
     placement: Placement::Together,
     group: "scripting",
     since: "7.0.0",
-    complexity: "Depends on the script that is executed.",
+    complexity: "That of the script",
     summary: "",
     run: elsewhere,
     subcommands: &[],
@@ -75,14 +75,14 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "fcall",
-        complexity: "Depends on the function that is executed.",
+        complexity: "That of the function",
         summary: "Runs a function of a loaded library atomically.",
         ..SCRIPT
     },
     Command {
         name: "fcall_ro",
         flags: READ_FLAGS,
-        complexity: "Depends on the function that is executed.",
+        complexity: "That of the function",
         summary: "As FCALL, for functions that do not write.",
         ..SCRIPT
     },
@@ -92,12 +92,12 @@ pub(crate) const COMMANDS: &[Command] = &[
         flags: Flags::NONE,
         keys: Keys::None,
         placement: Placement::Node,
-        complexity: "Depends on subcommand.",
+        complexity: "See the subcommands",
         summary: "Manages libraries of Lua functions.",
         subcommands: &[
             Command {
                 name: "load",
-                complexity: "O(1) (considering compilation time is redundant)",
+                complexity: "O(N) for N bytes of code",
                 summary: "Installs a library from its source.",
                 ..CHANGE
             },
@@ -113,13 +113,13 @@ pub(crate) const COMMANDS: &[Command] = &[
                 name: "flush",
                 arity: -2,
                 flags: Flags::WRITE.with(Flags::NOSCRIPT).with(Flags::RUNS_SCRIPT),
-                complexity: "O(N) where N is the number of functions deleted",
+                complexity: "O(N) for N functions",
                 summary: "Uninstalls every library.",
                 ..CHANGE
             },
             Command {
                 name: "restore",
-                complexity: "O(N) where N is the number of functions on the payload",
+                complexity: "O(N) for N bytes of code",
                 summary: "Installs the output of FUNCTION DUMP.",
                 ..CHANGE
             },

@@ -29,7 +29,7 @@ pub(crate) const COMMANDS: &[NodeCommand] = &[
         arity: -2,
         flags: Flags::NONE,
         since: "2.6.0",
-        complexity: "Depends on subcommand.",
+        complexity: "See the subcommands",
         summary: "Manages cached Lua code.",
         subcommands: &[
             NodeCommand {
@@ -37,7 +37,7 @@ pub(crate) const COMMANDS: &[NodeCommand] = &[
                 arity: 3,
                 flags: Flags::NOSCRIPT.with(Flags::STALE),
                 since: "2.6.0",
-                complexity: "O(N) with N being the length in bytes of the script body.",
+                complexity: "O(N) for N bytes of code",
                 summary: "Caches code for EVALSHA, and replies with its SHA-1.",
                 run: script_load,
                 ..SCRIPTING
@@ -46,7 +46,7 @@ pub(crate) const COMMANDS: &[NodeCommand] = &[
                 name: "exists",
                 arity: -3,
                 since: "2.6.0",
-                complexity: "O(N) with N being the number of scripts to check (so checking a single script is an O(1) operation).",
+                complexity: "O(N) for N scripts",
                 summary: "Tells which SHA-1 values are cached.",
                 run: script_exists,
                 ..SCRIPTING
@@ -55,7 +55,7 @@ pub(crate) const COMMANDS: &[NodeCommand] = &[
                 name: "flush",
                 arity: -2,
                 since: "2.6.0",
-                complexity: "O(N) with N being the number of scripts in cache",
+                complexity: "O(N) for N scripts",
                 summary: "Forgets all cached code.",
                 run: script_flush,
                 ..SCRIPTING
@@ -92,7 +92,7 @@ pub(crate) const COMMANDS: &[NodeCommand] = &[
             NodeCommand {
                 name: "list",
                 arity: -2,
-                complexity: "O(N) where N is the number of functions",
+                complexity: "O(N) for N functions",
                 summary: "Describes the installed libraries.",
                 run: function_list,
                 ..SCRIPTING
@@ -106,7 +106,7 @@ pub(crate) const COMMANDS: &[NodeCommand] = &[
             },
             NodeCommand {
                 name: "dump",
-                complexity: "O(N) where N is the number of functions",
+                complexity: "O(N) for N functions",
                 summary: "Exports every library, for FUNCTION RESTORE.",
                 run: function_dump,
                 ..SCRIPTING
