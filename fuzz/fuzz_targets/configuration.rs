@@ -1,7 +1,6 @@
 //! `redis.conf` and `kevy.toml`: no text panics, and what is accepted gives the same settings when converted or rewritten.
 #![no_main]
 
-use kevy_config::rewrite::rewritten;
 use kevy_config::{ConfigFile, Configuration, Inputs};
 
 /// A file that is included has the first lines of the same text.
@@ -27,9 +26,15 @@ libfuzzer_sys::fuzz_target!(|text: &str| {
     };
     let converted = resolve("kevy.toml", &first.to_toml()).expect("it is converted");
     assert_eq!(converted.settings, first.settings);
-    let mut changed = first.settings;
-    changed.server.maxmemory ^= 1;
-    if let Ok(text) = rewritten(text, &changed) {
-        assert_eq!(resolve("file", &text).expect("it loads").settings, changed);
+    let mut changed = first;
+    changed.settings.server.maxmemory ^= 1;
+    changed.startup.shutdown_timeout ^= 1;
+    if let Ok(text) = changed.rewritten(text) {
+        let after = resolve("file", &text).expect("it loads");
+        assert_eq!(after.settings, changed.settings);
+        assert_eq!(
+            after.startup.shutdown_timeout,
+            changed.startup.shutdown_timeout
+        );
     }
 });

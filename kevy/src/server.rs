@@ -25,14 +25,12 @@ use kevy_node::message::Message;
 use kevy_node::replication::ReplicationConfig;
 use kevy_node::restart::{Restart, keep_shard_count};
 use kevy_node::scopes::{ScopesConfig, read_scopes};
-use kevy_node::settings::credentials::Credentials;
 use kevy_node::settings::{Configuration, Settings, Startup};
 use kevy_node::shard::{Process, Shard, ShardConfig};
 use kevy_proto::ids::ShardId;
 use mio::{Poll, Waker};
 use std::fmt::Write;
 use std::io;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -78,7 +76,7 @@ fn serve(mut settings: Settings, startup: Startup, process: Process) -> Result<(
     let reclaimer = BackgroundReclaimer::start(settings.server.threads)
         .map_err(StartError::while_doing("start a thread"))?;
     let directory = ServerDirectory::new(Path::new(&settings.server.dir), &startup.dbfilename);
-    let common = Common {
+    let mut common = Common {
         board: startup.metrics_listen.map(metrics::serve).transpose()?,
         directory: Arc::new(directory),
         startup,
@@ -106,6 +104,7 @@ fn serve(mut settings: Settings, startup: Startup, process: Process) -> Result<(
     })?;
     while let Some(restart) = open_and_run(settings, &common)? {
         settings = restart.settings().clone();
+        common.startup = restart.startup().clone();
     }
     Ok(())
 }
@@ -323,13 +322,10 @@ struct Seat {
     config: ShardConfig,
     preload: Vec<Preload>,
     directory: Arc<ServerDirectory>,
-    stops_writes: bool,
     reclaimer: BackgroundReclaimer,
     doorbells: Arc<[Doorbell]>,
-    shutdown_timeout: u64,
-    databases: u32,
-    credentials: Credentials,
-    board: Option<(Board, SocketAddr)>,
+    startup: Startup,
+    board: Option<Board>,
 }
 
 fn seats(
@@ -382,13 +378,10 @@ fn seats(
             },
             preload: Vec::new(),
             directory: Arc::clone(&common.directory),
-            stops_writes: common.startup.stop_writes_on_bgsave_error,
             reclaimer: common.reclaimer.clone(),
             doorbells: Arc::clone(doorbells),
-            shutdown_timeout: common.startup.shutdown_timeout,
-            databases: common.startup.databases,
-            credentials: common.startup.credentials.clone(),
-            board: common.board.clone().zip(common.startup.metrics_listen),
+            startup: common.startup.clone(),
+            board: common.board.clone(),
         });
     }
     seats
@@ -412,13 +405,11 @@ impl Seat {
     /// The shard's whole life. When it ends, for whatever reason, the others end too.
     async fn run(self, ready: Sender<()>) -> io::Result<()> {
         let mut shard = Shard::new(self.config);
-        shard.set_shutdown_timeout(self.shutdown_timeout);
-        shard.set_databases(self.databases);
-        shard.set_credentials(self.credentials);
+        shard.set_startup(self.startup);
         shard.set_reclaimer(Box::new(self.reclaimer));
-        shard.set_data_directory(self.directory, self.stops_writes);
-        if let Some((board, address)) = self.board {
-            shard.report_to(Box::new(board), address.to_string());
+        shard.set_data_directory(self.directory);
+        if let Some(board) = self.board {
+            shard.report_to(Box::new(board));
         }
         let preloaded = self
             .preload

@@ -8,7 +8,7 @@ pub const CONSTANTS: [Constant; 12] = [
         name: "databases",
         value: "16",
         live: Live::Immutable,
-        about: "How many databases there are, unless the start [says otherwise](#databases).",
+        about: "The default. In a server, the row of this name takes its place.",
         ..CONSTANT
     },
     Constant {

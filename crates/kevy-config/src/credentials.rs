@@ -1,4 +1,4 @@
-//! `masterauth` and `masteruser`. They are kept beside [`Settings`](super::Settings), which is shown in many places.
+//! `masterauth` and `masteruser`. They are no rows of the table, whose values are text and are quoted in messages.
 
 use super::live::failed;
 use super::redis;

@@ -9,15 +9,19 @@ mod memory;
 mod monitoring;
 mod persistence;
 mod replication;
+mod row;
 mod server;
+mod startup;
+
+pub use row::{Row, rows};
 
 use super::Settings;
 use super::kind::Kind;
 use std::borrow::Cow;
 
-/// One setting.
+/// One setting, whose value is kept in an `S`.
 #[derive(Debug)]
-pub struct Directive {
+pub struct Directive<S = Settings> {
     /// The TOML table it stands in.
     pub section: &'static str,
     /// The key in that table.
@@ -33,7 +37,7 @@ pub struct Directive {
     /// How many of the row's units make one of the alias's: 1000 where Redis counts seconds and we milliseconds.
     pub alias_factor: i64,
     /// How its value is written, bounded and stored.
-    pub kind: Kind,
+    pub kind: Kind<S>,
     /// What may be written, where the kind alone does not say it well.
     pub expects: Option<&'static str>,
     /// Whether `CONFIG SET` changes it.
@@ -62,8 +66,15 @@ impl Directive {
         directives().find(|row| is_named(row.name) || row.alias.is_some_and(is_named))
     }
 
+    /// The directive that stands in the file as `[section] key`.
+    pub fn by_key(section: &str, key: &str) -> Option<&'static Self> {
+        directives().find(|row| row.section == section && row.key == key)
+    }
+}
+
+impl<S: Default> Directive<S> {
     /// The value as `CONFIG GET` shows it for one of the row's names.
-    pub fn redis_text(&self, settings: &Settings, name: &str) -> String {
+    pub fn redis_text(&self, settings: &S, name: &str) -> String {
         let text = self.kind.redis_text(settings);
         match text.parse::<u64>() {
             // Rounded up: what is less than the alias can say is not nothing.
@@ -94,11 +105,6 @@ impl Directive {
         core::iter::once(self.name).chain(self.alias)
     }
 
-    /// The directive that stands in the file as `[section] key`.
-    pub fn by_key(section: &str, key: &str) -> Option<&'static Self> {
-        directives().find(|row| row.section == section && row.key == key)
-    }
-
     /// What may be written as its value.
     pub fn expects(&self) -> String {
         self.expects.map_or_else(|| self.kind.expects(), Into::into)
@@ -106,7 +112,7 @@ impl Directive {
 
     /// Its default as a TOML literal; `None` if it is unset by default.
     pub fn default_toml(&self) -> Option<String> {
-        self.kind.toml_text(&Settings::default())
+        self.kind.toml_text(&S::default())
     }
 
     /// The value its flag stands for when no value follows; `None` if a value must follow.
@@ -116,7 +122,7 @@ impl Directive {
     }
 }
 
-/// Every setting, in the order of the documentation.
+/// The rows of [`Settings`], in the order of the documentation. [`rows`] has all.
 pub fn directives() -> impl Iterator<Item = &'static Directive> + Clone {
     let tables: [&'static [Directive]; 7] = [
         &server::ROWS,
@@ -155,27 +161,38 @@ pub const SECTIONS: [(&str, &str); 6] = [
     ),
 ];
 
+/// [`SECTIONS`], and those that only [`rows`] has.
+pub(super) fn sections() -> impl Iterator<Item = (&'static str, &'static str)> + Clone {
+    SECTIONS
+        .into_iter()
+        .chain([("metrics", "Prometheus metrics and probes.")])
+}
+
 /// What is said of a setting that may only be set to what it is.
 pub(super) const RESTART: &str = "can't set immutable config";
 
 /// What most rows have in common.
-const ROW: Directive = Directive {
-    section: "",
-    key: "",
-    flag: None,
-    env: None,
-    name: "",
-    alias: None,
-    alias_factor: 1,
-    kind: Kind::Notation {
-        parse: |_, _| Ok(()),
-        show: |_| String::new(),
-        expects: "",
-    },
-    expects: None,
-    live: Live::Yes,
-    about: "",
-};
+const ROW: Directive = blank();
+
+const fn blank<S>() -> Directive<S> {
+    Directive {
+        section: "",
+        key: "",
+        flag: None,
+        env: None,
+        name: "",
+        alias: None,
+        alias_factor: 1,
+        kind: Kind::Notation {
+            parse: |_, _| Ok(()),
+            show: |_| String::new(),
+            expects: "",
+        },
+        expects: None,
+        live: Live::Yes,
+        about: "",
+    }
+}
 
 const I32_MAX: i64 = i32::MAX as i64;
 const I64_MAX: i64 = i64::MAX;
@@ -192,8 +209,8 @@ mod tests {
 
     #[test]
     fn every_name_leads_to_one_row() {
-        let names = directives().flat_map(|row| [Some(row.name), row.alias]);
-        assert!(distinct(names.flatten()));
+        let names = rows().flat_map(Row::names);
+        assert!(distinct(names));
         assert!(distinct(directives().filter_map(|row| row.flag)));
         assert!(distinct(directives().filter_map(|row| row.env)));
         for row in directives() {

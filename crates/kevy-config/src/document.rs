@@ -1,23 +1,26 @@
 //! What people read about settings, rendered from the table: `docs/CONFIGURATION.md`, `kevy.toml.example`, and the
 //! effective settings as a `kevy.toml` that would give the same.
 
-use super::Settings;
 use super::constants::CONSTANTS;
-use super::directive::{Directive, Live, SECTIONS, directives};
+use super::directive::{Live, Row, SECTIONS, directives, rows, sections};
 use super::sources::variable;
+use super::{Configuration, Settings};
 use core::fmt::Write as _;
 
 /// The text of `docs/CONFIGURATION.md`.
 pub fn configuration_markdown() -> String {
     let mut text = INTRODUCTION.to_string();
-    for (section, about) in SECTIONS {
+    for (section, about) in sections() {
         let _ = write!(text, "\n## `[{section}]`\n\n{about}\n{TABLE_HEAD}");
         for row in rows_of(section) {
             text.push_str(&markdown_row(row));
         }
     }
     text.push_str(CONSTANTS_HEAD);
-    for constant in CONSTANTS.iter().filter(|constant| !constant.is_hidden) {
+    for constant in CONSTANTS
+        .iter()
+        .filter(|constant| !constant.is_hidden && Row::by_name(constant.name).is_none())
+    {
         let _ = writeln!(
             text,
             "| `{}` | `\"{}\"` | {} |",
@@ -30,7 +33,7 @@ pub fn configuration_markdown() -> String {
 /// The text of `kevy.toml.example`: every directive with its default, commented out.
 pub fn example_toml() -> String {
     let mut text = EXAMPLE_HEAD.to_string();
-    for (section, about) in SECTIONS {
+    for (section, about) in sections() {
         let _ = write!(text, "\n[{section}]\n# {about}\n");
         for row in rows_of(section) {
             let default = row.default_toml();
@@ -39,25 +42,35 @@ pub fn example_toml() -> String {
             } else {
                 ""
             };
-            let _ = write!(text, "\n{}# Give {}.\n", comment(row.about), row.expects());
+            let _ = write!(
+                text,
+                "\n{}# Give {}.\n",
+                comment(row.about()),
+                row.expects()
+            );
             let value = default.unwrap_or_else(|| example_value(row).into());
-            let _ = writeln!(text, "# {} = {value}{unset}", row.key);
+            let _ = writeln!(text, "# {} = {value}{unset}", row.key());
         }
     }
-    text + EXAMPLE_METRICS
+    text
 }
 
 impl Settings {
     /// These settings as the text of a `kevy.toml`; what is unset is left out.
     pub fn to_toml(&self) -> String {
-        let mut text = String::new();
-        for (section, _) in SECTIONS {
-            let gap = if text.is_empty() { "" } else { "\n" };
-            let _ = writeln!(text, "{gap}[{section}]");
-            for row in rows_of(section) {
-                if let Some(value) = row.kind.toml_text(self) {
-                    let _ = writeln!(text, "{} = {value}", row.key);
-                }
+        let all = Configuration::from(self.clone());
+        SECTIONS
+            .map(|(section, _)| all.toml_table(section, directives().map(Row::from)))
+            .join("\n")
+    }
+}
+
+impl Configuration {
+    pub(super) fn toml_table(&self, section: &str, rows: impl Iterator<Item = Row>) -> String {
+        let mut text = format!("[{section}]\n");
+        for row in rows.filter(|row| row.section() == section) {
+            if let Some(value) = row.toml_text(self) {
+                let _ = writeln!(text, "{} = {value}", row.key());
             }
         }
         text
@@ -104,8 +117,6 @@ hold for flags and variables too.
 | `replicaof host port` | follows the kevy, [Redis or Valkey](REPLICATION.md#following-a-redis-or-a-valkey) whose clients connect there. In `kevy.toml` it is `upstream = \"redis://host:port\"` |
 | `masterauth`, `masteruser` | are the password and the user for a Redis or Valkey that is followed; `primaryauth` and `primaryuser` mean the same. In `kevy.toml` they are keys of `[replication]`. `CONFIG SET` changes them for the next connection, and `CONFIG REWRITE` saves them |
 | `dbfilename`, `appenddirname`, `appendfilename` | name the files that the first start loads. With `appendonly no` only `dbfilename` counts. In `kevy.toml` they are the list `[persistence] redis_files` |
-| `dbfilename` | also names the file that a server without a log saves. In `kevy.toml` it is `[persistence] dbfilename` |
-| `stop-writes-on-bgsave-error` | `yes`, the default, refuses writes after a failed save of that file while there are save points. `CONFIG SET` changes it, but `CONFIG REWRITE` does not write it. In `kevy.toml` it is `[persistence] stop_writes_on_bgsave_error` |
 | `include` | reads other files, at most 64; the last part of the path may have wildcards. `CONFIG REWRITE` refuses such a file |
 | other directives of Redis and Valkey | are ignored, and listed in one warning. kevy stays in the foreground, logs to standard error, and writes no pid file |
 | an unknown directive, or a value that kevy does not have | is a fault |
@@ -117,21 +128,6 @@ const TABLE_HEAD: &str = "
 ";
 
 const CONSTANTS_HEAD: &str = "
-## Databases
-
-`databases` (`[server] databases`, `--databases`, `KEVY_DATABASES`) sets how many numbered databases clients may name: 16 by default, at most
-1,048,576. A database without keys takes no memory. Give all members of a group the same number. `CONFIG REWRITE` does not save it.
-
-## Metrics
-
-`[metrics] listen` (`--metrics-listen`, `KEVY_METRICS_LISTEN`, `metrics-listen` in a `redis.conf`) is the IP address and port at which kevy serves
-[Prometheus metrics and probes](MONITORING.md) over HTTP, such as `127.0.0.1:9121`. It is off by default, and a change needs a restart.
-
-## Stopping
-
-`shutdown-timeout` (`[server] shutdown_timeout`) bounds for how many seconds a primary waits for its replicas when it is
-[stopped](AVAILABILITY.md#stopping-a-primary). The default is 10; 0 turns the wait off. `CONFIG SET` changes it; `CONFIG REWRITE` does not save it.
-
 ## Overload
 
 * **Descriptors.** At the start and on `CONFIG SET maxclients`, kevy raises `RLIMIT_NOFILE` to fit. If it cannot, the start lowers `maxclients`
@@ -154,47 +150,38 @@ const EXAMPLE_HEAD: &str = "\
 # Generated from the table of directives; `KEVY_BLESS=1 cargo test -p kevy` rewrites it.
 ";
 
-const EXAMPLE_METRICS: &str = "
-[metrics]
-# Prometheus metrics and probes over HTTP.
-
-# The address of /metrics, /healthz, /readyz and /primary.
-# Give an IP address and a port.
-# listen = \"127.0.0.1:9121\"  # unset by default
-";
-
 /// Width of the example's comments, in characters.
 const COMMENT_CHARS: usize = 110;
 
-fn rows_of(section: &str) -> impl Iterator<Item = &'static Directive> {
-    directives().filter(move |row| row.section == section)
+fn rows_of(section: &str) -> impl Iterator<Item = Row> {
+    rows().filter(move |row| row.section() == section)
 }
 
-fn markdown_row(row: &Directive) -> String {
+fn markdown_row(row: Row) -> String {
     let code = |own: Option<&str>, by_name: String| match own {
         Some(own) if own != by_name => format!("`{own}`, `{by_name}`"),
         Some(_) | None => format!("`{by_name}`"),
     };
-    let live = match row.live {
+    let live = match row.live() {
         Live::Yes => "yes",
         Live::Immutable | Live::Protected | Live::Fixed(_) => "no",
     };
     format!(
         "| `{}` | {} | {} | {} | {} | `{}` | {live} | {} |\n",
-        row.key,
-        code(row.flag, format!("--{}", row.name)),
-        code(row.env, variable(row.name)),
+        row.key(),
+        code(row.flag(), format!("--{}", row.name())),
+        code(row.env(), variable(row.name())),
         row.default_toml()
             .map_or("unset".into(), |value| format!("`{value}`")),
         row.expects().replace('*', "\\*").replace('|', "\\|"),
-        row.name,
-        row.about,
+        row.name(),
+        row.about(),
     )
 }
 
 /// A value to show for a directive that is unset by default.
-fn example_value(row: &Directive) -> &'static str {
-    match row.name {
+fn example_value(row: Row) -> &'static str {
+    match row.name() {
         "unixsocket" => "\"/run/kevy/kevy.sock\"",
         "cluster-announce-host" => "\"kevy.example\"",
         "cluster-node-id" => "\"a\"",

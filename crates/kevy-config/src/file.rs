@@ -1,9 +1,8 @@
 //! `kevy.toml`: every line is looked at, whatever is wrong with the others.
 
-use super::directive::{Directive, SECTIONS, directives};
+use super::directive::{self, Row, rows};
 use super::fault::{Origin, nearest, plain};
 use super::kind::Kind;
-use super::metrics;
 use super::sources::{ConfigFile, Draft, key_of};
 use core::ops::Range;
 use std::collections::BTreeSet;
@@ -55,7 +54,7 @@ impl Draft {
             if lines.broken.contains(&line) {
                 continue;
             }
-            match Directive::by_key(section, key.get_ref()) {
+            match rows().find(|row| row.section() == section && row.key() == key.get_ref()) {
                 Some(row) => self.set_from_toml(row, value.get_ref(), lines.origin(line)),
                 None if self.set_startup_key(
                     (section, key.get_ref()),
@@ -67,8 +66,8 @@ impl Draft {
         }
     }
 
-    fn set_from_toml(&mut self, row: &'static Directive, value: &DeValue<'_>, origin: Origin) {
-        if let Some(text) = toml_value_text(&row.kind, value) {
+    fn set_from_toml(&mut self, row: Row, value: &DeValue<'_>, origin: Origin) {
+        if let Some(text) = row.text_of(value) {
             self.set(row, &text, origin);
         } else {
             let found = format!("{} {}", article(value.type_str()), value.type_str());
@@ -84,9 +83,9 @@ impl Draft {
 
     fn unknown_at_top(&mut self, key: &str, is_section: bool, origin: Origin) {
         let problem = format!("{} is outside any section", plain(key));
-        let known = directives().find(|row| row.key == key);
+        let known = rows().find(|row| row.key() == key);
         let advice = match known {
-            Some(row) => format!("write it below [{}]", row.section),
+            Some(row) => format!("write it below [{}]", row.section()),
             None if is_section => format!("write [{key}] on a line of its own, once"),
             None => list_of_sections(),
         };
@@ -95,12 +94,11 @@ impl Draft {
 
     fn unknown_key(&mut self, section: &str, key: &str, origin: Origin) {
         let problem = format!("unknown key [{section}] {}", plain(key));
-        let here = directives().filter(|row| row.section == section);
-        let here = here.map(|row| row.key);
-        let here = here.chain((section == metrics::SECTION).then_some(metrics::KEY));
-        let elsewhere = directives().find(|row| row.key == key && section != metrics::SECTION);
+        let here = rows().filter(|row| row.section() == section);
+        let here = here.map(Row::key);
+        let elsewhere = rows().find(|row| row.key() == key && section != "metrics");
         let advice = if let Some(row) = elsewhere {
-            format!("{} belongs below [{}]", row.key, row.section)
+            format!("{} belongs below [{}]", row.key(), row.section())
         } else if let Some(near) = nearest(key, here.clone()) {
             format!("did you mean {near}?")
         } else {
@@ -114,8 +112,7 @@ impl Draft {
 type Key<'a> = toml::Spanned<std::borrow::Cow<'a, str>>;
 
 fn sections() -> impl Iterator<Item = &'static str> + Clone {
-    let of_settings = SECTIONS.into_iter().map(|(name, _)| name);
-    of_settings.chain([metrics::SECTION])
+    directive::sections().map(|(name, _)| name)
 }
 
 fn list_of_sections() -> String {
@@ -164,7 +161,7 @@ fn article(noun: &str) -> &'static str {
 }
 
 /// The value as a [`Kind`] reads it; `None` if TOML's type does not suit the kind.
-fn toml_value_text(kind: &Kind, value: &DeValue<'_>) -> Option<String> {
+pub(super) fn toml_value_text<S>(kind: &Kind<S>, value: &DeValue<'_>) -> Option<String> {
     match kind {
         Kind::Integer { .. } => integer_text(value),
         Kind::Memory { .. } => integer_text(value).or_else(|| value.as_str().map(Into::into)),
@@ -177,7 +174,7 @@ fn toml_value_text(kind: &Kind, value: &DeValue<'_>) -> Option<String> {
     }
 }
 
-pub(super) fn integer_text(value: &DeValue<'_>) -> Option<String> {
+fn integer_text(value: &DeValue<'_>) -> Option<String> {
     let integer = value.as_integer()?;
     let number = i128::from_str_radix(integer.as_str(), integer.radix()).ok()?;
     Some(number.to_string())

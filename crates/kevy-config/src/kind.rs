@@ -8,7 +8,7 @@ use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// How a directive's value is written, what bounds it, and which field it sets.
 #[derive(Debug)]
-pub enum Kind {
+pub enum Kind<S = Settings> {
     /// A decimal number.
     Integer {
         /// Smallest value.
@@ -18,7 +18,7 @@ pub enum Kind {
         /// What is counted, in the plural; empty for a mere number.
         unit: &'static str,
         /// The field.
-        field: Field<i64>,
+        field: Field<i64, S>,
     },
     /// A number of bytes, perhaps with a unit: `64mb`, `1gb`, `1k`.
     Memory {
@@ -27,21 +27,21 @@ pub enum Kind {
         /// Largest value in bytes.
         max: u64,
         /// The field.
-        field: Field<u64>,
+        field: Field<u64, S>,
     },
     /// Permission bits in octal: `770`.
-    Mode(Field<u32>),
+    Mode(Field<u32, S>),
     /// True or false.
-    Switch(Field<bool>),
+    Switch(Field<bool, S>),
     /// One of several names.
     Choice {
         /// The names, as a user writes them.
         names: &'static [&'static str],
         /// The field, as a position in `names`.
-        field: Field<usize>,
+        field: Field<usize, S>,
     },
     /// IP addresses to listen on.
-    Addresses(Field<Vec<IpAddr>>),
+    Addresses(Field<Vec<IpAddr>, S>),
     /// A path or a host: any text without control characters.
     Text {
         /// Longest text in bytes.
@@ -49,28 +49,28 @@ pub enum Kind {
         /// What the text is, as a message names it.
         what: &'static str,
         /// The field.
-        field: Field<String>,
+        field: Field<String, S>,
     },
     /// Limits on waiting output, one class after another: `normal 0 0 0 pubsub 32mb 8mb 60`.
-    OutputLimits(Field<OutputLimits>),
+    OutputLimits(Field<OutputLimits, S>),
     /// A value with a notation of its own.
     Notation {
         /// Stores the value that the text stands for.
-        parse: fn(&mut Settings, &str) -> Result<(), Invalid>,
+        parse: fn(&mut S, &str) -> Result<(), Invalid>,
         /// The value in its canonical form, which `parse` reads.
-        show: fn(&Settings) -> String,
+        show: fn(&S) -> String,
         /// What may be written.
         expects: &'static str,
     },
 }
 
-/// A field of [`Settings`], read and written as a `T`.
+/// A field of `S`, read and written as a `T`.
 #[derive(Debug)]
-pub struct Field<T> {
+pub struct Field<T, S = Settings> {
     /// The value; `None`: not set.
-    pub read: fn(&Settings) -> Option<T>,
+    pub read: fn(&S) -> Option<T>,
     /// Stores a value that its kind has checked.
-    pub write: fn(&mut Settings, T),
+    pub write: fn(&mut S, T),
 }
 
 /// Why a text is no value of its kind. Its `Display` is what `CONFIG SET` says.
@@ -116,12 +116,12 @@ impl fmt::Display for Invalid {
     }
 }
 
-impl Kind {
+impl<S> Kind<S> {
     /// Sets the field of `settings` to the value that `text` stands for.
     ///
     /// # Errors
     /// Leaves `settings` alone and says why, if `text` is no value of this kind.
-    pub fn set(&self, settings: &mut Settings, text: &str) -> Result<(), Invalid> {
+    pub fn set(&self, settings: &mut S, text: &str) -> Result<(), Invalid> {
         match self {
             Self::Integer {
                 min, max, field, ..
@@ -148,7 +148,7 @@ impl Kind {
     }
 
     /// The field's value as `CONFIG GET` shows it; empty if it is not set.
-    pub fn redis_text(&self, settings: &Settings) -> String {
+    pub fn redis_text(&self, settings: &S) -> String {
         match self {
             Self::Integer { field, .. } => shown(field, settings, i64::to_string),
             Self::Memory { field, .. } => shown(field, settings, u64::to_string),
@@ -169,7 +169,7 @@ impl Kind {
     }
 
     /// The field's value as a TOML literal; `None` if it is not set.
-    pub fn toml_text(&self, settings: &Settings) -> Option<String> {
+    pub fn toml_text(&self, settings: &S) -> Option<String> {
         match self {
             Self::Integer { field, .. } => (field.read)(settings).map(|n| n.to_string()),
             Self::Memory { field, .. } => (field.read)(settings).map(memory_literal),
@@ -204,7 +204,7 @@ impl Kind {
     }
 }
 
-fn shown<T>(field: &Field<T>, settings: &Settings, show: impl Fn(&T) -> String) -> String {
+fn shown<T, S>(field: &Field<T, S>, settings: &S, show: impl Fn(&T) -> String) -> String {
     (field.read)(settings)
         .as_ref()
         .map(show)

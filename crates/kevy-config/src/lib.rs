@@ -1,11 +1,11 @@
 //! What a user may set, as one table: the command line, the environment, `kevy.toml`, `CONFIG GET`, `CONFIG SET` and the
-//! documentation all read [`directives`]; there is no second list.
+//! documentation all read [`rows`]; there is no second list.
 //!
 //! Nothing here opens a file or looks at the environment: the binary hands in text ([`Inputs`]) and gets [`Settings`],
 //! or every [`Fault`] at once. A setting comes from the command line, else from the environment, else from the file,
 //! else it has its default.
 //!
-//! * [`directive`]: the table. A setting is added as one row there and one field here.
+//! * [`directive`]: the table. A setting is added as one row in `directive/startup.rs` and one field of [`Startup`].
 //! * [`kind`]: how the text of a value becomes a value, and back.
 //! * [`sources`]: from inputs to settings; `file` reads `kevy.toml`, `redis` Redis's names and `redis.conf`,
 //!   `together` judges what binds several settings.
@@ -66,15 +66,11 @@ pub mod redis;
 pub mod replication;
 pub mod rewrite;
 pub mod save_points;
-#[doc(hidden)]
-pub mod saving;
-#[doc(hidden)]
-pub mod shutdown_timeout;
 pub mod sources;
 mod together;
 
 pub use configuration::{Configuration, DEFAULT_DATABASES, Include, Startup};
-pub use directive::{Directive, Live, directives};
+pub use directive::{Directive, Live, Row, directives, rows};
 pub use fault::{Fault, Origin};
 pub use live::Change;
 pub use monitoring::Monitoring;

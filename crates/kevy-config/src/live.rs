@@ -1,9 +1,9 @@
 //! `CONFIG GET` and `CONFIG SET` over the table. Texts equal those of redis-server 7.0.
 
-use super::Settings;
 use super::constants::{CONSTANTS, Constant};
-use super::directive::{Directive, Live, directives};
-use super::kind::{Invalid, Kind};
+use super::directive::{Live, Row, directives, rows};
+use super::kind::Invalid;
+use super::{Configuration, Settings};
 use kevy_proto::resp::ErrorReply;
 
 /// What one `CONFIG SET` comes to.
@@ -11,7 +11,7 @@ use kevy_proto::resp::ErrorReply;
 pub struct Change {
     /// The settings from now on.
     pub settings: Settings,
-    /// The settings that were named, by [`Directive::name`] or [`Directive::alias`].
+    /// The settings that were named, by [`Row::name`] or [`Row::alias`].
     pub names: Vec<&'static str>,
 }
 
@@ -26,6 +26,65 @@ impl Settings {
         patterns: &[&[u8]],
         matches: impl Fn(&[u8], &[u8]) -> bool,
     ) -> Vec<(String, String)> {
+        Configuration::from(self.clone()).get_of(directives().map(Row::from), patterns, matches)
+    }
+
+    /// What `CONFIG SET` with these arguments (name, value, name, value, ...) changes: all of it or, on an error, nothing.
+    ///
+    /// # Errors
+    /// The error reply.
+    pub fn config_set(&self, arguments: &[&[u8]]) -> Result<Change, ErrorReply> {
+        let mut changed = Configuration::from(self.clone());
+        let names = changed.set_of(&directives().map(Row::from), arguments)?;
+        Ok(Change {
+            settings: changed.settings,
+            names,
+        })
+    }
+}
+
+impl Configuration {
+    /// As [`Settings::config_get`], with every setting. A password may be any bytes.
+    pub fn config_get(
+        &self,
+        patterns: &[&[u8]],
+        matches: impl Fn(&[u8], &[u8]) -> bool,
+    ) -> Vec<(String, Vec<u8>)> {
+        let is_wanted = |name: &str| {
+            patterns
+                .iter()
+                .any(|pattern| matches(&pattern.to_ascii_lowercase(), name.as_bytes()))
+        };
+        let secrets = self
+            .startup
+            .credentials
+            .iter()
+            .filter(|(name, _)| is_wanted(name));
+        let others = self.get_of(rows(), patterns, &matches).into_iter();
+        secrets
+            .map(|(name, value)| (name.into(), value.into()))
+            .chain(others.map(|(name, value)| (name, value.into())))
+            .collect()
+    }
+
+    /// Applies a `CONFIG SET` with these arguments, and returns the names of the rows among them.
+    ///
+    /// # Errors
+    /// The error reply. Nothing has changed then.
+    pub fn config_set(&mut self, arguments: &[&[u8]]) -> Result<Vec<&'static str>, ErrorReply> {
+        let (mut changed, mut arguments) = (self.clone(), arguments.to_vec());
+        changed.startup.credentials.extract(&mut arguments)?;
+        let names = changed.set_of(&rows(), &arguments)?;
+        *self = changed;
+        Ok(names)
+    }
+
+    fn get_of(
+        &self,
+        rows: impl Iterator<Item = Row> + Clone,
+        patterns: &[&[u8]],
+        matches: impl Fn(&[u8], &[u8]) -> bool,
+    ) -> Vec<(String, String)> {
         let as_written = |name: &'static str| {
             let same = |p: &&&[u8]| p.eq_ignore_ascii_case(name.as_bytes());
             let written = patterns.iter().find(same).copied();
@@ -34,54 +93,54 @@ impl Settings {
         let patterns: Vec<Vec<u8>> = patterns.iter().map(|p| p.to_ascii_lowercase()).collect();
         let wanted = |name: &str| patterns.iter().any(|p| matches(p, name.as_bytes()));
         let asked_for = |name: &str| patterns.iter().any(|p| p == name.as_bytes());
-        let named = |row: &'static Directive| {
-            let names = [Some(row.name), row.alias].into_iter().flatten();
-            names.map(move |name| (name, row))
-        };
-        let rows = directives().flat_map(named);
+        let rows = rows.flat_map(|row| row.names().map(move |name| (name, row)));
+        let names: Vec<&str> = rows.clone().map(|(name, _)| name).collect();
         let rows = rows.filter(|(name, _)| wanted(name));
-        let constants = CONSTANTS.iter().filter(|constant| {
-            asked_for(constant.name) || !constant.is_hidden && wanted(constant.name)
-        });
+        let constants = CONSTANTS
+            .iter()
+            .filter(|constant| !names.contains(&constant.name))
+            .filter(|constant| {
+                asked_for(constant.name) || !constant.is_hidden && wanted(constant.name)
+            });
         rows.map(|(name, row)| (as_written(name), row.redis_text(self, name)))
             .chain(constants.map(|constant| (as_written(constant.name), constant.value.into())))
             .collect()
     }
 
-    /// What `CONFIG SET` with these arguments (name, value, name, value, ...) changes: all of it or, on an error, nothing.
-    ///
-    /// # Errors
-    /// The error reply.
-    pub fn config_set(&self, arguments: &[&[u8]]) -> Result<Change, ErrorReply> {
+    fn set_of(
+        &mut self,
+        rows: &(impl Iterator<Item = Row> + Clone),
+        arguments: &[&[u8]],
+    ) -> Result<Vec<&'static str>, ErrorReply> {
         let (pairs, rest) = arguments.as_chunks::<2>();
         if !rest.is_empty() {
             return Err(ErrorReply::Syntax);
         }
-        let targets = targets(pairs)?;
-        let mut settings = self.clone();
+        let targets = targets(rows, pairs)?;
         for (target, [_, value]) in targets.iter().zip(pairs) {
-            let value = String::from_utf8_lossy(value);
             target
-                .set(&mut settings, &value)
+                .set(self, &String::from_utf8_lossy(value))
                 .map_err(|reason| failed(target.name(), &reason))?;
         }
-        let names = targets.iter().map(Target::name).collect();
-        Ok(Change { settings, names })
+        Ok(targets.iter().map(Target::name).collect())
     }
 }
 
 /// What one name of a `CONFIG SET` stands for.
 enum Target {
     /// With the name it was called by.
-    Directive(&'static Directive, &'static str),
+    Directive(Row, &'static str),
     Constant(&'static Constant),
 }
 
 /// What the pairs name. Names are judged before any value is, as in Redis.
-fn targets(pairs: &[[&[u8]; 2]]) -> Result<Vec<Target>, ErrorReply> {
+fn targets(
+    rows: &(impl Iterator<Item = Row> + Clone),
+    pairs: &[[&[u8]; 2]],
+) -> Result<Vec<Target>, ErrorReply> {
     let mut targets: Vec<Target> = Vec::new();
     for [name, _] in pairs {
-        let target = settable(name)?;
+        let target = settable(rows.clone(), name)?;
         // Since each name may stand once, the list is never longer than the table.
         if targets
             .iter()
@@ -94,8 +153,8 @@ fn targets(pairs: &[[&[u8]; 2]]) -> Result<Vec<Target>, ErrorReply> {
     Ok(targets)
 }
 
-fn settable(name: &[u8]) -> Result<Target, ErrorReply> {
-    let target = Target::by_name(name).ok_or_else(|| {
+fn settable(rows: impl Iterator<Item = Row>, name: &[u8]) -> Result<Target, ErrorReply> {
+    let target = Target::by_name(rows, name).ok_or_else(|| {
         let before = "ERR Unknown option or number of arguments for CONFIG SET - '";
         ErrorReply::quoting(before, name, "'")
     })?;
@@ -107,16 +166,10 @@ fn settable(name: &[u8]) -> Result<Target, ErrorReply> {
 }
 
 impl Target {
-    fn by_name(name: &[u8]) -> Option<Self> {
-        let is_named = |constant: &&Constant| constant.name.as_bytes().eq_ignore_ascii_case(name);
-        let constant = CONSTANTS.iter().find(is_named).map(Self::Constant);
-        constant.or_else(|| {
-            let row = Directive::by_name(name)?;
-            let alias = row
-                .alias
-                .filter(|alias| alias.as_bytes().eq_ignore_ascii_case(name));
-            Some(Self::Directive(row, alias.unwrap_or(row.name)))
-        })
+    fn by_name(rows: impl Iterator<Item = Row>, name: &[u8]) -> Option<Self> {
+        let rows = rows.flat_map(|row| row.names().map(move |name| Self::Directive(row, name)));
+        let mut all = rows.chain(CONSTANTS.iter().map(Self::Constant));
+        all.find(|target| target.name().as_bytes().eq_ignore_ascii_case(name))
     }
 
     fn name(&self) -> &'static str {
@@ -128,26 +181,26 @@ impl Target {
 
     fn live(&self) -> Live {
         match self {
-            Self::Directive(row, _) => row.live,
+            Self::Directive(row, _) => row.live(),
             Self::Constant(constant) => constant.live,
         }
     }
 
-    fn set(&self, settings: &mut Settings, value: &str) -> Result<(), String> {
+    fn set(&self, all: &mut Configuration, value: &str) -> Result<(), String> {
         let same = match self {
             Self::Directive(row, name) => {
-                let before = row.kind.redis_text(settings);
-                if matches!(row.live, Live::Fixed(_)) && before == value {
+                let before = row.redis_text(all, row.name());
+                if matches!(row.live(), Live::Fixed(_)) && before == value {
                     return Ok(());
                 }
-                if matches!(row.kind, Kind::Switch(_)) && !is_yes_or_no(value) {
+                if row.is_switch() && !is_yes_or_no(value) {
                     return Err(Invalid::NotASwitch.to_string());
                 }
-                let is_empty_size = matches!(row.kind, Kind::Memory { .. }) && value.is_empty();
+                let is_empty_size = row.is_size() && value.is_empty();
                 let value = row.in_own_units(if is_empty_size { "0" } else { value }, name);
-                let set = row.kind.set(settings, &value);
+                let set = row.set(&mut all.settings, &mut all.startup, &value);
                 set.map_err(|invalid| invalid.to_string())?;
-                before == row.kind.redis_text(settings)
+                before == row.redis_text(all, row.name())
             }
             Self::Constant(constant) => {
                 constant.judge(value)?;

@@ -1,8 +1,8 @@
 //! `CONFIG REWRITE`: the settings in force, written into the configuration file that is there. Comments, order and what
 //! says the same already stay as they are.
 
-use super::directive::{Directive, directives};
-use super::{ConfigFile, Inputs, Settings, redis};
+use super::directive::{Row, rows};
+use super::{ConfigFile, Configuration, Inputs, Settings, redis};
 use toml_edit::{DocumentMut, Item, Table, Value};
 
 /// The text of a configuration file, changed so that it gives `settings`.
@@ -13,29 +13,39 @@ use toml_edit::{DocumentMut, Item, Table, Value};
 /// # Errors
 /// If the text is no configuration file any more, or the new one would not give the settings.
 pub fn rewritten(text: &str, settings: &Settings) -> Result<String, String> {
-    let text = if redis::is_redis_conf(&file_of(text)) {
-        redis::rewritten(text, settings)?
-    } else {
-        rewritten_toml(text, settings)?
-    };
-    let after = resolved(&text, settings)?;
-    if after == *settings {
-        return Ok(text);
-    }
-    let differing =
-        directives().find(|row| row.kind.toml_text(&after) != row.kind.toml_text(settings));
-    let name = differing.map_or("settings", |row| row.name);
-    Err(format!(
-        "the rewritten file would not load with the same {name}"
-    ))
+    Configuration::new(settings.clone(), resolved(text, settings)?.startup).rewritten(text)
 }
 
-fn rewritten_toml(text: &str, settings: &Settings) -> Result<String, String> {
-    let before = resolved(text, settings)?;
+impl Configuration {
+    /// As [`rewritten`], with every setting.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn rewritten(&self, text: &str) -> Result<String, String> {
+        let text = if redis::is_redis_conf(&file_of(text)) {
+            redis::rewritten(text, self)?
+        } else {
+            rewritten_toml(text, self)?
+        };
+        let text = self.startup.credentials.rewritten(&text)?;
+        let after = resolved(&text, &self.settings)?;
+        let differing = rows().find(|row| row.toml_text(&after) != row.toml_text(self));
+        if differing.is_none() && after.settings == self.settings {
+            return Ok(text);
+        }
+        let name = differing.map_or("settings", Row::name);
+        Err(format!(
+            "the rewritten file would not load with the same {name}"
+        ))
+    }
+}
+
+fn rewritten_toml(text: &str, wanted: &Configuration) -> Result<String, String> {
+    let before = resolved(text, &wanted.settings)?;
     let mut document: DocumentMut = text.parse().map_err(|_| "not TOML".to_owned())?;
-    for row in directives() {
-        let value = row.kind.toml_text(settings);
-        if value != row.kind.toml_text(&before) {
+    for row in rows() {
+        let value = row.toml_text(wanted);
+        if value != row.toml_text(&before) {
             // An empty text that is also the default means "not set".
             let is_unset = value.as_deref() == Some("\"\"") && value == row.default_toml();
             put(&mut document, row, value.filter(|_| !is_unset))?;
@@ -70,36 +80,41 @@ pub(super) fn file_of(text: &str) -> ConfigFile {
 }
 
 /// What a file gives, on this machine.
-pub(super) fn resolved(text: &str, settings: &Settings) -> Result<Settings, String> {
+pub(super) fn resolved(text: &str, settings: &Settings) -> Result<Configuration, String> {
+    if redis::has_includes(text) {
+        return Err("the file includes others; convert it with `kevy check-config`".into());
+    }
     let inputs = Inputs {
         file: Some(file_of(text)),
         ..Inputs::default()
     };
-    Settings::resolve(&inputs, usize::from(settings.server.threads))
-        .map_err(|faults| faults.first().map(ToString::to_string).unwrap_or_default())
+    Configuration::resolve(&inputs, usize::from(settings.server.threads), &|_| {
+        Err("no file is read here".into())
+    })
+    .map_err(|faults| faults.first().map(ToString::to_string).unwrap_or_default())
 }
 
 /// Writes one value, or takes it out; what stands around it stays.
-fn put(document: &mut DocumentMut, row: &Directive, value: Option<String>) -> Result<(), String> {
+fn put(document: &mut DocumentMut, row: Row, value: Option<String>) -> Result<(), String> {
     let section = document
-        .entry(row.section)
+        .entry(row.section())
         .or_insert(Item::Table(Table::new()))
         .as_table_like_mut()
-        .ok_or_else(|| format!("{} is not a section", row.section))?;
+        .ok_or_else(|| format!("{} is not a section", row.section()))?;
     let Some(literal) = value else {
-        section.remove(row.key);
+        section.remove(row.key());
         return Ok(());
     };
     let mut value: Value = literal
         .parse()
         .map_err(|_| format!("{literal} is not a TOML value"))?;
-    match section.get_mut(row.key).and_then(Item::as_value_mut) {
+    match section.get_mut(row.key()).and_then(Item::as_value_mut) {
         Some(old) => {
             *value.decor_mut() = old.decor().clone();
             *old = value;
         }
         None => {
-            section.insert(row.key, Item::Value(value));
+            section.insert(row.key(), Item::Value(value));
         }
     }
     Ok(())
@@ -109,6 +124,11 @@ fn put(document: &mut DocumentMut, row: &Directive, value: Option<String>) -> Re
 mod tests {
     use super::super::kind::Kind;
     use super::*;
+    use crate::{Directive, directives};
+
+    fn resolved(text: &str, settings: &Settings) -> Result<Settings, String> {
+        super::resolved(text, settings).map(|all| all.settings)
+    }
 
     /// A value that the row does not have by default.
     fn other_value(row: &Directive) -> String {
@@ -227,5 +247,35 @@ mod tests {
     fn a_file_that_is_broken_by_now_is_left_alone() {
         assert!(rewritten("[server\n", &base()).is_err());
         assert!(rewritten("[server]\nprot = 1\n", &base()).is_err());
+    }
+
+    #[test]
+    fn settings_from_flags_and_from_config_set_are_all_kept() {
+        let flags = [
+            ("databases", "3"),
+            ("dbfilename", "a b.rdb"),
+            ("metrics-listen", "[::1]:9121"),
+            ("bind", "127.0.0.1 -::1"),
+        ];
+        for text in ["hz 5\n", "[server]\nhz = 5\n"] {
+            let inputs = Inputs {
+                file: Some(file_of(text)),
+                flags: flags.map(|(name, value)| (name, value.into())).into(),
+                ..Inputs::default()
+            };
+            let mut wanted = Configuration::resolve(&inputs, 2, &|_| Ok(Vec::new())).unwrap();
+            let changes = "shutdown-timeout 7 stop-writes-on-bgsave-error no masterauth secret";
+            wanted
+                .config_set(&changes.split(' ').map(str::as_bytes).collect::<Vec<_>>())
+                .unwrap();
+            let after =
+                super::resolved(&wanted.rewritten(text).unwrap(), &wanted.settings).unwrap();
+            let all = |of: &Configuration| of.config_get(&[b"*"], |_, _| true);
+            assert_eq!(all(&after), all(&wanted));
+            assert_eq!(after.startup.optional_addresses.len(), 1);
+            for row in rows().skip(directives().count()) {
+                assert_ne!(row.toml_text(&after), row.default_toml(), "{}", row.name());
+            }
+        }
     }
 }

@@ -1,9 +1,9 @@
 //! From text to [`Settings`]: the file, then the environment, then the flags, each overriding what came before; then the
 //! rules that bind several settings together. Faults are gathered on the way, never reported one by one.
 
-use super::directive::{Directive, directives};
+use super::directive::{Row, rows};
 use super::fault::{Fault, Origin, nearest, plain, quoted};
-use super::kind::{Invalid, Kind, optional_addresses};
+use super::kind::Invalid;
 use super::redis::{self, Said};
 use super::{Configuration, Include, MAX_SHARDS, Settings, Startup};
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ pub struct Inputs {
     pub file: Option<ConfigFile>,
     /// The environment. Only names that start with `KEVY_` are looked at; an empty value counts as unset.
     pub environment: Vec<(String, String)>,
-    /// Flags of the table with their values; see [`Directive::implied_value`] for those without. A name of Redis stands
+    /// Flags of the table with their values; see [`implied_value`](crate::Directive::implied_value) for those without. A name of Redis stands
     /// without dashes.
     pub flags: Vec<(&'static str, String)>,
 }
@@ -75,24 +75,15 @@ impl Draft {
     }
 
     /// Sets one directive, or notes why not.
-    pub(super) fn set(&mut self, row: &'static Directive, text: &str, origin: Origin) {
+    pub(super) fn set(&mut self, row: Row, text: &str, origin: Origin) {
         self.set_as(row, &key_of(row), text, origin);
     }
 
     /// As [`Draft::set`]; a fault calls the directive `name`.
-    pub(super) fn set_as(
-        &mut self,
-        row: &'static Directive,
-        name: &str,
-        text: &str,
-        origin: Origin,
-    ) {
-        match row.kind.set(&mut self.settings, text) {
+    pub(super) fn set_as(&mut self, row: Row, name: &str, text: &str, origin: Origin) {
+        match row.set(&mut self.settings, &mut self.startup, text) {
             Ok(()) => {
-                self.origins.insert(row.name, origin);
-                if let Kind::Addresses(_) = row.kind {
-                    self.startup.optional_addresses = optional_addresses(text);
-                }
+                self.origins.insert(row.name(), origin);
             }
             Err(Invalid::Because(reason)) => {
                 let reason = reason.trim_end_matches('.');
@@ -109,14 +100,8 @@ impl Draft {
     }
 
     /// Notes that a directive cannot be what was `found`.
-    pub(super) fn refuse(
-        &mut self,
-        row: &'static Directive,
-        name: &str,
-        found: &str,
-        origin: Origin,
-    ) {
-        self.faulty.push(row.name);
+    pub(super) fn refuse(&mut self, row: Row, name: &str, found: &str, origin: Origin) {
+        self.faulty.push(row.name());
         let problem = format!("{name} cannot be {found}");
         self.fault(origin, problem, format!("give {}", row.expects()));
     }
@@ -149,7 +134,7 @@ impl Draft {
         for (name, value) in ours.filter(|(name, value)| !is_foreign(name, value)) {
             let origin = Origin::Environment(plain(name));
             let redis_name = name["KEVY_".len()..].replace('_', "-").to_ascii_lowercase();
-            match directives().find(|row| row.env == Some(name)) {
+            match rows().find(|row| row.env() == Some(name)) {
                 Some(row) => self.set(row, value, origin),
                 None if redis::is_known(&redis_name) && *name == variable(&redis_name) => {
                     self.set_by_name(&redis_name, value, origin);
@@ -160,10 +145,8 @@ impl Draft {
     }
 
     fn unknown_variable(&mut self, name: &str, origin: Origin) {
-        let own = directives().filter_map(|row| row.env).map(String::from);
-        let known: Vec<String> = own
-            .chain(directives().map(|row| variable(row.name)))
-            .collect();
+        let own = rows().filter_map(Row::env).map(String::from);
+        let known: Vec<String> = own.chain(rows().map(|row| variable(row.name()))).collect();
         let known = known.iter().map(|name| name.trim_start_matches("KEVY_"));
         let advice = nearest(name.trim_start_matches("KEVY_"), known).map_or_else(
             || "unset it; docs/CONFIGURATION.md lists the variables".into(),
@@ -176,7 +159,7 @@ impl Draft {
     fn read_flags(&mut self, flags: &[(&'static str, String)]) {
         for (flag, value) in flags {
             let origin = Origin::Flag((*flag).into());
-            match directives().find(|row| row.flag == Some(flag)) {
+            match rows().find(|row| row.flag() == Some(flag)) {
                 Some(row) => self.set(row, value, origin),
                 None if redis::is_known(flag) => {
                     self.set_by_name(flag, value, Origin::Flag(format!("--{flag}")));
@@ -188,8 +171,8 @@ impl Draft {
 }
 
 /// A row as it stands in `kevy.toml`.
-pub(super) fn key_of(row: &Directive) -> String {
-    format!("[{}] {}", row.section, row.key)
+pub(super) fn key_of(row: Row) -> String {
+    format!("[{}] {}", row.section(), row.key())
 }
 
 /// The environment variable for a name of `CONFIG`.

@@ -3,7 +3,7 @@
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use kevy_node::settings::kind::Kind;
-use kevy_node::settings::{Directive, directives, redis};
+use kevy_node::settings::{Directive, Row, directives, redis, rows};
 use std::ffi::OsString;
 
 /// Stands for every `--tls-*`: they are all refused alike.
@@ -14,8 +14,8 @@ const TLS: &str = "tls-*";
 pub(super) struct DirectiveFlags(pub(super) Vec<(&'static str, String)>);
 
 /// The names of a row that are not its own flag.
-fn redis_names(row: &'static Directive) -> impl Iterator<Item = &'static str> {
-    let own = row.flag.map(|flag| flag.trim_start_matches('-'));
+fn redis_names(row: Row) -> impl Iterator<Item = &'static str> {
+    let own = row.flag().map(|flag| flag.trim_start_matches('-'));
     row.names().filter(move |name| Some(*name) != own)
 }
 
@@ -25,23 +25,29 @@ fn other_names() -> impl Iterator<Item = &'static str> {
 
 impl Args for DirectiveFlags {
     fn augment_args(mut command: Command) -> Command {
-        for row in directives() {
-            command = command.args(row.flag.map(|flag| own_argument(row, flag)));
+        for row in rows() {
+            let directive = Directive::by_name(row.name().as_bytes());
+            command = command.args(directive.and_then(|of| Some(own_argument(of, of.flag?))));
             for name in redis_names(row) {
-                let arg = argument(name).help(help(row)).hide(name != row.name);
-                command = command.arg(arg.conflicts_with_all(row.flag));
+                let arg = argument(name).help(help(row)).hide(name != row.name());
+                let may_repeat = directive.is_none().then_some(name);
+                command = command.arg(
+                    arg.conflicts_with_all(row.flag())
+                        .overrides_with_all(may_repeat),
+                );
             }
         }
-        command.args(other_names().map(|name| match name {
-            "replicaof" => argument(name).help("Follow the kevy, Redis or Valkey at HOST PORT"),
-            "masterauth" => {
-                argument(name).help("The password of the Redis or Valkey that is followed")
+        command.args(other_names().map(|name| {
+            match name {
+                "replicaof" => argument(name).help("Follow the kevy, Redis or Valkey at HOST PORT"),
+                "masterauth" => {
+                    argument(name).help("The password of the Redis or Valkey that is followed")
+                }
+                "masteruser" => argument(name)
+                    .help("The user for that password")
+                    .overrides_with(name),
+                _ => argument(name).hide(true).overrides_with(name),
             }
-            "masteruser" => argument(name).help("The user for that password").overrides_with(name),
-            "metrics-listen" => argument(name).value_name("ADDRESS:PORT").help("Serve Prometheus metrics and probes over HTTP there").overrides_with(name),
-            "databases" => argument(name).help("How many numbered databases there are [default: 16]").overrides_with(name),
-            "dbfilename" => argument(name).help("The RDB file that a first start loads, and a server without the log saves [default: dump.rdb]").overrides_with(name),
-            _ => argument(name).hide(true).overrides_with(name),
         }))
     }
 
@@ -66,7 +72,7 @@ impl FromArgMatches for DirectiveFlags {
             );
             Some((id, values.join(" ")))
         };
-        let ids = directives().flat_map(|row| row.flag.into_iter().chain(redis_names(row)));
+        let ids = rows().flat_map(|row| row.flag().into_iter().chain(redis_names(row)));
         Ok(Self(ids.chain(other_names()).filter_map(given).collect()))
     }
 
@@ -92,11 +98,14 @@ fn argument(id: &'static str) -> Arg {
         .allow_negative_numbers(true)
 }
 
-fn own_argument(row: &Directive, flag: &'static str) -> Arg {
-    let arg = argument(flag).help(help(row));
+fn own_argument(row: &'static Directive, flag: &'static str) -> Arg {
+    let arg = argument(flag).help(help(row.into()));
     match (&row.kind, row.implied_value()) {
         (_, Some("false")) => arg
-            .help(format!("Do not {}", first_sentence(row).to_lowercase()))
+            .help(format!(
+                "Do not {}",
+                first_sentence(row.into()).to_lowercase()
+            ))
             .allow_negative_numbers(false)
             .num_args(0)
             .default_missing_value("false"),
@@ -109,13 +118,13 @@ fn own_argument(row: &Directive, flag: &'static str) -> Arg {
     }
 }
 
-fn first_sentence(row: &Directive) -> &'static str {
-    let first = row.about.split(". ").next().unwrap_or(row.about);
+fn first_sentence(row: Row) -> &'static str {
+    let first = row.about().split(". ").next().unwrap_or(row.about());
     first.trim_end_matches('.')
 }
 
 /// The first sentence about a directive, and its default.
-fn help(row: &Directive) -> String {
+fn help(row: Row) -> String {
     let first = first_sentence(row);
     match row.default_toml() {
         Some(default) => format!("{first} [default: {}]", default.trim_matches('"')),

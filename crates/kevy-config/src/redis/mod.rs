@@ -10,14 +10,13 @@ use super::ReplicationRole;
 use super::configuration::is_file_name;
 use super::constants::CONSTANTS;
 use super::credentials;
-use super::directive::{Directive, directives};
+use super::directive::{Directive, Row, rows};
 use super::fault::{Origin, nearest, plain, quoted};
 use super::kind::Kind;
 use super::replication::CLIENT_PORT_SCHEME;
 use super::sources::Draft;
-use super::{metrics, saving, shutdown_timeout};
 pub(super) use file::is_redis_conf;
-pub(super) use rewrite::{rewritten, with_text};
+pub(super) use rewrite::{has_includes, rewritten, with_text};
 
 /// Directives of Redis 7 and 8 and Valkey 9 that have no meaning in kevy.
 const IGNORED: &str = include_str!("ignored.txt");
@@ -58,15 +57,11 @@ pub(super) struct Said {
 pub fn other_names() -> impl Iterator<Item = &'static str> {
     let constants = CONSTANTS.iter().map(|constant| constant.name);
     constants
-        .chain([
-            shutdown_timeout::NAME,
-            saving::STOP_WRITES_NAME,
-            metrics::NAME,
-        ])
         .chain(credentials::NAMES.into_iter().flatten())
         .chain(PROTECTIONS)
         .chain(FILE_NAMES)
         .chain(IGNORED.split_ascii_whitespace())
+        .filter(|name| Row::by_name(name).is_none())
 }
 
 /// Whether the directive is one of those for TLS.
@@ -97,7 +92,7 @@ fn known_name(name: &str) -> Option<&'static str> {
 
 /// Whether `name`, in lower case, is a directive under Redis's spelling.
 pub(super) fn is_known(name: &str) -> bool {
-    Directive::by_name(name.as_bytes()).is_some() || is_for_tls(name) || known_name(name).is_some()
+    Row::by_name(name).is_some() || is_for_tls(name) || known_name(name).is_some()
 }
 
 impl Draft {
@@ -106,15 +101,15 @@ impl Draft {
         // kevy always logs what needs attention.
         let is_silent = name == "loglevel" && value.eq_ignore_ascii_case("nothing");
         let value = if is_silent { "warning" } else { value };
-        if let Some(row) = Directive::by_name(name.as_bytes()) {
+        if let Some(at) = FILE_NAMES.iter().position(|known| *known == name) {
+            return self.name_file(at, value, origin);
+        }
+        if let Some(row) = Row::by_name(name) {
             self.set_as(row, name, &row.in_own_units(value, name), origin.clone());
-            if row.name == "appendonly" {
+            if row.name() == "appendonly" {
                 self.said.appendonly = Some((self.settings.persistence.aof, origin));
             }
             return;
-        }
-        if let Some(at) = FILE_NAMES.iter().position(|known| *known == name) {
-            return self.name_file(at, value, origin);
         }
         if self.startup.credentials.set(name, value) {
             return;
@@ -122,17 +117,6 @@ impl Draft {
         let is = |word: &str| value.eq_ignore_ascii_case(word);
         match name {
             "replicaof" | "slaveof" => self.follow(value, origin),
-            "databases" => self.set_databases(value, origin),
-            metrics::NAME => self.set_metrics_listen(value, origin),
-            shutdown_timeout::NAME => self.set_shutdown_timeout(value, origin),
-            saving::STOP_WRITES_NAME => match saving::parse_switch(value.as_bytes()) {
-                Some(stops) => self.startup.stop_writes_on_bgsave_error = stops,
-                None => self.fault(
-                    origin,
-                    format!("{name} cannot be {}", quoted(value)),
-                    "give yes or no",
-                ),
-            },
             "protected-mode" if is("yes") => self.said.protected_mode = Some(origin),
             "protected-mode" if is("no") => self.said.protected_mode = None,
             "protected-mode" => {
@@ -168,7 +152,7 @@ impl Draft {
 
     fn ignore(&mut self, name: &str, origin: Origin) {
         let Some(name) = known_name(name) else {
-            let names = directives().map(|row| row.name).chain(other_names());
+            let names = rows().map(Row::name).chain(other_names());
             let advice = nearest(name, names).map_or_else(
                 || "remove it; docs/CONFIGURATION.md lists the settings".into(),
                 |near| format!("did you mean {near}?"),

@@ -2,27 +2,25 @@
 
 use super::file::split_line;
 use super::takes_several_words;
-use crate::Settings;
-use crate::directive::{Directive, directives};
+use crate::Configuration;
+use crate::directive::{Row, rows};
 use crate::rewrite::resolved;
 use core::fmt::Write as _;
 
 /// As [`rewritten`](crate::rewrite::rewritten), without its last check.
-pub(crate) fn rewritten(text: &str, settings: &Settings) -> Result<String, String> {
-    if text.lines().any(|line| name_of(line) == "include") {
-        return Err("the file includes others; convert it with `kevy check-config`".into());
-    }
-    let before = resolved(text, settings)?;
+pub(crate) fn rewritten(text: &str, wanted: &Configuration) -> Result<String, String> {
+    let before = resolved(text, &wanted.settings)?;
+    let (old, new) = (&before.settings, &wanted.settings);
     // A server that replicates keeps its log under `appendonly no` only while it has save points.
-    let may_lose_log = before.persistence.aof
-        && (before.persistence.save != settings.persistence.save
-            || before.replication.role != settings.replication.role);
+    let may_lose_log = old.persistence.aof
+        && (old.persistence.save != new.persistence.save
+            || old.replication.role != new.replication.role);
     let mut text = text.to_owned();
-    for row in directives() {
-        if row.kind.toml_text(settings) != row.kind.toml_text(&before)
-            || may_lose_log && row.name == "appendonly"
+    for row in rows() {
+        if row.toml_text(wanted) != row.toml_text(&before)
+            || may_lose_log && row.name() == "appendonly"
         {
-            text = with_row(&text, row, settings);
+            text = with_row(&text, row, wanted);
         }
     }
     Ok(text)
@@ -50,17 +48,21 @@ pub(crate) fn with_text(text: &str, names: &[&str], value: &str) -> String {
     text.trim_start().to_owned() + "\"\n"
 }
 
+pub(crate) fn has_includes(text: &str) -> bool {
+    text.lines().any(|line| name_of(line) == "include")
+}
+
 fn name_of(line: &str) -> String {
     split_line(line).ok().flatten().unwrap_or_default().0
 }
 
-fn with_row(text: &str, row: &Directive, settings: &Settings) -> String {
-    let is_role = matches!(row.name, "replication-role" | "replication-upstream");
-    let mut new = row.kind.toml_text(settings).map(|_| line_of(row, settings));
+fn with_row(text: &str, row: Row, wanted: &Configuration) -> String {
+    let is_role = matches!(row.name(), "replication-role" | "replication-upstream");
+    let mut new = row.toml_text(wanted).map(|_| line_of(row, wanted));
     let mut lines = Vec::new();
     for line in text.lines() {
         let name = name_of(line);
-        if name == row.name || row.alias == Some(&name) {
+        if name == row.name() || row.alias() == Some(&name) {
             lines.extend(new.take());
         } else if !(is_role && matches!(&*name, "replicaof" | "slaveof")) {
             lines.push(line.to_owned());
@@ -70,18 +72,18 @@ fn with_row(text: &str, row: &Directive, settings: &Settings) -> String {
     lines.join("\n") + "\n"
 }
 
-fn line_of(row: &Directive, settings: &Settings) -> String {
-    let value = row.redis_text(settings, row.name);
+fn line_of(row: Row, wanted: &Configuration) -> String {
+    let value = row.conf_text(wanted);
     let is_plain = |c: char| c.is_ascii_graphic() && !"\"'\\".contains(c);
-    let may_have_spaces = takes_several_words(row.name);
+    let may_have_spaces = takes_several_words(row.name());
     if !value.is_empty()
         && value
             .chars()
             .all(|c| is_plain(c) || c == ' ' && may_have_spaces)
     {
-        return format!("{} {value}", row.name);
+        return format!("{} {value}", row.name());
     }
     // The texts of settings hold no control characters, so these two escapes are enough.
     let escaped = value.replace('\\', "\\\\").replace('"', "\\\"");
-    format!("{} \"{escaped}\"", row.name)
+    format!("{} \"{escaped}\"", row.name())
 }

@@ -1,4 +1,5 @@
 use super::*;
+use crate::directives;
 use crate::rewrite::rewritten;
 use crate::{AppendFsync, ConfigFile, Configuration, Inputs, SavePoint, Settings};
 

@@ -19,13 +19,14 @@ pub use time::Clock;
 pub(crate) use time::Lease;
 
 use connection::Sockets;
-use kevy_config::{ReplicationRole, Settings};
+use kevy_config::{ReplicationRole, Settings, Startup};
 use kevy_member::Router;
 use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::rng::Rng;
 use kevy_proto::slot::SlotMap;
 use kevy_proto::time::Now;
+use parking_lot::{Mutex, MutexGuard};
 use std::sync::Arc;
 use std::time::Duration;
 use time::Time;
@@ -55,6 +56,8 @@ pub(crate) struct Env {
     config: ShardConfig,
     /// The settings in force here: those of the start, changed by `CONFIG SET`.
     settings: Settings,
+    /// The other settings, which all shards share.
+    startup: Arc<Mutex<Startup>>,
     map: SlotMap,
     /// How many databases clients may name.
     databases: u32,
@@ -79,6 +82,7 @@ impl Env {
         let settings = (*config.settings).clone();
         Self {
             map: SlotMap::new(settings.server.threads),
+            startup: Arc::default(),
             databases: kevy_config::DEFAULT_DATABASES,
             router: config.router().map(Arc::new),
             now: config.now,
@@ -100,8 +104,17 @@ impl Env {
         self.databases
     }
 
-    pub(crate) fn set_databases(&mut self, count: u32) {
-        self.databases = count.max(1);
+    pub(crate) fn startup(&self) -> MutexGuard<'_, Startup> {
+        self.startup.lock()
+    }
+
+    pub(crate) fn set_startup(&mut self, startup: Startup) {
+        self.databases = startup.databases.max(1);
+        *self.startup() = startup;
+    }
+
+    pub(crate) fn join(&mut self, startup: Arc<Mutex<Startup>>) {
+        self.startup = startup;
     }
 
     #[inline]

@@ -53,8 +53,6 @@ pub(crate) struct Saving {
     pub(crate) directory: OnceLock<Arc<dyn DataDirectory>>,
     /// Every shard has a log, and a start would load them.
     pub(crate) is_logged: AtomicBool,
-    /// `stop-writes-on-bgsave-error`.
-    pub(crate) stops_writes: AtomicBool,
     pub(crate) status: Mutex<SaveStatus>,
 }
 
@@ -75,7 +73,6 @@ impl Saving {
     pub(super) fn new(config: &ShardConfig) -> Self {
         Self {
             is_logged: config.journal.is_some().into(),
-            stops_writes: true.into(),
             status: Mutex::new(SaveStatus {
                 last_save_seconds: config.now.unix.0 / 1000,
                 ..SaveStatus::default()
@@ -104,8 +101,8 @@ impl Durability {
     /// Why writes are refused because saves fail, if they are.
     pub(crate) fn refusal_of_failed_save(&self, env: &Env) -> Option<ErrorReply> {
         let saving = self.saving();
-        let is_on = self.has_save_points(env) && saving.stops_writes.load(SeqCst);
-        (is_on && saving.status.lock().has_failed).then_some(SAVE_FAILS)
+        let has_failed = self.has_save_points(env) && saving.status.lock().has_failed;
+        (has_failed && env.startup().stop_writes_on_bgsave_error).then_some(SAVE_FAILS)
     }
 
     /// What `INFO` and `LASTSAVE` tell without a log, given the changes that all stores have counted.

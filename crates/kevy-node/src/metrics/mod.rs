@@ -28,8 +28,6 @@ pub(crate) struct Metrics {
     speeds: Box<[Speed]>,
     /// The process has one.
     slow_log: Arc<Mutex<SlowLog>>,
-    /// Where the host serves metrics; empty if it does not.
-    address: String,
 }
 
 impl Metrics {
@@ -41,7 +39,6 @@ impl Metrics {
             latencies: Latencies::default(),
             speeds,
             slow_log: Arc::default(),
-            address: String::new(),
         }
     }
 
@@ -58,14 +55,6 @@ impl Metrics {
     #[inline]
     pub(crate) fn grows_with_values(&self, index: usize) -> bool {
         self.speeds[index] == Speed::Other
-    }
-
-    pub(crate) fn address(&self) -> &str {
-        &self.address
-    }
-
-    pub(crate) fn set_address(&mut self, address: String) {
-        self.address = address;
     }
 
     pub(crate) fn read_stats(&self) -> &Stats {

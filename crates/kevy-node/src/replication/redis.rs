@@ -11,7 +11,6 @@ use super::upstream::Upstream;
 use super::{Context, Following, Replication, Role};
 use crate::base::Env;
 use crate::store::{Dependencies, Stores};
-use kevy_config::credentials::Credentials;
 use kevy_config::replication::{CLIENT_PORT_SCHEME, OFFSET_FROM_PORT};
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::{Epoch, History, HistoryId};
@@ -38,7 +37,6 @@ pub(crate) enum RedisStep {
 /// What all shards know of the link.
 #[derive(Debug, Default)]
 pub(crate) struct SharedRedis {
-    pub(crate) credentials: Mutex<Credentials>,
     target: Mutex<Option<Upstream>>,
     /// As of shard 0's last report.
     report: Mutex<Option<RedisReport>>,
@@ -278,7 +276,7 @@ impl Replication {
 
     /// A connection to the primary was made. False if it is not wanted.
     pub(super) fn redis_connected(&mut self, env: &Env, link: LinkId) -> bool {
-        let credentials = self.shared.redis.credentials.lock().clone();
+        let credentials = env.startup().credentials.clone();
         let Some(psync) = self.psync_mut().filter(|psync| psync.awaits(link)) else {
             return false;
         };

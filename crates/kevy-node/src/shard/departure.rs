@@ -45,14 +45,6 @@ pub(super) struct StopFlags {
 }
 
 impl Shard {
-    /// Sets `shutdown-timeout` for the process. To be called on every shard before its first turn.
-    #[doc(hidden)]
-    pub fn set_shutdown_timeout(&mut self, seconds: u64) {
-        self.shared
-            .shutdown_timeout
-            .store(seconds, Ordering::Relaxed);
-    }
-
     /// The process got SIGTERM or SIGINT. Every shard is told.
     pub(super) fn request_shutdown(&mut self) {
         if self.durability.has_save_points(&self.env) && !self.lifecycle.stop_flags.must_not_wait {
@@ -71,7 +63,7 @@ impl Shard {
     /// Shuts the process down once its replicas allow it. `caller` is answered then, or when the shutdown is aborted.
     pub(super) fn depart(&mut self, caller: Option<Caller>) {
         let (id, now) = (self.env.new_transaction_id(), self.env.now().monotonic);
-        let timeout = Duration::from_secs(self.shared.shutdown_timeout.load(Ordering::Relaxed));
+        let timeout = Duration::from_secs(self.env.startup().shutdown_timeout);
         let is_new = self.lifecycle.departure.is_none();
         let departure = self.lifecycle.departure.get_or_insert(Departure {
             id,

@@ -133,6 +133,11 @@ impl Shard {
         shard
     }
 
+    /// Takes the settings that [`ShardConfig`] has no field for. To be called on every shard before its first turn.
+    pub fn set_startup(&mut self, startup: kevy_config::Startup) {
+        self.env.set_startup(startup);
+    }
+
     /// Takes what all shards share.
     fn join(&mut self, shared: Arc<Shared>) {
         self.shared = shared;
@@ -143,6 +148,7 @@ impl Shard {
 
     fn share_with_parts(&mut self) {
         let shared = &self.shared;
+        self.env.join(Arc::clone(&shared.startup));
         self.metrics.join(Arc::clone(&shared.slow_log));
         self.stores.join(Arc::clone(&shared.stores));
         self.scripts.join(Arc::clone(&shared.scripts));

@@ -53,10 +53,9 @@ pub(super) struct Reporting {
 }
 
 impl Shard {
-    /// Has the shard report to `receiver` from now on. `address` is the setting `metrics-listen`.
+    /// Has the shard report to `receiver` from now on.
     #[doc(hidden)]
-    pub fn report_to(&mut self, receiver: Box<dyn Receiver>, address: String) {
-        self.metrics.set_address(address);
+    pub fn report_to(&mut self, receiver: Box<dyn Receiver>) {
         self.lifecycle.reporting = Some(Reporting {
             receiver,
             figures_due: Instant::default(),

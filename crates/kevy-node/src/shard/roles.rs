@@ -6,7 +6,6 @@ use crate::durability::Authority;
 use crate::election::ElectionState;
 use crate::replication::{NodeMessage, Replication, RoleWish, ShardMessage};
 use crate::scopes::{ScopeMessage, Scoping};
-use kevy_config::credentials::Credentials;
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::Position;
 use kevy_proto::time::Instant;
@@ -90,12 +89,6 @@ impl Shard {
 
     fn may_apply_from_redis(&self) -> bool {
         self.has_work_from_redis() && !self.is_shutting_down()
-    }
-
-    /// Sets `masterauth` and `masteruser` for the process. To be called on every shard before its first turn.
-    #[doc(hidden)]
-    pub fn set_credentials(&mut self, credentials: Credentials) {
-        *self.shared.streams.redis.credentials.lock() = credentials;
     }
 
     fn drive_scopes(&mut self) {

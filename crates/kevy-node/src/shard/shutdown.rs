@@ -26,8 +26,13 @@ pub(super) enum Shutdown {
 impl Shard {
     /// Stops all shards, to be started again with `settings`. False if they are stopping already.
     pub(super) fn restart(&mut self, settings: Settings) -> bool {
-        let is_first =
-            !self.is_shutting_down() && self.shared.restart.set(Restart { settings }).is_ok();
+        let startup = self.env.startup().clone();
+        let is_first = !self.is_shutting_down()
+            && self
+                .shared
+                .restart
+                .set(Restart { settings, startup })
+                .is_ok();
         if is_first {
             self.shut_all_down();
         }

@@ -8,11 +8,9 @@ use crate::exec::control::{ControlRequest, KeepRequest};
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_config::live::failed;
-use kevy_config::rewrite::rewritten;
-use kevy_config::{Settings, metrics, saving, shutdown_timeout};
+use kevy_config::{Configuration, Settings};
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
-use std::sync::atomic::Ordering;
 
 /// The commands of this family.
 pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
@@ -72,97 +70,31 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
 
 fn get(shard: &mut Shard, session: &mut Session, args: Args<'_>, reply: &mut BytesMut) -> Answered {
     let patterns: Vec<&[u8]> = args.skip(2).iter().collect();
-    let mut found = shard
-        .env
-        .settings()
-        .config_get(&patterns, kevy_engine::glob::matches);
-    for (_, value) in found
-        .iter_mut()
-        .filter(|(name, _)| name.eq_ignore_ascii_case("databases"))
-    {
-        *value = shard.env.databases().to_string();
-    }
-    let is_asked = |name: &str| {
-        patterns.iter().any(|pattern| {
-            kevy_engine::glob::matches(&pattern.to_ascii_lowercase(), name.as_bytes())
-        })
-    };
-    for (name, value) in settings_of_process(shard) {
-        if is_asked(name) {
-            found.push((name.into(), value));
-        }
-    }
-    let credentials = shard.shared.streams.redis.credentials.lock().clone();
-    let secrets: Vec<_> = credentials
-        .iter()
-        .filter(|(name, _)| is_asked(name))
-        .collect();
+    let all = Configuration::new(shard.env.settings().clone(), shard.env.startup().clone());
+    let found = all.config_get(&patterns, kevy_engine::glob::matches);
     let mut reply = Encoder::new(reply, session.client.version);
-    reply.map(found.len() + secrets.len());
-    for (name, value) in secrets {
-        reply.bulk(name.as_bytes());
-        reply.bulk(value);
-    }
+    reply.map(found.len());
     for (name, value) in found {
         reply.bulk(name.as_bytes());
-        reply.bulk(value.as_bytes());
+        reply.bulk(&value);
     }
     Ok(Outcome::Replied)
 }
 
-/// The settings that are kept beside [`Settings`].
-fn settings_of_process(shard: &Shard) -> [(&'static str, String); 4] {
-    let seconds = shard.shared.shutdown_timeout.load(Ordering::Relaxed);
-    let saving = shard.durability.saving();
-    let file = saving
-        .directory
-        .get()
-        .map_or(saving::DEFAULT_FILE, |of| of.dump_file());
-    let stops = if saving.stops_writes.load(Ordering::SeqCst) {
-        "yes"
-    } else {
-        "no"
-    };
-    [
-        (shutdown_timeout::NAME, seconds.to_string()),
-        (metrics::NAME, shard.metrics.address().into()),
-        (saving::FILE_NAME, file.into()),
-        (saving::STOP_WRITES_NAME, stops.into()),
-    ]
-}
-
 fn set(shard: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
-    let mut arguments: Vec<&[u8]> = args.skip(2).iter().collect();
-    metrics::refuse_change(&arguments)?;
-    let timeout = shutdown_timeout::extract(&mut arguments)?;
-    let mut credentials = shard.shared.streams.redis.credentials.lock().clone();
-    let has_credentials = credentials.extract(&mut arguments)?;
-    let stops_writes = saving::extract(&mut arguments)?;
-    let change = shard.env.settings().config_set(&arguments)?;
-    let finish = if change.names.contains(&"appendonly") {
-        switch_log(shard, change.settings.persistence.aof)?
+    let arguments: Vec<&[u8]> = args.skip(2).iter().collect();
+    // Held to the end, so that another shard's change is not overwritten.
+    let mut startup = shard.env.startup();
+    let mut all = Configuration::new(shard.env.settings().clone(), startup.clone());
+    let finish = if all.config_set(&arguments)?.contains(&"appendonly") {
+        switch_log(shard, all.settings.persistence.aof)?
     } else {
         Finish::ok()
     };
-    make_room_for_clients(shard, &change.settings)?;
-    if has_credentials {
-        *shard.shared.streams.redis.credentials.lock() = credentials;
-    }
-    if let Some(seconds) = timeout {
-        shard
-            .shared
-            .shutdown_timeout
-            .store(seconds, Ordering::Relaxed);
-    }
-    if let Some(stops) = stops_writes {
-        shard
-            .durability
-            .saving()
-            .stops_writes
-            .store(stops, Ordering::SeqCst);
-    }
+    make_room_for_clients(shard, &all.settings)?;
+    *startup = all.startup;
     Ok(Outcome::Ask(
-        Query::Configure(Box::new(change.settings)),
+        Query::Configure(Box::new(all.settings)),
         finish,
     ))
 }
@@ -226,13 +158,8 @@ fn rewrite(
             "ERR The server is running without a config file",
         ));
     };
-    let settings = &shard.settings_with_role();
-    let credentials = shard.shared.streams.redis.credentials.lock().clone();
-    let outcome = rewrite(&process.config_file, &|text| {
-        let text = credentials.rewritten(&rewritten(text, settings)?)?;
-        metrics::rewritten(&text, shard.metrics.address())
-    });
-    if let Err(error) = outcome {
+    let all = Configuration::new(shard.settings_with_role(), shard.env.startup().clone());
+    if let Err(error) = rewrite(&process.config_file, &|text| all.rewritten(text)) {
         tracing::error!("CONFIG REWRITE failed: {error}");
         let text = format!("ERR Rewriting config file: {error}");
         return Err(ErrorReply::Other(text.into()));

@@ -1,7 +1,7 @@
 //! The shard count of a replication group, and the restart within the process by which a node adopts it or rolls back.
 
 use crate::shard::Shard;
-use kevy_config::{ReplicationRole, Settings};
+use kevy_config::{ReplicationRole, Settings, Startup};
 use kevy_log::{DirectoryFault, Disk, read_layout};
 use std::{fmt, io};
 
@@ -10,6 +10,7 @@ use std::{fmt, io};
 #[derive(Clone, Debug)]
 pub struct Restart {
     pub(crate) settings: Settings,
+    pub(crate) startup: Startup,
 }
 
 impl Restart {
@@ -21,6 +22,11 @@ impl Restart {
     /// What to start with: the settings that were in force, with the shard count to use.
     pub fn settings(&self) -> &Settings {
         &self.settings
+    }
+
+    /// The other settings that were in force.
+    pub fn startup(&self) -> &Startup {
+        &self.startup
     }
 }
 

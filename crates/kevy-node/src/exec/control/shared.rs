@@ -14,10 +14,9 @@ use crate::replication::SharedStreams;
 use crate::scripting::SharedScripts;
 use crate::store::SharedStores;
 use crossbeam_utils::CachePadded;
-use kevy_config::shutdown_timeout;
+use kevy_config::Startup;
 use kevy_proto::ids::ShardId;
 use parking_lot::Mutex;
-use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
 /// What the shards of one process share. Hosts only carry it, in a message.
@@ -32,8 +31,7 @@ pub struct Shared {
     pub(crate) streams: Arc<SharedStreams>,
     /// Set on a member of `[cluster] peers`.
     pub(crate) group: Option<Group>,
-    /// `shutdown-timeout`, in seconds.
-    pub(crate) shutdown_timeout: AtomicU64,
+    pub(crate) startup: Arc<Mutex<Startup>>,
     /// Set if the shards stop in order to be started again.
     pub(crate) restart: OnceLock<Restart>,
     summaries: Box<[CachePadded<Mutex<Option<Summary>>>]>,
@@ -51,7 +49,7 @@ impl Shared {
             logs: Arc::new(SharedLogs::new(config, shards)),
             streams: Arc::new(SharedStreams::new(shards)),
             group: Group::new(&config.settings),
-            shutdown_timeout: AtomicU64::new(shutdown_timeout::DEFAULT_SECONDS),
+            startup: Arc::default(),
             restart: OnceLock::new(),
             summaries: (0..shards).map(|_| CachePadded::default()).collect(),
         }

@@ -5,12 +5,6 @@ use kevy_engine::keyspace::Detached;
 use kevy_proto::resp::{Args, ErrorReply};
 
 impl Shard {
-    /// Sets how many databases there are. To be called on every shard before its first turn.
-    #[doc(hidden)]
-    pub fn set_databases(&mut self, count: u32) {
-        self.env.set_databases(count);
-    }
-
     /// On shard 0, before its first turn: puts a key into its owner's store. Nothing is logged.
     #[doc(hidden)]
     pub fn preload_key(&mut self, entry: Detached) {

@@ -16,13 +16,10 @@ use std::sync::atomic::Ordering::SeqCst;
 const WAITING_JOBS: usize = 64;
 
 impl Shard {
-    /// Lets the server save without a log, and switch its log. `stops_writes` is the first value of
-    /// `stop-writes-on-bgsave-error`. To be called on every shard before its first turn.
+    /// Lets the server save without a log, and switch its log. To be called on every shard before its first turn.
     #[doc(hidden)]
-    pub fn set_data_directory(&mut self, directory: Arc<dyn DataDirectory>, stops_writes: bool) {
-        let saving = self.durability.saving();
-        saving.directory.get_or_init(|| directory);
-        saving.stops_writes.store(stops_writes, SeqCst);
+    pub fn set_data_directory(&mut self, directory: Arc<dyn DataDirectory>) {
+        self.durability.saving().directory.get_or_init(|| directory);
     }
 
     /// On shard 0: wants a job. `caller` is told how it has ended.

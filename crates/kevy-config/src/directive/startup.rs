@@ -1,0 +1,96 @@
+//! The rows of [`Startup`], of any section. New settings go here, since that type can grow.
+
+use super::{Directive, I32_MAX, Live, blank};
+use crate::configuration::is_file_name;
+use crate::kind::{Field, Invalid, Kind};
+use crate::{Startup, metrics};
+use kevy_proto::log::MAX_DATABASES;
+
+/// The rows.
+pub(super) static ROWS: &[Directive<Startup>] = &[
+    Directive {
+        section: "server",
+        key: "databases",
+        name: "databases",
+        kind: Kind::Integer {
+            min: 1,
+            max: MAX_DATABASES as i64,
+            unit: "",
+            field: Field {
+                read: |startup| Some(startup.databases.into()),
+                write: |startup, count| startup.databases = count as u32,
+            },
+        },
+        live: Live::Immutable,
+        about: "How many numbered databases there are. One without keys takes no memory. Give all members of a group the same number.",
+        ..blank()
+    },
+    Directive {
+        section: "server",
+        key: "shutdown_timeout",
+        name: "shutdown-timeout",
+        kind: Kind::Integer {
+            min: 0,
+            max: I32_MAX,
+            unit: "seconds",
+            field: Field {
+                read: |startup| Some(startup.shutdown_timeout as i64),
+                write: |startup, seconds| startup.shutdown_timeout = seconds as u64,
+            },
+        },
+        about: "How long a primary that is stopped waits for its replicas. 0: not at all.",
+        ..blank()
+    },
+    Directive {
+        section: "persistence",
+        key: "dbfilename",
+        name: "dbfilename",
+        kind: Kind::Notation {
+            parse: |startup, text| {
+                if !is_file_name(text) {
+                    return Err(Invalid::Because("not a file name"));
+                }
+                startup.dbfilename = text.into();
+                Ok(())
+            },
+            show: |startup| startup.dbfilename.clone(),
+            expects: "the name of a file in dir",
+        },
+        live: Live::Protected,
+        about: "The RDB file that a server without the log saves and loads.",
+        ..blank()
+    },
+    Directive {
+        section: "persistence",
+        key: "stop_writes_on_bgsave_error",
+        name: "stop-writes-on-bgsave-error",
+        kind: Kind::Switch(Field {
+            read: |startup| Some(startup.stop_writes_on_bgsave_error),
+            write: |startup, stops| startup.stop_writes_on_bgsave_error = stops,
+        }),
+        about: "Refuse writes after a failed save of the RDB file, while there are save points.",
+        ..blank()
+    },
+    Directive {
+        section: "metrics",
+        key: "listen",
+        name: metrics::NAME,
+        kind: Kind::Notation {
+            parse: |startup, text| {
+                let address = (!text.is_empty()).then(|| text.parse()).transpose();
+                startup.metrics_listen = address.map_err(|_| Invalid::Because("not an address"))?;
+                Ok(())
+            },
+            show: |startup| {
+                startup
+                    .metrics_listen
+                    .map(|address| address.to_string())
+                    .unwrap_or_default()
+            },
+            expects: "an IP address and a port, such as 127.0.0.1:9121 or [::]:9121",
+        },
+        live: Live::Immutable,
+        about: "Where Prometheus metrics and probes are served over HTTP. Empty: nowhere.",
+        ..blank()
+    },
+];
