@@ -10,11 +10,14 @@ FROM rust:1.95-slim-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends gcc libc6-dev make git && rm -rf /var/lib/apt/lists/*
 WORKDIR /kevy
 COPY . .
-RUN cargo build --release --locked -p kevy
+# For `kevy --version`: --build-arg SOURCE_COMMIT=$(git rev-parse HEAD)
+ARG SOURCE_COMMIT
+RUN cargo build --release --locked -p kevy && packaging/licenses >third-party-licenses
 
 FROM debian:bookworm-slim
 RUN groupadd --system --gid 999 kevy && useradd --system --uid 999 --gid kevy --no-create-home kevy && install -d -o kevy -g kevy /data
 COPY --from=build /kevy/target/release/kevy /usr/local/bin/kevy
+COPY --from=build /kevy/LICENSE-MIT /kevy/LICENSE-APACHE /kevy/third-party-licenses /usr/share/doc/kevy/
 USER kevy
 # Within the container's own network every address is meant; the environment yields to flags.
 ENV KEVY_BIND=0.0.0.0 KEVY_DIR=/data

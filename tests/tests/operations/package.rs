@@ -9,7 +9,7 @@ use std::process::Command;
 fn the_package_holds_a_server_that_accepts_its_configuration_and_a_manual() {
     let directory = tempfile::tempdir().unwrap();
     let script = "\"$0\" \"$1\" . && dpkg-deb -x kevy_*.deb root && cd root && usr/bin/kevy check-config etc/kevy/kevy.toml \
-                  && zcat usr/share/man/man1/kevy.1.gz usr/share/man/man1/kevy-top.1.gz \
+                  && zcat usr/share/man/man1/kevy.1.gz usr/share/man/man1/kevy-top.1.gz usr/share/doc/kevy/third-party-licenses.gz \
                   && . usr/share/bash-completion/completions/kevy \
                   && COMP_WORDS=(kevy --metr) && COMP_CWORD=1 && _kevy kevy --metr kevy && echo \"completed ${COMPREPLY[*]}\"";
     let mut command = Command::new("bash");
@@ -21,6 +21,9 @@ fn the_package_holds_a_server_that_accepts_its_configuration_and_a_manual() {
         ".TH kevy 1",
         r"\-\-interval",
         "completed --metrics-listen",
+        "Lua.org, PUC-Rio",
+        "======== glommio",
+        "-------- liburing/LICENSE",
     ] {
         assert!(output.contains(words), "{words}: {output}");
     }
