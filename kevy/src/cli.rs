@@ -40,7 +40,7 @@ pub(crate) enum Task {
 
 /// A Redis-wire-compatible in-memory key-value server.
 #[derive(Debug, Parser)]
-#[command(name = "kevy", version, after_help = AFTER_HELP)]
+#[command(name = "kevy", version = VERSION, after_help = AFTER_HELP)]
 struct CommandLine {
     /// A kevy.toml or a redis.conf; if absent `KEVY_CONFIG`, else kevy.toml if there is one
     #[arg(value_name = "FILE", conflicts_with = "config")]
@@ -83,6 +83,8 @@ enum Subtask {
         dir: PathBuf,
     },
 }
+
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("BUILD_COMMIT"), ")");
 
 const AFTER_HELP: &str = "Every setting has a flag, a key in kevy.toml and a variable KEVY_*: docs/CONFIGURATION.md. \
                           Flags override the environment, which overrides the file.";

@@ -406,6 +406,7 @@ impl Seat {
     async fn run(self, ready: Sender<()>) -> io::Result<()> {
         let mut shard = Shard::new(self.config);
         shard.set_startup(self.startup);
+        shard.set_commit(env!("BUILD_COMMIT"));
         shard.set_reclaimer(Box::new(self.reclaimer));
         shard.set_data_directory(self.directory);
         if let Some(board) = self.board {

@@ -127,8 +127,15 @@ fn an_unknown_flag_ends_it_with_2() {
 fn it_says_what_it_is() {
     let version = run_kevy(&["--version"], &[]);
     assert_eq!(version.code, Some(0));
-    let words = version.stdout.split_whitespace().collect::<Vec<_>>();
-    assert_eq!(words.first(), Some(&"kevy"), "{words:?}");
+    let info = Spec::threads(1).start().connect().run("INFO server").text();
+    let commit = info
+        .lines()
+        .find_map(|line| line.strip_prefix("redis_git_sha1:"))
+        .unwrap();
+    assert_eq!(
+        version.stdout,
+        format!("kevy {} ({commit})\n", env!("CARGO_PKG_VERSION"))
+    );
     let help = run_kevy(&["--help"], &[]);
     assert_eq!(help.code, Some(0));
     let flags = [

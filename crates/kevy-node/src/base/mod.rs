@@ -58,6 +58,7 @@ pub(crate) struct Env {
     settings: Settings,
     /// The other settings, which all shards share.
     startup: Arc<Mutex<Startup>>,
+    commit: &'static str,
     map: SlotMap,
     /// How many databases clients may name.
     databases: u32,
@@ -82,6 +83,7 @@ impl Env {
         let settings = (*config.settings).clone();
         Self {
             map: SlotMap::new(settings.server.threads),
+            commit: "00000000",
             startup: Arc::default(),
             databases: kevy_config::DEFAULT_DATABASES,
             router: config.router().map(Arc::new),
@@ -102,6 +104,14 @@ impl Env {
     #[inline]
     pub(crate) fn databases(&self) -> u32 {
         self.databases
+    }
+
+    pub(crate) fn commit(&self) -> &'static str {
+        self.commit
+    }
+
+    pub(crate) fn set_commit(&mut self, commit: &'static str) {
+        self.commit = commit;
     }
 
     pub(crate) fn startup(&self) -> MutexGuard<'_, Startup> {

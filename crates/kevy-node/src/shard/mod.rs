@@ -138,6 +138,11 @@ impl Shard {
         self.env.set_startup(startup);
     }
 
+    /// Names the commit that the program was built from, for `INFO`.
+    pub fn set_commit(&mut self, commit: &'static str) {
+        self.env.set_commit(commit);
+    }
+
     /// Takes what all shards share.
     fn join(&mut self, shared: Arc<Shared>) {
         self.shared = shared;

@@ -196,7 +196,7 @@ fn server(shard: &Shard, total: &Total) -> String {
         "Server",
         &[
             ("redis_version", REDIS_VERSION.to_owned()),
-            ("redis_git_sha1", "00000000".to_owned()),
+            ("redis_git_sha1", shard.env.commit().to_owned()),
             ("redis_git_dirty", "0".to_owned()),
             ("redis_build_id", "0".to_owned()),
             ("kevy_version", env!("CARGO_PKG_VERSION").to_owned()),

@@ -1,0 +1,41 @@
+//! Finds the commit for `--version` and `INFO`.
+
+use std::path::Path;
+use std::process::Command;
+
+fn main() {
+    println!("cargo::rerun-if-env-changed=SOURCE_COMMIT");
+    let given = std::env::var("SOURCE_COMMIT")
+        .ok()
+        .filter(|commit| !commit.is_empty());
+    let commit = given.or_else(of_package).or_else(of_checkout);
+    println!(
+        "cargo::rustc-env=BUILD_COMMIT={:.8}",
+        commit.as_deref().unwrap_or("00000000")
+    );
+}
+
+/// `cargo package` records it in the archive.
+fn of_package() -> Option<String> {
+    let text = std::fs::read_to_string(".cargo_vcs_info.json").ok()?;
+    Some(text.split_once("\"sha1\"")?.1.split('"').nth(1)?.into())
+}
+
+fn of_checkout() -> Option<String> {
+    // Unpacked sources may lie inside of another repository.
+    git(&["ls-files", "--error-unmatch", "Cargo.toml"])?;
+    for name in ["HEAD", "logs/HEAD"] {
+        let path = git(&["rev-parse", "--git-path", name])?;
+        // Cargo takes a missing file for one that always changes.
+        if Path::new(&path).exists() {
+            println!("cargo::rerun-if-changed={path}");
+        }
+    }
+    git(&["rev-parse", "HEAD"])
+}
+
+fn git(arguments: &[&str]) -> Option<String> {
+    let output = Command::new("git").args(arguments).output().ok()?;
+    let text = String::from_utf8(output.stdout).ok()?;
+    output.status.success().then(|| text.trim().into())
+}
