@@ -185,6 +185,7 @@ mod bites {
                 "use crate::{base::Env, scopes::Scoping};",
                 "fn f() { super::super::exec::run() }",
                 "use crate::message::Message;",
+                "use crate::compat::Batch;",
             ],
             &["use crate::replication::Next;", "use super::Elector;"],
         );

@@ -14,6 +14,7 @@
 
 mod base;
 mod clients;
+mod compat;
 pub mod durability;
 pub mod election;
 mod exec;
@@ -51,12 +52,12 @@ pub mod reporting {
 
 /// Limits of clients that wait for keys.
 pub mod blocking {
-    pub use crate::exec::AWAITED_KEYS_PER_CONNECTION;
     #[doc(hidden)]
-    pub use crate::exec::retired::{OFFERS_PER_HOLD, Offer, Registration, Served, Waiter};
+    pub use crate::compat::{OFFERS_PER_HOLD, Offer, Registration, Served, Waiter};
+    pub use crate::exec::AWAITED_KEYS_PER_CONNECTION;
 }
 
 #[doc(hidden)]
 pub mod scan {
-    pub use crate::exec::retired::ScanOn;
+    pub use crate::compat::ScanOn;
 }

@@ -17,8 +17,15 @@ const LAYERS: &[&[&str]] = &[
     &["shard"],
 ];
 
-/// The files outside of folders. They only give public paths to what is in the folders.
-const ROOT_FILES: &[&str] = &["lib.rs", "log.rs"];
+/// The files outside of folders. They only give public paths to what is in the folders, or was once.
+const ROOT_FILES: &[&str] = &["compat.rs", "lib.rs", "log.rs"];
+
+/// The only files that may name `compat`: a released enum cannot lose a variant, nor a module a name.
+const WITH_RELEASED_NAMES: &[&str] = &[
+    "exec/control/message.rs",
+    "scopes/messages.rs",
+    "shard/mod.rs",
+];
 
 /// The type that `exec` implements together with `shard`.
 const SHARD: &str = "crate::shard::Shard";
@@ -47,6 +54,7 @@ pub fn broken_layers(file: &SourceFile) -> Vec<String> {
             folder == module[0]
                 || layer_of(folder).is_some_and(|other| other < layer)
                 || (module[0] == "exec" && path == SHARD)
+                || (folder == "compat" && WITH_RELEASED_NAMES.contains(&inside))
         });
         if !is_allowed {
             broken.push(format!("{}:{line}: may not name {path}", file.path));

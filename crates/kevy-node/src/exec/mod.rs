@@ -14,7 +14,6 @@ mod control;
 mod parse;
 mod reply;
 mod request;
-pub(crate) mod retired;
 pub mod route;
 mod run;
 mod scripting;

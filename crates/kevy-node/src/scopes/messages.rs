@@ -1,5 +1,8 @@
 //! Messages between shards about scopes. The hidden items are not sent: they are kept for programs written against release 0.1.0.
 
+#[doc(hidden)]
+pub use crate::compat::ScopeStep;
+use crate::compat::SyncFor;
 use crate::durability::Commit;
 use bytes::Bytes;
 use kevy_engine::keyspace::Cursor;
@@ -70,19 +73,4 @@ pub enum StepResult {
     Applied { has_effects: bool },
     #[doc(hidden)]
     Synced(SyncFor),
-}
-
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug)]
-pub enum ScopeStep {
-    Barrier(u64),
-    Read(MoveId, ScopeIndex, Cursor),
-    Drop(ScopeIndex, Cursor),
-}
-
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SyncFor {
-    Applied,
-    Dropped,
 }

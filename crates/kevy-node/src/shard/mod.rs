@@ -46,7 +46,7 @@ use std::sync::Arc;
 pub use crate::base::process::Process;
 pub use crate::base::{Injection, Mutation, ShardConfig};
 #[doc(hidden)]
-pub use crate::exec::retired::SPARE_BATCHES;
+pub use crate::compat::SPARE_BATCHES;
 pub use crate::exec::{EXPIRED_PER_TURN, OUTBOX_MESSAGES};
 pub use shutdown::SHUTDOWN_GRACE;
 

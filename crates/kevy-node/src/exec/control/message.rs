@@ -3,23 +3,23 @@
 
 use super::query::{Answer, Query};
 use crate::clients::{Asker, Invalidation, Publication};
+use crate::compat::{Offer, ScanOn, Served};
 use crate::durability::Commit;
-use crate::exec::retired::{Offer, ScanOn, Served};
 use crate::metrics::SlowRequest;
 use crate::replication::{NodeMessage, ShardMessage};
 use crate::scopes::ScopeMessage;
 use bytes::Bytes;
-use kevy_engine::keyspace::Detached;
 use kevy_log::Survey;
 use kevy_proto::ids::{ConnectionId, ShardId, TransactionId};
 use kevy_proto::resp::RequestBuffer;
 use std::sync::Arc;
 
 pub use super::shared::Shared;
+pub use crate::compat::Lent;
+#[doc(hidden)]
+pub use crate::compat::{Batch, Held, Hopped, Obstacle, Part, Partial, Restored};
 pub use crate::exec::batch::Pipelines;
 pub use crate::exec::control::Control;
-#[doc(hidden)]
-pub use crate::exec::retired::{Batch, Held, Hopped, Obstacle, Part, Partial, Restored};
 pub use crate::store::lock_table::{Access, Claim};
 
 /// A message between two shards.
@@ -163,19 +163,4 @@ pub struct Lock {
     pub asker: Asker,
     /// Keys whose entries are to be taken along once the locks are held (empty: none), in the order of the answer.
     pub take: RequestBuffer,
-}
-
-/// What comes with a grant. Always empty.
-#[derive(Debug, Default)]
-pub struct Lent {
-    /// For each key its entry, if there is one.
-    pub entries: Vec<Option<Detached>>,
-    /// Whether somebody there waits for changes of keys: then it must be told which were changed.
-    pub wants_changes: bool,
-    /// Whether blocked sessions wait for keys there.
-    pub has_waiters: bool,
-    /// Whether the owner logs effects.
-    pub wants_effects: bool,
-    /// The owner's epoch.
-    pub epoch: u64,
 }

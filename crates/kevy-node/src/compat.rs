@@ -1,16 +1,17 @@
 //! Public types of release 0.1.0 that the node no longer uses. They are kept, under their old paths, so that programs which
 //! name them still compile.
 
-use super::control::message::Lent;
 use crate::base::Slot;
 use crate::clients::Asker;
 use crate::durability::Commit;
 use bytes::BytesMut;
-use kevy_engine::keyspace::Detached;
+use kevy_engine::keyspace::{Cursor, Detached};
 use kevy_engine::{Awaited, Command, Event};
 use kevy_proto::ids::{ConnectionId, TransactionId};
 use kevy_proto::resp::{Args, ErrorReply, RequestBuffer, RespVersion, Span};
+use kevy_proto::scope::MoveId;
 use kevy_proto::time::Now;
+use kevy_scope::ScopeIndex;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -302,3 +303,33 @@ pub const SPARE_BATCHES: usize = 64;
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct ScanOn;
+
+/// What comes with a grant. Always empty.
+#[derive(Debug, Default)]
+pub struct Lent {
+    /// For each key its entry, if there is one.
+    pub entries: Vec<Option<Detached>>,
+    /// Whether somebody there waits for changes of keys: then it must be told which were changed.
+    pub wants_changes: bool,
+    /// Whether blocked sessions wait for keys there.
+    pub has_waiters: bool,
+    /// Whether the owner logs effects.
+    pub wants_effects: bool,
+    /// The owner's epoch.
+    pub epoch: u64,
+}
+
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub enum ScopeStep {
+    Barrier(u64),
+    Read(MoveId, ScopeIndex, Cursor),
+    Drop(ScopeIndex, Cursor),
+}
+
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SyncFor {
+    Applied,
+    Dropped,
+}
