@@ -2,9 +2,8 @@
 //!
 //! `KEVY_SIM_SEEDS` says how many seeds there are.
 
-mod mutants;
-mod seeds;
-
+use crate::mutants;
+use crate::seeds;
 use kevy_sim::cluster::MUTATIONS;
 use kevy_sim::marks::Mark;
 use kevy_sim::simulation::Run;

@@ -1,7 +1,6 @@
 //! Many shards behave as one server. `KEVY_SIM_SEEDS` says how many seeds each test gets.
 
-mod seeds;
-
+use crate::seeds;
 use kevy_sim::marks::Mark;
 use kevy_sim::mutant::{Mutant, with_mutant};
 use kevy_sim::simulation::{Run, simulate};

@@ -2,8 +2,7 @@
 //!
 //! `KEVY_SIM_SEEDS` says how many seeds each workload gets (200 for atomicity, a part of that for the others).
 
-mod mutants;
-
+use crate::mutants;
 use kevy_node::settings::AppendFsync;
 use kevy_sim::marks::{Mark, Marks};
 use kevy_sim::simulation::{Report, Run, simulate};

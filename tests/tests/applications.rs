@@ -2,7 +2,6 @@
 //!
 //! The scripts in `tests/clients/applications/` make the assertions. With `KEVY_TEST_SERVER=redis` they run
 //! against Redis, which shows that they expect what Redis does.
-#![forbid(unsafe_code)]
 
 use std::process::Command;
 

@@ -3,7 +3,6 @@
 //! Writers and readers run against each other on their own connections; every state that a reader can
 //! name must be one that existed between two commands. Each run is bounded by a number of commands, never
 //! by time.
-#![forbid(unsafe_code)]
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 

@@ -2,7 +2,6 @@
 //!
 //! The scripts in `tests/clients/` check every reply themselves. With `KEVY_TEST_SERVER=redis` the plain
 //! ones run against Redis, which shows that they expect what Redis does.
-#![forbid(unsafe_code)]
 
 use std::process::Command;
 

@@ -1,5 +1,4 @@
 //! kevy describes its commands as Redis describes them, and has those that Redis has but for a list.
-#![forbid(unsafe_code)]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -2,7 +2,6 @@
 //!
 //! Nothing is timed here but what a person is shown: `KEVY_FAILOVERS` sets how often the primary is killed under load, and how long
 //! it took until writes were acknowledged again is printed.
-#![forbid(unsafe_code)]
 
 use kevy_client::ReadWriteClient;
 use kevy_tests::connection::request;

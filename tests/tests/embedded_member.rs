@@ -1,5 +1,4 @@
 //! An embedded store as a full member beside real servers: `a` is the store, `b` its fallback, `c` a reader.
-#![forbid(unsafe_code)]
 
 use kevy_embedded::{Config, KevyError, Store};
 use kevy_tests::members::Members;
@@ -61,7 +60,7 @@ fn start_writer(members: &Members, name: &str) -> Process {
     command.args([
         "--nocapture",
         "--exact",
-        "an_embedded_writer_is_killed_and_gets_its_scope_back",
+        "embedded_member::an_embedded_writer_is_killed_and_gets_its_scope_back",
     ]);
     command
         .env(PEERS, members.table(A))

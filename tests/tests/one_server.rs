@@ -1,5 +1,4 @@
 //! Real threads behave as one server: pipelines, scripts, closing clients, `maxmemory`.
-#![forbid(unsafe_code)]
 
 use kevy_tests::connection::{Connection, request};
 use kevy_tests::reply::Reply;

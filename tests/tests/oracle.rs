@@ -2,8 +2,7 @@
 //!
 //! `KEVY_ORACLE_SEED` chooses the commands and `KEVY_ORACLE_COMMANDS` their number, for longer runs than
 //! the one that every change goes through:
-//! `KEVY_ORACLE_SEED=$RANDOM KEVY_ORACLE_COMMANDS=1000000 cargo test -p kevy-tests --test oracle`.
-#![forbid(unsafe_code)]
+//! `KEVY_ORACLE_SEED=$RANDOM KEVY_ORACLE_COMMANDS=1000000 cargo test -p kevy-tests oracle::`.
 
 use std::collections::BTreeSet;
 
@@ -46,7 +45,7 @@ fn same_replies(test: &str, shards: u16, protocol: u8) {
             let differs = |part: &[Args]| pair.first_difference(part);
             let (commands, difference) = shrink(commands, difference, differs);
             let again = format!(
-                "KEVY_ORACLE_SEED={own_seed} KEVY_ORACLE_COMMANDS=1 cargo test -p kevy-tests --test oracle {test}"
+                "KEVY_ORACLE_SEED={own_seed} KEVY_ORACLE_COMMANDS=1 cargo test -p kevy-tests oracle::{test}"
             );
             found.push(format!("{again}\n{}", report(&commands, &difference)));
         }

@@ -1,5 +1,4 @@
 //! Members whose entries in `peers` name only a client port, as real processes.
-#![forbid(unsafe_code)]
 
 use kevy_tests::connection::Connection;
 use kevy_tests::ports;

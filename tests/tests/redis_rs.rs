@@ -1,5 +1,4 @@
 //! redis-rs as a cluster client, blocking and on tokio, at four shards, from a shard's port and from the main port.
-#![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used, reason = "a test reports by panicking")]
 
 use std::collections::{BTreeMap, BTreeSet};

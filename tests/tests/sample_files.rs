@@ -1,6 +1,6 @@
 //! Data directories that earlier versions of the format have left: each must be read for ever.
 //!
-//! `KEVY_BLESS=1 cargo test -p kevy-tests --test sample_files` makes the files of the version that is written now anew. Once it
+//! `KEVY_BLESS=1 cargo test -p kevy-tests sample_files::` makes the files of the version that is written now anew. Once it
 //! is released that must not happen any more: a new version gets a new directory.
 
 use kevy_tests::binary::repository;

@@ -1,5 +1,4 @@
 //! The replication of scopes, as real processes: fallbacks and readers follow, and only a member with the keys takes over.
-#![forbid(unsafe_code)]
 
 use kevy_tests::connection::request;
 use kevy_tests::members::Members;

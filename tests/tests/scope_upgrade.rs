@@ -1,5 +1,4 @@
 //! The directories that clusters with scopes of release 0.1.0 left keep every key (`tests/data/scopes-0.1.0/README.md`).
-#![forbid(unsafe_code)]
 
 use kevy_tests::binary::repository;
 use kevy_tests::connection::Connection;

@@ -1,7 +1,6 @@
 //! Several writers by prefix, as real processes: who is told what, fallbacks, moves.
 //!
 //! `KEVY_SCOPE_KEYS` sets how many keys are moved (2,000).
-#![forbid(unsafe_code)]
 
 use kevy_client::ReadWriteClient;
 use kevy_tests::connection::{Connection, request};

@@ -1,5 +1,4 @@
 //! Scripts and functions: as Redis runs them, atomic over shards, kept over restarts, and harmless to everybody else.
-#![forbid(unsafe_code)]
 
 use kevy_tests::binary::repository;
 use kevy_tests::connection::Connection;

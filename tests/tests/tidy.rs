@@ -1,5 +1,4 @@
 //! The rules of the repository (`kevy_tests::tidy`): each shown to bite, then held against every file.
-#![forbid(unsafe_code)]
 
 use std::path::Path;
 
@@ -100,6 +99,31 @@ fn unsafe_code_says_why_it_is_sound() {
 #[test]
 fn unsafe_code_is_only_in_listed_modules() {
     hold(layers::unsafe_outside_leaves, is_source);
+}
+
+#[test]
+fn no_test_file_is_left_out_of_its_binary() {
+    let files = tracked_files(repository());
+    for main in files
+        .iter()
+        .filter(|file| file.path.ends_with("/tests/main.rs"))
+    {
+        let directory = main.path.trim_end_matches("main.rs");
+        let inside = files.iter().filter_map(|file| {
+            file.path
+                .strip_prefix(directory)?
+                .strip_suffix(".rs")?
+                .split('/')
+                .next()
+        });
+        for name in inside.filter(|name| *name != "main") {
+            assert!(
+                main.text.contains(&format!("mod {name};")),
+                "{} lacks {name}",
+                main.path
+            );
+        }
+    }
 }
 
 #[test]

@@ -1,8 +1,7 @@
 //! A snapshot holds what was there when it began, whatever happens while it is taken; with the effects of what happened
 //! since it gives the state now. A dump holds the same as an RDB file.
 
-mod runner;
-
+use crate::runner::{NOW, empty, replay, run_args};
 use kevy_engine::digest::Digest;
 use kevy_engine::keyspace::{DumpProgress, DumpReader, Expiry, RenameByName, SnapshotProgress};
 use kevy_engine::rdb::file::{FileReader, FileVersion, FileWriter, Item, Step};
@@ -12,7 +11,6 @@ use kevy_engine::{Effects, Keyspace};
 use kevy_proto::resp::RequestBuffer;
 use kevy_proto::rng::Rng;
 use kevy_proto::time::UnixMillis;
-use runner::{NOW, empty, replay, run_args};
 use std::collections::BTreeMap;
 
 type State = BTreeMap<(u32, Vec<u8>), (Vec<u8>, Option<UnixMillis>)>;

@@ -1,11 +1,9 @@
 //! Large values are written to snapshots in pieces, renamed by name, and left to the host to free.
 
-#[path = "large_values/dumps.rs"]
 mod dumps;
-#[path = "large_values/pieces.rs"]
 mod pieces;
-mod runner;
 
+use crate::runner::{NOW, empty, replay, run_args};
 use kevy_engine::digest::Digest;
 use kevy_engine::keyspace::{Entry, Partition};
 use kevy_engine::keyspace::{EvictionPolicy, Garbage, RenameByName, SnapshotProgress};
@@ -13,7 +11,6 @@ use kevy_engine::{Effects, Keyspace};
 use kevy_proto::resp::{Args, RequestBuffer};
 use kevy_proto::rng::Rng;
 use kevy_proto::time::{Now, UnixMillis};
-use runner::{NOW, empty, replay, run_args};
 use std::collections::BTreeMap;
 
 const LATER: Now = Now {

@@ -16,8 +16,7 @@
 //! After every script its effects are replayed into an empty engine, which must then hold the same keys with the same
 //! values, encodings and deadlines, and the same digest.
 
-mod readable;
-
+use crate::readable;
 use bytes::BytesMut;
 use kevy_engine::digest::Digest;
 use kevy_engine::keyspace::{AccessTracking, Entry, ExpiryMode, Keyspace};

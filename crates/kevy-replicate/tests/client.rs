@@ -1,7 +1,6 @@
 //! The blocking client beside a real socket, with a source behind it.
 
-mod world;
-
+use crate::world::{config, effects};
 use bytes::Bytes;
 use kevy_proto::replication::{Epoch, History, HistoryId};
 use kevy_proto::time::Instant;
@@ -12,7 +11,6 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::thread::JoinHandle;
 use std::time::Duration;
-use world::{config, effects};
 
 const A: HistoryId = HistoryId(0xa);
 

@@ -1,12 +1,10 @@
 //! A primary and a replica over a wire that breaks, with crashes on both sides: whatever happens, the replica's state is the
 //! beginning of what some branch wrote, memory stays bounded, and when the wire holds they become the same.
 
-mod world;
-
+use crate::world::{BACKLOG_BYTES, WIRE_BYTES, World};
 use kevy_proto::replication::Epoch;
 use proptest::prelude::*;
 use std::time::Duration;
-use world::{BACKLOG_BYTES, WIRE_BYTES, World};
 
 #[derive(Clone, Debug)]
 enum Step {

@@ -1,6 +1,6 @@
 //! More connections than `RLIMIT_NOFILE` allows.
 
-use crate::set_limit;
+use crate::overload::set_limit;
 use kevy_tests::connection::Connection;
 use kevy_tests::process::{Signal, poll};
 use kevy_tests::replicas::{Node, await_same};

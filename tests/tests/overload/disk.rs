@@ -1,6 +1,6 @@
 //! A full disk, made with `RLIMIT_FSIZE`. It also holds for the file behind standard error.
 
-use crate::set_limit;
+use crate::overload::set_limit;
 use kevy_tests::process::{Signal, poll};
 use kevy_tests::reply::Reply;
 use kevy_tests::server::{Server, Spec};

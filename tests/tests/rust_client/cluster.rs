@@ -5,7 +5,7 @@ use std::time::Duration;
 use kevy_client::{ClusterClient, ClusterOptions, KevyError, Options, PubsubEvent, Reply};
 use kevy_tests::slots::key_on_each_shard;
 
-use crate::{SHARDS, bytes, server, some};
+use crate::rust_client::{SHARDS, bytes, server, some};
 
 /// The example of the documentation, word for word, with the types that a user would see.
 #[test]

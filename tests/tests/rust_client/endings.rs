@@ -13,7 +13,7 @@ use kevy_tests::process::{Process, Signal};
 use kevy_tests::reply::Reply;
 use kevy_tests::server::Server;
 
-use crate::server;
+use crate::rust_client::server;
 
 const TRIES: usize = 500;
 

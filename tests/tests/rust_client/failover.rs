@@ -7,7 +7,7 @@ use kevy_client::{AsyncClusterClient, ClusterClient, KevyError, Reply};
 use kevy_tests::members::Members;
 use kevy_tests::process::{self, Signal};
 
-use crate::on_tokio::runtime;
+use crate::rust_client::on_tokio::runtime;
 
 const SHARDS: u16 = 2;
 

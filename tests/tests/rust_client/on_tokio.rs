@@ -4,7 +4,7 @@ use kevy_client::{AsyncClient, AsyncClusterClient, AsyncSubscriber, Options, Rep
 use kevy_tests::slots::key_on_each_shard;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::{SHARDS, bytes, server, some};
+use crate::rust_client::{SHARDS, bytes, server, some};
 
 pub(crate) fn runtime() -> Runtime {
     Builder::new_current_thread().enable_all().build().unwrap()

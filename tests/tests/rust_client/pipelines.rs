@@ -2,7 +2,7 @@
 
 use kevy_client::{Client, ClusterClient, Pipeline, Reply};
 
-use crate::server;
+use crate::rust_client::server;
 
 const COMMANDS: usize = 10_000;
 

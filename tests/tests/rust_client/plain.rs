@@ -5,7 +5,7 @@ use std::time::Duration;
 use kevy_client::{Client, KevyError, Options, Reply, StoreError, Subscriber};
 use kevy_tests::slots::key_on_each_shard;
 
-use crate::{SHARDS, server, some};
+use crate::rust_client::{SHARDS, server, some};
 
 fn connect(server: &kevy_tests::server::Server) -> Client {
     Client::connect("127.0.0.1", server.port()).unwrap()

@@ -4,7 +4,7 @@ use kevy_client::{ClusterClient, ReadWriteClient, Reply};
 use kevy_tests::members::Members;
 use kevy_tests::slots::key_on_each_shard;
 
-use crate::{SHARDS, server, some};
+use crate::rust_client::{SHARDS, server, some};
 
 const INCR: &str = "return redis.call('INCR', KEYS[1])";
 

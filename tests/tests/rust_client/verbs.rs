@@ -11,7 +11,7 @@ use kevy_client::{
 
 use tokio::runtime::Runtime;
 
-use crate::{SHARDS, bytes, on_tokio, server, some};
+use crate::rust_client::{SHARDS, bytes, on_tokio, server, some};
 
 /// The conversation; `$client` is a client of any kind, connected to an empty server.
 macro_rules! converse {

@@ -5,7 +5,7 @@ use kevy_tests::reply::Reply;
 use kevy_tests::server::{Server, Spec};
 use kevy_tests::slots::key_on_each_shard;
 
-use crate::info;
+use crate::server::info;
 
 /// Runs a test with one shard and with four.
 fn on_shards(test: impl Fn(&Server)) {

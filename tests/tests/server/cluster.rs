@@ -5,7 +5,7 @@ use kevy_tests::reply::Reply;
 use kevy_tests::server::{Server, Spec};
 use kevy_tests::slots::{SLOTS, key_on_each_shard, slot_of};
 
-use crate::info;
+use crate::server::info;
 
 fn every_node(shards: u16) -> (Server, Vec<u16>) {
     let server = Spec::threads(shards).cluster().start();

@@ -8,7 +8,7 @@ use kevy_tests::reply::Reply;
 use kevy_tests::server::{Server, Spec};
 use kevy_tests::slots::key_on_each_shard;
 
-use crate::info;
+use crate::server::info;
 
 const CONNECTIONS: usize = 400;
 

@@ -1,6 +1,6 @@
 //! Numbered databases on one server. The oracle compares their commands with Redis's.
 
-use crate::info;
+use crate::server::info;
 use kevy_tests::connection::{Connection, request};
 use kevy_tests::contents::{assert_same, fill, run, state};
 use kevy_tests::process::{Signal, poll};

@@ -6,7 +6,7 @@ use kevy_tests::reply::Reply;
 use kevy_tests::server::Spec;
 use kevy_tests::slots::key_on_each_shard;
 
-use crate::info;
+use crate::server::info;
 
 /// Sends all requests at once, and only then reads.
 fn expect(client: &mut Connection, steps: &[(Vec<&[u8]>, Reply)]) {

@@ -251,7 +251,7 @@ fn processed_commands_are_those_that_ran_also_in_scripts() {
     }
     client.ask(&["EVAL", "return redis.call('GET', 'a')", "0"]);
     assert_eq!(
-        crate::info(&mut client, "stats", "total_commands_processed"),
+        crate::server::info(&mut client, "stats", "total_commands_processed"),
         "6"
     );
 }

@@ -99,9 +99,9 @@ fn listeners_hear_of_prefixes_and_not_of_themselves() {
         assert_eq!(invalidated(&mut listener), Some(keys(&["user:1"])));
         writer.run("DEL user:1");
         assert_eq!(invalidated(&mut listener), Some(keys(&["user:1"])));
-        let info = crate::info(&mut writer, "stats", "tracking_total_prefixes");
+        let info = crate::server::info(&mut writer, "stats", "tracking_total_prefixes");
         assert_eq!(info, "2");
-        let info = crate::info(&mut writer, "clients", "tracking_clients");
+        let info = crate::server::info(&mut writer, "clients", "tracking_clients");
         assert_eq!(info, "1");
     }
 }
@@ -157,5 +157,8 @@ fn readers_of_keys_above_the_limit_are_told() {
         let is_push = matches!(reader.read().expect("a reply"), Reply::Push(_));
         *(if is_push { &mut told } else { &mut replies }) += 1;
     }
-    assert_eq!(crate::info(&mut other, "stats", "tracking_total_keys"), "5");
+    assert_eq!(
+        crate::server::info(&mut other, "stats", "tracking_total_keys"),
+        "5"
+    );
 }

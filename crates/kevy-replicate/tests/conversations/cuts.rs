@@ -1,7 +1,7 @@
 //! Two streams with cuts, from the sources to a replica's releases.
 
+use crate::conversations::{A, NOW, effects_of};
 use crate::world::{config, effects};
-use crate::{A, NOW, effects_of};
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::{Capabilities, Epoch, History};
 use kevy_proto::rng::Rng;

@@ -1,6 +1,6 @@
 //! A replica outside of a cluster looks for the primary: what members tell it, and whom it follows then.
 
-use crate::{A, NOW, ack, at, greet, said, seconds, source, streaming};
+use crate::conversations::{A, NOW, ack, at, greet, said, seconds, source, streaming};
 use bytes::BytesMut;
 use kevy_proto::replication::{Address, Capabilities, Epoch, MEMBERS_REQUEST, Members};
 use kevy_proto::time::Instant;

@@ -8,7 +8,7 @@ use kevy_replicate::{
 };
 use std::time::Duration;
 
-use crate::{A, B, NOW, ack, at, entry, events, greet, said, seconds, source};
+use crate::conversations::{A, B, NOW, ack, at, entry, events, greet, said, seconds, source};
 
 #[test]
 fn bug_27_a_replica_that_takes_nothing_stops_nobody() {
@@ -166,7 +166,7 @@ fn bug_33_a_replica_that_acknowledges_what_it_was_never_sent_is_cut_off() {
 #[test]
 fn a_replica_that_withholds_acknowledgements_does_not_count_by_its_handshake() {
     let mut source = source(1 << 20, 10);
-    let mut sink = crate::streaming(10);
+    let mut sink = crate::conversations::streaming(10);
     sink.withhold_acks(true);
     greet(&mut source, 1, &at(A, 1, 10));
     assert_eq!(source.acknowledged_offset(1, false), 0);

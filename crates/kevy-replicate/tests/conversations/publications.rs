@@ -1,7 +1,7 @@
 //! Publications beside the stream: who gets them, when, and how many wait.
 
+use crate::conversations::{A, B, NOW, at, effects_of, said, source, streaming};
 use crate::world::effects;
-use crate::{A, B, NOW, at, effects_of, said, source, streaming};
 use bytes::BytesMut;
 use kevy_proto::replication::{
     Capabilities, Epoch, History, HistoryId, Published, push_publications,

@@ -8,7 +8,7 @@ use kevy_proto::replication::{Epoch, History};
 use kevy_replicate::{LinkId, Position, SinkEffect, SinkReport};
 use std::time::Duration;
 
-use crate::{
+use crate::conversations::{
     A, B, FULLSYNC, NOW, applied_offset, effects_of, entry, greeting, notice_of, reports, seconds,
     snapshot, streaming,
 };

@@ -3,8 +3,6 @@
 //! What is on the wire is bounded as a socket's buffer is. Whatever the replica's state becomes is compared with what the
 //! branch that its position names has really written.
 
-#![allow(dead_code, reason = "each test binary uses a part of the world")]
-
 use bytes::{BufMut, Bytes, BytesMut};
 use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::log::{TransactionPart, push_effects, push_part};

@@ -1,5 +1,4 @@
 //! The server as its users meet it: starting and stopping, connections, the protocol, cluster answers.
-#![forbid(unsafe_code)]
 
 mod administration;
 mod blocking;

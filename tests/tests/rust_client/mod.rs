@@ -1,5 +1,4 @@
 //! kevy's own Rust client against the real server, most of it at four shards in cluster mode.
-#![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used, reason = "a test reports by panicking")]
 
 mod cluster;

@@ -1,5 +1,4 @@
 //! kevy as its operators meet it: metrics, probes, `kevy top`, the files of `docs/deploy`, the package and the manual's commands.
-#![forbid(unsafe_code)]
 
 mod deployments;
 mod metrics;

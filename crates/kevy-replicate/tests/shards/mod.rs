@@ -2,9 +2,8 @@
 //! half of a transaction, and in the end everything is there.
 
 mod steps;
-#[path = "../world/mod.rs"]
-mod world;
 
+use crate::world::{effects, part_of};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::{Epoch, History, HistoryId};
@@ -18,7 +17,6 @@ use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use steps::{Step, contained, settled_in, steps, transaction};
-use world::{effects, part_of};
 
 const SHARDS: u16 = 3;
 const BRANCH: HistoryId = HistoryId(7);

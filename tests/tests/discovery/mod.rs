@@ -1,5 +1,4 @@
 //! How stock clients find the member that writes: Sentinel's protocol, the cluster view, and forwarding between scopes.
-#![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used, reason = "a test reports by panicking")]
 
 mod cluster;

@@ -1,5 +1,4 @@
 //! A primary and its replicas as real processes: what they show, what they refuse, and what is left after each failure.
-#![forbid(unsafe_code)]
 
 mod basics;
 mod bug_classes;

@@ -1,6 +1,5 @@
 //! Keys come from Redis and go back: its RDB files of every type and encoding, its append-only directories and files, and
 //! the RDB files that kevy exports. redis-server writes and reads them; each key is compared by commands.
-#![forbid(unsafe_code)]
 
 mod at_start;
 mod backup;

@@ -6,9 +6,8 @@ mod finder;
 mod primary;
 mod publications;
 mod replica;
-#[path = "../world/mod.rs"]
-mod world;
 
+use crate::world::{World, config, effects};
 use bytes::{Bytes, BytesMut};
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::{Epoch, Handshake, History, HistoryId, push_ack};
@@ -19,7 +18,6 @@ use kevy_replicate::{
     SourceEvent,
 };
 use std::time::Duration;
-use world::{World, config, effects};
 
 pub(crate) const A: HistoryId = HistoryId(0xa);
 pub(crate) const B: HistoryId = HistoryId(0xb);

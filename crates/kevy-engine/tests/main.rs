@@ -1,0 +1,12 @@
+//! The engine through its public interface. One binary links once, and runs the tests of all files side by side.
+#![forbid(unsafe_code)]
+
+mod digest;
+mod hash_model;
+mod keyspace_model;
+mod keyspace_snapshot;
+mod large_values;
+mod readable;
+mod runner;
+mod scripts;
+mod stream_model;

@@ -1,0 +1,9 @@
+//! Sources and sinks through their public interface. One binary links once, and runs the tests of all files side by side.
+#![forbid(unsafe_code)]
+
+mod client;
+mod conversations;
+mod lossy;
+mod shards;
+mod share;
+mod world;

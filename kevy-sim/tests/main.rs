@@ -1,0 +1,11 @@
+//! Simulated runs and their mutants. One binary links once, and runs the tests of all files side by side.
+#![forbid(unsafe_code)]
+
+mod cluster;
+mod connections;
+mod mutants;
+mod replication;
+mod scopes;
+mod seeds;
+mod serializable;
+mod swarm;
