@@ -319,6 +319,32 @@ fn a_copied_directory_brings_one_scope_and_the_others_are_fetched_or_refused() {
 }
 
 #[test]
+fn a_stopped_writer_hands_over_and_gets_its_scope_back() {
+    let mut members = Members::start_with_scopes(3, 2, ("bill:=a|b", "handback = \"auto\""), "");
+    members.write(A, "SET bill:n 0");
+    members.await_copy(B, "bill:", "standby");
+    members.await_reply(A, "INFO replication", |reply| {
+        reply.text().contains("bill:=b@standby")
+    });
+    assert_eq!(
+        members.connect(A).run("FAILOVER ABORT").error(),
+        "ERR No failover in progress."
+    );
+    members.write(A, "SET bill:n 1");
+    members.signal(A, Signal::TERM);
+    assert!(
+        members
+            .await_exit(A)
+            .contains("Leaving scope 'bill:' to a standby")
+    );
+    members.write(B, "SET bill:n 2 IFEQ 1");
+    members.start_again(A);
+    members.write(A, "SET bill:n 3 IFEQ 2");
+    assert_eq!(members.connect(A).run("GET bill:n"), Reply::bulk("3"));
+    assert_eq!(members.unreplicated(A), "");
+}
+
+#[test]
 fn keys_under_no_scope_belong_to_an_elected_primary() {
     let mut members = start("", ONE_FOLLOWER);
     let first = members.writer_of("other");

@@ -1,6 +1,7 @@
 //! The machine: it passes what happens to its parts, and carries out the effects of ownership.
 
 mod effects;
+mod resignation;
 
 use crate::context::Context;
 use crate::follower::Follower;

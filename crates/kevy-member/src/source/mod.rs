@@ -10,6 +10,7 @@ use crate::context::Context;
 use crate::feeds::Acks;
 use crate::keys::Keys;
 use crate::{Action, LinkId, Notice};
+use kevy_proto::election::NodeId;
 use kevy_proto::scope::{Generation, StreamPosition, Subscription};
 use kevy_proto::time::Instant;
 use kevy_scope::{Mutation, ScopeIndex};
@@ -129,6 +130,19 @@ impl Source {
         let end = cx.feeds.lock(self.scope).end();
         let mut followers = self.followers.iter().filter(|of| of.subscriber.is_some());
         followers.any(|follower| follower.ack().is_none_or(|(applied, _)| applied < end))
+    }
+
+    /// All standbys, unless one of them lacks a write or is not connected.
+    pub(crate) fn caught_up_standbys(&self, cx: &Context) -> Option<Vec<NodeId>> {
+        let end = cx.feeds.lock(self.scope).end();
+        let standbys = self
+            .followers
+            .iter()
+            .enumerate()
+            .filter(|(_, of)| of.is_standby);
+        standbys
+            .map(|(index, of)| (of.ack()?.0 >= end).then(|| cx.member(index)))
+            .collect()
     }
 
     pub(crate) fn subscribe(

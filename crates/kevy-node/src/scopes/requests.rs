@@ -86,6 +86,20 @@ impl Scoping {
         }
     }
 
+    /// `FAILOVER ABORT`.
+    pub(crate) fn abort_failover(&mut self, env: &Env, caller: Caller) {
+        let control = self.control.as_deref_mut();
+        let is_aborted = control.is_some_and(|control| {
+            control
+                .member()
+                .abort_move(UNSCOPED.as_bytes(), env.clock())
+        });
+        let result = is_aborted
+            .then_some(())
+            .ok_or(ErrorReply::text("ERR No failover in progress."));
+        self.events.push(Event::Reply(caller, result.into()));
+    }
+
     /// The group as this member sees it, on shard 0 and once it has begun. The primary is that of the keys under no scope.
     pub(crate) fn group_status(&self, now: Instant) -> Option<Status> {
         let (member, membership) = (self.control()?.state(), self.router.membership());

@@ -1,4 +1,4 @@
-//! Before a primary shuts down: writes pause, replicas catch up, and an elected primary hands over.
+//! Before a primary shuts down: writes pause, replicas catch up, and an elected primary or a scope's writer hands over.
 //!
 //! Shard 0 polls all shards in rounds. The first round pauses writes. Only later rounds tell how far replicas are, because
 //! until every shard has paused, any of them may write to any store.
@@ -11,12 +11,14 @@ use crate::replication::Replication;
 use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 const ROUND_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a handover waits for all replicas. After that one follower is enough, so a slow one does not hold up writes.
 const STRAGGLER_WAIT: Duration = Duration::from_millis(200);
+
+/// How long a member stays to vote for the successors of its scopes. They may be shutting down too.
+const SUCCESSOR_WAIT: Duration = Duration::from_secs(1);
 
 /// A shutdown that waits for replicas, on shard 0.
 #[derive(Debug)]
@@ -31,6 +33,8 @@ pub(super) struct Departure {
     awaited: u16,
     /// Whether a connected replica lacks something, by this round's reports.
     is_replica_behind: bool,
+    /// When this member left its scopes to their standbys.
+    resigned_at: Option<Instant>,
     /// Clients that wait in `SHUTDOWN`; `maxclients` bounds them.
     callers: Vec<Caller>,
 }
@@ -73,6 +77,7 @@ impl Shard {
             rounds: 0,
             awaited: 0,
             is_replica_behind: false,
+            resigned_at: None,
             callers: Vec::new(),
         });
         departure.callers.extend(caller);
@@ -154,6 +159,21 @@ impl Shard {
             return;
         }
         let (began, is_behind) = (departure.began, departure.is_replica_behind);
+        if let Some(control) = self
+            .scopes
+            .as_mut()
+            .and_then(|scoping| scoping.control_mut())
+            .filter(|_| !is_behind)
+        {
+            let now = self.env.clock();
+            let resigned_at = *departure.resigned_at.get_or_insert_with(|| {
+                control.member().resign(now);
+                now
+            });
+            if control.state().awaits_successor() && now < resigned_at + SUCCESSOR_WAIT {
+                return;
+            }
+        }
         let succession = self.elector().map_or(Succession::Impossible, |elector| {
             elector.succession(&self.peers)
         });
@@ -193,6 +213,9 @@ impl Shard {
             return Answer::Failed(ErrorReply::text("ERR No shutdown in progress."));
         };
         tracing::warn!("Shutdown manually aborted");
+        self.with_control(|control, env| control.member().withdraw_resignations(env.clock()));
+        // Every shard must have the view without the resigned leases before it resumes writes.
+        self.drive_scopes();
         self.broadcast_control(ControlMessage::ShutdownAborted);
         self.lifecycle.stop_flags.is_aborted = true;
         for caller in departure.callers {

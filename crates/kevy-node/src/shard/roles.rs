@@ -91,7 +91,7 @@ impl Shard {
         self.has_work_from_redis() && !self.is_shutting_down()
     }
 
-    fn drive_scopes(&mut self) {
+    pub(super) fn drive_scopes(&mut self) {
         self.with_scopes(Scoping::drive);
         if self.work_for_member() {
             self.with_scopes(Scoping::drive);
@@ -227,10 +227,7 @@ impl Shard {
         {
             self.with_scopes(|scoping, cx| scoping.fail_over(cx.env, caller, Some((host, *port))));
         } else if self.env.has_scopes() && matches!(wish, RoleWish::Abort) {
-            self.refuse_caller(
-                caller,
-                "ERR on a member with [cluster] scopes, use MOVE-SCOPE * ABORT",
-            );
+            self.with_scopes(|scoping, cx| scoping.abort_failover(cx.env, caller));
         } else if self.env.has_scopes() {
             self.refuse_caller(
                 caller,

@@ -31,6 +31,8 @@ pub(super) struct Copy {
     pub(super) returns_in: Option<Term>,
     /// An operator has made this member a candidate while this was the newest generation.
     pub(super) forced_in: Option<Generation>,
+    /// The term that this member has resigned from. It is no candidate until it restarts.
+    pub(super) resigned_in: Option<Term>,
     /// Since when the holder, or its successor, is up without the keys.
     pub(super) unfit_since: Option<Instant>,
 }

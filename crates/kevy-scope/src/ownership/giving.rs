@@ -387,7 +387,12 @@ impl Ownership {
     /// For an owner that replicates: to whom it should move a scope, without being asked.
     pub fn handback_target(&self, scope: ScopeIndex) -> Option<NodeId> {
         let writer = self.returned_writer(scope);
-        writer.filter(|_| self.is_to_hand_back(scope))
+        // One that has resigned is about to stop.
+        let is_willing = |id: &NodeId| {
+            self.copy_of(scope, id)
+                .is_some_and(|copy| copy.is_candidate || copy.wants_back)
+        };
+        writer.filter(|id| self.is_to_hand_back(scope) && is_willing(id))
     }
 
     /// The configured writer, if it is back and this member writes in its place.

@@ -22,6 +22,7 @@ mod learning;
 mod posture;
 mod receiving;
 mod refusal;
+mod resignation;
 mod restoring;
 mod succession;
 

@@ -66,7 +66,9 @@ impl Ownership {
         let is_target = state.record.staged.is_some();
         let is_forced = state.copy.forced_in == Some(state.copy.state.newest);
         // The source of a move makes no claim until the target has heard of the commit, so nobody may wait for one.
-        !state.record.leftover && (self.is_candidate(scope) || has_held || is_target || is_forced)
+        !state.record.leftover
+            && state.copy.resigned_in.is_none()
+            && (self.is_candidate(scope) || has_held || is_target || is_forced)
     }
 
     /// Whether the holder that this member upholds has said that it will never again use its lease.
@@ -249,9 +251,10 @@ impl Ownership {
             _ => self.given_by(scope, &holder, newest),
         };
         let successor = given.map_or(holder, |given| given.to);
-        let is_absent = self.is_absent(scope, &successor, now);
+        let has_resigned = given.is_some() && successor == holder;
+        let is_absent = self.is_absent(scope, &successor, now) || has_resigned;
         let state = self.state(scope);
-        if !self.is_eligible(scope) || now < state.claim_from {
+        if !self.is_eligible(scope) || now < state.claim_from || state.copy.resigned_in.is_some() {
             return None;
         }
         // After a split vote the term has several holders, and each may have given it to another member.

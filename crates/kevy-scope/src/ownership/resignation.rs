@@ -1,0 +1,61 @@
+//! A writer that shuts down releases its lease, so that a standby takes over without waiting for it to expire.
+//!
+//! It gives the term to itself. That releases the others' promises like any gift, but names no successor, so the take-over and
+//! the later hand-back follow the rules for a failed writer. If nobody takes over, the writer claims the next term when it is back.
+
+use super::Ownership;
+use crate::{Mutation, ScopeIndex};
+use kevy_proto::election::NodeId;
+use kevy_proto::scope::{Given, Standing};
+use kevy_proto::time::Instant;
+
+impl Ownership {
+    /// Resigns from a scope if it has successors, and all of them are among `caught_up`. Writes must have stopped, and
+    /// `caught_up` must include every standby.
+    pub fn resign(&mut self, scope: ScopeIndex, caught_up: &[NodeId], now: Instant) -> bool {
+        let is_moving = self.source.as_ref().is_some_and(|of| of.scope() == scope);
+        let is_lossless = !self.is_changing_generation(scope)
+            && self.successors(scope).next().is_some()
+            && self.successors(scope).all(|id| caught_up.contains(&id));
+        if is_moving || !is_lossless || !self.is_serving(scope) || !self.is_leased(scope, now) {
+            return false;
+        }
+        let to = self.config.own;
+        let state = self.state_mut(scope);
+        state.record.given = Some(Given { to, by_move: None });
+        (state.won, state.lease_end) = (false, None);
+        state.copy.resigned_in = Some(state.record.term);
+        // Every successor has these keys, so a later resync need not save them.
+        state.copy.state.is_received = true;
+        self.save(Mutation::None, now);
+        self.say_soon();
+        self.finish(now);
+        true
+    }
+
+    /// Whether a scope that this member has resigned from has no new holder yet.
+    pub fn awaits_successor(&self) -> bool {
+        self.config.table.iter().any(|(scope, _)| {
+            let state = self.state(scope);
+            let holder = self.heard(scope, &state.record.holder);
+            state.copy.resigned_in.is_some()
+                && holder.is_none_or(|heard| heard.word.standing != Standing::Won)
+        })
+    }
+
+    /// The shutdown is off: this member is a candidate again.
+    pub fn withdraw_resignations(&mut self, now: Instant) {
+        self.scopes
+            .iter_mut()
+            .for_each(|state| state.copy.resigned_in = None);
+        self.finish(now);
+    }
+
+    /// The members that are up and could take a scope over.
+    fn successors(&self, scope: ScopeIndex) -> impl Iterator<Item = NodeId> {
+        self.config.members.iter().copied().filter(move |id| {
+            self.copy_of(scope, id)
+                .is_some_and(|copy| copy.is_candidate && self.is_current(scope, copy.complete))
+        })
+    }
+}
