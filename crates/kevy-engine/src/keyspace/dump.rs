@@ -1,19 +1,20 @@
 //! All keys as they were at one moment, as records of an RDB file, while they go on changing.
 //!
-//! It works as a [snapshot](super::snapshot) does, and beside one: a walk in the order of hashes, and an entry that is about to
-//! change is written first. A [`large`] value is written in pieces. A database that is flushed stays in memory while a dump
-//! needs it.
+//! Entries are written when the [`Frontier`] says so, and a [`large`] value in pieces. A database that is flushed stays in memory
+//! while a dump needs it.
 
 mod large;
 
 use super::databases::Database;
+use super::frontier::Frontier;
 use super::{Entry, Keyspace};
 use crate::rdb::file::{FileVersion, Records};
-use crate::segmented::{Place, SegmentedTable, position};
+use crate::segmented::{Place, SegmentedTable};
 use alloc::boxed::Box;
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::sync::{Arc, Weak};
 use alloc::vec::Vec;
+use core::ops::ControlFlow;
 use kevy_proto::time::UnixMillis;
 use large::Large;
 
@@ -21,8 +22,6 @@ use large::Large;
 const ENTRIES_PER_STEP: usize = 128;
 /// After how many bytes a step writes no further entry.
 const BYTES_PER_STEP: usize = 256 * 1024;
-/// The position behind all keys.
-const END: u64 = u64::MAX;
 
 /// Names one dump in any number of keyspaces. Dropping it gives the dump up.
 #[derive(Debug)]
@@ -74,10 +73,7 @@ struct Walk {
     /// The database that the keys were in.
     database: u32,
     table: Table,
-    /// The position that the walk comes to next.
-    next: u64,
-    /// Keys from `next` on that are written already, or younger than the dump. Each is in the table.
-    left_out: BTreeSet<Box<[u8]>>,
+    frontier: Frontier,
     /// The records that are begun, and go out in this order. The walk waits for them.
     large: VecDeque<Large>,
 }
@@ -120,8 +116,7 @@ impl Keyspace {
         let walks = self.databases().into_iter().rev().map(|database| Walk {
             database,
             table: Table::Database(database),
-            next: 0,
-            left_out: BTreeSet::new(),
+            frontier: Frontier::new(&self.table),
             large: VecDeque::new(),
         });
         self.dumps.push(Dump {
@@ -184,9 +179,8 @@ impl Keyspace {
     #[cold]
     pub(super) fn preserve_for_dumps(&mut self, hash: u64, place: Place) {
         if let Some(entry) = self.table.get_mut(place) {
-            for (walk, backlog) in walks_before(&mut self.dumps, self.database, hash) {
-                if !walk.left_out.contains(entry.key()) {
-                    walk.left_out.insert(entry.key().into());
+            for (walk, backlog) in walks_of(&mut self.dumps, self.database) {
+                if walk.frontier.skip(hash, entry.key()) {
                     walk.write(entry, backlog);
                 }
             }
@@ -197,8 +191,8 @@ impl Keyspace {
     /// To be called with an entry that has left the table.
     #[cold]
     pub(super) fn unlink_from_dumps(&mut self, hash: u64, entry: &mut Entry) {
-        for (walk, backlog) in walks_before(&mut self.dumps, self.database, hash) {
-            if !walk.left_out.remove(entry.key()) {
+        for (walk, backlog) in walks_of(&mut self.dumps, self.database) {
+            if walk.frontier.remove(hash, entry.key()) {
                 walk.write(entry, backlog);
             }
         }
@@ -208,8 +202,8 @@ impl Keyspace {
     /// To be called before an entry is added.
     #[cold]
     pub(super) fn leave_out_of_dumps(&mut self, hash: u64, key: &[u8]) {
-        for (walk, _) in walks_before(&mut self.dumps, self.database, hash) {
-            walk.left_out.insert(key.into());
+        for (walk, _) in walks_of(&mut self.dumps, self.database) {
+            walk.frontier.skip(hash, key);
         }
     }
 
@@ -247,15 +241,10 @@ fn all_walks(dumps: &mut [Dump]) -> impl Iterator<Item = &mut Walk> {
     dumps.iter_mut().flat_map(|dump| &mut dump.walks)
 }
 
-/// The walks that have yet to come to `hash` in `database`.
-fn walks_before(
-    dumps: &mut [Dump],
-    database: u32,
-    hash: u64,
-) -> impl Iterator<Item = (&mut Walk, &mut Backlog)> {
+fn walks_of(dumps: &mut [Dump], database: u32) -> impl Iterator<Item = (&mut Walk, &mut Backlog)> {
     dumps.iter_mut().filter_map(move |dump| {
         let walk = dump.walks.iter_mut().find(|walk| walk.is_in(database))?;
-        (position(hash) >= walk.next).then_some((walk, &mut dump.backlog))
+        Some((walk, &mut dump.backlog))
     })
 }
 
@@ -308,36 +297,25 @@ impl Walk {
             );
             return true;
         };
-        if self.next == END {
-            return true;
-        }
-        let (entries, next) = table.scan(self.next, count);
         let (end_bytes, mut large) = (backlog.bytes + BYTES_PER_STEP, Vec::new());
-        let mut next = next.unwrap_or(END);
-        for (at, entry) in entries.iter().enumerate() {
-            if backlog.bytes >= end_bytes {
-                // The next step meets these again.
-                let written = entries[..at].iter().map(|entry| entry.key().into());
-                self.left_out.extend(written);
-                next = self.next;
-                break;
-            }
-            if self.left_out.remove(entry.key()) {
-                continue;
-            }
+        self.frontier.advance(table, count, |entry| {
             if entry.memory_bytes() > backlog.piece_bytes {
                 large.extend(table.place_of(entry.key()).1);
             } else {
                 backlog.write(self.database, entry);
             }
-        }
+            if backlog.bytes < end_bytes {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
+        });
         for place in large {
             if let Some(entry) = table.get_mut(place) {
                 self.write(entry, backlog);
             }
         }
-        self.next = next;
-        next == END
+        self.frontier.is_at_end()
     }
 }
 

@@ -28,6 +28,7 @@ mod eviction;
 mod exchange;
 mod expiry;
 mod foreign;
+mod frontier;
 mod garbage;
 mod growable;
 mod key_access;

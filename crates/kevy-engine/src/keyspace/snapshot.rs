@@ -1,19 +1,19 @@
 //! A view of all keys of one database as they were at one moment, taken while they go on changing.
 //!
-//! A walk in the order of hashes writes entries as the effects that rebuild them. An entry that is about to be changed
-//! and that the walk has not come to is written first, as it is; what came into being after the moment is left out. So
-//! the memory it takes grows with the keys touched ahead of the walk, not with the keyspace.
+//! Entries are written as the effects that rebuild them, when the [`Frontier`] says so.
 //!
 //! A large value is written in pieces over many steps, and may change between them: it [captures](crate::value::capture)
 //! what the pieces still need. So the effects of different keys may be interleaved.
 
+use super::frontier::Frontier;
 use super::transfer::PIECE_FACTOR;
-use super::{Cursor, Entry, Keyspace, Transfer, TransferProgress};
+use super::{Entry, Keyspace, Transfer, TransferProgress};
 use crate::Effects;
-use crate::segmented::{POSITIONS, Place, SegmentedTable, position};
+use crate::segmented::Place;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use core::ops::ControlFlow;
 
 /// A step that is asked for so many entries writes one piece of large values.
 const ENTRIES_PER_PIECE: usize = 64;
@@ -21,10 +21,7 @@ const ENTRIES_PER_PIECE: usize = 64;
 /// A snapshot being taken.
 #[derive(Debug)]
 pub(super) struct Snapshot {
-    /// The position that the walk comes to next: every entry before it was begun or came later.
-    next: u64,
-    /// Keys from `next` on that the walk is to leave out: begun already, or younger than the snapshot.
-    left_out: SegmentedTable<Box<[u8]>>,
+    frontier: Frontier,
     /// Large values that are not written to their end, by the key that holds them now. The walk waits for them.
     unfinished: BTreeMap<Box<[u8]>, Rest>,
     /// The same for those that were removed.
@@ -62,9 +59,7 @@ impl Keyspace {
         let mut effects = Effects::on();
         effects.set_database(self.database);
         self.snapshot = Some(Box::new(Snapshot {
-            next: 0,
-            // Another seed than the keys': under theirs, these would crowd at the end of the table.
-            left_out: SegmentedTable::new(self.table.hash(b"left out")),
+            frontier: Frontier::new(&self.table),
             unfinished: BTreeMap::new(),
             removed: Vec::new(),
             effects,
@@ -113,7 +108,7 @@ impl Keyspace {
         }
         effects.set_database(snapshot.effects.database());
         core::mem::swap(&mut snapshot.effects, effects);
-        if snapshot.next == POSITIONS && !snapshot.has_unfinished() {
+        if snapshot.frontier.is_at_end() && !snapshot.has_unfinished() {
             return SnapshotProgress::Complete(snapshot.entries);
         }
         self.snapshot = Some(snapshot);
@@ -121,26 +116,16 @@ impl Keyspace {
     }
 
     fn walk(&mut self, snapshot: &mut Snapshot, count: usize) {
-        let partition = self.partition.index;
-        let cursor = Cursor {
-            position: snapshot.next,
-            partition,
-        };
-        let step = self.scan(cursor, count);
-        let is_complete = step.next.partition != partition || step.next.position <= snapshot.next;
-        snapshot.next = if is_complete {
-            POSITIONS
-        } else {
-            step.next.position
-        };
         let mut large = Vec::new();
-        for entry in step.entries {
-            if snapshot.left_out.remove_by_key(entry.key()).is_none()
-                && !snapshot.write_small(entry)
-            {
+        snapshot.frontier.advance(&self.table, count, |entry| {
+            if entry.memory_bytes() < snapshot.large_value_bytes {
+                entry.emit_effects(&mut snapshot.effects);
+                snapshot.entries += 1;
+            } else {
                 large.push(entry.key().to_vec());
             }
-        }
+            ControlFlow::Continue(())
+        });
         for key in large {
             if let Some(entry) = self.held_mut(&key) {
                 snapshot.begin_large(entry);
@@ -194,7 +179,7 @@ impl Keyspace {
             self.leave_out_of_dumps(hash, key);
         }
         if let Some(snapshot) = &mut self.snapshot {
-            snapshot.leave_out(hash, key);
+            snapshot.frontier.skip(hash, key);
         }
     }
 
@@ -235,30 +220,15 @@ impl Snapshot {
     /// Writes an entry, or begins to, unless that was done or it is younger than the snapshot.
     #[cold]
     fn write_ahead(&mut self, hash: u64, entry: &mut Entry) {
-        if self.leave_out(hash, entry.key()) && !self.write_small(entry) {
+        if self.frontier.skip(hash, entry.key()) && !self.write_small(entry) {
             self.begin_large(entry);
         }
-    }
-
-    /// Lets the walk skip a key. False if it does so already, or has passed it.
-    #[cold]
-    fn leave_out(&mut self, hash: u64, key: &[u8]) -> bool {
-        if position(hash) >= self.next
-            && let (hash, None) = self.left_out.place_of(key)
-        {
-            self.left_out.insert(hash, key.into());
-            return true;
-        }
-        false
     }
 
     /// As [`Snapshot::write_ahead`], for an entry that has left the table. The walk will not meet its key, unless that is added again.
     #[cold]
     pub(super) fn write_removed(&mut self, hash: u64, entry: &mut Entry) {
-        if position(hash) >= self.next
-            && self.left_out.remove_by_key(entry.key()).is_none()
-            && !self.write_small(entry)
-        {
+        if self.frontier.remove(hash, entry.key()) && !self.write_small(entry) {
             self.begin_large(entry);
         }
     }

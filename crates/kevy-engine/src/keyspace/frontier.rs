@@ -1,0 +1,76 @@
+//! The copy-on-write walk under [snapshots](super::snapshot) and [dumps](super::dump): it decides when each key that a table
+//! had at one moment is written, exactly once. They decide how.
+//!
+//! The walk goes in the order of hashes. An entry ahead of it that is about to change is written first, and a new one is skipped.
+//! So its memory grows with the keys touched ahead of it, not with the table.
+
+use super::Entry;
+use crate::segmented::{POSITIONS, SegmentedTable, position};
+use alloc::boxed::Box;
+use core::ops::ControlFlow;
+
+/// Divides a table's keys into those that are written and those that are not.
+#[derive(Debug)]
+pub(super) struct Frontier {
+    /// The position that the walk comes to next.
+    next: u64,
+    /// Keys from `next` on that are written already, or younger than the walk. Each is in the table.
+    skipped: SegmentedTable<Box<[u8]>>,
+}
+
+impl Frontier {
+    pub(super) fn new(table: &SegmentedTable<Entry>) -> Self {
+        Self {
+            next: 0,
+            // Another seed than the keys': under theirs, these would crowd at the end of the table.
+            skipped: SegmentedTable::new(table.hash(b"left out")),
+        }
+    }
+
+    pub(super) fn is_at_end(&self) -> bool {
+        self.next == POSITIONS
+    }
+
+    /// Takes a key that is about to be changed or added out of the walk. True if the walk would have met it.
+    #[cold]
+    pub(super) fn skip(&mut self, hash: u64, key: &[u8]) -> bool {
+        if position(hash) >= self.next
+            && let (hash, None) = self.skipped.place_of(key)
+        {
+            self.skipped.insert(hash, key.into());
+            return true;
+        }
+        false
+    }
+
+    /// A key has left the table. True if its entry is still to be written.
+    pub(super) fn remove(&mut self, hash: u64, key: &[u8]) -> bool {
+        position(hash) >= self.next && self.skipped.remove_by_key(key).is_none()
+    }
+
+    /// Passes about `count` entries, and calls `write` with those that are due. It can end the step after any of them.
+    pub(super) fn advance(
+        &mut self,
+        table: &SegmentedTable<Entry>,
+        count: usize,
+        mut write: impl FnMut(&Entry) -> ControlFlow<()>,
+    ) {
+        if self.is_at_end() {
+            return;
+        }
+        let (entries, next) = table.scan(self.next, count);
+        for (passed, entry) in (1..).zip(&entries) {
+            let is_due = self.skipped.remove_by_key(entry.key()).is_none();
+            if is_due && write(entry).is_break() && passed < entries.len() {
+                // A scan cannot resume in the middle of a step, so the next one meets these again.
+                for entry in &entries[..passed] {
+                    self.skip(table.hash(entry.key()), entry.key());
+                }
+                return;
+            }
+        }
+        let next = next.unwrap_or(POSITIONS);
+        debug_assert!(next > self.next, "a walk only moves forward");
+        self.next = next;
+    }
+}
