@@ -4,9 +4,9 @@
 
 use crate::mutants;
 use kevy_node::settings::AppendFsync;
-use kevy_sim::marks::{Mark, Marks};
+use kevy_sim::marks::Mark;
 use kevy_sim::simulation::{Report, Run, simulate};
-use kevy_sim::swarm::{Options, replay_command};
+use kevy_sim::swarm::Options;
 use kevy_sim::turmoil_host::Sabotage;
 use kevy_sim::workloads::Workload;
 use std::time::Duration;
@@ -33,21 +33,12 @@ fn swarm(workload: Workload, seeds: u64, expected: &[Mark]) {
     });
 }
 
-fn swarm_of(seeds: u64, expected: &[Mark], options: impl Fn(u64) -> Options) {
-    let marks = Marks::default();
-    for seed in 0..seeds.max(1) {
-        let options = options(seed);
-        let report = simulate(options.clone(), &Run::default());
-        marks.add(&report.marks);
-        if let Some(violation) = report.violation {
-            panic!(
-                "{options}\n{violation}\nreplay: {}",
-                replay_command(&options)
-            );
-        }
-    }
-    let never = marks.missing(expected);
-    assert!(seeds < 40 || never.is_empty(), "never met: {never:?}");
+fn swarm_of(seeds: u64, expected: &[Mark], options: impl Fn(u64) -> Options + Sync) {
+    crate::seeds::sweep(
+        options,
+        seeds.max(1),
+        if seeds < 40 { &[] } else { expected },
+    );
 }
 
 #[test]

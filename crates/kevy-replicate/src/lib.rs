@@ -38,8 +38,7 @@ pub use sink::{
 };
 pub use source::{
     CloseReason, HANDSHAKE_TIMEOUT, HEARTBEAT, LinkId, MAX_SNAPSHOT_ATTEMPTS, NoSnapshot,
-    ReplicaStatus, SNAPSHOT_PENDING_BYTES, SYNC_RESERVE_BYTES, SnapshotTransfer, Source,
-    SourceConfig, SourceEvent,
+    ReplicaStatus, SNAPSHOT_PENDING_BYTES, SnapshotTransfer, Source, SourceConfig, SourceEvent,
 };
 pub use together::Together;
 pub use wire::DecodedFrame;

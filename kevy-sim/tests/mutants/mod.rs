@@ -13,6 +13,7 @@ const HINTS: &[(&str, u64)] = &[
     ("forget-first-write", 70),
     ("forgotten-members", 25),
     ("ignored-ledger", 273),
+    ("keep-stagings-in-sync", 61),
     ("late-sync", 29),
     ("lease-from-arrival", 190),
     ("lease-from-arrival", 166),

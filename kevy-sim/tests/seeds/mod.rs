@@ -14,7 +14,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// What is run: its options for a seed.
 pub(crate) type Kind = fn(u64) -> Options;
 
-fn run(kind: Kind, seed: u64) -> Report {
+fn run(kind: impl Fn(u64) -> Options, seed: u64) -> Report {
     let options = kind(seed);
     let report = simulate(options.clone(), &Run::default());
     if let Some(violation) = &report.violation {
@@ -32,11 +32,16 @@ pub(crate) fn hold(kind: Kind, enough: u64, marks: &[Mark]) {
     let seeds = asked.map_or(enough, |text| {
         text.parse().expect("KEVY_SIM_SEEDS is a number")
     });
+    sweep(kind, seeds, if seeds < enough { &[] } else { marks });
+}
+
+/// Runs exactly so many seeds, which together meet all of `marks`.
+pub(crate) fn sweep(kind: impl Fn(u64) -> Options + Sync, seeds: u64, marks: &[Mark]) {
     let (next, totals) = (AtomicU64::new(0), Mutex::<(Marks, Duration)>::default());
     let work = || {
         let taken = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
         for seed in taken.take_while(|seed| *seed < seeds) {
-            let report = run(kind, seed);
+            let report = run(&kind, seed);
             let (met, simulated) = &mut *totals.lock().expect("no thread has failed");
             met.add(&report.marks);
             *simulated += report.simulated;
@@ -50,7 +55,7 @@ pub(crate) fn hold(kind: Kind, enough: u64, marks: &[Mark]) {
     let (met, simulated) = totals.into_inner().expect("no thread has failed");
     println!("{:.2} simulated hours", simulated.as_secs_f64() / 3600.0);
     let never = met.missing(marks);
-    assert!(seeds < enough || never.is_empty(), "never met: {never:?}");
+    assert!(never.is_empty(), "never met: {never:?}");
 }
 
 /// A seed gives the same trace every time.

@@ -15,15 +15,13 @@ use bytes::{Bytes, BytesMut};
 use kevy_engine::Effects;
 use kevy_engine::keyspace::{Transfer, TransferProgress, is_staging_key, key_of_staged_rename};
 use kevy_proto::log::{Requests, push_effects, push_selected_effects};
+use kevy_proto::pacing::SYNC_RESERVE_BYTES;
 use kevy_proto::scope::{Generation, LinkFrame, MoveId, StreamPosition};
 use kevy_scope::{Mutation, ScopeIndex};
 use std::collections::VecDeque;
 
 /// How often the pieces of one key begin. A value that is replaced again and again is then sent whole.
 const ATTEMPTS: u32 = 3;
-
-/// How much the backlog may grow for a full sync, beside what that has sent.
-const SYNC_RESERVE_BYTES: usize = 256 << 20;
 
 #[derive(Debug)]
 pub(crate) struct Subscriber {

@@ -2,9 +2,10 @@
 
 use crate::base::{Env, Mutation};
 use kevy_proto::ids::ShardId;
+use kevy_proto::pacing::SYNC_RESERVE_BYTES;
 use kevy_proto::replication::{Capabilities, History, Position};
 use kevy_proto::rng::Rng;
-use kevy_replicate::{SYNC_RESERVE_BYTES, Share, Sink, SinkConfig, Source, SourceConfig};
+use kevy_replicate::{Share, Sink, SinkConfig, Source, SourceConfig};
 use std::time::Duration;
 
 /// A source for this shard, whose state is of this history.

@@ -40,10 +40,12 @@ impl Analysis {
     }
 }
 
-/// Whether a command gives a value another key or database.
+/// The commands that give a value another key or database.
+pub(super) const RENAMES: [&str; 3] = ["rename", "renamenx", "move"];
+
 #[inline]
 pub(crate) fn is_rename(command: &Command) -> bool {
-    matches!(command.name, "rename" | "renamenx" | "move")
+    RENAMES.contains(&command.name)
 }
 
 fn of_call(call: &CallSite) -> Confinement {

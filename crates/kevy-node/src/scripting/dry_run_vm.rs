@@ -2,6 +2,7 @@
 
 use super::Scripts;
 use super::cache::{Digest, digest_of};
+use super::confinement::RENAMES;
 use bytes::Bytes;
 use kevy_lua::{Code, Vm};
 use kevy_proto::resp::Args;
@@ -76,8 +77,9 @@ impl DryRunVm {
 fn names_rename(source: &[u8]) -> bool {
     let mut texts = source.split(|byte| matches!(byte, b'\'' | b'"'));
     texts.any(|text| {
-        let names: [&[u8]; 3] = [b"rename", b"renamenx", b"move"];
-        names.iter().any(|name| text.eq_ignore_ascii_case(name))
+        RENAMES
+            .iter()
+            .any(|name| text.eq_ignore_ascii_case(name.as_bytes()))
     })
 }
 

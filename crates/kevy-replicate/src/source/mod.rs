@@ -23,7 +23,7 @@ mod transmit;
 
 pub use link::{CloseReason, LinkId};
 pub use slot::ReplicaStatus;
-pub use snapshot::{MAX_SNAPSHOT_ATTEMPTS, NoSnapshot, SNAPSHOT_PENDING_BYTES, SYNC_RESERVE_BYTES};
+pub use snapshot::{MAX_SNAPSHOT_ATTEMPTS, NoSnapshot, SNAPSHOT_PENDING_BYTES};
 pub use transfer::SnapshotTransfer;
 
 use crate::Backlog;

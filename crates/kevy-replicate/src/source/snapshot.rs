@@ -13,8 +13,6 @@ pub const SNAPSHOT_PENDING_BYTES: usize = 1 << 20;
 /// How often a snapshot may be outrun by the backlog before the connection is closed.
 pub const MAX_SNAPSHOT_ATTEMPTS: u32 = 3;
 
-/// What a node gives to [`Source::set_sync_reserve`], over all of its shards.
-pub const SYNC_RESERVE_BYTES: usize = 256 << 20;
 /// After so many heartbeats without taking a byte, a replica no longer holds up the snapshot of others.
 const STALLED_BEATS: u32 = 4;
 
