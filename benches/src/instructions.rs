@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::control::Control;
 use crate::error::{Doing, Error};
@@ -26,6 +27,8 @@ const CALLGRIND: [&str; 5] = [
 /// How many requests of a cell are counted, and how many go before them.
 const REQUESTS: usize = 1024;
 const WARM_UP_REQUESTS: usize = 256;
+/// Longer than the interval of `hz 1`.
+const CRON_WAIT: Duration = Duration::from_millis(1500);
 
 /// Instructions per request, by the name of the cell.
 pub(crate) type Counts = BTreeMap<String, u64>;
@@ -40,8 +43,11 @@ struct Counted {
 impl Counted {
     fn start(target: &Target) -> Result<Self, Error> {
         let running = launch::start_under(&CALLGRIND, target)?;
+        let mut control = Control::connect(running.addr)?;
+        // Periodic work grows with the wall time, and so with the load of the machine.
+        control.call(&["CONFIG", "SET", "hz", "1"])?;
         Ok(Self {
-            control: Control::connect(running.addr)?,
+            control,
             running,
             dumps: 0,
         })
@@ -66,6 +72,8 @@ impl Counted {
         measure::prepare(addr, cell, &keys)?;
         let mut sender = load::Lockstep::connect(addr, cell, Arc::new(keys.tape(0)))?;
         sender.send(WARM_UP_REQUESTS.div_ceil(cell.pipeline))?;
+        // Shards decide in their periodic work whether to prefetch, by the number of keys.
+        std::thread::sleep(CRON_WAIT);
         self.dump()?;
         let batches = REQUESTS.div_ceil(cell.pipeline);
         sender.send(batches)?;
