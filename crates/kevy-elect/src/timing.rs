@@ -107,9 +107,8 @@ fn outlasts(long: Duration, short: Duration) -> bool {
 mod tests {
     use super::*;
 
-    /// T2.
     #[test]
-    fn t2_lease_and_drift_stay_below_down_after() {
+    fn lease_and_drift_stay_below_down_after() {
         assert_eq!(Timing::default().check(), Ok(()));
         let with = |lease| Timing {
             lease: Duration::from_millis(lease),

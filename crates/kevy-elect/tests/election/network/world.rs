@@ -1,6 +1,6 @@
 //! True time, the network between members, and what is done to both.
 
-use super::cluster::{Cluster, Options, id};
+use crate::cluster::{Cluster, Options, id};
 use kevy_elect::{Mutation, Role, Timing};
 use kevy_proto::election::Envelope;
 use kevy_proto::rng::Rng;
@@ -185,7 +185,7 @@ impl World {
 
     fn happen(&mut self, event: Event) {
         let member = match &event {
-            Event::Arrive(envelope) => super::cluster::index_of(envelope.to),
+            Event::Arrive(envelope) => crate::cluster::index_of(envelope.to),
             Event::Written(member, _) | Event::Turn(member) => *member,
         };
         let pause = self.paused_until[member].saturating_sub(self.now);
@@ -261,7 +261,7 @@ impl World {
     }
 
     fn transmit(&mut self, envelope: &Envelope) {
-        let ends = [envelope.from, envelope.to].map(super::cluster::index_of);
+        let ends = [envelope.from, envelope.to].map(crate::cluster::index_of);
         if self.blocked.contains(&(ends[0], ends[1])) || self.rng.below(1000) < self.loss {
             return;
         }
@@ -340,7 +340,7 @@ impl World {
                 .filter_map(|site| site.fetching.as_ref());
             let holder = fetched.find_map(|missing| missing.first()?.holders.first());
             if let Some(holder) = holder {
-                let holder = super::cluster::index_of(*holder);
+                let holder = crate::cluster::index_of(*holder);
                 return self.crash(holder);
             }
             self.pass(50);

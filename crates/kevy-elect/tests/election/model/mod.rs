@@ -5,8 +5,6 @@
 //! Each scene begins where something interesting can happen. A bound (how far clocks go, how many messages arrive, how many are
 //! under way at once, how many crashes) is part of the state, so that nothing within it is left out.
 
-#[path = "../cluster/mod.rs"]
-mod cluster;
 mod explore;
 mod scenes;
 

@@ -1,6 +1,6 @@
 //! All states that can be reached.
 
-use super::cluster::{Cluster, Options, id};
+use crate::cluster::{Cluster, Options, id};
 use kevy_elect::Role;
 use kevy_proto::election::{Envelope, Message, Standing};
 use std::collections::{BTreeSet, HashSet, VecDeque};
@@ -249,7 +249,7 @@ impl State {
     }
 
     fn loses(&self, envelope: &Envelope) -> bool {
-        let ends = [envelope.from, envelope.to].map(super::cluster::index_of);
+        let ends = [envelope.from, envelope.to].map(crate::cluster::index_of);
         let cut = self
             .bounds
             .cut_off
@@ -334,7 +334,7 @@ impl State {
             self.network.remove(at);
         }
         self.cluster.deliver(&envelope);
-        super::cluster::index_of(envelope.to)
+        crate::cluster::index_of(envelope.to)
     }
 
     /// How it came to this.

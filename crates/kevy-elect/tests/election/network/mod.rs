@@ -2,8 +2,6 @@
 //! rates, slow disks, pauses, crashes with and without what was being written, and lost disks: what must never happen does not,
 //! and when the network holds, there is a primary soon.
 
-#[path = "../cluster/mod.rs"]
-mod cluster;
 mod world;
 
 use kevy_elect::Mutation;

@@ -1,7 +1,7 @@
 //! A primary gives its place to another.
 
-use super::cluster::id;
 use super::table::Table;
+use crate::cluster::id;
 use kevy_elect::{HandoverRefused, Role};
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Between winning and writing.
 
-use super::cluster::id;
 use super::table::Table;
+use crate::cluster::id;
 use kevy_elect::Role;
 use kevy_proto::replication::Epoch;
 
@@ -20,7 +20,7 @@ fn scattered() -> Table {
 }
 
 #[test]
-fn e5_what_the_quorum_has_is_fetched_before_writes_open() {
+fn what_the_quorum_has_is_fetched_before_writes_open() {
     let mut table = scattered();
     table.fetches = false;
     table.until(8_000, |table| {
@@ -42,7 +42,7 @@ fn e5_what_the_quorum_has_is_fetched_before_writes_open() {
 }
 
 #[test]
-fn e5_a_holder_that_dies_is_replaced_by_another() {
+fn a_holder_that_dies_is_replaced_by_another() {
     let mut table = scattered();
     table.fetches = false;
     table.until(8_000, |table| {
@@ -57,7 +57,7 @@ fn e5_a_holder_that_dies_is_replaced_by_another() {
 }
 
 #[test]
-fn e5_without_what_a_majority_had_the_primacy_is_given_up() {
+fn without_what_a_majority_had_the_primacy_is_given_up() {
     let mut table = scattered();
     table.fetches = false;
     table.until(8_000, |table| {
@@ -76,7 +76,7 @@ fn e5_without_what_a_majority_had_the_primacy_is_given_up() {
 }
 
 #[test]
-fn e5_unacknowledged_entries_of_a_dead_voter_do_not_hold_up_for_ever() {
+fn unacknowledged_entries_of_a_dead_voter_do_not_hold_up_for_ever() {
     let mut table = Table::settled(5, 1);
     // One entry reaches e alone: it is not acknowledged.
     table.stalled.extend([(1, 0), (2, 0), (3, 0)]);
@@ -93,7 +93,7 @@ fn e5_unacknowledged_entries_of_a_dead_voter_do_not_hold_up_for_ever() {
 }
 
 #[test]
-fn i12_a_deposed_primary_follows_and_discards_what_was_never_acknowledged() {
+fn a_deposed_primary_follows_and_discards_what_was_never_acknowledged() {
     let mut table = Table::settled(3, 1);
     table.cluster.write(0, 0);
     table.pass(500);
@@ -117,7 +117,7 @@ fn i12_a_deposed_primary_follows_and_discards_what_was_never_acknowledged() {
 }
 
 #[test]
-fn i13_an_early_voter_acknowledges_nothing_of_the_old_epoch() {
+fn an_early_voter_acknowledges_nothing_of_the_old_epoch() {
     let mut table = Table::settled(5, 1);
     // c does not hear a, and takes a higher epoch from somebody who stood in vain.
     table.cut.extend([(0, 2), (2, 0)]);
@@ -148,7 +148,7 @@ fn mix(table: &mut Table, member: usize, is_mixed: bool) {
 }
 
 #[test]
-fn i19_a_mixture_is_not_elected_and_votes_for_who_has_all_that_it_had() {
+fn a_mixture_is_not_elected_and_votes_for_who_has_all_that_it_had() {
     let mut table = Table::settled(3, 2);
     table.cluster.write(0, 0);
     table.pass(500);
@@ -159,7 +159,7 @@ fn i19_a_mixture_is_not_elected_and_votes_for_who_has_all_that_it_had() {
 }
 
 #[test]
-fn i19_nothing_is_fetched_from_a_mixture() {
+fn nothing_is_fetched_from_a_mixture() {
     let mut table = Table::settled(3, 2);
     // c is further in all, and lacks a write that b has acknowledged.
     table.stalled.extend([(1, 1), (2, 0)]);

@@ -1,7 +1,7 @@
 //! Members of different shard counts.
 
-use super::cluster::id;
 use super::table::Table;
+use crate::cluster::id;
 use kevy_proto::election::{Message, Positions, ShardPosition, Standing};
 use kevy_proto::replication::Epoch;
 

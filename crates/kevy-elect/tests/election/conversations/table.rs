@@ -1,6 +1,6 @@
 //! Members that talk over a network without delay, from which connections can be cut.
 
-use super::cluster::{Cluster, Options, id, index_of};
+use crate::cluster::{Cluster, Options, id, index_of};
 use kevy_elect::{Election, Mutation, Timing};
 use kevy_proto::election::{Ballot, Envelope};
 use kevy_proto::time::Instant;

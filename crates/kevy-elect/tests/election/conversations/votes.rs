@@ -1,7 +1,7 @@
 //! Who votes for whom, and what is remembered of it.
 
-use super::cluster::{config, id};
 use super::table::Table;
+use crate::cluster::{config, id};
 use kevy_elect::{Effect, Election, Memory, Role};
 use kevy_proto::election::{
     Accept, Ballot, Envelope, Heartbeat, Message, Offer, Positions, Refusal, ShardPosition,
@@ -32,7 +32,7 @@ fn offer(table: &Table, from: usize, to: usize, epoch: u64, offset: u64) -> Enve
 fn answer(table: &mut Table, envelope: &Envelope) -> Message {
     table.cluster.note(envelope);
     table.cluster.deliver(envelope);
-    let to = super::cluster::index_of(envelope.to);
+    let to = crate::cluster::index_of(envelope.to);
     table.cluster.persist(to);
     let said = table.cluster.messages(to);
     let answer = said.into_iter().find(|said| said.to == envelope.from);
@@ -58,7 +58,7 @@ fn free() -> Table {
 }
 
 #[test]
-fn i1_a_new_cluster_has_one_primary() {
+fn a_new_cluster_has_one_primary() {
     let mut table = Table::new(3, 1);
     let millis = table.until(8_000, |table| table.primary().is_some());
     assert!((5_000..6_000).contains(&millis), "{millis}");
@@ -67,7 +67,7 @@ fn i1_a_new_cluster_has_one_primary() {
 }
 
 #[test]
-fn i2_a_vote_is_durable_before_it_is_said() {
+fn a_vote_is_durable_before_it_is_said() {
     let mut table = free();
     let envelope = offer(&table, 2, 1, 2, 9);
     table.cluster.deliver(&envelope);
@@ -83,7 +83,7 @@ fn i2_a_vote_is_durable_before_it_is_said() {
 }
 
 #[test]
-fn i2_one_vote_in_an_epoch_over_restarts() {
+fn one_vote_in_an_epoch_over_restarts() {
     let mut table = free();
     let first = offer(&table, 2, 1, 2, 9);
     assert!(matches!(answer(&mut table, &first), Message::Accept(_)));
@@ -105,7 +105,7 @@ fn i2_one_vote_in_an_epoch_over_restarts() {
 }
 
 #[test]
-fn i3_who_lost_the_ballot_says_nothing_that_binds_before_it_learned_the_epoch() {
+fn who_lost_the_ballot_says_nothing_that_binds_before_it_learned_the_epoch() {
     let mut table = Table::settled(3, 1);
     table.cluster.crash(1);
     table.cluster.wipe(1, &table.options);
@@ -127,7 +127,7 @@ fn i3_who_lost_the_ballot_says_nothing_that_binds_before_it_learned_the_epoch() 
 }
 
 #[test]
-fn i3_a_lost_copy_does_not_vote_before_it_is_whole() {
+fn a_lost_copy_does_not_vote_before_it_is_whole() {
     let mut table = Table::settled(3, 1);
     table.cluster.write(0, 0);
     table.cluster.crash(1);
@@ -164,7 +164,7 @@ fn a_lost_copy_becomes_whole_although_the_primary_is_always_ahead() {
 }
 
 #[test]
-fn i4_no_vote_for_a_candidate_that_is_behind() {
+fn no_vote_for_a_candidate_that_is_behind() {
     let mut table = free();
     let behind = offer(&table, 2, 1, 2, 0);
     assert_eq!(
@@ -176,7 +176,7 @@ fn i4_no_vote_for_a_candidate_that_is_behind() {
 }
 
 #[test]
-fn i4_what_arrives_while_the_ballot_is_written_counts() {
+fn what_arrives_while_the_ballot_is_written_counts() {
     let mut table = free();
     let equal = offer(&table, 2, 1, 2, 1);
     table.cluster.deliver(&equal);
@@ -194,7 +194,7 @@ fn i4_what_arrives_while_the_ballot_is_written_counts() {
 }
 
 #[test]
-fn i5_a_refusal_says_the_epoch_and_the_next_candidacy_is_above_it() {
+fn a_refusal_says_the_epoch_and_the_next_candidacy_is_above_it() {
     let mut table = free();
     let first = offer(&table, 2, 1, 9, 9);
     assert!(matches!(answer(&mut table, &first), Message::Accept(_)));
@@ -210,7 +210,7 @@ fn i5_a_refusal_says_the_epoch_and_the_next_candidacy_is_above_it() {
 }
 
 #[test]
-fn i6_a_dead_primary_is_replaced_soon() {
+fn a_dead_primary_is_replaced_soon() {
     for members in [3, 5] {
         let mut table = Table::settled(members, 1);
         table.cluster.crash(0);
@@ -227,7 +227,7 @@ fn i6_a_dead_primary_is_replaced_soon() {
 }
 
 #[test]
-fn i6_somebody_stands_if_the_best_is_not_heard() {
+fn somebody_stands_if_the_best_is_not_heard() {
     let mut table = Table::settled(5, 1);
     table.cluster.write(0, 0);
     table.stalled.extend([(2, 0), (3, 0), (4, 0)]);
@@ -241,7 +241,7 @@ fn i6_somebody_stands_if_the_best_is_not_heard() {
 }
 
 #[test]
-fn i7_a_quorum_is_of_the_table() {
+fn a_quorum_is_of_the_table() {
     let mut table = Table::settled(5, 1);
     for member in [0, 1, 2] {
         table.cluster.crash(member);
@@ -255,7 +255,7 @@ fn i7_a_quorum_is_of_the_table() {
 }
 
 #[test]
-fn i11_a_lower_epoch_changes_nothing_and_is_answered_with_the_higher() {
+fn a_lower_epoch_changes_nothing_and_is_answered_with_the_higher() {
     let mut table = Table::settled(3, 1);
     table.isolate(0);
     table.pass(7_000);
@@ -292,7 +292,7 @@ fn i11_a_lower_epoch_changes_nothing_and_is_answered_with_the_higher() {
 }
 
 #[test]
-fn i11_a_vote_of_an_earlier_candidacy_does_not_count() {
+fn a_vote_of_an_earlier_candidacy_does_not_count() {
     let mut table = Table::settled(3, 1);
     table.cluster.crash(0);
     table.cut.insert((2, 1));
@@ -322,7 +322,7 @@ fn i11_a_vote_of_an_earlier_candidacy_does_not_count() {
 }
 
 #[test]
-fn i32_everybody_names_the_same_primary_after_healing() {
+fn everybody_names_the_same_primary_after_healing() {
     let mut table = Table::settled(5, 1);
     table.isolate(0);
     table.isolate(4);
@@ -334,7 +334,7 @@ fn i32_everybody_names_the_same_primary_after_healing() {
 }
 
 #[test]
-fn i35_what_waits_is_bounded() {
+fn what_waits_is_bounded() {
     let mut table = Table::settled(3, 1);
     let now = table.now(1);
     let mut election = Election::new(
@@ -403,7 +403,7 @@ fn an_epoch_at_its_end_is_survived() {
 
 /// They stood at one moment, split the votes, and left the same to their own voters, for ever.
 #[test]
-fn i6_the_voters_of_a_failed_candidacy_stand_one_after_the_other() {
+fn the_voters_of_a_failed_candidacy_stand_one_after_the_other() {
     let mut table = Table::settled(5, 1);
     table.cluster.crash(0);
     // b hears that a majority is free, and stands; the votes do not reach it.

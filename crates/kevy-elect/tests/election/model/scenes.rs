@@ -1,8 +1,8 @@
 //! Where the exploration begins, and how far it goes.
 
-use super::cluster::site::{Entry, Quiet};
-use super::cluster::{Cluster, Options, id, index_of};
 use super::explore::{Bounds, Found, Lost, State, TICK};
+use crate::cluster::site::{Entry, Quiet};
+use crate::cluster::{Cluster, Options, id, index_of};
 use kevy_elect::{Mutation, Timing};
 use kevy_proto::election::{Ballot, Envelope};
 use kevy_proto::replication::Epoch;

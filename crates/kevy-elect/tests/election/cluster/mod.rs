@@ -1,9 +1,6 @@
 //! Members with an election, a clock, a disk and a copy of the data each. Whoever drives them decides what arrives, when, and whose
 //! clock says what; this carries out effects as an owner must, and finds out when something happened that must never happen.
 
-// Each test binary uses its part.
-#![allow(dead_code)]
-
 pub(crate) mod site;
 
 use kevy_elect::{Config, Election, Memory, Mutation, Timing};

@@ -1,7 +1,7 @@
 //! Who may acknowledge, and until when.
 
-use super::cluster::id;
 use super::table::Table;
+use crate::cluster::id;
 use kevy_elect::Role;
 use kevy_proto::election::{Envelope, Message};
 use std::time::Duration;
@@ -17,7 +17,7 @@ fn answers(table: &Table) -> Vec<Envelope> {
 }
 
 #[test]
-fn t1_the_lease_counts_from_when_the_round_was_sent() {
+fn the_lease_counts_from_when_the_round_was_sent() {
     let mut table = Table::settled(3, 1);
     table.pass(1_000);
     let answers = answers(&table);
@@ -37,7 +37,7 @@ fn t1_the_lease_counts_from_when_the_round_was_sent() {
 }
 
 #[test]
-fn t2_nobody_is_elected_while_the_old_lease_may_last() {
+fn nobody_is_elected_while_the_old_lease_may_last() {
     let mut table = Table::settled(3, 1);
     // What a says is heard no more; what others say reaches it.
     table.cut.extend([(0, 1), (0, 2)]);
@@ -68,7 +68,7 @@ fn who_is_heard_and_does_not_hear_is_known() {
 }
 
 #[test]
-fn t4_a_member_that_starts_is_bound_by_what_it_has_forgotten() {
+fn a_member_that_starts_is_bound_by_what_it_has_forgotten() {
     let mut table = Table::settled(5, 1);
     // d and e have heard a just now. They restart, and cannot hear it any more; b and c never could for a while.
     table.isolate(0);
@@ -88,7 +88,7 @@ fn t4_a_member_that_starts_is_bound_by_what_it_has_forgotten() {
 }
 
 #[test]
-fn i8_a_primary_without_a_majority_acknowledges_nothing() {
+fn a_primary_without_a_majority_acknowledges_nothing() {
     let mut table = Table::settled(3, 1);
     table.cluster.write(0, 0);
     table.pass(500);
@@ -117,7 +117,7 @@ fn i8_a_primary_without_a_majority_acknowledges_nothing() {
 }
 
 #[test]
-fn i8_a_pause_does_not_stretch_a_lease() {
+fn a_pause_does_not_stretch_a_lease() {
     let mut table = Table::settled(3, 1);
     let site = &mut table.cluster.sites[0];
     site.now = site.now + Duration::from_secs(8);
@@ -125,7 +125,7 @@ fn i8_a_pause_does_not_stretch_a_lease() {
 }
 
 #[test]
-fn i9_a_minority_with_the_primary_is_fenced_before_the_majority_elects() {
+fn a_minority_with_the_primary_is_fenced_before_the_majority_elects() {
     let mut table = Table::settled(5, 1);
     for far in [2, 3, 4] {
         table.cut.extend([(0, far), (1, far), (far, 0), (far, 1)]);
@@ -138,7 +138,7 @@ fn i9_a_minority_with_the_primary_is_fenced_before_the_majority_elects() {
 }
 
 #[test]
-fn i10_a_fenced_primary_is_unfenced_if_nobody_was_elected() {
+fn a_fenced_primary_is_unfenced_if_nobody_was_elected() {
     let mut table = Table::settled(3, 1);
     table.isolate(0);
     table.isolate(1);
