@@ -10,7 +10,7 @@ pub struct Dependency {
     pub name: String,
     /// Whether only tests, benchmarks and examples see it.
     pub for_tests: bool,
-    /// Whether its version comes from the root manifest. A package's dependency on itself has none, and counts as such.
+    /// Whether its version comes from the root manifest. A dependency by path alone has none, and counts as such.
     pub from_workspace: bool,
     /// The line it is on, from 1.
     pub line: usize,
@@ -32,8 +32,8 @@ fn is_from_workspace(item: &Item) -> bool {
     item.get("workspace").and_then(Item::as_bool) == Some(true)
 }
 
-fn is_itself(item: &Item) -> bool {
-    item.get("path").and_then(Item::as_str) == Some(".") && item.get("version").is_none()
+fn is_unversioned(item: &Item) -> bool {
+    item.get("path").is_some() && item.get("version").is_none()
 }
 
 /// The dependencies of a package, of every kind and for every target.
@@ -50,7 +50,7 @@ pub fn dependencies(text: &str) -> Vec<Dependency> {
             found.extend(table.iter().map(|(name, item)| Dependency {
                 name: name.to_owned(),
                 for_tests: kind == "dev-dependencies",
-                from_workspace: is_from_workspace(item) || is_itself(item),
+                from_workspace: is_from_workspace(item) || is_unversioned(item),
                 line: line_of(text, table, name),
             }));
         }

@@ -458,6 +458,13 @@ impl Member {
         }
     }
 
+    /// The ownership state, for tests.
+    #[cfg(feature = "mutations")]
+    #[doc(hidden)]
+    pub fn ownership(&self) -> &Ownership {
+        &self.cx.ownership
+    }
+
     /// Checks the invariants.
     ///
     /// # Panics

@@ -1,6 +1,6 @@
-//! Members in peace, and what they answer.
+//! Starting a cluster, and what its members answer.
 
-use super::world::{MILLISECOND, Options, World, id};
+use super::world::{Options, World, id};
 use kevy_scope::{Answer, Handback, Mutation, Posture, ScopeIndex};
 
 /// The scope `p:`, written by `a`, with `b` as its fallback.
@@ -15,14 +15,16 @@ pub(crate) fn settled(handback: Handback) -> World {
 }
 
 pub(crate) fn world(members: usize, handback: Handback, mutation: Mutation) -> World {
-    let mut world = World::new(Options {
+    started(Options {
         members,
-        seed: 7,
         mutation,
         handback,
-        drift: false,
-    });
-    world.writes = 0;
+        ..Options::default()
+    })
+}
+
+pub(crate) fn started(options: Options) -> World {
+    let mut world = World::new(options);
     world.pass(7_000);
     world
 }
@@ -33,44 +35,34 @@ impl World {
     }
 
     pub(crate) fn answer(&self, member: usize) -> Answer {
-        let ownership = self.sites[member].ownership.as_ref();
-        ownership
-            .expect("it is up")
+        self.ownership(member)
             .answer(self.scope(), self.clock(member))
     }
 
     pub(crate) fn posture(&self, member: usize) -> Posture {
-        let ownership = self.sites[member].ownership.as_ref();
-        let view = ownership.expect("it is up").view(self.clock(member));
+        let view = self.ownership(member).view(self.clock(member));
         view.posture(self.scope())
     }
 
     /// Writes a key, as a client that comes again until it is told something else. Gives whether it was accepted.
     pub(crate) fn put(&mut self, member: usize) -> bool {
         let (scope, now) = (self.scope(), self.clock(member));
-        if let Some(ownership) = &mut self.sites[member].ownership {
-            ownership.handle_first_write(scope, now);
-        }
-        self.drain(member);
+        self.process(member).member.handle_first_write(scope, now);
+        self.drive(member);
         self.pass(50);
-        let accepted = self.answer(member) == Answer::Here;
+        let accepted = self.write(member, scope);
         if accepted {
-            self.carry_out_write(member, scope);
-            self.pass(50);
+            self.drive(member);
+            self.pass(100);
         }
         accepted
     }
 
-    pub(crate) fn isolate(&mut self, member: usize) {
-        for other in 0..self.sites.len() {
-            self.cut.extend([(member, other), (other, member)]);
-        }
-    }
-
     pub(crate) fn copy_of(&self, member: usize) -> usize {
-        self.sites[member].keys[self.scope().index()].len()
+        self.keys(member, self.scope()).len()
     }
 
+    #[track_caller]
     pub(crate) fn is_clean(&self) {
         assert_eq!(self.observer.violation, None);
     }
@@ -90,9 +82,12 @@ fn without_faults_writers_write_and_others_name_them() {
     assert_eq!(world.answer(A), Answer::Here);
     assert_eq!(world.answer(B), misdirected(A));
     assert_eq!(world.answer(C), misdirected(A));
+    let files = |world: &World| [A, B, C].map(|member| world.sites[member].file.clone());
+    let before = files(&world);
     assert!(world.put(A) && !world.put(B) && !world.put(C));
     // Nothing has happened that must be remembered.
-    assert!(world.sites.iter().all(|site| site.file.is_empty()));
+    assert_eq!(files(&world), before);
+    assert_eq!([A, B, C].map(|member| world.copy_of(member)), [1, 1, 0]);
     world.is_clean();
 }
 
@@ -135,11 +130,13 @@ fn a_writer_that_has_learned_what_it_is_writes_when_that_is_durable() {
     for member in [A, B, C] {
         world.start_blank(member);
     }
-    while world.answer(A) != Answer::Here {
-        assert!(world.now < 60_000 * MILLISECOND);
-        world.pass(1);
-    }
-    assert!(!world.sites[A].file.is_empty());
+    world.pass_until(|world| world.answer(A) == Answer::Here);
+    assert!(
+        world.sites[A]
+            .file
+            .as_ref()
+            .is_some_and(|file| !file.memory.forgotten)
+    );
     world.is_clean();
 }
 
@@ -151,7 +148,6 @@ fn a_majority_is_one_of_the_table() {
     }
     world.pass(4_000);
     assert_eq!(world.answer(A), Answer::Fenced);
-    assert!(world.now > MILLISECOND);
     world.pass(20_000);
     assert_eq!(world.answer(A), Answer::Fenced);
     world.start(C);

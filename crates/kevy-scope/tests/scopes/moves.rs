@@ -11,12 +11,21 @@ fn filled(mut world: World) -> World {
     world
 }
 
+/// Begins a move from `a` to `c`, and runs it until writes have to wait.
+fn quiesce(world: &mut World) {
+    world.move_scope(world.scope(), C);
+    world.pass_until(|world| world.answer(A) == quiesced(C));
+}
+
+fn has_no_move(world: &World, member: usize) -> bool {
+    let ownership = world.ownership(member);
+    ownership.receiving().is_none() && !ownership.is_move_target(world.scope())
+}
+
 #[test]
-fn m1_a_scope_moves_with_all_its_keys() {
+fn a_scope_moves_with_all_its_keys() {
     let mut world = filled(settled(Handback::Manual));
-    let scope = world.scope();
-    world.move_scope(scope, C);
-    assert_eq!(world.answer(A), quiesced(C));
+    quiesce(&mut world);
     assert!(!world.put(A));
     world.pass(2_000);
     assert_eq!(world.answer(A), misdirected(C));
@@ -28,7 +37,7 @@ fn m1_a_scope_moves_with_all_its_keys() {
 }
 
 #[test]
-fn m1_other_members_follow_their_table_while_it_leads_anywhere() {
+fn other_members_follow_their_table_while_it_leads_anywhere() {
     let mut world = world(5, Handback::Manual, Mutation::None);
     let scope = world.scope();
     world.move_scope(scope, C);
@@ -36,8 +45,7 @@ fn m1_other_members_follow_their_table_while_it_leads_anywhere() {
     // The fallback has a part in the scope, `d` has none.
     assert_eq!(world.answer(B), misdirected(C));
     assert_eq!(world.answer(3), misdirected(A));
-    let ownership = world.sites[3].ownership.as_ref();
-    assert!(ownership.is_some_and(|ownership| ownership.disagrees_with_table(scope)));
+    assert!(world.ownership(3).disagrees_with_table(scope));
     world.crash(A);
     world.pass(8_000);
     assert_eq!(world.answer(3), misdirected(C));
@@ -46,7 +54,7 @@ fn m1_other_members_follow_their_table_while_it_leads_anywhere() {
 }
 
 #[test]
-fn m3_a_move_survives_restarts_of_everybody() {
+fn a_move_survives_restarts_of_everybody() {
     let mut world = filled(settled(Handback::Manual));
     let scope = world.scope();
     world.move_scope(scope, C);
@@ -87,41 +95,39 @@ fn a_fallback_takes_over_from_whoever_the_scope_was_moved_to() {
 }
 
 #[test]
-fn m3_an_abort_restores_the_source_and_leaves_nothing() {
+fn an_abort_restores_the_source_and_leaves_nothing() {
     let mut world = filled(settled(Handback::Manual));
     let scope = world.scope();
     world.move_scope(scope, C);
-    world.pass(60);
+    world.pass_until(|world| world.ownership(C).receiving().is_some());
     world.abort(scope);
     assert_eq!(world.answer(A), Answer::Here);
     world.pass(2_000);
     assert_eq!((world.copy_of(A), world.copy_of(C)), (12, 0));
-    assert!(world.sites[C].staged.is_empty());
+    assert!(has_no_move(&world, C));
     assert_eq!(world.answer(C), misdirected(A));
     assert!(world.put(A));
     world.is_clean();
 }
 
 #[test]
-fn i27_a_move_that_stands_still_ends_by_itself() {
+fn a_move_that_stands_still_ends_by_itself() {
     let mut world = filled(settled(Handback::Manual));
-    let scope = world.scope();
+    quiesce(&mut world);
     world.paused_until[C] = world.now + 60_000 * MILLISECOND;
-    world.move_scope(scope, C);
     world.pass(31_000);
     assert_eq!(world.answer(A), Answer::Here);
     world.pass(60_000);
     assert_eq!(world.answer(A), Answer::Here);
-    assert!(world.sites[C].staged.is_empty());
+    assert!(has_no_move(&world, C));
     world.is_clean();
 }
 
 #[test]
 fn a_move_does_not_wait_for_a_target_that_is_not_heard() {
     let mut world = filled(settled(Handback::Manual));
-    let scope = world.scope();
+    quiesce(&mut world);
     world.paused_until[C] = world.now + 60_000 * MILLISECOND;
-    world.move_scope(scope, C);
     world.pass(3_000);
     assert_ne!(world.answer(A), Answer::Here);
     world.pass(3_000);
@@ -160,7 +166,7 @@ fn crash_at(step: usize, crashing: &[usize], cut: bool) -> Option<bool> {
     let moved = owners[1] == Answer::Here;
     let keys = if moved { [0, 12] } else { [12, 0] };
     assert_eq!([A, C].map(|member| world.copy_of(member)), keys);
-    assert!(world.sites[C].staged.is_empty());
+    assert!(has_no_move(&world, C));
     assert_eq!(
         owners[usize::from(!moved)],
         misdirected(if moved { C } else { A })
@@ -169,7 +175,7 @@ fn crash_at(step: usize, crashing: &[usize], cut: bool) -> Option<bool> {
 }
 
 #[test]
-fn i30_a_crash_at_any_step_ends_before_or_after_the_move() {
+fn a_crash_at_any_step_ends_before_or_after_the_move() {
     for (crashing, cut) in [
         (&[A][..], false),
         (&[C], false),
@@ -186,13 +192,13 @@ fn i30_a_crash_at_any_step_ends_before_or_after_the_move() {
 }
 
 #[test]
-fn mutants_of_moves_are_caught_in_peace() {
-    // The target cannot keep what it received: the source must not commit.
+fn a_source_does_not_commit_what_the_target_cannot_store() {
     for (mutation, broken) in [(Mutation::None, false), (Mutation::CommitBeforeOk, true)] {
         let mut lost = 0;
         for attempt in 0..20 {
             let mut world = filled(world(3, Handback::Manual, mutation));
             let scope = world.scope();
+            world.has_move_faults = true;
             world.pass(attempt * 13);
             world.move_scope(scope, C);
             world.pass(20_000);

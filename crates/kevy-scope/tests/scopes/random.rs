@@ -1,11 +1,8 @@
 //! Random networks, clocks, disks and crashes, with moves, take-overs and hand-backs. Each seed is a run; a run that fails says its seed.
 
-#[path = "../world/mod.rs"]
-mod world;
-
+use super::world::{MILLISECOND, Options, World};
 use kevy_scope::{Handback, Mutation};
 use std::collections::BTreeMap;
-use world::{MILLISECOND, Options, World};
 
 /// How many runs there are.
 const RUNS: u64 = 200;
@@ -23,12 +20,16 @@ fn options(seed: u64, mutation: Mutation) -> Options {
             Handback::Manual
         },
         drift: !seed.is_multiple_of(3),
+        embedded: if seed % 7 < 3 { 0 } else { 2 },
+        min_replicas: usize::from(seed % 5 < 2),
+        ..Options::default()
     }
 }
 
 /// One run: faults, then peace, and what must hold then.
 fn run(seed: u64, mutation: Mutation) -> World {
     let mut world = World::new(options(seed, mutation));
+    (world.writes, world.has_move_faults) = (270, true);
     world.pass(7_000);
     for _ in 0..STEPS {
         step(&mut world);
@@ -46,8 +47,7 @@ fn step(world: &mut World) {
     let members = world.options.members as u64;
     let member = world.rng.below(members) as usize;
     let other = world.rng.below(members) as usize;
-    let scopes: Vec<_> = world.scopes().collect();
-    let scope = scopes[world.rng.below(scopes.len() as u64) as usize];
+    let scope = world.random_scope();
     match world.rng.below(34) {
         0..8 => {
             let millis = 20 + world.rng.below(2_000);
@@ -60,7 +60,7 @@ fn step(world: &mut World) {
         11 => {
             world.cut.insert((member, other));
         }
-        12 | 13 => isolate(world, member),
+        12 | 13 => world.isolate(member),
         14 | 15 => world.cut.clear(),
         16..18 => world.crash(member),
         18..21 => world.start(member),
@@ -86,27 +86,21 @@ fn step(world: &mut World) {
     }
 }
 
-fn isolate(world: &mut World, member: usize) {
-    for other in 0..world.options.members {
-        world.cut.extend([(member, other), (other, member)]);
-    }
-}
-
 /// One of five members loses its disk, once, and is none that ever had keys.
 fn lose_memory(world: &mut World) {
     let member = world.options.members - 1;
-    let held =
-        world.sites[member].file.contains("data") || world.sites[member].file.contains("staged");
-    let lost = world.observer.counts.contains_key("memory lost");
+    let held = world.sites[member]
+        .records()
+        .any(|record| record.data.is_some() || record.staged.is_some());
+    let lost = world.observer.counts.contains_key("disk lost");
     if world.options.members == 5 && !lost && !held {
-        world.crash(member);
-        world.sites[member].file.clear();
+        world.observer.count("disk lost");
         world.start_blank(member);
     }
 }
 
 #[test]
-fn nothing_happens_that_must_not() {
+fn invariants_hold_under_random_faults() {
     let counts = runs(0..RUNS);
     println!("{counts:#?}");
     for what in [
@@ -124,6 +118,11 @@ fn nothing_happens_that_must_not() {
         "directory copied",
         "memory copied",
         "memory lost",
+        "disk lost",
+        "disk full",
+        "full sync",
+        "partial sync",
+        "unreplicated keys saved",
         "memory learned",
     ] {
         assert!(counts.contains_key(what), "it never happened: {what}");
@@ -133,7 +132,7 @@ fn nothing_happens_that_must_not() {
 /// Many more: for whoever changes the machine.
 #[test]
 #[ignore = "takes minutes"]
-fn nothing_happens_that_must_not_for_long() {
+fn invariants_hold_for_many_more_seeds() {
     println!("{:#?}", runs(RUNS..6_000));
 }
 
@@ -158,12 +157,15 @@ const MUTANTS: &[(Mutation, &str)] = &[
     (Mutation::LeaseFromArrival, "one_writer_per_prefix"),
     (Mutation::ForgetDownAfter, "one_writer_per_prefix"),
     (Mutation::ForgetGrant, "one_writer_per_prefix"),
-    (Mutation::ForgetFirstWrite, "no_lost_ack"),
+    (Mutation::ForgetFirstWrite, "progress"),
     (Mutation::ForgetCommit, ""),
     (Mutation::CommitBeforeOk, ""),
     (Mutation::GiveAfterWrites, "no_lost_ack"),
     (Mutation::ApplyWhenSealed, "ingest_all_or_nothing"),
     (Mutation::TrustOldWords, ""),
+    (Mutation::TakeOverEmpty, "no_lost_ack"),
+    (Mutation::TakeOverStale, "no_lost_ack"),
+    (Mutation::SkipStandbys, "no_lost_ack"),
 ];
 
 #[test]

@@ -3,13 +3,14 @@
 use super::cluster::{A, B, C, settled};
 use super::world::{World, id};
 use kevy_proto::scope::{IngestFrame, MoveId, Term};
-use kevy_scope::{Effect, Handback, Ingest};
+use kevy_proto::time::Instant;
+use kevy_scope::{Effect, Handback, Ingest, Ownership};
 
 fn begin(world: &mut World, member: usize, prefix: &str, from: usize, to: usize) -> String {
     let now = world.clock(member);
-    let ownership = world.sites[member].ownership.as_mut().expect("it is up");
-    let begun = ownership.begin_move(prefix.as_bytes(), &id(from), &id(to), MoveId(1), now);
-    begun.map_or_else(|refusal| refusal.to_string(), |()| "OK".to_string())
+    let member = &mut world.process(member).member;
+    let begun = member.begin_move(prefix.as_bytes(), &id(from), &id(to), now);
+    begun.err().unwrap_or_else(|| "OK".to_string())
 }
 
 #[test]
@@ -67,10 +68,12 @@ fn a_target_that_is_down_is_not_tried() {
 }
 
 /// What a target replies at once.
-fn ingest(world: &mut World, member: usize, prefix: &str, frame: &[u8]) -> Result<(), String> {
-    let now = world.clock(member);
-    let ownership = world.sites[member].ownership.as_mut().expect("it is up");
-    while ownership.poll_effect().is_some() {}
+fn ingest(
+    ownership: &mut Ownership,
+    now: Instant,
+    prefix: &str,
+    frame: &[u8],
+) -> Result<(), String> {
     let ingest = ownership.handle_ingest(prefix.as_bytes(), frame, 7, now);
     assert_eq!(ingest, Ingest::Replied);
     let mut effects = std::iter::from_fn(|| ownership.poll_effect());
@@ -85,7 +88,8 @@ fn ingest(world: &mut World, member: usize, prefix: &str, frame: &[u8]) -> Resul
 
 #[test]
 fn a_target_refuses_what_is_not_for_it() {
-    let mut world = settled(Handback::Manual);
+    let world = settled(Handback::Manual);
+    let (mut target, now) = (world.ownership(C).clone(), world.clock(C));
     let frame = |from: usize, to: usize, term: u64| {
         let (from, to, term) = (id(from), id(to), Term(term));
         IngestFrame::Begin { term, from, to }.encode(MoveId(1))
@@ -113,9 +117,12 @@ fn a_target_refuses_what_is_not_for_it() {
         ("p:", frame(C, C, 0), "ERR 'c' is not in peers here"),
     ];
     for (prefix, frame, text) in cases {
-        assert_eq!(ingest(&mut world, C, prefix, &frame), Err(text.to_string()));
+        assert_eq!(
+            ingest(&mut target, now, prefix, &frame),
+            Err(text.to_string())
+        );
     }
-    assert_eq!(ingest(&mut world, C, "p:", &frame(A, C, 0)), Ok(()));
+    assert_eq!(ingest(&mut target, now, "p:", &frame(A, C, 0)), Ok(()));
     let other = IngestFrame::Begin {
         term: Term(0),
         from: id(B),
@@ -124,11 +131,11 @@ fn a_target_refuses_what_is_not_for_it() {
     let busy =
         "ERR another move to this server is in progress; retry when it has ended".to_string();
     assert_eq!(
-        ingest(&mut world, C, "r:", &other.encode(MoveId(2))),
+        ingest(&mut target, now, "r:", &other.encode(MoveId(2))),
         Err("ERR the scope has another writer, 'c'".to_string())
     );
     assert_eq!(
-        ingest(&mut world, C, "p:", &other.encode(MoveId(2))),
+        ingest(&mut target, now, "p:", &other.encode(MoveId(2))),
         Err(busy)
     );
 }

@@ -4,7 +4,7 @@ use super::cluster::{A, B, C, misdirected, quiesced, settled, world};
 use kevy_scope::{Answer, Handback, Mutation, Posture};
 
 #[test]
-fn i21_a_fallback_takes_over_and_others_name_it() {
+fn a_fallback_takes_over_and_others_name_it() {
     let mut world = settled(Handback::Manual);
     world.crash(A);
     world.pass(3_000);
@@ -18,21 +18,18 @@ fn i21_a_fallback_takes_over_and_others_name_it() {
 }
 
 #[test]
-fn s4_a_writer_that_is_cut_off_is_fenced_before_its_fallback_writes() {
+fn a_writer_that_is_cut_off_is_fenced_before_its_fallback_writes() {
     let mut world = settled(Handback::Manual);
     assert!(world.put(A));
     world.isolate(A);
-    while world.posture(B) != Posture::FirstWrite {
-        world.pass(10);
-        world.is_clean();
-    }
+    world.pass_until(|world| world.posture(B) == Posture::FirstWrite);
     assert_eq!(world.answer(A), Answer::Fenced);
     assert!(!world.put(A) && world.put(B));
     world.is_clean();
 }
 
 #[test]
-fn i21_a_fallback_that_alone_hears_nothing_does_not_take_over() {
+fn a_fallback_that_alone_hears_nothing_does_not_take_over() {
     let mut world = settled(Handback::Manual);
     world.cut.extend([(A, B), (B, A)]);
     world.pass(60_000);
@@ -75,8 +72,7 @@ fn a_fallback_moves_nothing_before_its_first_write_is_accepted() {
     assert_eq!(world.posture(B), Posture::FirstWrite);
     world.disk[B] = 1_000;
     let now = world.clock(B);
-    let ownership = world.sites[B].ownership.as_mut().unwrap();
-    ownership.handle_first_write(scope, now);
+    world.process(B).member.handle_first_write(scope, now);
     world.move_scope(scope, C);
     assert!(!world.observer.counts.contains_key("move begun"));
     world.pass(2_000);
@@ -87,7 +83,7 @@ fn a_fallback_moves_nothing_before_its_first_write_is_accepted() {
 }
 
 #[test]
-fn s3_a_fallback_that_wrote_nothing_steps_aside_for_the_writer() {
+fn a_fallback_that_wrote_nothing_steps_aside_for_the_writer() {
     let mut world = settled(Handback::Manual);
     assert!(world.put(A));
     world.crash(A);
@@ -102,7 +98,7 @@ fn s3_a_fallback_that_wrote_nothing_steps_aside_for_the_writer() {
 }
 
 #[test]
-fn i23_a_writer_is_not_back_before_it_has_what_its_fallback_accepted() {
+fn a_writer_is_not_back_before_it_has_what_its_fallback_accepted() {
     let mut world = settled(Handback::Manual);
     assert!(world.put(A));
     world.crash(A);
@@ -114,13 +110,32 @@ fn i23_a_writer_is_not_back_before_it_has_what_its_fallback_accepted() {
     assert_eq!(world.answer(C), misdirected(B));
     assert!(world.put(B));
     assert_eq!(world.observer.counts["handback needed"], 1);
-    // Also if the fallback is gone: what is old is never served.
+    // The writer misses a write, and then the fallback fails: the old keys are never served.
+    world.crash(A);
+    assert!(world.put(B));
+    world.pass(6_000);
     world.crash(B);
+    world.start(A);
     world.pass(30_000);
     assert_ne!(world.answer(A), Answer::Here);
     world.start(B);
     world.pass(2_000);
     assert!(world.put(B));
+    world.is_clean();
+}
+
+#[test]
+fn a_returned_writer_stands_by_for_its_fallback() {
+    let mut world = settled(Handback::Manual);
+    world.crash(A);
+    world.pass(8_000);
+    assert!(world.put(B));
+    world.start(A);
+    world.pass(8_000);
+    assert!(world.put(B));
+    world.crash(B);
+    world.pass(8_000);
+    assert_eq!((world.answer(A), world.copy_of(A)), (Answer::Here, 2));
     world.is_clean();
 }
 
@@ -151,7 +166,7 @@ fn with_auto_the_fallback_hands_back_by_itself() {
     world.pass(5_000);
     assert_eq!(world.answer(A), Answer::Here);
     assert_eq!(world.answer(B), misdirected(A));
-    assert_eq!((world.copy_of(A), world.copy_of(B)), (3, 0));
+    assert_eq!((world.copy_of(A), world.copy_of(B)), (3, 3));
     world.is_clean();
 }
 
@@ -165,7 +180,7 @@ fn with_auto_a_scope_that_was_moved_to_the_fallback_stays_there() {
     assert!(world.put(B));
     world.pass(30_000);
     assert_eq!(world.answer(B), Answer::Here);
-    assert_eq!((world.copy_of(A), world.copy_of(B)), (0, 2));
+    assert_eq!((world.copy_of(A), world.copy_of(B)), (2, 2));
     // Also when the writer was away.
     world.crash(A);
     world.pass(8_000);
@@ -184,7 +199,7 @@ fn with_auto_a_writer_that_lost_its_disk_gets_the_scope_back_too() {
     world.start_blank(A);
     world.pass(20_000);
     assert_eq!(world.answer(A), Answer::Here);
-    assert_eq!((world.copy_of(A), world.copy_of(B)), (1, 0));
+    assert_eq!((world.copy_of(A), world.copy_of(B)), (1, 1));
     world.is_clean();
 }
 
@@ -239,13 +254,11 @@ fn with_two_members_nobody_takes_over() {
 }
 
 #[test]
-fn i2_whom_a_member_upholds_survives_its_crash() {
+fn whom_a_member_upholds_survives_its_crash() {
     for (mutation, broken) in [(Mutation::None, false), (Mutation::ForgetGrant, true)] {
         let mut world = world(3, Handback::Manual, mutation);
         world.isolate(A);
-        while world.posture(B) != Posture::FirstWrite {
-            world.pass(10);
-        }
+        world.pass_until(|world| world.posture(B) == Posture::FirstWrite);
         // `c` upholds `b`. It restarts, and hears only `a`, which never heard of that.
         world.crash(C);
         world.isolate(B);
@@ -265,10 +278,7 @@ fn a_target_that_lost_its_term_to_the_fallback_does_not_take_over_with_stale_key
         assert!(world.put(A));
         world.disk[A] = 100;
         world.move_scope(world.scope(), C);
-        assert!((0..5_000).any(|_| {
-            world.pass(1);
-            !world.sites[A].file.is_empty()
-        }));
+        world.pass_until(|world| world.sites[A].records().any(|record| record.leftover));
         // The move is committed. The target claims the next term unheard, and the fallback wins the same one.
         world.cut.extend([(C, A), (C, B)]);
         world.pass(1_000);

@@ -1,9 +1,0 @@
-//! One situation each.
-
-#[path = "../world/mod.rs"]
-mod world;
-
-mod cluster;
-mod fallbacks;
-mod moves;
-mod refusals;

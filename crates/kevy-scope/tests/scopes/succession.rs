@@ -1,0 +1,79 @@
+//! The source of a move fails right after its commit.
+
+use super::cluster::{A, B, C, started};
+use super::world::{Options, World, id};
+use kevy_scope::Answer;
+
+/// `a` commits a move and crashes. The members in `deaf` have not heard of the commit.
+fn commit_and_crash(scopes: &'static str, to: usize, deaf: &[usize]) -> World {
+    let mut world = started(Options {
+        scopes,
+        ..Options::default()
+    });
+    let scope = world.scope();
+    assert!(world.put(A));
+    // Unless it is the target, the standby misses the second write.
+    world.cut.extend((to != B).then_some((A, B)));
+    assert!(world.put(A));
+    world.cut.clear();
+    world.move_scope(scope, to);
+    world.pass_until(|world| world.ownership(A).record(scope).given.is_some());
+    world.cut.extend(deaf.iter().map(|member| (A, *member)));
+    world.pass(50);
+    assert_eq!(world.ownership(A).owner(scope, world.clock(A)), id(to));
+    assert!(world.ownership(to).is_move_target(scope));
+    world.crash(A);
+    world.cut.clear();
+    world.pass(15_000);
+    world
+}
+
+/// Returns the writers after `a` has come back.
+fn restart_source(world: &mut World) -> Vec<usize> {
+    world.start(A);
+    world.pass(10_000);
+    world.check_healed();
+    world.is_clean();
+    world.writers(world.scope())
+}
+
+#[test]
+fn a_standby_that_is_the_target_takes_over_without_the_commit() {
+    for deaf in [&[B][..], &[B, C]] {
+        let mut world = commit_and_crash("p:=a|b", B, deaf);
+        assert!(world.put(B), "{deaf:?}");
+        assert!(!world.ownership(B).is_move_target(world.scope()));
+        assert_eq!(restart_source(&mut world), [B], "{deaf:?}");
+    }
+}
+
+#[test]
+fn another_standby_takes_over_and_the_target_saves_what_it_lacks() {
+    for deaf in [&[C][..], &[B, C]] {
+        let mut world = commit_and_crash("p:=a|b", C, deaf);
+        assert_eq!((world.copy_of(B), world.copy_of(C)), (1, 2));
+        assert!(world.put(B), "{deaf:?}");
+        world.pass(1_000);
+        assert_eq!(world.observer.counts["unreplicated keys saved"], 1);
+        assert_eq!(restart_source(&mut world), [B], "{deaf:?}");
+    }
+}
+
+#[test]
+fn without_a_standby_the_target_waits_for_the_source() {
+    let mut world = commit_and_crash("p:=a", C, &[C]);
+    assert_eq!(world.writers(world.scope()), []);
+    assert_eq!(restart_source(&mut world), [C]);
+}
+
+#[test]
+fn an_operator_can_make_the_target_take_over() {
+    for deaf in [&[C][..], &[B, C]] {
+        let mut world = commit_and_crash("p:=a", C, deaf);
+        let now = world.clock(C);
+        assert_eq!(world.process(C).member.force_takeover(b"p:", now), Ok(()));
+        world.pass(5_000);
+        assert_eq!(world.answer(C), Answer::Here, "{deaf:?}");
+        world.is_clean();
+    }
+}

@@ -1,0 +1,241 @@
+//! The invariants, and counts of what has happened.
+
+use super::site::Key;
+use super::{World, id};
+use kevy_member::Notice;
+use kevy_proto::scope::{MoveId, Term};
+use kevy_scope::moving::Outcome;
+use kevy_scope::{Effect, Posture, Report, ScopeIndex};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+
+#[derive(Default)]
+pub(crate) struct Observer {
+    pub(crate) violation: Option<String>,
+    /// The keys that must exist in the end.
+    pub(super) acknowledged: BTreeSet<Key>,
+    moves: BTreeMap<MoveId, Move>,
+    /// A fallback's directory was copied while it ran, so its later writes may be lost with it.
+    pub(super) copy_is_old: bool,
+    pub(crate) counts: BTreeMap<&'static str, u64>,
+}
+
+struct Move {
+    /// The source's term and keys when it quiesced the scope.
+    term: Term,
+    keys: BTreeSet<Key>,
+    /// The commit is durable at the source.
+    is_committed: bool,
+    target: Target,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Target {
+    Receiving,
+    Sealed,
+    Applied,
+    /// It dropped the move although nobody had taken the scope over.
+    Dropped,
+}
+
+impl Observer {
+    pub(crate) fn count(&mut self, what: &'static str) {
+        *self.counts.entry(what).or_default() += 1;
+    }
+
+    fn fail(&mut self, text: String) {
+        self.violation.get_or_insert(text);
+    }
+
+    /// `commit_needs_target`: a move is committed only after its seal is durable, and then its target does not drop it.
+    fn update_move(&mut self, id: MoveId, update: impl FnOnce(&mut Move)) {
+        let moved = self.moves.get_mut(&id).expect("a move that was quiesced");
+        update(moved);
+        if let (true, target @ (Target::Receiving | Target::Dropped)) =
+            (moved.is_committed, moved.target)
+        {
+            self.fail(format!(
+                "commit_needs_target: {id} is committed, and {target:?}"
+            ));
+        }
+    }
+}
+
+impl World {
+    pub(crate) fn scopes(&self) -> impl Iterator<Item = ScopeIndex> {
+        self.table.iter().map(|(scope, _)| scope)
+    }
+
+    /// The keys of a scope in a member's memory.
+    pub(crate) fn keys(&self, member: usize, scope: ScopeIndex) -> BTreeSet<Key> {
+        let process = self.sites[member].process.as_ref().expect("it is up");
+        let keys = process
+            .store
+            .keyspace
+            .iter()
+            .map(|entry| entry.key().to_vec());
+        keys.filter(|key| self.table.lookup(key) == Some(scope))
+            .collect()
+    }
+
+    fn lease_holders(&self, scope: ScopeIndex) -> impl Iterator<Item = usize> {
+        (0..self.sites.len()).filter(move |member| {
+            let process = self.sites[*member].process.as_ref();
+            process.is_some_and(|of| of.view.may_acknowledge(scope, self.clock(*member)))
+        })
+    }
+
+    /// The members that accept writes to a scope, at once or when the client retries.
+    pub(crate) fn writers(&self, scope: ScopeIndex) -> Vec<usize> {
+        let is_open = |member: &usize| {
+            let view = self.ownership(*member).view(self.clock(*member));
+            matches!(view.posture(scope), Posture::Open | Posture::FirstWrite)
+        };
+        self.lease_holders(scope).filter(is_open).collect()
+    }
+
+    /// `one_writer_per_prefix`: two members may never acknowledge writes to one scope at the same time.
+    pub(super) fn check_leases(&mut self) {
+        let shared = self
+            .scopes()
+            .find(|scope| self.lease_holders(*scope).count() > 1);
+        if let Some(scope) = shared {
+            let holders: Vec<_> = self.lease_holders(scope).map(id).collect();
+            self.fail(&format!(
+                "one_writer_per_prefix: {holders:?} hold {scope:?}"
+            ));
+        }
+    }
+
+    pub(super) fn observe(&mut self, member: usize, notice: &Notice) {
+        match notice {
+            Notice::Effect(effect) => self.observe_effect(member, effect),
+            Notice::MoveBegan(..) => self.observer.count("move begun"),
+            Notice::Subscribed(_, true) => self.observer.count("full sync"),
+            Notice::Subscribed(_, false) => self.observer.count("partial sync"),
+            Notice::Diverged(scope) => self.fail(&format!("no_divergence: {scope:?}")),
+            Notice::Wrote(..) | Notice::Applied(..) => {}
+        }
+    }
+
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "no invariant concerns the others"
+    )]
+    fn observe_effect(&mut self, member: usize, effect: &Effect) {
+        let what = match effect {
+            Effect::Quiesce { id, scope } => {
+                let moved = Move {
+                    term: self.ownership(member).record(*scope).term,
+                    keys: self.keys(member, *scope),
+                    is_committed: false,
+                    target: Target::Receiving,
+                };
+                self.observer.moves.insert(*id, moved);
+                "scope quiesced"
+            }
+            Effect::ApplyStage { id, scope } => {
+                self.check_apply(member, *id, *scope);
+                "stage applied"
+            }
+            Effect::DropStage { id, scope } => {
+                let term = self.ownership(member).record(*scope).term;
+                self.observer.update_move(*id, |moved| {
+                    if moved.target != Target::Applied && term <= moved.term {
+                        moved.target = Target::Dropped;
+                    }
+                });
+                "stage dropped"
+            }
+            Effect::DropSlice { .. } => "slice dropped",
+            Effect::MoveEnded { report } if report.outcome == Outcome::Committed => {
+                "move committed"
+            }
+            Effect::MoveEnded { .. } => "move aborted",
+            Effect::Report(report) => match report {
+                Report::MemoryLost => "memory lost",
+                Report::MemoryLearned => "memory learned",
+                Report::MemoryCopied { .. } => "memory copied",
+                Report::TakingOver { .. } => "taking over",
+                Report::GaveBack { .. } => "gave back",
+                Report::Superseded { .. } => "superseded",
+                Report::HandbackNeeded { .. } => "handback needed",
+                Report::Ignored { .. } => "ignored",
+            },
+            _ => return,
+        };
+        self.observer.count(what);
+    }
+
+    /// A member has replaced its `scopes.meta`.
+    pub(super) fn observe_file(&mut self, member: usize) {
+        for record in self.sites[member].records() {
+            if let Some(staged) = record.staged {
+                self.observer.update_move(staged.id, |moved| {
+                    if moved.target == Target::Receiving {
+                        moved.target = Target::Sealed;
+                    }
+                });
+            }
+            if let Some(id) = record.given.and_then(|given| given.by_move) {
+                self.observer
+                    .update_move(id, |moved| moved.is_committed = true);
+            }
+        }
+    }
+
+    /// `ingest_all_or_nothing` and `move_keeps_values`: a target takes a scope only after the commit, and with the source's keys.
+    fn check_apply(&mut self, member: usize, id: MoveId, scope: ScopeIndex) {
+        let (keys, moved) = (self.keys(member, scope), &self.observer.moves[&id]);
+        if !moved.is_committed {
+            self.fail(&format!(
+                "ingest_all_or_nothing: {id} is applied, and not committed"
+            ));
+        } else if keys != moved.keys {
+            self.fail(&format!(
+                "move_keeps_values: {id} brought {} of {} keys",
+                keys.len(),
+                moved.keys.len()
+            ));
+        }
+        self.observer
+            .update_move(id, |moved| moved.target = Target::Applied);
+    }
+
+    /// `progress` and `no_lost_ack`, some time after the last fault.
+    pub(crate) fn check_healed(&mut self) {
+        for scope in self.scopes().collect::<Vec<_>>() {
+            let [writer] = self.writers(scope)[..] else {
+                return self.fail(&format!("progress: nobody writes {scope:?}"));
+            };
+            let keys = self.keys(writer, scope);
+            let missing = self.observer.acknowledged.difference(&keys);
+            let lost = missing
+                .filter(|key| self.table.lookup(key) == Some(scope))
+                .count();
+            if lost > 0 {
+                return self.fail(&format!(
+                    "no_lost_ack: {} lacks {lost} of {scope:?}",
+                    id(writer)
+                ));
+            }
+        }
+    }
+
+    fn fail(&mut self, text: &str) {
+        self.observer.fail(format!("{text}\n{}", self.picture()));
+    }
+
+    pub(super) fn picture(&self) -> String {
+        let mut picture = String::new();
+        for scope in self.scopes() {
+            for member in self.running() {
+                let ownership = self.ownership(member);
+                let posture = ownership.view(self.clock(member)).posture(scope);
+                let (record, copy) = (ownership.record(scope), ownership.copy(scope));
+                _ = writeln!(picture, "{} {posture:?} {record:?} {copy:?}", id(member));
+            }
+        }
+        picture
+    }
+}

@@ -1,0 +1,60 @@
+//! What operators do.
+
+use super::{World, id, index_of};
+use kevy_scope::ScopeIndex;
+
+impl World {
+    /// Sends `MOVE-SCOPE` to every member. Only the writer accepts it.
+    pub(crate) fn move_scope(&mut self, scope: ScopeIndex, to: usize) {
+        let prefix = self.table.scope(scope).prefix.clone();
+        for from in self.running() {
+            let now = self.clock(from);
+            _ = self
+                .process(from)
+                .member
+                .begin_move(prefix.as_bytes(), &id(from), &id(to), now);
+            self.drive(from);
+        }
+    }
+
+    pub(crate) fn abort(&mut self, scope: ScopeIndex) {
+        let prefix = self.table.scope(scope).prefix.clone();
+        for member in self.running() {
+            let now = self.clock(member);
+            self.process(member)
+                .member
+                .abort_move(prefix.as_bytes(), now);
+            self.drive(member);
+        }
+    }
+
+    /// The manual hand-back: copies the directory of a fallback that has accepted writes to the writer, which is down.
+    pub(crate) fn copy_back(&mut self, scope: ScopeIndex) {
+        let row = self.table.scope(scope).clone();
+        let Some(fallback) = row.fallback.map(index_of) else {
+            return;
+        };
+        let writer = index_of(row.writer);
+        let held = self.sites[fallback].recorded(row.prefix.as_str());
+        let wrote = held.is_some_and(|held| {
+            held.holder == id(fallback) && held.data.is_some() && held.given.is_none()
+        });
+        // Nothing else of the writer's directory may matter.
+        let alone = self.table.iter().all(|(other, row)| {
+            let record = self.sites[writer].recorded(row.prefix.as_str());
+            let unfinished = record.is_some_and(|record| {
+                record.given.is_some() || record.leftover || record.staged.is_some()
+            });
+            let data = record.and_then(|record| record.data).is_some();
+            other == scope || !(unfinished || data || row.writer == id(writer))
+        });
+        if !wrote || !alone || self.sites[writer].process.is_some() {
+            return;
+        }
+        self.observer.count("directory copied");
+        self.observer.copy_is_old |= self.sites[fallback].process.is_some();
+        let source = &self.sites[fallback];
+        let (file, keys) = (source.file.clone(), source.durable_keys());
+        (self.sites[writer].file, self.sites[writer].snapshot) = (file, keys);
+    }
+}
