@@ -10,6 +10,7 @@
 //! * [`slot`]: which of the 16384 slots a key is in, and which shard owns a slot.
 //! * [`election`]: what the members of a cluster say to each other, and the ballot that each keeps.
 //! * [`scope`]: what they say about who writes which prefix of keys, and a prefix's keys on their way to another writer.
+//! * [`lease`]: quorums, heartbeats, promises and leases, for both elections and scopes.
 //! * [`ids`], [`number`], [`time`], [`rng`], [`rounds`]: numbers with a meaning.
 
 #![no_std]
@@ -22,6 +23,7 @@ pub mod block_queue;
 pub mod command;
 pub mod election;
 pub mod ids;
+pub mod lease;
 pub mod log;
 pub mod number;
 #[doc(hidden)]

@@ -147,7 +147,7 @@ impl Membership {
 
     /// More than half of the table, whoever is alive.
     pub fn quorum(&self) -> usize {
-        self.members.len() / 2 + 1
+        kevy_proto::lease::quorum(self.members.len())
     }
 
     /// The members, in the order of their names.

@@ -1,18 +1,15 @@
 //! What a member knows of another, and what it still has to tell it.
 
 use core::cmp::Reverse;
-use core::time::Duration;
 use kevy_proto::election::{Echo, Positions, Rank, Refusal};
+use kevy_proto::lease::Liveness;
 use kevy_proto::replication::Epoch;
 use kevy_proto::time::Instant;
 
 /// Another member.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Peer {
-    /// When it was heard last; at first, when this member started.
-    pub(crate) heard_at: Instant,
-    /// It was not heard for `down_after`.
-    pub(crate) down: bool,
+    pub(crate) liveness: Liveness,
     /// It says that it would vote.
     pub(crate) free: bool,
     /// It says that it has lost its ballot; so does a member that was never heard.
@@ -25,10 +22,6 @@ pub(crate) struct Peer {
     pub(crate) mismatched: Option<(Precedence, Instant)>,
     /// What is to be echoed to it.
     pub(crate) echo: Option<Echo>,
-    /// When the newest round was sent that it answered.
-    pub(crate) answered_at: Option<Instant>,
-    /// When the newest round was sent that it answered with a promise to this member's present primacy.
-    pub(crate) granted_at: Option<Instant>,
     /// What it said in the newest answer.
     pub(crate) witness: Option<Witness>,
     /// What it is to be told.
@@ -82,30 +75,30 @@ pub(crate) enum Answer {
 impl Peer {
     pub(crate) fn new(now: Instant) -> Self {
         Self {
-            heard_at: now,
-            down: false,
+            liveness: Liveness::new(now),
             free: false,
             blank: true,
             positions: None,
             stream_port: None,
             mismatched: None,
             echo: None,
-            answered_at: None,
-            granted_at: None,
             witness: None,
             due: Due::default(),
         }
     }
 
-    /// Whether it would vote, hears this member and is heard.
-    pub(crate) fn supports(&self, now: Instant, down_after: Duration) -> bool {
-        let hears = self.answered_at.is_some_and(|at| now < at + down_after);
-        !self.down && !self.blank && self.free && hears
+    pub(crate) fn is_down(&self) -> bool {
+        self.liveness.is_down()
+    }
+
+    /// Whether it is up and free to vote.
+    pub(crate) fn would_vote(&self) -> bool {
+        !self.is_down() && !self.blank && self.free
     }
 
     /// How far it is, if it can be a candidate.
     pub(crate) fn rank(&self) -> Option<Rank> {
-        let eligible = !self.down && !self.blank;
+        let eligible = !self.is_down() && !self.blank;
         let positions = self.positions.as_ref().filter(|_| eligible);
         positions.map(Positions::rank)
     }

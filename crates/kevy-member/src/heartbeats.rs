@@ -3,6 +3,7 @@
 use crate::LinkId;
 use crate::context::Context;
 use crate::links::Role;
+use kevy_proto::lease::Liveness;
 use kevy_proto::scope::{Heartbeat, LinkFrame};
 use kevy_proto::time::Instant;
 use std::time::Duration;
@@ -23,8 +24,7 @@ struct Peer {
     link: Option<LinkId>,
     /// When the link was asked for; without one, when the next may be.
     since: Instant,
-    heard_at: Instant,
-    is_down: bool,
+    liveness: Liveness,
 }
 
 impl Heartbeats {
@@ -32,8 +32,7 @@ impl Heartbeats {
         let peer = || Peer {
             link: None,
             since: now,
-            heard_at: now,
-            is_down: false,
+            liveness: Liveness::new(now),
         };
         Self {
             peers: (0..members).map(|at| (at != own).then(peer)).collect(),
@@ -47,10 +46,9 @@ impl Heartbeats {
             && let Some(peer) = &mut self.peers[index]
         {
             cx.links.set_role(link, Role::From(index));
-            peer.heard_at = cx.now;
             // Its words come first: those from before it was down must not count as current.
             cx.ownership.handle_heartbeat(heartbeat, cx.now);
-            if std::mem::take(&mut peer.is_down) {
+            if peer.liveness.hear(cx.now) {
                 tracing::info!("Member {} is up", envelope.from);
                 cx.ownership.handle_up(&envelope.from, cx.now);
             }
@@ -65,13 +63,12 @@ impl Heartbeats {
         for (index, peer) in self.peers.iter_mut().enumerate() {
             let Some(peer) = peer else { continue };
             let id = cx.member(index);
-            if !peer.is_down && peer.heard_at + down_after <= now {
-                peer.is_down = true;
+            if peer.liveness.expire(down_after, now) {
                 tracing::warn!("Member {id} is down");
                 cx.ownership.handle_down(&id, now);
             }
-            let is_silent =
-                peer.heard_at + down_after / 2 <= now || !cx.ownership.is_heard_by(&id, now);
+            let is_silent = peer.liveness.is_silent_for(down_after / 2, now)
+                || !cx.ownership.is_heard_by(&id, now);
             let is_stale = is_silent && peer.since + RENEW_AFTER <= now;
             if let Some(link) = peer
                 .link
@@ -105,8 +102,7 @@ impl Heartbeats {
         let connects = peers()
             .filter(|peer| peer.link.is_none())
             .map(|peer| peer.since);
-        let up = peers().filter(|peer| !peer.is_down);
-        let downs = up.map(|peer| peer.heard_at + cx.timing().down_after);
+        let downs = peers().filter_map(|peer| peer.liveness.deadline(cx.timing().down_after));
         connects.chain(downs).min()
     }
 }

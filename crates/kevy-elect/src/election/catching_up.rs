@@ -97,7 +97,7 @@ impl Election {
             .iter()
             .partition(|(_, positions)| self.positions.covers(positions));
         let beyond = beyond.into_iter().map(|(index, _)| *index);
-        let (lost, ahead) = beyond.partition(|index| self.peers[*index].down);
+        let (lost, ahead) = beyond.partition(|index| self.peers[*index].is_down());
         Survey {
             covered: covered.len() + 1,
             ahead,
@@ -112,7 +112,7 @@ impl Election {
         };
         let own = self.positions.shards().iter().enumerate();
         let missing = own.filter_map(|(shard, own)| {
-            let heard = |(index, _): &(&usize, &Positions)| !self.peers[**index].down;
+            let heard = |(index, _): &(&usize, &Positions)| !self.peers[**index].is_down();
             let voters = catching.accepted.iter().filter(heard);
             let theirs = voters.filter_map(|(_, positions)| positions.shards().get(shard));
             let target = theirs.max().filter(|theirs| *theirs > own)?;
@@ -134,7 +134,7 @@ impl Election {
         accepted: &BTreeMap<usize, Positions>,
     ) -> Vec<NodeId> {
         let holders = accepted.iter().filter(|(index, positions)| {
-            positions.shards().get(shard) == Some(&target) && !self.peers[**index].down
+            positions.shards().get(shard) == Some(&target) && !self.peers[**index].is_down()
         });
         holders.map(|(index, _)| self.id_of(*index)).collect()
     }

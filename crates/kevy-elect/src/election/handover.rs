@@ -74,7 +74,7 @@ impl Election {
             return Err(HandoverRefused::NotPrimary);
         }
         let target = index.ok_or(HandoverRefused::Target)?;
-        if self.peers[target].down {
+        if self.peers[target].is_down() {
             return Err(HandoverRefused::Down);
         }
         let Role::Primary(reign) = &mut self.role else {
@@ -91,7 +91,8 @@ impl Election {
 
     /// Asks the followers how far they are, ahead of the next heartbeat, in a round that began no earlier than `since`.
     pub fn probe_followers(&mut self, since: Instant, now: Instant) {
-        if self.rounds.sent_at(self.rounds.last()) < Some(since) {
+        let rounds = self.heartbeats.rounds();
+        if rounds.sent_at(rounds.last()) < Some(since) {
             self.begin_round(now);
         }
         for index in self.others() {
@@ -103,8 +104,8 @@ impl Election {
     pub fn caught_up_followers(&self, since: Instant) -> impl Iterator<Item = NodeId> {
         let is_caught_up = move |index: &usize| {
             let peer = &self.peers[*index];
-            !peer.down
-                && peer.granted_at >= Some(since)
+            !peer.is_down()
+                && self.lease.granted_at(*index) >= Some(since)
                 && peer
                     .positions
                     .as_ref()
@@ -119,7 +120,10 @@ impl Election {
     pub fn best_follower(&self, is_eligible: impl Fn(&NodeId) -> bool) -> Option<NodeId> {
         let followers = self.others().filter_map(|index| {
             let peer = &self.peers[index];
-            Some(((peer.granted_at?, peer.rank()?), self.id_of(index)))
+            Some((
+                (self.lease.granted_at(index)?, peer.rank()?),
+                self.id_of(index),
+            ))
         });
         let best = followers
             .filter(|(_, id)| is_eligible(id))
@@ -151,7 +155,7 @@ impl Election {
             return;
         };
         let peer = &self.peers[handing.target];
-        let theirs = peer.positions.as_ref().filter(|_| !peer.down);
+        let theirs = peer.positions.as_ref().filter(|_| !peer.is_down());
         if theirs.is_some_and(|theirs| theirs.covers(&self.positions)) {
             self.give_away(handing, now);
         } else if handing.until <= now {
@@ -197,7 +201,7 @@ impl Election {
             .ballot
             .is_some_and(|ballot| Epoch(0) < ballot.epoch && ballot.epoch <= self.resigned);
         if is_given_up {
-            self.vote_from = self.vote_from.min(now);
+            self.heartbeats.end_startup(now);
             self.wake(now);
         }
     }
@@ -213,7 +217,7 @@ impl Election {
     /// What this member led is over, and it never leads it again.
     pub(super) fn deposed(&mut self, epoch: Epoch, by: Option<Epoch>, handing: Option<Handing>) {
         self.resigned = self.resigned.max(epoch);
-        self.lease_end = None;
+        self.lease.revoke();
         self.effects.push_back(Effect::StepDown { epoch, by });
         if let Some(handing) = handing {
             self.end_handover(handing.target, false);

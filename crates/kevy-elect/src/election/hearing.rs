@@ -3,23 +3,14 @@
 use super::Election;
 use crate::peer::Witness;
 use crate::{Effect, Leader, Mutation, Report, Role};
-use alloc::vec::Vec;
 use kevy_proto::election::{Ballot, Echo, Heartbeat, NodeId, Standing, Vote};
 use kevy_proto::replication::Epoch;
 use kevy_proto::time::Instant;
 
-/// This member heard the winner of an epoch, and votes for nobody else for a while.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Promise {
-    pub(super) epoch: Epoch,
-    pub(super) until: Instant,
-}
-
 impl Election {
-    /// Something came from a member: it is there.
+    /// Any message shows that its sender is up.
     pub(super) fn hear(&mut self, from: usize, now: Instant) {
-        self.peers[from].heard_at = now;
-        if core::mem::take(&mut self.peers[from].down) {
+        if self.peers[from].liveness.hear(now) {
             let id = self.id_of(from);
             self.effects.push_back(Effect::Up(id));
         }
@@ -29,9 +20,7 @@ impl Election {
     pub(super) fn watch_members(&mut self, now: Instant) {
         let down_after = self.timing().down_after;
         for index in self.others() {
-            let peer = &mut self.peers[index];
-            if !peer.down && peer.heard_at + down_after <= now {
-                peer.down = true;
+            if self.peers[index].liveness.expire(down_after, now) {
                 let id = self.id_of(index);
                 self.effects.push_back(Effect::Down(id));
             }
@@ -73,7 +62,7 @@ impl Election {
         let Some(echo) = heartbeat.echo else {
             return;
         };
-        let Some(sent_at) = self.rounds.sent_at(echo.round) else {
+        let Some(sent_at) = self.heartbeats.acknowledge(from, echo.round) else {
             return;
         };
         let (epoch, leads) = (self.epoch(), self.role.leads());
@@ -81,7 +70,6 @@ impl Election {
         let granted = leads && echo.promise.is_some_and(|of| of == epoch || trusting);
         let arrival = self.mutated(Mutation::LeaseFromArrival);
         let peer = &mut self.peers[from];
-        peer.answered_at = peer.answered_at.max(Some(sent_at));
         if peer.witness.is_none_or(|witness| witness.after <= sent_at) {
             peer.witness = Some(Witness {
                 after: sent_at,
@@ -91,35 +79,24 @@ impl Election {
         }
         if granted {
             let counts_from = if arrival { now } else { sent_at };
-            peer.granted_at = peer.granted_at.max(Some(counts_from));
+            self.lease.grant(from, counts_from);
             self.renew_lease();
         }
     }
 
-    /// The lease counts from the newest round that a majority, this member included, has answered.
-    pub(super) fn renew_lease(&mut self) {
-        let granted = self
-            .others()
-            .filter_map(|index| self.peers[index].granted_at);
-        let mut granted: Vec<_> = granted.collect();
-        granted.sort_unstable_by(|one, other| other.cmp(one));
-        let others = self.quorum() - 1;
-        self.lease_end = match others.checked_sub(1) {
-            None => Some(Instant::from_nanos(u64::MAX)),
-            Some(last) => granted.get(last).map(|sent| *sent + self.timing().lease),
-        };
+    fn renew_lease(&mut self) {
+        debug_assert!(self.role.leads(), "only the winner of an epoch has a lease");
+        self.lease.renew(self.quorum(), self.timing().lease);
     }
 
-    /// The lease of a new primacy: nobody has answered yet.
+    /// Starts the lease of a new epoch, which no peer has granted yet.
     pub(super) fn begin_lease(&mut self) {
-        for peer in &mut self.peers {
-            peer.granted_at = None;
-        }
+        self.lease.reset();
         self.renew_lease();
     }
 
     pub(super) fn has_lease(&self, now: Instant) -> bool {
-        self.role.leads() && self.lease_end.is_some_and(|end| now < end)
+        self.role.leads() && self.lease.is_valid(now)
     }
 
     /// The winner of an epoch speaks: this member is bound to it from now on.
@@ -134,10 +111,11 @@ impl Election {
         }
         let open = heartbeat.standing == Standing::Primary;
         self.role = Role::Follower(Some(Leader { id, open }));
-        self.promise = Some(Promise {
-            epoch,
-            until: now + self.timing().down_after,
-        });
+        debug_assert!(
+            self.lease.end().is_none(),
+            "a lease holder makes no promise"
+        );
+        self.promise = Some((epoch, self.heartbeats.promise(now)));
         let peer = &mut self.peers[from];
         if let Some(echo) = &mut peer.echo {
             echo.promise = Some(epoch);
@@ -167,7 +145,7 @@ impl Election {
             .take_if(|(epoch, _)| *epoch != heartbeat.epoch);
         let echo = heartbeat
             .echo
-            .and_then(|echo| self.rounds.sent_at(echo.round));
+            .and_then(|echo| self.heartbeats.rounds().sent_at(echo.round));
         if self.resync_goal.is_none() && echo.is_some() {
             self.resync_goal = Some((heartbeat.epoch, heartbeat.positions.clone()));
         }
@@ -186,8 +164,8 @@ impl Election {
 
     /// Whether this member is bound: not if the epoch it is bound to was given up.
     pub(super) fn is_bound(&self, now: Instant) -> bool {
-        let holds = |promise: Promise| now < promise.until && promise.epoch > self.resigned;
-        self.promise.is_some_and(holds)
+        self.promise
+            .is_some_and(|(epoch, promise)| promise.is_active(now) && epoch > self.resigned)
     }
 
     /// A leader that was not heard for too long, or gave up, is none any more.
@@ -202,20 +180,19 @@ impl Election {
 
     /// A member without a ballot takes the newest epoch that enough others know, and counts its vote in it as given.
     ///
-    /// Enough are so many that any majority this member may have voted in has one of them; or all. They must have spoken after
-    /// this member's wait: by then a candidacy that it may have supported is over.
+    /// Only answers from after the start-up wait count, because by then any candidacy that it voted for has ended.
     pub(super) fn learn_epoch(&mut self, now: Instant) {
-        if self.ballot.is_some() || now < self.vote_from {
+        if self.ballot.is_some() {
             return;
         }
-        let witnesses = self.others().filter_map(|index| self.peers[index].witness);
-        let witnesses: Vec<_> = witnesses
-            .filter(|witness| witness.after >= self.vote_from)
-            .collect();
-        let members = self.peers.len();
-        let knowing = witnesses.iter().filter(|witness| !witness.blank).count();
-        if knowing > members - self.quorum() || witnesses.len() + 1 == members {
-            let epochs = witnesses.iter().map(|witness| witness.epoch);
+        let witnesses = self.peers.iter().filter_map(|peer| peer.witness);
+        let witnesses = witnesses.filter(|witness| !self.heartbeats.is_starting(witness.after));
+        let have_ballots = witnesses.clone().map(|witness| !witness.blank);
+        if self
+            .heartbeats
+            .can_recover(self.quorum(), have_ballots, now)
+        {
+            let epochs = witnesses.map(|witness| witness.epoch);
             let epoch = epochs.max().unwrap_or_default();
             // In epoch 0 nothing was ever acknowledged.
             let hollow = epoch > Epoch(0);
@@ -230,26 +207,13 @@ impl Election {
 
     /// Whether a member has answered what was said within `down_after`: one that is heard need not hear.
     pub fn is_heard_by(&self, id: &NodeId, now: Instant) -> bool {
-        let peer = self
-            .config
-            .0
-            .membership
-            .index_of(id)
-            .map(|i| &self.peers[i]);
-        let answered = peer.and_then(|peer| peer.answered_at);
-        answered.is_some_and(|sent| now < sent + self.timing().down_after)
+        let peer = self.config.0.membership.index_of(id);
+        peer.is_some_and(|peer| self.heartbeats.is_heard_by(peer, now))
     }
 
     /// Until when this member knows that a majority, itself included, heard it: what a writer needs that is no primary.
     pub fn heard_by_majority_until(&self) -> Option<Instant> {
-        let answered = self
-            .others()
-            .filter_map(|index| self.peers[index].answered_at);
-        let mut answered: Vec<_> = answered.collect();
-        answered.sort_unstable_by(|one, other| other.cmp(one));
-        match (self.quorum() - 1).checked_sub(1) {
-            None => Some(Instant::from_nanos(u64::MAX)),
-            Some(last) => answered.get(last).map(|sent| *sent + self.timing().lease),
-        }
+        self.heartbeats
+            .heard_by_quorum_until(self.quorum(), self.timing().lease)
     }
 }

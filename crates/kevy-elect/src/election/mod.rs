@@ -29,8 +29,8 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 use handover::Handed;
-use hearing::Promise;
 use kevy_proto::election::{Ballot, Envelope, Message, NodeId, Positions, Vote};
+use kevy_proto::lease::{FOREVER, Heartbeats, Lease, Promise};
 use kevy_proto::replication::Epoch;
 use kevy_proto::rounds::Rounds;
 use kevy_proto::time::Instant;
@@ -56,27 +56,23 @@ pub struct Election {
     /// What of it is durable.
     durable: Option<Ballot>,
     role: Role,
-    /// To whom this member is bound.
-    promise: Option<Promise>,
+    /// The last promise, and the epoch to whose winner it was made.
+    promise: Option<(Epoch, Promise)>,
     /// The newest epoch whose primary has given it up for good.
     resigned: Epoch,
     /// This member has given its epoch to another.
     handed: Option<Handed>,
-    /// Before it, this member neither votes nor stands: it may be bound by what it has forgotten.
-    vote_from: Instant,
     positions: Positions,
     /// While the shards hold a mixture that no primary had: how far they were before.
     before_mixture: Option<Positions>,
     /// In the order of the table; the own place is not used.
     peers: Vec<Peer>,
-    rounds: Rounds,
-    next_round: Instant,
+    heartbeats: Heartbeats,
     /// Since when a majority would vote.
     willing_since: Option<Instant>,
     /// Before it, this member does not stand.
     rest_until: Instant,
-    /// Until when writes may be acknowledged.
-    lease_end: Option<Instant>,
+    lease: Lease,
     /// Whom the owner was told to follow.
     followed: Option<(NodeId, Epoch)>,
     /// While its copy is lost: how far it has to come, as the primary of this epoch first said.
@@ -107,8 +103,12 @@ impl Election {
             Memory::Lost => None,
         };
         let timing = config.timing;
-        let waits = !config.mutation.is(Mutation::RestartDoesNotWait);
         let members = config.membership.members().len();
+        let rounds = Rounds::new(entropy, timing.rounds());
+        let mut heartbeats = Heartbeats::new(members, rounds, timing.down_after, now);
+        if config.mutation.is(Mutation::RestartDoesNotWait) {
+            heartbeats.end_startup(now);
+        }
         let mut election = Self {
             config: Shared(Arc::new(config)),
             ballot,
@@ -117,15 +117,13 @@ impl Election {
             promise: None,
             resigned: Epoch(0),
             handed: None,
-            vote_from: if waits { now + timing.down_after } else { now },
             positions,
             before_mixture: None,
             peers: (0..members).map(|_| Peer::new(now)).collect(),
-            rounds: Rounds::new(entropy, timing.rounds()),
-            next_round: now,
+            heartbeats,
             willing_since: None,
             rest_until: now,
-            lease_end: None,
+            lease: Lease::new(members),
             followed: None,
             resync_goal: None,
             effects: VecDeque::new(),
@@ -144,14 +142,15 @@ impl Election {
     /// When [`Election::handle_timeout`] wants to be called next.
     pub fn deadline(&self) -> Instant {
         let special = match &self.role {
-            Role::Starting => self.ballot.map(|_| self.vote_from),
-            Role::Follower(Some(_)) => self.promise.map(|promise| promise.until),
+            Role::Starting => self.ballot.map(|_| self.heartbeats.startup_end()),
+            Role::Follower(Some(_)) => self.promise.map(|(_, promise)| promise.end()),
             Role::Follower(None) => self.stands_at(),
             Role::Candidate(candidacy) => Some(candidacy.until),
             Role::Elected(_) => None,
-            Role::Primary(reign) => self.lease_end.filter(|_| !reign.fenced),
+            Role::Primary(reign) => self.lease.end().filter(|_| !reign.fenced),
         };
-        special.map_or(self.next_round, |at| at.min(self.next_round))
+        let next_round = self.heartbeats.next_round();
+        special.map_or(next_round, |at| at.min(next_round))
     }
 
     /// Time has passed. `random`: random bits, used to spread candidacies.
@@ -164,7 +163,7 @@ impl Election {
         if self.stands_at().is_some_and(|at| at <= now) {
             self.stand(now);
         }
-        if self.next_round <= now {
+        if self.heartbeats.next_round() <= now {
             self.begin_round(now);
         }
     }
@@ -266,15 +265,15 @@ impl Election {
 
     /// A member that has waited long enough, and knows its epoch, takes part.
     fn wake(&mut self, now: Instant) {
-        if self.role == Role::Starting && now >= self.vote_from && self.ballot.is_some() {
+        if self.role == Role::Starting && !self.heartbeats.is_starting(now) && self.ballot.is_some()
+        {
             self.role = Role::Follower(None);
         }
     }
 
     /// A new round of heartbeats, and what goes with each.
     fn begin_round(&mut self, now: Instant) {
-        self.rounds.begin(now);
-        self.next_round = now + self.timing().heartbeat;
+        self.heartbeats.begin_round(self.timing().heartbeat, now);
         for index in self.others() {
             let offer = self.is_asked_still(index);
             let due = &mut self.peers[index].due;
@@ -316,6 +315,7 @@ impl Election {
     }
 
     fn set_ballot(&mut self, ballot: Ballot) {
+        debug_assert!(ballot.epoch >= self.epoch(), "epochs only grow");
         self.ballot = Some(ballot);
         self.effects.push_back(Effect::Persist(ballot));
     }
@@ -345,7 +345,7 @@ impl Election {
     /// More than half of the table.
     fn quorum(&self) -> usize {
         if self.mutated(Mutation::QuorumOfLive) {
-            let live = self.others().filter(|index| !self.peers[*index].down);
+            let live = self.others().filter(|index| !self.peers[*index].is_down());
             return live.count().div_ceil(2) + 1;
         }
         self.config.0.membership.quorum()
@@ -357,17 +357,16 @@ impl Election {
     /// Whether the reply to a write may leave at `now`: this member has opened writes, and its lease has not run out. To be asked
     /// after the write was carried out and replicated, right before the reply leaves.
     pub fn may_acknowledge(&self, now: Instant) -> bool {
-        let lease =
-            self.mutated(Mutation::SkipLease) || self.lease_end.is_some_and(|end| now < end);
+        let lease = self.mutated(Mutation::SkipLease) || self.lease.is_valid(now);
         matches!(self.role, Role::Primary(_)) && lease
     }
 
     /// Until when [`Election::may_acknowledge`] holds if nothing more is heard; none if it does not.
     pub fn lease_end(&self) -> Option<Instant> {
         let end = if self.mutated(Mutation::SkipLease) {
-            Some(Instant::from_nanos(u64::MAX))
+            Some(FOREVER)
         } else {
-            self.lease_end
+            self.lease.end()
         };
         end.filter(|_| matches!(self.role, Role::Primary(_)))
     }
@@ -410,12 +409,12 @@ impl Election {
     /// Whether a member has not been heard for `down_after`. The own one never is, nor one that is not in the table.
     pub fn is_down(&self, id: &NodeId) -> bool {
         let index = self.config.0.membership.index_of(id);
-        index.is_some_and(|index| self.peers[index].down)
+        index.is_some_and(|index| self.peers[index].is_down())
     }
 
     /// Who has not been heard for `down_after`.
     pub fn down(&self) -> impl Iterator<Item = NodeId> {
-        let down = self.others().filter(|index| self.peers[*index].down);
+        let down = self.others().filter(|index| self.peers[*index].is_down());
         down.map(|index| self.id_of(index))
     }
 

@@ -40,8 +40,8 @@ impl Election {
     /// The shard count with which the owner should start this member again. Only a member without data is told one.
     pub fn shards_to_adopt(&self, now: Instant) -> Option<u16> {
         let timing = self.timing();
-        let has_listened =
-            now + timing.down_after >= self.vote_from + timing.heartbeat * LISTENING_ROUNDS;
+        let has_listened = now + timing.down_after
+            >= self.heartbeats.startup_end() + timing.heartbeat * LISTENING_ROUNDS;
         if !has_listened || !matches!(self.role, Role::Starting | Role::Follower(None)) {
             return None;
         }
@@ -52,7 +52,7 @@ impl Election {
         let mut matching = self
             .peers
             .iter()
-            .filter(|peer| !peer.down)
+            .filter(|peer| !peer.is_down())
             .filter_map(|peer| Some(Precedence::of(peer.positions.as_ref()?, peer.blank)));
         let is_empty = self.positions == Positions::empty(self.config.0.shards) && !self.is_mixed();
         let yields = Precedence::of(&self.positions, self.ballot.is_none()) < best

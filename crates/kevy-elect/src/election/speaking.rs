@@ -48,6 +48,10 @@ impl Election {
     }
 
     fn answer(&self, answer: &Answer) -> Message {
+        debug_assert!(
+            self.ballot == self.durable || self.mutated(Mutation::PersistAfterAnswer),
+            "a vote is durable before it is sent"
+        );
         match *answer {
             Answer::Accept { epoch, .. } => Message::Accept(Accept {
                 epoch,
@@ -66,7 +70,7 @@ impl Election {
             epoch: self.epoch(),
             standing: self.role.standing(),
             primary: self.believed_primary(),
-            round: self.rounds.last(),
+            round: self.heartbeats.rounds().last(),
             echo: self.peers[index].echo,
             resigned: self.announced(),
             free: self.is_free(now),

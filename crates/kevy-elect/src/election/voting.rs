@@ -14,7 +14,7 @@ impl Election {
     /// Whether this member would vote for somebody.
     pub(super) fn is_free(&self, now: Instant) -> bool {
         let remembers = self.ballot.is_some() && !self.is_hollow();
-        let may = remembers && now >= self.vote_from;
+        let may = remembers && !self.heartbeats.is_starting(now);
         let bound = self.is_bound(now) && !self.mutated(Mutation::ForgetDownAfter);
         may && !self.role.leads() && !bound
     }
@@ -24,11 +24,12 @@ impl Election {
     /// Nobody stands in a new cluster before everybody who is there knows that it is new: who learns of it later has to take its
     /// copy for a lost one.
     pub(super) fn watch_support(&mut self, now: Instant) {
-        let blank = |index: usize| self.peers[index].blank && !self.peers[index].down;
+        let blank = |index: usize| self.peers[index].blank && !self.peers[index].is_down();
         let new = self.epoch() == Epoch(0) && self.others().any(blank);
         let waits = self.role == Role::Follower(None) && self.handed.is_none() && !new;
-        let down_after = self.timing().down_after;
-        let supports = |index: &usize| self.peers[*index].supports(now, down_after);
+        let supports = |index: &usize| {
+            self.peers[*index].would_vote() && self.heartbeats.is_heard_by(*index, now)
+        };
         let votes = || self.others().filter(supports).count() + 1;
         if waits && self.is_free(now) && !self.is_mixed() && votes() >= self.quorum() {
             self.willing_since = self.willing_since.or(Some(now));
@@ -45,7 +46,7 @@ impl Election {
         let members = self.peers.len().max(1) as u32;
         let stagger = self.timing().election_timeout / members;
         let wait: Duration = stagger * better as u32;
-        // Also after a rest: that of all voters of one candidate ends at the same moment.
+        // Stagger after backoff too: voters' backoffs expire together.
         Some(since.max(self.rest_until) + wait)
     }
 
@@ -158,7 +159,7 @@ impl Election {
         if ballot.hollow {
             return Err(Refusal::Blank);
         }
-        if now < self.vote_from {
+        if self.heartbeats.is_starting(now) {
             return Err(Refusal::Starting);
         }
         let candidate = self.id_of(from);
@@ -216,6 +217,14 @@ impl Election {
     }
 
     fn vote(&mut self, candidate: NodeId, now: Instant) {
+        debug_assert!(
+            !self.heartbeats.is_starting(now),
+            "a forgotten promise may be active"
+        );
+        debug_assert!(
+            !self.is_hollow(),
+            "a member that needs a resync does not vote"
+        );
         let epoch = self.epoch();
         let ballot = Ballot {
             epoch,

@@ -23,7 +23,7 @@ impl Ownership {
             to: self.config.members[to],
             table: self.config.members_checksum,
             beat: Beat {
-                round: self.rounds.last(),
+                round: self.heartbeats.rounds().last(),
                 echo: self.peers[to].heard,
                 blank: self.is_blank(),
                 words,
@@ -82,9 +82,10 @@ impl Ownership {
         };
         let beat = &envelope.beat;
         self.peers[from].heard = Some(beat.round);
-        let after = beat.echo.and_then(|echo| self.rounds.sent_at(echo));
-        self.peers[from].answered = self.peers[from].answered.max(after);
-        if after.is_some_and(|after| after >= self.grant_from) {
+        let after = beat
+            .echo
+            .and_then(|echo| self.heartbeats.acknowledge(from, echo));
+        if after.is_some_and(|after| !self.heartbeats.is_starting(after)) {
             self.peers[from].witness = Some(beat.blank);
         }
         self.peers[from].was_blank |= beat.blank;
@@ -117,12 +118,12 @@ impl Ownership {
         self.peers[from].words[scope.index()] = Some(heard.clone());
         self.hear_generation(scope, heard.copy.newest, now);
         self.take_grant(scope, from, word, after, now);
-        let (own, down_after) = (self.config.own, self.config.timing.down_after);
+        let (own, promise) = (self.config.own, self.heartbeats.promise(now));
         let state = self.state_mut(scope);
         // One that says it upholds another relies on nobody any more.
         let relies = word.holder == id && word.given.is_none();
         if state.record.holder == id && relies {
-            state.bound_until = now + down_after;
+            state.promise = promise;
         }
         let other = word.term == state.seen.0 && word.holder != state.seen.1;
         let disputed = (state.record.term, state.record.holder) == (word.term, own);
@@ -168,9 +169,10 @@ impl Ownership {
             return;
         }
         let arrival = self.mutated(Mutation::LeaseFromArrival);
-        let counts = after.map(|after| if arrival { now } else { after });
-        let granted = &mut self.peers[from].granted_at[scope.index()];
-        *granted = (*granted).max(counts);
+        if let Some(sent_at) = after {
+            let counts_from = if arrival { now } else { sent_at };
+            self.state_mut(scope).lease.grant(from, counts_from);
+        }
     }
 
     /// Whether this member goes over to the newer term of the one that speaks.
@@ -198,17 +200,23 @@ impl Ownership {
     /// Whether this member upholds nobody who could still rely on it.
     pub(super) fn is_free(&self, scope: ScopeIndex, for_whom: &NodeId, now: Instant) -> bool {
         let state = self.state(scope);
-        let bound = now < state.bound_until && state.record.holder != *for_whom;
+        let bound = state.promise.is_active(now) && state.record.holder != *for_whom;
         let bound = bound && !self.mutated(Mutation::ForgetDownAfter);
-        let leased = state.lease_end.is_some_and(|end| now < end);
-        now >= self.grant_from && !bound && !leased
+        let leased = state.lease.is_valid(now);
+        !self.heartbeats.is_starting(now) && !bound && !leased
     }
 
     /// Upholds the holder of a newer term, once that is durable.
     fn adopt(&mut self, scope: ScopeIndex, word: &Word, now: Instant) {
         let own = self.config.own;
-        let bound_until = now + self.config.timing.down_after;
+        let promise = self.heartbeats.promise(now);
         let state = self.state_mut(scope);
+        debug_assert!(!state.blank, "a member without its state does not vote");
+        debug_assert!(word.term >= state.record.term, "terms only grow");
+        debug_assert!(
+            word.holder != own,
+            "only a claim makes this member the holder"
+        );
         let superseded = state.won && state.holds(&own);
         let record = &mut state.record;
         if (record.term, record.holder, record.data) == (word.term, own, Some(word.term)) {
@@ -220,9 +228,8 @@ impl Ownership {
             (record.given, record.over) = (None, None);
         }
         (state.won, state.given_up) = (false, None);
-        state.bound_until = bound_until;
-        state.lease_end = None;
-        self.forget_grants(scope);
+        state.promise = promise;
+        state.lease.reset();
         if superseded {
             self.report(Report::Superseded {
                 scope,
@@ -231,12 +238,5 @@ impl Ownership {
             });
         }
         self.save(Mutation::ForgetGrant, now);
-    }
-
-    /// What others upheld was another term.
-    pub(super) fn forget_grants(&mut self, scope: ScopeIndex) {
-        for peer in &mut self.peers {
-            peer.granted_at[scope.index()] = None;
-        }
     }
 }

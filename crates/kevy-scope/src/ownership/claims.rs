@@ -7,7 +7,7 @@ use kevy_proto::scope::{Given, ScopeRecord, Standing, Term};
 use kevy_proto::time::Instant;
 
 impl Ownership {
-    /// The lease counts from the newest round upon which a majority, this member included, upholds it.
+    /// Renews the lease if this member durably holds the term, and revokes it otherwise.
     pub(super) fn renew_lease(&mut self, scope: ScopeIndex, now: Instant) {
         let own = self.config.own;
         let state = self.state(scope);
@@ -16,28 +16,15 @@ impl Ownership {
         // After a crash it would not know that it has the keys of what it accepted.
         let known = !state.blank && state.learned_in <= self.persisted;
         let holds = known && state.holds(&own) && same && durable.given.is_none();
-        let lease_end = holds.then(|| self.granted_until(scope)).flatten();
-        let state = self.state_mut(scope);
-        state.lease_end = lease_end;
-        state.won |= lease_end.is_some_and(|end| now < end);
-    }
-
-    fn granted_until(&self, scope: ScopeIndex) -> Option<Instant> {
-        let unlimited = Some(Instant::from_nanos(u64::MAX));
-        if self.mutated(Mutation::SkipLease) && self.state(scope).won {
-            return unlimited;
+        let skips_lease = self.mutated(Mutation::SkipLease) && state.won;
+        let quorum = if skips_lease { 1 } else { self.quorum() };
+        let state = &mut self.scopes[scope.index()];
+        if holds {
+            state.lease.renew(quorum, self.config.timing.lease);
+        } else {
+            state.lease.revoke();
         }
-        let granted = self
-            .others()
-            .filter_map(|index| self.peers[index].granted_at[scope.index()]);
-        let mut granted: alloc::vec::Vec<_> = granted.collect();
-        granted.sort_unstable_by(|one, other| other.cmp(one));
-        match (self.quorum() - 1).checked_sub(1) {
-            None => unlimited,
-            Some(last) => granted
-                .get(last)
-                .map(|sent| *sent + self.config.timing.lease),
-        }
+        state.won |= state.lease.is_valid(now);
     }
 
     /// Asks to be upheld in the next term, if there is a reason.
@@ -61,23 +48,28 @@ impl Ownership {
         let newest = self.newest_term(scope);
         let claim_from = now + self.config.timing.claim_retry;
         let state = self.state_mut(scope);
+        debug_assert!(!state.blank, "a member without its state makes no claim");
+        debug_assert!(
+            !state.record.leftover,
+            "a commit is repeated until the target has it"
+        );
         let record = &mut state.record;
         let succeeds = matches!(standing, Standing::Succeeds { .. });
         if succeeds || has_keys {
             record.over = None;
             record.data = Some(newest.next());
         } else {
-            // Own terms that came to nothing are nobody's to give back to.
+            // Skip our failed claims when recording the previous term.
             let repeated = record.over.filter(|_| record.holder == own);
             record.over = repeated.or(Some(newest));
             record.data = None;
         }
         (record.term, record.holder, record.given) = (newest.next(), own, None);
         state.seen = (record.term, own);
-        (state.won, state.lease_end) = (false, None);
+        state.won = false;
+        state.lease.reset();
         state.given_up = succeeds.then_some(newest);
         (state.held_from, state.claim_from) = (now, claim_from);
-        self.forget_grants(scope);
         if !succeeds {
             let term = newest.next();
             self.report(Report::TakingOver { scope, term });
@@ -168,10 +160,15 @@ impl Ownership {
 
     /// Gives the term up to a member that has the keys already.
     pub(super) fn give_term(&mut self, scope: ScopeIndex, to: NodeId, now: Instant) {
+        debug_assert!(
+            self.record(scope).holder == self.config.own,
+            "only the holder gives a term away"
+        );
         let given = Given { to, by_move: None };
         let state = self.state_mut(scope);
         state.record.given = Some(given);
-        (state.won, state.lease_end) = (false, None);
+        state.won = false;
+        state.lease.revoke();
         self.report(Report::GaveBack { scope, to });
         self.save(Mutation::None, now);
         self.say_soon();

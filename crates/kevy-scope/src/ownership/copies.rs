@@ -136,7 +136,7 @@ impl Ownership {
         let (own, is_replicated) = (self.config.own, self.duties.is_some());
         let state = self.state_mut(scope);
         let (term, newest) = (state.record.term, state.copy.state.newest);
-        let is_leased = state.holds(&own) && state.lease_end.is_some_and(|end| now < end);
+        let is_leased = state.holds(&own) && state.lease.is_valid(now);
         if !is_replicated || !is_leased || newest.term > term {
             return false;
         }

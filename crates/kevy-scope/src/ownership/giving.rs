@@ -98,7 +98,7 @@ impl Ownership {
         if state.blank || !state.holds(&own) {
             return Err(MoveRefusal::NotWriter(self.owner(scope, now)));
         }
-        if state.lease_end.is_none_or(|end| end <= now) {
+        if !state.lease.is_valid(now) {
             return Err(MoveRefusal::Fenced);
         }
         if state.record.leftover || state.record.staged.is_some() {
@@ -116,6 +116,8 @@ impl Ownership {
 
     fn start_move(&mut self, scope: ScopeIndex, to: NodeId, id: MoveId, now: Instant) {
         let (own, term) = (self.config.own, self.state(scope).record.term);
+        debug_assert!(self.source.is_none(), "one move at a time");
+        debug_assert!(self.is_leased(scope, now), "only the writer moves a scope");
         self.source = Some(MoveSource::new(id, scope, term, own, to, now));
         // All shards learn of it before the owner is asked whether they have.
         self.publish(now);
@@ -231,14 +233,15 @@ impl Ownership {
         };
         let (id, scope, to) = (source.id(), source.scope(), source.to());
         let state = self.state_mut(scope);
-        if state.lease_end.is_none_or(|end| end <= now) {
+        if !state.lease.is_valid(now) {
             return self.abort_source(MoveFault::NotWriter, now);
         }
         let record = &mut state.record;
         let by_move = Some(id);
         record.given = Some(Given { to, by_move });
         (record.over, record.data, record.leftover) = (Some(record.term), None, true);
-        (state.won, state.lease_end) = (false, None);
+        state.won = false;
+        state.lease.revoke();
         state.copy.state.is_received = true;
         self.save(Mutation::ForgetCommit, now);
         self.say_soon();

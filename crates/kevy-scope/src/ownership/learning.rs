@@ -24,7 +24,7 @@ impl Ownership {
         for record in memory.scopes {
             match self.config.table.find(record.prefix.as_bytes()) {
                 Some(scope) if from == own => {
-                    self.scopes[scope.index()] = State::new(record, now);
+                    self.scopes[scope.index()] = State::new(record, self.peers.len(), now);
                 }
                 Some(scope) => self.recall_copy(scope.index(), record, from),
                 None if from == own => self.unlisted.push(record),
@@ -63,20 +63,14 @@ impl Ownership {
         }
     }
 
-    /// A member without a memory takes the newest terms that enough others know. Enough are so many that any majority which this
-    /// member may have been part of has one of them; or all. They must have spoken after this member's wait.
+    /// A member that has lost its state adopts the newest terms that its peers report, once enough of them have.
     pub(super) fn learn(&mut self, now: Instant) {
-        if !self.is_blank() || now < self.grant_from {
+        if !self.is_blank() {
             return;
         }
         let witnesses = self.others().filter_map(|index| self.peers[index].witness);
-        let (mut all, mut knowing) = (0, 0);
-        for blank in witnesses {
-            all += 1;
-            knowing += usize::from(!blank);
-        }
-        let members = self.peers.len();
-        if knowing <= members - self.quorum() && all + 1 < members {
+        let have_state = witnesses.map(|blank| !blank);
+        if !self.heartbeats.can_recover(self.quorum(), have_state, now) {
             return;
         }
         for at in 0..self.scopes.len() {
@@ -90,7 +84,7 @@ impl Ownership {
             state.learned_in = self.version + 1;
             state.seen = (record.term, record.holder);
             if is_held {
-                state.bound_until = now + self.config.timing.down_after;
+                state.promise = self.heartbeats.promise(now);
             }
             state.record = record;
             if self.duties.is_some() {

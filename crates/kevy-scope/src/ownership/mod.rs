@@ -36,6 +36,7 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use copies::Copy;
 use kevy_proto::election::NodeId;
+use kevy_proto::lease::{self, Heartbeats, Lease, Promise};
 use kevy_proto::rounds::Rounds;
 use kevy_proto::scope::{
     CopyState, CopyStatus, MoveId, ScopeMemory, ScopeRecord, ScopeState, Staged, Standing, Term,
@@ -72,10 +73,7 @@ pub struct Ownership {
     unlisted: Vec<ScopeRecord>,
     /// In the order of the members; the own place is not used.
     peers: Vec<Peer>,
-    rounds: Rounds,
-    next_round: Instant,
-    /// Before it, this member may be bound by what it has forgotten.
-    grant_from: Instant,
+    heartbeats: Heartbeats,
     version: u64,
     /// The newest version that is durable.
     persisted: u64,
@@ -103,15 +101,15 @@ struct State {
     won: bool,
     /// The newest term that was given up, when this member asked to be upheld.
     given_up: Option<Term>,
-    /// Until when this member upholds nobody but the record's holder.
-    bound_until: Instant,
+    /// The promise to the record's holder.
+    promise: Promise,
     /// The newest term that anybody upholds, and its holder.
     seen: (Term, NodeId),
     /// Since when words of others count for what this member does as the holder.
     held_from: Instant,
     /// When a claim may be made, or made anew.
     claim_from: Instant,
-    lease_end: Option<Instant>,
+    lease: Lease,
     /// Since when the staged keys are durable.
     staged_from: Instant,
     /// The owner applies what is staged, or drops what was given away.
@@ -126,16 +124,12 @@ struct Peer {
     down: bool,
     /// Its newest round that was heard.
     heard: Option<u64>,
-    /// When this member sent the newest round that it has heard.
-    answered: Option<Instant>,
     /// It has said, after this member's wait, that it is blank, or what it knows.
     witness: Option<bool>,
     /// It was heard while it had no memory.
     was_blank: bool,
     /// What it last said of each scope.
     words: Vec<Option<Heard>>,
-    /// When this member sent the newest round upon which it upholds it, by scopes.
-    granted_at: Vec<Option<Instant>>,
     /// Something is to be said to it.
     due: bool,
 }
@@ -173,32 +167,30 @@ impl Ownership {
         entropy: u64,
         now: Instant,
     ) -> Self {
+        let members = config.members.len();
         let scopes: Vec<_> = config
             .table
             .iter()
             .map(|(_, scope)| {
                 let mut record = ScopeRecord::new(scope.prefix.clone(), Term(0), scope.writer);
                 record.data = (scope.writer == config.own).then_some(Term(0));
-                State::new(record, now)
+                State::new(record, members, now)
             })
             .collect();
         let peer = Peer {
             down: false,
             heard: None,
-            answered: None,
             witness: None,
             was_blank: false,
             words: scopes.iter().map(|_| None).collect(),
-            granted_at: scopes.iter().map(|_| None).collect(),
             due: true,
         };
+        let rounds = Rounds::new(entropy, MAX_ROUNDS);
         let mut ownership = Self {
             scopes,
             unlisted: Vec::new(),
             peers: config.members.iter().map(|_| peer.clone()).collect(),
-            rounds: Rounds::new(entropy, MAX_ROUNDS),
-            next_round: now,
-            grant_from: now + config.timing.down_after,
+            heartbeats: Heartbeats::new(members, rounds, config.timing.down_after, now),
             version: 0,
             persisted: 0,
             saving: VecDeque::new(),
@@ -224,7 +216,8 @@ impl Ownership {
     pub fn deadline(&self) -> Instant {
         let limit = self.config.timing.quiesce_limit;
         let moving = self.source.as_ref().map(|source| source.begun() + limit);
-        moving.map_or(self.next_round, |at| at.min(self.next_round))
+        let next_round = self.heartbeats.next_round();
+        moving.map_or(next_round, |at| at.min(next_round))
     }
 
     /// Time has passed. `random`: random bits, which name a move.
@@ -232,12 +225,9 @@ impl Ownership {
         if self.effects.len() >= MAX_QUEUED_EFFECTS {
             return;
         }
-        if self.next_round <= now {
-            self.rounds.begin(now);
-            self.next_round = now + self.config.timing.beat;
-            for peer in &mut self.peers {
-                peer.due = true;
-            }
+        if self.heartbeats.next_round() <= now {
+            self.heartbeats.begin_round(self.config.timing.beat, now);
+            self.say_soon();
         }
         self.tend_moves(MoveId(random), now);
         self.finish(now);
@@ -387,8 +377,8 @@ impl Ownership {
 
     /// Whether a member has answered what was said within `down_after`: one that is heard need not hear.
     pub fn is_heard_by(&self, id: &NodeId, now: Instant) -> bool {
-        let answered = self.member(id).and_then(|index| self.peers[index].answered);
-        answered.is_some_and(|sent| now < sent + self.config.timing.down_after)
+        self.member(id)
+            .is_some_and(|peer| self.heartbeats.is_heard_by(peer, now))
     }
 
     /// Whether the owner has said that a member is down.
@@ -402,9 +392,8 @@ impl Ownership {
         (0..self.config.members.len()).filter(move |index| Some(*index) != own)
     }
 
-    /// More than half of the table, whoever is alive.
     fn quorum(&self) -> usize {
-        self.config.members.len() / 2 + 1
+        lease::quorum(self.config.members.len())
     }
 
     fn state(&self, scope: ScopeIndex) -> &State {
@@ -432,7 +421,7 @@ impl Ownership {
 }
 
 impl State {
-    fn new(record: ScopeRecord, now: Instant) -> Self {
+    fn new(record: ScopeRecord, members: usize, now: Instant) -> Self {
         Self {
             blank: false,
             learned_in: 0,
@@ -441,10 +430,10 @@ impl State {
             seen: (record.term, record.holder),
             won: false,
             given_up: None,
-            bound_until: now,
+            promise: Promise::default(),
             held_from: now,
             claim_from: now,
-            lease_end: None,
+            lease: Lease::new(members),
             staged_from: now,
             busy: false,
             handback_reported: None,

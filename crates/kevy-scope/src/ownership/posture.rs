@@ -21,7 +21,7 @@ impl Ownership {
             Stance {
                 posture: self.posture(scope, now),
                 holder: self.present_holder(scope),
-                until: state.lease_end,
+                until: state.lease.end(),
                 has_keys: self.is_readable(scope),
                 is_vacant: self.is_vacant(scope),
             }
@@ -69,7 +69,7 @@ impl Ownership {
                 Posture::Moving(given.to)
             };
         }
-        let leased = state.lease_end.is_some_and(|end| now < end);
+        let leased = state.lease.is_valid(now);
         match (leased, state.durable.data) {
             (true, Some(_)) if self.duties.is_none() || self.is_serving(scope) => Posture::Open,
             (true, Some(_)) if state.record.over.is_none() => Posture::Moving(own),
@@ -153,7 +153,7 @@ impl Ownership {
 
     /// Whether this member has a lease on a scope at `now`.
     pub fn is_leased(&self, scope: ScopeIndex, now: Instant) -> bool {
-        self.state(scope).lease_end.is_some_and(|end| now < end)
+        self.state(scope).lease.is_valid(now)
     }
 
     /// Who writes a scope, as far as this member knows: for `SCOPE LIST`.

@@ -23,7 +23,8 @@ impl Ownership {
         let to = self.config.own;
         let state = self.state_mut(scope);
         state.record.given = Some(Given { to, by_move: None });
-        (state.won, state.lease_end) = (false, None);
+        state.won = false;
+        state.lease.revoke();
         state.copy.resigned_in = Some(state.record.term);
         // Every successor has these keys, so a later resync need not save them.
         state.copy.state.is_received = true;

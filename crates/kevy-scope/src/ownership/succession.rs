@@ -151,7 +151,7 @@ impl Ownership {
     fn keep_or_give(&mut self, scope: ScopeIndex, now: Instant) {
         let (state, writer) = (self.state(scope), self.config.table.scope(scope).writer);
         let (term, is_eligible) = (state.record.term, self.is_eligible(scope));
-        let is_leased = state.lease_end.is_some_and(|end| now < end);
+        let is_leased = state.lease.is_valid(now);
         let is_undecided = state.record.data.is_none();
         if self.mutated(Mutation::GiveAfterWrites)
             && state.record.over.is_some()
@@ -273,7 +273,7 @@ impl Ownership {
             return None;
         }
         // The holder outbids a claim that came to nothing, so that its maker follows again.
-        if self.generation(scope).is_some() && state.lease_end.is_some_and(|end| now < end) {
+        if self.generation(scope).is_some() && state.lease.is_valid(now) {
             return Some(Standing::Succeeds { given_up: newest });
         }
         // As a pre-vote: a claim that cannot win would only cost the holder a term.
