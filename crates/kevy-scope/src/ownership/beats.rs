@@ -8,8 +8,8 @@ use kevy_proto::scope::{Beat, BeatEnvelope, CopyStatus, Heartbeat, Standing, Ter
 use kevy_proto::time::Instant;
 
 impl Ownership {
-    /// What is to be said next, and to whom. Nothing while something is being made durable: everything that is said is.
-    pub fn poll_message(&mut self) -> Option<BeatEnvelope> {
+    /// The next heartbeat, without the copies. Only durable state is announced, so there is none during a save.
+    pub(super) fn next_beat(&mut self) -> Option<BeatEnvelope> {
         if !self.saving.is_empty() {
             return None;
         }
@@ -52,14 +52,9 @@ impl Ownership {
         }
     }
 
-    /// A beat has come.
-    pub fn handle_beat(&mut self, envelope: &BeatEnvelope, now: Instant) {
-        self.take_beat(envelope, &[], now);
-    }
-
-    /// As [`Ownership::poll_message`], with what this member has of each scope.
+    /// The next heartbeat to send. There is none while state is being made durable.
     pub fn poll_heartbeat(&mut self, now: Instant) -> Option<Heartbeat> {
-        let envelope = self.poll_message()?;
+        let envelope = self.next_beat()?;
         let known = self.config.table.iter().map(|(scope, _)| scope);
         let known = known.filter(|scope| !self.state(*scope).blank);
         let copies = known.map(|scope| self.status(scope, now)).collect();
@@ -71,7 +66,12 @@ impl Ownership {
         self.take_beat(&heartbeat.envelope, &heartbeat.copies, now);
     }
 
-    fn take_beat(&mut self, envelope: &BeatEnvelope, copies: &[CopyStatus], now: Instant) {
+    pub(super) fn take_beat(
+        &mut self,
+        envelope: &BeatEnvelope,
+        copies: &[CopyStatus],
+        now: Instant,
+    ) {
         if self.effects.len() >= MAX_QUEUED_EFFECTS {
             return;
         }
@@ -89,7 +89,7 @@ impl Ownership {
             self.peers[from].witness = Some(beat.blank);
         }
         self.peers[from].was_blank |= beat.blank;
-        if beat.blank && self.duties.is_some() {
+        if beat.blank && self.compat.is_none() {
             // What it said before it lost its memory does not hold any more.
             self.peers[from].words.fill(None);
         }
@@ -132,7 +132,7 @@ impl Ownership {
             state.seen = (word.term, word.holder);
         }
         self.consider(scope, from, now);
-        if self.duties.is_some() && self.is_released(scope) {
+        if self.compat.is_none() && self.is_released(scope) {
             // The successor's claim may have come before the word that releases this member.
             for other in self.others() {
                 if !self.peers[other].down {
@@ -186,14 +186,13 @@ impl Ownership {
         match word.standing {
             Standing::Follows => false,
             Standing::Won => newer || unlike,
-            Standing::Succeeds { .. } | Standing::Claims if self.duties.is_some() => {
+            Standing::Succeeds { .. } | Standing::Claims if self.compat.is_some() => {
+                newer && self.may_vote_unreplicated(scope, word, now)
+            }
+            Standing::Succeeds { .. } | Standing::Claims => {
                 let is_fit = word.given.is_none() && self.is_current(scope, heard.copy.complete);
                 newer && is_fit && (self.is_released(scope) || self.is_free(scope, from, now))
             }
-            Standing::Succeeds { given_up } => {
-                newer && (given_up >= record.term || self.is_free(scope, from, now))
-            }
-            Standing::Claims => newer && self.is_free(scope, from, now),
         }
     }
 

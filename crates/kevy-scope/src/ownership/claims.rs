@@ -27,15 +27,6 @@ impl Ownership {
         state.won |= state.lease.is_valid(now);
     }
 
-    /// Asks to be upheld in the next term, if there is a reason.
-    pub(super) fn claim(&mut self, scope: ScopeIndex, now: Instant) {
-        if let Some(standing) = self.reason_to_claim(scope, now) {
-            let (record, newest) = (&self.state(scope).record, self.newest_term(scope));
-            let has_keys = has_keys_of(record, newest, &self.config.own);
-            self.begin_claim(scope, standing, has_keys, now);
-        }
-    }
-
     /// `has_keys`: nobody has writes that this member lacks, so it will not give the term back.
     pub(super) fn begin_claim(
         &mut self,
@@ -78,32 +69,6 @@ impl Ownership {
         self.say_soon();
     }
 
-    /// Why this member should hold the scope.
-    fn reason_to_claim(&self, scope: ScopeIndex, now: Instant) -> Option<Standing> {
-        let state = self.state(scope);
-        let record = &state.record;
-        let unfinished = record.leftover || record.staged.is_some() || state.busy;
-        if state.blank || unfinished || now < state.claim_from {
-            return None;
-        }
-        let own = self.config.own;
-        let newest = self.newest_term(scope);
-        let holder = self.newest_holder(scope);
-        if holder == own {
-            return None;
-        }
-        let successor = self
-            .given_by(scope, &holder, newest)
-            .map_or(holder, |given| given.to);
-        if successor == own && record.data.is_some() {
-            return Some(Standing::Succeeds { given_up: newest });
-        }
-        let is_fallback = self.config.table.scope(scope).fallback == Some(own);
-        let entitled = is_fallback || has_keys_of(record, newest, &own);
-        let silent = self.is_down(&successor) && self.is_free(scope, &own, now);
-        (entitled && silent).then_some(Standing::Claims)
-    }
-
     /// The newest term that anybody is known to uphold.
     pub(super) fn newest_term(&self, scope: ScopeIndex) -> Term {
         let state = self.state(scope);
@@ -133,31 +98,6 @@ impl Ownership {
         self.peers[index].words[scope.index()].as_ref()
     }
 
-    /// A fallback that has accepted no write gives its term up to whoever has the keys.
-    pub(super) fn give_back(&mut self, scope: ScopeIndex, now: Instant) {
-        let state = self.state(scope);
-        let record = &state.record;
-        let moves = record.leftover || self.source.as_ref().is_some_and(|s| s.scope() == scope);
-        let wrote = record.data.is_some() && !self.mutated(Mutation::GiveAfterWrites);
-        if state.blank || moves || wrote || record.holder != self.config.own {
-            return;
-        }
-        let Some(over) = record.over else {
-            return;
-        };
-        if record
-            .given
-            .is_some_and(|given| self.has_data(scope, &given.to, over))
-        {
-            return;
-        }
-        let mut others = self.others().map(|index| self.config.members[index]);
-        let Some(to) = others.find(|id| self.has_data(scope, id, over)) else {
-            return;
-        };
-        self.give_term(scope, to, now);
-    }
-
     /// Gives the term up to a member that has the keys already.
     pub(super) fn give_term(&mut self, scope: ScopeIndex, to: NodeId, now: Instant) {
         debug_assert!(
@@ -172,15 +112,6 @@ impl Ownership {
         self.report(Report::GaveBack { scope, to });
         self.save(Mutation::None, now);
         self.say_soon();
-    }
-
-    /// Whether a member is there and has said, since this one holds the scope, that it has its keys as of a term or later.
-    fn has_data(&self, scope: ScopeIndex, id: &NodeId, over: Term) -> bool {
-        let held_from = self.state(scope).held_from;
-        let heard = self.heard(scope, id);
-        let fresh = heard.filter(|heard| heard.after.is_some_and(|after| after >= held_from));
-        let data = fresh.and_then(|heard| heard.word.data);
-        !self.is_down(id) && data.is_some_and(|data| data >= over)
     }
 
     /// Something is worth saying before the next round.

@@ -133,7 +133,7 @@ impl Ownership {
     }
 
     fn announce(&mut self, scope: ScopeIndex, now: Instant) -> bool {
-        let (own, is_replicated) = (self.config.own, self.duties.is_some());
+        let (own, is_replicated) = (self.config.own, self.compat.is_none());
         let state = self.state_mut(scope);
         let (term, newest) = (state.record.term, state.copy.state.newest);
         let is_leased = state.holds(&own) && state.lease.is_valid(now);
@@ -195,7 +195,7 @@ impl Ownership {
         if self.mutated(Mutation::TakeOverEmpty) && self.is_fallback(scope) {
             return false;
         }
-        let reads = self.duties.iter().any(|of| of.reads.contains(&scope));
+        let reads = self.duties.reads.contains(&scope);
         // A former writer syncs once, to save what the scope has lost of its writes.
         let was_writer = record.data.is_some() || state.copy.state.is_unmerged;
         reads || self.is_candidate(scope) || self.is_move_target(scope) || was_writer

@@ -84,7 +84,7 @@ impl Ownership {
         Ok(scope)
     }
 
-    fn check_source_of_move(
+    pub(super) fn check_source_of_move(
         &self,
         scope: ScopeIndex,
         to: NodeId,
@@ -114,7 +114,7 @@ impl Ownership {
         Ok(())
     }
 
-    fn start_move(&mut self, scope: ScopeIndex, to: NodeId, id: MoveId, now: Instant) {
+    pub(super) fn start_move(&mut self, scope: ScopeIndex, to: NodeId, id: MoveId, now: Instant) {
         let (own, term) = (self.config.own, self.state(scope).record.term);
         debug_assert!(self.source.is_none(), "one move at a time");
         debug_assert!(self.is_leased(scope, now), "only the writer moves a scope");
@@ -280,7 +280,7 @@ impl Ownership {
         let Some(source) = self.source.take() else {
             return;
         };
-        self.handback_from = now + self.config.timing.claim_retry;
+        self.delay_unreplicated_handback(now);
         self.effects.push_back(Effect::MoveEnded {
             report: MoveReport {
                 id: source.id(),
@@ -328,7 +328,7 @@ impl Ownership {
         });
         // A target admits no move of an older term than its own, so a newer term is as good as a fresh word.
         let newer = self.heard(scope, &given.to).filter(|heard| {
-            self.duties.is_some() && record.over.is_some_and(|term| heard.word.term > term)
+            self.compat.is_none() && record.over.is_some_and(|term| heard.word.term > term)
         });
         let received = (fresh.or(newer)).is_some_and(|heard| heard.word.moving != given.by_move);
         if received && !state.busy {
@@ -374,16 +374,10 @@ impl Ownership {
             return;
         };
         let term = self.state(scope).record.term;
-        if !self.is_to_hand_back(scope) {
-            if self.state_mut(scope).handback_reported.replace(term) != Some(term) {
-                self.report(Report::HandbackNeeded { scope });
-            }
-        } else if self.duties.is_none()
-            && now >= self.handback_from
-            && self.check_source_of_move(scope, writer, now).is_ok()
-        {
-            self.start_move(scope, writer, id, now);
-            self.handback_from = now + self.config.timing.claim_retry;
+        if self.is_to_hand_back(scope) {
+            self.hand_back_unreplicated(scope, writer, id, now);
+        } else if self.state_mut(scope).handback_reported.replace(term) != Some(term) {
+            self.report(Report::HandbackNeeded { scope });
         }
     }
 

@@ -31,7 +31,7 @@ impl Ownership {
                 None => {}
             }
         }
-        if self.duties.is_some() {
+        if self.compat.is_none() {
             self.restore_copies(from, stored, now);
         }
         if from != own {
@@ -78,7 +78,7 @@ impl Ownership {
                 continue;
             }
             let record = self.learned(at);
-            let is_held = self.duties.is_none() || self.member(&record.holder).is_some();
+            let is_held = self.compat.is_some() || self.member(&record.holder).is_some();
             let state = &mut self.scopes[at];
             state.blank = false;
             state.learned_in = self.version + 1;
@@ -87,7 +87,7 @@ impl Ownership {
                 state.promise = self.heartbeats.promise(now);
             }
             state.record = record;
-            if self.duties.is_some() {
+            if self.compat.is_none() {
                 self.learn_copy(ScopeIndex(at as u16));
             }
         }

@@ -16,6 +16,7 @@
 
 mod beats;
 mod claims;
+mod compat;
 mod copies;
 mod giving;
 mod learning;
@@ -65,8 +66,9 @@ pub enum Memory {
 #[derive(Clone, Debug)]
 pub struct Ownership {
     config: Config,
-    /// None if the owner replicates by itself.
-    duties: Option<Duties>,
+    duties: Duties,
+    /// Only in the mode of [`Ownership::new`].
+    compat: Option<compat::Unreplicated>,
     /// In the order of the table.
     scopes: Vec<State>,
     /// Of scopes that are not in the table: kept for the day when they are again.
@@ -81,8 +83,6 @@ pub struct Ownership {
     saving: VecDeque<(u64, Vec<(ScopeRecord, CopyState)>)>,
     source: Option<MoveSource>,
     target: Option<MoveTarget>,
-    /// Before it, no scope is handed back by itself.
-    handback_from: Instant,
     published: Option<View>,
     effects: VecDeque<Effect>,
 }
@@ -143,13 +143,8 @@ struct Heard {
 }
 
 impl Ownership {
-    /// A member that starts. `entropy`: random bits, other ones at each start.
-    pub fn new(config: Config, memory: Memory, entropy: u64, now: Instant) -> Self {
-        Self::start(config, None, memory, entropy, now)
-    }
-
-    /// As [`Ownership::new`], for an owner that tells it what becomes of this member's copies. Members exchange heartbeats in place
-    /// of beats, and only one with an up-to-date copy takes a scope over.
+    /// A member that starts. The caller replicates the scopes, and reports the state of this member's copies. `entropy` must
+    /// differ at each start.
     pub fn replicated(
         config: Config,
         duties: Duties,
@@ -157,12 +152,13 @@ impl Ownership {
         entropy: u64,
         now: Instant,
     ) -> Self {
-        Self::start(config, Some(duties), memory, entropy, now)
+        Self::start(config, duties, None, memory, entropy, now)
     }
 
     fn start(
         config: Config,
-        duties: Option<Duties>,
+        duties: Duties,
+        compat: Option<compat::Unreplicated>,
         memory: Memory,
         entropy: u64,
         now: Instant,
@@ -196,7 +192,7 @@ impl Ownership {
             saving: VecDeque::new(),
             source: None,
             target: None,
-            handback_from: now,
+            compat,
             published: None,
             effects: VecDeque::new(),
             config,
@@ -246,7 +242,7 @@ impl Ownership {
     fn set_down(&mut self, id: &NodeId, down: bool, now: Instant) {
         if let Some(index) = self.member(id) {
             self.peers[index].down = down;
-            if self.duties.is_some() {
+            if self.compat.is_none() {
                 self.say_soon();
             }
         }
@@ -309,12 +305,11 @@ impl Ownership {
             self.renew_lease(scope, now);
             self.tend_staged(scope, now);
             self.tend_leftover(scope);
-            if self.duties.is_some() {
+            if self.compat.is_some() {
+                self.tend_unreplicated(scope, now);
+            } else {
                 self.tend_succession(scope, now);
                 self.tend_generation(scope, now);
-            } else {
-                self.give_back(scope, now);
-                self.claim(scope, now);
             }
         }
         self.check_source(now);

@@ -71,7 +71,7 @@ impl Ownership {
         }
         let leased = state.lease.is_valid(now);
         match (leased, state.durable.data) {
-            (true, Some(_)) if self.duties.is_none() || self.is_serving(scope) => Posture::Open,
+            (true, Some(_)) if self.compat.is_some() || self.is_serving(scope) => Posture::Open,
             (true, Some(_)) if state.record.over.is_none() => Posture::Moving(own),
             (true, _) => Posture::FirstWrite,
             // It asks to be upheld: soon it will be, or learn of somebody else.
@@ -127,7 +127,7 @@ impl Ownership {
     fn is_vacant(&self, scope: ScopeIndex) -> bool {
         let (own, state) = (self.config.own, self.state(scope));
         let record = &state.record;
-        if self.duties.is_none() || record.staged.is_some() || self.is_serving(scope) {
+        if self.compat.is_some() || record.staged.is_some() || self.is_serving(scope) {
             return false;
         }
         let is_fallback = self.config.table.scope(scope).fallback == Some(own);
@@ -140,8 +140,8 @@ impl Ownership {
     fn is_readable(&self, scope: ScopeIndex) -> bool {
         let (own, state) = (self.config.own, self.state(scope));
         let copy = &state.copy.state;
-        if self.duties.is_none() {
-            return state.record.holder == own && state.record.given.is_none();
+        if self.compat.is_some() {
+            return state.holds(&own);
         }
         if state.holds(&own) {
             return self.is_serving(scope) || self.is_eligible(scope);

@@ -304,15 +304,13 @@ impl Ownership {
         };
         state.busy = false;
         let term = state.record.staged.take().map(|staged| staged.term);
-        if let Some(term) = term.filter(|_| self.duties.is_some()) {
+        if let Some(term) = term {
             // Everything that the source ever acknowledged is here, and perhaps nowhere else. This member may have taken
             // the scope over meanwhile.
             let (copy, number) = (&mut state.copy.state, u64::MAX);
             copy.complete = copy.complete.max(Some(Generation { term, number }));
             copy.is_received = false;
             state.record.data = state.record.data.max(Some(term));
-        } else {
-            state.record.data = term;
         }
         self.save(Mutation::None, now);
         self.finish(now);

@@ -48,15 +48,15 @@ impl Ownership {
 
     /// Whether the configuration makes this member stand by for the present holder.
     pub(super) fn is_candidate(&self, scope: ScopeIndex) -> bool {
-        let Some(duties) = &self.duties else {
+        if self.compat.is_some() {
             return false;
-        };
+        }
         let (own, row) = (self.config.own, self.config.table.scope(scope));
         let holder = self.state(scope).record.holder;
         let is_returning = row.writer == own && (Some(holder) == row.fallback || holder == own);
         self.is_fallback(scope)
             || is_returning
-            || (self.is_unscoped(scope) && duties.may_be_primary)
+            || (self.is_unscoped(scope) && self.duties.may_be_primary)
     }
 
     /// Whether this member takes the scope over if its copy is good enough.

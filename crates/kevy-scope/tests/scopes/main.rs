@@ -1,6 +1,7 @@
 //! Scope ownership as `kevy-member` runs it, in scripted scenarios and in random networks.
 
 mod cluster;
+mod compat;
 mod fallbacks;
 mod moves;
 mod random;
