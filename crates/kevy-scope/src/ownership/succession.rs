@@ -262,6 +262,13 @@ impl Ownership {
         let mut gifts = others.filter_map(|id| self.given_by(scope, &id, newest));
         let is_chosen = given.is_some() && gifts.any(|of| of.to == own && of.by_move.is_none());
         if successor == own || is_chosen {
+            // A claim is also a vote. The giver may never have won, so an earlier holder may still rely on this member's promise.
+            let may_vote = state.record.holder == own || self.is_unbound(scope, now);
+            return may_vote.then_some(Standing::Succeeds { given_up: newest });
+        }
+        // The holder outbids a claim that came to nothing, so that its maker follows again.
+        let is_writing = self.generation(scope).is_some() && state.lease.is_valid(now);
+        if is_writing && (is_absent || given.is_some()) {
             return Some(Standing::Succeeds { given_up: newest });
         }
         let may_lack_keys = self.predates_generations(scope)
@@ -271,10 +278,6 @@ impl Ownership {
             && !self.mutated(Mutation::TakeOverEmpty);
         if !is_absent || may_lack_keys || !self.is_entitled(scope) {
             return None;
-        }
-        // The holder outbids a claim that came to nothing, so that its maker follows again.
-        if self.generation(scope).is_some() && state.lease.is_valid(now) {
-            return Some(Standing::Succeeds { given_up: newest });
         }
         // As a pre-vote: a claim that cannot win would only cost the holder a term.
         let others = self.others().map(|index| self.config.members[index]);

@@ -151,28 +151,29 @@ fn runs(seeds: std::ops::Range<u64>) -> BTreeMap<&'static str, u64> {
     counts
 }
 
-/// A mutant, and what it must be caught by.
-const MUTANTS: &[(Mutation, &str)] = &[
-    (Mutation::SkipLease, "one_writer_per_prefix"),
-    (Mutation::LeaseFromArrival, "one_writer_per_prefix"),
-    (Mutation::ForgetDownAfter, "one_writer_per_prefix"),
-    (Mutation::ForgetGrant, "one_writer_per_prefix"),
-    (Mutation::ForgetFirstWrite, "progress"),
-    (Mutation::ForgetCommit, ""),
-    (Mutation::CommitBeforeOk, ""),
-    (Mutation::GiveAfterWrites, "no_lost_ack"),
-    (Mutation::ApplyWhenSealed, "ingest_all_or_nothing"),
-    (Mutation::TrustOldWords, ""),
-    (Mutation::TakeOverEmpty, "no_lost_ack"),
-    (Mutation::TakeOverStale, "no_lost_ack"),
-    (Mutation::SkipStandbys, "no_lost_ack"),
+/// A mutant, the invariant that must catch it, and the seed to try first.
+const MUTANTS: &[(Mutation, &str, u64)] = &[
+    (Mutation::SkipLease, "one_writer_per_prefix", 11),
+    (Mutation::LeaseFromArrival, "one_writer_per_prefix", 20),
+    (Mutation::ForgetDownAfter, "one_writer_per_prefix", 3),
+    (Mutation::ForgetGrant, "one_writer_per_prefix", 297),
+    (Mutation::ForgetFirstWrite, "progress", 3),
+    (Mutation::ForgetCommit, "ingest_all_or_nothing", 1),
+    (Mutation::CommitBeforeOk, "commit_needs_target", 1),
+    (Mutation::GiveAfterWrites, "no_lost_ack", 10),
+    (Mutation::ApplyWhenSealed, "ingest_all_or_nothing", 1),
+    (Mutation::TrustOldWords, "commit_needs_target", 2),
+    (Mutation::TakeOverEmpty, "no_lost_ack", 0),
+    (Mutation::TakeOverStale, "no_lost_ack", 5),
+    (Mutation::SkipStandbys, "no_lost_ack", 12),
 ];
 
 #[test]
 fn every_mutant_is_caught() {
     let mut survivors = Vec::new();
-    for (mutant, by) in MUTANTS {
-        let caught = (0..2 * RUNS).find_map(|seed| {
+    for (mutant, by, first_seed) in MUTANTS {
+        let mut seeds = std::iter::once(*first_seed).chain(0..2 * RUNS);
+        let caught = seeds.find_map(|seed| {
             let violation = run(seed, *mutant).observer.violation?;
             violation.starts_with(by).then_some((seed, violation))
         });

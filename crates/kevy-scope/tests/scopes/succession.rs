@@ -1,4 +1,4 @@
-//! The source of a move fails right after its commit.
+//! Who succeeds the source of a move that fails right after its commit, or a candidate that fails to win.
 
 use super::cluster::{A, B, C, started};
 use super::world::{Options, World, id};
@@ -74,6 +74,49 @@ fn an_operator_can_make_the_target_take_over() {
         assert_eq!(world.process(C).member.force_takeover(b"p:", now), Ok(()));
         world.pass(5_000);
         assert_eq!(world.answer(C), Answer::Here, "{deaf:?}");
+        world.is_clean();
+    }
+}
+
+#[test]
+fn a_term_from_a_failed_candidate_does_not_release_a_promise_to_the_writer() {
+    for is_writer_cut_off in [true, false] {
+        let mut world = started(Options {
+            embedded: 0,
+            ..Options::default()
+        });
+        let scope = world.table.unscoped().expect("a scope");
+        world.move_scope(scope, A);
+        world.pass(4_000);
+        assert_eq!(world.writers(scope), [A]);
+        // Nobody hears the claim of `b`. Then `c` renews the lease of `a`, and gets ahead of `b`.
+        world.isolate(A);
+        world.pass_until(|world| world.ownership(B).record(scope).holder == id(B));
+        world.cut.clear();
+        world.isolate(B);
+        world.pass(2_000);
+        assert!(world.write(A, scope));
+        world.pass(1_000);
+        // `b` hears only `c`, and gives it the term.
+        world.cut = [(A, B)].into();
+        if is_writer_cut_off {
+            world.isolate(A);
+        }
+        world.pass_until(|world| {
+            world
+                .ownership(B)
+                .record(scope)
+                .given
+                .is_some_and(|given| given.to == id(C))
+        });
+        world.pass(8_000);
+        world.is_clean();
+        world.heal();
+        world.pass(8_000);
+        let writer = if is_writer_cut_off { C } else { A };
+        assert_eq!(world.writers(scope), [writer]);
+        assert_eq!(world.ownership(B).record(scope).holder, id(writer));
+        world.check_healed();
         world.is_clean();
     }
 }
