@@ -48,7 +48,10 @@ impl World {
             let data = record.and_then(|record| record.data).is_some();
             other == scope || !(unfinished || data || row.writer == id(writer))
         });
-        if !wrote || !alone || self.sites[writer].process.is_some() {
+        // A writer that has taken the scope back has the only current keys.
+        let own = self.sites[writer].recorded(row.prefix.as_str());
+        let is_superseded = own.and_then(|of| of.data) > held.and_then(|of| of.data);
+        if !wrote || is_superseded || !alone || self.sites[writer].process.is_some() {
             return;
         }
         self.observer.count("directory copied");
