@@ -300,3 +300,27 @@ fn a_target_that_lost_its_term_to_the_fallback_does_not_take_over_with_stale_key
         world.is_clean();
     }
 }
+
+#[test]
+fn a_writer_that_resigns_is_replaced_before_its_lease_would_end() {
+    let mut world = settled(Handback::Manual);
+    assert!(world.put(A));
+    world.resign(A, false);
+    assert!(!world.put(A));
+    world.pass(100);
+    assert_eq!(world.posture(B), Posture::FirstWrite);
+    world.crash(A);
+    world.start(A);
+    world.pass(1_000);
+    assert!(world.put(A), "nothing was written meanwhile");
+    assert_eq!(world.observer.violation, None);
+}
+
+#[test]
+fn a_writer_does_not_resign_while_its_standby_lacks_a_write() {
+    let mut world = settled(Handback::Manual);
+    world.isolate(B);
+    assert!(world.put(A));
+    world.resign(A, false);
+    assert_eq!(world.answer(A), Answer::Here);
+}

@@ -28,6 +28,10 @@ fn options(seed: u64, mutation: Mutation) -> Options {
 
 /// One run: faults, then peace, and what must hold then.
 fn run(seed: u64, mutation: Mutation) -> World {
+    run_with(seed, mutation, step)
+}
+
+fn run_with(seed: u64, mutation: Mutation, step: fn(&mut World)) -> World {
     let mut world = World::new(options(seed, mutation));
     (world.writes, world.has_move_faults) = (270, true);
     world.pass(7_000);
@@ -97,6 +101,36 @@ fn lose_memory(world: &mut World) {
         world.observer.count("disk lost");
         world.start_blank(member);
     }
+}
+
+/// Sometimes begins a shutdown, which ends in an exit, a restart or an abort.
+fn step_with_shutdown(world: &mut World) {
+    if world.rng.below(4) > 0 {
+        return step(world);
+    }
+    let member = world.rng.below(world.options.members as u64) as usize;
+    world.resign(member, false);
+    let millis = [0, 3, 30, 1_000][world.rng.below(4) as usize];
+    world.pass(millis);
+    match world.rng.below(4) {
+        0 => world.resign(member, true),
+        1 => world.crash(member),
+        _ => {
+            world.crash(member);
+            world.start(member);
+        }
+    }
+}
+
+#[test]
+fn invariants_hold_when_writers_resign() {
+    let mut resignations = 0;
+    for seed in 0..RUNS / 2 {
+        let observer = run_with(seed, Mutation::None, step_with_shutdown).observer;
+        assert_eq!(observer.violation, None, "seed {seed}");
+        resignations += observer.counts.get("resigned").unwrap_or(&0);
+    }
+    assert!(resignations > 20, "{resignations}");
 }
 
 #[test]

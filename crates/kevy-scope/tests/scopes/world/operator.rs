@@ -17,6 +17,23 @@ impl World {
         }
     }
 
+    /// Begins a shutdown of a member, or with `is_aborted` calls it off.
+    pub(crate) fn resign(&mut self, member: usize, is_aborted: bool) {
+        let now = self.clock(member);
+        let Some(process) = &mut self.sites[member].process else {
+            return;
+        };
+        if is_aborted {
+            process.member.withdraw_resignations(now);
+        } else {
+            process.member.resign(now);
+        }
+        if process.member.awaits_successor() {
+            self.observer.count("resigned");
+        }
+        self.drive(member);
+    }
+
     pub(crate) fn abort(&mut self, scope: ScopeIndex) {
         let prefix = self.table.scope(scope).prefix.clone();
         for member in self.running() {
