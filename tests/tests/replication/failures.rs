@@ -3,6 +3,7 @@
 
 use kevy_tests::load::{Load, Stopped, remove_deadlines, rewrite_large};
 use kevy_tests::replicas::{Node, await_same, await_same_size};
+use kevy_tests::reply::Reply;
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -103,6 +104,9 @@ fn bug_27_a_replica_that_takes_nothing_costs_no_memory_and_stops_nobody() {
     // What values, the log and its rewriting need with a replica that takes everything.
     rewrite_large(&mut client, 2500, 32 * 1024);
     await_same(&primary, &replica);
+    // That may have taken a full sync, whose reserve lasts until the replica acknowledges.
+    assert_eq!(client.run("WAIT 1 0"), Reply::Integer(1));
+    let full_syncs = primary.count("sync_full");
     let before = primary.resident_bytes();
     let stopped = Stopped::now(&mut replica);
     for _ in 0..10 {
@@ -119,7 +123,7 @@ fn bug_27_a_replica_that_takes_nothing_costs_no_memory_and_stops_nobody() {
     );
     await_same_size(&primary, &replica);
     assert!(
-        primary.count("sync_full") >= 1,
+        primary.count("sync_full") > full_syncs,
         "it fell out of the backlog"
     );
 }

@@ -286,15 +286,12 @@ impl Source {
         if offset >= open.next {
             return self.close(link, CloseReason::FalseAcknowledgement);
         }
-        let has_caught_up =
-            offset > 0 && open.synced_bytes.is_some() && !self.backlog.uses_reserve();
-        if has_caught_up {
-            self.links
-                .entry(link)
-                .and_modify(|open| open.synced_bytes = None);
-        }
+        let was_syncing = offset > 0 && open.synced_bytes.is_some();
         if slot.acknowledge(offset, durable, last, now) {
             self.events.push_back(SourceEvent::Acknowledged);
+        }
+        if was_syncing {
+            self.release_reserve(link);
         }
     }
 }

@@ -141,6 +141,18 @@ impl Source {
             .set_reserve(needs.reduce(|one, other| (one.0.min(other.0), one.1.max(other.1))));
     }
 
+    /// Ends the reserve of a replica that has loaded its snapshot, if the backlog's own limit now suffices.
+    pub(super) fn release_reserve(&mut self, id: LinkId) {
+        // Entries sent since the last write are still held.
+        self.reserve_for_syncs();
+        self.drop_fallen();
+        if !self.backlog.uses_reserve()
+            && let Some(link) = self.links.get_mut(&id)
+        {
+            link.synced_bytes = None;
+        }
+    }
+
     /// A stalled replica leaves its snapshot if another replica waits. It gets a new one once it reads again.
     pub(super) fn postpone_stalled_snapshots(&mut self) {
         let syncing = self.links.iter().filter(|(_, link)| {

@@ -421,6 +421,24 @@ fn the_backlog_grows_for_a_full_sync_up_to_its_reserve_and_shrinks_again() {
 }
 
 #[test]
+fn the_reserve_ends_with_the_first_acknowledgement_after_catching_up() {
+    let mut source = source(5000, 10);
+    source.set_sync_reserve(50_000);
+    greet(&mut source, 1, &at(B, 1, 10));
+    source.snapshot_begin(LinkId(1), 10).expect("wanted");
+    for number in 0..100 {
+        source.append(effects(number, 100));
+    }
+    source.snapshot_end(LinkId(1)).expect("within the reserve");
+    assert!(said(&mut source, 1).contains("\r\n:110\r\n"));
+    ack(&mut source, 1, 110, seconds(0));
+    for number in 0..100 {
+        source.append(effects(number, 100));
+    }
+    assert!(source.backlog().held_bytes() <= 5000);
+}
+
+#[test]
 fn a_stalled_replica_leaves_its_snapshot_only_for_another_replica() {
     let mut source = source(5000, 10);
     greet(&mut source, 1, &at(B, 1, 10));
