@@ -4,6 +4,10 @@
 //! `COMMAND` and `COMMAND DOCS`, the generated documentation and the cluster client read the row; there is no second list.
 //! The vocabulary (flags, ACL categories, key specifications) is Redis's: <https://redis.io/docs/latest/commands/command/>.
 
+mod kind;
+
+pub use kind::Kind;
+
 use crate::resp::Args;
 use alloc::vec::Vec;
 
@@ -104,6 +108,15 @@ impl Flags {
     pub const NO_MANDATORY_KEYS: Self = Self(1 << 20);
     /// Runs a script: what it does to its keys only the script knows.
     pub const RUNS_SCRIPT: Self = Self(1 << 21);
+    /// Answered on the Sentinel port, with all of its subcommands.
+    pub const SENTINEL: Self = Self(1 << 22);
+    /// Allowed to a RESP2 client that has subscriptions.
+    pub const ALLOW_SUBSCRIBED: Self = Self(1 << 23);
+    /// In the ACL category `@dangerous`, although it is not for administration.
+    pub const DANGEROUS: Self = Self(1 << 24);
+    /// May give its one key far more bytes than the request has.
+    pub const AMPLIFIES: Self = Self(1 << 25);
+    // The bits above hold the `Kind`.
 
     /// The flags of both.
     #[must_use]

@@ -110,7 +110,7 @@ impl Core {
             let foreign = member.router.foreign_keys(|_| false);
             shards
                 .iter_mut()
-                .for_each(|shard| shard.set_foreign_keys(&foreign));
+                .for_each(|shard| shard.keyspace.set_foreign_keys(foreign.clone()));
         }
         Ok(Self {
             map: SlotMap::new(shards.len() as u16),
@@ -230,7 +230,7 @@ impl Core {
                 let (first, others) = owners.split_first().unwrap_or((&0, &[]));
                 Held::lock(self, *first, others.iter().copied())
             }
-            Reach::Each | Reach::Followed => Held::lock(self, 0, 1..self.shards.len()),
+            Reach::Each => Held::lock(self, 0, 1..self.shards.len()),
         }
     }
 

@@ -64,12 +64,11 @@ impl Info {
             info.expiring_keys += shard.keyspace.expires_len() - hidden;
             info.used_memory_bytes += shard.keyspace.used_bytes();
             info.changes += shard.effects.changes();
-            for stats in [shard.keyspace.stats(), shard.meeting.stats()] {
-                info.hits += stats.hits;
-                info.misses += stats.misses;
-                info.expired_keys += stats.expired;
-                info.evicted_keys += stats.evicted;
-            }
+            let stats = shard.keyspace.stats();
+            info.hits += stats.hits;
+            info.misses += stats.misses;
+            info.expired_keys += stats.expired;
+            info.evicted_keys += stats.evicted;
         }
         info
     }

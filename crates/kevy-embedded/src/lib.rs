@@ -51,6 +51,7 @@ mod reach;
 mod replica;
 mod scopes;
 mod shard;
+mod sharded;
 mod shared;
 mod socket;
 mod store;

@@ -1,9 +1,9 @@
-//! Which shards a command needs: a pure decision from its row and its keys.
+//! Which shards to lock for a command or a transaction.
 
 use kevy_engine::Command;
-use kevy_engine::commands::sort_follows_patterns;
-use kevy_engine::keyspace::Cursor;
-use kevy_proto::command::{Flags, Keys, ONE_KEY, Placement};
+use kevy_engine::executor::{self, Plan, by_cursor, follows_patterns};
+use kevy_proto::command::{ONE_KEY, Placement};
+use kevy_proto::ids::ShardId;
 use kevy_proto::resp::Args;
 use kevy_proto::slot::SlotMap;
 
@@ -12,60 +12,41 @@ use kevy_proto::slot::SlotMap;
 pub(crate) enum Reach {
     /// This one.
     One(usize),
-    /// The owners of its keys, in order, at least two: their entries have to meet.
+    /// These, in order.
     Owners(Vec<usize>),
-    /// All of them, each for its own keys.
+    /// All of them.
     Each,
-    /// All of them: it tells which keys it looks at only once the entry it starts from is at hand.
-    Followed,
 }
 
 impl Reach {
     pub(crate) fn of(command: &Command, args: Args<'_>, map: SlotMap) -> Self {
+        // The usual cases need no plan, which allocates.
         if map.shards() == 1 {
             return Self::One(0);
         }
-        match command.placement {
-            Placement::Together
-                if command.flags.contains(Flags::MOVABLEKEYS) && sort_follows_patterns(args) =>
-            {
-                Self::Followed
+        if command.keys == ONE_KEY && !follows_patterns(command, args) {
+            return Self::One(map.owner_of_key(args.at(1)).index());
+        }
+        let mut plan = Plan::default();
+        match (
+            plan.locate(command, args, map, ShardId(0)),
+            command.placement,
+        ) {
+            (executor::Reach::One(id), _) => Self::One(id.index()),
+            (_, Placement::Cursor(at)) => {
+                Self::One(by_cursor(args.at(at), map, ShardId(0)).index())
             }
-            Placement::Together | Placement::Split(_) => by_keys(command.keys, args, map),
-            Placement::EveryShard(_) => Self::Each,
-            Placement::Cursor(position) => Self::One(by_cursor(args.at(position), map)),
-            Placement::Session | Placement::Node => Self::One(0),
+            (executor::Reach::Any, _) => Self::Each,
+            (executor::Reach::Several, _) => Self::owners(plan.stores()),
         }
     }
-}
 
-fn by_keys(keys: Keys, args: Args<'_>, map: SlotMap) -> Reach {
-    if keys == ONE_KEY {
-        return Reach::One(map.owner_of_key(args.at(1)).index());
+    pub(crate) fn owners(shards: impl Iterator<Item = ShardId>) -> Self {
+        let mut owners: Vec<usize> = shards.map(ShardId::index).collect();
+        owners.sort_unstable();
+        owners.dedup();
+        Self::Owners(owners)
     }
-    let mut positions = Vec::new();
-    keys.positions(args, &mut positions);
-    let owner = |position: &usize| map.owner_of_key(args.at(*position)).index();
-    let mut owners: Vec<usize> = positions.iter().map(owner).collect();
-    owners.sort_unstable();
-    owners.dedup();
-    match owners.as_slice() {
-        // Without keys a command only has something to refuse, or nothing to do with keys.
-        [] => Reach::One(0),
-        [owner] => Reach::One(*owner),
-        _ => Reach::Owners(owners),
-    }
-}
-
-/// A cursor that names no shard is answered by the first; the command then says that it is at its end, or invalid.
-fn by_cursor(cursor: &[u8], map: SlotMap) -> usize {
-    let cursor = std::str::from_utf8(cursor)
-        .ok()
-        .and_then(|text| text.parse().ok());
-    cursor
-        .map(Cursor::partition)
-        .filter(|index| *index < usize::from(map.shards()))
-        .unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -86,7 +67,7 @@ mod tests {
         assert_eq!(reach(&["mset", "foo", "1", "{foo}b", "2"]), Reach::One(2));
         assert_eq!(reach(&["rename", "a", "b"]), Reach::Owners(vec![0, 3]));
         assert_eq!(reach(&["dbsize"]), Reach::Each);
-        assert_eq!(reach(&["sort", "k", "by", "w_*"]), Reach::Followed);
+        assert_eq!(reach(&["sort", "k", "by", "w_*"]), Reach::Each);
         assert_eq!(reach(&["scan", "0"]), Reach::One(0));
         assert_eq!(reach(&["scan", "x"]), Reach::One(0));
         assert_eq!(reach(&["object", "help"]), Reach::One(0));

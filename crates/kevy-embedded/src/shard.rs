@@ -5,9 +5,9 @@ use crate::core::random;
 use crate::log::Pending;
 use crate::{KevyError, KevyResult};
 use bytes::BytesMut;
-use kevy_engine::keyspace::{ExpiryMode, ForeignKeys, Partition};
-use kevy_engine::{Command, Context, Effects, Keyspace, Wait};
-use kevy_proto::resp::{Args, Encoder, RespVersion};
+use kevy_engine::keyspace::{ExpiryMode, Partition};
+use kevy_engine::{Command, Context, Effects, Keyspace, Wait, executor};
+use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 use kevy_proto::time::Now;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -18,8 +18,6 @@ const EVICTIONS_PER_COMMAND: usize = 1000;
 #[derive(Debug)]
 pub(crate) struct Shard {
     pub(crate) keyspace: Keyspace,
-    /// Where entries of several shards meet for a command; else empty.
-    pub(crate) meeting: Keyspace,
     /// What was done and is not settled.
     pub(crate) effects: Effects,
     /// What was logged under `Always` and may not be durable.
@@ -64,7 +62,6 @@ impl Shard {
             let mut shard = Self::new(seed, Partition { index, count }, mode, wants_effects);
             let tracking = config.eviction.tracking();
             shard.keyspace.set_access_tracking(tracking);
-            shard.meeting.set_access_tracking(tracking);
             shard
         };
         (0..count).map(shard).collect()
@@ -74,11 +71,8 @@ impl Shard {
     fn new(seed: u64, partition: Partition, mode: ExpiryMode, wants_effects: bool) -> Self {
         let mut keyspace = Keyspace::with_partition(seed, partition);
         keyspace.set_expiry_mode(mode);
-        let mut meeting = keyspace.empty_twin();
-        meeting.set_expiry_mode(mode);
         Self {
             keyspace,
-            meeting,
             effects: if wants_effects {
                 Effects::on()
             } else {
@@ -88,12 +82,6 @@ impl Shard {
             is_broken: false,
             walk: Walk::None,
         }
-    }
-
-    /// Chooses the keys that other members write.
-    pub(crate) fn set_foreign_keys(&mut self, foreign: &ForeignKeys) {
-        self.keyspace.set_foreign_keys(foreign.clone());
-        self.meeting.set_foreign_keys(foreign.clone());
     }
 
     /// Runs a command on the shard's own keys.
@@ -106,32 +94,24 @@ impl Shard {
         args: Args<'_>,
         now: Now,
     ) -> KevyResult<Ran> {
-        let (keyspace, effects) = (&mut self.keyspace, &mut self.effects);
-        let ran = run_on(keyspace, effects, command, args, now);
-        self.note_breakage(&ran);
-        ran
+        let mut reply = BytesMut::new();
+        let ran = guarded(|| self.call_engine(command, args, now, &mut reply));
+        self.is_broken |= matches!(ran, Err(KevyError::Broken));
+        Ok(Ran { reply, wait: ran? })
     }
 
-    /// Runs a command on the entries that have met here.
-    ///
-    /// # Errors
-    /// What the command refuses.
-    pub(crate) fn run_at_meeting(
+    #[inline]
+    pub(crate) fn call_engine(
         &mut self,
-        effects: &mut Effects,
-        command: &'static Command,
+        command: &Command,
         args: Args<'_>,
         now: Now,
-    ) -> KevyResult<Ran> {
-        let ran = run_on(&mut self.meeting, effects, command, args, now);
-        self.note_breakage(&ran);
-        ran
-    }
-
-    fn note_breakage(&mut self, ran: &KevyResult<Ran>) {
-        if matches!(ran, Err(KevyError::Broken)) {
-            self.is_broken = true;
-        }
+        out: &mut BytesMut,
+    ) -> executor::Ran {
+        let reply = Encoder::new(out, RespVersion::V3);
+        let mut context = Context::new(&mut self.keyspace, reply, &mut self.effects, now);
+        context.run(command, args)?;
+        Ok(context.wait)
     }
 
     /// Evicts keys until `limit_bytes` is kept; says whether it is.
@@ -153,29 +133,8 @@ impl Shard {
     }
 }
 
-/// Runs a command. A panic of the engine is a bug of it; whose process this is shall not end by it.
-pub(crate) fn run_on(
-    keyspace: &mut Keyspace,
-    effects: &mut Effects,
-    command: &'static Command,
-    args: Args<'_>,
-    now: Now,
-) -> KevyResult<Ran> {
-    let mut reply = BytesMut::new();
-    let mut context = Context {
-        keyspace,
-        reply: Encoder::new(&mut reply, RespVersion::V3),
-        effects,
-        now,
-        wait: None,
-    };
-    let outcome = catch_unwind(AssertUnwindSafe(|| (command.run)(&mut context, args)));
-    match outcome {
-        Ok(Ok(())) => {
-            let wait = context.wait.take();
-            Ok(Ran { reply, wait })
-        }
-        Ok(Err(error)) => Err(error.into()),
-        Err(_) => Err(KevyError::Broken),
-    }
+/// Calls the engine. A bug there must not end the embedding program.
+#[inline]
+pub(crate) fn guarded<T>(call: impl FnOnce() -> Result<T, ErrorReply>) -> KevyResult<T> {
+    Ok(catch_unwind(AssertUnwindSafe(call)).map_err(|_| KevyError::Broken)??)
 }

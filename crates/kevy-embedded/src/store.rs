@@ -210,11 +210,8 @@ impl Store {
         keys: &[&[u8]],
         work: impl FnOnce(&mut Transaction<'_>) -> KevyResult<T>,
     ) -> KevyResult<T> {
-        let owner = |key: &&[u8]| self.core().map.owner_of_key(key).index();
-        let mut owners: Vec<usize> = keys.iter().map(owner).collect();
-        owners.sort_unstable();
-        owners.dedup();
-        self.atomic_over(&Reach::Owners(owners), work)
+        let owners = keys.iter().map(|key| self.core().map.owner_of_key(key));
+        self.atomic_over(&Reach::owners(owners), work)
     }
 
     fn atomic_over<T>(

@@ -133,9 +133,7 @@ impl<'s> Transaction<'s> {
             self.core.check_writable()?;
         }
         self.core.check_scopes(command, args, &mut self.writes)?;
-        if command.is_write()
-            && (matches!(reach, Reach::Each) || command.keys == kevy_proto::command::Keys::None)
-        {
+        if command.is_write() && command.keys == kevy_proto::command::Keys::None {
             return Err(KevyError::Unsupported(format!(
                 "{} inside a transaction; call it on the store",
                 command.name

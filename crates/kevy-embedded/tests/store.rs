@@ -432,3 +432,21 @@ fn a_thread_uses_a_store_to_its_very_end() {
     thread.join().unwrap();
     assert_eq!(s.get(b"ended").unwrap(), Some(text("3")));
 }
+
+#[test]
+fn a_refused_read_of_an_unlocked_shard_loses_no_key() {
+    let s = store();
+    s.sadd(b"a", &[b"1"]).unwrap();
+    for words in [
+        &["SUNION", "a", "b"][..],
+        &["EXISTS", "a", "b"],
+        &["SORT_RO", "a", "GET", "{b}*"],
+    ] {
+        let refused = s.atomic_keys(&[b"a"], |tx| tx.command(words));
+        assert!(
+            matches!(refused, Err(KevyError::InvalidInput(_))),
+            "{words:?}"
+        );
+        assert_eq!(s.scard(b"a").unwrap(), 1, "{words:?}");
+    }
+}

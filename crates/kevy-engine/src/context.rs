@@ -20,7 +20,24 @@ pub struct Context<'a> {
     pub wait: Option<Box<Wait>>,
 }
 
-impl Context<'_> {
+impl<'a> Context<'a> {
+    /// The context of a command that is about to run.
+    #[inline]
+    pub fn new(
+        keyspace: &'a mut Keyspace,
+        reply: Encoder<'a>,
+        effects: &'a mut Effects,
+        now: Now,
+    ) -> Self {
+        Self {
+            keyspace,
+            reply,
+            effects,
+            now,
+            wait: None,
+        }
+    }
+
     /// Runs `command`; an error takes back what was written of the reply and is written instead. Arity was checked.
     ///
     /// # Errors

@@ -20,6 +20,8 @@ pub mod digest;
 pub mod double;
 mod effects;
 mod events;
+#[doc(hidden)]
+pub mod executor;
 pub mod glob;
 pub mod hyperloglog;
 pub mod keyspace;

@@ -63,7 +63,7 @@ pub use pieces::FRAME_BYTES;
 pub use repair::{Cut, KeptCopy, Remedy, RepairPlan, cut_log, plan_repair, remedy};
 pub use replay::replay;
 #[doc(hidden)]
-pub use replay::{COMMANDS, changes_libraries};
+pub use replay::{COMMANDS, Effect, Replayer, changes_libraries};
 pub use rollback::check_rollback;
 pub use snapshot::SnapshotWriter;
 pub use streamed::{SnapshotFrames, SnapshotReader};

@@ -2,15 +2,75 @@
 
 use bytes::BytesMut;
 use kevy_engine::commands::CommandIndex;
-use kevy_engine::{Context, Effects, Keyspace};
+use kevy_engine::{Command, Context, Effects, Keyspace};
 use kevy_proto::log::{Requests, is_label, split_effect};
-use kevy_proto::resp::{Args, Encoder, RespVersion};
+use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 use kevy_proto::time::Now;
 use std::sync::LazyLock;
 
 /// The engine's commands by name. The engine has no standard library, and so no lazy static of its own.
 #[doc(hidden)]
 pub static COMMANDS: LazyLock<CommandIndex> = LazyLock::new(CommandIndex::default);
+
+/// The largest reply buffer that is kept for reuse.
+const KEPT_REPLY_BYTES: usize = 1024;
+
+/// An effect whose command is known.
+#[derive(Clone, Copy, Debug)]
+pub struct Effect<'a> {
+    /// The database of its key.
+    pub database: u32,
+    /// Its row.
+    pub command: &'static Command,
+    /// The request, without the database.
+    pub args: Args<'a>,
+}
+
+impl<'a> Effect<'a> {
+    /// Reads an effect as logs and streams have it.
+    ///
+    /// # Errors
+    /// If it is no command of the engine.
+    #[inline]
+    pub fn parse(effect: Args<'a>) -> Result<Self, ErrorReply> {
+        let (database, args) = split_effect(effect);
+        Ok(Self {
+            database,
+            command: COMMANDS.find(args)?,
+            args,
+        })
+    }
+}
+
+/// Applies effects for recovery, import, replicas and followers of scopes.
+#[derive(Debug, Default)]
+pub struct Replayer {
+    reply: BytesMut,
+}
+
+impl Replayer {
+    /// Selects the effect's database and applies it.
+    ///
+    /// # Errors
+    /// The command's. The keys have then diverged from those of the effect's writer.
+    #[inline]
+    pub fn apply_effect(
+        &mut self,
+        keyspace: &mut Keyspace,
+        effects: &mut Effects,
+        effect: Effect<'_>,
+        now: Now,
+    ) -> Result<(), ErrorReply> {
+        keyspace.select(effect.database);
+        self.reply.clear();
+        let reply = Encoder::new(&mut self.reply, RespVersion::V2);
+        let applied = Context::new(keyspace, reply, effects, now).run(effect.command, effect.args);
+        if self.reply.capacity() > KEPT_REPLY_BYTES {
+            self.reply = BytesMut::new();
+        }
+        applied
+    }
+}
 
 /// Carries out the `requests` of an entry on `keyspace`, but for those that concern no key. The keyspace should be one that removes nothing by itself
 /// ([`Ignore`](kevy_engine::keyspace::ExpiryMode::Ignore)).
@@ -29,27 +89,15 @@ pub(super) fn replay_selected(
     mut selects: impl FnMut(Args<'_>) -> bool,
 ) -> Result<(), String> {
     let mut effects = Effects::off();
-    let mut reply = BytesMut::new();
+    let mut replayer = Replayer::default();
     let (mut failed, selected) = (None, keyspace.database());
     requests.for_each(|args| {
         if is_label(args) || !selects(args) {
             return;
         }
-        let (database, args) = split_effect(args);
-        keyspace.select(database);
-        reply.clear();
-        let ran = COMMANDS.find(args).is_ok_and(|command| {
-            let mut context = Context {
-                keyspace,
-                reply: Encoder::new(&mut reply, RespVersion::V2),
-                effects: &mut effects,
-                now,
-                wait: None,
-            };
-            context.run(command, args).is_ok()
-        });
-        if !ran && failed.is_none() {
-            failed = Some(describe(args));
+        let apply = |effect| replayer.apply_effect(keyspace, &mut effects, effect, now);
+        if Effect::parse(args).and_then(apply).is_err() && failed.is_none() {
+            failed = Some(describe(split_effect(args).1));
         }
     });
     keyspace.select(selected);

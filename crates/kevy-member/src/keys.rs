@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 use kevy_engine::keyspace::{self, Entry, ExpiryMode, ForeignKeys, Transfer, key_of_staged_rename};
 use kevy_engine::{Context, Effects, Keyspace};
-use kevy_log::COMMANDS;
+use kevy_log::Effect;
 use kevy_proto::log::{self, Entries, Requests, key_of_effect, push_effects, split_effect};
 use kevy_proto::resp::{Args, Encoder, RespVersion};
 use kevy_proto::time::Now;
@@ -277,11 +277,11 @@ pub(crate) fn push_entry(out: &mut BytesMut, entry: &Entry, effects: &mut Effect
     push_effects(out, effects.iter());
 }
 
-/// Buffers for running effects.
+/// Applies another member's effects, each of which may touch only its own key.
 #[derive(Default)]
 pub(crate) struct Replayer {
     positions: Vec<usize>,
-    reply: BytesMut,
+    replayer: kevy_log::Replayer,
     effects: Effects,
 }
 
@@ -291,11 +291,10 @@ impl Replayer {
         let Some(key) = key_of(effect) else {
             return false;
         };
-        let (database, effect) = split_effect(effect);
-        let Ok(command) = COMMANDS.find(effect) else {
+        let Ok(parsed) = Effect::parse(effect) else {
             return false;
         };
-        keyspace.select(database);
+        let (command, effect) = (parsed.command, parsed.args);
         let positions = &mut self.positions;
         positions.clear();
         command.keys.positions(effect, positions);
@@ -304,16 +303,10 @@ impl Replayer {
             return false;
         }
         let mode = keyspace.expiry_mode();
-        self.reply.clear();
         keyspace.set_expiry_mode(ExpiryMode::Ignore);
-        let mut context = Context {
-            keyspace,
-            reply: Encoder::new(&mut self.reply, RespVersion::V2),
-            effects: &mut self.effects,
-            now,
-            wait: None,
-        };
-        let result = context.run(command, effect);
+        let result = self
+            .replayer
+            .apply_effect(keyspace, &mut self.effects, parsed, now);
         keyspace.set_expiry_mode(mode);
         result.is_ok()
     }

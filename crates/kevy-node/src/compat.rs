@@ -1,17 +1,21 @@
 //! Public types of release 0.1.0 that the node no longer uses. They are kept, under their old paths, so that programs which
 //! name them still compile.
 
-use crate::base::Slot;
+use crate::base::{Door, Slot};
 use crate::clients::Asker;
 use crate::durability::Commit;
 use bytes::BytesMut;
+use kevy_engine::executor::{Plan, Reach, by_cursor};
 use kevy_engine::keyspace::{Cursor, Detached};
 use kevy_engine::{Awaited, Command, Event};
-use kevy_proto::ids::{ConnectionId, TransactionId};
+use kevy_proto::command::Placement;
+use kevy_proto::ids::{ConnectionId, ShardId, TransactionId};
 use kevy_proto::resp::{Args, ErrorReply, RequestBuffer, RespVersion, Span};
 use kevy_proto::scope::MoveId;
+use kevy_proto::slot::{SlotMap, slot_of};
 use kevy_proto::time::Now;
 use kevy_scope::ScopeIndex;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -332,4 +336,47 @@ pub enum ScopeStep {
 pub enum SyncFor {
     Applied,
     Dropped,
+}
+
+/// Where a request runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Route {
+    /// On this one shard.
+    One(ShardId),
+    /// Nowhere: the client asked the port of another shard.
+    Moved {
+        /// The slot of its key.
+        slot: u16,
+        /// Who owns it.
+        owner: ShardId,
+    },
+    /// On the owners of its keys, as a transaction: for each shard, in the order of their numbers, the positions of its
+    /// keys.
+    Owners(Vec<(ShardId, Vec<usize>)>),
+    /// On every shard, as a transaction: in parts, or, if its row wants its entries together, once what it reaches is known.
+    Everywhere,
+}
+
+/// Decides for the engine command `command` on the shard `here`.
+pub fn route(command: &Command, args: Args<'_>, map: SlotMap, here: ShardId, door: Door) -> Route {
+    let mut plan = Plan::default();
+    let reach = plan.locate(command, args, map, here);
+    match (reach, plan.keys(), command.placement) {
+        (_, &[(at, owner)], _) if matches!(door, Door::Shard(door) if door != owner) => {
+            Route::Moved {
+                slot: slot_of(args.at(at)),
+                owner,
+            }
+        }
+        (Reach::One(id), ..) => Route::One(id),
+        (Reach::Any, _, Placement::Cursor(at)) => Route::One(by_cursor(args.at(at), map, here)),
+        (Reach::Any, ..) => Route::Everywhere,
+        (Reach::Several, keys, _) => {
+            let mut owners = BTreeMap::<_, Vec<_>>::new();
+            for (at, id) in keys {
+                owners.entry(*id).or_default().push(*at);
+            }
+            Route::Owners(owners.into_iter().collect())
+        }
+    }
 }

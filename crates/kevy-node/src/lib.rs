@@ -32,7 +32,7 @@ mod store;
 pub use base::events;
 pub use base::process;
 pub use clients::{pause, reply_order, session, subscriptions, tracking};
-pub use exec::{command_table, commands, message, observation, query, restart, route};
+pub use exec::{command_table, commands, message, observation, query, restart};
 pub use kevy_config as settings;
 pub use metrics::{histogram, latency, slow_log};
 pub use shard::{drive, host};
@@ -55,6 +55,11 @@ pub mod blocking {
     #[doc(hidden)]
     pub use crate::compat::{OFFERS_PER_HOLD, Offer, Registration, Served, Waiter};
     pub use crate::exec::AWAITED_KEYS_PER_CONNECTION;
+}
+
+/// Where a request runs.
+pub mod route {
+    pub use crate::compat::{Route, route};
 }
 
 #[doc(hidden)]

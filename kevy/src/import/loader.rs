@@ -7,18 +7,18 @@ use super::newer::{self, Skipped};
 use super::placing::Placing;
 use super::report::Report;
 use crate::transfer::{Pieces, Progress, STANDARD_STREAM, TransferError};
-use bytes::BytesMut;
 use kevy_engine::commands::copy_database;
 use kevy_engine::keyspace::{Expiry, ExpiryMode};
 use kevy_engine::number::parse_i64;
 use kevy_engine::rdb::Decoded;
 use kevy_engine::rdb::file::{FileReader, Item, KeyItem, Step};
 use kevy_engine::redis_aof::{AofReader, AofStep};
-use kevy_engine::{Context, Effects, Keyspace};
+use kevy_engine::{Effects, Keyspace};
 use kevy_node::command_table::{CommandTable, Handler};
+use kevy_node::log::{Effect, Replayer};
 use kevy_node::scripting::LibrarySet;
 use kevy_proto::log::MAX_DATABASES;
-use kevy_proto::resp::{Args, Encoder, ErrorReply, RequestBuffer, RespVersion};
+use kevy_proto::resp::{Args, ErrorReply, RequestBuffer};
 use kevy_proto::time::Now;
 use std::path::Path;
 
@@ -39,7 +39,7 @@ pub(super) struct Loader {
     effects: Effects,
     now: Now,
     commands: CommandTable,
-    reply: BytesMut,
+    replayer: Replayer,
     /// The one database to take, as database 0. Otherwise all keep their numbers.
     chosen: Option<u64>,
     /// The one that what comes next is for.
@@ -77,7 +77,7 @@ impl Loader {
             effects: Effects::off(),
             now,
             commands: CommandTable::new(),
-            reply: BytesMut::new(),
+            replayer: Replayer::default(),
             chosen,
             current: 0,
             report: Report::default(),
@@ -353,16 +353,15 @@ impl Loader {
         {
             return Ok(());
         }
-        self.reply.clear();
-        let mut context = Context {
-            keyspace: &mut self.keyspace,
-            reply: Encoder::new(&mut self.reply, RespVersion::V2),
-            effects: &mut self.effects,
-            now: self.now,
-            wait: None,
-        };
         self.report.requests += 1;
-        context.run(command, args).map_err(Refusal::Reply)
+        let effect = Effect {
+            database: self.keyspace.database(),
+            command,
+            args,
+        };
+        self.replayer
+            .apply_effect(&mut self.keyspace, &mut self.effects, effect, self.now)
+            .map_err(Refusal::Reply)
     }
 
     fn is_wanted(&self) -> bool {

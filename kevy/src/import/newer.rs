@@ -6,6 +6,7 @@ pub(super) use kevy_engine::redis_aof::newer::{
     is_repeated_entry, unsupported_type, without_producer, xnack,
 };
 use kevy_engine::{Command, Keyspace};
+use kevy_proto::command::Kind;
 use kevy_proto::log::MAX_DATABASES;
 use kevy_proto::resp::Args;
 use std::collections::BTreeMap;
@@ -37,32 +38,37 @@ impl Skipped {
         let database = keyspace.database();
         let name = |at| (database, args.at(at).to_vec());
         let number = |at| database_below(args.at(at), MAX_DATABASES).unwrap_or(database);
-        match command.name {
-            "rename" | "renamenx" | "copy" | "move"
+        #[expect(
+            clippy::wildcard_enum_match_arm,
+            reason = "few commands suit a key of any type"
+        )]
+        match command.kind() {
+            Kind::Rename | Kind::RenameIfAbsent | Kind::Copy | Kind::Move
                 if let Some(kind) = self.0.get(&name(1)).cloned() =>
             {
-                let (database, key) = match command.name {
-                    "copy" => (copy_database(args).unwrap_or(database), args.at(2)),
-                    "move" => (number(2), args.at(1)),
+                let (database, key) = match command.kind() {
+                    Kind::Copy => (copy_database(args).unwrap_or(database), args.at(2)),
+                    Kind::Move => (number(2), args.at(1)),
                     _ => (database, args.at(2)),
                 };
-                if command.name != "copy" {
+                if command.kind() != Kind::Copy {
                     self.0.remove(&name(1));
                 }
                 keyspace.in_database(database, |keyspace| keyspace.take(key));
                 self.add(database, key, kind);
                 return true;
             }
-            "flushall" => self.0.clear(),
-            "flushdb" => self.0.retain(|(of, _), _| *of != database),
-            "swapdb" => {
+            Kind::FlushAll => self.0.clear(),
+            Kind::FlushDatabase => self.0.retain(|(of, _), _| *of != database),
+            Kind::SwapDatabases => {
                 let pair = [number(1), number(2)];
                 for ((of, key), kind) in std::mem::take(&mut self.0) {
                     let at = pair.iter().position(|swapped| *swapped == of);
                     self.0.insert((at.map_or(of, |at| pair[1 - at]), key), kind);
                 }
             }
-            "expire" | "pexpire" | "expireat" | "pexpireat" | "persist" => {}
+            // A change of the deadline.
+            Kind::Update if command.group == "generic" => {}
             // Any other request that succeeded has removed or replaced them.
             _ => {
                 let mut positions = Vec::new();

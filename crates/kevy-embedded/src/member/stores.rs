@@ -38,7 +38,7 @@ impl kevy_member::Stores for Lent<'_> {
     fn set_foreign_keys(&mut self, foreign: &ForeignKeys) {
         self.held
             .shards()
-            .for_each(|(_, shard)| shard.set_foreign_keys(foreign));
+            .for_each(|(_, shard)| shard.keyspace.set_foreign_keys(foreign.clone()));
     }
 
     fn commit(&mut self) {

@@ -4,15 +4,16 @@
 //! stages the changes, and publishes them at once. Entries are applied to copies of the keys, not queued, so the size of the data
 //! set bounds what is staged.
 
-use crate::KevyResult;
 use crate::core::{Core, random};
 use crate::held::Held;
 use crate::reach::Reach;
-use crate::shard::run_on;
+use crate::shard::guarded;
+use crate::{KevyError, KevyResult};
 use kevy_engine::keyspace::ExpiryMode;
 use kevy_engine::number::database_below;
 use kevy_engine::{Effects, Keyspace};
-use kevy_log::{COMMANDS, changes_libraries};
+use kevy_log::{Effect, Replayer, changes_libraries};
+use kevy_proto::command::Kind;
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::{MAX_DATABASES, key_of_effect, split_effect};
 use kevy_proto::resp::Args;
@@ -85,7 +86,7 @@ impl<'a> Applier<'a> {
         let mut needed = vec![false; self.core.shards.len()];
         for_each_request(batch, |_, args| {
             // A newer primary's command must not fail halfway through a visible transaction.
-            is_visible &= COMMANDS.find(split_effect(args).1).is_ok();
+            is_visible &= Effect::parse(args).is_ok();
             match key_of_effect(args) {
                 Some(key) => needed[self.core.map.owner_of_key(key).index()] = true,
                 None => needed.fill(true),
@@ -115,11 +116,18 @@ impl<'a> Applier<'a> {
         args: Args<'_>,
         is_visible: bool,
     ) -> KevyResult<()> {
-        let (database, args) = split_effect(args);
-        let (command, now) = (COMMANDS.find(args)?, held.now);
+        let (effect, now) = (Effect::parse(args)?, held.now);
+        let Effect {
+            database,
+            command,
+            args,
+        } = effect;
+        let apply = |keyspace: &mut Keyspace, effects: &mut Effects| {
+            guarded(|| Replayer::default().apply_effect(keyspace, effects, effect, now))
+        };
         let staged = match key_of_effect(args) {
             None if is_visible => return self.run_on_databases(held, stream, database, args),
-            None if command.name == "flushall" => {
+            None if command.kind() == Kind::FlushAll => {
                 self.replace(stream, empty_keyspace());
                 return Ok(());
             }
@@ -128,16 +136,16 @@ impl<'a> Applier<'a> {
                 let shard = held.shard(self.core.map.owner_of_key(key).index())?;
                 shard.keyspace.select(database);
                 if is_visible {
-                    return shard.run(command, args, now).map(drop);
+                    let applied = apply(&mut shard.keyspace, &mut shard.effects);
+                    shard.is_broken |= matches!(applied, Err(KevyError::Broken));
+                    return applied;
                 }
                 let staged = self.staged.entry(stream).or_insert_with(Staged::nothing);
                 staged.copy(&shard.keyspace, key);
                 staged
             }
         };
-        staged.keyspace.select(database);
-        let effects = &mut Effects::off();
-        run_on(&mut staged.keyspace, effects, command, args, now).map(drop)
+        apply(&mut staged.keyspace, &mut Effects::off())
     }
 
     /// Applies a flush or a swap to the visible keys of one stream.

@@ -9,7 +9,7 @@ use crate::keyspace::StringMut;
 use crate::{Command, Context, EventClasses, number};
 use alloc::vec::Vec;
 use field::{Field, Overflow};
-use kevy_proto::command::{Flags, Row};
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 const BAD_TYPE: ErrorReply = ErrorReply::text(
@@ -18,7 +18,7 @@ const BAD_TYPE: ErrorReply = ErrorReply::text(
 
 /// The commands of this file.
 pub(super) const COMMANDS: &[Command] = &[
-    Row {
+    Command {
         name: "bitfield",
         arity: -2,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -27,8 +27,10 @@ pub(super) const COMMANDS: &[Command] = &[
         summary: "Reads, writes and adds to integers that are packed into a string.",
         run: bitfield,
         ..in_group("bitmap")
-    },
-    Row {
+    }
+    .of(Kind::Bitfield)
+    .with(Flags::AMPLIFIES),
+    Command {
         name: "bitfield_ro",
         arity: -2,
         flags: Flags::READONLY.with(Flags::FAST),

@@ -8,14 +8,14 @@ use crate::keyspace::{Encoding, Expiry};
 use crate::{Command, Context, EventClasses, number};
 use alloc::vec::Vec;
 use bits::Operation;
-use kevy_proto::command::{Flags, Keys, Row};
+use kevy_proto::command::{Flags, Keys, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 const BAD_OFFSET: ErrorReply = ErrorReply::text("ERR bit offset is not an integer or out of range");
 
 /// The commands of this file.
 pub(super) const COMMANDS: &[Command] = &[
-    Row {
+    Command {
         name: "setbit",
         arity: 4,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -24,8 +24,9 @@ pub(super) const COMMANDS: &[Command] = &[
         summary: "Writes one bit of a string.",
         run: setbit,
         ..in_group("bitmap")
-    },
-    Row {
+    }
+    .with(Flags::AMPLIFIES),
+    Command {
         name: "getbit",
         arity: 3,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -35,7 +36,7 @@ pub(super) const COMMANDS: &[Command] = &[
         run: getbit,
         ..in_group("bitmap")
     },
-    Row {
+    Command {
         name: "bitcount",
         arity: -2,
         flags: Flags::READONLY,
@@ -45,7 +46,7 @@ pub(super) const COMMANDS: &[Command] = &[
         run: bitcount,
         ..in_group("bitmap")
     },
-    Row {
+    Command {
         name: "bitpos",
         arity: -3,
         flags: Flags::READONLY,
@@ -55,7 +56,7 @@ pub(super) const COMMANDS: &[Command] = &[
         run: bitpos,
         ..in_group("bitmap")
     },
-    Row {
+    Command {
         name: "bitop",
         arity: -4,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -69,7 +70,8 @@ pub(super) const COMMANDS: &[Command] = &[
         summary: "Combines strings bit by bit, and stores the result.",
         run: bitop,
         ..in_group("bitmap")
-    },
+    }
+    .of(Kind::Store),
 ];
 
 /// The offset of a bit that `text` says; the unit is `unit_bits` bits after a `#`. It

@@ -6,13 +6,13 @@ use crate::keyspace::{Expiry, ExpiryMode};
 use crate::number::integer;
 use crate::rdb::{Decoded, Encoded, payload};
 use crate::{Command, Context, EventClasses};
-use kevy_proto::command::{Flags, Row};
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::UnixMillis;
 
 /// The commands of this family.
 pub(super) const COMMANDS: &[Command] = &[
-    Row {
+    Command {
         name: "dump",
         arity: 2,
         flags: Flags::READONLY,
@@ -23,9 +23,9 @@ pub(super) const COMMANDS: &[Command] = &[
         ..in_group("generic")
     },
     RESTORE,
-    Row {
+    Command {
         name: "restore-asking",
-        flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::ASKING),
+        flags: RESTORE.flags.with(Flags::ASKING),
         group: "server",
         since: "3.0.0",
         summary: "Creates a key from the serialized form of a value while its slot moves.",
@@ -33,7 +33,7 @@ pub(super) const COMMANDS: &[Command] = &[
     },
 ];
 
-const RESTORE: Command = Row {
+const RESTORE: Command = Command {
     name: "restore",
     arity: -4,
     flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -42,7 +42,10 @@ const RESTORE: Command = Row {
     summary: "Writes a key from the output of DUMP.",
     run: restore,
     ..in_group("generic")
-};
+}
+.of(Kind::Overwrite)
+.with(Flags::DANGEROUS)
+.with(Flags::AMPLIFIES);
 
 fn dump(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let fields_now_ms = cx.keyspace.fields_now_ms(cx.now);

@@ -8,7 +8,7 @@ use crate::number::integer;
 use crate::{Command, Context, EventClasses};
 use alloc::string::String;
 use core::cmp::Ordering;
-use kevy_proto::command::{Flags, Row};
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::UnixMillis;
 
@@ -20,35 +20,40 @@ pub(super) const COMMANDS: &[Command] = &[
         "1.0.0",
         "Lets a key live for a number of seconds.",
         |cx, args| expire(cx, args, Given::SECONDS_FROM_NOW),
-    ),
+    )
+    .of(Kind::Update),
     write_row(
         "pexpire",
         -3,
         "2.6.0",
         "Lets a key live for a number of milliseconds.",
         |cx, args| expire(cx, args, Given::MILLIS_FROM_NOW),
-    ),
+    )
+    .of(Kind::Update),
     write_row(
         "expireat",
         -3,
         "1.2.0",
         "Sets when a key goes, as a Unix time in seconds.",
         |cx, args| expire(cx, args, Given::UNIX_SECONDS),
-    ),
+    )
+    .of(Kind::Update),
     write_row(
         "pexpireat",
         -3,
         "2.6.0",
         "Sets when a key goes, as a Unix time in milliseconds.",
         |cx, args| expire(cx, args, Given::UNIX_MILLIS),
-    ),
+    )
+    .of(Kind::Update),
     write_row(
         "persist",
         2,
         "2.2.0",
         "Lets a key live indefinitely.",
         persist,
-    ),
+    )
+    .of(Kind::Update),
     read_row(
         "ttl",
         "1.0.0",
@@ -82,7 +87,7 @@ const fn write_row(
     summary: &'static str,
     run: crate::Run,
 ) -> Command {
-    Row {
+    Command {
         name,
         arity,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -100,7 +105,7 @@ const fn read_row(
     summary: &'static str,
     run: crate::Run,
 ) -> Command {
-    Row {
+    Command {
         flags: Flags::READONLY.with(Flags::FAST),
         ..write_row(name, 2, since, summary, run)
     }

@@ -5,7 +5,7 @@ use super::is_option;
 use crate::keyspace::{Detached, RenameByName};
 use crate::number::database_below;
 use crate::{Command, Context, EventClasses};
-use kevy_proto::command::{ALL_KEYS, Flags, Join, Placement, Row, TWO_KEYS};
+use kevy_proto::command::{ALL_KEYS, Flags, Join, Kind, Placement, TWO_KEYS};
 use kevy_proto::log::MAX_DATABASES;
 use kevy_proto::resp::{Args, ErrorReply};
 
@@ -13,7 +13,7 @@ const SAME_OBJECT: ErrorReply = ErrorReply::text("ERR source and destination obj
 
 /// The commands of this family.
 pub(super) const COMMANDS: &[Command] = &[
-    Row {
+    Command {
         name: "del",
         arity: -2,
         flags: Flags::WRITE,
@@ -24,8 +24,9 @@ pub(super) const COMMANDS: &[Command] = &[
         summary: "Removes keys.",
         run: del,
         ..in_group("generic")
-    },
-    Row {
+    }
+    .of(Kind::Delete),
+    Command {
         name: "unlink",
         arity: -2,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -36,8 +37,9 @@ pub(super) const COMMANDS: &[Command] = &[
         summary: "Deletes one or more keys; here the same as DEL.",
         run: del,
         ..in_group("generic")
-    },
-    Row {
+    }
+    .of(Kind::Delete),
+    Command {
         name: "exists",
         arity: -2,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -48,8 +50,9 @@ pub(super) const COMMANDS: &[Command] = &[
         summary: "Counts how many of the given keys exist, each as often as it is given.",
         run: exists,
         ..in_group("generic")
-    },
-    Row {
+    }
+    .of(Kind::Inspect),
+    Command {
         name: "touch",
         arity: -2,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -60,8 +63,9 @@ pub(super) const COMMANDS: &[Command] = &[
         summary: "Notes an access of the given keys and counts those that exist.",
         run: touch,
         ..in_group("generic")
-    },
-    Row {
+    }
+    .of(Kind::Inspect),
+    Command {
         name: "type",
         arity: 2,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -70,8 +74,9 @@ pub(super) const COMMANDS: &[Command] = &[
         summary: "Returns the type of the value that a key holds.",
         run: type_of,
         ..in_group("generic")
-    },
-    Row {
+    }
+    .of(Kind::Inspect),
+    Command {
         name: "rename",
         arity: 3,
         flags: Flags::WRITE,
@@ -81,8 +86,9 @@ pub(super) const COMMANDS: &[Command] = &[
         summary: "Renames a key, in the place of what the new name held.",
         run: rename,
         ..in_group("generic")
-    },
-    Row {
+    }
+    .of(Kind::Rename),
+    Command {
         name: "renamenx",
         arity: 3,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -92,8 +98,9 @@ pub(super) const COMMANDS: &[Command] = &[
         summary: "Gives a key another name unless that is taken.",
         run: renamenx,
         ..in_group("generic")
-    },
-    Row {
+    }
+    .of(Kind::RenameIfAbsent),
+    Command {
         name: "copy",
         arity: -3,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -103,8 +110,9 @@ pub(super) const COMMANDS: &[Command] = &[
         summary: "Duplicates a value under another key.",
         run: copy,
         ..in_group("generic")
-    },
-    Row {
+    }
+    .of(Kind::Copy),
+    Command {
         name: "move",
         arity: 3,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -113,7 +121,8 @@ pub(super) const COMMANDS: &[Command] = &[
         summary: "Puts a key into a different database.",
         run: move_to_database,
         ..in_group("generic")
-    },
+    }
+    .of(Kind::Move),
 ];
 
 fn del(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {

@@ -13,13 +13,13 @@ use crate::{Command, Context, double};
 use alloc::format;
 use alloc::vec::Vec;
 use cell::Cell;
-use kevy_proto::command::{Flags, Row};
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 use sphere::{Point, Shape};
 
 /// The commands of this family.
 pub(super) const COMMANDS: &[Command] = &[
-    Row {
+    Command {
         name: "geoadd",
         arity: -5,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -28,8 +28,9 @@ pub(super) const COMMANDS: &[Command] = &[
         summary: "Stores named places by their coordinates.",
         run: geoadd,
         ..in_group("geo")
-    },
-    Row {
+    }
+    .of(Kind::Update),
+    Command {
         name: "geodist",
         arity: -4,
         flags: Flags::READONLY,
@@ -39,7 +40,7 @@ pub(super) const COMMANDS: &[Command] = &[
         run: geodist,
         ..in_group("geo")
     },
-    Row {
+    Command {
         name: "geohash",
         arity: -2,
         flags: Flags::READONLY,
@@ -49,7 +50,7 @@ pub(super) const COMMANDS: &[Command] = &[
         run: geohash,
         ..in_group("geo")
     },
-    Row {
+    Command {
         name: "geopos",
         arity: -2,
         flags: Flags::READONLY,

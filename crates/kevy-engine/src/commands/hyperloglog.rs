@@ -10,12 +10,12 @@ use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::fmt::Write as _;
-use kevy_proto::command::{ALL_KEYS, Flags, Keys, Row};
+use kevy_proto::command::{ALL_KEYS, Flags, Keys, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this family.
 pub(super) const COMMANDS: &[Command] = &[
-    Row {
+    Command {
         name: "pfadd",
         arity: -2,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
@@ -24,8 +24,9 @@ pub(super) const COMMANDS: &[Command] = &[
         summary: "Adds elements to a HyperLogLog; says whether its count may have changed.",
         run: pfadd,
         ..in_group("hyperloglog")
-    },
-    Row {
+    }
+    .of(Kind::Insert),
+    Command {
         name: "pfcount",
         arity: -2,
         flags: Flags::READONLY.with(Flags::MAY_REPLICATE),
@@ -35,8 +36,9 @@ pub(super) const COMMANDS: &[Command] = &[
         summary: "Estimates how many different elements HyperLogLogs hold together.",
         run: pfcount,
         ..in_group("hyperloglog")
-    },
-    Row {
+    }
+    .of(Kind::CachedRead),
+    Command {
         name: "pfmerge",
         arity: -2,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -46,8 +48,9 @@ pub(super) const COMMANDS: &[Command] = &[
         summary: "Adds the elements of HyperLogLogs to the first of them.",
         run: pfmerge,
         ..in_group("hyperloglog")
-    },
-    Row {
+    }
+    .of(Kind::Merge),
+    Command {
         name: "pfdebug",
         arity: 3,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::ADMIN),
@@ -58,7 +61,7 @@ pub(super) const COMMANDS: &[Command] = &[
         run: pfdebug,
         ..in_group("hyperloglog")
     },
-    Row {
+    Command {
         name: "pfselftest",
         arity: 1,
         flags: Flags::ADMIN,

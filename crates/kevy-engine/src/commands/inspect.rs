@@ -9,7 +9,7 @@ use crate::rdb::Encoded;
 use crate::{Command, Context};
 use alloc::format;
 use alloc::string::{String, ToString};
-use kevy_proto::command::{Flags, Join, Keys, Placement, Row};
+use kevy_proto::command::{Flags, Join, Keys, Kind, Placement};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// Bytes of a payload that are not the value: its type, the version and the checksum.
@@ -23,14 +23,14 @@ const NOT_WHILE_LOADING: Flags = Flags::ADMIN.with(Flags::NOSCRIPT).with(Flags::
 
 /// The commands of this family.
 pub(super) const COMMANDS: &[Command] = &[
-    Row {
+    Command {
         name: "memory",
         arity: -2,
         since: "4.0.0",
         complexity: "See the subcommands",
         summary: "Inspects memory use.",
         run: no_subcommand,
-        subcommands: &[Row {
+        subcommands: &[Command {
             name: "usage",
             arity: -3,
             flags: Flags::READONLY,
@@ -44,7 +44,7 @@ pub(super) const COMMANDS: &[Command] = &[
         keys: Keys::None,
         ..KEYED
     },
-    Row {
+    Command {
         name: "debug",
         arity: -2,
         flags: ADMIN,
@@ -52,25 +52,25 @@ pub(super) const COMMANDS: &[Command] = &[
         summary: "Helps with testing and troubleshooting.",
         run: no_subcommand,
         subcommands: &[
-            Row {
+            Command {
                 name: "object",
                 summary: "Tells how a key's value is stored.",
                 run: debug_object,
                 ..KEYED
             },
-            Row {
+            Command {
                 name: "sdslen",
                 summary: "Tells how long a key and its string are.",
                 run: sds_length,
                 ..KEYED
             },
-            Row {
+            Command {
                 name: "listpack",
                 summary: "Says whether a key's value is kept compactly.",
                 run: listpack,
                 ..KEYED
             },
-            Row {
+            Command {
                 name: "digest",
                 arity: -2,
                 flags: NOT_WHILE_LOADING,
@@ -81,7 +81,7 @@ pub(super) const COMMANDS: &[Command] = &[
                 run: digest,
                 ..KEYED
             },
-            Row {
+            Command {
                 name: "digest-value",
                 arity: -2,
                 flags: NOT_WHILE_LOADING,
@@ -98,10 +98,11 @@ pub(super) const COMMANDS: &[Command] = &[
             },
         ],
         ..KEYED
-    },
+    }
+    .of(Kind::Status),
 ];
 
-const KEYED: Command = Row {
+const KEYED: Command = Command {
     arity: 3,
     flags: ADMIN,
     keys: KEY_OF_SUBCOMMAND,

@@ -7,7 +7,7 @@ use crate::keyspace::{Cursor, Entry, ExpiryMode, HIDDEN_AT, Keyspace};
 use crate::number::{database_below, integer};
 use crate::{Command, Context};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Join, Keys, Placement, Row};
+use kevy_proto::command::{Flags, Join, Keys, Kind, Placement};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use kevy_proto::time::Now;
 
@@ -18,7 +18,7 @@ const RANDOM_KEY_TRIES: usize = 100;
 
 /// The commands of this family.
 pub(super) const COMMANDS: &[Command] = &[
-    Row {
+    Command {
         name: "keys",
         arity: 2,
         flags: Flags::READONLY,
@@ -29,8 +29,10 @@ pub(super) const COMMANDS: &[Command] = &[
         summary: "Lists every key whose name fits a glob.",
         run: keys,
         ..in_group("generic")
-    },
-    Row {
+    }
+    .of(Kind::Enumerate)
+    .with(Flags::DANGEROUS),
+    Command {
         name: "scan",
         arity: -2,
         flags: Flags::READONLY,
@@ -42,7 +44,7 @@ pub(super) const COMMANDS: &[Command] = &[
         run: scan,
         ..in_group("generic")
     },
-    Row {
+    Command {
         name: "randomkey",
         arity: 1,
         flags: Flags::READONLY,
@@ -54,7 +56,7 @@ pub(super) const COMMANDS: &[Command] = &[
         run: randomkey,
         ..in_group("generic")
     },
-    Row {
+    Command {
         name: "dbsize",
         arity: 1,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -65,8 +67,9 @@ pub(super) const COMMANDS: &[Command] = &[
         summary: "Counts the keys of the selected database.",
         run: dbsize,
         ..in_group("server")
-    },
-    Row {
+    }
+    .of(Kind::Enumerate),
+    Command {
         name: "flushall",
         arity: -1,
         flags: Flags::WRITE,
@@ -77,8 +80,10 @@ pub(super) const COMMANDS: &[Command] = &[
         summary: "Empties every database.",
         run: flushall,
         ..in_group("server")
-    },
-    Row {
+    }
+    .of(Kind::FlushAll)
+    .with(Flags::DANGEROUS),
+    Command {
         name: "flushdb",
         arity: -1,
         flags: Flags::WRITE,
@@ -89,8 +94,10 @@ pub(super) const COMMANDS: &[Command] = &[
         summary: "Removes all keys of the selected database.",
         run: flushdb,
         ..in_group("server")
-    },
-    Row {
+    }
+    .of(Kind::FlushDatabase)
+    .with(Flags::DANGEROUS),
+    Command {
         name: "swapdb",
         arity: 3,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -101,7 +108,9 @@ pub(super) const COMMANDS: &[Command] = &[
         summary: "Exchanges the contents of two databases.",
         run: swapdb,
         ..in_group("server")
-    },
+    }
+    .of(Kind::SwapDatabases)
+    .with(Flags::DANGEROUS),
 ];
 
 fn keys(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {

@@ -18,12 +18,12 @@ use crate::value::{Collection, End, List};
 use crate::{Command, Context, EventClasses};
 use alloc::vec::Vec;
 use core::ops::Range;
-use kevy_proto::command::{Flags, Keys, Row};
+use kevy_proto::command::{Flags, Keys, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this family.
 pub(super) const COMMANDS: &[Command] = &[
-    Row {
+    Command {
         name: "sort",
         arity: -2,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::MOVABLEKEYS),
@@ -36,8 +36,10 @@ pub(super) const COMMANDS: &[Command] = &[
         summary: "Orders a collection by its elements or by other keys, and can store the result.",
         run: |cx, args| sort(cx, args, true),
         ..in_group("generic")
-    },
-    Row {
+    }
+    .of(Kind::Sort)
+    .with(Flags::DANGEROUS),
+    Command {
         name: "sort_ro",
         arity: -2,
         flags: Flags::READONLY.with(Flags::MOVABLEKEYS),
@@ -46,7 +48,9 @@ pub(super) const COMMANDS: &[Command] = &[
         summary: "As SORT, without STORE.",
         run: |cx, args| sort(cx, args, false),
         ..in_group("generic")
-    },
+    }
+    .of(Kind::Sort)
+    .with(Flags::DANGEROUS),
 ];
 
 const COMPLEXITY: &str = "O(N log N) for N elements";

@@ -14,7 +14,7 @@ mod control;
 mod parse;
 mod reply;
 mod request;
-pub mod route;
+mod route;
 mod run;
 mod scripting;
 
@@ -52,7 +52,7 @@ pub(crate) struct Exec {
     attachments: Vec<Attachment>,
     /// For replies of the node's own commands; kept for its memory.
     reply: BytesMut,
-    plan: route::plan::Plan,
+    plan: kevy_engine::executor::Plan,
     /// On whose behalf the command at work runs.
     asker: Asker,
     parking: admit::parking::Parking,

@@ -2,9 +2,6 @@
 
 use super::admit::prepare::Next;
 use super::commands::Outcome;
-use super::commands::monitor::refused_to_monitors;
-use super::commands::pubsub::{is_allowed_to_subscribers, refused_to_subscribers};
-use super::commands::sentinel::refused_by_sentinel;
 use super::parse::command_table::{Found, Handler};
 use super::parse::lookahead::Window;
 use super::run::keys::Call;
@@ -294,23 +291,11 @@ impl Shard {
             return session.drain();
         }
         match found {
-            Ok(found)
-                if next == Next::Busy
-                    && let Some(error) = self.busy_refusal(found) =>
-            {
-                self.refuse(session, Some(found.index), &error);
-            }
-            Ok(found) if let Some(error) = self.refusal(session, found, args) => {
+            Ok(found) if let Err(error) = self.admit(session, found, args, next) => {
                 self.refuse(session, Some(found.index), &error);
             }
             Ok(found) if let Next::Forward(member) = next => {
                 self.forward(session, member, found, args);
-            }
-            Ok(found)
-                if self.env.has_scopes()
-                    && let Some(error) = self.refusal_to_session(session, found, args) =>
-            {
-                self.refuse(session, Some(found.index), &error);
             }
             Ok(found) => self.execute_found(session, found, args),
             Err(error) => {
@@ -321,45 +306,6 @@ impl Shard {
                 self.refuse(session, index, &error);
             }
         }
-    }
-
-    /// Why the session may not ask for `found` now, if it may not.
-    #[inline]
-    fn refusal(&self, session: &Session, found: Found, args: Args<'_>) -> Option<ErrorReply> {
-        if session.is_sentinel {
-            // A Sentinel answers whatever state the data is in.
-            let name = self.commands.all()[found.index].full_name;
-            return refused_by_sentinel(name, args)
-                .or_else(|| self.refusal_of_subscriber(session, found));
-        }
-        if self.durability.is_starting()
-            && let Some(error) = self.refusal_while_loading(found)
-        {
-            return Some(error);
-        }
-        if self.replication.is_some()
-            && let Some(error) = self
-                .redirection_to_primary(session, found, args)
-                .or_else(|| self.refusal_by_role(found))
-        {
-            return Some(error);
-        }
-        if let Some(error) = self.refusal_of_subscriber(session, found) {
-            return Some(error);
-        }
-        if session.is_monitor {
-            return refused_to_monitors(found);
-        }
-        None
-    }
-
-    #[inline]
-    fn refusal_of_subscriber(&self, session: &Session, found: Found) -> Option<ErrorReply> {
-        if !session.is_restricted() {
-            return None;
-        }
-        let name = self.commands.all()[found.index].full_name;
-        (!is_allowed_to_subscribers(name)).then(|| refused_to_subscribers(name))
     }
 
     fn execute_found(&mut self, session: &mut Session, found: Found, args: Args<'_>) {
@@ -404,7 +350,8 @@ impl Shard {
         }
         if (self.may_refuse() || self.is_out_of_memory())
             && let Some(error) = self
-                .refusal_on_keys(command)
+                .admit_access(command.flags, self.is_out_of_memory())
+                .err()
                 .or_else(|| self.refusal_of_abandoned(command, args))
         {
             return self.refuse(session, Some(self.metrics.current_command()), &error);
@@ -430,17 +377,6 @@ impl Shard {
             session.finish_reply(reply);
         }
         self.metrics.note_run();
-    }
-
-    #[inline(never)]
-    fn refusal_on_keys(&self, command: &Command) -> Option<ErrorReply> {
-        let is_out_of_memory = self.is_out_of_memory() && command.flags.contains(Flags::DENYOOM);
-        let refusal = if command.is_write() {
-            self.write_refusal()
-        } else {
-            self.read_refusal()
-        };
-        refusal.or_else(|| is_out_of_memory.then_some(ErrorReply::OutOfMemory))
     }
 
     fn execute_on_node(

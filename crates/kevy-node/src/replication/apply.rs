@@ -7,16 +7,14 @@ use super::{Context, Replication, Role};
 use crate::base::{Env, Mutation, NodeEvent};
 use crate::durability::Log;
 use crate::store::{Dependencies, Waiting, key_of};
-use bytes::BytesMut;
 use kevy_engine::keyspace::{ExpiryMode, Keyspace, is_full_piece, is_hidden_piece};
-use kevy_log::changes_libraries;
+use kevy_log::{Effect, Replayer, changes_libraries};
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::{Requests, push_encoded_effects, split_effect};
 use kevy_proto::replication::Position;
-use kevy_proto::resp::{Args, Encoder, RespVersion};
+use kevy_proto::resp::Args;
 use kevy_replicate::{Incoming, Sink, SinkEffect, SinkReport};
 
-const KEPT_REPLY_BYTES: usize = 1024;
 /// How many entries are taken from the sink before they are applied.
 const BATCH_ENTRIES: usize = 1024;
 /// After how many bytes of entries a turn takes no further one. A piece of a large value counts as that many.
@@ -253,16 +251,13 @@ impl Replication {
         cx.stores.own().keyspace.begin_entry();
         requests.for_each(|args| {
             before_each(&cx.stores.own().keyspace);
-            if !Self::carry_out_request(cx, args, &mut self.reply) {
+            if !Self::carry_out_request(cx, args, &mut self.replayer) {
                 let name = split_effect(args).1.at(0);
                 failed.get_or_insert_with(|| String::from_utf8_lossy(name).into_owned());
             }
         });
         cx.clients
             .announce_effects(cx.env, cx.stores, cx.env.id(), None);
-        if self.reply.capacity() > KEPT_REPLY_BYTES {
-            self.reply = BytesMut::new();
-        }
         if let Some(name) = failed {
             cx.env.emit(NodeEvent::EntryRejected(offset));
             tracing::error!(
@@ -277,7 +272,7 @@ impl Replication {
         }
     }
 
-    fn carry_out_request(cx: &mut Context<'_>, args: Args<'_>, reply: &mut BytesMut) -> bool {
+    fn carry_out_request(cx: &mut Context<'_>, args: Args<'_>, replayer: &mut Replayer) -> bool {
         if changes_libraries(args) {
             return cx.scripts.replay_libraries(args);
         }
@@ -293,22 +288,12 @@ impl Replication {
             // Left from this node's time as the primary.
             store.keyspace.note_for_stagings(args);
         }
-        let (database, args) = split_effect(args);
+        let (database, request) = split_effect(args);
         let keyspace = store.database(database);
-        if keyspace.take_label(args) {
-            return true;
-        }
-        reply.clear();
-        let mut context = kevy_engine::Context {
-            keyspace,
-            reply: Encoder::new(reply, RespVersion::V2),
-            effects,
-            now: cx.env.now(),
-            wait: None,
-        };
-        kevy_log::COMMANDS
-            .find(args)
-            .is_ok_and(|command| context.run(command, args).is_ok())
+        keyspace.take_label(request)
+            || Effect::parse(args)
+                .and_then(|effect| replayer.apply_effect(keyspace, effects, effect, cx.env.now()))
+                .is_ok()
     }
 }
 

@@ -115,7 +115,7 @@ pub(crate) struct Replication {
     is_apply_queued: bool,
     budget: apply::Budget,
     /// For the replies to applied commands; kept for its memory.
-    reply: bytes::BytesMut,
+    replayer: kevy_log::Replayer,
     /// Whether readers may see the state. Not while it is no state that the primary had.
     is_shown: bool,
     /// What is here may be a mixture of two states: only a whole snapshot ends that.
@@ -254,7 +254,7 @@ impl Replication {
             pending: VecDeque::new(),
             is_apply_queued: false,
             budget: apply::Budget::default(),
-            reply: bytes::BytesMut::new(),
+            replayer: kevy_log::Replayer::default(),
             is_shown: true,
             is_partially_synced: false,
             is_diverged: false,

@@ -40,14 +40,6 @@ impl Analysis {
     }
 }
 
-/// The commands that give a value another key or database.
-pub(super) const RENAMES: [&str; 3] = ["rename", "renamenx", "move"];
-
-#[inline]
-pub(crate) fn is_rename(command: &Command) -> bool {
-    RENAMES.contains(&command.name)
-}
-
 fn of_call(call: &CallSite) -> Confinement {
     let is_named = |name: &str| call.command().eq_ignore_ascii_case(name.as_bytes());
     let mut commands = kevy_engine::commands::families().flatten();
@@ -66,7 +58,7 @@ fn has_only_declared_keys(command: &Command, call: &CallSite) -> bool {
         && matches!(command.placement, Placement::Together | Placement::Split(_))
         && !command.flags.contains(Flags::MOVABLEKEYS)
         // These may have to be staged, after a dry run.
-        && !is_rename(command);
+        && !command.kind().renames();
     let (end, has_open_keys) = match last {
         0.. => (last as usize + 1, false),
         _ => (call.len(), call.is_open()),

@@ -2,9 +2,9 @@
 
 use super::Scripts;
 use super::cache::{Digest, digest_of};
-use super::confinement::RENAMES;
 use bytes::Bytes;
 use kevy_lua::{Code, Vm};
+use kevy_proto::command::Kind;
 use kevy_proto::resp::Args;
 use std::collections::BTreeMap;
 
@@ -24,13 +24,15 @@ impl DryRunVm {
     pub(crate) fn find(
         &mut self,
         scripts: &mut Scripts,
-        command: &str,
+        kind: Kind,
         args: Args<'_>,
     ) -> Option<(&mut Vm, Code)> {
-        let digest = match command {
-            "eval" => digest_of(scripts.learn_script(args.at(1)).ok()?.name().as_bytes()),
-            "evalsha" => Some(digest_of(args.at(1))?),
-            _ => None,
+        let digest = if kind == Kind::Eval {
+            digest_of(scripts.learn_script(args.at(1)).ok()?.name().as_bytes())
+        } else if kind == Kind::EvalSha {
+            Some(digest_of(args.at(1))?)
+        } else {
+            None
         };
         let (name, source) = if let Some(digest) = &digest {
             (&digest[..], scripts.script_source(digest)?)
@@ -75,11 +77,10 @@ impl DryRunVm {
 
 /// Whether the source has a quoted string that is the name of such a command.
 fn names_rename(source: &[u8]) -> bool {
-    let mut texts = source.split(|byte| matches!(byte, b'\'' | b'"'));
-    texts.any(|text| {
-        RENAMES
-            .iter()
-            .any(|name| text.eq_ignore_ascii_case(name.as_bytes()))
+    let rows = kevy_engine::commands::families().flatten();
+    rows.filter(|row| row.kind().renames()).any(|row| {
+        let mut texts = source.split(|byte| matches!(byte, b'\'' | b'"'));
+        texts.any(|text| text.eq_ignore_ascii_case(row.name.as_bytes()))
     })
 }
 

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use kevy_engine::Command;
 use kevy_engine::number::integer;
 use kevy_lua::{Code, ScriptFlags};
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 use std::sync::atomic::Ordering;
 
@@ -62,13 +63,12 @@ impl Scripts {
     /// What is known of the script that a request runs. Nothing is, unless the cache has it.
     pub(crate) fn analysis(&mut self, command: &Command, args: Args<'_>) -> Analysis {
         let script = args.at(1);
-        let digest = match command.name {
-            "evalsha" | "evalsha_ro" => digest_of(script),
+        let digest = if command.kind() == Kind::EvalSha {
+            digest_of(script)
+        } else {
             // A longer text would be hashed twice.
-            "eval" | "eval_ro" if script.len() <= RECENT_SCRIPT_BYTES => {
-                Some(self.recent.digest(script))
-            }
-            _ => None,
+            (command.kind() == Kind::Eval && script.len() <= RECENT_SCRIPT_BYTES)
+                .then(|| self.recent.digest(script))
         };
         digest
             .and_then(|digest| self.look_up(&digest))
@@ -78,7 +78,7 @@ impl Scripts {
     /// Keeps the script of an `EVAL` that is about to run. Its errors are left to the run.
     pub(crate) fn learn_ahead(&mut self, command: &Command, args: Args<'_>) {
         let source = args.at(1);
-        if matches!(command.name, "eval" | "eval_ro")
+        if command.kind() == Kind::Eval
             && source.len() <= RECENT_SCRIPT_BYTES
             && let digest = self.recent.digest(source)
             && self.look_up(&digest).is_none()
@@ -139,13 +139,13 @@ impl Scripts {
     }
 
     /// Whether the script that a request runs may write, as far as its command and its flags tell.
-    pub(crate) fn may_script_write(&self, args: Args<'_>) -> bool {
-        if is_read_only_command(args) {
+    pub(crate) fn may_script_write(&self, row: Flags, args: Args<'_>) -> bool {
+        if row.contains(Flags::READONLY) {
             return false;
         }
-        let flags = if args.at(0).eq_ignore_ascii_case(b"eval") {
+        let flags = if row.kind() == Kind::Eval {
             ScriptFlags::of_script(args.at(1)).ok().flatten()
-        } else if args.at(0).eq_ignore_ascii_case(b"evalsha") {
+        } else if row.kind() == Kind::EvalSha {
             digest_of(args.at(1)).and_then(|digest| self.shared.cache.read().get(&digest)?.flags)
         } else {
             let function = self.libraries.function(args.at(1));
@@ -158,12 +158,6 @@ impl Scripts {
     pub(crate) fn flush_scripts(&self) {
         self.change_cache(ScriptCache::clear);
     }
-}
-
-/// Whether a request that runs a script is one of the `_RO` forms.
-pub(crate) fn is_read_only_command(args: Args<'_>) -> bool {
-    let suffix = args.at(0).last_chunk::<3>();
-    suffix.is_some_and(|suffix| suffix.eq_ignore_ascii_case(b"_ro"))
 }
 
 /// Whether the number of keys is one, and so many arguments follow it.

@@ -14,10 +14,10 @@ mod payload;
 
 pub use crate::base::{ScriptSignals, SlowScript};
 pub(crate) use cache::digest_of;
-pub(crate) use confinement::{Confinement, is_rename};
+pub(crate) use confinement::Confinement;
 pub(crate) use dry_run_vm::DryRunVm;
 pub use library_set::LibrarySet;
-pub(crate) use lookup::{NO_SCRIPT, check_keys, is_read_only_command};
+pub(crate) use lookup::{NO_SCRIPT, check_keys};
 
 use crate::base::ShardConfig;
 use bytes::Bytes;

@@ -5,6 +5,7 @@ use crate::base::{Caller, Mutation};
 use crate::clients::Session;
 use crate::election::{Elector, FAILOVER_TIMEOUT};
 use crate::exec::{Answer, ControlMessage};
+use kevy_proto::command::Kind;
 use kevy_proto::resp::ErrorReply;
 
 impl Shard {
@@ -41,10 +42,13 @@ impl Shard {
 
     /// Ends this shard's sessions once they have the replies to what has run. Those that may be used to find the primary stay.
     pub(super) fn disconnect_clients(&mut self) {
-        let is_spared = |session: &Session| {
-            session.is_sentinel || matches!(session.client.last_command, "failover" | "shutdown")
-        };
         for slot in self.clients.slots() {
+            let is_spared = |session: &Session| {
+                let last = self
+                    .commands
+                    .kind_of(session.client.last_command.as_bytes());
+                session.is_sentinel || last == Kind::StepDown
+            };
             if self.clients.session(slot).is_some_and(|of| !is_spared(of)) {
                 self.end_session(slot);
             }

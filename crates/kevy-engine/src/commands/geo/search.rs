@@ -13,12 +13,12 @@ use crate::{Command, Context};
 use alloc::format;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
-use kevy_proto::command::{Flags, Keys, Row, TWO_KEYS};
+use kevy_proto::command::{Flags, Keys, Kind, TWO_KEYS};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 /// The commands of this file.
 pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Row {
+    Command {
         name: "geosearch",
         arity: -7,
         flags: Flags::READONLY,
@@ -28,7 +28,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         run: geosearch,
         ..in_group("geo")
     },
-    Row {
+    Command {
         name: "geosearchstore",
         arity: -8,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -38,8 +38,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "As GEOSEARCH, writing the result to a key.",
         run: geosearchstore,
         ..in_group("geo")
-    },
-    Row {
+    }
+    .of(Kind::Store),
+    Command {
         name: "georadius",
         arity: -6,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::MOVABLEKEYS),
@@ -52,8 +53,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Finds the places around a point, and can store them.",
         run: georadius,
         ..in_group("geo")
-    },
-    Row {
+    }
+    .of(Kind::Search),
+    Command {
         name: "georadius_ro",
         arity: -6,
         flags: Flags::READONLY,
@@ -63,7 +65,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         run: georadius_ro,
         ..in_group("geo")
     },
-    Row {
+    Command {
         name: "georadiusbymember",
         arity: -5,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::MOVABLEKEYS),
@@ -76,8 +78,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Finds the places around a stored one, and can store them.",
         run: georadiusbymember,
         ..in_group("geo")
-    },
-    Row {
+    }
+    .of(Kind::Search),
+    Command {
         name: "georadiusbymember_ro",
         arity: -5,
         flags: Flags::READONLY,

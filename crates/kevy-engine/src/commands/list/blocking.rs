@@ -9,21 +9,22 @@ use crate::commands::picking::BatchPop;
 use crate::value::End;
 use crate::wait::{Awaited, KEYS_BEFORE_TIMEOUT, timeout};
 use crate::{Command, Context};
-use kevy_proto::command::{Flags, Row, TWO_KEYS};
+use kevy_proto::command::{Flags, Kind, TWO_KEYS};
 use kevy_proto::resp::{Args, ErrorReply};
 
 const POP: Flags = Flags::WRITE.with(Flags::NOSCRIPT).with(Flags::BLOCKING);
 
 /// The commands of this family.
 pub(in crate::commands) const COMMANDS: &[Command] = &[
-    BLPOP,
-    Row {
+    BLPOP.of(Kind::Pop),
+    Command {
         name: "brpop",
         summary: "As RPOP on the first of several lists, waiting while all are empty.",
         run: |cx, args| pop_first(cx, args, End::Right),
         ..BLPOP
-    },
-    Row {
+    }
+    .of(Kind::Pop),
+    Command {
         name: "blmpop",
         arity: -5,
         flags: Flags::WRITE.with(Flags::BLOCKING).with(Flags::MOVABLEKEYS),
@@ -33,8 +34,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "As LMPOP, waiting while all lists are empty.",
         run: blmpop,
         ..in_group("list")
-    },
-    Row {
+    }
+    .of(Kind::Pop),
+    Command {
         name: "blmove",
         arity: 6,
         flags: POP.with(Flags::DENYOOM),
@@ -44,8 +46,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Moves an element between lists, waiting while the source is empty.",
         run: blmove,
         ..in_group("list")
-    },
-    Row {
+    }
+    .of(Kind::Transfer),
+    Command {
         name: "brpoplpush",
         arity: 4,
         flags: POP.with(Flags::DENYOOM),
@@ -55,10 +58,11 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Moves an element between lists, waiting while the source is empty.",
         run: brpoplpush,
         ..in_group("list")
-    },
+    }
+    .of(Kind::Transfer),
 ];
 
-const BLPOP: Command = Row {
+const BLPOP: Command = Command {
     name: "blpop",
     arity: -3,
     flags: POP,

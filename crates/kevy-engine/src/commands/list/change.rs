@@ -6,12 +6,12 @@ use crate::commands::is_option;
 use crate::number::integer;
 use crate::value::{End, List};
 use crate::{Command, Context, EventClasses};
-use kevy_proto::command::{Flags, Row};
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this family.
 pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Row {
+    Command {
         name: "lset",
         arity: 4,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -20,8 +20,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Overwrites one position of a list.",
         run: lset,
         ..in_group("list")
-    },
-    Row {
+    }
+    .of(Kind::Update),
+    Command {
         name: "linsert",
         arity: 5,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -30,8 +31,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Adds to a list beside a given element.",
         run: linsert,
         ..in_group("list")
-    },
-    Row {
+    }
+    .of(Kind::Insert),
+    Command {
         name: "lrem",
         arity: 4,
         flags: Flags::WRITE,
@@ -40,8 +42,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Drops occurrences of a value from a list.",
         run: lrem,
         ..in_group("list")
-    },
-    Row {
+    }
+    .of(Kind::Trim),
+    Command {
         name: "ltrim",
         arity: 4,
         flags: Flags::WRITE,
@@ -50,7 +53,8 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Removes all elements of a list outside of a range.",
         run: ltrim,
         ..in_group("list")
-    },
+    }
+    .of(Kind::Trim),
 ];
 
 fn lset(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {

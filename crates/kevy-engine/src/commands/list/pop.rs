@@ -6,13 +6,13 @@ use crate::commands::picking::{BatchPop, pop_count};
 use crate::value::{End, List};
 use crate::{Command, Context, Effects, EventClasses, Keyspace};
 use alloc::string::String;
-use kevy_proto::command::{Flags, Row};
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Now;
 
 /// The commands of this family.
 pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Row {
+    Command {
         name: "lpop",
         arity: -2,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -21,8 +21,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Takes elements from the head of a list.",
         run: |cx, args| pop_one_or_count(cx, args, "lpop", End::Left),
         ..in_group("list")
-    },
-    Row {
+    }
+    .of(Kind::Pop),
+    Command {
         name: "rpop",
         arity: -2,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -31,8 +32,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Takes elements from the tail of a list.",
         run: |cx, args| pop_one_or_count(cx, args, "rpop", End::Right),
         ..in_group("list")
-    },
-    Row {
+    }
+    .of(Kind::Pop),
+    Command {
         name: "lmpop",
         arity: -4,
         flags: Flags::WRITE.with(Flags::MOVABLEKEYS),
@@ -42,7 +44,8 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Removes and returns elements of the first list that has any.",
         run: lmpop,
         ..in_group("list")
-    },
+    }
+    .of(Kind::Pop),
 ];
 
 fn pop_one_or_count(

@@ -3,7 +3,7 @@
 use crate::commands::columns::in_group;
 use crate::value::{End, List};
 use crate::{Command, Context, Effects, EventClasses};
-use kevy_proto::command::{Flags, Row};
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this family.
@@ -13,25 +13,29 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         "1.0.0",
         "Adds elements at the head of a list.",
         |cx, args| push(cx, args, End::Left),
-    ),
+    )
+    .of(Kind::Insert),
     row(
         "rpush",
         "1.0.0",
         "Adds elements at the tail of a list.",
         |cx, args| push(cx, args, End::Right),
-    ),
+    )
+    .of(Kind::Insert),
     row(
         "lpushx",
         "2.2.0",
         "Adds elements at the head of a list, only if the list exists.",
         |cx, args| push_if_there(cx, args, End::Left),
-    ),
+    )
+    .of(Kind::Insert),
     row(
         "rpushx",
         "2.2.0",
         "Adds elements at the tail of a list, only if the list exists.",
         |cx, args| push_if_there(cx, args, End::Right),
-    ),
+    )
+    .of(Kind::Insert),
 ];
 
 const fn row(
@@ -40,7 +44,7 @@ const fn row(
     summary: &'static str,
     run: crate::Run,
 ) -> Command {
-    Row {
+    Command {
         name,
         arity: -3,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),

@@ -7,12 +7,12 @@ use crate::number::{integer, parse_i64};
 use crate::value::{End, List};
 use crate::{Command, Context};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Row};
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this family.
 pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Row {
+    Command {
         name: "llen",
         arity: 2,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -21,8 +21,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Counts the elements of a list.",
         run: llen,
         ..in_group("list")
-    },
-    Row {
+    }
+    .of(Kind::Inspect),
+    Command {
         name: "lindex",
         arity: 3,
         flags: Flags::READONLY,
@@ -32,7 +33,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         run: lindex,
         ..in_group("list")
     },
-    Row {
+    Command {
         name: "lrange",
         arity: 4,
         flags: Flags::READONLY,
@@ -42,7 +43,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         run: lrange,
         ..in_group("list")
     },
-    Row {
+    Command {
         name: "lpos",
         arity: -3,
         flags: Flags::READONLY,

@@ -7,13 +7,13 @@ use crate::commands::columns::in_group;
 use crate::value::{End, List};
 use crate::{Command, Context, Effects, EventClasses, Keyspace};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Row, TWO_KEYS};
+use kevy_proto::command::{Flags, Kind, TWO_KEYS};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Now;
 
 /// The commands of this family.
 pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Row {
+    Command {
         name: "lmove",
         arity: 5,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -23,8 +23,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Moves an element from an end of a list to an end of another and returns it.",
         run: lmove,
         ..in_group("list")
-    },
-    Row {
+    }
+    .of(Kind::Transfer),
+    Command {
         name: "rpoplpush",
         arity: 3,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -34,7 +35,8 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Moves the last element of a list to the head of another and returns it.",
         run: rpoplpush,
         ..in_group("list")
-    },
+    }
+    .of(Kind::Transfer),
 ];
 
 fn lmove(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {

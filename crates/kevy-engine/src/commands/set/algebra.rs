@@ -8,7 +8,7 @@ use crate::number::parse_i64;
 use crate::value::{Collection, EncodingLimits, Member, Set};
 use crate::{Command, Context, Effects, EventClasses, Keyspace};
 use alloc::vec::Vec;
-use kevy_proto::command::{ALL_KEYS, Flags};
+use kevy_proto::command::{ALL_KEYS, Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Now;
 
@@ -27,7 +27,8 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         ..row("sinterstore", -3, STORE, ALL_KEYS, |cx, args| {
             store_combined(cx, args, Combination::Intersection)
         })
-    },
+    }
+    .of(Kind::StoreAsUpdate),
     Command {
         since: "7.0.0",
         complexity: INTERSECTION_COMPLEXITY,
@@ -53,7 +54,8 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         ..row("sunionstore", -3, STORE, ALL_KEYS, |cx, args| {
             store_combined(cx, args, Combination::Union)
         })
-    },
+    }
+    .of(Kind::Store),
     Command {
         complexity: TOTAL_COMPLEXITY,
         summary: "Returns what a set has and others have not.",
@@ -67,7 +69,8 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         ..row("sdiffstore", -3, STORE, ALL_KEYS, |cx, args| {
             store_combined(cx, args, Combination::Difference)
         })
-    },
+    }
+    .of(Kind::Store),
 ];
 
 const STORE: Flags = Flags::WRITE.with(Flags::DENYOOM);

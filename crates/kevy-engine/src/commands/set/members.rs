@@ -5,7 +5,7 @@ use crate::commands::element_scan::{self, ElementScan};
 use crate::value::{Member, Set};
 use crate::{Command, Context, EventClasses};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, ONE_KEY, TWO_KEYS};
+use kevy_proto::command::{Flags, Kind, ONE_KEY, TWO_KEYS};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this family.
@@ -20,16 +20,19 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
             ONE_KEY,
             sadd,
         )
-    },
+    }
+    .of(Kind::Insert),
     Command {
         complexity: "O(N) for N members named",
         summary: "Takes given members out of a set.",
         ..row("srem", -3, Flags::WRITE.with(Flags::FAST), ONE_KEY, srem)
-    },
+    }
+    .of(Kind::Trim),
     Command {
         summary: "Transfers a member between sets.",
         ..row("smove", 4, Flags::WRITE.with(Flags::FAST), TWO_KEYS, smove)
-    },
+    }
+    .of(Kind::Transfer),
     Command {
         summary: "Says whether a member is in a set.",
         ..row(
@@ -39,7 +42,8 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
             ONE_KEY,
             sismember,
         )
-    },
+    }
+    .of(Kind::Inspect),
     Command {
         since: "6.2.0",
         complexity: "O(N) for N members named",
@@ -61,7 +65,8 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
             ONE_KEY,
             scard,
         )
-    },
+    }
+    .of(Kind::Inspect),
     Command {
         complexity: "O(N) for a set of N members",
         summary: "Reads a whole set.",

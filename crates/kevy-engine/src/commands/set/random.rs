@@ -5,7 +5,7 @@ use crate::commands::picking::{TOO_MANY_DRAWS, draw_count, pop_count};
 use crate::value::{Set, emit_in_batches};
 use crate::{Command, Context, EventClasses};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, ONE_KEY};
+use kevy_proto::command::{Flags, Kind, ONE_KEY};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::rng::Rng;
 
@@ -18,7 +18,8 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         complexity: "O(N) for N results",
         summary: "Removes and returns random members of a set.",
         ..row("spop", -2, Flags::WRITE.with(Flags::FAST), ONE_KEY, spop)
-    },
+    }
+    .of(Kind::Pop),
     Command {
         complexity: "O(N) for N results",
         summary: "Returns random members of a set.",

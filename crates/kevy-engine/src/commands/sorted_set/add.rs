@@ -6,12 +6,12 @@ use crate::value::sorted_set::{emit_additions, is_change};
 use crate::value::{EncodingLimits, SortedSet};
 use crate::{Command, Context, EventClasses, double};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Row};
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
 pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Row {
+    Command {
         name: "zadd",
         arity: -4,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
@@ -20,8 +20,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Gives scores to new or existing members of a sorted set.",
         run: zadd,
         ..in_group("sorted-set")
-    },
-    Row {
+    }
+    .of(Kind::Update),
+    Command {
         name: "zincrby",
         arity: 4,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),

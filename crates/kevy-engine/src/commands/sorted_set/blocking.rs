@@ -6,7 +6,7 @@ use crate::commands::columns::{COUNTED_AFTER_TIMEOUT, in_group};
 use crate::commands::picking::BatchPop;
 use crate::wait::{Awaited, KEYS_BEFORE_TIMEOUT, timeout};
 use crate::{Command, Context};
-use kevy_proto::command::{Flags, Row};
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 const POP: Flags = Flags::WRITE
@@ -16,14 +16,15 @@ const POP: Flags = Flags::WRITE
 
 /// The commands of this file.
 pub(in crate::commands) const COMMANDS: &[Command] = &[
-    BZPOPMIN,
-    Row {
+    BZPOPMIN.of(Kind::Pop),
+    Command {
         name: "bzpopmax",
         summary: "As ZPOPMAX on the first of several keys, waiting while all are empty.",
         run: |cx, args| pop(cx, args, End::Max),
         ..BZPOPMIN
-    },
-    Row {
+    }
+    .of(Kind::Pop),
+    Command {
         name: "bzmpop",
         arity: -5,
         flags: Flags::WRITE.with(Flags::BLOCKING).with(Flags::MOVABLEKEYS),
@@ -33,10 +34,11 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "As ZMPOP, waiting while all keys are empty.",
         run: bzmpop,
         ..in_group("sorted-set")
-    },
+    }
+    .of(Kind::Pop),
 ];
 
-const BZPOPMIN: Command = Row {
+const BZPOPMIN: Command = Command {
     name: "bzpopmin",
     arity: -3,
     flags: POP,

@@ -11,12 +11,12 @@ use crate::{Command, Context, double};
 use alloc::format;
 use alloc::vec;
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Row};
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
 pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Row {
+    Command {
         name: "zunion",
         arity: -3,
         flags: Flags::READONLY.with(Flags::MOVABLEKEYS),
@@ -27,7 +27,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         run: zunion,
         ..in_group("sorted-set")
     },
-    Row {
+    Command {
         name: "zinter",
         arity: -3,
         flags: Flags::READONLY.with(Flags::MOVABLEKEYS),
@@ -38,7 +38,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         run: zinter,
         ..in_group("sorted-set")
     },
-    Row {
+    Command {
         name: "zdiff",
         arity: -3,
         flags: Flags::READONLY.with(Flags::MOVABLEKEYS),
@@ -49,7 +49,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         run: zdiff,
         ..in_group("sorted-set")
     },
-    Row {
+    Command {
         name: "zunionstore",
         arity: -4,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::MOVABLEKEYS),
@@ -59,8 +59,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "As ZUNION, writing the result to a key.",
         run: zunionstore,
         ..in_group("sorted-set")
-    },
-    Row {
+    }
+    .of(Kind::Store),
+    Command {
         name: "zinterstore",
         arity: -4,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::MOVABLEKEYS),
@@ -70,8 +71,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "As ZINTER, writing the result to a key.",
         run: zinterstore,
         ..in_group("sorted-set")
-    },
-    Row {
+    }
+    .of(Kind::Store),
+    Command {
         name: "zdiffstore",
         arity: -4,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::MOVABLEKEYS),
@@ -81,8 +83,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "As ZDIFF, writing the result to a key.",
         run: zdiffstore,
         ..in_group("sorted-set")
-    },
-    Row {
+    }
+    .of(Kind::Store),
+    Command {
         name: "zintercard",
         arity: -3,
         flags: Flags::READONLY.with(Flags::MOVABLEKEYS),

@@ -5,12 +5,12 @@ use crate::commands::columns::in_group;
 use crate::commands::is_option;
 use crate::value::SortedSet;
 use crate::{Command, Context};
-use kevy_proto::command::{Flags, Row};
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
 pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Row {
+    Command {
         name: "zscore",
         arity: 3,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -20,7 +20,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         run: zscore,
         ..in_group("sorted-set")
     },
-    Row {
+    Command {
         name: "zmscore",
         arity: -3,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -30,7 +30,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         run: zmscore,
         ..in_group("sorted-set")
     },
-    Row {
+    Command {
         name: "zcard",
         arity: 2,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -39,8 +39,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Tells the size of a sorted set.",
         run: zcard,
         ..in_group("sorted-set")
-    },
-    Row {
+    }
+    .of(Kind::Inspect),
+    Command {
         name: "zrank",
         arity: -3,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -50,7 +51,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         run: zrank,
         ..in_group("sorted-set")
     },
-    Row {
+    Command {
         name: "zrevrank",
         arity: -3,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -60,7 +61,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         run: zrevrank,
         ..in_group("sorted-set")
     },
-    Row {
+    Command {
         name: "zcount",
         arity: 4,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -70,7 +71,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         run: zcount,
         ..in_group("sorted-set")
     },
-    Row {
+    Command {
         name: "zlexcount",
         arity: 4,
         flags: Flags::READONLY.with(Flags::FAST),

@@ -9,12 +9,12 @@ use crate::value::SortedSet;
 use crate::value::sorted_set::emit_removals;
 use crate::{Command, Context, EventClasses};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Row};
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
 pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Row {
+    Command {
         name: "zpopmin",
         arity: -2,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -23,8 +23,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Takes members from the low end of a sorted set.",
         run: zpopmin,
         ..in_group("sorted-set")
-    },
-    Row {
+    }
+    .of(Kind::Pop),
+    Command {
         name: "zpopmax",
         arity: -2,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -33,8 +34,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Takes members from the high end of a sorted set.",
         run: zpopmax,
         ..in_group("sorted-set")
-    },
-    Row {
+    }
+    .of(Kind::Pop),
+    Command {
         name: "zmpop",
         arity: -4,
         flags: Flags::WRITE.with(Flags::MOVABLEKEYS),
@@ -44,7 +46,8 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Takes members from one end of the first sorted set that has any.",
         run: zmpop,
         ..in_group("sorted-set")
-    },
+    }
+    .of(Kind::Pop),
 ];
 
 /// An end of a sorted set.

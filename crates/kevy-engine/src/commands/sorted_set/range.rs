@@ -8,12 +8,12 @@ use crate::number::integer;
 use crate::value::SortedSet;
 use crate::{Command, Context};
 use core::ops::Range;
-use kevy_proto::command::{Flags, Row, TWO_KEYS};
+use kevy_proto::command::{Flags, Kind, TWO_KEYS};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
 pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Row {
+    Command {
         name: "zrange",
         arity: -4,
         flags: Flags::READONLY,
@@ -23,7 +23,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         run: zrange,
         ..in_group("sorted-set")
     },
-    Row {
+    Command {
         name: "zrangestore",
         arity: -5,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -33,8 +33,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "As ZRANGE, writing the result to a key.",
         run: zrangestore,
         ..in_group("sorted-set")
-    },
-    Row {
+    }
+    .of(Kind::Store),
+    Command {
         name: "zrangebyscore",
         arity: -4,
         flags: Flags::READONLY,
@@ -44,7 +45,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         run: zrangebyscore,
         ..in_group("sorted-set")
     },
-    Row {
+    Command {
         name: "zrevrangebyscore",
         arity: -4,
         flags: Flags::READONLY,
@@ -54,7 +55,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         run: zrevrangebyscore,
         ..in_group("sorted-set")
     },
-    Row {
+    Command {
         name: "zrangebylex",
         arity: -4,
         flags: Flags::READONLY,
@@ -64,7 +65,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         run: zrangebylex,
         ..in_group("sorted-set")
     },
-    Row {
+    Command {
         name: "zrevrangebylex",
         arity: -4,
         flags: Flags::READONLY,
@@ -74,7 +75,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         run: zrevrangebylex,
         ..in_group("sorted-set")
     },
-    Row {
+    Command {
         name: "zrevrange",
         arity: -4,
         flags: Flags::READONLY,

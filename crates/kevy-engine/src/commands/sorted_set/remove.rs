@@ -6,12 +6,12 @@ use crate::value::SortedSet;
 use crate::value::sorted_set::emit_removals;
 use crate::{Command, Context, EventClasses};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Row};
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
 pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Row {
+    Command {
         name: "zrem",
         arity: -3,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -20,8 +20,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Takes given members out of a sorted set.",
         run: zrem,
         ..in_group("sorted-set")
-    },
-    Row {
+    }
+    .of(Kind::Trim),
+    Command {
         name: "zremrangebyrank",
         arity: 4,
         flags: Flags::WRITE,
@@ -30,8 +31,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Drops the members between two positions.",
         run: zremrangebyrank,
         ..in_group("sorted-set")
-    },
-    Row {
+    }
+    .of(Kind::Trim),
+    Command {
         name: "zremrangebyscore",
         arity: 4,
         flags: Flags::WRITE,
@@ -40,8 +42,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Drops the members between two scores.",
         run: zremrangebyscore,
         ..in_group("sorted-set")
-    },
-    Row {
+    }
+    .of(Kind::Trim),
+    Command {
         name: "zremrangebylex",
         arity: 4,
         flags: Flags::WRITE,
@@ -50,7 +53,8 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Drops the members between two names.",
         run: zremrangebylex,
         ..in_group("sorted-set")
-    },
+    }
+    .of(Kind::Trim),
 ];
 
 fn zrem(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {

@@ -8,12 +8,12 @@ use crate::value::EncodingLimits;
 use crate::value::stream::{ConsumerNumber, Entries, Group, Pending, Stream, StreamId};
 use crate::{Command, Context};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Row};
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 /// The commands of this file.
 pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Row {
+    Command {
         name: "xclaim",
         arity: -6,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -22,8 +22,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Hands given pending entries to another consumer.",
         run: xclaim,
         ..in_group("stream")
-    },
-    Row {
+    }
+    .of(Kind::Update),
+    Command {
         name: "xautoclaim",
         arity: -6,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -32,7 +33,8 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Hands entries that have been pending for long to another consumer.",
         run: xautoclaim,
         ..in_group("stream")
-    },
+    }
+    .of(Kind::Trim),
 ];
 
 /// How entries change hands.

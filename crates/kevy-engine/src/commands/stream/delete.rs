@@ -8,12 +8,12 @@ use crate::value::EncodingLimits;
 use crate::value::stream::{IdText, Keep, Stream, StreamId, Trim};
 use crate::{Command, Context, Effects, EventClasses};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Row};
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
 pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Row {
+    Command {
         name: "xdelex",
         arity: -5,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -22,8 +22,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Delete entries of a stream, with regard to its consumer groups",
         run: |cx, args| delete(cx, args, None),
         ..in_group("stream")
-    },
-    Row {
+    }
+    .of(Kind::Trim),
+    Command {
         name: "xackdel",
         arity: -6,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -32,7 +33,8 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Acknowledge entries for a consumer group and delete them",
         run: |cx, args| delete(cx, args, Some(args.at(2))),
         ..in_group("stream")
-    },
+    }
+    .of(Kind::UpdateAndTrim),
 ];
 
 /// What becomes of an entry that groups refer to.

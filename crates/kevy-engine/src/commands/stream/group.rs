@@ -13,12 +13,12 @@ use crate::value::EncodingLimits;
 use crate::value::stream::{Group, Stream, StreamId};
 use crate::{Command, Context, EventClasses};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Keys, Row};
+use kevy_proto::command::{Flags, Keys, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
 pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Row {
+    Command {
         name: "xgroup",
         arity: -2,
         flags: Flags::NONE,
@@ -30,7 +30,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         subcommands: SUBCOMMANDS,
         ..in_group("stream")
     },
-    Row {
+    Command {
         name: "xack",
         arity: -4,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -39,11 +39,12 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Confirms delivered entries, so that they are no longer pending.",
         run: xack,
         ..in_group("stream")
-    },
+    }
+    .of(Kind::Update),
 ];
 
 const SUBCOMMANDS: &[Command] = &[
-    Row {
+    Command {
         arity: -5,
         flags: Flags::WRITE.with(Flags::DENYOOM),
         ..row(
@@ -52,7 +53,7 @@ const SUBCOMMANDS: &[Command] = &[
             create,
         )
     },
-    Row {
+    Command {
         flags: Flags::WRITE.with(Flags::DENYOOM),
         since: "6.2.0",
         ..row(
@@ -66,18 +67,18 @@ const SUBCOMMANDS: &[Command] = &[
         "Drops a consumer and its pending entries.",
         delete_consumer,
     ),
-    Row {
+    Command {
         arity: 4,
         complexity: "O(N) for N pending entries",
         ..row("destroy", "Drops a group with all of its state.", destroy)
     },
-    Row {
+    Command {
         arity: 2,
         flags: Flags::LOADING.with(Flags::STALE),
         keys: Keys::None,
         ..row("help", "Lists the subcommands.", help)
     },
-    Row {
+    Command {
         arity: -5,
         ..row(
             "setid",
@@ -88,7 +89,7 @@ const SUBCOMMANDS: &[Command] = &[
 ];
 
 const fn row(name: &'static str, summary: &'static str, run: crate::Run) -> Command {
-    Row {
+    Command {
         name,
         arity: 5,
         flags: Flags::WRITE,

@@ -6,12 +6,12 @@ use crate::commands::is_option;
 use crate::number::integer;
 use crate::value::stream::{Stream, StreamId};
 use crate::{Command, Context};
-use kevy_proto::command::{Flags, Row};
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
 pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Row {
+    Command {
         name: "xlen",
         arity: 2,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -20,8 +20,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Counts the entries of a stream.",
         run: xlen,
         ..in_group("stream")
-    },
-    Row {
+    }
+    .of(Kind::Inspect),
+    Command {
         name: "xrange",
         arity: -4,
         flags: Flags::READONLY,
@@ -31,7 +32,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         run: xrange,
         ..in_group("stream")
     },
-    Row {
+    Command {
         name: "xrevrange",
         arity: -4,
         flags: Flags::READONLY,

@@ -12,12 +12,12 @@ use crate::value::stream::{ConsumerNumber, Entries, Entry, Group, Pending, Strea
 use crate::{Command, Context};
 use alloc::vec::Vec;
 use bytes::BytesMut;
-use kevy_proto::command::{Flags, Keys, Row};
+use kevy_proto::command::{Flags, Keys, Kind};
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 
 /// The commands of this file.
 pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Row {
+    Command {
         name: "xread",
         arity: -4,
         flags: Flags::READONLY
@@ -30,7 +30,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         run: xread,
         ..in_group("stream")
     },
-    Row {
+    Command {
         name: "xreadgroup",
         arity: -7,
         flags: Flags::WRITE.with(Flags::BLOCKING).with(Flags::MOVABLEKEYS),
@@ -40,7 +40,8 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Delivers new or pending entries to a consumer, and can wait for them.",
         run: xreadgroup,
         ..in_group("stream")
-    },
+    }
+    .of(Kind::GroupRead),
 ];
 
 /// A reading request.

@@ -11,12 +11,12 @@ use crate::value::stream::{Entries, Keep, Stream, StreamId, Trim};
 use crate::{Command, Context, EventClasses};
 use alloc::string::String;
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Row};
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
 pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Row {
+    Command {
         name: "xadd",
         arity: -5,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
@@ -25,8 +25,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Writes an entry at the end of a stream.",
         run: xadd,
         ..in_group("stream")
-    },
-    Row {
+    }
+    .of(Kind::Update),
+    Command {
         name: "xtrim",
         arity: -4,
         flags: Flags::WRITE,
@@ -35,8 +36,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Drops the oldest entries of a stream.",
         run: xtrim,
         ..in_group("stream")
-    },
-    Row {
+    }
+    .of(Kind::Trim),
+    Command {
         name: "xdel",
         arity: -3,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -45,8 +47,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Drops entries by their IDs.",
         run: xdel,
         ..in_group("stream")
-    },
-    Row {
+    }
+    .of(Kind::Trim),
+    Command {
         name: "xsetid",
         arity: -3,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
@@ -55,7 +58,8 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Overwrites the last ID and the counters of a stream.",
         run: xsetid,
         ..in_group("stream")
-    },
+    }
+    .of(Kind::Update),
 ];
 
 /// The largest entry, in bytes, as in Redis: a block's largest size.

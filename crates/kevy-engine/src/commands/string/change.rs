@@ -4,12 +4,12 @@ use super::{check_length, is_raw};
 use crate::commands::columns::in_group;
 use crate::keyspace::{Expiry, ExpiryMode};
 use crate::{Command, Context, EventClasses, number};
-use kevy_proto::command::{Flags, Row};
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
 pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Row {
+    Command {
         name: "append",
         arity: 3,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
@@ -18,8 +18,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Adds bytes at the end of a string.",
         run: append,
         ..in_group("string")
-    },
-    Row {
+    }
+    .of(Kind::Insert),
+    Command {
         name: "setrange",
         arity: 4,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -28,7 +29,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Writes bytes into a string at an offset.",
         run: setrange,
         ..in_group("string")
-    },
+    }
+    .of(Kind::Update)
+    .with(Flags::AMPLIFIES),
 ];
 
 fn append(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {

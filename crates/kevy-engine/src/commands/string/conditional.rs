@@ -4,13 +4,13 @@ use crate::commands::columns::in_group;
 use crate::{Command, Context, EventClasses};
 use alloc::format;
 use alloc::string::String;
-use kevy_proto::command::{Flags, Row};
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The commands of this file.
 pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Row {
+    Command {
         name: "delex",
         arity: -2,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -19,8 +19,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Delete a key if its value or digest is, or is not, the one given",
         run: delex,
         ..in_group("string")
-    },
-    Row {
+    }
+    .of(Kind::DeleteIf),
+    Command {
         name: "delifeq",
         arity: 3,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -29,8 +30,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Delete a key if its value is the one given",
         run: delifeq,
         ..in_group("string")
-    },
-    Row {
+    }
+    .of(Kind::Delete),
+    Command {
         name: "digest",
         arity: 2,
         flags: Flags::READONLY.with(Flags::FAST),

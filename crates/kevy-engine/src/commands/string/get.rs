@@ -4,7 +4,7 @@ use super::expiry_option::TimeUnit;
 use super::{clamped_range, is_backwards, is_past};
 use crate::commands::columns::in_group;
 use crate::{Command, Context, EventClasses, number};
-use kevy_proto::command::{ALL_KEYS, Flags, Join, Placement, Row};
+use kevy_proto::command::{ALL_KEYS, Flags, Join, Kind, Placement};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// Redis documents the same for `GETRANGE` and `SUBSTR`.
@@ -12,7 +12,7 @@ const RANGE_COMPLEXITY: &str = "O(N) for N bytes returned";
 
 /// The commands of this file.
 pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Row {
+    Command {
         name: "get",
         arity: 2,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -22,7 +22,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         run: get,
         ..in_group("string")
     },
-    Row {
+    Command {
         name: "getex",
         arity: -2,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -32,7 +32,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         run: getex,
         ..in_group("string")
     },
-    Row {
+    Command {
         name: "getdel",
         arity: 2,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -41,8 +41,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Reads a string and removes its key.",
         run: getdel,
         ..in_group("string")
-    },
-    Row {
+    }
+    .of(Kind::Pop),
+    Command {
         name: "mget",
         arity: -2,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -53,8 +54,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Reads several strings at once.",
         run: mget,
         ..in_group("string")
-    },
-    Row {
+    }
+    .of(Kind::MultiGet),
+    Command {
         name: "strlen",
         arity: 2,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -63,8 +65,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Counts the bytes of a string.",
         run: strlen,
         ..in_group("string")
-    },
-    Row {
+    }
+    .of(Kind::Inspect),
+    Command {
         name: "getrange",
         arity: 4,
         flags: Flags::READONLY,
@@ -74,7 +77,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         run: getrange,
         ..in_group("string")
     },
-    Row {
+    Command {
         name: "substr",
         arity: 4,
         flags: Flags::READONLY,

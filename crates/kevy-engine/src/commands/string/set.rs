@@ -7,7 +7,7 @@ use crate::commands::columns::in_group;
 use crate::keyspace::{Expiry, ExpiryMode, KeyAccess};
 use crate::number::parse_i64;
 use crate::{Command, Context, Effects, EventClasses};
-use kevy_proto::command::{Flags, Join, Keys, Placement, Row};
+use kevy_proto::command::{Flags, Join, Keys, Kind, Placement};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Now;
 
@@ -20,7 +20,7 @@ const KEYS_AND_VALUES: Keys = Keys::Range {
 
 /// The commands of this file.
 pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Row {
+    Command {
         name: "set",
         arity: -3,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -29,8 +29,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Writes a string, optionally with a condition and an expiry.",
         run: set,
         ..in_group("string")
-    },
-    Row {
+    }
+    .of(Kind::Set),
+    Command {
         name: "setnx",
         arity: 3,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
@@ -39,8 +40,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Writes a string unless the key is taken.",
         run: setnx,
         ..in_group("string")
-    },
-    Row {
+    }
+    .of(Kind::Create),
+    Command {
         name: "setex",
         arity: 4,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -49,8 +51,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Writes a string that lives for a number of seconds.",
         run: setex,
         ..in_group("string")
-    },
-    Row {
+    }
+    .of(Kind::Overwrite),
+    Command {
         name: "psetex",
         arity: 4,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -59,8 +62,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Writes a string that lives for a number of milliseconds.",
         run: psetex,
         ..in_group("string")
-    },
-    Row {
+    }
+    .of(Kind::Overwrite),
+    Command {
         name: "getset",
         arity: 3,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
@@ -70,7 +74,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         run: getset,
         ..in_group("string")
     },
-    Row {
+    Command {
         name: "mset",
         arity: -3,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -81,8 +85,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Writes several strings at once.",
         run: mset,
         ..in_group("string")
-    },
-    Row {
+    }
+    .of(Kind::Overwrite),
+    Command {
         name: "msetnx",
         arity: -3,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -92,8 +97,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Writes several strings, or none if any key is taken.",
         run: msetnx,
         ..in_group("string")
-    },
-    Row {
+    }
+    .of(Kind::Create),
+    Command {
         name: "msetex",
         arity: -4,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -103,7 +109,8 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         summary: "Set multiple keys to multiple values, with one condition and one expiration",
         run: msetex,
         ..in_group("string")
-    },
+    }
+    .of(Kind::Overwrite),
 ];
 
 fn set(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {

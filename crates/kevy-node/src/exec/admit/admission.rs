@@ -1,20 +1,13 @@
-//! What this shard allows on its store, and why it refuses a command.
+//! Whether the stores allow reads and writes. Each owner publishes that for all shards.
 
 use crate::base::Lease;
-use crate::clients::Session;
 use crate::election::ElectionState;
-use crate::exec::control::message::Message;
-use crate::exec::parse::command_table::{Found, Handler};
-use crate::replication::{LOADING, NOREPLICAS, Replication};
-use crate::scopes::ScopeMessage;
+use crate::replication::{NOREPLICAS, Replication};
 use crate::shard::Shard;
 use crate::store::Admission;
-use kevy_engine::Command;
 use kevy_log::DiskFault;
-use kevy_member::Refusal;
-use kevy_proto::command::Flags;
 use kevy_proto::ids::ShardId;
-use kevy_proto::resp::{Args, ErrorReply};
+use kevy_proto::resp::ErrorReply;
 use kevy_scope::ScopeIndex;
 
 const STOPPING: ErrorReply = ErrorReply::text("ERR The server is shutting down");
@@ -64,7 +57,7 @@ impl Shard {
     }
 
     /// `min_replicas_to_write`.
-    fn lacks_followers(&self, scope: ScopeIndex) -> bool {
+    pub(super) fn lacks_followers(&self, scope: ScopeIndex) -> bool {
         let wanted = self.env.settings().replication.min_replicas_to_write as usize;
         wanted > 0
             && self
@@ -98,7 +91,7 @@ impl Shard {
 
     /// Why replication refuses reads, or writes, if it does.
     #[inline]
-    fn refusal_of_replication(&self, writes: bool) -> Option<ErrorReply> {
+    pub(super) fn refusal_of_replication(&self, writes: bool) -> Option<ErrorReply> {
         let replication = self.replication.as_ref()?;
         replication.refusal_of_replication(
             &self.env,
@@ -109,27 +102,9 @@ impl Shard {
         )
     }
 
-    fn refusal_while_hidden(&self) -> Option<ErrorReply> {
+    pub(super) fn refusal_while_hidden(&self) -> Option<ErrorReply> {
         let replication = self.replication.as_ref()?;
         replication.refusal_while_hidden()
-    }
-
-    /// Why a command is refused to a client of this node, if it is.
-    pub(in crate::exec) fn refusal_by_role(&self, found: Found) -> Option<ErrorReply> {
-        match found.handler {
-            Handler::Engine(command) => self.refusal_of_replication(command.is_write()),
-            Handler::Node(command) if command.flags.contains(Flags::LOADING) => None,
-            Handler::Node(command) if command.flags.contains(Flags::WRITE) => {
-                self.refusal_of_replication(true)
-            }
-            // After a snapshot that could not be loaded, only this leads on.
-            Handler::Node(command)
-                if matches!(command.name, "replicaof" | "slaveof") && self.follows_redis() =>
-            {
-                None
-            }
-            Handler::Node(_) => self.refusal_while_hidden(),
-        }
     }
 
     /// A node that does not replicate never has the replicas that `min_replicas_to_write` asks for.
@@ -141,86 +116,10 @@ impl Shard {
         .then_some(NOREPLICAS)
     }
 
-    /// Why a command cannot run before the start is complete, if it cannot.
-    #[cold]
-    pub(in crate::exec) fn refusal_while_loading(&self, found: Found) -> Option<ErrorReply> {
-        let flags = found.handler.flags();
-        if flags.contains(Flags::LOADING) {
-            return None;
-        }
-        if self.durability.startup_fault(&self.env).is_none() {
-            return Some(LOADING);
-        }
-        let needs_log = flags.contains(Flags::WRITE)
-            || flags.contains(Flags::ADMIN)
-            || matches!(found.handler, Handler::Node(row) if matches!(row.name, "wait" | "waitaof" | "repl.wait" | "repl.token"));
-        self.write_refusal().filter(|_| needs_log)
-    }
-
-    /// Why a command is refused to a client of this member, if it is.
-    fn refusal_by_scope(&mut self, found: Found, args: Args<'_>) -> Option<ErrorReply> {
-        match found.handler {
-            Handler::Engine(command) => self.refusal_of_keys(command, args),
-            Handler::Node(_) => None,
-        }
-    }
-
-    /// Why the scopes of its keys keep a command from running here, if they do.
-    pub(in crate::exec) fn refusal_of_keys(
-        &mut self,
-        command: &Command,
-        args: Args<'_>,
-    ) -> Option<ErrorReply> {
-        let scoping = self.scopes.as_ref()?;
-        let touched = match scoping.admit(command, args, self.env.now().monotonic) {
-            Ok(touched) => touched,
-            Err(refusal) => {
-                if let Refusal::FirstWrite(scope, _) = refusal {
-                    let message = ScopeMessage::FirstWrite(scope);
-                    self.send(ShardId(0), Message::Scope(Box::new(message)));
-                }
-                return Some(refusal.into());
-            }
-        };
-        let mut scopes = touched.scopes.into_iter();
-        (command.is_write() && scopes.any(|scope| self.lacks_followers(scope)))
-            .then_some(NOREPLICAS)
-    }
-
     /// How many replicas of this shard's stream count for `min_replicas_to_write`.
     pub(crate) fn good_replicas(&self) -> usize {
         let replication = self.replication.as_deref();
         replication.map_or(0, |replication| replication.good_replicas(&self.env))
-    }
-
-    /// Why a session may not ask for this now, if it may not: when it asks, when it queues, and for all that is queued when it
-    /// asks for `EXEC`, which then does nothing.
-    pub(in crate::exec) fn refusal_to_session(
-        &mut self,
-        session: &mut Session,
-        found: Found,
-        args: Args<'_>,
-    ) -> Option<ErrorReply> {
-        let is_exec = self.commands.all()[found.index].full_name == "exec";
-        if self.may_forward(session) {
-            // Where a transaction runs is decided at its end.
-            if session.queue.is_some() && !is_exec {
-                return None;
-            }
-            if let Some(error) = self.refusal_after_forwarding(session, found, args) {
-                return Some(error);
-            }
-        }
-        let Some(queue) = session.queue.as_ref().filter(|_| is_exec) else {
-            return self.refusal_by_scope(found, args);
-        };
-        let refused = queue.iter().find_map(|queued| {
-            self.refusal_by_scope(self.commands.found(queued.index), queued.request.args())
-        });
-        if refused.is_some() {
-            self.discard(session);
-        }
-        refused
     }
 
     /// Publishes what this shard allows, if that has changed. Afterwards no unit that was admitted earlier can write to its
@@ -354,21 +253,6 @@ impl Shard {
         self.refusal_of_replication(false)
             .or_else(|| self.refusal_when_stopped())
             .or_else(|| self.stores.admission_elsewhere().reads.clone())
-    }
-
-    /// Why a command on keys is refused now, if it is.
-    #[inline]
-    pub(in crate::exec) fn refusal_of_command(
-        &mut self,
-        command: &Command,
-        args: Args<'_>,
-    ) -> Option<ErrorReply> {
-        let refusal = if command.is_write() {
-            self.write_refusal()
-        } else {
-            self.read_refusal()
-        };
-        refusal.or_else(|| self.refusal_of_keys(command, args))
     }
 }
 

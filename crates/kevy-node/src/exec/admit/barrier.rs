@@ -9,6 +9,7 @@ use crate::clients::{Session, State};
 use crate::exec::control::ControlMessage;
 use crate::exec::parse::command_table::{Found, Handler};
 use crate::shard::Shard;
+use kevy_proto::command::Kind;
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::Args;
 
@@ -50,15 +51,15 @@ impl Shard {
             return false;
         }
         let is_unheard = |found: Found, args: Args<'_>| match found.handler {
-            Handler::Node(row) if matches!(row.name, "publish" | "spublish") => !self
+            Handler::Node(row) if row.kind().publishes() => !self
                 .clients
                 .directory()
-                .has_receivers(args.at(1), row.name == "spublish"),
+                .has_receivers(args.at(1), row.kind() == Kind::ShardPublish),
             Handler::Node(_) | Handler::Engine(_) => false,
         };
         let must_wait = match (&session.queue, found.handler) {
             (None, _) => is_unheard(found, args),
-            (Some(queue), Handler::Node(row)) if row.name == "exec" => queue
+            (Some(queue), Handler::Node(row)) if row.kind() == Kind::Exec => queue
                 .iter()
                 .any(|queued| is_unheard(self.commands.found(queued.index), queued.request.args())),
             (Some(_), _) => false,

@@ -8,3 +8,4 @@ pub(super) mod parking;
 pub(super) mod pause;
 pub(super) mod prepare;
 pub(super) mod queue;
+mod request;

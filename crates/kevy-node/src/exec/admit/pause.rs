@@ -1,10 +1,10 @@
 //! Which requests a pause holds up, and how they go on.
 
 use crate::clients::{PauseMode, Session, State};
-use crate::exec::parse::command_table::{Found, Handler};
+use crate::exec::parse::command_table::Found;
 use crate::shard::Shard;
 use kevy_engine::keyspace::ExpiryMode;
-use kevy_proto::command::Flags;
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::Args;
 use kevy_proto::time::Instant;
 
@@ -99,22 +99,20 @@ impl Shard {
 
 /// Whether a request changes something, or is heard of elsewhere.
 fn writes(shard: &Shard, session: &Session, found: Found, args: Args<'_>) -> bool {
-    match found.handler {
-        Handler::Node(row) if row.name == "exec" => session.queue.as_ref().is_some_and(|queue| {
-            queue.iter().any(|queued| {
-                let flags = shard.commands.found(queued.index).handler.flags();
-                flags.contains(Flags::WRITE)
-                    || flags.contains(Flags::MAY_REPLICATE)
-                    || flags.contains(Flags::RUNS_SCRIPT)
-                        && shard.scripts.may_script_write(queued.request.args())
-            })
-        }),
-        Handler::Engine(row) if row.flags.contains(Flags::RUNS_SCRIPT) && !row.is_write() => {
-            shard.scripts.may_script_write(args)
-        }
-        handler @ (Handler::Engine(_) | Handler::Node(_)) => {
-            let flags = handler.flags();
-            flags.contains(Flags::WRITE) || flags.contains(Flags::MAY_REPLICATE)
-        }
+    let flags = found.handler.flags();
+    if flags.kind() == Kind::Exec {
+        let mut queued = session.queue.iter().flat_map(|queue| queue.iter());
+        queued.any(|of| {
+            writes(
+                shard,
+                session,
+                shard.commands.found(of.index),
+                of.request.args(),
+            )
+        })
+    } else if flags.kind().is_script() {
+        shard.scripts.may_script_write(flags, args)
+    } else {
+        flags.contains(Flags::WRITE) || flags.contains(Flags::MAY_REPLICATE)
     }
 }

@@ -4,13 +4,13 @@ use crate::clients::{Session, notifies};
 use crate::exec::commands::NodeCommand;
 use crate::exec::parse::command_table::{Class, Found, Handler};
 use crate::exec::route::forward::may_write;
-use crate::exec::route::plan::Reach;
 use crate::exec::run::latching::Unavailable;
 use crate::scripting::Confinement;
 use crate::shard::Shard;
 use crate::store::KeyRef;
 use kevy_engine::Command;
-use kevy_proto::command::Flags;
+use kevy_engine::executor::Reach;
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::Args;
 
@@ -207,7 +207,7 @@ impl Shard {
             let key = KeyRef::new(session.selection.database, args.at(position));
             let waiters = &self.stores.get(id).waiters;
             waiters.has_ordered()
-                && (waiters.is_awaited(key) || matches!(command.name, "move" | "copy"))
+                && (waiters.is_awaited(key) || matches!(command.kind(), Kind::Move | Kind::Copy))
         })
     }
 
@@ -217,10 +217,10 @@ impl Shard {
         command: &NodeCommand,
         args: Args<'_>,
     ) -> Result<Next, Unavailable> {
-        match (command.name, &session.queue) {
-            ("exec", Some(_)) => self.latch_for_exec(session)?,
+        match (command.kind(), &session.queue) {
+            (Kind::Exec, Some(_)) => self.latch_for_exec(session)?,
             (_, Some(_)) => return Ok(Next::Unlatched),
-            ("watch", None) => {
+            (Kind::Watch, None) => {
                 let stores = args
                     .skip(1)
                     .iter()
@@ -228,12 +228,12 @@ impl Shard {
                 self.exec.unit.wanted.extend(stores);
                 self.acquire(false)?;
             }
-            ("publish" | "spublish", None) if self.clients.directory().is_empty() => {
+            (Kind::Publish | Kind::ShardPublish, None) if self.clients.directory().is_empty() => {
                 return Ok(Next::Unlatched);
             }
             // Keyspace events of parts that are queued must not reach a later subscription.
-            ("subscribe" | "psubscribe", None) if notifies(&self.env) => self.acquire_all()?,
-            ("flush" | "resetstat" | "populate" | "sync", None) => self.acquire_all()?,
+            (Kind::Subscribe, None) if notifies(&self.env) => self.acquire_all()?,
+            (Kind::Exclusive, None) => self.acquire_all()?,
             // The permit orders them with scripts and transactions.
             _ if command.flags.contains(Flags::PUBSUB) => self.acquire_permit()?,
             _ => return Ok(Next::Unlatched),

@@ -5,7 +5,7 @@ use crate::exec::parse::command_table::Found;
 use crate::metrics::Failure;
 use crate::shard::Shard;
 use bytes::BytesMut;
-use kevy_proto::command::Flags;
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 /// The reply of an `EXEC` before which a command was refused.
@@ -20,7 +20,12 @@ impl Shard {
         found: Found,
         args: Args<'_>,
     ) -> bool {
-        if session.queue.is_none() || runs_at_once(self.commands.all()[found.index].full_name) {
+        if session.queue.is_none()
+            || matches!(
+                found.handler.kind(),
+                Kind::Multi | Kind::Exec | Kind::Discard | Kind::Watch
+            )
+        {
             return false;
         }
         session.client.last_command = self.commands.all()[found.index].full_name;
@@ -53,16 +58,16 @@ impl Shard {
         if let Some(index) = index {
             self.metrics.stats().count_failure(index, Failure::Rejected);
         }
-        let name = index.map(|index| self.commands.all()[index].full_name);
-        if name == Some("select") {
+        let kind = index.map(|index| self.commands.found(index).handler.kind());
+        if kind == Some(Kind::Select) {
             session.refuse_selection();
         }
-        let is_exec = name == Some("exec");
+        let is_exec = kind == Some(Kind::Exec);
         if is_exec && session.queue.is_some() && error.code() == "BUSY" {
             self.discard(session);
             return self.reply_error(session, &aborted_because(&error.to_string()));
         }
-        if *error == ErrorReply::WrongArity("exec".to_owned()) {
+        if is_exec && matches!(error, ErrorReply::WrongArity(_)) {
             self.discard(session);
             let text = error.to_string();
             let error = aborted_because(text.strip_prefix("ERR ").unwrap_or(&text));
@@ -84,12 +89,4 @@ impl Shard {
 /// The error of an `EXEC` that is refused itself.
 pub(crate) fn aborted_because(reason: &str) -> ErrorReply {
     ErrorReply::Other(format!("EXECABORT Transaction discarded because of: {reason}").into())
-}
-
-/// What rules the transaction itself is not queued.
-fn runs_at_once(full_name: &str) -> bool {
-    matches!(
-        full_name,
-        "exec" | "discard" | "multi" | "watch" | "quit" | "reset"
-    )
 }

@@ -3,9 +3,9 @@
 use super::part::{Part, Replies, fetch};
 use super::{Batch, Pipeline, Reply, Request};
 use crate::clients::{Session, State};
-use crate::exec::reply::join::number;
 use crate::shard::Shard;
 use bytes::BytesMut;
+use kevy_engine::executor::number;
 use kevy_proto::command::Join;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Attachment, Encoder, RespVersion};

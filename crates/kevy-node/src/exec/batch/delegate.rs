@@ -16,9 +16,9 @@ use crate::exec::parse::command_table::Class;
 use crate::exec::parse::lookahead::Window;
 use crate::exec::reply::reply_limit::ReplyLimit;
 use crate::exec::request::{PERMIT_EXTENSION, TIME_SLICE};
-use crate::exec::route::is_whole;
 use crate::shard::Shard;
 use kevy_engine::Command;
+use kevy_engine::executor::is_whole;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Decoder};
 use std::mem::take;
@@ -152,7 +152,7 @@ impl Shard {
             && self.begin_unit()
             && self.admits_batches()
             && self.allowed(self.env.all_shards()) == Allowed::Writes
-            && self.refusal_of_keys(command, args).is_none()
+            && self.admit_keys(command, args).is_ok()
             && self.foresee_renames(database, command, args).is_empty()
     }
 

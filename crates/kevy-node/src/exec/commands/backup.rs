@@ -6,7 +6,7 @@ use crate::durability::{Dump, DumpOptions};
 use crate::replication::Replication;
 use crate::shard::Shard;
 use bytes::BytesMut;
-use kevy_proto::command::Flags;
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 const ONLY_BACKUPS: ErrorReply = ErrorReply::text(
@@ -40,7 +40,8 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         summary: "Sends an RDB file of this moment and closes the connection; only for backups.",
         run: sync,
         ..ROW
-    },
+    }
+    .of(Kind::Exclusive),
 ];
 
 fn configure(_: &mut Shard, session: &mut Session, args: Args<'_>, out: &mut BytesMut) -> Answered {

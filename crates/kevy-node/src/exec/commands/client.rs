@@ -184,7 +184,8 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
         },
     ],
     ..ROW
-}];
+}
+.with(Flags::SENTINEL)];
 
 fn id(_: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMut) -> Answered {
     Encoder::new(reply, session.client.version).integer(session.id.0 as i64);

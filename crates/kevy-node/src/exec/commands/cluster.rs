@@ -7,7 +7,7 @@ use crate::clients::Session;
 use crate::exec::control::query::{Answer, Finish, Query};
 use crate::shard::Shard;
 use bytes::BytesMut;
-use kevy_proto::command::Flags;
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use kevy_proto::slot::{SLOTS, slot_of};
 use topology::{info, my_id, my_shard_id, nodes, replicas, shards, slots};
@@ -67,7 +67,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         summary: "Lets the connection run scripts on a follower's shard port, and read local copies of scopes.",
         run: |shard, session, _, reply| set_read_only(shard, session, reply, true),
         ..ROW
-    },
+    }.of(Kind::Connection),
     NodeCommand {
         name: "readwrite",
         arity: 1,
@@ -77,7 +77,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         summary: "Ends READONLY.",
         run: |shard, session, _, reply| set_read_only(shard, session, reply, false),
         ..ROW
-    },
+    }.of(Kind::Connection),
     NodeCommand {
         name: "asking",
         arity: 1,
@@ -87,7 +87,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         summary: "Precedes a request redirected by ASK; kevy never sends one.",
         run: asking,
         ..ROW
-    },
+    }.of(Kind::Connection),
 ];
 
 const SUBCOMMANDS: &[NodeCommand] = &[

@@ -1,13 +1,12 @@
 //! `COMMAND ...`: the rows as clients read them.
 
-use super::categories::categories;
-use super::key_uses::{Uses, uses, uses_of};
+use super::command_tags::{Uses, categories, uses, uses_of};
 use super::{ALWAYS, Answered, HELP, NodeCommand, Outcome, ROW, help, is, text};
 use crate::clients::Session;
 use crate::exec::parse::command_table::{Handler, Named};
 use crate::shard::Shard;
 use bytes::BytesMut;
-use kevy_proto::command::{Flags, Keys};
+use kevy_proto::command::{Flags, Keys, Kind};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 /// The commands of this family.
@@ -82,7 +81,9 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
         },
     ],
     ..ROW
-}];
+}
+.of(Kind::Connection)
+.with(Flags::SENTINEL)];
 
 /// The columns that describe a command, wherever it runs.
 struct Columns {
@@ -175,7 +176,6 @@ fn info(
 /// (<https://redis.io/docs/latest/commands/command/>).
 fn describe(shard: &Shard, named: &Named, reply: &mut Encoder<'_>) {
     let columns = Columns::of(named.handler);
-    let container = !named.subcommands.is_empty();
     reply.array(10);
     reply.bulk(named.full_name.as_bytes());
     reply.integer(i64::from(columns.arity));
@@ -193,25 +193,34 @@ fn describe(shard: &Shard, named: &Named, reply: &mut Encoder<'_>) {
     [first, last, step]
         .into_iter()
         .for_each(|number| reply.integer(i64::from(number)));
-    let categories = of_columns(named.full_name, &columns, container);
+    let categories = categories_of(shard, named);
     reply.set(categories.len());
     categories
         .iter()
         .for_each(|category| reply.simple(category));
     reply.array(0);
-    describe_keys(named.full_name, &columns, reply);
+    describe_keys(&columns, reply);
     reply.array(named.subcommands.len());
     for &number in &named.subcommands {
         describe(shard, &shard.commands.all()[number], reply);
     }
 }
 
-fn of_columns(full_name: &str, columns: &Columns, container: bool) -> Vec<String> {
-    categories(full_name, columns.group, columns.flags, container)
+fn categories_of(shard: &Shard, named: &Named) -> Vec<String> {
+    let (columns, top) = (
+        Columns::of(named.handler),
+        shard.commands.top_level_flags(named),
+    );
+    categories(
+        columns.group,
+        columns.flags,
+        top,
+        !named.subcommands.is_empty(),
+    )
 }
 
-fn describe_keys(name: &str, columns: &Columns, reply: &mut Encoder<'_>) {
-    let (access, _) = uses(name, columns.flags.contains(Flags::WRITE));
+fn describe_keys(columns: &Columns, reply: &mut Encoder<'_>) {
+    let [access, _] = uses(columns.flags);
     let (begin, find): (i64, [(&str, i64); 3]) = match columns.keys {
         Keys::None => return reply.array(0),
         Keys::Range { first, last, step } => {
@@ -354,16 +363,13 @@ fn list(
     args: Args<'_>,
     reply: &mut BytesMut,
 ) -> Answered {
+    let shard = &*shard;
     let filter: Box<dyn Fn(&Named) -> bool> = match args.len() {
         2 => Box::new(|_| true),
         5 if is(args.at(2), "filterby") && is(args.at(3), "module") => Box::new(|_| false),
         5 if is(args.at(2), "filterby") && is(args.at(3), "aclcat") => {
             let category = format!("@{}", text(args.at(4)).to_ascii_lowercase());
-            Box::new(move |named| {
-                let container = !named.subcommands.is_empty();
-                of_columns(named.full_name, &Columns::of(named.handler), container)
-                    .contains(&category)
-            })
+            Box::new(move |named| categories_of(shard, named).contains(&category))
         }
         5 if is(args.at(2), "filterby") && is(args.at(3), "pattern") => {
             let pattern = args.at(4).to_ascii_lowercase();
@@ -386,7 +392,7 @@ fn list(
 }
 
 /// The uses of the first key and of the others.
-type Both = (Uses, Uses);
+type Both = [Uses; 2];
 
 /// The keys of the command that stands behind `COMMAND GETKEYS`, and how it uses the first one and the others.
 fn keys_of<'a>(shard: &mut Shard, args: Args<'a>) -> Result<(Vec<&'a [u8]>, Both), ErrorReply> {
@@ -414,8 +420,7 @@ fn keys_of<'a>(shard: &mut Shard, args: Args<'a>) -> Result<(Vec<&'a [u8]>, Both
             "ERR Invalid arguments specified for command",
         ));
     }
-    let writes = columns.flags.contains(Flags::WRITE);
-    let uses = uses_of(described.full_name, writes, inner);
+    let uses = uses_of(columns.flags, inner);
     let keys = positions.into_iter().map(|position| inner.at(position));
     Ok((keys.collect(), uses))
 }
@@ -439,7 +444,7 @@ fn get_keys_and_flags(
     args: Args<'_>,
     reply: &mut BytesMut,
 ) -> Answered {
-    let (keys, (first, others)) = keys_of(shard, args)?;
+    let (keys, [first, others]) = keys_of(shard, args)?;
     let mut reply = Encoder::new(reply, session.client.version);
     reply.array(keys.len());
     for (index, key) in keys.into_iter().enumerate() {

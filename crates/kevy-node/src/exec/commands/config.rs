@@ -9,6 +9,7 @@ use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_config::live::failed;
 use kevy_config::{Configuration, Settings};
+use kevy_proto::command::Kind;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
@@ -58,7 +59,8 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             summary: "Sets counters back to zero.",
             run: reset_stat,
             ..ROW
-        },
+        }
+        .of(Kind::Exclusive),
         NodeCommand {
             group: "server",
             run: |_, session, _, reply| help(session, reply, CONFIG_HELP),

@@ -6,7 +6,7 @@ use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::number::database_below;
 use kevy_proto::REDIS_VERSION;
-use kevy_proto::command::Flags;
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 
 const NO_AUTH: Flags = ALWAYS
@@ -24,7 +24,10 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         summary: "Replies PONG, or its argument.",
         run: ping,
         ..ROW
-    },
+    }
+    .of(Kind::Stateless)
+    .with(Flags::SENTINEL)
+    .with(Flags::ALLOW_SUBSCRIBED),
     NodeCommand {
         name: "echo",
         arity: 2,
@@ -32,7 +35,9 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         summary: "Replies with its argument.",
         run: echo,
         ..ROW
-    },
+    }
+    .of(Kind::Stateless)
+    .with(Flags::SENTINEL),
     NodeCommand {
         name: "hello",
         arity: -1,
@@ -41,7 +46,8 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         summary: "Handshakes with the server and sets the protocol version.",
         run: hello,
         ..ROW
-    },
+    }
+    .with(Flags::SENTINEL),
     NodeCommand {
         name: "quit",
         arity: -1,
@@ -49,7 +55,10 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         summary: "Disconnects after replying.",
         run: quit,
         ..ROW
-    },
+    }
+    .of(Kind::Discard)
+    .with(Flags::SENTINEL)
+    .with(Flags::ALLOW_SUBSCRIBED),
     NodeCommand {
         name: "reset",
         arity: 1,
@@ -58,7 +67,10 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         summary: "Makes the connection as it was when new.",
         run: reset,
         ..ROW
-    },
+    }
+    .of(Kind::Discard)
+    .with(Flags::SENTINEL)
+    .with(Flags::ALLOW_SUBSCRIBED),
     NodeCommand {
         name: "select",
         arity: 2,
@@ -66,7 +78,8 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         summary: "Chooses the database for later commands.",
         run: select,
         ..ROW
-    },
+    }
+    .of(Kind::Select),
     NodeCommand {
         name: "auth",
         arity: -2,
@@ -74,7 +87,8 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         summary: "Answers as a Redis without a password does; kevy has no authentication.",
         run: auth,
         ..ROW
-    },
+    }
+    .with(Flags::SENTINEL),
 ];
 
 fn ping(_: &mut Shard, session: &mut Session, args: Args<'_>, reply: &mut BytesMut) -> Answered {

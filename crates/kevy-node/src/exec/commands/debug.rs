@@ -7,7 +7,7 @@ use crate::exec::control::query::{Answer, Finish, Query};
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::{double, glob};
-use kevy_proto::command::Flags;
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 use std::time::Duration;
 
@@ -62,7 +62,8 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             summary: "Creates many string keys.",
             run: populate,
             ..ROW
-        },
+        }
+        .of(Kind::Exclusive),
         NodeCommand {
             name: "reload",
             arity: -2,
@@ -120,7 +121,8 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
         },
     ],
     ..ROW
-}];
+}
+.of(Kind::Status)];
 
 fn set_active_expire(_: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
     Ok(Outcome::Ask(

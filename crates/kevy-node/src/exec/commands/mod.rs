@@ -7,18 +7,17 @@
 
 mod backup;
 mod blocking;
-mod categories;
 mod client;
 mod client_help;
 mod client_line;
 mod cluster;
 mod command;
+mod command_tags;
 mod config;
 mod connection;
 mod debug;
 pub mod document;
 mod info;
-mod key_uses;
 mod latency;
 mod memory;
 pub(crate) mod monitor;

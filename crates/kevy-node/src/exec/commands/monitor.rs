@@ -7,7 +7,7 @@ use crate::exec::parse::command_table::Found;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::number::parse_i64;
-use kevy_proto::command::Flags;
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 use std::time::Duration;
 
@@ -20,7 +20,8 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
     summary: "Shows every command as it runs.",
     run: monitor,
     ..ROW
-}];
+}
+.of(Kind::Monitor)];
 
 /// The reply comes when all shards know, so that no command that follows it is missed.
 fn monitor(shard: &mut Shard, session: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {
@@ -30,17 +31,6 @@ fn monitor(shard: &mut Shard, session: &mut Session, _: Args<'_>, _: &mut BytesM
     shard.clients.add_monitor(session);
     let query = Query::MonitorJoined(shard.id());
     Ok(Outcome::Ask(query, Finish::ok()))
-}
-
-/// What a monitor is told about a command that reads or changes keys.
-pub(crate) fn refused_to_monitors(found: Found) -> Option<ErrorReply> {
-    let flags = found.handler.flags();
-    let touches = [Flags::WRITE, Flags::READONLY, Flags::MAY_REPLICATE]
-        .into_iter()
-        .any(|flag| flags.contains(flag));
-    touches.then_some(ErrorReply::text(
-        "ERR Replica can't interact with the keyspace",
-    ))
 }
 
 /// `CLIENT PAUSE timeout [WRITE|ALL]`, the timeout in milliseconds.
@@ -104,6 +94,8 @@ impl Shard {
 
 /// Commands that are never shown: they may tell secrets, or tell the monitor about itself.
 fn is_hidden(found: Found) -> bool {
-    let (flags, name) = (found.handler.flags(), found.handler.name());
-    flags.contains(Flags::ADMIN) || flags.contains(Flags::SKIP_MONITOR) || name == "monitor"
+    let flags = found.handler.flags();
+    flags.contains(Flags::ADMIN)
+        || flags.contains(Flags::SKIP_MONITOR)
+        || flags.kind() == Kind::Monitor
 }

@@ -6,7 +6,7 @@ use crate::durability::SaveKind;
 use crate::exec::control::query::{Answer, Finish, Query};
 use crate::shard::Shard;
 use bytes::BytesMut;
-use kevy_proto::command::Flags;
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 const SAVING: NodeCommand = NodeCommand {
@@ -56,7 +56,8 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         summary: "Returns when the last snapshot was complete, in Unix seconds.",
         run: last_save,
         ..SAVING
-    },
+    }
+    .of(Kind::Status),
 ];
 
 const OFF: ErrorReply = ErrorReply::text(

@@ -8,7 +8,7 @@ use crate::clients::{ReplyMode, Session, Topic};
 use crate::shard::Shard;
 use bytes::{Bytes, BytesMut};
 use kevy_engine::glob;
-use kevy_proto::command::{ALL_KEYS, Flags, ONE_KEY};
+use kevy_proto::command::{ALL_KEYS, Flags, Kind, ONE_KEY};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 const FLAGS: Flags = ALWAYS.with(Flags::PUBSUB);
@@ -48,25 +48,37 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         summary: "Starts to receive from channels.",
         run: |shard, session, args, reply| subscribe(shard, session, args, reply, &CHANNEL),
         ..SUBSCRIBING
-    },
+    }
+    .of(Kind::Subscribe)
+    .with(Flags::SENTINEL)
+    .with(Flags::ALLOW_SUBSCRIBED),
     NodeCommand {
         name: "unsubscribe",
         summary: "Leaves some channels, or all.",
         run: |shard, session, args, reply| unsubscribe(shard, session, args, reply, &CHANNEL),
         ..UNSUBSCRIBING
-    },
+    }
+    .of(Kind::Unsubscribe)
+    .with(Flags::SENTINEL)
+    .with(Flags::ALLOW_SUBSCRIBED),
     NodeCommand {
         name: "psubscribe",
         summary: "Starts to receive from channels whose names fit globs.",
         run: |shard, session, args, reply| subscribe(shard, session, args, reply, &PATTERN),
         ..SUBSCRIBING
-    },
+    }
+    .of(Kind::Subscribe)
+    .with(Flags::SENTINEL)
+    .with(Flags::ALLOW_SUBSCRIBED),
     NodeCommand {
         name: "punsubscribe",
         summary: "Leaves some globs, or all.",
         run: |shard, session, args, reply| unsubscribe(shard, session, args, reply, &PATTERN),
         ..UNSUBSCRIBING
-    },
+    }
+    .of(Kind::Unsubscribe)
+    .with(Flags::SENTINEL)
+    .with(Flags::ALLOW_SUBSCRIBED),
     NodeCommand {
         name: "ssubscribe",
         // Cluster clients send it to the owner of the channel's slot; here every port reaches all.
@@ -75,7 +87,9 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         summary: "As SUBSCRIBE, for shard channels.",
         run: |shard, session, args, reply| subscribe(shard, session, args, reply, &SHARD_CHANNEL),
         ..SUBSCRIBING
-    },
+    }
+    .of(Kind::Subscribe)
+    .with(Flags::ALLOW_SUBSCRIBED),
     NodeCommand {
         name: "sunsubscribe",
         // Cluster clients send it to the owner of the channel's slot; here every port reaches all.
@@ -84,13 +98,16 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         summary: "As UNSUBSCRIBE, for shard channels.",
         run: |shard, session, args, reply| unsubscribe(shard, session, args, reply, &SHARD_CHANNEL),
         ..UNSUBSCRIBING
-    },
+    }
+    .of(Kind::Unsubscribe)
+    .with(Flags::ALLOW_SUBSCRIBED),
     NodeCommand {
         name: "publish",
         summary: "Delivers a message to a channel's subscribers.",
         run: |shard, session, args, reply| publish(shard, session, args, reply, false),
         ..PUBLISHING
-    },
+    }
+    .of(Kind::Publish),
     NodeCommand {
         name: "spublish",
         // Cluster clients send it to the owner of the channel's slot; here every port reaches all.
@@ -99,7 +116,8 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         summary: "As PUBLISH, for a shard channel.",
         run: |shard, session, args, reply| publish(shard, session, args, reply, true),
         ..PUBLISHING
-    },
+    }
+    .of(Kind::ShardPublish),
     NodeCommand {
         name: "pubsub",
         flags: Flags::NONE,
@@ -329,31 +347,6 @@ pub(super) fn pong(session: &Session, args: Args<'_>, reply: &mut BytesMut) -> A
     reply.bulk(b"pong");
     reply.bulk(args.get(1).unwrap_or_default());
     Ok(Outcome::Replied)
-}
-
-/// Whether a RESP2 session that subscribed to something may use a command.
-pub(crate) fn is_allowed_to_subscribers(full_name: &str) -> bool {
-    matches!(
-        full_name,
-        "subscribe"
-            | "unsubscribe"
-            | "psubscribe"
-            | "punsubscribe"
-            | "ssubscribe"
-            | "sunsubscribe"
-            | "ping"
-            | "quit"
-            | "reset"
-    )
-}
-
-/// What such a session is told about any other command.
-pub(crate) fn refused_to_subscribers(full_name: &str) -> ErrorReply {
-    let error = format!(
-        "ERR Can't execute '{full_name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in \
-         this context"
-    );
-    ErrorReply::Other(error.into())
 }
 
 const PUBSUB_HELP: &[&str] = &[

@@ -10,7 +10,7 @@ use crate::replication::{ReplicaQuestion, ReplicationReport, Side, Standing, Tok
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_member::Written;
-use kevy_proto::command::Flags;
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use kevy_proto::time::Instant;
 use roles::{fail_over, replica_of};
@@ -36,7 +36,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         summary: "Tells whether this is a primary or a replica, and of whom.",
         run: role,
         ..REPLICATION
-    },
+    }.of(Kind::Status).with(Flags::SENTINEL),
     NodeCommand {
         name: "replicaof",
         arity: 3,
@@ -45,7 +45,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         summary: "Makes this node a replica of another, or a primary.",
         run: replica_of,
         ..REPLICATION
-    },
+    }.of(Kind::ReplicaOf),
     NodeCommand {
         name: "slaveof",
         arity: 3,
@@ -53,7 +53,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         summary: "Makes this node a replica of another, or a primary.",
         run: replica_of,
         ..REPLICATION
-    },
+    }.of(Kind::ReplicaOf),
     NodeCommand {
         name: "failover",
         arity: -1,
@@ -62,7 +62,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         summary: "Hands the right to write over to a replica that has everything, and follows it.",
         run: fail_over,
         ..REPLICATION
-    },
+    }.of(Kind::StepDown),
     NodeCommand {
         name: "wait",
         arity: 3,
@@ -72,7 +72,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         summary: "Blocks until everything so far was applied by so many replicas, or for that many milliseconds.",
         run: wait,
         ..REPLICATION
-    },
+    }.of(Kind::Wait),
     NodeCommand {
         name: "waitaof",
         arity: 4,
@@ -82,7 +82,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         summary: "Blocks until everything so far is durable here and on so many replicas, or for that many milliseconds.",
         run: wait_for_log,
         ..REPLICATION
-    },
+    }.of(Kind::Wait),
     NodeCommand {
         name: "repl.token",
         arity: 1,
@@ -90,7 +90,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         summary: "Returns where this node is: a token for REPL.WAIT.",
         run: token,
         ..REPLICATION
-    },
+    }.of(Kind::Position),
     NodeCommand {
         name: "repl.wait",
         arity: -2,
@@ -98,7 +98,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         summary: "Blocks until this node has applied what a token tells.",
         run: wait_for_token,
         ..REPLICATION
-    },
+    }.of(Kind::Position),
 ];
 
 const CHANGES: Flags = Flags::ADMIN

@@ -6,7 +6,7 @@ use crate::exec::control::query::{Answer, Finish, Query};
 use crate::scopes::ScopeRequest;
 use crate::shard::Shard;
 use bytes::{Bytes, BytesMut};
-use kevy_proto::command::Flags;
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::election::NodeId;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
@@ -25,7 +25,8 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         summary: "Moves a scope's keys, and the right to write them, to another member.",
         run: move_scope,
         ..SCOPES
-    },
+    }
+    .of(Kind::StepDown),
     NodeCommand {
         name: "move-scope-ingest",
         arity: 3,

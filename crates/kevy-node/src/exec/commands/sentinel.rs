@@ -87,38 +87,13 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
         },
     ],
     ..SENTINEL
-}];
+}
+.with(Flags::SENTINEL)];
 
 const NO_GROUP: ErrorReply = ErrorReply::text(
     "ERR SENTINEL needs [cluster] peers: this server is not a member of a group that elects its primary",
 );
 const NO_SUCH_MASTER: ErrorReply = ErrorReply::text("ERR No such master with that name");
-
-/// The reply of the Sentinel port to a command that a Sentinel does not have.
-pub(crate) fn refused_by_sentinel(full_name: &str, args: Args<'_>) -> Option<ErrorReply> {
-    let name = full_name.split('|').next().unwrap_or_default();
-    let is_known = matches!(
-        name,
-        "sentinel"
-            | "ping"
-            | "echo"
-            | "hello"
-            | "auth"
-            | "quit"
-            | "reset"
-            | "client"
-            | "command"
-            | "info"
-            | "role"
-            | "subscribe"
-            | "unsubscribe"
-            | "psubscribe"
-            | "punsubscribe"
-    );
-    let after =
-        "': this is the Sentinel port; SENTINEL GET-MASTER-ADDR-BY-NAME tells where to send it";
-    (!is_known).then(|| ErrorReply::quoting("ERR unknown command '", args.at(0), after))
-}
 
 impl Shard {
     fn group_view(&self) -> Result<Arc<GroupView>, ErrorReply> {

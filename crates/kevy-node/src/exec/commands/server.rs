@@ -7,7 +7,7 @@ use crate::exec::scripting::subcommands::busy_error;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_proto::REDIS_VERSION;
-use kevy_proto::command::Flags;
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 const SERVER: NodeCommand = NodeCommand {
@@ -24,7 +24,9 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         summary: "Returns information and statistics.",
         run: info::info,
         ..SERVER
-    },
+    }
+    .with(Flags::SENTINEL)
+    .with(Flags::DANGEROUS),
     NodeCommand {
         name: "time",
         arity: 1,
@@ -33,7 +35,8 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         summary: "Reads the server's clock, in seconds and microseconds.",
         run: time,
         ..SERVER
-    },
+    }
+    .of(Kind::Time),
     NodeCommand {
         name: "lolwut",
         arity: -1,
@@ -50,7 +53,8 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         summary: "Stops the server.",
         run: shutdown,
         ..SERVER
-    },
+    }
+    .of(Kind::StepDown),
     NodeCommand {
         name: "acl",
         since: "6.0.0",

@@ -6,7 +6,7 @@ use crate::exec::admit::queue::EXEC_ABORTED;
 use crate::shard::Shard;
 use crate::store::{KeyRef, WATCHED_KEYS_PER_CONNECTION};
 use bytes::BytesMut;
-use kevy_proto::command::{ALL_KEYS, Flags};
+use kevy_proto::command::{ALL_KEYS, Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 const TRANSACTION: NodeCommand = NodeCommand {
@@ -27,7 +27,8 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         summary: "Queues the following commands until EXEC.",
         run: multi,
         ..TRANSACTION
-    },
+    }
+    .of(Kind::Multi),
     NodeCommand {
         name: "exec",
         flags: ALWAYS.with(Flags::NOSCRIPT).with(Flags::SKIP_SLOWLOG),
@@ -36,7 +37,8 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         summary: "Runs the queued commands atomically.",
         run: exec,
         ..TRANSACTION
-    },
+    }
+    .of(Kind::Exec),
     NodeCommand {
         name: "discard",
         since: "2.0.0",
@@ -44,7 +46,8 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         summary: "Drops the queued commands.",
         run: discard,
         ..TRANSACTION
-    },
+    }
+    .of(Kind::Discard),
     NodeCommand {
         name: "watch",
         arity: -2,
@@ -54,14 +57,16 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         summary: "Lets the next EXEC fail if any of these keys changes.",
         run: watch,
         ..TRANSACTION
-    },
+    }
+    .of(Kind::Watch),
     NodeCommand {
         name: "unwatch",
         since: "2.2.0",
         summary: "Cancels WATCH.",
         run: unwatch,
         ..TRANSACTION
-    },
+    }
+    .of(Kind::Stateless),
 ];
 
 fn multi(_: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMut) -> Answered {

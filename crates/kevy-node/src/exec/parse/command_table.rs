@@ -2,10 +2,9 @@
 
 use crate::exec::commands::NodeCommand;
 use crate::metrics::Speed;
-use crate::scripting::is_rename;
 use hashbrown::HashMap;
 use kevy_engine::Command;
-use kevy_proto::command::{Flags, Join, Keys, Placement, Row};
+use kevy_proto::command::{Flags, Join, Keys, Kind, Placement, Row};
 use kevy_proto::resp::{Args, ErrorReply};
 use std::sync::LazyLock;
 
@@ -66,24 +65,18 @@ impl Traits {
             may_grow: flags.contains(Flags::DENYOOM)
                 || matches!(class, Class::Script | Class::Multi),
             may_amplify: flags.contains(Flags::DENYOOM)
-                && (class == Class::Together
-                    || matches!(
-                        named.full_name,
-                        "setrange" | "setbit" | "bitfield" | "restore"
-                    )),
+                && (class == Class::Together || flags.contains(Flags::AMPLIFIES)),
         }
     }
 }
 
 impl Class {
     fn of(named: &Named) -> Self {
-        let command = match (named.full_name, named.handler) {
-            ("multi", _) => return Self::Multi,
-            ("exec", _) => return Self::Exec,
-            ("eval" | "evalsha" | "eval_ro" | "evalsha_ro" | "fcall" | "fcall_ro", _) => {
-                return Self::Script;
-            }
-            ("sort" | "sort_ro", _) | (_, Handler::Node(_)) => return Self::Other,
+        let command = match (named.handler.kind(), named.handler) {
+            (Kind::Multi, _) => return Self::Multi,
+            (Kind::Exec, _) => return Self::Exec,
+            (kind, _) if kind.is_script() => return Self::Script,
+            (Kind::Sort, _) | (_, Handler::Node(_)) => return Self::Other,
             (_, Handler::Engine(command)) => command,
         };
         let has = |flag| command.flags.contains(flag);
@@ -95,7 +88,7 @@ impl Class {
         ]
         .into_iter()
         .any(has)
-            || is_rename(command)
+            || command.kind().renames()
         {
             return Self::Other;
         }
@@ -284,6 +277,21 @@ impl CommandTable {
             .copied()
     }
 
+    /// The kind of the top-level command `name`.
+    pub(crate) fn kind_of(&self, name: &[u8]) -> Kind {
+        self.position(name)
+            .map_or(Kind::Other, |index| self.found(index).handler.kind())
+    }
+
+    /// The flags of a subcommand's container, or of a command itself.
+    pub(in crate::exec) fn top_level_flags(&self, named: &Named) -> Flags {
+        let container = named
+            .full_name
+            .split_once('|')
+            .map(|(name, _)| &self.all()[self.rows.by_name[name]]);
+        container.unwrap_or(named).handler.flags()
+    }
+
     /// The number of the command of this full name (`config|get`).
     pub fn position_of_full_name(&self, name: &str) -> Option<usize> {
         self.rows
@@ -382,6 +390,11 @@ impl Handler {
             Self::Engine(row) => row.name,
             Self::Node(row) => row.name,
         }
+    }
+
+    #[inline]
+    pub(crate) fn kind(self) -> Kind {
+        self.flags().kind()
     }
 
     /// The flags of its row.

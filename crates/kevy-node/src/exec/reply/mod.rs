@@ -1,5 +1,4 @@
 //! Puts replies together, and returns sessions from work.
 
-pub(super) mod join;
 pub(super) mod reply_limit;
 pub(super) mod sessions;

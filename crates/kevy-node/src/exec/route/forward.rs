@@ -13,7 +13,7 @@ use crate::shard::Shard;
 use bytes::{Bytes, BytesMut};
 use kevy_engine::number::parse_i64;
 use kevy_engine::{Command, may_block};
-use kevy_proto::command::Flags;
+use kevy_proto::command::{self, Flags};
 use kevy_proto::ids::ConnectionId;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
@@ -38,19 +38,16 @@ fn reads_own_copy(session: &Session, kind: Kind) -> bool {
 }
 
 /// The commands without keys that may be part of a forwarded transaction: they neither change a link's session nor concern the member.
-fn is_stateless(session: &Session, name: &str, args: Args<'_>) -> bool {
-    if name == "select" {
+fn is_stateless(session: &Session, kind: command::Kind, args: Args<'_>) -> bool {
+    if kind == command::Kind::Select {
         return parse_i64(args.at(1)) == Some(session.selection.database.into());
     }
-    matches!(
-        name,
-        "publish" | "spublish" | "ping" | "echo" | "time" | "unwatch"
-    )
+    kind.publishes() || matches!(kind, command::Kind::Stateless | command::Kind::Time)
 }
 
 pub(in crate::exec) fn may_write(command: &Command) -> bool {
     command.is_write()
-        || (command.flags.contains(Flags::RUNS_SCRIPT) && !command.name.ends_with("_ro"))
+        || (command.flags.contains(Flags::RUNS_SCRIPT) && !command.flags.contains(Flags::READONLY))
 }
 
 pub(in crate::exec) fn push_keys<'a>(command: &Command, args: Args<'a>, keys: &mut Vec<&'a [u8]>) {
@@ -114,9 +111,11 @@ impl Shard {
                     (true, true) => Kind::BlockingWrite,
                 }
             }
-            (Handler::Node(row), None) if row.name == "watch" => Kind::Watch,
-            (Handler::Node(row), None) if matches!(row.name, "wait" | "waitaof") => Kind::Wait,
-            (Handler::Node(row), Some(queue)) if row.name == "exec" && !queue.is_tainted() => {
+            (Handler::Node(row), None) if row.kind() == command::Kind::Watch => Kind::Watch,
+            (Handler::Node(row), None) if row.kind() == command::Kind::Wait => Kind::Wait,
+            (Handler::Node(row), Some(queue))
+                if row.kind() == command::Kind::Exec && !queue.is_tainted() =>
+            {
                 let mut handlers = queue.iter().map(|of| self.commands.found(of.index).handler);
                 let writes =
                     handlers.any(|of| matches!(of, Handler::Engine(row) if may_write(row)));
@@ -210,7 +209,7 @@ impl Shard {
             is_tied_here |= keys.len() == before
                 && !is_stateless(
                     session,
-                    self.commands.all()[queued.index].full_name,
+                    self.commands.found(queued.index).handler.kind(),
                     queued.request.args(),
                 );
         }
@@ -335,10 +334,8 @@ impl Shard {
 
     /// The script that an `EVALSHA` names, if it is known here.
     fn script_of(&self, args: Args<'_>) -> Option<([u8; 40], Bytes)> {
-        let is_named = |name: &str| args.at(0).eq_ignore_ascii_case(name.as_bytes());
-        let digest = args
-            .get(1)
-            .filter(|_| is_named("evalsha") || is_named("evalsha_ro"));
+        let kind = self.commands.kind_of(args.at(0));
+        let digest = args.get(1).filter(|_| kind == command::Kind::EvalSha);
         let digest = digest_of(digest?)?;
         Some((digest, self.scripts.script_source(&digest)?))
     }

@@ -104,7 +104,7 @@ impl Shard {
 fn key_for_primary(handler: Handler, args: Args<'_>, is_read_only: bool) -> Option<&[u8]> {
     match handler {
         // Only the primary reaches the subscribers of all members.
-        Handler::Node(row) if matches!(row.name, "publish" | "spublish") => args.get(1),
+        Handler::Node(row) if row.kind().publishes() => args.get(1),
         Handler::Node(_) => None,
         Handler::Engine(row) => {
             let mut keys = Vec::new();

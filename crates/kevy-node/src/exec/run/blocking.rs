@@ -9,6 +9,7 @@ use crate::shard::Shard;
 use crate::store::{BlockedRequest, Dependencies, KeyRef};
 use bytes::BytesMut;
 use kevy_engine::{Command, Wait};
+use kevy_proto::command::Kind;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Encoder, ErrorReply, RequestBuffer};
 use parking_lot::Mutex;
@@ -39,8 +40,7 @@ impl Shard {
 
     /// Whether even a waiter with one store is an ordered one: its reply has a place among messages, or serving it may unblock others.
     pub(in crate::exec) fn waits_in_order(&self, session: &Session, command: &Command) -> bool {
-        self.shards() > 1
-            && (session.is_listening() || matches!(command.name, "blmove" | "brpoplpush"))
+        self.shards() > 1 && (session.is_listening() || command.kind() == Kind::Transfer)
     }
 
     fn enqueue_waiter(
@@ -161,7 +161,8 @@ impl Shard {
         self.measure_by_name(waiter.command.name);
         // Its reply precedes the invalidations that it causes.
         let place = self.clients.next_mail_place();
-        if let Some(error) = self.refusal_of_command(waiter.command, args) {
+        let admitted = self.admit_access(waiter.command.flags, false);
+        if let Err(error) = admitted.and_then(|()| self.admit_keys(waiter.command, args)) {
             self.metrics.stats().count_error(&error);
             Encoder::new(&mut reply, waiter.version).error(&error);
         } else if self

@@ -11,6 +11,7 @@ pub(super) mod preload;
 pub(super) mod renames;
 pub(super) mod replica_window;
 pub(super) mod scan;
+mod sharded;
 pub(super) mod single_key;
 pub(super) mod unit;
 pub(super) mod upstream;

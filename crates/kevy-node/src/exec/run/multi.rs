@@ -8,7 +8,7 @@ use crate::exec::parse::command_table::Handler;
 use crate::shard::Shard;
 use crate::store::KeyRef;
 use bytes::BytesMut;
-use kevy_proto::command::Flags;
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use std::collections::VecDeque;
 
@@ -49,7 +49,9 @@ impl Shard {
         reply: &mut BytesMut,
     ) -> Answered {
         let is_hit = self.end_watches(session);
-        if let Some(error) = self.refusal_of_queue(queue) {
+        let handlers = queue.iter().map(|of| self.commands.found(of.index).handler);
+        let flags = handlers.map(Handler::flags).fold(Flags::NONE, Flags::with);
+        if let Err(error) = self.admit_access(flags, self.is_out_of_memory()) {
             return Err(aborted_because(&error.to_string()));
         }
         if is_hit {
@@ -84,24 +86,6 @@ impl Shard {
             self.ask_in_turn(session, reply_number, questions, std::mem::take(reply));
         }
         Ok(Outcome::Later)
-    }
-
-    fn refusal_of_queue(&self, queue: &Queue) -> Option<ErrorReply> {
-        let refusal = if queue.iter().any(|queued| matches!(self.commands.found(queued.index).handler, Handler::Engine(command) if command.is_write())) {
-            self.write_refusal()
-        } else {
-            self.read_refusal()
-        };
-        let grows = |queued: &Queued| {
-            self.commands
-                .found(queued.index)
-                .handler
-                .flags()
-                .contains(Flags::DENYOOM)
-        };
-        refusal.or_else(|| {
-            (self.is_out_of_memory() && queue.iter().any(grows)).then_some(ErrorReply::OutOfMemory)
-        })
     }
 
     /// Appends the reply of one command, or returns what other shards have to be asked for it.
@@ -154,13 +138,14 @@ impl Shard {
         args: Args<'_>,
         reply: &mut BytesMut,
     ) -> Option<Asking> {
-        if command.name.ends_with("subscribe") {
+        if matches!(command.kind(), Kind::Subscribe | Kind::Unsubscribe) {
             self.clients.address_own_messages(&self.env, session);
         }
         let mut own = BytesMut::new();
-        let answered = match command.name {
-            "monitor" => Err(NO_MONITOR),
-            _ => (command.run)(self, session, args, &mut own),
+        let answered = if command.kind() == Kind::Monitor {
+            Err(NO_MONITOR)
+        } else {
+            (command.run)(self, session, args, &mut own)
         };
         let version = session.client.version;
         match answered {

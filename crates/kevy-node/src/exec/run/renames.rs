@@ -8,14 +8,13 @@ use crate::base::{Mutation, NodeEvent, Slot};
 use crate::clients::{Session, State};
 use crate::exec::parse::command_table::{Found, Handler};
 use crate::replication::backlog_bytes;
-use crate::scripting::is_rename;
 use crate::shard::Shard;
 use crate::store::KeyRef;
 use kevy_engine::keyspace::{Keyspace, Staging, TransferProgress};
 use kevy_engine::number::database_below;
 use kevy_engine::{Command, Effects};
 use kevy_member::Written;
-use kevy_proto::command::Flags;
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::{Args, RequestBuffer};
 use kevy_proto::time::Instant;
@@ -108,7 +107,7 @@ impl Renames {
 
 #[inline]
 fn is_move(command: &Command) -> bool {
-    command.name == "move"
+    command.kind() == Kind::Move
 }
 
 impl Shard {
@@ -122,7 +121,7 @@ impl Shard {
     ) -> bool {
         let may_rename = match found.handler {
             Handler::Engine(command) => {
-                is_rename(command) || command.flags.contains(Flags::RUNS_SCRIPT)
+                command.kind().renames() || command.flags.contains(Flags::RUNS_SCRIPT)
             }
             Handler::Node(_) => session.queue.is_some(),
         };
@@ -147,7 +146,7 @@ impl Shard {
             if renames.len() < RENAMES_PER_REQUEST {
                 let found = self.commands.found(queued.index);
                 let args = queued.request.args();
-                if found.handler.name() == "select" {
+                if found.handler.kind() == Kind::Select {
                     database = database_below(args.at(1), self.env.databases()).unwrap_or(database);
                 }
                 self.find_large_renames(database, found, args, &mut renames);
@@ -184,7 +183,7 @@ impl Shard {
         renames: &mut Vec<Rename>,
     ) {
         match found.handler {
-            Handler::Engine(command) if is_rename(command) => {
+            Handler::Engine(command) if command.kind().renames() => {
                 renames.extend(self.large_rename(database, command, args));
             }
             Handler::Engine(command) if command.flags.contains(Flags::RUNS_SCRIPT) => {
@@ -214,8 +213,9 @@ impl Shard {
             && source.exists(KeyRef::new(database, from), now);
         let destination = self.stores.get(map.owner_of_key(to));
         (is_large
-            && (command.name == "rename" || !destination.exists(KeyRef::new(to_database, to), now))
-            && self.refusal_of_keys(command, args).is_none())
+            && (command.kind() == Kind::Rename
+                || !destination.exists(KeyRef::new(to_database, to), now))
+            && self.admit_keys(command, args).is_ok())
         .then(|| Rename {
             command,
             databases: (database, to_database),
@@ -334,8 +334,8 @@ impl Shard {
                 break;
             }
             // A piece is a write to its scope. The request gets the same refusal.
-            let refusal = self.refusal_of_keys(rename.command, rename.request.args());
-            if refusal.is_some() {
+            let admitted = self.admit_keys(rename.command, rename.request.args());
+            if admitted.is_err() {
                 return true;
             }
             let mut effects = Effects::on();

@@ -1,14 +1,13 @@
 //! `SCAN` over several stores. A step that meets the last key of one store goes on with the next, until it has found as many
 //! keys as it is to look at. So one call covers a small keyspace, as in Redis.
 
-use super::keys::{Call, Ran};
+use super::keys::Call;
 use crate::base::Door;
 use crate::clients::Session;
-use crate::exec::reply::join::{body, number};
-use crate::exec::route::by_cursor;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::commands::scan_count;
+use kevy_engine::executor::{Ran, body, by_cursor, number};
 use kevy_engine::keyspace::Cursor;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Encoder, RequestBuffer};

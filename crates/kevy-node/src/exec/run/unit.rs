@@ -313,7 +313,7 @@ impl Shard {
         let mut positions = Vec::new();
         command.keys.positions(args, &mut positions);
         !positions.is_empty()
-            && !crate::exec::route::plan::follows_patterns(command, args)
+            && !kevy_engine::executor::follows_patterns(command, args)
             && positions.iter().all(|at| !unstable.contains(args.at(*at)))
     }
 

@@ -15,6 +15,7 @@ use kevy_engine::rdb::Decoded;
 use kevy_engine::rdb::file::{FileReader, Item, KeyItem, Step};
 use kevy_engine::redis_aof::newer;
 use kevy_engine::{Effects, Keyspace};
+use kevy_proto::command::Kind;
 use kevy_proto::resp::{Args, RequestBuffer, RespVersion};
 use kevy_proto::time::Now;
 use kevy_replicate::psync::Work;
@@ -259,22 +260,24 @@ impl Shard {
         }
         let found = self.commands.find(args);
         let found = found.map_err(|_| "it has no such command, or not with these arguments")?;
-        match (found.handler, found.handler.name()) {
-            (Handler::Node(_), "select") => self.database_in(args.at(1)).map(Action::Select),
-            (Handler::Node(_), name @ ("publish" | "spublish")) => Ok(Action::Publish {
-                sharded: name == "spublish",
+        match (found.handler, found.handler.kind()) {
+            (Handler::Node(_), Kind::Select) => self.database_in(args.at(1)).map(Action::Select),
+            (Handler::Node(_), kind) if kind.publishes() => Ok(Action::Publish {
+                sharded: kind == Kind::ShardPublish,
             }),
             (Handler::Node(_), _) => Err("it is not valid in a replication stream".into()),
-            (_, "eval" | "evalsha" | "fcall" | "eval_ro" | "evalsha_ro" | "fcall_ro") => {
+            (_, kind) if kind.is_script() => {
                 Err("scripts must be replicated by their effects (lua-replicate-commands)".into())
             }
-            (Handler::Engine(_), name) => {
+            (Handler::Engine(_), kind) => {
                 // The engine takes any database from a primary, although no client could select it.
-                match name {
-                    "move" => _ = self.database_in(args.at(2))?,
-                    "swapdb" => _ = (self.database_in(args.at(1))?, self.database_in(args.at(2))?),
-                    "copy" => _ = self.database_of(copy_database(args).unwrap_or(0).into())?,
-                    _ => {}
+                if kind == Kind::SwapDatabases {
+                    self.database_in(args.at(1))?;
+                }
+                if matches!(kind, Kind::SwapDatabases | Kind::Move) {
+                    self.database_in(args.at(2))?;
+                } else if kind == Kind::Copy {
+                    self.database_of(copy_database(args).unwrap_or(0).into())?;
                 }
                 Ok(Action::Run(found))
             }

@@ -7,11 +7,8 @@ use super::call::Active;
 use super::subcommands::busy_error;
 use crate::base::{Slot, SlowScript};
 use crate::clients::State;
-use crate::exec::parse::command_table::Found;
 use crate::metrics::Stopwatch;
 use crate::shard::Shard;
-use kevy_proto::command::Flags;
-use kevy_proto::resp::ErrorReply;
 use std::fmt;
 use std::time::Duration;
 
@@ -81,14 +78,6 @@ impl Shard {
         if std::mem::take(&mut self.exec.is_busy) {
             self.env.config().process.scripts.forget(self.env.id());
         }
-    }
-
-    /// Why a session may not ask for `found` while a script is slow, on whatever shard.
-    #[inline]
-    pub(crate) fn busy_refusal(&self, found: Found) -> Option<ErrorReply> {
-        let script = self.env.config().process.scripts.first();
-        let is_function = script.is_some_and(|script| script.is_function);
-        (!found.handler.flags().contains(Flags::ALLOW_BUSY)).then(|| busy_error(is_function))
     }
 
     /// Bytes came from a client in the middle of a script.

@@ -8,7 +8,7 @@ use crate::exec::parse::command_table::{Found, Handler};
 use crate::metrics::Failure;
 use crate::shard::Shard;
 use bytes::BytesMut;
-use kevy_proto::command::Flags;
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 use std::time::Duration;
 
@@ -67,7 +67,7 @@ impl Shard {
         self.metrics.stats().count_call(found.index);
         self.metrics.measure(&self.env, found.index, args.len());
         let ran = match found.handler {
-            Handler::Engine(command) if matches!(command.name, "sort" | "sort_ro") => {
+            Handler::Engine(command) if command.kind() == Kind::Sort => {
                 let id = self.env.map().owner_of_key(args.at(1));
                 self.stores.get(id).keyspace.set_sorts_sets(true);
                 self.run_command(command, args, version, out);
@@ -123,14 +123,15 @@ impl Shard {
                 "ERR Write commands are not allowed from read-only scripts.",
             ));
         }
-        let refusal = match found.handler {
-            _ if self.exec.unit.is_admitted => None,
-            Handler::Engine(command) if writes => self.refusal_of_command(command, args),
-            Handler::Node(_) if writes => self.write_refusal(),
-            Handler::Engine(command) => self.refusal_of_keys(command, args),
-            Handler::Node(_) => None,
-        };
-        refusal.map_or(Ok(found), Err)
+        if !self.exec.unit.is_admitted {
+            if writes {
+                self.admit_access(flags, false)?;
+            }
+            if let Handler::Engine(command) = found.handler {
+                self.admit_keys(command, args)?;
+            }
+        }
+        Ok(found)
     }
 
     /// Refuses what needs memory when there is none; a script that has written goes on.

@@ -4,15 +4,15 @@
 
 use super::run::split_arguments;
 use crate::exec::parse::command_table::Handler;
-use crate::exec::route::plan::Reach;
 use crate::exec::run::renames::RENAMES_PER_REQUEST;
-use crate::scripting::{check_keys, is_rename};
+use crate::scripting::check_keys;
 use crate::shard::Shard;
 use bytes::BytesMut;
+use kevy_engine::executor::Reach;
 use kevy_engine::number::database_below;
 use kevy_engine::{Command, Context, Effects};
 use kevy_lua::{Code, Vm};
-use kevy_proto::command::Flags;
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RequestBuffer, RespVersion};
 use std::time::Duration;
 
@@ -49,7 +49,8 @@ impl Shard {
         command: &Command,
         args: Args<'_>,
     ) -> Vec<ForeseenCall> {
-        if !matches!(command.name, "evalsha" | "eval" | "fcall")
+        if !command.kind().is_script()
+            || command.flags.contains(Flags::READONLY)
             || !self.stores.is_exclusive()
             || !self.declares_large_key(database, args)
             || !self.may_stage()
@@ -58,7 +59,7 @@ impl Shard {
         }
         let mut dry_runs = std::mem::take(&mut self.exec.dry_runs);
         let mut renames = Vec::new();
-        if let Some((vm, code)) = dry_runs.find(&mut self.scripts, command.name, args) {
+        if let Some((vm, code)) = dry_runs.find(&mut self.scripts, command.kind(), args) {
             renames = self.dry_run((vm, &code), database, args, 1);
             if !renames.is_empty() {
                 // Staging in vain would delay every call of the script, so a rename must not depend on what is guessed.
@@ -123,7 +124,7 @@ impl DryRun<'_> {
         }
         let shard = &mut *self.shard;
         match shard.commands.find(args)?.handler {
-            Handler::Engine(command) if is_rename(command) => {
+            Handler::Engine(command) if command.kind().renames() => {
                 let call = ForeseenCall {
                     database: self.database,
                     command,
@@ -154,10 +155,10 @@ impl DryRun<'_> {
                     is_answered.then_some(()).ok_or(ENDED)
                 });
             }
-            Handler::Node(command) if command.name == "select" => {
+            Handler::Node(command) if command.kind() == Kind::Select => {
                 self.database = database_below(args.at(1), shard.env.databases())?;
             }
-            Handler::Node(command) if command.name == "time" => {
+            Handler::Node(command) if command.kind() == Kind::Time => {
                 let (millis, mut reply) = (shard.env.now().unix.0, Encoder::new(out, version));
                 reply.array(2);
                 reply.bulk_integer(millis / 1000);

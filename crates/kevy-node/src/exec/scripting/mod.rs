@@ -20,3 +20,4 @@ pub(super) mod subcommands;
 
 pub(super) use rows::COMMANDS as ENGINE_COMMANDS;
 pub(super) use subcommands::COMMANDS as NODE_COMMANDS;
+pub(super) use subcommands::busy_error;

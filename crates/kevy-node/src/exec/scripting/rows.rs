@@ -8,7 +8,7 @@ use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::{Command, Context};
 use kevy_lua::Code;
-use kevy_proto::command::{Flags, Join, Keys, Placement, Row};
+use kevy_proto::command::{Flags, Join, Keys, Kind, Placement, Row};
 use kevy_proto::resp::{Args, ErrorReply, RespVersion};
 
 const SCRIPT_FLAGS: Flags = Flags::NOSCRIPT
@@ -54,38 +54,44 @@ pub(crate) const COMMANDS: &[Command] = &[
         since: "2.6.0",
         summary: "Runs Lua code atomically.",
         ..SCRIPT
-    },
+    }
+    .of(Kind::Eval),
     Command {
         name: "eval_ro",
         flags: READ_FLAGS,
         summary: "As EVAL, refusing writes.",
         ..SCRIPT
-    },
+    }
+    .of(Kind::Eval),
     Command {
         name: "evalsha",
         since: "2.6.0",
         summary: "As EVAL, for cached code that is named by its SHA-1.",
         ..SCRIPT
-    },
+    }
+    .of(Kind::EvalSha),
     Command {
         name: "evalsha_ro",
         flags: READ_FLAGS,
         summary: "As EVALSHA, refusing writes.",
         ..SCRIPT
-    },
+    }
+    .of(Kind::EvalSha),
     Command {
         name: "fcall",
         complexity: "That of the function",
         summary: "Runs a function of a loaded library atomically.",
         ..SCRIPT
-    },
+    }
+    .of(Kind::Function),
     Command {
         name: "fcall_ro",
         flags: READ_FLAGS,
         complexity: "That of the function",
         summary: "As FCALL, for functions that do not write.",
         ..SCRIPT
-    },
+    }
+    .of(Kind::Function),
     Command {
         name: "function",
         arity: -2,
@@ -137,13 +143,14 @@ impl Shard {
     /// `FCALL` and `FCALL_RO`.
     fn call_function(
         &mut self,
+        command: &Command,
         args: Args<'_>,
         version: RespVersion,
         out: &mut BytesMut,
     ) -> Result<(), ErrorReply> {
         let mut functions = self.scripts.lock_functions();
         let (vm, code) = functions.find(&mut self.scripts, args)?;
-        self.run_code(vm, &code, args, version, out)
+        self.run_code(vm, &code, command, args, version, out)
     }
 
     /// Carries out a command of this file; its reply is appended to `out`.
@@ -157,24 +164,28 @@ impl Shard {
         version: RespVersion,
         out: &mut BytesMut,
     ) -> Result<(), ErrorReply> {
-        match command.name {
-            "eval" | "eval_ro" => {
+        #[expect(
+            clippy::wildcard_enum_match_arm,
+            reason = "the other rows change libraries"
+        )]
+        match command.kind() {
+            Kind::Eval => {
                 check_keys(args, ErrorReply::NotInteger)?;
                 let code = self.scripts.learn_script(args.at(1))?;
-                self.run_with_vm(&code, args, version, out)
+                self.run_with_vm(&code, command, args, version, out)
             }
-            "evalsha" | "evalsha_ro" => {
+            Kind::EvalSha => {
                 let digest = digest_of(args.at(1)).ok_or(NO_SCRIPT)?;
                 check_keys(args, ErrorReply::NotInteger)?;
                 let code = self.scripts.cached_code(&digest)?.ok_or(NO_SCRIPT)?;
-                self.run_with_vm(&code, args, version, out)
+                self.run_with_vm(&code, command, args, version, out)
             }
-            "fcall" | "fcall_ro" => self.call_function(args, version, out),
-            name => {
+            Kind::Function => self.call_function(command, args, version, out),
+            _ => {
                 let mut logged = Vec::new();
-                let changed = self
-                    .scripts
-                    .change_libraries(name, args, version, out, &mut logged);
+                let changed =
+                    self.scripts
+                        .change_libraries(command.name, args, version, out, &mut logged);
                 for id in self.env.all_shards().filter(|_| self.durability.has_log()) {
                     logged
                         .iter()
@@ -188,12 +199,13 @@ impl Shard {
     fn run_with_vm(
         &mut self,
         code: &Code,
+        command: &Command,
         args: Args<'_>,
         version: RespVersion,
         out: &mut BytesMut,
     ) -> Result<(), ErrorReply> {
         let mut vm = self.scripts.take_vm()?;
-        let result = self.run_code(&mut vm, code, args, version, out);
+        let result = self.run_code(&mut vm, code, command, args, version, out);
         self.scripts.put_vm(vm);
         result
     }

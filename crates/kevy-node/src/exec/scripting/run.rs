@@ -4,12 +4,12 @@
 
 use super::call::Active;
 use crate::metrics::Failure;
-use crate::scripting::is_read_only_command;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::Command;
 use kevy_engine::number::integer;
 use kevy_lua::{Code, Outcome, ScriptFlags, Vm};
+use kevy_proto::command::Flags;
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 use std::time::Duration;
 
@@ -59,11 +59,12 @@ impl Shard {
         &mut self,
         vm: &mut Vm,
         code: &Code,
+        command: &Command,
         args: Args<'_>,
         version: RespVersion,
         out: &mut BytesMut,
     ) -> Result<(), ErrorReply> {
-        let is_read_only = self.check_code(code, args)?;
+        let is_read_only = self.check_code(code, command)?;
         let is_out_of_memory = self.is_out_of_memory();
         let has = |flag| code.flags().is_some_and(|flags| flags.contains(flag));
         let run = Run {
@@ -109,8 +110,8 @@ impl Shard {
     }
 
     /// Whether the first line of a script lets it run now; whether it must not write.
-    fn check_code(&mut self, code: &Code, args: Args<'_>) -> Result<bool, ErrorReply> {
-        let is_read_only = is_read_only_command(args);
+    fn check_code(&mut self, code: &Code, command: &Command) -> Result<bool, ErrorReply> {
+        let is_read_only = command.flags.contains(Flags::READONLY);
         let Some(flags) = code.flags() else {
             return Ok(is_read_only);
         };

@@ -9,7 +9,7 @@ use bytes::BytesMut;
 use kevy_engine::glob;
 
 use kevy_lua::Library;
-use kevy_proto::command::{Flags, Placement};
+use kevy_proto::command::{Flags, Kind, Placement};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 const SCRIPTING: NodeCommand = NodeCommand {
@@ -59,7 +59,8 @@ pub(crate) const COMMANDS: &[NodeCommand] = &[
                 summary: "Forgets all cached code.",
                 run: script_flush,
                 ..SCRIPTING
-            },
+            }
+            .of(Kind::Exclusive),
             NodeCommand {
                 name: "kill",
                 flags: Flags::NOSCRIPT.with(Flags::ALLOW_BUSY),

@@ -1,5 +1,7 @@
 //! Makes one reply of the replies of several shards.
 
+use alloc::string::String;
+use alloc::vec::Vec;
 use bytes::BytesMut;
 use kevy_proto::command::Join;
 use kevy_proto::resp::{Encoder, RespVersion};
@@ -7,14 +9,14 @@ use kevy_proto::rng::Rng;
 
 /// What one store has replied.
 #[derive(Debug)]
-pub(in crate::exec) struct Part {
-    pub(in crate::exec) reply: BytesMut,
+pub(super) struct Part {
+    pub(super) reply: BytesMut,
     /// How many keys the store holds: the weight of its reply in a random choice.
-    pub(in crate::exec) keys: usize,
+    pub(super) keys: usize,
 }
 
 /// Appends to `out` what the replies of all stores amount to.
-pub(in crate::exec) fn join(
+pub(super) fn join(
     how: Join,
     parts: &[Part],
     rng: &mut Rng,
@@ -32,14 +34,15 @@ pub(in crate::exec) fn join(
 }
 
 /// The number that an encoded integer or the header of an encoded aggregate says.
-pub(in crate::exec) fn number(reply: &[u8]) -> i64 {
+#[inline]
+pub fn number(reply: &[u8]) -> i64 {
     let line = reply
         .split(|byte| *byte == b'\r')
         .next()
         .unwrap_or_default();
     let digits = line
         .get(1..)
-        .and_then(|digits| std::str::from_utf8(digits).ok());
+        .and_then(|digits| core::str::from_utf8(digits).ok());
     digits
         .and_then(|digits| digits.parse().ok())
         .unwrap_or_default()
@@ -75,7 +78,8 @@ fn concatenate<'a>(
 }
 
 /// An encoded aggregate without its header line.
-pub(in crate::exec) fn body(reply: &[u8]) -> &[u8] {
+#[inline]
+pub fn body(reply: &[u8]) -> &[u8] {
     let header = reply
         .iter()
         .position(|byte| *byte == b'\n')

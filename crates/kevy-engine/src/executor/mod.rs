@@ -1,0 +1,194 @@
+//! Runs a command whose keys lie in several keyspaces, for the server and the embedded store.
+//!
+//! The host makes a [`Plan`], locks the shards that it names, and calls [`execute`].
+
+mod join;
+mod plan;
+
+pub use join::{body, number};
+pub use plan::{Plan, Reach, by_cursor, follows_patterns, is_whole};
+
+use crate::commands::{copy_database, sort_reach};
+use crate::{Command, Context, Effects, Keyspace, Wait};
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use bytes::BytesMut;
+use join::{Part, join};
+use kevy_proto::command::{Join, Kind, Placement};
+use kevy_proto::ids::ShardId;
+use kevy_proto::resp::{Args, Encoder, ErrorReply, RequestBuffer, RespVersion};
+use kevy_proto::rng::Rng;
+use kevy_proto::slot::SlotMap;
+use kevy_proto::time::Now;
+
+/// The largest reply buffer that is kept for reuse.
+const KEPT_REPLY_BYTES: usize = 64 * 1024;
+
+/// What a blocking command waits for if it found nothing, or the error that it has replied.
+pub type Ran = Result<Option<Box<Wait>>, ErrorReply>;
+
+/// A command, and what it runs under.
+#[derive(Clone, Copy, Debug)]
+pub struct Request<'a> {
+    pub command: &'a Command,
+    pub args: Args<'a>,
+    pub version: RespVersion,
+    pub database: u32,
+    pub map: SlotMap,
+    pub now: Now,
+}
+
+/// The locked shards of a host, for one request.
+pub trait Shards {
+    fn keyspace(&mut self, id: ShardId) -> &mut Keyspace;
+
+    fn rng(&mut self) -> &mut Rng;
+
+    /// Runs the command with `args` on a shard's own keys, and records its effects.
+    fn run_on(&mut self, id: ShardId, args: Args<'_>, out: &mut BytesMut) -> Ran;
+
+    /// Runs the command on the shard of the first key, which has borrowed the others. `keys` are positions in `names`.
+    fn run_with_loans(
+        &mut self,
+        names: Args<'_>,
+        keys: &[(usize, ShardId)],
+        out: &mut BytesMut,
+    ) -> Ran;
+
+    /// The loans are back: records each effect on the shard of its key.
+    fn record_by_key(&mut self, host: ShardId);
+}
+
+/// Runs a planned command and appends its reply, which may be an error. A cursor is the host's to follow.
+pub fn execute(
+    shards: &mut impl Shards,
+    plan: &mut Plan,
+    request: Request<'_>,
+    out: &mut BytesMut,
+) -> Ran {
+    match (plan.reach(), request.command.placement) {
+        (_, Placement::EveryShard(how)) => run_everywhere(shards, request, how, out),
+        (Reach::One(id), _) => shards.run_on(id, request.args, out),
+        (Reach::Several, Placement::Split(how)) => run_key_by_key(shards, plan, request, how, out),
+        (Reach::Several, _) => run_together(shards, request, request.args, plan.keys(), out),
+        (Reach::Any, _) => {
+            debug_assert_eq!(request.command.kind(), Kind::Sort);
+            let source = shards.keyspace(request.map.owner_of_key(request.args.at(1)));
+            source.select(request.database);
+            let names = keys_of_sort(source, request.args, request.now);
+            let owners = names.args().iter().map(|key| request.map.owner_of_key(key));
+            let keys: Vec<_> = owners.enumerate().collect();
+            run_together(shards, request, names.args(), &keys, out)
+        }
+    }
+}
+
+/// The keys that a `SORT` with patterns uses. Expiry and misses count only when the command runs.
+pub fn keys_of_sort(source: &mut Keyspace, args: Args<'_>, now: Now) -> RequestBuffer {
+    source.unobserved(|keyspace| {
+        let (mut reply, mut effects) = (BytesMut::new(), Effects::off());
+        let reply = Encoder::new(&mut reply, RespVersion::V2);
+        sort_reach(&mut Context::new(keyspace, reply, &mut effects, now), args)
+    })
+}
+
+/// Runs a command whose keys are independent (`MSET`, `DEL`, `EXISTS`) once for each of them.
+fn run_key_by_key(
+    shards: &mut impl Shards,
+    plan: &mut Plan,
+    request: Request<'_>,
+    how: Join,
+    out: &mut BytesMut,
+) -> Ran {
+    let Plan {
+        keys, spans, reply, ..
+    } = plan;
+    let (first, step) = (keys[0].0, keys[1].0 - keys[0].0);
+    let (mark, mut sum, mut ran) = (out.len(), 0, Ok(None));
+    if how == Join::ByPosition {
+        Encoder::new(out, request.version).array(keys.len());
+    }
+    for &(position, id) in &*keys {
+        let args = request
+            .args
+            .select((0..first).chain(position..position + step), spans);
+        reply.clear();
+        ran = shards.run_on(id, args, reply);
+        if ran.is_err() {
+            break;
+        } else if how == Join::ByPosition {
+            out.extend_from_slice(body(reply));
+        } else if how == Join::Sum {
+            sum += number(reply);
+        }
+    }
+    if ran.is_err() || how == Join::Same {
+        out.truncate(mark);
+        out.extend_from_slice(reply);
+    } else if how == Join::Sum {
+        Encoder::new(out, request.version).integer(sum);
+    }
+    if reply.capacity() > KEPT_REPLY_BYTES {
+        *reply = BytesMut::new();
+    }
+    ran
+}
+
+/// Runs a command that needs its keys in one keyspace. The shard of the first key borrows the other entries, a pointer each.
+fn run_together(
+    shards: &mut impl Shards,
+    request: Request<'_>,
+    names: Args<'_>,
+    keys: &[(usize, ShardId)],
+    out: &mut BytesMut,
+) -> Ran {
+    let host = keys[0].1;
+    let foreign = || keys.iter().filter(|(_, id)| *id != host);
+    // Of the two keys of a `COPY`, the second is the borrowed one.
+    let other = (request.command.kind() == Kind::Copy).then(|| copy_database(request.args));
+    let database = other.flatten().unwrap_or(request.database);
+    shards.keyspace(host).select(database);
+    for &(position, id) in foreign() {
+        let owner = shards.keyspace(id);
+        owner.select(database);
+        if let Some(loan) = owner.lend(names.at(position)) {
+            shards.keyspace(host).accept_loan(loan);
+        }
+    }
+    shards.keyspace(host).select(request.database);
+    let ran = shards.run_with_loans(names, keys, out);
+    shards.keyspace(host).select(database);
+    for &(position, id) in foreign() {
+        let returned = shards.keyspace(host).give_back(names.at(position));
+        shards.keyspace(id).take_back(returned);
+    }
+    if database != request.database {
+        keys.iter()
+            .for_each(|(_, id)| shards.keyspace(*id).select(request.database));
+    }
+    shards.record_by_key(host);
+    ran
+}
+
+/// Runs a command on every shard (`DBSIZE`, `KEYS`, `FLUSHALL`).
+fn run_everywhere(
+    shards: &mut impl Shards,
+    request: Request<'_>,
+    how: Join,
+    out: &mut BytesMut,
+) -> Ran {
+    let mut parts = Vec::new();
+    for id in (0..request.map.shards()).map(ShardId) {
+        let mut reply = BytesMut::new();
+        // What is wrong with the arguments shows on the first shard.
+        shards
+            .run_on(id, request.args, &mut reply)
+            .inspect_err(|_| out.extend_from_slice(&reply))?;
+        let keyspace = shards.keyspace(id);
+        keyspace.select(request.database);
+        let keys = keyspace.database_len();
+        parts.push(Part { reply, keys });
+    }
+    join(how, &parts, shards.rng(), request.version, out);
+    Ok(None)
+}

@@ -1,0 +1,169 @@
+//! The checks of a request, in order. What the stores allow is in `admission`.
+
+use super::prepare::Next;
+use crate::clients::Session;
+use crate::exec::control::message::Message;
+use crate::exec::parse::command_table::{Found, Handler};
+use crate::exec::scripting::busy_error;
+use crate::replication::{LOADING, NOREPLICAS};
+use crate::scopes::ScopeMessage;
+use crate::shard::Shard;
+use kevy_engine::Command;
+use kevy_member::Refusal;
+use kevy_proto::command::{Flags, Kind};
+use kevy_proto::ids::ShardId;
+use kevy_proto::resp::{Args, ErrorReply};
+
+type Admitted = Result<(), ErrorReply>;
+
+impl Shard {
+    /// Whether a request may run, be queued or be forwarded. A command on keys also needs [`Shard::admit_access`] when it runs.
+    #[inline]
+    pub(in crate::exec) fn admit(
+        &mut self,
+        session: &mut Session,
+        found: Found,
+        args: Args<'_>,
+        next: Next,
+    ) -> Admitted {
+        if next == Next::Busy && !found.handler.flags().contains(Flags::ALLOW_BUSY) {
+            let script = self.env.config().process.scripts.first();
+            return Err(busy_error(script.is_some_and(|script| script.is_function)));
+        }
+        // A Sentinel answers whatever state the data is in.
+        if !session.is_sentinel && self.durability.is_starting() {
+            self.admit_while_loading(found.handler.flags())?;
+        }
+        if !session.is_sentinel && self.replication.is_some() {
+            self.redirection_to_primary(session, found, args)
+                .map_or(Ok(()), Err)?;
+            self.admit_by_role(found.handler)?;
+        }
+        if session.is_sentinel || session.is_restricted() || session.is_monitor {
+            self.admit_by_mode(session, found, args)?;
+        }
+        if self.env.has_scopes() && !matches!(next, Next::Forward(_)) {
+            self.admit_by_scopes(session, found, args)?;
+        }
+        Ok(())
+    }
+
+    /// Whether the latched stores allow commands with these flags.
+    #[inline(never)]
+    pub(in crate::exec) fn admit_access(&self, flags: Flags, is_out_of_memory: bool) -> Admitted {
+        if flags.contains(Flags::WRITE) {
+            self.write_refusal().map_or(Ok(()), Err)?;
+        } else {
+            self.read_refusal().map_or(Ok(()), Err)?;
+        }
+        if is_out_of_memory && flags.contains(Flags::DENYOOM) {
+            return Err(ErrorReply::OutOfMemory);
+        }
+        Ok(())
+    }
+
+    /// Whether the scopes of its keys let a command run here.
+    pub(in crate::exec) fn admit_keys(&mut self, command: &Command, args: Args<'_>) -> Admitted {
+        let Some(scoping) = &self.scopes else {
+            return Ok(());
+        };
+        let touched = scoping.admit(command, args, self.env.now().monotonic);
+        if let Err(Refusal::FirstWrite(scope, _)) = touched {
+            let message = ScopeMessage::FirstWrite(scope);
+            self.send(ShardId(0), Message::Scope(Box::new(message)));
+        }
+        let mut scopes = touched?.scopes.into_iter();
+        if command.is_write() && scopes.any(|scope| self.lacks_followers(scope)) {
+            return Err(NOREPLICAS);
+        }
+        Ok(())
+    }
+
+    #[cold]
+    fn admit_while_loading(&self, flags: Flags) -> Admitted {
+        if flags.contains(Flags::LOADING) {
+            return Ok(());
+        }
+        if self.durability.startup_fault(&self.env).is_none() {
+            return Err(LOADING);
+        }
+        let needs_log = flags.contains(Flags::WRITE)
+            || flags.contains(Flags::ADMIN)
+            || matches!(flags.kind(), Kind::Wait | Kind::Position);
+        self.write_refusal()
+            .filter(|_| needs_log)
+            .map_or(Ok(()), Err)
+    }
+
+    fn admit_by_role(&self, handler: Handler) -> Admitted {
+        let refusal = match handler {
+            Handler::Engine(row) => self.refusal_of_replication(row.is_write()),
+            Handler::Node(row) if row.flags.contains(Flags::LOADING) => None,
+            Handler::Node(row) if row.is_write() => self.refusal_of_replication(true),
+            // The only way on after a snapshot that could not be loaded.
+            Handler::Node(row) if row.kind() == Kind::ReplicaOf && self.follows_redis() => None,
+            Handler::Node(_) => self.refusal_while_hidden(),
+        };
+        refusal.map_or(Ok(()), Err)
+    }
+
+    /// Sessions of the Sentinel port, RESP2 subscribers and monitors have only some commands.
+    #[cold]
+    fn admit_by_mode(&self, session: &Session, found: Found, args: Args<'_>) -> Admitted {
+        let named = &self.commands.all()[found.index];
+        let has = |flag| found.handler.flags().contains(flag);
+        if session.is_sentinel
+            && !self
+                .commands
+                .top_level_flags(named)
+                .contains(Flags::SENTINEL)
+        {
+            let after = "': this is the Sentinel port; SENTINEL GET-MASTER-ADDR-BY-NAME tells where to send it";
+            return Err(ErrorReply::quoting(
+                "ERR unknown command '",
+                args.at(0),
+                after,
+            ));
+        }
+        if session.is_restricted() && !has(Flags::ALLOW_SUBSCRIBED) {
+            let after = "': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context";
+            return Err(ErrorReply::quoting(
+                "ERR Can't execute '",
+                named.full_name.as_bytes(),
+                after,
+            ));
+        }
+        if session.is_monitor
+            && (has(Flags::WRITE) || has(Flags::READONLY) || has(Flags::MAY_REPLICATE))
+        {
+            return Err(ErrorReply::text(
+                "ERR Replica can't interact with the keyspace",
+            ));
+        }
+        Ok(())
+    }
+
+    /// A queued command is checked again at `EXEC`, which then runs nothing.
+    fn admit_by_scopes(&mut self, session: &mut Session, found: Found, args: Args<'_>) -> Admitted {
+        let is_exec = found.handler.kind() == Kind::Exec;
+        if self.may_forward(session) {
+            // Where a transaction runs is decided at its end.
+            if session.queue.is_some() && !is_exec {
+                return Ok(());
+            }
+            self.refusal_after_forwarding(session, found, args)
+                .map_or(Ok(()), Err)?;
+        }
+        let mut admit = |index, args: Args<'_>| match self.commands.found(index).handler {
+            Handler::Engine(command) => self.admit_keys(command, args),
+            Handler::Node(_) => Ok(()),
+        };
+        let Some(queue) = session.queue.as_ref().filter(|_| is_exec) else {
+            return admit(found.index, args);
+        };
+        let admitted = queue
+            .iter()
+            .try_for_each(|queued| admit(queued.index, queued.request.args()));
+        admitted.inspect_err(|_| self.discard(session))
+    }
+}

@@ -1,0 +1,144 @@
+//! The key flags and ACL categories that `COMMAND` derives from a row. Observed on Redis 7.0, Redis 8 and Valkey 9.
+#![expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "most kinds have the default"
+)]
+
+use super::is;
+use kevy_proto::command::{Flags, Kind};
+use kevy_proto::resp::Args;
+
+/// Flags of one key, by their names.
+pub(super) type Uses = &'static [&'static str];
+
+const READ: Uses = &["RO", "access"];
+const CHANGE: Uses = &["RW", "access", "update"];
+const CREATE: Uses = &["OW", "insert"];
+const OVERWRITE: Uses = &["OW", "update"];
+const INSERT: Uses = &["RW", "insert"];
+const UPDATE: Uses = &["RW", "update"];
+const POP: Uses = &["RW", "access", "delete"];
+const DELETE: Uses = &["RM", "delete"];
+
+/// How a command uses its first key, and the others.
+pub(super) fn uses(flags: Flags) -> [Uses; 2] {
+    match flags.kind() {
+        Kind::Inspect | Kind::Watch => [&["RO"]; 2],
+        Kind::CachedRead => [&["RW", "access"]; 2],
+        _ if flags.contains(Flags::READONLY) => [READ; 2],
+        Kind::GroupRead => [READ; 2],
+        Kind::Create => [CREATE; 2],
+        Kind::Overwrite => [OVERWRITE; 2],
+        Kind::Insert => [INSERT; 2],
+        Kind::Update => [UPDATE; 2],
+        Kind::Trim | Kind::DeleteIf => [&["RW", "delete"]; 2],
+        Kind::UpdateAndTrim => [&["RW", "update", "delete"]; 2],
+        Kind::Pop => [POP; 2],
+        Kind::Delete => [DELETE; 2],
+        Kind::Transfer => [POP, INSERT],
+        Kind::Store => [OVERWRITE, READ],
+        Kind::StoreAsUpdate => [UPDATE, READ],
+        Kind::Merge => [&["RW", "access", "insert"], READ],
+        Kind::Search | Kind::Sort | Kind::Copy => [READ, OVERWRITE],
+        Kind::Rename => [POP, OVERWRITE],
+        Kind::RenameIfAbsent => [POP, CREATE],
+        kind if kind.is_script() || flags.contains(Flags::WRITE) => [CHANGE; 2],
+        _ => [READ; 2],
+    }
+}
+
+/// The same for one request, whose options may narrow that.
+pub(super) fn uses_of(flags: Flags, args: Args<'_>) -> [Uses; 2] {
+    let has = |option| args.skip(2).iter().any(|arg| is(arg, option));
+    match flags.kind() {
+        Kind::Set if has("get") => [CHANGE; 2],
+        Kind::Set if ["ifeq", "ifne", "ifdeq", "ifdne"].into_iter().any(has) => [UPDATE; 2],
+        Kind::Set => [OVERWRITE; 2],
+        Kind::DeleteIf if args.len() == 2 => [DELETE; 2],
+        Kind::Bitfield if !has("set") && !has("incrby") => [READ; 2],
+        _ => uses(flags),
+    }
+}
+
+/// The ACL categories of a row, each with its `@`. `top` are the flags of its container, or its own.
+pub(super) fn categories(group: &str, flags: Flags, top: Flags, is_container: bool) -> Vec<String> {
+    let has = |flag| !is_container && flags.contains(flag);
+    let of_group: &[&str] = match (top.kind(), group) {
+        (Kind::Connection | Kind::Wait, _) => &["connection"],
+        (Kind::Sort, _) => &["list", "set", "sortedset"],
+        (Kind::Status, _) => &["admin", "dangerous"],
+        _ if is_container => &[],
+        (_, "server") if has(Flags::WRITE) => &["keyspace"],
+        (Kind::Enumerate, _) | (_, "generic") => &["keyspace"],
+        (_, "pubsub") if !has(Flags::PUBSUB) => &[],
+        (_, "server" | "cluster" | "sentinel") => &[],
+        (_, "sorted-set") => &["sortedset"],
+        (_, "transactions") => &["transaction"],
+        _ => &[group],
+    };
+    let of_flags = [
+        (has(Flags::DANGEROUS), "dangerous"),
+        (has(Flags::WRITE), "write"),
+        // What a script reads is not known.
+        (has(Flags::READONLY) && !flags.kind().is_script(), "read"),
+        (has(Flags::ADMIN), "admin"),
+        (has(Flags::ADMIN), "dangerous"),
+        (has(Flags::BLOCKING), "blocking"),
+        (has(Flags::FAST), "fast"),
+        (!has(Flags::FAST), "slow"),
+    ];
+    let added = of_flags
+        .iter()
+        .filter(|(has, name)| *has && !of_group.contains(name));
+    let names = of_group.iter().chain(added.map(|(_, name)| name));
+    names.map(|name| format!("@{name}")).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kevy_proto::resp::RequestBuffer;
+
+    fn parse(text: &str) -> (&'static kevy_engine::Command, RequestBuffer) {
+        let request = RequestBuffer::from_slices(text.split(' ').map(str::as_bytes));
+        (kevy_log::COMMANDS.find(request.args()).unwrap(), request)
+    }
+
+    #[test]
+    fn options_decide_where_they_may() {
+        for (text, expected) in [
+            ("set k v", [OVERWRITE; 2]),
+            ("set k v GET", [CHANGE; 2]),
+            ("bitfield k GET u8 0", [READ; 2]),
+            ("bitfield k INCRBY u8 0 1", [CHANGE; 2]),
+            ("lmove a b LEFT LEFT", [POP, INSERT]),
+            ("sort a STORE b", [READ, OVERWRITE]),
+        ] {
+            let (row, request) = parse(text);
+            assert_eq!(uses_of(row.flags, request.args()), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn categories_are_those_of_redis() {
+        for (text, expected) in [
+            ("zcard k", "@sortedset @read @fast"),
+            ("dbsize", "@keyspace @read @fast"),
+            ("flushall", "@keyspace @dangerous @write @slow"),
+        ] {
+            let (row, _) = parse(text);
+            assert_eq!(
+                categories(row.group, row.flags, row.flags, false).join(" "),
+                expected
+            );
+        }
+        assert_eq!(
+            categories("connection", Flags::NONE, Flags::NONE, true),
+            ["@slow"]
+        );
+        assert_eq!(
+            categories("server", Flags::ADMIN, Flags::NONE, false),
+            ["@admin", "@dangerous", "@slow"]
+        );
+    }
+}

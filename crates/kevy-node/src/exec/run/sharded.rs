@@ -1,0 +1,133 @@
+//! Runs a command on several latched stores, through the engine's executor.
+
+use super::keys::Call;
+use crate::base::Mutation;
+use crate::clients::Asker;
+use crate::shard::Shard;
+use bytes::BytesMut;
+use kevy_engine::Keyspace;
+use kevy_engine::executor::{self, Ran, Request, Shards};
+use kevy_engine::keyspace::{ExpiryMode, RenameByName};
+use kevy_proto::command::{Kind, Placement};
+use kevy_proto::ids::ShardId;
+use kevy_proto::resp::{Args, Encoder, ErrorReply};
+use kevy_proto::rng::Rng;
+
+const FLUSH_OF_OTHER_DATABASE: ErrorReply = ErrorReply::text(
+    "ERR FLUSHDB is refused because this connection's last SELECT failed: SELECT the database to flush",
+);
+
+struct Latched<'a> {
+    shard: &'a mut Shard,
+    call: Call<'a>,
+    asker: Asker,
+    /// The command changes whole databases.
+    is_flush: bool,
+}
+
+impl Shard {
+    /// Runs the planned command.
+    pub(super) fn run_sharded(&mut self, call: Call<'_>, out: &mut BytesMut) -> Ran {
+        let Call {
+            command,
+            args,
+            version,
+            ..
+        } = call;
+        if self.exec.unit.selection.is_refused && command.kind() == Kind::FlushDatabase {
+            Encoder::new(out, version).error(&FLUSH_OF_OTHER_DATABASE);
+            return Err(FLUSH_OF_OTHER_DATABASE);
+        }
+        let mut plan = std::mem::take(&mut self.exec.plan);
+        if matches!(command.placement, Placement::Split(_)) {
+            self.prefetch_keys(args, plan.keys().iter().copied());
+        }
+        let request = Request {
+            command,
+            args,
+            version,
+            database: self.exec.unit.selection.database,
+            map: self.env.map(),
+            now: self.env.now(),
+        };
+        let is_flush = command.is_write() && matches!(command.placement, Placement::EveryShard(_));
+        let mut latched = Latched {
+            asker: self.exec.asker,
+            shard: self,
+            call,
+            is_flush,
+        };
+        let ran = executor::execute(&mut latched, &mut plan, request, out);
+        self.exec.plan = plan;
+        if is_flush && ran.is_ok() {
+            self.clients.invalidate_all_caches(&self.env);
+        }
+        ran
+    }
+}
+
+impl Shards for Latched<'_> {
+    #[inline]
+    fn keyspace(&mut self, id: ShardId) -> &mut Keyspace {
+        &mut self.shard.stores.get(id).keyspace
+    }
+
+    fn rng(&mut self) -> &mut Rng {
+        self.shard.env.rng()
+    }
+
+    #[inline]
+    fn run_on(&mut self, id: ShardId, args: Args<'_>, out: &mut BytesMut) -> Ran {
+        let (shard, call) = (&mut *self.shard, self.call.for_part());
+        if self.is_flush {
+            shard.stores.get(id).prepare_for_flush(shard.env.now());
+        } else if shard.env.is_mutant(Mutation::PartialWrite)
+            && call.command.is_write()
+            && id != shard.env.map().owner_of_key(call.args.at(1))
+        {
+            Encoder::new(out, call.version).ok();
+            return Ok(None);
+        }
+        shard.run_on(id, Call { args, ..call }, out)
+    }
+
+    fn run_with_loans(
+        &mut self,
+        names: Args<'_>,
+        keys: &[(usize, ShardId)],
+        out: &mut BytesMut,
+    ) -> Ran {
+        let (shard, host) = (&mut *self.shard, keys[0].1);
+        let (has_log, refuses_writes) = (shard.durability.has_log(), shard.refuses_writes());
+        let is_wanted = has_log
+            || keys
+                .iter()
+                .any(|(_, id)| shard.stores.get(*id).is_observed());
+        shard.stores.effects().want(is_wanted);
+        let keyspace = &mut shard.stores.get(host).keyspace;
+        let (mode, by_name) = (keyspace.expiry_mode(), keyspace.rename_by_name());
+        if refuses_writes {
+            // The owner of a borrowed entry may be unable to log its expiry.
+            keyspace.set_expiry_mode(ExpiryMode::Hide);
+        }
+        if !has_log {
+            keyspace.set_rename_by_name(RenameByName::Always);
+        }
+        let ran = shard.call_engine(host, self.call, out);
+        let keyspace = &mut shard.stores.get(host).keyspace;
+        keyspace.set_expiry_mode(mode);
+        keyspace.set_rename_by_name(by_name);
+        if shard.env.is_mutant(Mutation::LostEntries) {
+            for (position, _) in keys.iter().filter(|(_, id)| *id != host) {
+                keyspace.take(names.at(*position));
+            }
+        }
+        ran
+    }
+
+    fn record_by_key(&mut self, host: ShardId) {
+        self.shard.depend_on_all_read(self.call);
+        self.shard.record_effects_by_key(host);
+        self.shard.exec.asker = self.asker;
+    }
+}

@@ -1,0 +1,175 @@
+//! What a command does, where its flags and keys do not tell.
+
+use super::{Flags, Row};
+
+/// Programs build a [`Row`] by a struct literal, so it cannot gain a field. Its kind is in the top bits of its flags.
+const KIND_SHIFT: u32 = 26;
+
+/// What a command does. It decides the flags of its keys and any special treatment, so no code compares names.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, strum::FromRepr)]
+#[repr(u8)]
+#[non_exhaustive]
+pub enum Kind {
+    /// Reads its keys, or reads and changes them.
+    #[default]
+    Other,
+    /// Looks at a key without returning its contents.
+    Inspect,
+    /// Reads strings of many keys.
+    MultiGet,
+    /// Reads, and may update a cache within the value.
+    CachedRead,
+    /// Reads a stream for a consumer group.
+    GroupRead,
+    /// Lists or counts all keys.
+    Enumerate,
+    /// Sets keys that do not exist.
+    Create,
+    /// Replaces whole values.
+    Overwrite,
+    /// Replaces a value; options make it compare or return the old one.
+    Set,
+    /// Reads or changes a value, as its options say.
+    Bitfield,
+    /// Adds to a value.
+    Insert,
+    /// Changes a value without returning it.
+    Update,
+    /// Removes elements.
+    Trim,
+    /// Updates and removes elements.
+    UpdateAndTrim,
+    /// Removes and returns elements.
+    Pop,
+    /// Moves an element to a second key.
+    Transfer,
+    /// Removes keys.
+    Delete,
+    /// Removes a key; options make it compare the value.
+    DeleteIf,
+    /// Replaces the first key with a result from the others.
+    Store,
+    /// As `Store`, but Redis reports an update of the first key.
+    StoreAsUpdate,
+    /// Adds the other keys to the first.
+    Merge,
+    /// Reads the first key, and may store the result in another.
+    Search,
+    /// As `Search`, and patterns may lead to further keys.
+    Sort,
+    /// Copies a value, perhaps to another database.
+    Copy,
+    /// Gives a value another key.
+    Rename,
+    /// The same, unless that key exists.
+    RenameIfAbsent,
+    /// Moves a key to another database.
+    Move,
+    /// Exchanges two databases.
+    SwapDatabases,
+    /// Empties the selected database.
+    FlushDatabase,
+    /// Empties all databases.
+    FlushAll,
+    /// Runs a script by its source.
+    Eval,
+    /// Runs a script by its digest.
+    EvalSha,
+    /// Runs a function of a library.
+    Function,
+    /// Begins a transaction.
+    Multi,
+    /// Runs a transaction.
+    Exec,
+    /// Ends a transaction without running it, and perhaps the session.
+    Discard,
+    /// Watches keys.
+    Watch,
+    /// Chooses a database.
+    Select,
+    /// Publishes to a channel.
+    Publish,
+    /// Publishes to a shard channel.
+    ShardPublish,
+    /// Begins subscriptions.
+    Subscribe,
+    /// Ends subscriptions.
+    Unsubscribe,
+    /// Makes the session a monitor.
+    Monitor,
+    /// Concerns the connection, although it is of another group.
+    Connection,
+    /// Has the same result on any server, within a transaction.
+    Stateless,
+    /// Reads the clock.
+    Time,
+    /// Waits until the session's writes are replicated or durable.
+    Wait,
+    /// Reads or waits for a position in the replication stream.
+    Position,
+    /// Reports to operators, without the flag `ADMIN`.
+    Status,
+    /// Needs all shards to itself, although it names no keys.
+    Exclusive,
+    /// Chooses a primary to follow.
+    ReplicaOf,
+    /// May give up the primary role.
+    StepDown,
+}
+
+impl Kind {
+    /// Whether it gives a value another key or database.
+    pub const fn renames(self) -> bool {
+        matches!(self, Self::Rename | Self::RenameIfAbsent | Self::Move)
+    }
+
+    /// Whether it runs Lua code on keys.
+    pub const fn is_script(self) -> bool {
+        matches!(self, Self::Eval | Self::EvalSha | Self::Function)
+    }
+
+    /// Whether it publishes a message.
+    pub const fn publishes(self) -> bool {
+        matches!(self, Self::Publish | Self::ShardPublish)
+    }
+}
+
+impl Flags {
+    /// The kind of the row that has these flags.
+    #[inline]
+    pub const fn kind(self) -> Kind {
+        match Kind::from_repr((self.0 >> KIND_SHIFT) as u8) {
+            Some(kind) => kind,
+            None => Kind::Other,
+        }
+    }
+}
+
+impl<H> Row<H> {
+    /// What the command does.
+    #[inline]
+    pub const fn kind(&self) -> Kind {
+        self.flags.kind()
+    }
+
+    /// Sets the kind.
+    ///
+    /// # Panics
+    /// If the row has one already.
+    #[must_use]
+    pub const fn of(self, kind: Kind) -> Self {
+        assert!(self.flags.0 >> KIND_SHIFT == 0, "a row has one kind");
+        assert!(
+            kind as u32 <= u32::MAX >> KIND_SHIFT,
+            "kinds fit their bits"
+        );
+        self.with(Flags((kind as u32) << KIND_SHIFT))
+    }
+
+    /// Adds flags.
+    #[must_use]
+    pub const fn with(mut self, flags: Flags) -> Self {
+        self.flags = self.flags.with(flags);
+        self
+    }
+}
