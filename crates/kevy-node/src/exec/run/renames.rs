@@ -29,9 +29,6 @@ pub(in crate::exec) const RENAMES_PER_REQUEST: usize = 8;
 const ATTEMPTS: u32 = 3;
 /// How many pieces of a session may wait for the disk or for replicas. Other clients' replies wait behind them.
 const UNSETTLED_PIECES: usize = 4;
-/// How many pieces of a session the followers of its scope may lack, and how long it waits for them before it stops doing so.
-const UNFOLLOWED_PIECES: usize = 8;
-const FOLLOWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a session rests when a step could do nothing.
 const REST: Duration = Duration::from_millis(1);
 
@@ -52,9 +49,8 @@ struct Waiter {
     renames: Vec<Rename>,
     /// The store and the commit of its last pieces.
     pieces: VecDeque<(ShardId, u64)>,
-    /// The last pieces in the feeds of scopes, with their times; none once a follower was too slow.
-    fed: Option<VecDeque<(Written, Instant)>>,
-    replicas: ReplicaWindow,
+    /// A piece's position: its store, the end of that stream just before it, and its place in the feeds of scopes.
+    replicas: ReplicaWindow<(ShardId, u64, Written)>,
     rests_until: Instant,
 }
 
@@ -166,8 +162,7 @@ impl Shard {
                 slot: session.slot,
                 renames,
                 pieces: VecDeque::new(),
-                fed: self.env.has_scopes().then(VecDeque::new),
-                replicas: ReplicaWindow::default(),
+                replicas: ReplicaWindow::new(),
                 rests_until: Instant::default(),
             });
         }
@@ -267,26 +262,17 @@ impl Shard {
         })
     }
 
-    /// Lets a session rest while followers lack too many of its pieces. They apply a value more slowly than it is read.
-    fn waits_for_followers(&self, waiter: &mut Waiter) -> bool {
-        let (Some(fed), Some(feeds)) = (&mut waiter.fed, self.stores.feeds()) else {
-            return false;
-        };
-        while fed.pop_front_if(|(of, _)| feeds.is_consumed(of)).is_some() {}
-        if fed.len() < UNFOLLOWED_PIECES {
-            return false;
-        }
-        let now = self.env.now().monotonic;
-        waiter.rests_until = now + REST;
-        waiter.fed.take_if(|fed| fed[0].1 + FOLLOWER_TIMEOUT < now);
-        true
-    }
-
-    /// The same for replicas.
+    /// Lets a session rest while replicas or followers lack too many of its pieces.
     fn waits_for_replicas(&self, waiter: &mut Waiter) -> bool {
-        let progress = |store| self.stores.watermark(store).stream_progress();
+        let is_applied = |(store, offset, written): &(ShardId, u64, Written)| {
+            *offset <= self.stores.watermark(*store).stream_progress().slowest
+                && self
+                    .stores
+                    .feeds()
+                    .is_none_or(|feeds| feeds.is_consumed(written))
+        };
         let (backlog_bytes, now) = (backlog_bytes(&self.env), self.env.now().monotonic);
-        let waits = waiter.replicas.poll_full(progress, backlog_bytes, now);
+        let waits = waiter.replicas.poll_full(is_applied, backlog_bytes, now);
         if waits {
             waiter.rests_until = now + REST;
         }
@@ -304,7 +290,6 @@ impl Shard {
         }
         let is_due = waiter.rests_until <= self.env.now().monotonic
             && self.has_room_for_piece(&waiter)
-            && !self.waits_for_followers(&mut waiter)
             && !self.waits_for_replicas(&mut waiter);
         let is_over = !self.may_stage() || (is_due && self.stage_pieces(&mut waiter));
         self.stores.release();
@@ -354,14 +339,13 @@ impl Shard {
                     .push_back((destination, self.stores.get(destination).log.sequence()));
                 let progress = self.stores.watermark(destination).stream_progress();
                 let (bytes, now) = (effects.encoded().bytes().len(), self.env.now().monotonic);
-                waiter.replicas.push(destination, progress, bytes, now);
                 let (written, wakes) = self.stores.commit_piece_for_followers(&effects);
                 if wakes {
                     self.env.wake(ShardId(0));
                 }
-                if let Some(fed) = &mut waiter.fed {
-                    fed.push_back((written, now));
-                }
+                waiter
+                    .replicas
+                    .push((destination, progress.last, written), bytes, now);
                 is_idle = false;
             }
         }

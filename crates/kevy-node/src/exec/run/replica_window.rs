@@ -1,7 +1,5 @@
-//! Backpressure from replicas on a staged rename. A value is read faster than they apply it, and would overflow the backlog.
+//! Backpressure from replicas and followers of scopes on a staged rename. A value is read faster than they apply it, and would overflow the backlog.
 
-use crate::store::StreamProgress;
-use kevy_proto::ids::ShardId;
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -14,38 +12,37 @@ const RECENT_TIME: Duration = Duration::from_millis(200);
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The pieces of one session that some replica lacks.
-#[derive(Debug, Default)]
-pub(in crate::exec) struct ReplicaWindow {
+#[derive(Debug)]
+pub(in crate::exec) struct ReplicaWindow<P> {
     /// Bounded by half of a backlog's bytes.
-    pieces: VecDeque<Piece>,
+    pieces: VecDeque<Piece<P>>,
     bytes: usize,
     /// A replica was too slow, and is no longer waited for.
     is_given_up: bool,
 }
 
 #[derive(Debug)]
-struct Piece {
-    store: ShardId,
-    /// The end of the store's stream when the piece was made. The piece itself comes a few entries later.
-    offset: u64,
+struct Piece<P> {
+    position: P,
     bytes: usize,
     at: Instant,
 }
 
-impl ReplicaWindow {
-    /// Notes a piece for `store`, whose stream has come as far as `progress`.
-    pub(in crate::exec) fn push(
-        &mut self,
-        store: ShardId,
-        progress: StreamProgress,
-        bytes: usize,
-        now: Instant,
-    ) {
+impl<P> ReplicaWindow<P> {
+    pub(in crate::exec) fn new() -> Self {
+        Self {
+            pieces: VecDeque::new(),
+            bytes: 0,
+            is_given_up: false,
+        }
+    }
+
+    /// Notes a piece, and where it lies in the streams.
+    pub(in crate::exec) fn push(&mut self, position: P, bytes: usize, now: Instant) {
         if !self.is_given_up {
             self.bytes += bytes;
             self.pieces.push_back(Piece {
-                store,
-                offset: progress.last,
+                position,
                 bytes,
                 at: now,
             });
@@ -55,12 +52,14 @@ impl ReplicaWindow {
     /// Whether the next piece must wait. `backlog_bytes` is the size of one shard's backlog.
     pub(in crate::exec) fn poll_full(
         &mut self,
-        progress: impl Fn(ShardId) -> StreamProgress,
+        is_applied: impl Fn(&P) -> bool,
         backlog_bytes: usize,
         now: Instant,
     ) -> bool {
-        let is_applied = |piece: &mut Piece| piece.offset <= progress(piece.store).slowest;
-        while let Some(piece) = self.pieces.pop_front_if(is_applied) {
+        while let Some(piece) = self
+            .pieces
+            .pop_front_if(|piece| is_applied(&piece.position))
+        {
             self.bytes -= piece.bytes;
         }
         if self.bytes > backlog_bytes / 2 {
@@ -77,15 +76,20 @@ impl ReplicaWindow {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::store::StreamProgress;
 
     /// Makes up to 100 pieces of 10 bytes at `millis`, for a backlog of 400 bytes. Returns how many the window has admitted.
-    fn admitted(window: &mut ReplicaWindow, progress: &mut StreamProgress, millis: u64) -> usize {
+    fn admitted(
+        window: &mut ReplicaWindow<u64>,
+        progress: &mut StreamProgress,
+        millis: u64,
+    ) -> usize {
         let now = Instant::default() + Duration::from_millis(millis);
         let admit = |_: &usize| {
-            let is_full = window.poll_full(|_| *progress, 400, now);
+            let is_full = window.poll_full(|offset| *offset <= progress.slowest, 400, now);
             if !is_full {
                 progress.last += 1;
-                window.push(ShardId(0), *progress, 10, now);
+                window.push(progress.last, 10, now);
             }
             !is_full
         };
@@ -94,7 +98,7 @@ mod tests {
 
     #[test]
     fn pieces_follow_the_acknowledgements() {
-        let (mut window, mut progress) = (ReplicaWindow::default(), StreamProgress::default());
+        let (mut window, mut progress) = (ReplicaWindow::new(), StreamProgress::default());
         assert_eq!(admitted(&mut window, &mut progress, 0), 8);
         progress.slowest = 3;
         assert_eq!(admitted(&mut window, &mut progress, 1), 3);
@@ -105,7 +109,7 @@ mod tests {
 
     #[test]
     fn a_silent_replica_gets_half_a_backlog_and_is_then_given_up() {
-        let (mut window, mut progress) = (ReplicaWindow::default(), StreamProgress::default());
+        let (mut window, mut progress) = (ReplicaWindow::new(), StreamProgress::default());
         let times = [0, 199, 200, 400, 600, 9_999, 10_000];
         let counts = times.map(|millis| admitted(&mut window, &mut progress, millis));
         assert_eq!(counts, [8, 0, 8, 5, 0, 0, 100]);
