@@ -1,14 +1,17 @@
 //! What a member does with its host's keys: walking over a scope, encoding keys, and applying entries.
 
 use bytes::BytesMut;
-use kevy_engine::keyspace::{self, Entry, ExpiryMode, ForeignKeys, Transfer, key_of_staged_rename};
-use kevy_engine::{Context, Effects, Keyspace};
+use kevy_engine::keyspace::{
+    Entry, ExpiryMode, ForeignKeys, Frontier, Transfer, key_of_staged_rename,
+};
+use kevy_engine::{Effects, Keyspace};
 use kevy_log::Effect;
 use kevy_proto::log::{self, Entries, Requests, key_of_effect, push_effects, split_effect};
-use kevy_proto::resp::{Args, Encoder, RespVersion};
+use kevy_proto::resp::Args;
 use kevy_proto::time::Now;
 use kevy_scope::{ScopeIndex, ScopeTable};
 use std::cmp::Ordering;
+use std::ops::ControlFlow;
 
 /// How many keys one step looks at, so that clients get their turn.
 pub(crate) const KEYS_PER_STEP: usize = 2048;
@@ -70,37 +73,38 @@ impl Name {
 }
 
 /// Where a walk over all stores stands: everything before it was visited.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Default)]
 pub(crate) struct Cursor {
     store: usize,
     database: u32,
-    position: u64,
+    /// Within that database, once the walk has begun there.
+    frontier: Option<Box<Frontier>>,
 }
 
 impl Cursor {
-    /// Behind all keys.
-    pub(crate) const END: Self = Self {
-        store: usize::MAX,
-        database: 0,
-        position: 0,
-    };
+    pub(crate) fn is_at_end(&self) -> bool {
+        self.store == usize::MAX
+    }
 
     /// Locks the store in which the next step takes place.
-    pub(crate) fn lock(self, stores: &mut dyn Stores) {
+    pub(crate) fn lock(&self, stores: &mut dyn Stores) {
         stores.get(self.store);
     }
 
     /// Whether the walk has passed the place of `key`, whether or not it was there.
-    pub(crate) fn has_passed(self, stores: &mut dyn Stores, name: &Name) -> bool {
+    pub(crate) fn has_passed(&self, stores: &mut dyn Stores, name: &Name) -> bool {
         let store = stores.index_of(&name.key);
         match (store, name.database).cmp(&(self.store, self.database)) {
-            Ordering::Equal => stores.get(store).0.scan_position(&name.key) < self.position,
+            Ordering::Equal => self
+                .frontier
+                .as_ref()
+                .is_some_and(|walk| stores.get(store).0.has_passed(walk, &name.key)),
             order @ (Ordering::Less | Ordering::Greater) => order.is_lt(),
         }
     }
 
     /// The database in which the next step takes place.
-    pub(crate) fn database(self) -> u32 {
+    pub(crate) fn database(&self) -> u32 {
         self.database
     }
 }
@@ -114,72 +118,61 @@ pub(crate) struct Keys<'a> {
 }
 
 impl Keys<'_> {
-    /// One step of a walk, within one database of one store: until `visit` returns false, or enough keys were looked at. Returns where to go on.
-    pub(crate) fn walk(
-        &mut self,
-        from: Cursor,
-        mut visit: impl FnMut(&Entry) -> bool,
-    ) -> Option<Cursor> {
-        let (store, count) = (from.store, self.stores.count());
-        let keyspace = self.stores.get(store).0;
-        keyspace.select(from.database);
-        let (partition, mut position) = (keyspace.partition().index, from.position);
-        let mut last = None;
+    /// One step of a walk, within one database of one store: until `visit` returns false, or enough keys were looked at.
+    pub(crate) fn walk(&mut self, cursor: &mut Cursor, mut visit: impl FnMut(&Entry) -> bool) {
+        let (count, mut goes_on) = (self.stores.count(), true);
+        let keyspace = self.stores.get(cursor.store).0;
+        keyspace.select(cursor.database);
+        let walk = cursor
+            .frontier
+            .get_or_insert_with(|| Box::new(keyspace.begin_walk()));
         for _ in 0..KEYS_PER_STEP / KEYS_PER_SCAN {
-            let cursor = keyspace::Cursor {
-                position,
-                partition,
-            };
-            let step = keyspace.scan(cursor, KEYS_PER_SCAN);
-            for entry in step.entries {
-                // A cursor cannot stand between keys of one position.
-                if let Some(last) = last
-                    && let position = keyspace.scan_position(entry.key())
-                    && position > last
-                {
-                    return Some(Cursor { position, ..from });
+            keyspace.advance_walk(walk, KEYS_PER_SCAN, |entry| {
+                goes_on = self.table.lookup(entry.key()) != Some(self.scope) || visit(entry);
+                if goes_on {
+                    ControlFlow::Continue(())
+                } else {
+                    ControlFlow::Break(())
                 }
-                if self.table.lookup(entry.key()) == Some(self.scope) && !visit(entry) {
-                    last = Some(keyspace.scan_position(entry.key()));
-                }
-            }
-            position = step.next.position;
-            if position == 0 {
-                let next = keyspace.database_after(from.database);
-                let (store, database) = next.map_or((store + 1, 0), |next| (store, next));
-                return (store < count).then_some(Cursor {
-                    store,
-                    database,
-                    position,
-                });
+            });
+            if !goes_on {
+                break;
             }
         }
-        Some(Cursor { position, ..from })
+        if walk.is_at_end() {
+            cursor.frontier = None;
+            (cursor.store, cursor.database) = match keyspace.database_after(cursor.database) {
+                Some(next) => (cursor.store, next),
+                None if cursor.store + 1 < count => (cursor.store + 1, 0),
+                None => (usize::MAX, 0),
+            };
+        }
     }
 
-    /// One step of a walk that encodes about `most_bytes` of keys. Returns their entries, their number, and where to go on. With
+    /// One step of a walk that encodes about `most_bytes` of keys. Returns their entries and their number. With
     /// `large`, the step ends at a value of more than a piece, and only adds its key there.
     pub(crate) fn read(
         &mut self,
-        from: Cursor,
+        cursor: &mut Cursor,
         most_bytes: usize,
         mut large: Option<&mut Vec<Name>>,
-    ) -> (BytesMut, u64, Option<Cursor>) {
+    ) -> (BytesMut, u64) {
         let (mut entries, mut count, mut effects) = (BytesMut::new(), 0, Effects::on());
-        effects.set_database(from.database);
-        let piece_bytes = self.stores.get(from.store).0.piece_bytes();
-        let next = self.walk(from, |entry| {
+        let database = cursor.database;
+        effects.set_database(database);
+        let piece_bytes = self.stores.get(cursor.store).0.piece_bytes();
+        self.walk(cursor, |entry| {
             if let Some(large) = &mut large
                 && entry.memory_bytes() > piece_bytes
             {
-                large.push(Name::new(from.database, entry.key()));
+                large.push(Name::new(database, entry.key()));
                 return false;
             }
             push_entry(&mut entries, entry, &mut effects);
             count += 1;
             entries.len() < most_bytes
         });
-        (entries, count, next)
+        (entries, count)
     }
 
     /// Locks the store of a key, and selects its database.
@@ -281,7 +274,7 @@ pub(crate) fn push_entry(out: &mut BytesMut, entry: &Entry, effects: &mut Effect
 #[derive(Default)]
 pub(crate) struct Replayer {
     positions: Vec<usize>,
-    replayer: kevy_log::Replayer,
+    inner: kevy_log::Replayer,
     effects: Effects,
 }
 
@@ -305,7 +298,7 @@ impl Replayer {
         let mode = keyspace.expiry_mode();
         keyspace.set_expiry_mode(ExpiryMode::Ignore);
         let result = self
-            .replayer
+            .inner
             .apply_effect(keyspace, &mut self.effects, parsed, now);
         keyspace.set_expiry_mode(mode);
         result.is_ok()

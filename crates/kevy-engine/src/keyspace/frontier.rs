@@ -3,15 +3,17 @@
 //!
 //! The walk goes in the order of hashes. An entry ahead of it that is about to change is written first, and a new one is skipped.
 //! So its memory grows with the keys touched ahead of it, not with the table.
+//!
+//! The full sync of a scope takes the same walk without copying: it streams the changes of the keys that the walk has passed.
 
-use super::Entry;
+use super::{Entry, Keyspace};
 use crate::segmented::{POSITIONS, SegmentedTable, position};
 use alloc::boxed::Box;
 use core::ops::ControlFlow;
 
 /// Divides a table's keys into those that are written and those that are not.
 #[derive(Debug)]
-pub(super) struct Frontier {
+pub struct Frontier {
     /// The position that the walk comes to next.
     next: u64,
     /// Keys from `next` on that are written already, or younger than the walk. Each is in the table.
@@ -27,7 +29,8 @@ impl Frontier {
         }
     }
 
-    pub(super) fn is_at_end(&self) -> bool {
+    /// Whether all keys were passed.
+    pub fn is_at_end(&self) -> bool {
         self.next == POSITIONS
     }
 
@@ -62,9 +65,12 @@ impl Frontier {
         for (passed, entry) in (1..).zip(&entries) {
             let is_due = self.skipped.remove_by_key(entry.key()).is_none();
             if is_due && write(entry).is_break() && passed < entries.len() {
-                // A scan cannot resume in the middle of a step, so the next one meets these again.
-                for entry in &entries[..passed] {
-                    self.skip(table.hash(entry.key()), entry.key());
+                self.next = position(table.hash(entries[passed].key()));
+                // The next step meets again those that share its first position.
+                for entry in entries[..passed].iter().rev() {
+                    if !self.skip(table.hash(entry.key()), entry.key()) {
+                        break;
+                    }
                 }
                 return;
             }
@@ -72,5 +78,28 @@ impl Frontier {
         let next = next.unwrap_or(POSITIONS);
         debug_assert!(next > self.next, "a walk only moves forward");
         self.next = next;
+    }
+}
+
+#[doc(hidden)]
+impl Keyspace {
+    /// Begins a walk that meets each key as it is by then.
+    pub fn begin_walk(&self) -> Frontier {
+        Frontier::new(&self.table)
+    }
+
+    /// Passes about `count` keys of the selected database, or until `visit` breaks.
+    pub fn advance_walk(
+        &self,
+        walk: &mut Frontier,
+        count: usize,
+        visit: impl FnMut(&Entry) -> ControlFlow<()>,
+    ) {
+        walk.advance(&self.table, count, visit);
+    }
+
+    /// Whether the walk has passed the place of `key`, whether or not it was there.
+    pub fn has_passed(&self, walk: &Frontier, key: &[u8]) -> bool {
+        self.scan_position(key) < walk.next || walk.skipped.place_of(key).1.is_some()
     }
 }

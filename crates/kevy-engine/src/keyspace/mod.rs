@@ -53,6 +53,8 @@ pub use entry::{EMBSTR_LIMIT_BYTES, Encoding, Entry, Value};
 pub use eviction::EvictionPolicy;
 pub use expiry::{Expiry, ExpiryMode};
 pub use foreign::ForeignKeys;
+#[doc(hidden)]
+pub use frontier::Frontier;
 pub use garbage::Garbage;
 pub use growable::StringMut;
 pub use key_access::KeyAccess;

@@ -125,11 +125,13 @@ impl Resync {
         if let Some(large) = self.large.take() {
             return self.save_piece(cx, keys, large);
         }
-        if let Some(cursor) = self.listing {
-            self.listing = keys.walk(cursor, |entry| {
-                self.old.insert(Name::new(cursor.database(), entry.key()));
+        if let Some(cursor) = &mut self.listing {
+            let database = cursor.database();
+            keys.walk(cursor, |entry| {
+                self.old.insert(Name::new(database, entry.key()));
                 true
             });
+            self.listing.take_if(|cursor| cursor.is_at_end());
             if self.listing.is_none() && self.old.is_empty() {
                 self.must_save = false;
                 cx.ownership.note_received(self.scope, cx.now);

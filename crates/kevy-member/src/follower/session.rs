@@ -46,7 +46,7 @@ pub(super) struct Session {
 #[derive(Debug)]
 enum Phase {
     /// This member's keys are sent to the writer, from there on; then an empty frame.
-    Offering(Option<Cursor>),
+    Offering(Cursor),
     Waiting,
     /// Nothing may change before this barrier has passed, and the state of the copy is saved.
     Preparing(u64),
@@ -98,7 +98,7 @@ impl Session {
             upstream: (holder, term),
             link,
             phase: if offers_keys {
-                Phase::Offering(Some(Cursor::default()))
+                Phase::Offering(Cursor::default())
             } else {
                 Phase::Waiting
             },
@@ -366,16 +366,15 @@ impl Session {
     pub(super) fn work(&mut self, cx: &mut Context, keys: &mut Keys<'_>) -> Result<(), String> {
         let applied = match &mut self.phase {
             Phase::Offering(cursor) => {
-                let Some(from) = *cursor else {
+                if cursor.is_at_end() {
                     cx.links.send(self.link, &LinkFrame::Keys(Bytes::new()));
                     self.phase = Phase::Waiting;
                     return Ok(());
-                };
-                let (entries, count, next) = keys.read(from, cx.frame_bytes(), None);
+                }
+                let (entries, count) = keys.read(cursor, cx.frame_bytes(), None);
                 if count > 0 {
                     cx.links.send(self.link, &LinkFrame::Keys(entries.freeze()));
                 }
-                *cursor = next;
                 Ok(())
             }
             Phase::Loading(_)

@@ -29,6 +29,8 @@ pub(crate) struct Subscriber {
     scope: ScopeIndex,
     stream: u64,
     phase: Phase,
+    /// The walk of a full sync.
+    cursor: Cursor,
     /// The offset of the last record that was sent, or needed no sending.
     sent: u64,
     /// Where the follower's copy was complete at first.
@@ -68,7 +70,7 @@ enum Phase {
     Merged(u64),
     /// It is to be told where the stream begins: at this offset, if that is still possible.
     Starting(Option<u64>),
-    Scanning(Cursor),
+    Scanning,
     Streaming,
 }
 
@@ -93,6 +95,7 @@ impl Subscriber {
             link,
             scope,
             stream,
+            cursor: Cursor::default(),
             phase: if offers_keys {
                 Phase::Merging
             } else {
@@ -145,7 +148,7 @@ impl Subscriber {
         match self.phase {
             Phase::Merging | Phase::Merged(_) => None,
             Phase::Starting(offset) => offset,
-            Phase::Scanning(_) => Some(self.sent),
+            Phase::Scanning => Some(self.sent),
             Phase::Streaming => Some(self.ack.map_or(self.base, |(applied, _)| applied)),
         }
     }
@@ -190,7 +193,7 @@ impl Subscriber {
                 self.start(cx, generation, None);
             }
             Phase::Starting(offset) => self.start(cx, generation, offset),
-            Phase::Merging | Phase::Merged(_) | Phase::Scanning(_) | Phase::Streaming => {}
+            Phase::Merging | Phase::Merged(_) | Phase::Scanning | Phase::Streaming => {}
         }
         if is_paused && self.is_caught_up {
             return Ok(());
@@ -240,7 +243,7 @@ impl Subscriber {
         self.sent = offset.unwrap_or(feed.end());
         self.base = self.sent;
         self.has_reserve = offset.is_none();
-        self.phase = offset.map_or(Phase::Scanning(Cursor::default()), |_| Phase::Streaming);
+        self.phase = offset.map_or(Phase::Scanning, |_| Phase::Streaming);
         let start = LinkFrame::Start {
             position: StreamPosition {
                 stream: self.stream,
@@ -269,7 +272,7 @@ impl Subscriber {
             Phase::Merging => {
                 is_writable && matches!(cx.links.peek(self.link), Some(LinkFrame::Keys(_)))
             }
-            Phase::Scanning(_) => cx.has_window(self.link),
+            Phase::Scanning => cx.has_window(self.link),
             Phase::Merged(_) | Phase::Starting(_) | Phase::Streaming => false,
         }
     }
@@ -277,7 +280,7 @@ impl Subscriber {
     /// One step, if it [has work](Self::has_work). The caller commits.
     pub(super) fn work(&mut self, cx: &mut Context, keys: &mut Keys<'_>) -> Result<(), End> {
         match self.phase {
-            Phase::Scanning(cursor) => self.scan(cx, keys, cursor),
+            Phase::Scanning => self.scan(cx, keys),
             _ if let Some(LinkFrame::Keys(entries)) = cx.links.pop_and_credit(self.link) => {
                 self.merge(cx, keys, &entries)
             }
@@ -285,7 +288,7 @@ impl Subscriber {
         }
     }
 
-    fn scan(&mut self, cx: &mut Context, keys: &mut Keys<'_>, cursor: Cursor) -> Result<(), End> {
+    fn scan(&mut self, cx: &mut Context, keys: &mut Keys<'_>) -> Result<(), End> {
         if !std::mem::replace(&mut self.has_cancelled_stagings, true) {
             if !cx.is_mutant(Mutation::KeepStagingsInSync) {
                 keys.cancel_stagings();
@@ -294,19 +297,21 @@ impl Subscriber {
             self.sent = cx.feeds.lock(self.scope).end();
         } else if let Some(transfer) = self.large.transfer.take() {
             self.send_piece(cx, keys, transfer, Effects::on());
-        } else if !self.send_records(cx, keys, cursor)? {
+        } else if !self.send_records(cx, keys)? {
             return Ok(());
         } else if let Some(key) = self.large.keys.last().cloned() {
             self.begin_large(cx, keys, &key);
         } else {
-            let (entries, count, next) =
-                keys.read(cursor, cx.frame_bytes(), Some(&mut self.large.keys));
+            let (entries, count) = keys.read(
+                &mut self.cursor,
+                cx.frame_bytes(),
+                Some(&mut self.large.keys),
+            );
             self.keys += count;
             self.send_keys(cx, entries);
-            self.phase = Phase::Scanning(next.unwrap_or(Cursor::END));
         }
         self.steps += 1;
-        if self.phase == Phase::Scanning(Cursor::END) && self.large.keys.is_empty() {
+        if self.cursor.is_at_end() && self.large.keys.is_empty() {
             (self.phase, self.base) = (Phase::Streaming, self.sent);
             cx.links.send(self.link, &LinkFrame::Synced(self.sent));
         }
@@ -314,16 +319,11 @@ impl Subscriber {
     }
 
     /// Sends the records so far, with the effects on keys that were sent. Returns whether the next keys may be read.
-    fn send_records(
-        &mut self,
-        cx: &mut Context,
-        keys: &mut Keys<'_>,
-        cursor: Cursor,
-    ) -> Result<bool, End> {
+    fn send_records(&mut self, cx: &mut Context, keys: &mut Keys<'_>) -> Result<bool, End> {
         // From here on no record of that store can be added.
         match self.large.keys.last() {
             Some(key) => _ = keys.keyspace_of(key),
-            None => cursor.lock(keys.stores),
+            None => self.cursor.lock(keys.stores),
         }
         let end = cx.feeds.lock(self.scope).end();
         while self.sent < end && cx.has_window(self.link) {
@@ -331,7 +331,7 @@ impl Subscriber {
             for record in self.take_records(cx)? {
                 for requests in entries_of(&record) {
                     if !cx.is_mutant(Mutation::SkipRecordsInSync) {
-                        self.select_effects(keys, cursor, &requests, &mut entries);
+                        self.select_effects(keys, &requests, &mut entries);
                     }
                 }
             }
@@ -342,15 +342,9 @@ impl Subscriber {
     }
 
     /// Appends the effects of one write on keys that were sent, and on staging keys.
-    fn select_effects(
-        &self,
-        keys: &mut Keys<'_>,
-        cursor: Cursor,
-        requests: &Requests<'_>,
-        entries: &mut BytesMut,
-    ) {
+    fn select_effects(&self, keys: &mut Keys<'_>, requests: &Requests<'_>, entries: &mut BytesMut) {
         let mut was_sent =
-            |key: &Name| cursor.has_passed(keys.stores, key) && !self.large.keys.contains(key);
+            |key: &Name| self.cursor.has_passed(keys.stores, key) && !self.large.keys.contains(key);
         let mut unused = Effects::on();
         push_selected_effects(entries, requests, |effect| {
             let Some(name) = Name::of_effect(effect) else {
