@@ -174,14 +174,16 @@ impl Draft {
                     ),
                 }
             }
-            (credentials::SECTION, name @ ("masterauth" | "masteruser")) => match value.as_str() {
-                Some(text) => _ = self.startup.credentials.set(name, text),
-                None => self.fault(
-                    origin,
-                    format!("[replication] {name} is not a string"),
-                    "put it in quotes",
-                ),
-            },
+            (credentials::SECTION, name) if credentials::NAMES.as_flattened().contains(&name) => {
+                match value.as_str() {
+                    Some(text) => _ = self.startup.credentials.set(name, text),
+                    None => self.fault(
+                        origin,
+                        format!("[replication] {name} is not a string"),
+                        "put it in quotes",
+                    ),
+                }
+            }
             _ => return false,
         }
         true

@@ -7,7 +7,7 @@ use core::fmt::{self, Write as _};
 use kevy_proto::resp::ErrorReply;
 use toml_edit::Value;
 
-/// Redis's names and Valkey's: the password's, then the user's. Redis's are also the keys in `[replication]`.
+/// Redis's names and Valkey's: the password's, then the user's. They are also keys in `[replication]`.
 pub const NAMES: [[&str; 2]; 2] = [["masterauth", "primaryauth"], ["masteruser", "primaryuser"]];
 pub(super) const SECTION: &str = "replication";
 
@@ -82,6 +82,7 @@ impl Credentials {
             text = if redis::is_redis_conf(&super::rewrite::file_of(&text)) {
                 redis::with_text(&text, names, value)
             } else {
+                let text = with_toml_key(&text, (SECTION, names[1]), "")?;
                 with_toml_key(&text, (SECTION, names[0]), value)?
             };
         }

@@ -1,5 +1,6 @@
 //! `kevy.toml`: every line is looked at, whatever is wrong with the others.
 
+use super::credentials;
 use super::directive::{self, Row, rows};
 use super::fault::{Origin, nearest, plain};
 use super::kind::Kind;
@@ -95,7 +96,10 @@ impl Draft {
     fn unknown_key(&mut self, section: &str, key: &str, origin: Origin) {
         let problem = format!("unknown key [{section}] {}", plain(key));
         let here = rows().filter(|row| row.section() == section);
-        let here = here.map(Row::key);
+        let secrets = credentials::NAMES
+            .iter()
+            .filter(|_| section == credentials::SECTION);
+        let here = here.map(Row::key).chain(secrets.map(|names| names[0]));
         let elsewhere = rows().find(|row| row.key() == key && section != "metrics");
         let advice = if let Some(row) = elsewhere {
             format!("{} belongs below [{}]", row.key(), row.section())

@@ -109,15 +109,16 @@ impl Row {
 
     /// The value as `CONFIG GET` shows it under one of the row's names.
     pub(crate) fn redis_text(self, of: &Configuration, name: &str) -> String {
-        match self.0 {
+        let text = match self.0 {
             Part::Settings(row) => row.redis_text(&of.settings, name),
             Part::Startup(row) => row.redis_text(&of.startup, name),
-        }
+        };
+        self.mark_optional(text, " ", of)
     }
 
     /// The value for a `redis.conf`, before quoting.
     pub(crate) fn conf_text(self, of: &Configuration) -> String {
-        self.mark_optional(self.redis_text(of, self.name()), " ", of)
+        self.redis_text(of, self.name())
     }
 
     /// The value as a TOML literal; `None` if it is not set.
