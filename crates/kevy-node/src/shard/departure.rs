@@ -17,7 +17,7 @@ const ROUND_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a handover waits for all replicas. After that one follower is enough, so a slow one does not hold up writes.
 const STRAGGLER_WAIT: Duration = Duration::from_millis(200);
 
-/// How long a member stays to vote for the successors of its scopes. They may be shutting down too.
+/// How long a member waits for standbys of its scopes, and then to vote for them. They may be shutting down too.
 const SUCCESSOR_WAIT: Duration = Duration::from_secs(1);
 
 /// A shutdown that waits for replicas, on shard 0.
@@ -33,8 +33,8 @@ pub(super) struct Departure {
     awaited: u16,
     /// Whether a connected replica lacks something, by this round's reports.
     is_replica_behind: bool,
-    /// When this member left its scopes to their standbys.
-    resigned_at: Option<Instant>,
+    /// When a follower was last catching up, or a scope was left to its standbys.
+    progress_at: Instant,
     /// Clients that wait in `SHUTDOWN`; `maxclients` bounds them.
     callers: Vec<Caller>,
 }
@@ -77,7 +77,7 @@ impl Shard {
             rounds: 0,
             awaited: 0,
             is_replica_behind: false,
-            resigned_at: None,
+            progress_at: now,
             callers: Vec::new(),
         });
         departure.callers.extend(caller);
@@ -163,14 +163,12 @@ impl Shard {
             .scopes
             .as_mut()
             .and_then(|scoping| scoping.control_mut())
-            .filter(|_| !is_behind)
         {
             let now = self.env.clock();
-            let resigned_at = *departure.resigned_at.get_or_insert_with(|| {
-                control.member().resign(now);
-                now
-            });
-            if control.state().awaits_successor() && now < resigned_at + SUCCESSOR_WAIT {
+            if is_behind || control.member().resign(now) {
+                departure.progress_at = now;
+            }
+            if control.state().awaits_successor() && now < departure.progress_at + SUCCESSOR_WAIT {
                 return;
             }
         }

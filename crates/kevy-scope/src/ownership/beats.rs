@@ -229,6 +229,10 @@ impl Ownership {
         (state.won, state.given_up) = (false, None);
         state.promise = promise;
         state.lease.reset();
+        if word.standing == Standing::Won {
+            // The contest is over, so there is nothing left to back off from.
+            state.claim_from = state.claim_from.min(now);
+        }
         if superseded {
             self.report(Report::Superseded {
                 scope,

@@ -98,7 +98,7 @@ impl Ownership {
         self.peers[index].words[scope.index()].as_ref()
     }
 
-    /// Gives the term up to a member that has the keys already.
+    /// Gives the term up to a member that has the keys already, or with its own name to any successor.
     pub(super) fn give_term(&mut self, scope: ScopeIndex, to: NodeId, now: Instant) {
         debug_assert!(
             self.record(scope).holder == self.config.own,
@@ -109,7 +109,9 @@ impl Ownership {
         state.record.given = Some(given);
         state.won = false;
         state.lease.revoke();
-        self.report(Report::GaveBack { scope, to });
+        if to != self.config.own {
+            self.report(Report::GaveBack { scope, to });
+        }
         self.save(Mutation::None, now);
         self.say_soon();
     }

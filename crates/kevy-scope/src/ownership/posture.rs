@@ -130,8 +130,8 @@ impl Ownership {
         if self.compat.is_some() || record.staged.is_some() || self.is_serving(scope) {
             return false;
         }
-        let is_fallback = self.config.table.scope(scope).fallback == Some(own);
-        let is_due = state.holds(&own) || (is_fallback && self.is_down(&record.holder));
+        let is_next = self.is_candidate(scope) && !self.is_unscoped(scope);
+        let is_due = state.holds(&own) || (is_next && self.is_down(&record.holder));
         self.member(&record.holder).is_none()
             || (is_due && !state.blank && !self.is_eligible(scope))
     }

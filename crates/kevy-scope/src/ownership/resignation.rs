@@ -4,9 +4,9 @@
 //! the later hand-back follow the rules for a failed writer. If nobody takes over, the writer claims the next term when it is back.
 
 use super::Ownership;
-use crate::{Mutation, ScopeIndex};
+use crate::ScopeIndex;
 use kevy_proto::election::NodeId;
-use kevy_proto::scope::{Given, Standing};
+use kevy_proto::scope::Standing;
 use kevy_proto::time::Instant;
 
 impl Ownership {
@@ -20,16 +20,11 @@ impl Ownership {
         if is_moving || !is_lossless || !self.is_serving(scope) || !self.is_leased(scope, now) {
             return false;
         }
-        let to = self.config.own;
         let state = self.state_mut(scope);
-        state.record.given = Some(Given { to, by_move: None });
-        state.won = false;
-        state.lease.revoke();
         state.copy.resigned_in = Some(state.record.term);
         // Every successor has these keys, so a later resync need not save them.
         state.copy.state.is_received = true;
-        self.save(Mutation::None, now);
-        self.say_soon();
+        self.give_term(scope, self.config.own, now);
         self.finish(now);
         true
     }
