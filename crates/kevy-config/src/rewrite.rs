@@ -62,14 +62,18 @@ pub(super) fn with_toml_key(
 ) -> Result<String, String> {
     let mut document: DocumentMut = text.parse().map_err(|_| "not TOML".to_owned())?;
     let old = document.get(section).and_then(|section| section.get(key));
-if old.and_then(Item::as_str) == Some(value).filter(|value| !value.is_empty()) {
+    if old.and_then(Item::as_str) == Some(value).filter(|value| !value.is_empty()) {
         return Ok(text.to_owned());
     }
     let table = document.entry(section).or_insert(Item::Table(Table::new()));
     let table = table.as_table_like_mut();
     let table = table.ok_or_else(|| format!("{section} is not a section"))?;
-    if value.is_empty() { table.remove(key); } else { table.insert(key, Item::Value(value.into())); }
-Ok(document.to_string())
+    if value.is_empty() {
+        table.remove(key);
+    } else {
+        table.insert(key, Item::Value(value.into()));
+    }
+    Ok(document.to_string())
 }
 
 pub(super) fn file_of(text: &str) -> ConfigFile {
@@ -257,7 +261,12 @@ mod tests {
             ("metrics-listen", "[::1]:9121"),
             ("bind", "127.0.0.1 -::1"),
         ];
-        for text in ["hz 5\n", "[server]\nhz = 5\n", "[replication]\nprimaryauth = \"old\"\n"] { let inputs = Inputs {
+        for text in [
+            "hz 5\n",
+            "[server]\nhz = 5\n",
+            "[replication]\nprimaryauth = \"old\"\n",
+        ] {
+            let inputs = Inputs {
                 file: Some(file_of(text)),
                 flags: flags.map(|(name, value)| (name, value.into())).into(),
                 ..Inputs::default()
@@ -271,8 +280,11 @@ mod tests {
                 super::resolved(&wanted.rewritten(text).unwrap(), &wanted.settings).unwrap();
             let all = |of: &Configuration| of.config_get(&[b"*"], |_, _| true);
             assert_eq!(all(&after), all(&wanted));
-            assert_eq!(after.config_get(&[b"bind"], |pattern, name| pattern == name)[0].1, "127.0.0.1 -::1");
-assert_eq!(after.startup.credentials.password(), b"secret");
+            assert_eq!(
+                after.config_get(&[b"bind"], |pattern, name| pattern == name)[0].1,
+                b"127.0.0.1 -::1"
+            );
+            assert_eq!(after.startup.credentials.password(), b"secret");
             for row in rows().skip(directives().count()) {
                 assert_ne!(row.toml_text(&after), row.default_toml(), "{}", row.name());
             }

@@ -3,8 +3,9 @@
 use crate::LinkId;
 use crate::context::Context;
 use crate::links::Role;
+use kevy_proto::election::Announcement;
 use kevy_proto::lease::Liveness;
-use kevy_proto::scope::{Heartbeat, LinkFrame};
+use kevy_proto::scope::Heartbeat;
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
@@ -87,12 +88,12 @@ impl Heartbeats {
     }
 
     /// Sends what is due. A connection that does not take it loses it: the next heartbeat says it again.
-    pub(crate) fn send(&self, cx: &mut Context) {
+    pub(crate) fn send(&self, cx: &mut Context, own: &Announcement) {
         while let Some(heartbeat) = cx.ownership.poll_heartbeat(cx.now) {
             let index = cx.router.membership().index_of(&heartbeat.envelope.to);
             let link = index.and_then(|index| self.peers[index].as_ref()?.link);
-            if let Some(link) = link.filter(|link| cx.links.is_draining(*link)) {
-                cx.links.send(link, &LinkFrame::Heartbeat(heartbeat));
+            if let Some(link) = link {
+                cx.links.send_heartbeat(link, &heartbeat, own);
             }
         }
     }

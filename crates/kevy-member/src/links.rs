@@ -2,7 +2,10 @@
 
 use crate::Action;
 use bytes::{Buf, BytesMut};
-use kevy_proto::scope::{LINK_PREAMBLE, LinkFrame, decode_link_frame, decode_link_preamble};
+use kevy_proto::election::Announcement;
+use kevy_proto::scope::{
+    Heartbeat, LINK_PREAMBLE, LinkFrame, decode_link_frame, decode_link_preamble, peek_announcement,
+};
 use kevy_proto::time::Instant;
 use kevy_scope::Timing;
 use std::collections::{BTreeMap, VecDeque};
@@ -169,7 +172,7 @@ impl Links {
     }
 
     /// Decodes what has come. Frames of a stream go to its inbox; the next other one is returned.
-    pub(crate) fn poll_frame(&mut self, id: LinkId) -> Option<LinkFrame> {
+    pub(crate) fn poll_frame(&mut self, id: LinkId) -> Option<(LinkFrame, Option<Announcement>)> {
         let link = self
             .by_id
             .get_mut(&id)
@@ -239,6 +242,15 @@ impl Links {
             } else {
                 link.held.push_back(frame.clone());
             }
+        }
+    }
+
+    /// Drops it unless the peer reads.
+    pub(crate) fn send_heartbeat(&mut self, id: LinkId, heartbeat: &Heartbeat, own: &Announcement) {
+        if self.is_draining(id)
+            && let Some(link) = self.by_id.get_mut(&id)
+        {
+            heartbeat.encode_with(own, &mut link.output);
         }
     }
 
@@ -350,17 +362,18 @@ impl Link {
         }
     }
 
-    fn poll_frame(&mut self) -> Result<Option<LinkFrame>, String> {
+    fn poll_frame(&mut self) -> Result<Option<(LinkFrame, Option<Announcement>)>, String> {
         if self.is_new {
             self.is_new = !decode_link_preamble(&mut self.input).map_err(|of| of.to_string())?;
         }
         let is_stream = self.role == Role::Stream;
         while !self.is_new
+            && let announcement = peek_announcement(&self.input)
             && let Some(frame) =
                 decode_link_frame(&mut self.input, is_stream).map_err(|of| of.to_string())?
         {
             if !is_stream {
-                return Ok(Some(frame));
+                return Ok(Some((frame, announcement)));
             }
             if let LinkFrame::Credit(bytes) = frame {
                 self.take_credit(bytes);

@@ -15,6 +15,7 @@ const HOST: u8 = 32;
 const SHARD_PORT_BASE: u8 = 33;
 const SENTINEL_PORT: u8 = 34;
 const FAILOVER: u8 = 35;
+const CLUSTER_SHARDS: u8 = 36;
 
 /// Where a member's clients connect, beyond what the table of members says.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,35 +29,46 @@ pub struct Announcement {
     pub sentinel_port: Option<u16>,
     /// A client of the sender wants the primary of this epoch to hand over.
     pub failover: Option<Epoch>,
+    /// The number of its shard ports, if it has scopes and answers there for all of them.
+    pub cluster_shards: Option<u16>,
 }
 
 impl Announcement {
     /// Appends its frame, with the sender, the receiver and the table of `beside`.
     pub fn encode(&self, beside: &Envelope, out: &mut BytesMut) {
         let parties = (&beside.from, &beside.to, beside.table);
-        frame(out, kind::ANNOUNCE, parties, |out| {
-            if let Some(host) = &self.host {
-                field(out, HOST, host.as_bytes());
-            }
-            if let Some(port) = self.shard_port_base {
-                field(out, SHARD_PORT_BASE, &port.to_le_bytes());
-            }
-            if let Some(port) = self.sentinel_port {
-                field(out, SENTINEL_PORT, &port.to_le_bytes());
-            }
-            if let Some(epoch) = self.failover {
-                field(out, FAILOVER, &epoch.0.to_le_bytes());
-            }
-        });
+        frame(out, kind::ANNOUNCE, parties, |out| self.put_fields(out));
+    }
+
+    pub(crate) fn put_fields(&self, out: &mut BytesMut) {
+        if let Some(host) = &self.host {
+            field(out, HOST, host.as_bytes());
+        }
+        if let Some(port) = self.shard_port_base {
+            field(out, SHARD_PORT_BASE, &port.to_le_bytes());
+        }
+        if let Some(port) = self.sentinel_port {
+            field(out, SENTINEL_PORT, &port.to_le_bytes());
+        }
+        if let Some(epoch) = self.failover {
+            field(out, FAILOVER, &epoch.0.to_le_bytes());
+        }
+        if let Some(count) = self.cluster_shards {
+            field(out, CLUSTER_SHARDS, &count.to_le_bytes());
+        }
     }
 
     /// Reads one whole frame, as [`decode_frame`](super::decode_frame) has measured it. None if it is of another kind, or has a
     /// value that cannot be used.
     pub fn decode(frame: &[u8]) -> Option<Self> {
-        let (header, mut rest) = frame.split_at_checked(HEADER_BYTES)?;
+        let (header, rest) = frame.split_at_checked(HEADER_BYTES)?;
         if header.last() != Some(&kind::ANNOUNCE) {
             return None;
         }
+        Self::of_fields(rest)
+    }
+
+    pub(crate) fn of_fields(mut rest: &[u8]) -> Option<Self> {
         let mut found = Self::default();
         while let Some(&tag) = rest.first() {
             let bytes = take_field(&mut rest)?;
@@ -65,6 +77,7 @@ impl Announcement {
                 HOST => found.host = Some(host(bytes)?),
                 SHARD_PORT_BASE => found.shard_port_base = Some(port()?),
                 SENTINEL_PORT => found.sentinel_port = Some(port()?),
+                CLUSTER_SHARDS => found.cluster_shards = Some(port()?),
                 FAILOVER => {
                     found.failover = Some(Epoch(u64::from_le_bytes(bytes.try_into().ok()?)));
                 }
@@ -109,6 +122,7 @@ mod tests {
             host: Some("kevy-0.example".into()),
             shard_port_base: Some(7000),
             sentinel_port: Some(26379),
+            cluster_shards: Some(4),
             failover: Some(Epoch(3)),
         };
         for announcement in [full, Announcement::default()] {

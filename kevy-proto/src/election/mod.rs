@@ -24,6 +24,7 @@
 mod announcement;
 mod ballot;
 mod decode;
+mod discovery;
 mod encode;
 mod id;
 mod message;
@@ -33,6 +34,7 @@ pub use announcement::Announcement;
 pub use ballot::{BALLOT_FILE, Ballot, BallotFault, MAX_BALLOT_BYTES, Vote};
 pub(crate) use decode::take_field;
 pub use decode::{FrameFault, decode_frame};
+pub use discovery::Discovery;
 pub use encode::encode_frame;
 pub(crate) use encode::{field, flag, frame};
 pub use id::{MAX_NODE_ID_BYTES, NodeId, NodeIdFault};

@@ -1,7 +1,7 @@
 //! Beats, and how they become bytes.
 
 use super::{Given, MoveId, Prefix, Term};
-use crate::election::{NodeId, field, flag, frame};
+use crate::election::{Announcement, NodeId, field, flag, frame};
 use alloc::vec::Vec;
 use bytes::{BufMut, BytesMut};
 
@@ -78,6 +78,8 @@ pub(super) mod tag {
     pub(crate) const ECHO: u8 = 33;
     pub(crate) const BLANK: u8 = 34;
     pub(crate) const WORD: u8 = 35;
+    /// Optional; readers skip tags that they do not know.
+    pub(crate) const ANNOUNCEMENT: u8 = 36;
 }
 
 pub(super) mod standing {
@@ -96,6 +98,25 @@ pub fn is_beat(buffer: &[u8]) -> Option<bool> {
 pub fn encode_beat(envelope: &BeatEnvelope, out: &mut BytesMut) {
     let parties = (&envelope.from, &envelope.to, envelope.table);
     frame(out, KIND_BEAT, parties, |out| put_beat(out, &envelope.beat));
+}
+
+/// The same with the sender's announcement.
+pub(super) fn encode_announcing_beat(
+    envelope: &BeatEnvelope,
+    own: &Announcement,
+    out: &mut BytesMut,
+) {
+    let mut fields = BytesMut::new();
+    own.put_fields(&mut fields);
+    frame(
+        out,
+        KIND_BEAT,
+        (&envelope.from, &envelope.to, envelope.table),
+        |out| {
+            field(out, tag::ANNOUNCEMENT, &fields);
+            put_beat(out, &envelope.beat);
+        },
+    );
 }
 
 fn put_beat(out: &mut BytesMut, beat: &Beat) {

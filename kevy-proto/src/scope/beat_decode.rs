@@ -2,7 +2,7 @@
 
 use super::beat::{KIND_BEAT, standing, tag};
 use super::{Beat, BeatEnvelope, Given, MAX_SCOPES, MoveId, Prefix, Standing, Term, Word};
-use crate::election::{FrameFault, MAX_FRAME_BYTES, NodeId, VERSION, take_field};
+use crate::election::{Announcement, FrameFault, MAX_FRAME_BYTES, NodeId, VERSION, take_field};
 use alloc::vec::Vec;
 use bytes::Buf;
 
@@ -33,6 +33,17 @@ pub fn decode_beat(buffer: &[u8]) -> Result<Option<(BeatEnvelope, usize)>, Frame
         return Ok(None);
     };
     Ok(Some((Fields::read(fields)?.envelope()?, end)))
+}
+
+/// The announcement in the beat at the start of `buffer`, if it has a usable one.
+pub(super) fn announcement_in(buffer: &[u8]) -> Option<Announcement> {
+    let end = u32::from_le_bytes(*buffer.first_chunk()?) as usize + 4;
+    let mut rest = buffer.get(HEADER_BYTES..end)?;
+    loop {
+        if let (tag::ANNOUNCEMENT, fields) = (*rest.first()?, take_field(&mut rest)?) {
+            return Announcement::of_fields(fields);
+        }
+    }
 }
 
 #[derive(Default)]

@@ -9,8 +9,9 @@
 //! The first frame decides what a connection is for: heartbeats in one direction, or the stream of one scope from its writer to the
 //! follower that has connected. *Entries* are effect entries of [`crate::log`], one after the other.
 
+use super::beat::encode_announcing_beat;
 use super::{BeatEnvelope, Generation, Prefix, Term, encode_beat};
-use crate::election::NodeId;
+use crate::election::{Announcement, NodeId};
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -158,11 +159,7 @@ impl LinkFrame {
 
     /// Appends the frame.
     pub fn encode(&self, out: &mut BytesMut) {
-        let start = out.len();
-        out.put_bytes(0, HEADER_BYTES);
-        out[start] = self.put_body(out);
-        let length = (out.len() - start - HEADER_BYTES) as u64;
-        out[start + 1..start + HEADER_BYTES].copy_from_slice(&length.to_le_bytes());
+        put_frame(out, |out| self.put_body(out));
     }
 
     /// Returns the kind.
@@ -201,6 +198,26 @@ impl LinkFrame {
         out.put_slice(rest);
         kind
     }
+}
+
+impl Heartbeat {
+    /// Appends its frame, with the sender's announcement.
+    pub fn encode_with(&self, own: &Announcement, out: &mut BytesMut) {
+        put_frame(out, |out| {
+            encode_announcing_beat(&self.envelope, own, out);
+            self.copies.iter().for_each(|copy| copy.put(out));
+            kind::HEARTBEAT
+        });
+    }
+}
+
+/// `put_body` returns the kind.
+fn put_frame(out: &mut BytesMut, put_body: impl FnOnce(&mut BytesMut) -> u8) {
+    let start = out.len();
+    out.put_bytes(0, HEADER_BYTES);
+    out[start] = put_body(out);
+    let length = (out.len() - start - HEADER_BYTES) as u64;
+    out[start + 1..start + HEADER_BYTES].copy_from_slice(&length.to_le_bytes());
 }
 
 impl CopyStatus {

@@ -1,11 +1,12 @@
 //! Frames between members read from bytes. Nothing is allocated for what a frame only announces.
 
+use super::beat_decode::announcement_in;
 use super::link::{HEADER_BYTES, kind};
 use super::{
     CopyStatus, Generation, Heartbeat, LINK_PREAMBLE, LinkFrame, MAX_CONTROL_FRAME_BYTES, Prefix,
     StreamPosition, Subscription, Term, decode_beat,
 };
-use crate::election::NodeId;
+use crate::election::{Announcement, NodeId};
 use crate::log::{Entries, Entry};
 use alloc::string::String;
 use bytes::{Buf, Bytes, BytesMut};
@@ -68,6 +69,12 @@ pub fn decode_link_frame(
     let mut body = Reader(input.split_to(length as usize).freeze());
     let frame = body.frame(kind).filter(|_| body.0.is_empty());
     frame.map(Some).ok_or(LinkFault::Malformed(kind))
+}
+
+/// The announcement that the next frame carries, if that is a heartbeat.
+pub fn peek_announcement(input: &[u8]) -> Option<Announcement> {
+    let (header, body) = input.split_at_checked(HEADER_BYTES)?;
+    (header[0] == kind::HEARTBEAT).then(|| announcement_in(body))?
 }
 
 /// Takes values off a frame's body.

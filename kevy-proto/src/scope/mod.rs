@@ -36,7 +36,7 @@ pub use link::{
     CopyStatus, Heartbeat, LINK_PREAMBLE, LinkFrame, MAX_CONTROL_FRAME_BYTES, StreamPosition,
     Subscription,
 };
-pub use link_decode::{LinkFault, decode_link_frame, decode_link_preamble};
+pub use link_decode::{LinkFault, decode_link_frame, decode_link_preamble, peek_announcement};
 pub use memory::{
     MAX_SCOPE_MEMORY_BYTES, SCOPE_MEMORY_FILE, ScopeMemory, ScopeMemoryFault, ScopeRecord, Staged,
 };

@@ -190,3 +190,40 @@ fn a_publish_does_not_overtake_a_subscription_that_was_sent_before_it() {
     }
     assert_eq!(publisher.run("PUBLISH nobody listens"), Reply::Integer(0));
 }
+
+fn start_with_scopes(cluster: &str) -> (Members, usize) {
+    let mut members = Members::new(3, SHARDS, "");
+    members.set_scopes("bill:=a|b,auth:=b", cluster);
+    members.open_all_ports();
+    let members = members.start_all();
+    let named = || {
+        let name = members.info(0, "scopes_primary")?;
+        (0..3).find(|at| name == Members::name(*at).to_string())
+    };
+    let primary = kevy_tests::process::poll(named).unwrap();
+    (members, primary)
+}
+
+#[test]
+fn members_with_scopes_that_forward_are_one_cluster() {
+    let (members, primary) = start_with_scopes("forward = true");
+    let [one, other] = others(primary);
+    (0..3).for_each(|index| await_slots(&members, index, &[primary, one, other]));
+    members.write(
+        primary,
+        &format!("FAILOVER TO 127.0.0.1 {}", members.port(other)),
+    );
+    let [first, second] = others(other);
+    (0..3).for_each(|index| await_slots(&members, index, &[other, first, second]));
+    for key in ["bill:{b}", "auth:{b}", "b"] {
+        members.write(other, &format!("SET {key} 1"));
+        let mut client = connect(members.shard_port(other, 0));
+        assert_eq!(client.ask(&["INCR", key]), Reply::Integer(2));
+    }
+}
+
+#[test]
+fn a_member_with_scopes_that_does_not_forward_keeps_its_cluster_clients() {
+    let (members, _) = start_with_scopes("");
+    (0..3).for_each(|index| await_slots(&members, index, &[index]));
+}

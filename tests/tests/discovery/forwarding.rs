@@ -220,5 +220,9 @@ fn a_write_with_an_unknown_outcome_is_not_sent_again() {
     assert_eq!(transaction(&mut watcher, &["INCR bill:n"]), Reply::Null);
     members.signal(A, Signal::CONT);
     members.await_copy(A, "bill:", "standby");
-    assert_eq!(members.connect(A).run("GET bill:n"), Reply::bulk("2"));
+    // It closes its connections when it learns of the new primary.
+    members.await_reply(A, "GET bill:n", |reply| {
+        assert_eq!(*reply, Reply::bulk("2"));
+        true
+    });
 }

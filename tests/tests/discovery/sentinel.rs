@@ -159,6 +159,31 @@ fn a_failover_is_published_and_the_old_primary_closes_its_connections() {
 }
 
 #[test]
+fn members_with_scopes_list_replicas_and_pass_a_failover_on() {
+    let members = Members::start_with_scopes(3, 1, ("bill:=a|b", ""), "");
+    let primary = members.writer_of("unscoped");
+    let replicas = others(primary).map(|at| (members.port(at), "slave".to_owned()));
+    for index in 0..3 {
+        await_master(&members, index, "mymaster", primary);
+        members.await_reply(index, "SENTINEL REPLICAS mymaster", |reply| {
+            listed(reply) == replicas
+        });
+    }
+    let mut client = members.connect(primary);
+    client.run("PING");
+    members.await_reply(primary, "INFO replication", |reply| {
+        others(primary).iter().all(|at| {
+            reply
+                .text()
+                .contains(&format!("*={}@standby", Members::name(*at)))
+        })
+    });
+    members.write(others(primary)[1], "SENTINEL FAILOVER mymaster");
+    await_master(&members, primary, "mymaster", others(primary)[0]);
+    assert!(kevy_tests::process::poll(|| client.try_ask_bytes(&["PING"]).err()).is_some());
+}
+
+#[test]
 fn members_with_scopes_name_the_primary_of_the_keys_under_no_scope() {
     let members = Members::start_with_scopes(3, 1, ("bill:=a|b", ""), "");
     let primary = members.writer_of("unscoped");

@@ -1,5 +1,6 @@
 //! The machine: it passes what happens to its parts, and carries out the effects of ownership.
 
+mod discovery;
 mod effects;
 mod resignation;
 
@@ -14,7 +15,7 @@ use crate::source::Source;
 use crate::storage::Storage;
 use crate::{Action, Durability, Feeds, LinkId, MemberConfig, Policy, Router, Stores};
 use kevy_log::{DiskOperation, DiskResult};
-use kevy_proto::election::NodeId;
+use kevy_proto::election::{Announcement, Discovery, NodeId};
 use kevy_proto::rng::Rng;
 use kevy_proto::scope::{LinkFrame, Subscription};
 use kevy_proto::time::{Instant, Now};
@@ -30,6 +31,7 @@ const SPARE_LINKS_PER_MEMBER: usize = 4;
 pub struct Member {
     pub(crate) cx: Context,
     heartbeats: Heartbeats,
+    discovery: Discovery,
     /// In the order of the table.
     pub(crate) scopes: Vec<Scope>,
     pub(crate) moving: Option<Move>,
@@ -79,6 +81,7 @@ impl Member {
         });
         Self {
             heartbeats: Heartbeats::new(members, membership.own_index(), now),
+            discovery: Discovery::new(Announcement::default(), members),
             scopes: scopes.collect(),
             moving: None,
             last_move: None,
@@ -121,10 +124,11 @@ impl Member {
     pub fn handle_bytes(&mut self, link: LinkId, bytes: &[u8], now: Instant) {
         self.cx.now = now;
         self.cx.links.handle_bytes(link, bytes, now);
-        while let Some(frame) = self.cx.links.poll_frame(link) {
+        while let Some((frame, announcement)) = self.cx.links.poll_frame(link) {
             if let LinkFrame::Heartbeat(heartbeat) = &frame {
                 self.heartbeats.handle(&mut self.cx, link, heartbeat);
                 self.carry_out_effects();
+                self.take_announcement(&heartbeat.envelope, announcement.unwrap_or_default());
             } else if let LinkFrame::Subscribe(subscription) = &frame {
                 self.subscribe(link, subscription);
             } else {
@@ -300,7 +304,8 @@ impl Member {
                 break;
             }
         }
-        self.heartbeats.send(&mut self.cx);
+        self.heartbeats
+            .send(&mut self.cx, self.discovery.announcement(now));
         let cx = &mut self.cx;
         cx.links.drive(&cx.timing(), now);
         cx.actions.extend(cx.barriers.poll());

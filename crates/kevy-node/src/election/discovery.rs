@@ -1,69 +1,30 @@
 //! What members tell each other for Sentinel and cluster clients: their addresses, and requests for a failover.
 
 use super::{Context, Elector};
-use crate::base::Env;
-use crate::group::{Status, own_announcement};
+use crate::group::{IN_PROGRESS, NO_REPLICA, Status};
 use kevy_proto::election::{Announcement, Envelope};
-use kevy_proto::replication::Epoch;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
-/// For how long a follower repeats a request for a failover, since any heartbeat may be lost.
-const REQUEST_FOR: Duration = Duration::from_secs(1);
 /// How long a requested handover may take.
 pub(crate) const FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
-
-const IN_PROGRESS: ErrorReply = ErrorReply::text("INPROG Failover already in progress");
-const NO_REPLICA: ErrorReply = ErrorReply::text("NOGOODSLAVE No suitable replica to promote");
-
-#[derive(Debug)]
-pub(super) struct Discovery {
-    own: Announcement,
-    /// By place in the table.
-    heard: Vec<Option<Announcement>>,
-    changes: u64,
-    /// The epoch whose primary is asked to hand over, and until when.
-    request: Option<(Epoch, Instant)>,
-}
-
-impl Discovery {
-    pub(super) fn new(env: &Env, members: usize) -> Self {
-        Self {
-            own: own_announcement(env.settings()),
-            heard: vec![None; members],
-            changes: 0,
-            request: None,
-        }
-    }
-
-    /// What goes with a heartbeat at `now`.
-    pub(super) fn announcement(&mut self, now: Instant) -> &Announcement {
-        self.request.take_if(|(_, until)| *until <= now);
-        self.own.failover = self.request.map(|(epoch, _)| epoch);
-        &self.own
-    }
-}
 
 impl Elector {
     pub(super) fn take_announcement(
         &mut self,
         cx: &mut Context<'_>,
         envelope: &Envelope,
-        mut announcement: Announcement,
+        announcement: Announcement,
     ) {
         let membership = &self.election.config().membership;
         let is_ours = envelope.to == membership.own().id && envelope.table == membership.checksum();
         let Some(from) = membership.index_of(&envelope.from).filter(|_| is_ours) else {
             return;
         };
-        if announcement.failover.take() == Some(self.election.epoch()) && self.leads() {
+        if self.discovery.hear(from, announcement) == Some(self.election.epoch()) && self.leads() {
             // The client was answered by the member that it asked.
             _ = self.hand_over_to_best(cx);
-        }
-        if self.discovery.heard[from].as_ref() != Some(&announcement) {
-            self.discovery.heard[from] = Some(announcement);
-            self.discovery.changes += 1;
         }
     }
 
@@ -73,12 +34,9 @@ impl Elector {
             return self.hand_over_to_best(cx);
         }
         let (epoch, now) = (self.election.epoch(), cx.env.clock());
-        let is_requested = self.discovery.announcement(now).failover == Some(epoch);
-        if is_requested || self.election.primary().is_none() {
-            return Err(IN_PROGRESS);
-        }
-        self.discovery.request = Some((epoch, now + REQUEST_FOR));
-        Ok(())
+        let is_asked =
+            self.election.primary().is_some() && self.discovery.request_failover(epoch, now);
+        is_asked.then_some(()).ok_or(IN_PROGRESS)
     }
 
     fn hand_over_to_best(&mut self, cx: &mut Context<'_>) -> Result<(), ErrorReply> {
@@ -113,12 +71,12 @@ impl Elector {
             primary: primary.filter(|index| writes || *index != membership.own_index()),
             up: membership.others().filter(is_up).map(|at| 1 << at).sum(),
             embedded: 0,
-            announcements: self.discovery.changes,
+            announcements: self.discovery.changes(),
         }
     }
 
     /// What each member has announced, by its place in the table.
     pub(crate) fn announcements(&self) -> &[Option<Announcement>] {
-        &self.discovery.heard
+        self.discovery.heard()
     }
 }

@@ -27,13 +27,13 @@ pub(crate) use handover::Succession;
 pub(crate) use state::ElectionState;
 
 use crate::base::{Caller, Env, Slot};
+use crate::group::own_announcement;
 use crate::peers::Peers;
 use crate::replication::{Replication, ShardMessage};
-use discovery::Discovery;
 use kevy_config::Settings;
 use kevy_elect::{Config, Election, Memory, Missing, Timing};
 use kevy_proto::election::{
-    Announcement, Ballot, Message, Positions, ShardPosition, decode_frame, encode_frame,
+    Announcement, Ballot, Discovery, Message, Positions, ShardPosition, decode_frame, encode_frame,
 };
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::Epoch;
@@ -224,7 +224,10 @@ impl Elector {
         }
         let known = Positions::new(positions.clone()).map_err(|fault| fault.to_string())?;
         Ok(Self {
-            discovery: Discovery::new(env, config.membership.members().len()),
+            discovery: Discovery::new(
+                own_announcement(env.settings(), env.shards()),
+                config.membership.members().len(),
+            ),
             election: Election::new(config, memory, known, entropy, now),
             positions,
             steps: VecDeque::new(),

@@ -52,7 +52,7 @@ impl Change {
                 let text = format!("{service} {} {} {} {}", from.0, from.1, to.0, to.1);
                 events.push(("+switch-master", text));
             }
-            let replicas = self.after.replicas().filter(|of| !of.is_embedded);
+            let replicas = self.after.replicas();
             events.extend(replicas.map(|of| ("+slave", instance(of, new))));
         }
         events
@@ -68,7 +68,7 @@ mod tests {
         let mut settings = Settings::default();
         settings.cluster.node_id = Some("a".into());
         settings.cluster.peers = Some("a@h1:1:2,b@[::1]:3:4,c@h3:5:6".into());
-        Group::new(&settings).unwrap()
+        Group::new(&settings, 1).unwrap()
     }
 
     fn status(primary: Option<usize>, up: u32) -> Status {

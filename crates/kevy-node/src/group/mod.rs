@@ -10,8 +10,13 @@ use kevy_config::Settings;
 use kevy_elect::Membership;
 use kevy_proto::election::{Announcement, NodeId};
 use kevy_proto::ids::ShardId;
+use kevy_proto::resp::ErrorReply;
 use parking_lot::RwLock;
 use std::sync::Arc;
+
+pub(crate) const IN_PROGRESS: ErrorReply = ErrorReply::text("INPROG Failover already in progress");
+pub(crate) const NO_REPLICA: ErrorReply =
+    ErrorReply::text("NOGOODSLAVE No suitable replica to promote");
 
 /// What shard 0 knows of the group. It is compared in every turn, so it is small.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -37,6 +42,8 @@ pub(crate) struct MemberView {
     pub(crate) sentinel_port: Option<u16>,
     pub(crate) is_up: bool,
     pub(crate) is_embedded: bool,
+    /// Its shard ports answer for the same slots as this member's, whatever the scopes of their keys.
+    pub(crate) is_in_cluster: bool,
     shard_port_base: u16,
 }
 
@@ -91,10 +98,12 @@ impl GroupView {
         &self.members[self.last_primary.unwrap_or(self.own)]
     }
 
-    /// All members but the master.
+    /// All servers but the master.
     pub(crate) fn replicas(&self) -> impl Iterator<Item = &MemberView> {
         let master = self.master().id;
-        self.members.iter().filter(move |of| of.id != master)
+        self.members
+            .iter()
+            .filter(move |of| of.id != master && !of.is_embedded)
     }
 
     pub(crate) fn quorum(&self) -> usize {
@@ -107,23 +116,26 @@ impl GroupView {
 pub(crate) struct Group {
     membership: Membership,
     own: Announcement,
+    elects: bool,
     /// For a member that announces nothing: how far the shards' ports are from the client port here.
     shard_port_offset: u16,
     view: RwLock<Arc<GroupView>>,
 }
 
 /// What this member announces.
-pub(crate) fn own_announcement(settings: &Settings) -> Announcement {
+pub(crate) fn own_announcement(settings: &Settings, shards: u16) -> Announcement {
     let (cluster, mut own) = (&settings.cluster, Announcement::default());
     own.host.clone_from(&cluster.announce_host);
     own.shard_port_base = cluster.enabled.then(|| settings.announce_port_base());
     own.sentinel_port = Some(cluster.sentinel_port).filter(|port| *port != 0);
+    own.cluster_shards =
+        (settings.has_scopes() && cluster.enabled && cluster.forward).then_some(shards);
     own
 }
 
 impl Group {
     /// None unless the settings name members.
-    pub(crate) fn new(settings: &Settings) -> Option<Self> {
+    pub(crate) fn new(settings: &Settings, shards: u16) -> Option<Self> {
         let membership = settings.membership().ok()??;
         let view = GroupView {
             members: Vec::new(),
@@ -133,7 +145,8 @@ impl Group {
             last_primary: None,
         };
         let group = Self {
-            own: own_announcement(settings),
+            own: own_announcement(settings, shards),
+            elects: settings.elects(),
             shard_port_offset: settings.port_base().wrapping_sub(settings.server.port),
             view: RwLock::new(Arc::new(view)),
             membership,
@@ -164,6 +177,7 @@ impl Group {
             let host = told.and_then(|told| told.host.as_ref());
             let base = told.and_then(|told| told.shard_port_base);
             let usual_base = member.client_port.wrapping_add(self.shard_port_offset);
+            let shards = told.and_then(|told| told.cluster_shards);
             MemberView {
                 id: member.id,
                 host: host.unwrap_or(&member.host).trim_matches(['[', ']']).into(),
@@ -171,6 +185,8 @@ impl Group {
                 sentinel_port: told.and_then(|told| told.sentinel_port),
                 is_up: is_own || status.up & (1 << index) != 0,
                 is_embedded: status.embedded & (1 << index) != 0,
+                is_in_cluster: self.elects
+                    || (shards.is_some() && shards == self.own.cluster_shards),
                 shard_port_base: base.unwrap_or(usual_base),
             }
         });

@@ -3,6 +3,7 @@
 use super::messages::{ScopeMessage, StepResult};
 use super::{Context, Event};
 use crate::base::{Caller, Env, NodeEvent, Slot};
+use crate::group::own_announcement;
 use kevy_log::DiskOperation;
 use kevy_member::{Action, LinkId, Member, MemberConfig, Notice, Policy};
 use kevy_proto::resp::ErrorReply;
@@ -70,7 +71,8 @@ impl Control {
                 memory,
                 entropy,
                 cx.env.clock(),
-            ),
+            )
+            .announcing(own_announcement(settings, cx.env.shards())),
             is_due: true,
             deadline: Instant::default(),
             may_have_work: false,

@@ -1,8 +1,8 @@
 //! What clients ask of scopes: `MOVE-SCOPE`, `SCOPE`, `FAILOVER`. Shard 0 answers.
 
-use super::{Event, STARTING, Scoping};
+use super::{Control, Event, STARTING, Scoping};
 use crate::base::{Caller, Env, Reply};
-use crate::group::Status;
+use crate::group::{IN_PROGRESS, NO_REPLICA, Status};
 use bytes::Bytes;
 use kevy_proto::election::NodeId;
 use kevy_proto::resp::ErrorReply;
@@ -86,6 +86,30 @@ impl Scoping {
         }
     }
 
+    /// `SENTINEL FAILOVER`. The primary replies when it has handed over; any other member only asks it to.
+    pub(crate) fn request_failover(&mut self, env: &Env, caller: Caller) {
+        let (own, now) = (self.router.membership().own().id, env.clock());
+        let result = match self.control.as_deref_mut().map(Control::member) {
+            None => Err(STARTING),
+            Some(member) if member.serving_primary(now).is_none_or(|(id, _)| id != own) => member
+                .request_failover(now)
+                .then_some(())
+                .ok_or(IN_PROGRESS),
+            Some(member)
+                if self
+                    .router
+                    .table()
+                    .unscoped()
+                    .and_then(|scope| member.standby(scope))
+                    .is_none() =>
+            {
+                Err(NO_REPLICA)
+            }
+            Some(_) => return self.fail_over(env, caller, None),
+        };
+        self.events.push(Event::Reply(caller, result.into()));
+    }
+
     /// `FAILOVER ABORT`.
     pub(crate) fn abort_failover(&mut self, env: &Env, caller: Caller) {
         let control = self.control.as_deref_mut();
@@ -107,6 +131,7 @@ impl Scoping {
         let mut status = Status {
             epoch: primary.map_or(0, |(_, term)| term.0),
             primary: primary.and_then(|(id, _)| membership.index_of(&id)),
+            announcements: member.discovery().changes(),
             ..Status::default()
         };
         for index in membership.others() {

@@ -3,7 +3,7 @@
 use super::Shard;
 use crate::base::{Caller, Mutation};
 use crate::clients::Session;
-use crate::election::{Elector, FAILOVER_TIMEOUT};
+use crate::election::Elector;
 use crate::exec::{Answer, ControlMessage};
 use kevy_proto::command::Kind;
 use kevy_proto::resp::ErrorReply;
@@ -24,7 +24,10 @@ impl Shard {
         if self.env.is_mutant(Mutation::StaleDiscovery) && group.view().primary().is_some() {
             return;
         }
-        let announced = self.elector().map_or(&[][..], Elector::announcements);
+        let announced = match self.control() {
+            Some(control) => control.state().discovery().heard(),
+            None => self.elector().map_or(&[][..], Elector::announcements),
+        };
         let change = group.update(&status, announced);
         self.lifecycle.group_status = status;
         for (channel, message) in change.events(&self.env.settings().cluster.service_name) {
@@ -33,8 +36,7 @@ impl Shard {
         }
         // Subscribers get the events before they are disconnected.
         self.flush_mail();
-        // A member with scopes goes on writing its other scopes.
-        if change.is_deposition() && self.env.elects() {
+        if change.is_deposition() {
             tracing::info!("Closing client connections, so that clients look for the new primary");
             self.broadcast_control(ControlMessage::DisconnectClients);
         }
@@ -47,7 +49,8 @@ impl Shard {
                 let last = self
                     .commands
                     .kind_of(session.client.last_command.as_bytes());
-                session.is_sentinel || last == Kind::StepDown
+                // Members that forward choose their writers themselves.
+                session.is_sentinel || session.forwarded.is_off || last == Kind::StepDown
             };
             if self.clients.session(slot).is_some_and(|of| !is_spared(of)) {
                 self.end_session(slot);
@@ -58,7 +61,8 @@ impl Shard {
     /// `SENTINEL FAILOVER`, on shard 0.
     pub(super) fn request_failover(&mut self, caller: Caller) {
         if self.env.has_scopes() {
-            return self.fail_over_to_any(caller, FAILOVER_TIMEOUT);
+            self.with_scopes(|scoping, cx| scoping.request_failover(cx.env, caller));
+            return;
         }
         let starting = Err(ErrorReply::text("LOADING this member is starting"));
         let result = self.with_elector(Elector::request_failover);

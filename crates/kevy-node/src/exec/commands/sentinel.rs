@@ -111,11 +111,6 @@ impl Shard {
         is_named.then_some(view).ok_or(NO_SUCH_MASTER)
     }
 
-    /// A member with scopes calls itself a master, which a client would not take for a replica.
-    fn sentinel_replicas<'a>(&self, view: &'a GroupView) -> Vec<&'a MemberView> {
-        view.replicas().filter(|_| self.env.elects()).collect()
-    }
-
     fn down_after_millis(&self) -> String {
         let config = self.env.config();
         let of_scopes = || config.scopes.as_ref().map(|of| of.timing.down_after);
@@ -146,7 +141,7 @@ impl Shard {
         fields.extend([
             ("role-reported", "master".into()),
             ("config-epoch", view.epoch().to_string()),
-            ("num-slaves", self.sentinel_replicas(view).len().to_string()),
+            ("num-slaves", view.replicas().count().to_string()),
             ("num-other-sentinels", others(view).count().to_string()),
             ("quorum", view.quorum().to_string()),
             ("failover-timeout", FAILOVER_TIMEOUT.as_millis().to_string()),
@@ -164,7 +159,7 @@ impl Shard {
             self.service_name(),
             view.primary().map_or("odown", |_| "ok"),
             view.master().address(),
-            self.sentinel_replicas(&view).len(),
+            view.replicas().count(),
             others(&view).count() + 1
         );
         vec![("sentinel_masters", "1".into()), ("master0", line)]
@@ -274,11 +269,7 @@ fn replicas(
         ]);
         fields
     };
-    let all: Vec<_> = shard
-        .sentinel_replicas(&view)
-        .into_iter()
-        .map(describe)
-        .collect();
+    let all: Vec<_> = view.replicas().map(describe).collect();
     write_list(session, reply, &all)
 }
 

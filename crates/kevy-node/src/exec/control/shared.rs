@@ -48,7 +48,7 @@ impl Shared {
             clients: Arc::new(SharedClients::new(shards)),
             logs: Arc::new(SharedLogs::new(config, shards)),
             streams: Arc::new(SharedStreams::new(shards)),
-            group: Group::new(&config.settings),
+            group: Group::new(&config.settings, shards),
             startup: Arc::default(),
             restart: OnceLock::new(),
             summaries: (0..shards).map(|_| CachePadded::default()).collect(),

@@ -16,15 +16,15 @@ use std::sync::Arc;
 const CLUSTER_DOWN: ErrorReply = ErrorReply::text("CLUSTERDOWN The cluster is down");
 
 impl Shard {
-    /// The members, if one of them is elected to write all keys. Each member with scopes is a cluster of its own.
-    pub(in crate::exec) fn electing_group(&self) -> Option<Arc<GroupView>> {
-        let group = self.shared.group.as_ref().filter(|_| self.env.elects());
-        group.map(crate::group::Group::view)
+    /// The group, if cluster clients can get all keys from its primary. Otherwise this server is a cluster of its own.
+    pub(in crate::exec) fn cluster_view(&self) -> Option<Arc<GroupView>> {
+        let view = self.shared.group.as_ref()?.view();
+        view.master().is_in_cluster.then_some(view)
     }
 
     /// `-MOVED` to the port of the shard that owns `key`.
     pub(in crate::exec) fn moved(&self, session: &Session, key: &[u8]) -> ErrorReply {
-        self.moved_within(self.electing_group().as_deref(), session, key)
+        self.moved_within(self.cluster_view().as_deref(), session, key)
     }
 
     fn moved_within(&self, view: Option<&GroupView>, session: &Session, key: &[u8]) -> ErrorReply {
@@ -92,7 +92,7 @@ impl Shard {
     }
 
     fn redirect_key(&self, session: &Session, key: &[u8]) -> Option<ErrorReply> {
-        let view = self.electing_group()?;
+        let view = self.cluster_view()?;
         let primary = view.primary().filter(|of| of.id != view.own().id);
         Some(primary.map_or(CLUSTER_DOWN, |_| {
             self.moved_within(Some(&view), session, key)

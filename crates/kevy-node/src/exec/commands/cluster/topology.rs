@@ -54,7 +54,7 @@ impl Topology {
     fn new(shard: &Shard, session: &Session) -> Result<Self, ErrorReply> {
         shard.require_cluster()?;
         let (view, name) = (
-            shard.electing_group(),
+            shard.cluster_view(),
             shard.env.settings().cluster.node_id.as_deref(),
         );
         let first_epoch = view.as_ref().map_or(0, |view| view.epoch());
@@ -67,7 +67,10 @@ impl Topology {
                 is_up,
             };
             let (master, replicas) = if let Some(view) = &view {
-                let replicas = view.replicas().map(|member| node(member, member.is_up));
+                let replicas = view
+                    .replicas()
+                    .filter(|member| member.is_in_cluster)
+                    .map(|member| node(member, member.is_up));
                 (
                     node(view.master(), view.primary().is_some()),
                     replicas.collect(),

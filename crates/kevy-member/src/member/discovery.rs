@@ -1,0 +1,50 @@
+//! What members tell each other for Sentinel and cluster clients: their addresses, and requests for a failover.
+
+use super::Member;
+use kevy_proto::election::{Announcement, Discovery};
+use kevy_proto::replication::Epoch;
+use kevy_proto::scope::{BeatEnvelope, Term};
+use kevy_proto::time::Instant;
+use kevy_scope::UNSCOPED;
+
+impl Member {
+    /// Sets what it tells the others with each heartbeat.
+    #[must_use]
+    pub fn announcing(mut self, own: Announcement) -> Self {
+        self.discovery = Discovery::new(own, self.discovery.heard().len());
+        self
+    }
+
+    /// What the others have announced.
+    pub fn discovery(&self) -> &Discovery {
+        &self.discovery
+    }
+
+    /// Asks the primary to hand over. False if there is none, or it is being asked already.
+    pub fn request_failover(&mut self, now: Instant) -> bool {
+        self.serving_primary(now)
+            .is_some_and(|(_, term)| self.discovery.request_failover(Epoch(term.0), now))
+    }
+
+    pub(super) fn take_announcement(
+        &mut self,
+        envelope: &BeatEnvelope,
+        announcement: Announcement,
+    ) {
+        let (own, membership) = (self.cx.own(), self.cx.router.membership());
+        let is_ours = envelope.to == own && envelope.table == membership.checksum();
+        if let Some(from) = membership.index_of(&envelope.from).filter(|_| is_ours)
+            && let Some(epoch) = self.discovery.hear(from, announcement)
+            && self.serving_primary(self.cx.now) == Some((own, Term(epoch.0)))
+            && let Some(to) = self
+                .cx
+                .router
+                .table()
+                .unscoped()
+                .and_then(|scope| self.standby(scope))
+        {
+            // The client was answered by the member that it asked.
+            _ = self.start_move(UNSCOPED.as_bytes(), &own, &to, true);
+        }
+    }
+}
