@@ -8,17 +8,16 @@
 use crate::keys::entries_of;
 use bytes::{Bytes, BytesMut};
 use kevy_engine::keyspace::is_full_piece;
-use kevy_proto::block_queue::BlockQueue;
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::{Requests, key_of_effect, push_encoded_effects, push_request};
+use kevy_proto::replication::Epoch;
 use kevy_proto::resp::Args;
+use kevy_replicate::Backlog;
 use kevy_scope::{ScopeIndex, ScopeTable};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// What a record takes beside its bytes.
-const RECORD_OVERHEAD_BYTES: usize = 48;
 /// The largest buffer that a recorder keeps for reuse.
 const KEPT_BYTES: usize = 64 * 1024;
 
@@ -34,16 +33,10 @@ pub struct Feeds {
 #[derive(Debug, Default)]
 pub(crate) struct Feed {
     is_open: bool,
-    /// The offset of the last record. It goes on counting when the feed is opened again.
-    end: u64,
-    /// The last records, each an entry of effects.
-    records: BlockQueue<Bytes>,
-    /// The records behind `end`. The first is incomplete. They wait only for parts that are queued.
+    /// The last records, each an entry of effects. Offsets go on counting when the feed is opened again.
+    backlog: Backlog,
+    /// The records behind those. The first is incomplete. They wait only for parts that are queued.
     pending: VecDeque<Pending>,
-    bytes: usize,
-    limit_bytes: usize,
-    /// A full sync needs the records behind this offset, for which the limit grows by so many bytes.
-    reserve: Option<(u64, usize)>,
     /// The member has sent everything, and is to be woken by the next record.
     is_awaited: bool,
     /// A client has asked how far followers are.
@@ -157,7 +150,7 @@ impl Feeds {
         let mut wakes = false;
         for (scope, offset) in &reserved.0 {
             let mut feed = self.lock(*scope);
-            let at = (offset - feed.end - 1) as usize;
+            let at = (offset - feed.end() - 1) as usize;
             feed.pending[at].awaited.retain(|other| *other != store);
             while let Some(complete) = feed.pending.pop_front_if(|of| of.awaited.is_empty()) {
                 wakes |= feed.push(record_of(complete.count, &complete.effects));
@@ -234,30 +227,30 @@ impl Acks {
 impl Feed {
     /// The caller holds all locks of the keys.
     pub(crate) fn open(&mut self, limit_bytes: usize) {
-        (self.is_open, self.limit_bytes, self.acks) = (true, limit_bytes, Acks::default());
+        (self.is_open, self.acks) = (true, Acks::default());
+        self.backlog.set_limit_bytes(limit_bytes);
     }
 
     /// The caller holds all locks of the keys.
     pub(crate) fn close(&mut self) {
         // Only a batch that a shutdown has abandoned can be left.
         self.pending.clear();
-        self.reserve = None;
-        self.trim(self.end, 0);
+        self.backlog.clear(self.end());
         (self.is_open, self.acks.good, self.slowest) = (false, 0, None);
     }
 
     pub(crate) fn end(&self) -> u64 {
-        self.end
+        self.backlog.last_offset()
     }
 
     /// Whether all records behind `offset` are there.
     pub(crate) fn continues(&self, offset: u64) -> bool {
-        (self.end - self.records.len() as u64..=self.end).contains(&offset)
+        (self.backlog.first_offset() - 1..=self.end()).contains(&offset)
     }
 
     /// The records behind `offset`, which [`Feed::continues`], up to about `most_bytes` or a piece of a large value.
     pub(crate) fn read(&self, offset: u64, most_bytes: usize) -> Vec<Bytes> {
-        let first = self.records.len() - (self.end - offset) as usize;
+        let entries = self.backlog.frames_from(offset).into_iter().flatten();
         let (mut bytes, mut has_piece) = (0, false);
         let fits = |record: &&Bytes| {
             let has_room = bytes < most_bytes && !has_piece;
@@ -265,8 +258,8 @@ impl Feed {
             has_piece = has_room && entries_of(record).any(is_full_piece);
             has_room
         };
-        self.records
-            .iter_from(first)
+        entries
+            .map(|(_, entry)| &entry.payload)
             .take_while(fits)
             .cloned()
             .collect()
@@ -274,10 +267,8 @@ impl Feed {
 
     /// Forgets the records up to `offset`, and takes a new limit.
     pub(crate) fn trim(&mut self, offset: u64, limit_bytes: usize) {
-        self.limit_bytes = limit_bytes;
-        while self.records.len() as u64 > self.end.saturating_sub(offset) {
-            self.pop();
-        }
+        self.backlog.trim(offset);
+        self.backlog.set_limit_bytes(limit_bytes);
     }
 
     /// Returns whether they have changed.
@@ -288,15 +279,17 @@ impl Feed {
     /// How many records the slowest connected follower lacks.
     pub(crate) fn lag(&self) -> u64 {
         self.slowest
-            .map_or(0, |offset| self.end.saturating_sub(offset))
+            .map_or(0, |offset| self.end().saturating_sub(offset))
     }
 
+    /// A full sync needs the records behind this offset, for which the limit grows by so many bytes.
     pub(crate) fn set_reserve(&mut self, reserve: Option<(u64, usize)>) {
-        self.reserve = reserve;
+        self.backlog
+            .set_reserve(reserve.map(|(offset, bytes)| (offset + 1, bytes)));
     }
 
     pub(crate) fn uses_reserve(&self) -> bool {
-        self.bytes > self.limit_bytes
+        self.backlog.uses_reserve()
     }
 
     pub(crate) fn set_slowest(&mut self, offset: Option<u64>) {
@@ -313,7 +306,7 @@ impl Feed {
     }
 
     fn reserved_end(&self) -> u64 {
-        self.end + self.pending.len() as u64
+        self.end() + self.pending.len() as u64
     }
 
     /// Adds effects of `stores` to the first record that awaits one of them, or else to a new one. Returns its offset.
@@ -325,32 +318,13 @@ impl Feed {
         });
         self.pending[at].count += count;
         self.pending[at].effects.extend_from_slice(effects);
-        self.end + 1 + at as u64
+        self.end() + 1 + at as u64
     }
 
     /// Returns whether the member has waited for it.
     fn push(&mut self, record: Bytes) -> bool {
-        self.end += 1;
-        self.bytes += record.len() + RECORD_OVERHEAD_BYTES;
-        self.records.push_back(record);
-        // One record above the limit stays, or no follower would ever get past it.
-        while self.bytes > self.limit_for_oldest() && self.records.len() > 1 {
-            self.pop();
-        }
+        self.backlog.push_any(Epoch(0), record);
         std::mem::take(&mut self.is_awaited)
-    }
-
-    fn limit_for_oldest(&self) -> usize {
-        let before = self.end - self.records.len() as u64;
-        let reserve = self.reserve.filter(|(offset, _)| *offset <= before);
-        self.limit_bytes
-            .saturating_add(reserve.map_or(0, |(_, bytes)| bytes))
-    }
-
-    fn pop(&mut self) {
-        if let Some(record) = self.records.pop_front() {
-            self.bytes -= record.len() + RECORD_OVERHEAD_BYTES;
-        }
     }
 }
 
@@ -398,7 +372,7 @@ impl Recorder {
                 written.add(*scope, feed.add_pending(stores, *count, bytes));
             } else if feed.is_open {
                 wakes |= feed.push(record_of(*count, bytes));
-                written.add(*scope, feed.end);
+                written.add(*scope, feed.end());
             }
         }
         self.discard();
@@ -446,7 +420,7 @@ mod tests {
 
     #[test]
     fn a_write_is_one_record_and_the_oldest_make_room() {
-        let (feeds, scope) = feeds(2 * RECORD_OVERHEAD_BYTES + 50);
+        let (feeds, scope) = feeds(2 * kevy_replicate::ENTRY_OVERHEAD_BYTES + 50);
         assert_eq!(write(&feeds, &["p:1", "q:1", "p:2"]).0, [(scope, 1)]);
         assert!(feeds.lock(scope).continues(0));
         write(&feeds, &["p:3"]);

@@ -9,7 +9,7 @@ pub const ENTRY_OVERHEAD_BYTES: usize = 64;
 
 /// Entries with consecutive offsets, up to the newest. Memory is taken as entries come, and the oldest go when there are too
 /// many bytes. The newest stays even if it alone is larger than the bound.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Backlog {
     entries: BlockQueue<StoredEntry>,
     /// The offset of the newest entry, or of what came before the first.
@@ -57,24 +57,43 @@ impl Backlog {
 
     /// Keeps the next entry, whose offset is returned, and lets go of as many as must go.
     pub fn push(&mut self, epoch: Epoch, payload: Bytes) -> u64 {
-        self.last_offset += 1;
         if payload.len() > MAX_ENTRY_BYTES {
             // It cannot travel, so that nothing before it leads anywhere any more.
-            self.clear(self.last_offset);
+            self.clear(self.last_offset + 1);
             return self.last_offset;
         }
+        self.push_any(epoch, payload)
+    }
+
+    /// As [`Backlog::push`], for a stream that carries entries of any size.
+    pub fn push_any(&mut self, epoch: Epoch, payload: Bytes) -> u64 {
+        self.last_offset += 1;
         self.held_bytes += cost_bytes(&payload);
         self.entries.push_back(StoredEntry { epoch, payload });
         self.shrink();
         self.last_offset
     }
 
-    pub(crate) fn set_reserve(&mut self, reserve: Option<(u64, usize)>) {
+    /// Lets go of the entries up to `offset`.
+    pub fn trim(&mut self, offset: u64) {
+        while self.first_offset() <= offset.min(self.last_offset) {
+            self.pop();
+        }
+    }
+
+    fn pop(&mut self) {
+        let oldest = self.entries.pop_front();
+        self.held_bytes -= oldest.map_or(0, |entry| cost_bytes(&entry.payload));
+    }
+
+    /// Lets the entries from an offset on exceed the bound by so many bytes, for a full sync.
+    pub fn set_reserve(&mut self, reserve: Option<(u64, usize)>) {
         self.reserve = reserve;
         self.shrink();
     }
 
-    pub(crate) fn uses_reserve(&self) -> bool {
+    /// Whether it holds entries only because of that.
+    pub fn uses_reserve(&self) -> bool {
         self.held_bytes > self.limit_bytes && self.entries.len() > 1
     }
 
@@ -87,8 +106,7 @@ impl Backlog {
 
     fn shrink(&mut self) {
         while self.held_bytes > self.limit_bytes && !self.is_reserved() && self.entries.len() > 1 {
-            let oldest = self.entries.pop_front();
-            self.held_bytes -= oldest.map_or(0, |entry| cost_bytes(&entry.payload));
+            self.pop();
         }
     }
 

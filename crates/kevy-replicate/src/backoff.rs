@@ -6,7 +6,7 @@ use std::time::Duration;
 /// Waits that double, with half of each left to chance, so that the replicas of a primary that comes back do not all come at
 /// once.
 #[derive(Clone, Debug)]
-pub(crate) struct Backoff {
+pub struct Backoff {
     min: Duration,
     max: Duration,
     attempts: u32,
@@ -14,7 +14,8 @@ pub(crate) struct Backoff {
 }
 
 impl Backoff {
-    pub(crate) fn new(min: Duration, max: Duration, rng: Rng) -> Self {
+    /// The first wait is about `min`.
+    pub fn new(min: Duration, max: Duration, rng: Rng) -> Self {
         Self {
             min,
             max: max.max(min),
@@ -24,7 +25,8 @@ impl Backoff {
     }
 
     /// The next wait: between half of what is due and all of it.
-    pub(crate) fn next(&mut self) -> Duration {
+    #[expect(clippy::should_implement_trait, reason = "there is no last wait")]
+    pub fn next(&mut self) -> Duration {
         let doubled = self.min.saturating_mul(1 << self.attempts.min(20));
         self.attempts += 1;
         let full = doubled.min(self.max);
@@ -34,7 +36,7 @@ impl Backoff {
     }
 
     /// It went well.
-    pub(crate) fn reset(&mut self) {
+    pub fn reset(&mut self) {
         self.attempts = 0;
     }
 }

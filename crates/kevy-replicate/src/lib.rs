@@ -18,6 +18,7 @@ pub mod client;
 mod compat;
 mod cuts;
 mod finder;
+mod freshness;
 #[doc(hidden)]
 pub mod psync;
 mod release;
@@ -28,8 +29,12 @@ mod together;
 pub mod wire;
 
 pub use backlog::{Backlog, ENTRY_OVERHEAD_BYTES, Missing, StoredEntry};
+#[doc(hidden)]
+pub use backoff::Backoff;
 pub use client::{ConnectOptions, ReplicaClient, ReplicaError, ReplicaEvent};
 pub use finder::{Finder, FinderEffect};
+#[doc(hidden)]
+pub use freshness::Freshness;
 pub use release::{Contained, Release, ReleasedPart};
 pub use share::{OwnRequests, Share};
 pub use sink::{

@@ -74,6 +74,7 @@ const LAYERS: &[Layer] = &[
         directory: "crates/kevy-member",
         may_import: &[
             "kevy-proto",
+            "kevy-replicate",
             "kevy-engine",
             "kevy-elect",
             "kevy-scope",

@@ -6,12 +6,18 @@ mod session;
 use crate::context::Context;
 use crate::keys::Keys;
 use crate::{Durability, LinkId};
-use kevy_proto::scope::StreamPosition;
+use kevy_proto::election::NodeId;
+use kevy_proto::rng::Rng;
+use kevy_proto::scope::{StreamPosition, Term};
 use kevy_proto::time::Instant;
+use kevy_replicate::Backoff;
 use kevy_scope::ScopeIndex;
 use resync::Resync;
 pub(crate) use resync::SavedKeys;
 use session::Session;
+
+/// The longest wait between two connections to one writer, in heartbeats.
+const BACKOFF_BEATS: u32 = 4;
 
 #[derive(Debug)]
 pub(crate) struct Follower {
@@ -21,6 +27,8 @@ pub(crate) struct Follower {
     task: Task,
     /// When the next connection may be made.
     connect_at: Instant,
+    /// For the writer that was tried last.
+    backoff: Option<((NodeId, Term), Backoff)>,
     /// When it last had everything, and an offset that the writer had at a later time.
     current_at: Option<Instant>,
     mark: Option<(u64, Instant)>,
@@ -46,6 +54,7 @@ impl Follower {
             position: None,
             task: Task::Idle,
             connect_at: Instant::default(),
+            backoff: None,
             current_at: None,
             mark: None,
             last_end: None,
@@ -151,6 +160,15 @@ impl Follower {
     fn begin_task(&mut self, cx: &mut Context) {
         let scope = self.scope;
         if let Some(upstream) = cx.ownership.upstream(scope) {
+            if self
+                .backoff
+                .as_ref()
+                .is_none_or(|(tried, _)| *tried != upstream)
+            {
+                let (beat, rng) = (cx.timing().beat, Rng::from_seed(cx.rng.next_u64()));
+                self.backoff = Some((upstream, Backoff::new(beat, beat * BACKOFF_BEATS, rng)));
+                self.connect_at = cx.now;
+            }
             if self.connect_at <= cx.now && cx.ownership.may_subscribe(scope) {
                 let session = Session::connect(cx, scope, upstream, self.position);
                 self.task =
@@ -174,11 +192,18 @@ impl Follower {
             self.position = session.position();
             self.saved = session.take_saved().or(self.saved.take());
             self.last_end.take_if(|_| session.is_started());
+            if let Some((_, backoff)) = &mut self.backoff
+                && session.is_streaming()
+            {
+                backoff.reset();
+            }
         }
         let Err(reason) = result else { return };
         // Without a reason the writer has changed, and the next one is followed at once.
         if !reason.is_empty() {
-            self.connect_at = cx.now + cx.timing().beat;
+            if let Some((_, backoff)) = &mut self.backoff {
+                self.connect_at = cx.now + backoff.next();
+            }
             if self.last_end.as_ref() != Some(&reason) {
                 tracing::warn!(
                     "Stopped following scope '{}': {reason}",

@@ -13,6 +13,7 @@ use crate::{Action, LinkId, Notice};
 use kevy_proto::election::NodeId;
 use kevy_proto::scope::{Generation, StreamPosition, Subscription};
 use kevy_proto::time::Instant;
+use kevy_replicate::Freshness;
 use kevy_scope::{Mutation, ScopeIndex};
 use pacing::Pacing;
 use std::time::Duration;
@@ -43,9 +44,7 @@ struct Follower {
     acked: u64,
     /// The records behind this offset are kept for it.
     resumes_at: Option<u64>,
-    /// When it last had everything, and the offset whose acknowledgement will move that to the given time.
-    current_at: Instant,
-    mark: Option<(u64, Instant)>,
+    freshness: Freshness,
     /// It may have been told that it is a standby.
     is_standby: bool,
     /// Why its last subscription failed in a way that trying again does not help.
@@ -280,7 +279,7 @@ impl Source {
         if !standby.is_standby || standby.acked >= end {
             return false;
         }
-        let is_late = standby.current_at + patience(cx) < cx.now;
+        let is_late = standby.freshness.at().unwrap_or_default() + patience(cx) < cx.now;
         if cx.policy.min_replicas == 0 {
             return is_late;
         }
@@ -341,7 +340,7 @@ impl Follower {
     }
 
     fn is_within(&self, lag: Duration, now: Instant) -> bool {
-        self.ack().is_some() && now <= self.current_at + lag
+        self.ack().is_some() && now <= self.freshness.at().unwrap_or_default() + lag
     }
 
     fn note_progress(&mut self, end: u64, now: Instant) {
@@ -351,14 +350,7 @@ impl Follower {
         if let Some((applied, _)) = self.ack() {
             self.acked = self.acked.max(applied);
         }
-        if let Some((_, at)) = self.mark.take_if(|(offset, _)| *offset <= self.acked) {
-            self.current_at = at;
-        }
-        if self.acked >= end {
-            self.current_at = now;
-        } else {
-            self.mark.get_or_insert((end, now));
-        }
+        self.freshness.acknowledge(self.acked, end, now);
     }
 
     fn note_result(

@@ -2,6 +2,7 @@
 
 use super::Source;
 use super::link::{LinkId, LinkState};
+use crate::Freshness;
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
@@ -14,10 +15,7 @@ pub(super) struct Slot {
     durable: u64,
     /// When it last acknowledged anything.
     pub(super) heard_at: Option<Instant>,
-    /// When it last is known to have had everything that there was at that time.
-    fresh_at: Option<Instant>,
-    /// Once it has this offset it is as fresh as this time.
-    mark: Option<(u64, Instant)>,
+    freshness: Freshness,
     pub(super) gone_at: Option<Instant>,
     port: Option<u16>,
     /// It has said that it is no member of a cluster.
@@ -73,7 +71,7 @@ impl Slot {
     /// It fell out of the backlog.
     pub(super) fn begin_full_sync(&mut self) {
         self.full_syncs += 1;
-        self.mark = None;
+        self.freshness.begin_full_sync();
     }
 
     /// Whether it has more than before.
@@ -88,16 +86,7 @@ impl Slot {
         self.acked = self.acked.max(offset);
         let durable = durable.map_or(0, |durable| durable.min(offset));
         self.durable = self.durable.max(durable);
-        if let Some((mark, at)) = self.mark.filter(|(mark, _)| self.acked >= *mark) {
-            debug_assert!(mark <= last, "what was not written is not marked");
-            self.fresh_at = self.fresh_at.max(Some(at));
-            self.mark = None;
-        }
-        if self.acked >= last {
-            self.fresh_at = Some(now);
-        } else if self.mark.is_none() {
-            self.mark = Some((last, now));
-        }
+        self.freshness.acknowledge(self.acked, last, now);
         before != (self.acked, self.durable)
     }
 }
@@ -146,7 +135,8 @@ impl Source {
     /// that only says that it is there and does not advance is not among them.
     pub fn good_replicas(&self, now: Instant, max_lag: Duration) -> usize {
         let is_good = |slot: &&Slot| {
-            slot.fresh_at
+            slot.freshness
+                .at()
                 .is_some_and(|at| now.saturating_since(at) <= max_lag)
         };
         let good = || self.live().filter(is_good);
