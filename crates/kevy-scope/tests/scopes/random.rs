@@ -122,6 +122,34 @@ fn step_with_shutdown(world: &mut World) {
     }
 }
 
+/// Sometimes cuts a writer off until it is replaced. Then all but its successor restart, and hear only the old writer and each other.
+fn step_with_restarted_voters(world: &mut World) {
+    let scope = world.random_scope();
+    let old = world.writers(scope).first().copied();
+    let Some(old) = old.filter(|_| world.rng.below(4) == 0) else {
+        return step(world);
+    };
+    world.isolate(old);
+    world.pass(7_000);
+    if let Some(&new) = world.writers(scope).first() {
+        world.cut.clear();
+        world.isolate(new);
+        for voter in (0..world.options.members).filter(|member| ![old, new].contains(member)) {
+            world.crash(voter);
+            world.start(voter);
+        }
+        world.pass(3_000);
+    }
+}
+
+#[test]
+fn invariants_hold_when_voters_restart_and_change_sides() {
+    for seed in 0..RUNS / 4 {
+        let observer = run_with(seed, Mutation::None, step_with_restarted_voters).observer;
+        assert_eq!(observer.violation, None, "seed {seed}");
+    }
+}
+
 #[test]
 fn invariants_hold_when_writers_resign() {
     let mut resignations = 0;
@@ -190,7 +218,7 @@ const MUTANTS: &[(Mutation, &str, u64)] = &[
     (Mutation::SkipLease, "one_writer_per_prefix", 11),
     (Mutation::LeaseFromArrival, "one_writer_per_prefix", 20),
     (Mutation::ForgetDownAfter, "one_writer_per_prefix", 3),
-    (Mutation::ForgetGrant, "one_writer_per_prefix", 297),
+    (Mutation::ForgetGrant, "one_writer_per_prefix", 0),
     (Mutation::ForgetFirstWrite, "progress", 3),
     (Mutation::ForgetCommit, "ingest_all_or_nothing", 1),
     (Mutation::CommitBeforeOk, "commit_needs_target", 1),
@@ -207,8 +235,13 @@ fn every_mutant_is_caught() {
     let mut survivors = Vec::new();
     for (mutant, by, first_seed) in MUTANTS {
         let mut seeds = std::iter::once(*first_seed).chain(0..2 * RUNS);
+        let faults = if *mutant == Mutation::ForgetGrant {
+            step_with_restarted_voters
+        } else {
+            step
+        };
         let caught = seeds.find_map(|seed| {
-            let violation = run(seed, *mutant).observer.violation?;
+            let violation = run_with(seed, *mutant, faults).observer.violation?;
             violation.starts_with(by).then_some((seed, violation))
         });
         match caught {
