@@ -89,7 +89,7 @@ impl Ownership {
             self.peers[from].witness = Some(beat.blank);
         }
         self.peers[from].was_blank |= beat.blank;
-        if beat.blank && self.compat.is_none() {
+        if beat.blank {
             // What it said before it lost its memory does not hold any more.
             self.peers[from].words.fill(None);
         }
@@ -132,7 +132,7 @@ impl Ownership {
             state.seen = (word.term, word.holder);
         }
         self.consider(scope, from, now);
-        if self.compat.is_none() && self.is_released(scope) {
+        if self.is_released(scope) {
             // The successor's claim may have come before the word that releases this member.
             for other in self.others() {
                 if !self.peers[other].down {
@@ -186,12 +186,8 @@ impl Ownership {
         match word.standing {
             Standing::Follows => false,
             Standing::Won => newer || unlike,
-            Standing::Succeeds { .. } | Standing::Claims if self.compat.is_some() => {
-                newer && self.may_vote_unreplicated(scope, word, now)
-            }
             Standing::Succeeds { .. } | Standing::Claims => {
-                let is_fit = word.given.is_none() && self.is_current(scope, heard.copy.complete);
-                newer && is_fit && (self.is_released(scope) || self.is_free(scope, from, now))
+                newer && self.rules.may_vote(self, scope, heard, now)
             }
         }
     }

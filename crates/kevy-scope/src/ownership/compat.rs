@@ -1,16 +1,55 @@
 //! The mode without generations, kept for programs that call [`Ownership::new`]. kevy itself does not use it.
 
 use super::claims::has_keys_of;
-use super::{Memory, Ownership};
+use super::rules::{Readiness, Rules, StoredCopies};
+use super::{Heard, Memory, Ownership};
 use crate::{Config, Duties, Mutation, ScopeIndex};
 use kevy_proto::election::NodeId;
-use kevy_proto::scope::{BeatEnvelope, MoveId, Standing, Term, Word};
+use kevy_proto::scope::{BeatEnvelope, MoveId, Standing, Term};
 use kevy_proto::time::Instant;
 
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Unreplicated {
-    /// No automatic hand-back begins before this.
-    handback_from: Instant,
+#[derive(Debug)]
+struct Unreplicated;
+
+impl Rules for Unreplicated {
+    fn restore(&self, _: &mut Ownership, _: NodeId, _: StoredCopies, _: Instant) {}
+
+    fn learn(&self, _: &mut Ownership, _: ScopeIndex) {}
+
+    fn may_vote(
+        &self,
+        machine: &Ownership,
+        scope: ScopeIndex,
+        Heard { word, .. }: &Heard,
+        now: Instant,
+    ) -> bool {
+        let term = machine.record(scope).term;
+        matches!(word.standing, Standing::Succeeds { given_up } if given_up >= term)
+            || machine.is_free(scope, &word.holder, now)
+    }
+
+    fn tend(&self, machine: &mut Ownership, scope: ScopeIndex, now: Instant) {
+        machine.give_back(scope, now);
+        machine.claim(scope, now);
+    }
+
+    fn hand_back(&self, machine: &mut Ownership, scope: ScopeIndex, id: MoveId, now: Instant) {
+        let writer = machine.config.table.scope(scope).writer;
+        let backoff = machine.config.timing.claim_retry;
+        let is_due = machine.source_ended_at.is_none_or(|at| now >= at + backoff);
+        if is_due && machine.check_source_of_move(scope, writer, now).is_ok() {
+            machine.start_move(scope, writer, id, now);
+        }
+    }
+
+    fn readiness(&self, machine: &Ownership, scope: ScopeIndex) -> Readiness {
+        Readiness {
+            is_writable: true,
+            is_readable: machine.state(scope).holds(&machine.config.own),
+            is_vacant: false,
+            is_next: machine.is_fallback(scope),
+        }
+    }
 }
 
 impl Ownership {
@@ -23,8 +62,14 @@ impl Ownership {
     /// * At the start, the caller deletes staged keys that no record of `memory` names. If `memory` names another member, the
     ///   election's ballot was copied too, and must count as lost.
     pub fn new(config: Config, memory: Memory, entropy: u64, now: Instant) -> Self {
-        let compat = Some(Unreplicated { handback_from: now });
-        Self::start(config, Duties::default(), compat, memory, entropy, now)
+        Self::start(
+            config,
+            Duties::default(),
+            &Unreplicated,
+            memory,
+            entropy,
+            now,
+        )
     }
 
     /// As [`Ownership::poll_heartbeat`], for the mode of [`Ownership::new`].
@@ -35,44 +80,6 @@ impl Ownership {
     /// As [`Ownership::handle_heartbeat`], for the mode of [`Ownership::new`].
     pub fn handle_beat(&mut self, envelope: &BeatEnvelope, now: Instant) {
         self.take_beat(envelope, &[], now);
-    }
-
-    /// Whether this member may vote for a claim to a newer term.
-    pub(super) fn may_vote_unreplicated(
-        &self,
-        scope: ScopeIndex,
-        claim: &Word,
-        now: Instant,
-    ) -> bool {
-        let term = self.record(scope).term;
-        matches!(claim.standing, Standing::Succeeds { given_up } if given_up >= term)
-            || self.is_free(scope, &claim.holder, now)
-    }
-
-    /// In this mode the machine begins a hand-back itself.
-    pub(super) fn hand_back_unreplicated(
-        &mut self,
-        scope: ScopeIndex,
-        writer: NodeId,
-        id: MoveId,
-        now: Instant,
-    ) {
-        let is_due = self.compat.is_some_and(|of| now >= of.handback_from);
-        if is_due && self.check_source_of_move(scope, writer, now).is_ok() {
-            self.start_move(scope, writer, id, now);
-            self.delay_unreplicated_handback(now);
-        }
-    }
-
-    pub(super) fn delay_unreplicated_handback(&mut self, now: Instant) {
-        if let Some(compat) = &mut self.compat {
-            compat.handback_from = now + self.config.timing.claim_retry;
-        }
-    }
-
-    pub(super) fn tend_unreplicated(&mut self, scope: ScopeIndex, now: Instant) {
-        self.give_back(scope, now);
-        self.claim(scope, now);
     }
 
     /// Asks to be upheld in the next term, if there is a reason.

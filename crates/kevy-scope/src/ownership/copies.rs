@@ -133,11 +133,11 @@ impl Ownership {
     }
 
     fn announce(&mut self, scope: ScopeIndex, now: Instant) -> bool {
-        let (own, is_replicated) = (self.config.own, self.compat.is_none());
+        let own = self.config.own;
         let state = self.state_mut(scope);
         let (term, newest) = (state.record.term, state.copy.state.newest);
         let is_leased = state.holds(&own) && state.lease.is_valid(now);
-        if !is_replicated || !is_leased || newest.term > term {
+        if !is_leased || newest.term > term {
             return false;
         }
         let last = if newest.term == term {

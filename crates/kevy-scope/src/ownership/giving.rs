@@ -280,7 +280,7 @@ impl Ownership {
         let Some(source) = self.source.take() else {
             return;
         };
-        self.delay_unreplicated_handback(now);
+        self.source_ended_at = Some(now);
         self.effects.push_back(Effect::MoveEnded {
             report: MoveReport {
                 id: source.id(),
@@ -327,9 +327,9 @@ impl Ownership {
             heard.after.is_some_and(|after| after >= held_from)
         });
         // A target admits no move of an older term than its own, so a newer term is as good as a fresh word.
-        let newer = self.heard(scope, &given.to).filter(|heard| {
-            self.compat.is_none() && record.over.is_some_and(|term| heard.word.term > term)
-        });
+        let newer = self
+            .heard(scope, &given.to)
+            .filter(|heard| record.over.is_some_and(|term| heard.word.term > term));
         let received = (fresh.or(newer)).is_some_and(|heard| heard.word.moving != given.by_move);
         if received && !state.busy {
             self.state_mut(scope).busy = true;
@@ -370,12 +370,12 @@ impl Ownership {
     }
 
     fn hand_back(&mut self, scope: ScopeIndex, id: MoveId, now: Instant) {
-        let Some(writer) = self.returned_writer(scope) else {
+        if self.returned_writer(scope).is_none() {
             return;
-        };
+        }
         let term = self.state(scope).record.term;
         if self.is_to_hand_back(scope) {
-            self.hand_back_unreplicated(scope, writer, id, now);
+            self.rules.hand_back(self, scope, id, now);
         } else if self.state_mut(scope).handback_reported.replace(term) != Some(term) {
             self.report(Report::HandbackNeeded { scope });
         }

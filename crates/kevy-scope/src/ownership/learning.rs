@@ -31,9 +31,7 @@ impl Ownership {
                 None => {}
             }
         }
-        if self.compat.is_none() {
-            self.restore_copies(from, stored, now);
-        }
+        self.rules.restore(self, from, stored, now);
         if from != own {
             self.report(Report::MemoryCopied { from });
             self.save(Mutation::None, now);
@@ -78,7 +76,7 @@ impl Ownership {
                 continue;
             }
             let record = self.learned(at);
-            let is_held = self.compat.is_some() || self.member(&record.holder).is_some();
+            let is_held = self.member(&record.holder).is_some();
             let state = &mut self.scopes[at];
             state.blank = false;
             state.learned_in = self.version + 1;
@@ -87,9 +85,7 @@ impl Ownership {
                 state.promise = self.heartbeats.promise(now);
             }
             state.record = record;
-            if self.compat.is_none() {
-                self.learn_copy(ScopeIndex(at as u16));
-            }
+            self.rules.learn(self, ScopeIndex(at as u16));
         }
         self.save(Mutation::None, now);
         self.report(Report::MemoryLearned);

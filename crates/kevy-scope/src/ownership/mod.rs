@@ -25,6 +25,7 @@ mod receiving;
 mod refusal;
 mod resignation;
 mod restoring;
+mod rules;
 mod succession;
 
 pub use giving::MoveStatus;
@@ -44,6 +45,7 @@ use kevy_proto::scope::{
     Word,
 };
 use kevy_proto::time::Instant;
+use rules::{Replicated, Rules};
 
 /// How many effects may wait for an owner that does not drain them. Beyond it messages are ignored as if they had been lost.
 pub const MAX_QUEUED_EFFECTS: usize = 1024;
@@ -67,8 +69,7 @@ pub enum Memory {
 pub struct Ownership {
     config: Config,
     duties: Duties,
-    /// Only in the mode of [`Ownership::new`].
-    compat: Option<compat::Unreplicated>,
+    rules: &'static dyn Rules,
     /// In the order of the table.
     scopes: Vec<State>,
     /// Of scopes that are not in the table: kept for the day when they are again.
@@ -82,6 +83,8 @@ pub struct Ownership {
     /// What is being made durable, the oldest first.
     saving: VecDeque<(u64, Vec<(ScopeRecord, CopyState)>)>,
     source: Option<MoveSource>,
+    /// When this member last stopped being the source of a move.
+    source_ended_at: Option<Instant>,
     target: Option<MoveTarget>,
     published: Option<View>,
     effects: VecDeque<Effect>,
@@ -152,13 +155,13 @@ impl Ownership {
         entropy: u64,
         now: Instant,
     ) -> Self {
-        Self::start(config, duties, None, memory, entropy, now)
+        Self::start(config, duties, &Replicated, memory, entropy, now)
     }
 
     fn start(
         config: Config,
         duties: Duties,
-        compat: Option<compat::Unreplicated>,
+        rules: &'static dyn Rules,
         memory: Memory,
         entropy: u64,
         now: Instant,
@@ -191,8 +194,9 @@ impl Ownership {
             persisted: 0,
             saving: VecDeque::new(),
             source: None,
+            source_ended_at: None,
             target: None,
-            compat,
+            rules,
             published: None,
             effects: VecDeque::new(),
             config,
@@ -242,9 +246,7 @@ impl Ownership {
     fn set_down(&mut self, id: &NodeId, down: bool, now: Instant) {
         if let Some(index) = self.member(id) {
             self.peers[index].down = down;
-            if self.compat.is_none() {
-                self.say_soon();
-            }
+            self.say_soon();
         }
         self.finish(now);
     }
@@ -305,12 +307,7 @@ impl Ownership {
             self.renew_lease(scope, now);
             self.tend_staged(scope, now);
             self.tend_leftover(scope);
-            if self.compat.is_some() {
-                self.tend_unreplicated(scope, now);
-            } else {
-                self.tend_succession(scope, now);
-                self.tend_generation(scope, now);
-            }
+            self.rules.tend(self, scope, now);
         }
         self.check_source(now);
         self.check_target();

@@ -17,13 +17,13 @@ impl Ownership {
     pub fn view(&self, now: Instant) -> View {
         let scopes = (0..self.scopes.len()).map(|at| ScopeIndex(at as u16));
         let stance = |scope| {
-            let state = self.state(scope);
+            let (state, readiness) = (self.state(scope), self.rules.readiness(self, scope));
             Stance {
                 posture: self.posture(scope, now),
                 holder: self.present_holder(scope),
                 until: state.lease.end(),
-                has_keys: self.is_readable(scope),
-                is_vacant: self.is_vacant(scope),
+                has_keys: readiness.is_readable,
+                is_vacant: readiness.is_vacant,
             }
         };
         View {
@@ -55,11 +55,12 @@ impl Ownership {
         if let Some(source) = self.source.as_ref().filter(|s| s.scope() == scope) {
             return Posture::Moving(source.to());
         }
-        if self.is_vacant(scope) {
+        let readiness = self.rules.readiness(self, scope);
+        if readiness.is_vacant {
             return Posture::Fenced;
         }
         if state.blank || state.record.holder != own {
-            return self.redirect(scope);
+            return self.redirect(scope, readiness.is_next);
         }
         if let Some(given) = state.record.given {
             let over = given.by_move.is_some() && state.durable.given == Some(given);
@@ -71,7 +72,7 @@ impl Ownership {
         }
         let leased = state.lease.is_valid(now);
         match (leased, state.durable.data) {
-            (true, Some(_)) if self.compat.is_some() || self.is_serving(scope) => Posture::Open,
+            (true, Some(_)) if readiness.is_writable => Posture::Open,
             (true, Some(_)) if state.record.over.is_none() => Posture::Moving(own),
             (true, _) => Posture::FirstWrite,
             // It asks to be upheld: soon it will be, or learn of somebody else.
@@ -93,7 +94,7 @@ impl Ownership {
 
     /// Where writes go that are not for this member. Those who have no part in the scope follow their table as long as that leads
     /// anywhere, also after a move: they are told of it with the next table.
-    fn redirect(&self, scope: ScopeIndex) -> Posture {
+    fn redirect(&self, scope: ScopeIndex, is_next: bool) -> Posture {
         let own = self.config.own;
         let scope_row = self.config.table.scope(scope);
         let (writer, fallback) = (scope_row.writer, scope_row.fallback);
@@ -106,7 +107,6 @@ impl Ownership {
                 Posture::Moving(own)
             };
         }
-        let is_next = fallback == Some(own) || self.is_candidate(scope);
         // The source of a move may have committed before this member has heard of it.
         if record.staged.is_some() || (is_next && self.is_down(&owner)) {
             return Posture::Moving(own);
@@ -123,11 +123,11 @@ impl Ownership {
         })
     }
 
-    /// Whether writes would be this member's to answer, but it lacks the keys; or nobody was elected yet.
-    fn is_vacant(&self, scope: ScopeIndex) -> bool {
+    /// See [`Readiness::is_vacant`](super::rules::Readiness::is_vacant).
+    pub(super) fn is_vacant(&self, scope: ScopeIndex) -> bool {
         let (own, state) = (self.config.own, self.state(scope));
         let record = &state.record;
-        if self.compat.is_some() || record.staged.is_some() || self.is_serving(scope) {
+        if record.staged.is_some() || self.is_serving(scope) {
             return false;
         }
         let is_next = self.is_candidate(scope) && !self.is_unscoped(scope);
@@ -137,12 +137,9 @@ impl Ownership {
     }
 
     /// Whether reads of a scope are answered here.
-    fn is_readable(&self, scope: ScopeIndex) -> bool {
+    pub(super) fn is_readable(&self, scope: ScopeIndex) -> bool {
         let (own, state) = (self.config.own, self.state(scope));
         let copy = &state.copy.state;
-        if self.compat.is_some() {
-            return state.holds(&own);
-        }
         if state.holds(&own) {
             return self.is_serving(scope) || self.is_eligible(scope);
         }

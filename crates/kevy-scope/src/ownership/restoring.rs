@@ -1,10 +1,10 @@
 //! What a member's copies are worth at its start: from its own file of either format, from another member's, or from none.
 
+use super::rules::StoredCopies;
 use super::{Ownership, State};
 use crate::{Mutation, ScopeIndex};
-use alloc::vec::Vec;
 use kevy_proto::election::NodeId;
-use kevy_proto::scope::{CopyState, Generation, Prefix, ScopeMemory, ScopeState, Term};
+use kevy_proto::scope::{CopyState, Generation, ScopeMemory, ScopeState, Term};
 use kevy_proto::time::Instant;
 
 impl Ownership {
@@ -24,7 +24,7 @@ impl Ownership {
     pub(super) fn restore_copies(
         &mut self,
         from: NodeId,
-        (prefixes, copies): (u32, Vec<(Prefix, CopyState)>),
+        (prefixes, copies): StoredCopies,
         now: Instant,
     ) {
         let is_same_table = prefixes == self.config.table.prefixes_checksum();

@@ -48,9 +48,6 @@ impl Ownership {
 
     /// Whether the configuration makes this member stand by for the present holder.
     pub(super) fn is_candidate(&self, scope: ScopeIndex) -> bool {
-        if self.compat.is_some() {
-            return false;
-        }
         let (own, row) = (self.config.own, self.config.table.scope(scope));
         let holder = self.state(scope).record.holder;
         let is_returning = row.writer == own && (Some(holder) == row.fallback || holder == own);
