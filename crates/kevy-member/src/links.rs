@@ -135,11 +135,6 @@ impl Links {
         links.map(|(id, _)| *id).collect()
     }
 
-    /// Whether a member is connected to send its heartbeats.
-    pub(crate) fn hears(&self, member: usize) -> bool {
-        !self.with_role(Role::From(member)).is_empty()
-    }
-
     /// A member has introduced itself. Its earlier connections for heartbeats are of no more use. False if it has a role already.
     pub(crate) fn set_role(&mut self, id: LinkId, role: Role) -> bool {
         let Some(link) = self

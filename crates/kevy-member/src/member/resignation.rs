@@ -24,26 +24,17 @@ impl Member {
         has_resigned
     }
 
-    /// Whether a scope that this member has left has no new writer yet, or a connected member may become the standby of another.
+    /// Whether a scope that this member has left has no new writer yet, or it still writes one that another member could take over.
+    /// That member need not be connected: one that has just started is first heard a heartbeat later.
     pub fn awaits_successor(&self) -> bool {
-        let (cx, ownership) = (&self.cx, &self.cx.ownership);
-        let has_candidate = |scope| {
-            let mut connected = cx
-                .router
-                .membership()
-                .others()
-                .filter(|at| cx.links.hears(*at));
-            connected.any(|at| {
-                ownership
-                    .copy_of(scope, &cx.member(at))
-                    .is_some_and(|copy| copy.is_candidate)
-            })
-        };
+        let (ownership, table, own) = (&self.cx.ownership, self.cx.router.table(), self.cx.own());
+        let has_peers = self.cx.router.membership().others().next().is_some();
         ownership.awaits_successor()
-            || self
-                .scopes
-                .iter()
-                .any(|scope| ownership.is_serving(scope.index) && has_candidate(scope.index))
+            || table.iter().any(|(scope, row)| {
+                // No member is named as the writer of the keys under no scope.
+                let has_candidate = row.fallback.is_some() || row.writer != own;
+                has_peers && has_candidate && ownership.is_serving(scope)
+            })
     }
 
     /// The shutdown is off.

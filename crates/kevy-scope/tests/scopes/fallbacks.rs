@@ -324,3 +324,23 @@ fn a_writer_does_not_resign_while_its_standby_lacks_a_write() {
     world.resign(A, false);
     assert_eq!(world.answer(A), Answer::Here);
 }
+
+#[test]
+fn a_fallback_that_shuts_down_waits_for_a_writer_that_it_has_not_heard_yet() {
+    let mut world = settled(Handback::Manual);
+    world.resign(A, false);
+    world.pass(100);
+    world.crash(A);
+    assert!(world.put(B));
+    world.start(A);
+    world.resign(B, false);
+    assert_eq!(world.answer(B), Answer::Here);
+    assert!(world.process(B).member.awaits_successor());
+    world.pass(900);
+    world.resign(B, false);
+    world.pass(100);
+    assert!(!world.process(B).member.awaits_successor());
+    assert!(world.put(A));
+    assert_eq!(world.copy_of(A), 2);
+    world.is_clean();
+}

@@ -25,10 +25,7 @@ impl World {
         };
         if is_aborted {
             process.member.withdraw_resignations(now);
-        } else {
-            process.member.resign(now);
-        }
-        if process.member.awaits_successor() {
+        } else if process.member.resign(now) {
             self.observer.count("resigned");
         }
         self.drive(member);
