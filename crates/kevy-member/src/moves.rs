@@ -23,6 +23,8 @@ pub(crate) struct Move {
     target: usize,
     /// Somebody waits for its end.
     is_requested: bool,
+    /// When it is given up, unless it is committed by then.
+    deadline: Option<Instant>,
     stage: Stage,
     /// Keys and bytes that the target's full sync has sent.
     copied: (u64, u64),
@@ -79,6 +81,7 @@ impl Move {
             to,
             target,
             is_requested,
+            deadline: None,
             stage: Stage::Copying(Copying {
                 progress: None,
                 progress_at: cx.now,
@@ -91,6 +94,14 @@ impl Move {
 
     pub(crate) fn scope(&self) -> ScopeIndex {
         self.scope
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.deadline
+    }
+
+    pub(crate) fn set_deadline(&mut self, deadline: Instant) {
+        self.deadline = Some(deadline);
     }
 
     /// Whether the scope's keys must not change, not even by expiry.
@@ -131,6 +142,14 @@ impl Move {
         source: Option<&mut Source>,
         is_own: bool,
     ) -> Option<MoveReport> {
+        if self.deadline.take_if(|at| *at <= cx.now).is_some() {
+            let fault = MoveFault::Target("the target did not catch up within the timeout".into());
+            if matches!(self.stage, Stage::Copying(_)) {
+                return Some(self.aborted(cx, fault));
+            }
+            cx.ownership.fail_move(self.id, fault, cx.now);
+            return None;
+        }
         let (refusal, subscriber) = source.map_or((None, None), |source| {
             (
                 source.take_refusal(self.target),

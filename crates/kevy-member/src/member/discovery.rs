@@ -1,11 +1,12 @@
 //! What members tell each other for Sentinel and cluster clients: their addresses, and requests for a failover.
 
 use super::Member;
-use kevy_proto::election::{Announcement, Discovery};
+use kevy_proto::election::{Announcement, Discovery, NodeId};
 use kevy_proto::replication::Epoch;
 use kevy_proto::scope::{BeatEnvelope, Term};
 use kevy_proto::time::Instant;
 use kevy_scope::UNSCOPED;
+use std::time::Duration;
 
 impl Member {
     /// Sets what it tells the others with each heartbeat.
@@ -18,6 +19,23 @@ impl Member {
     /// What the others have announced.
     pub fn discovery(&self) -> &Discovery {
         &self.discovery
+    }
+
+    /// `FAILOVER`: as [`Member::begin_move`] for the keys under no scope, but given up after `timeout`.
+    ///
+    /// # Errors
+    /// The reply, if the move is not begun.
+    pub fn begin_failover(
+        &mut self,
+        to: &NodeId,
+        timeout: Duration,
+        now: Instant,
+    ) -> Result<(), String> {
+        self.begin_move(UNSCOPED.as_bytes(), &self.cx.own(), to, now)?;
+        if let Some(moving) = &mut self.moving {
+            moving.set_deadline(now + timeout);
+        }
+        Ok(())
     }
 
     /// Asks the primary to hand over. False if there is none, or it is being asked already.

@@ -326,7 +326,9 @@ impl Member {
         if cx.links.has_actions() {
             return cx.now;
         }
-        let others = Instant::earliest(&[self.heartbeats.deadline(cx), cx.storage.deadline()]);
+        let moving = self.moving.as_ref().and_then(Move::deadline);
+        let others =
+            Instant::earliest(&[self.heartbeats.deadline(cx), cx.storage.deadline(), moving]);
         let due = cx.ownership.deadline();
         let sends = self
             .scopes

@@ -1,14 +1,10 @@
 //! What members tell each other for Sentinel and cluster clients: their addresses, and requests for a failover.
 
 use super::{Context, Elector};
-use crate::group::{IN_PROGRESS, NO_REPLICA, Status};
+use crate::group::{FAILOVER_TIMEOUT, IN_PROGRESS, NO_REPLICA, Status};
 use kevy_proto::election::{Announcement, Envelope};
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
-use std::time::Duration;
-
-/// How long a requested handover may take.
-pub(crate) const FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Elector {
     pub(super) fn take_announcement(

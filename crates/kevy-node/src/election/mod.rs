@@ -22,7 +22,6 @@ mod steps;
 pub use crate::base::MemberConfig;
 pub use crate::peers::is_of_election;
 pub use ballot::{BallotError, read_ballot};
-pub(crate) use discovery::FAILOVER_TIMEOUT;
 pub(crate) use handover::Succession;
 pub(crate) use state::ElectionState;
 

@@ -2,6 +2,7 @@
 
 use super::{Context, Elector, Event};
 use crate::base::{Caller, Env, Lease};
+use crate::group::NOT_PRIMARY;
 use crate::replication::{NodeMessage, Notice, Replication, RoleWish};
 use kevy_proto::election::ShardPosition;
 use kevy_proto::ids::ShardId;
@@ -93,10 +94,7 @@ impl ElectionState {
             ) if !cx.replication.is_replica() => {
                 elector.fail_over(cx, caller, wish, (host, *port), *timeout);
             }
-            (RoleWish::FailOver { .. }, _) => cx.replication.refuse_change(
-                caller,
-                "ERR FAILOVER is not valid when server is a replica.",
-            ),
+            (RoleWish::FailOver { .. }, _) => cx.replication.refuse_change(caller, NOT_PRIMARY),
             (RoleWish::Abort, elector) => {
                 if elector.is_some_and(|elector| elector.election.abort_handover().is_ok()) {
                     cx.replication.reply(caller, Ok(()));

@@ -13,7 +13,12 @@ use kevy_proto::ids::ShardId;
 use kevy_proto::resp::ErrorReply;
 use parking_lot::RwLock;
 use std::sync::Arc;
+use std::time::Duration;
 
+/// How long a requested handover may take.
+pub(crate) const FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(crate) const NOT_PRIMARY: &str = "ERR FAILOVER is not valid when server is a replica.";
 pub(crate) const IN_PROGRESS: ErrorReply = ErrorReply::text("INPROG Failover already in progress");
 pub(crate) const NO_REPLICA: ErrorReply =
     ErrorReply::text("NOGOODSLAVE No suitable replica to promote");

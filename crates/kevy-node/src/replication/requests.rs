@@ -4,6 +4,7 @@ use super::Replication;
 use super::change::{Change, INCOMPLETE, Next, Step, address};
 use super::target::address_of;
 use crate::base::{Caller, Env};
+use crate::group::NOT_PRIMARY;
 use kevy_proto::replication::Epoch;
 use kevy_proto::resp::ErrorReply;
 use kevy_replicate::ReplicaStatus;
@@ -85,10 +86,7 @@ impl Replication {
                 self.stop_following_if_still(env);
             }
             RoleWish::FailOver { .. } if is_replica => {
-                self.refuse_change(
-                    caller,
-                    "ERR FAILOVER is not valid when server is a replica.",
-                );
+                self.refuse_change(caller, NOT_PRIMARY);
             }
             RoleWish::Follow { host, port } | RoleWish::FailOver { host, port, .. } => {
                 node.change = Some(change(Step::Asking));

@@ -2,12 +2,13 @@
 
 use super::{Control, Event, STARTING, Scoping};
 use crate::base::{Caller, Env, Reply};
-use crate::group::{IN_PROGRESS, NO_REPLICA, Status};
+use crate::group::{FAILOVER_TIMEOUT, IN_PROGRESS, NO_REPLICA, NOT_PRIMARY, Status};
 use bytes::Bytes;
 use kevy_proto::election::NodeId;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
 use kevy_scope::UNSCOPED;
+use std::time::Duration;
 
 /// What a client wants of scopes.
 #[derive(Clone, Debug)]
@@ -63,27 +64,52 @@ impl Scoping {
     }
 
     /// `FAILOVER`: moves the keys under no scope to the member whose clients connect at `target`, or to a standby.
-    pub(crate) fn fail_over(&mut self, env: &Env, caller: Caller, target: Option<(&str, u16)>) {
-        let (members, table) = (self.router.membership(), self.router.table());
+    pub(crate) fn fail_over(
+        &mut self,
+        env: &Env,
+        caller: Caller,
+        target: Option<(&str, u16)>,
+        timeout: Duration,
+    ) {
+        if let Err(refusal) = self.begin_failover(env.clock(), caller, target, timeout) {
+            self.events
+                .push(Event::Reply(caller, Reply::Failed(refusal)));
+        }
+    }
+
+    fn begin_failover(
+        &mut self,
+        now: Instant,
+        caller: Caller,
+        target: Option<(&str, u16)>,
+        timeout: Duration,
+    ) -> Result<(), ErrorReply> {
+        let control = self.control.as_deref_mut().ok_or(STARTING)?;
+        let (member, members) = (control.member(), self.router.membership());
+        if member
+            .serving_primary(now)
+            .is_some_and(|(id, _)| id != members.own().id)
+        {
+            return Err(ErrorReply::text(NOT_PRIMARY));
+        }
         let to = if let Some((host, port)) = target {
-            let mut all = members.members().iter();
-            let found = all.find(|member| member.host == host && member.client_port == port);
-            let id = found.map(|member| member.id);
+            let mut others = members.others().map(|index| &members.members()[index]);
+            let found = others.find(|other| other.host == host && other.client_port == port);
+            let id = found.map(|other| other.id);
             id.ok_or("ERR FAILOVER target HOST and PORT is not a replica.")
         } else {
-            let control = self.control.as_deref().zip(table.unscoped());
-            let standby = control.and_then(|(control, scope)| control.state().standby(scope));
-            standby.ok_or("ERR FAILOVER requires connected replicas. Send it to the primary: scopes_primary in INFO")
+            let standby = self
+                .router
+                .table()
+                .unscoped()
+                .and_then(|scope| member.standby(scope));
+            standby.ok_or("ERR FAILOVER requires connected replicas.")
         };
-        match to {
-            Ok(to) => {
-                let request = ScopeRequest::Move(UNSCOPED.into(), members.own().id, to);
-                self.request_of_scopes(env, caller, request);
-            }
-            Err(text) => self
-                .events
-                .push(Event::Reply(caller, Reply::Failed(ErrorReply::text(text)))),
-        }
+        member
+            .begin_failover(&to.map_err(ErrorReply::text)?, timeout, now)
+            .map_err(|text| ErrorReply::Other(text.into()))?;
+        control.await_move(caller);
+        Ok(())
     }
 
     /// `SENTINEL FAILOVER`. The primary replies when it has handed over; any other member only asks it to.
@@ -105,7 +131,7 @@ impl Scoping {
             {
                 Err(NO_REPLICA)
             }
-            Some(_) => return self.fail_over(env, caller, None),
+            Some(_) => return self.fail_over(env, caller, None, FAILOVER_TIMEOUT),
         };
         self.events.push(Event::Reply(caller, result.into()));
     }

@@ -4,6 +4,7 @@ use super::Shard;
 use crate::base::{Caller, Lease};
 use crate::durability::Authority;
 use crate::election::ElectionState;
+use crate::group::NOT_PRIMARY;
 use crate::replication::{NodeMessage, Replication, RoleWish, ShardMessage};
 use crate::scopes::{ScopeMessage, Scoping};
 use kevy_proto::ids::ShardId;
@@ -223,9 +224,18 @@ impl Shard {
                 caller,
                 "ERR replication needs the log ([persistence] aof = true, or CONFIG SET appendonly yes)",
             );
-        } else if let (true, RoleWish::FailOver { host, port, .. }) = (self.env.has_scopes(), wish)
+        } else if let (
+            true,
+            RoleWish::FailOver {
+                host,
+                port,
+                timeout,
+            },
+        ) = (self.env.has_scopes(), wish)
         {
-            self.with_scopes(|scoping, cx| scoping.fail_over(cx.env, caller, Some((host, *port))));
+            self.with_scopes(|scoping, cx| {
+                scoping.fail_over(cx.env, caller, Some((host, *port)), *timeout)
+            });
         } else if self.env.has_scopes() && matches!(wish, RoleWish::Abort) {
             self.with_scopes(|scoping, cx| scoping.abort_failover(cx.env, caller));
         } else if self.env.has_scopes() {
@@ -244,16 +254,13 @@ impl Shard {
     /// `FAILOVER` without a target.
     pub(super) fn fail_over_to_any(&mut self, caller: Caller, timeout: Duration) {
         if self
-            .with_scopes(|scoping, cx| scoping.fail_over(cx.env, caller, None))
+            .with_scopes(|scoping, cx| scoping.fail_over(cx.env, caller, None, timeout))
             .is_some()
         {
             return;
         }
         if self.is_replica() {
-            return self.refuse_caller(
-                caller,
-                "ERR FAILOVER is not valid when server is a replica.",
-            );
+            return self.refuse_caller(caller, NOT_PRIMARY);
         }
         let target = if self.env.elects() {
             self.elector()

@@ -3,9 +3,8 @@
 use super::replication::roles::refuse_in_transaction;
 use super::{ALWAYS, Answered, HELP, NodeCommand, Outcome, ROW, Run, help};
 use crate::clients::Session;
-use crate::election::FAILOVER_TIMEOUT;
 use crate::exec::control::ControlRequest;
-use crate::group::{Group, GroupView, MemberView};
+use crate::group::{FAILOVER_TIMEOUT, Group, GroupView, MemberView};
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_lua::sha1_digits;

@@ -1,10 +1,10 @@
 //! `REPLICAOF` and `FAILOVER`.
 
 use crate::clients::{Session, State};
-use crate::election::FAILOVER_TIMEOUT;
 use crate::exec::commands::{Answered, Outcome, is};
 use crate::exec::control::ControlRequest;
 use crate::exec::control::query::{Answer, Finish, Query};
+use crate::group::FAILOVER_TIMEOUT;
 use crate::replication::RoleWish;
 use crate::shard::Shard;
 use bytes::BytesMut;
