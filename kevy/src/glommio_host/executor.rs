@@ -15,10 +15,6 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
-/// Longest sleep through glommio: a timer must always be running, because glommio 0.9 can otherwise sleep for ever with
-/// a runnable task (decision record 0001).
-pub(crate) const LONGEST_SLEEP: Duration = Duration::from_millis(100);
-
 /// Counts the glommio operations of one shard that have not completed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Outstanding(Rc<Cell<usize>>);
@@ -48,7 +44,7 @@ impl Drop for Guard {
 
 /// Lets glommio submit, complete, and run whoever waits for that.
 ///
-/// glommio drives its rings only when no task is runnable, or every 100 ms. A task that yields stays runnable, so this one
+/// glommio drives its rings only when no task is runnable. A task that yields stays runnable, so this one
 /// sleeps on the shortest timer that has not expired by its first poll.
 pub(crate) async fn give_way() {
     let mut delay = Duration::from_nanos(500);
@@ -76,11 +72,11 @@ async fn suspend() {
     .await;
 }
 
-/// Sleeps until `readiness` is readable, or `timeout` (at most [`LONGEST_SLEEP`]) is over.
+/// Sleeps until `readiness` is readable, or `timeout` is over.
 pub(crate) async fn sleep_until_readable(readiness: OwnedFd, timeout: Duration) {
     let readable = await_readable(readiness);
     let timer = async {
-        Timer::new(timeout.min(LONGEST_SLEEP)).await;
+        Timer::new(timeout).await;
     };
     pin!(readable);
     pin!(timer);

@@ -3,7 +3,7 @@
 //! * [`network`]: connections; [`listener`]: where they come from; [`connecting`]: those that a shard asks for;
 //! * [`mesh`]: messages between shards; [`park`]: how none is missed by a shard that sleeps;
 //! * [`spin`]: how long to poll before sleeping; [`contention`]: when not to; [`moderation`]: when to pause instead;
-//!   [`executor`]: getting along with glommio;
+//!   [`executor`], [`wakeups`]: getting along with glommio;
 //! * [`disk`], [`syncer`], [`clock`], [`entropy`]: the rest of the machine; [`probe`]: what it must be able to do.
 //!
 //! [`GlommioHost`] joins them for one shard, and decides how to wait.
@@ -30,6 +30,7 @@ pub(crate) mod segment;
 mod socket;
 pub(crate) mod spin;
 mod syncer;
+mod wakeups;
 
 use balance::Balancer;
 use clock::HostClock;
@@ -60,6 +61,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use syncer::Syncer;
+use wakeups::Wakeups;
 
 /// Longest sleep. Doorbells make it needless; it bounds what a fault in them could cost.
 pub(crate) const LONGEST_PARK: Duration = Duration::from_millis(100);
@@ -106,6 +108,7 @@ pub(crate) struct GlommioHost {
     mesh: MeshPort<Message>,
     clock: HostClock,
     outstanding: Outstanding,
+    wakeups: Wakeups,
     /// At most one of these two.
     disk: Option<GlommioDisk>,
     disk_thread: Option<DiskThread>,
@@ -158,6 +161,7 @@ impl GlommioHost {
             mesh: parts.mesh,
             clock: parts.clock,
             outstanding,
+            wakeups: Wakeups::default(),
             client_spin: Spin::new(parts.may_spin),
             answer_spin: Spin::new(parts.may_spin),
             contention: Contention::of_this_thread(),
@@ -188,6 +192,7 @@ impl GlommioHost {
         if begin - self.disk_driven < DISK_INTERVAL {
             return;
         }
+        self.wakeups.arm();
         executor::give_way().await;
         // An operation is several round trips through the ring. After a long turn they get a share of the time, not a turn each.
         let share = ((begin - self.turn_began) / DISK_SHARE).min(LONGEST_DISK_WAIT);
@@ -308,6 +313,7 @@ impl GlommioHost {
         timeout: Duration,
         events: &mut Vec<Event>,
     ) -> io::Result<bool> {
+        self.wakeups.arm();
         let readiness = self.network.readiness();
         let sleep = async {
             match readiness {

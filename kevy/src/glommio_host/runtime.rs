@@ -6,9 +6,12 @@ use glommio::{ExecutorJoinHandle, LocalExecutorBuilder, Placement};
 use rustix::thread::{CpuSet, sched_setaffinity};
 use std::io;
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 /// Memory that each executor locks for direct I/O, which kevy does not use: glommio's least.
 const IO_MEMORY_BYTES: usize = 64 * 1024;
+/// No task here needs preemption. If its timer fired before a shard first ran, glommio would never start it (decision record 0001).
+const PREEMPT_AFTER: Duration = Duration::from_hours(1);
 
 /// Sockets are served by epoll on both. They differ in who does the operations on files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +50,7 @@ impl Runtime {
                 LocalExecutorBuilder::new(core.map_or(Placement::Unbound, Placement::Fixed))
                     .name(name)
                     .io_memory(IO_MEMORY_BYTES)
+                    .preempt_timer(PREEMPT_AFTER)
                     .spawn(shard)
                     .map(Running::Executor)
                     .map_err(|error| io::Error::other(error.to_string()))
