@@ -217,3 +217,28 @@ fn an_elected_failover_takes_the_address_of_role_or_picks_a_member() {
             .contains("Handing the primary role to")
     );
 }
+
+#[test]
+fn with_scopes_a_failover_to_a_hung_member_ends_with_its_timeout() {
+    let members = Members::start_with_scopes(3, 2, ("bill:=a|b", ""), "");
+    let primary = members.writer_of("other");
+    let target = (primary + 1) % 3;
+    members.await_reply(target, "FAILOVER", |reply| {
+        reply.error() == "ERR FAILOVER is not valid when server is a replica."
+    });
+    members.await_reply(target, "INFO replication", |reply| {
+        reply.text().contains("scopes_primary_copy:standby")
+    });
+    members.signal(target, Signal::STOP);
+    members.write(primary, "SET other v");
+    let line = format!("FAILOVER TO 127.0.0.1 {} TIMEOUT 100", members.port(target));
+    let reply = members.connect(primary).run(&line);
+    members.signal(target, Signal::CONT);
+    assert!(
+        reply
+            .error()
+            .ends_with("did not catch up within the timeout"),
+        "{reply:?}"
+    );
+    members.write(primary, "SET other w");
+}

@@ -379,28 +379,6 @@ fn keys_under_no_scope_belong_to_an_elected_primary() {
 }
 
 #[test]
-fn a_failover_to_a_hung_member_ends_with_its_timeout() {
-    let members = start("", "");
-    let primary = members.writer_of("other");
-    let target = (primary + 1) % 3;
-    members.await_reply(target, "FAILOVER", |reply| {
-        reply.error() == "ERR FAILOVER is not valid when server is a replica."
-    });
-    members.signal(target, Signal::STOP);
-    members.write(primary, "SET other v");
-    let line = format!("FAILOVER TO 127.0.0.1 {} TIMEOUT 100", members.port(target));
-    let reply = members.connect(primary).run(&line);
-    members.signal(target, Signal::CONT);
-    assert!(
-        reply
-            .error()
-            .ends_with("did not catch up within the timeout"),
-        "{reply:?}"
-    );
-    members.write(primary, "SET other w");
-}
-
-#[test]
 fn writes_go_on_while_a_move_copies_and_an_abort_leaves_nothing() {
     let members = Members::start_with_scopes(3, 2, ("bill:=a, x:=b", ""), "");
     members.write(A, "SET bill:1 v");

@@ -55,6 +55,6 @@ mod tests {
                 done.send(()).unwrap();
             })
             .unwrap();
-        assert_eq!(finished.recv_timeout(Duration::from_secs(120)), Ok(()));
+        assert_eq!(finished.recv_timeout(Duration::from_mins(2)), Ok(()));
     }
 }

@@ -224,30 +224,33 @@ impl Shard {
                 caller,
                 "ERR replication needs the log ([persistence] aof = true, or CONFIG SET appendonly yes)",
             );
-        } else if let (
-            true,
-            RoleWish::FailOver {
-                host,
-                port,
-                timeout,
-            },
-        ) = (self.env.has_scopes(), wish)
-        {
-            self.with_scopes(|scoping, cx| {
-                scoping.fail_over(cx.env, caller, Some((host, *port)), *timeout)
-            });
-        } else if self.env.has_scopes() && matches!(wish, RoleWish::Abort) {
-            self.with_scopes(|scoping, cx| scoping.abort_failover(cx.env, caller));
         } else if self.env.has_scopes() {
-            self.refuse_caller(
-                caller,
-                "ERR a member with [cluster] scopes cannot be a replica: use MOVE-SCOPE",
-            );
+            self.change_role_with_scopes(caller, wish);
         } else if self.env.elects() {
             self.with_election(|election, cx| election.request_role(cx, caller, wish));
         } else {
             self.ensure_replication();
             self.with_replication(|replication, cx| replication.request_role(cx.env, caller, wish));
+        }
+    }
+
+    fn change_role_with_scopes(&mut self, caller: Caller, wish: &RoleWish) {
+        match wish {
+            RoleWish::FailOver {
+                host,
+                port,
+                timeout,
+            } => {
+                let target = Some((host.as_str(), *port));
+                self.with_scopes(|scoping, cx| scoping.fail_over(cx.env, caller, target, *timeout));
+            }
+            RoleWish::Abort => {
+                self.with_scopes(|scoping, cx| scoping.abort_failover(cx.env, caller));
+            }
+            RoleWish::Follow { .. } | RoleWish::Lead | RoleWish::Decided => self.refuse_caller(
+                caller,
+                "ERR a member with [cluster] scopes cannot be a replica: use MOVE-SCOPE",
+            ),
         }
     }
 
