@@ -397,10 +397,11 @@ impl Member {
 
     /// Opens and closes feeds while all stores are locked, so that every change of a key is recorded or comes from a stream.
     fn change_roles(&mut self, stores: &mut dyn Stores, now: Now) {
-        let plan = |scope| {
+        let plan = |scope: &Scope| {
             (
                 self.should_be_own(scope),
-                self.may_open(scope),
+                // Opening one scope can end another's generation, which then closes as usual.
+                (self.cx.ownership.generation(scope.index)).filter(|_| self.may_open(scope)),
                 self.may_close(scope),
             )
         };
@@ -419,7 +420,7 @@ impl Member {
                 // The next writer expires their staging keys.
                 keys.cancel_stagings();
             }
-            if let Some(generation) = cx.ownership.generation(scope.index).filter(|_| opens) {
+            if let Some(generation) = opens {
                 let parent = scope.follower.replace_position(None);
                 scope.source = Some(Source::open(cx, scope.index, generation, parent));
                 cx.ownership

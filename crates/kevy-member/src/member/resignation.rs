@@ -4,16 +4,12 @@ use super::Member;
 use kevy_proto::time::Instant;
 
 impl Member {
-    /// Leaves each scope to its standbys, if they have all of its writes. The host must have stopped writes.
+    /// Leaves each scope to its standbys, if they have synced all of its writes. The host must have stopped writes.
     /// Returns whether it has left any.
     pub fn resign(&mut self, now: Instant) -> bool {
         let (cx, mut has_resigned) = (&mut self.cx, false);
         for scope in &self.scopes {
-            let Some(standbys) = scope
-                .source
-                .as_ref()
-                .and_then(|of| of.caught_up_standbys(cx))
-            else {
+            let Some(standbys) = scope.source.as_ref().and_then(|of| of.synced_standbys(cx)) else {
                 continue;
             };
             if cx.ownership.resign(scope.index, &standbys, now) {

@@ -131,8 +131,8 @@ impl Source {
         followers.any(|follower| follower.ack().is_none_or(|(applied, _)| applied < end))
     }
 
-    /// All standbys, unless one of them lacks a write or is not connected.
-    pub(crate) fn caught_up_standbys(&self, cx: &Context) -> Option<Vec<NodeId>> {
+    /// All standbys, if each is connected and has every write on its disk. Asks those that have not synced to do so.
+    pub(crate) fn synced_standbys(&self, cx: &mut Context) -> Option<Vec<NodeId>> {
         let end = cx.feeds.lock(self.scope).end();
         let standbys = self
             .followers
@@ -140,7 +140,12 @@ impl Source {
             .enumerate()
             .filter(|(_, of)| of.is_standby);
         standbys
-            .map(|(index, of)| (of.ack()?.0 >= end).then(|| cx.member(index)))
+            .clone()
+            .filter_map(|(_, of)| of.subscriber.as_ref())
+            .filter(|of| of.ack().is_some_and(|(_, durable)| durable < end))
+            .for_each(|of| of.request_sync(cx));
+        standbys
+            .map(|(index, of)| (of.ack()?.1 >= end).then(|| cx.member(index)))
             .collect()
     }
 

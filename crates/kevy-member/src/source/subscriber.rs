@@ -178,6 +178,15 @@ impl Subscriber {
         }
     }
 
+    /// Makes a standby sync its log now: it does so each time that it is told that it is one.
+    pub(super) fn request_sync(&self, cx: &mut Context) {
+        if let Some((generation, None)) = self.standby
+            && cx.links.is_draining(self.link)
+        {
+            cx.links.send(self.link, &LinkFrame::Standby(generation));
+        }
+    }
+
     pub(super) fn drive(
         &mut self,
         cx: &mut Context,

@@ -11,7 +11,7 @@ use kevy_proto::time::Instant;
 
 impl Ownership {
     /// Resigns from a scope if it has successors, and all of them are among `caught_up`. Writes must have stopped, and
-    /// `caught_up` must include every standby.
+    /// `caught_up` must include every standby, each with all writes on its disk: this member's keys are not saved when it returns.
     pub fn resign(&mut self, scope: ScopeIndex, caught_up: &[NodeId], now: Instant) -> bool {
         let is_moving = self.source.as_ref().is_some_and(|of| of.scope() == scope);
         let is_lossless = !self.is_changing_generation(scope)

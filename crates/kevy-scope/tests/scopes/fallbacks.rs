@@ -344,3 +344,18 @@ fn a_fallback_that_shuts_down_waits_for_a_writer_that_it_has_not_heard_yet() {
     assert_eq!(world.copy_of(A), 2);
     world.is_clean();
 }
+
+#[test]
+fn a_writer_does_not_resign_before_its_standby_has_synced() {
+    let mut world = settled(Handback::Manual);
+    world.disk[B] = 500;
+    assert!(world.put(A));
+    // The write is applied and acknowledged after one flush, and durable after the next.
+    world.pass(600);
+    world.resign(A, false);
+    assert_eq!(world.answer(A), Answer::Here);
+    world.pass(1_500);
+    world.resign(A, false);
+    assert_ne!(world.answer(A), Answer::Here);
+    world.is_clean();
+}
