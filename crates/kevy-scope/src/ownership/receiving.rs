@@ -268,12 +268,24 @@ impl Ownership {
         let old = self.mutated(Mutation::TrustOldWords);
         let fresh = heard
             .filter(|heard| old || heard.after.is_some_and(|after| after >= state.staged_from));
-        if fresh.is_some_and(|heard| heard.word.moving != Some(id)) {
+        let is_called_off = fresh.is_some_and(|heard| heard.word.moving != Some(id));
+        if is_called_off && !self.has_source_lost_state(scope, staged) {
             self.state_mut(scope).record.staged = None;
             self.save(Mutation::None, now);
         } else if self.is_served_after(scope, staged.term) {
             self.abandon_staged(scope, staged, now);
         }
+    }
+
+    /// Whether the source of a sealed move has neither the keys of its term nor a commit. It has lost its disk, and cannot
+    /// tell what it had decided.
+    pub(super) fn has_source_lost_state(&self, scope: ScopeIndex, staged: Staged) -> bool {
+        self.heard(scope, &staged.from).is_some_and(|heard| {
+            let word = &heard.word;
+            (word.term, word.holder) == (staged.term, staged.from)
+                && word.data.is_none()
+                && word.given.is_none_or(|given| given.by_move.is_none())
+        })
     }
 
     /// Whether this member, or the one that it upholds, writes the scope in a later term.

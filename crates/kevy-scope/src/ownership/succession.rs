@@ -90,8 +90,10 @@ impl Ownership {
         let state = self.state(scope);
         let record = &state.record;
         let is_moving = self.source.as_ref().is_some_and(|of| of.scope() == scope);
-        // The source decides a sealed move, unless it is down.
-        let awaits_source = record.staged.is_some_and(|of| !self.is_gone(&of.from));
+        // The source decides a sealed move, unless it is down or has lost its disk.
+        let awaits_source = record
+            .staged
+            .is_some_and(|of| !self.is_gone(&of.from) && !self.has_source_lost_state(scope, of));
         if state.blank || state.busy || is_moving || record.leftover || awaits_source {
             return;
         }
