@@ -38,23 +38,32 @@ mod tests {
     use super::*;
     use crate::glommio_host::executor::give_way;
     use glommio::LocalExecutorBuilder;
-    use std::sync::mpsc::channel;
+    use std::sync::mpsc::{Receiver, channel};
 
-    #[test]
-    fn a_runnable_task_is_not_forgotten_when_the_preemption_timer_fires() {
-        let (done, finished) = channel();
-        // With so short a timer glommio forgets the task within a few hundred turns.
+    /// Reports its first turn and its last. With so short a timer glommio forgets the task within a few hundred turns.
+    fn start_turning() -> Receiver<()> {
+        let (report, reports) = channel();
         LocalExecutorBuilder::default()
             .preempt_timer(Duration::from_micros(20))
             .spawn(|| async move {
                 let mut wakeups = Wakeups::default();
+                _ = report.send(());
                 for _ in 0..2000 {
                     wakeups.arm();
                     give_way().await;
                 }
-                done.send(()).unwrap();
+                _ = report.send(());
             })
             .unwrap();
-        assert_eq!(finished.recv_timeout(Duration::from_mins(2)), Ok(()));
+        reports
+    }
+
+    #[test]
+    fn a_runnable_task_is_not_forgotten_when_the_preemption_timer_fires() {
+        // Before its first turn a task cannot arm anything, so it may never start.
+        let mut attempts = std::iter::repeat_with(start_turning).take(20);
+        let started = attempts.find(|reports| reports.recv_timeout(Duration::from_secs(2)).is_ok());
+        let finished = started.unwrap().recv_timeout(Duration::from_mins(2));
+        assert_eq!(finished, Ok(()));
     }
 }
