@@ -20,6 +20,10 @@ const UPDATE: Uses = &["RW", "update"];
 const POP: Uses = &["RW", "access", "delete"];
 const DELETE: Uses = &["RM", "delete"];
 
+/// In the order in which Redis lists them.
+const CATEGORIES: &str = "keyspace read write set sortedset list hash string bitmap hyperloglog geo stream pubsub admin fast \
+    slow blocking dangerous connection transaction scripting";
+
 /// How a command uses its first key, and the others.
 pub(super) fn uses(flags: Flags) -> [Uses; 2] {
     match flags.kind() {
@@ -87,10 +91,8 @@ pub(super) fn categories(group: &str, flags: Flags, top: Flags, is_container: bo
         (has(Flags::FAST), "fast"),
         (!has(Flags::FAST), "slow"),
     ];
-    let added = of_flags
-        .iter()
-        .filter(|(has, name)| *has && !of_group.contains(name));
-    let names = of_group.iter().chain(added.map(|(_, name)| name));
+    let applies = |name: &&str| of_group.contains(name) || of_flags.contains(&(true, name));
+    let names = CATEGORIES.split(' ').filter(applies);
     names.map(|name| format!("@{name}")).collect()
 }
 
@@ -122,9 +124,10 @@ mod tests {
     #[test]
     fn categories_are_those_of_redis() {
         for (text, expected) in [
-            ("zcard k", "@sortedset @read @fast"),
+            ("zcard k", "@read @sortedset @fast"),
             ("dbsize", "@keyspace @read @fast"),
-            ("flushall", "@keyspace @dangerous @write @slow"),
+            ("flushall", "@keyspace @write @slow @dangerous"),
+            ("sort k", "@write @set @sortedset @list @slow @dangerous"),
         ] {
             let (row, _) = parse(text);
             assert_eq!(
@@ -138,7 +141,7 @@ mod tests {
         );
         assert_eq!(
             categories("server", Flags::ADMIN, Flags::NONE, false),
-            ["@admin", "@dangerous", "@slow"]
+            ["@admin", "@slow", "@dangerous"]
         );
     }
 }
