@@ -242,3 +242,41 @@ fn with_scopes_a_failover_to_a_hung_member_ends_with_its_timeout() {
     );
     members.write(primary, "SET other w");
 }
+
+/// Begins a failover to a stopped node at `port`, and aborts it.
+fn assert_failover_is_reported(connect: impl Fn() -> Connection, port: u16) {
+    let (mut asker, mut client) = (connect(), connect());
+    let shows = |state: &str| {
+        let info = connect().run("INFO replication").text();
+        let states = info
+            .lines()
+            .filter_map(|line| line.strip_prefix("master_failover_state:"));
+        states.eq([state]).then_some(())
+    };
+    assert_eq!(client.run("SET other v"), Reply::ok());
+    let line = format!("FAILOVER TO 127.0.0.1 {port} TIMEOUT 600000\r\n");
+    asker.send(line.as_bytes()).expect("it is sent");
+    poll(|| shows("waiting-for-sync")).expect("it waits");
+    // It may have ended by now, because the target counts as down.
+    client.run("FAILOVER ABORT");
+    assert!(asker.read().expect("a reply").error().starts_with("ERR "));
+    poll(|| shows("no-failover")).expect("it has ended");
+}
+
+#[test]
+fn info_reports_a_failover_that_waits() {
+    let (primary, replica) = with_stopped_replica();
+    assert_failover_is_reported(|| primary.connect(), replica.port());
+    let elected = Members::start(3, 2, "");
+    let scoped = Members::start_with_scopes(3, 2, ("bill:=a|b", ""), "");
+    for (members, primary) in [
+        (&elected, settled(&elected)),
+        (&scoped, scoped.writer_of("other")),
+    ] {
+        let target = (primary + 1) % 3;
+        members.write(primary, "SET other u");
+        members.await_reply(target, "GET other", |reply| *reply == Reply::bulk("u"));
+        members.signal(target, Signal::STOP);
+        assert_failover_is_reported(|| members.connect(primary), members.port(target));
+    }
+}

@@ -171,6 +171,13 @@ impl Member {
         serves.then_some((holder, ownership.record(scope).term))
     }
 
+    /// How far this member is with moving the keys under no scope away.
+    #[doc(hidden)]
+    pub fn failover_phase(&self) -> Option<kevy_scope::MovePhase> {
+        let status = self.moving.as_ref()?.status(&self.cx);
+        (self.cx.router.table().unscoped() == Some(status.scope)).then_some(status.phase)
+    }
+
     /// Whether another member is a server and not an embedded store; none unless it is heard.
     pub fn is_server(&self, id: &NodeId) -> Option<bool> {
         let scope = self.cx.router.table().unscoped()?;

@@ -2,6 +2,7 @@
 
 use super::{Context, Elector};
 use crate::base::Caller;
+use crate::group::FailoverState;
 use crate::peers::Peers;
 use crate::replication::{Replication, RoleWish, ShardMessage};
 use kevy_elect::{HandoverRefused, Member};
@@ -95,6 +96,15 @@ impl Elector {
 
     pub(super) fn is_changing_role(&self, replication: &Replication) -> bool {
         replication.is_changing() || self.doing.is_some() || self.is_handing_over
+    }
+
+    pub(crate) fn failover_state(&self) -> Option<FailoverState> {
+        self.is_handing_over
+            .then_some(if self.election.role().leads() {
+                FailoverState::WaitingForSync
+            } else {
+                FailoverState::InProgress
+            })
     }
 
     pub(super) fn client_address(&self, id: NodeId) -> Option<(String, u16)> {

@@ -23,6 +23,27 @@ pub(crate) const IN_PROGRESS: ErrorReply = ErrorReply::text("INPROG Failover alr
 pub(crate) const NO_REPLICA: ErrorReply =
     ErrorReply::text("NOGOODSLAVE No suitable replica to promote");
 
+/// How far a primary is with handing its role over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FailoverState {
+    /// The target catches up.
+    WaitingForSync,
+    /// The target has been asked to take over.
+    InProgress,
+}
+
+impl FailoverState {
+    /// The field of `INFO`.
+    pub(crate) const FIELD: &str = "master_failover_state";
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::WaitingForSync => "waiting-for-sync",
+            Self::InProgress => "failover-in-progress",
+        }
+    }
+}
+
 /// What shard 0 knows of the group. It is compared in every turn, so it is small.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Status {

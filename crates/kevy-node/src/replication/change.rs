@@ -16,8 +16,8 @@ use super::upstream::Upstream;
 use super::{Context, Replication};
 use crate::base::{Caller, Env};
 
+use crate::group::FailoverState;
 use kevy_proto::election::NodeId;
-
 use kevy_proto::replication::Epoch;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
@@ -155,6 +155,26 @@ impl Replication {
     /// Whether a change is under way.
     pub(crate) fn is_changing(&self) -> bool {
         self.change().is_some()
+    }
+
+    pub(crate) fn failover_state(&self) -> Option<FailoverState> {
+        let change = self.change()?;
+        let is_failover = matches!(change.wish, RoleWish::FailOver { .. })
+            || matches!(
+                change.step,
+                Step::Fencing {
+                    next: Next::GiveTo(_),
+                    ..
+                }
+            );
+        is_failover.then_some(match change.step {
+            Step::Asking | Step::Fencing { .. } | Step::HandingOver { .. } => {
+                FailoverState::WaitingForSync
+            }
+            Step::Promoting(_) | Step::Stopping { .. } | Step::Beginning { .. } => {
+                FailoverState::InProgress
+            }
+        })
     }
 
     /// The change cannot be completed: things go back to what they were.

@@ -2,12 +2,12 @@
 
 use super::{Control, Event, STARTING, Scoping};
 use crate::base::{Caller, Env, Reply};
-use crate::group::{FAILOVER_TIMEOUT, IN_PROGRESS, NO_REPLICA, NOT_PRIMARY, Status};
+use crate::group::{FAILOVER_TIMEOUT, FailoverState, IN_PROGRESS, NO_REPLICA, NOT_PRIMARY, Status};
 use bytes::Bytes;
 use kevy_proto::election::NodeId;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
-use kevy_scope::UNSCOPED;
+use kevy_scope::{MovePhase, UNSCOPED};
 use std::time::Duration;
 
 /// What a client wants of scopes.
@@ -134,6 +134,16 @@ impl Scoping {
             Some(_) => return self.fail_over(env, caller, None, FAILOVER_TIMEOUT),
         };
         self.events.push(Event::Reply(caller, result.into()));
+    }
+
+    pub(crate) fn failover_state(&self) -> Option<FailoverState> {
+        Some(
+            if self.control()?.state().failover_phase()? == MovePhase::Committing {
+                FailoverState::InProgress
+            } else {
+                FailoverState::WaitingForSync
+            },
+        )
     }
 
     /// `FAILOVER ABORT`.

@@ -3,6 +3,7 @@
 use crate::clients::{Session, Topic};
 use crate::durability::{Log, SaveReport};
 use crate::election::ElectionState;
+use crate::group::FailoverState;
 use crate::metrics::{Histograms, Stats};
 use crate::replication::ReplicationReport;
 use crate::scripting::ScriptingReport;
@@ -220,6 +221,11 @@ impl Shard {
                 .iter()
                 .flat_map(|scoping| scoping.scope_fields(&self.env)),
         );
+        let failover = replication
+            .failover_state()
+            .or_else(|| elector?.failover_state())
+            .or_else(|| self.scopes.as_ref()?.failover_state());
+        fields.extend(failover.map(|state| (FailoverState::FIELD, state.name().into())));
         replication.report(&self.env, fields)
     }
 

@@ -2,6 +2,7 @@
 
 use super::{Total, lines, redis_link, section};
 use crate::exec::commands::replication::replicas_together;
+use crate::group::FailoverState;
 use crate::replication::{RedisReport, ReplicationReport, Standing};
 use crate::shard::Shard;
 use kevy_proto::replication::HistoryId;
@@ -125,7 +126,7 @@ fn common(shard: &Shard, reports: &[ReplicationReport]) -> Vec<(&'static str, St
     let first_kept: u64 = reports.iter().map(|report| report.backlog.0).sum();
     let is_active = first.is_some_and(|report| !matches!(report.standing, Standing::Alone));
     let mut fields = vec![
-        ("master_failover_state", "no-failover".to_owned()),
+        (FailoverState::FIELD, "no-failover".to_owned()),
         ("master_replid", id(first.and_then(|report| report.branch))),
         (
             "master_replid2",
@@ -151,6 +152,11 @@ fn common(shard: &Shard, reports: &[ReplicationReport]) -> Vec<(&'static str, St
         let base = shard.env.settings().replication_port_base();
         fields.push(("listen_port_base", base.to_string()));
     }
-    fields.extend(reports.iter().flat_map(|report| report.election.clone()));
+    for (name, value) in reports.iter().flat_map(|report| report.election.clone()) {
+        match fields.iter_mut().find(|(known, _)| *known == name) {
+            Some((_, default)) => *default = value,
+            None => fields.push((name, value)),
+        }
+    }
     fields
 }
