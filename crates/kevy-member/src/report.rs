@@ -74,7 +74,14 @@ impl Member {
             None if copy.is_loading => "loading",
             None => "none",
             Some(_) if !copy.is_received => "outdated",
-            Some(_) if is_saved && ownership.is_eligible(scope.index) => "standby",
+            // A rolling restart waits for this state.
+            Some(_)
+                if is_saved
+                    && scope.follower.has_position()
+                    && ownership.is_eligible(scope.index) =>
+            {
+                "standby"
+            }
             Some(_) => "complete",
         })
     }

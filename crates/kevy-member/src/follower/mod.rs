@@ -70,6 +70,11 @@ impl Follower {
         matches!(&self.task, Task::Following(session) if session.is_started())
     }
 
+    /// False from a restart until the next full sync is complete.
+    pub(crate) fn has_position(&self) -> bool {
+        self.position.is_some()
+    }
+
     /// Keys and bytes of the full sync that is under way.
     pub(crate) fn loaded(&self) -> Option<(u64, u64)> {
         match &self.task {
