@@ -20,14 +20,57 @@ const OF_COMMANDS: &[(&str, &str)] = &[
         "EXEC",
         "EXECABORT Transaction discarded because of previous errors",
     ),
-    // Any fault can make these fail, and they only say which.
-    (
-        "SAVE BGSAVE BGREWRITEAOF FAILOVER SENTINEL MOVE-SCOPE REPLICAOF",
-        "ERR",
-    ),
     ("SENTINEL", "NOGOODSLAVE"),
     ("SENTINEL", "INPROG"),
 ];
+
+/// The whole errors of administrative commands that meet a fault. `*` stands for a name or a number.
+const OF_ADMINISTRATION: &[(&str, &[&str])] = &[
+    ("SAVE", &["ERR"]),
+    ("SAVE BGSAVE", &["ERR Background save already in progress"]),
+    (
+        "BGREWRITEAOF",
+        &["ERR Background append only file rewriting already in progress"],
+    ),
+    (
+        "FAILOVER",
+        &[
+            "ERR FAILOVER is not valid when server is a replica.",
+            "ERR another role change is in progress",
+            "ERR failover refused: this node is not primary",
+            "ERR failover refused: the target is down",
+            "ERR it timed out. Check that the other node is reachable and not lagging, and try again",
+            "ERR the failover failed: the target did not become primary",
+        ],
+    ),
+    ("REPLICAOF", &["ERR the data is not complete: *"]),
+    (
+        "MOVE-SCOPE",
+        &[
+            "ERR source and target are the same",
+            "ERR the scope's writer is '*'",
+            "ERR '*' is down",
+            "ERR another move from this server is in progress; retry when it has ended",
+            "ERR no move of '*' from this server can be aborted",
+            "ERR '*' was not moved to *: it was aborted",
+            "ERR '*' was not moved to *: the target is unreachable",
+            "ERR '*' was not moved to *: the source is no longer the writer",
+            "ERR '*' was not moved to *: writes were quiesced for too long",
+            "ERR '*' was not moved to *: the transfer failed: the connection to the target was lost",
+            "ERR '*' was not moved to *: the transfer failed: it made no progress for * s",
+            "ERR '*' was not moved to *: the transfer failed: ERR another move to this server is in progress; *",
+            "ERR '*' was not moved to *: the transfer failed: ERR the scope has another writer, '*'",
+            "ERR '*' was not moved to *: the transfer failed: ERR no such move is in progress here",
+        ],
+    ),
+];
+
+fn of_command<'a, T>(table: &'a [(&str, T)], command: &'a str) -> impl Iterator<Item = &'a T> {
+    let rows = table
+        .iter()
+        .filter(move |(names, _)| names.split(' ').any(|name| name == command));
+    rows.map(|(_, allowed)| allowed)
+}
 
 pub(crate) fn check(options: &Options, command: &str, error: &str) -> Result<(), Violation> {
     let (has_members, has_scopes) = (options.cluster.is_some(), options.scopes.is_some());
@@ -49,13 +92,11 @@ pub(crate) fn check(options: &Options, command: &str, error: &str) -> Result<(),
         .iter()
         .filter(|(applies, _)| *applies)
         .flat_map(|(_, all)| *all);
-    let of_command = OF_COMMANDS
-        .iter()
-        .filter(|(names, _)| names.split(' ').any(|name| name == command))
-        .map(|(_, start)| start);
+    let mut patterns = of_command(OF_ADMINISTRATION, command).copied().flatten();
     if refusals
-        .chain(of_command)
+        .chain(of_command(OF_COMMANDS, command))
         .any(|start| cause.starts_with(start))
+        || patterns.any(|pattern| kevy_engine::glob::matches(pattern.as_bytes(), cause.as_bytes()))
     {
         return Ok(());
     }
@@ -77,7 +118,10 @@ mod tests {
         );
         assert!(check(&cluster, "SET", "QUIESCED migrating").is_ok());
         assert!(check(&replicated, "SET", "QUIESCED migrating").is_err());
-        assert!(check(&cluster, "SET", "ERR syntax error").is_err());
+        for command in ["SET", "SAVE", "FAILOVER", "MOVE-SCOPE"] {
+            assert!(check(&cluster, command, "ERR syntax error").is_err());
+        }
+        assert!(check(&cluster, "MOVE-SCOPE", "ERR 'b' is down").is_ok());
         assert!(
             check(
                 &cluster,
