@@ -478,3 +478,22 @@ fn a_full_sync_of_many_large_values_stays_within_flow_control() {
     members.await_reply(C, "DEBUG DIGEST", |reply| *reply == digest);
     assert!(!members.words(C).contains("flow control"));
 }
+
+#[test]
+fn a_member_keeps_a_full_backlog_only_once_it_has_had_a_replica() {
+    const MIB: usize = 1 << 20;
+    let (members, value) = (start("", ""), "v".repeat(MIB / 16));
+    let held_after_writes = || -> usize {
+        let mut writer = members.connect(A);
+        for _ in 0..64 {
+            assert_eq!(writer.ask(&["SET", "bill:large", &value]), Reply::ok());
+        }
+        let held = members.info(A, "repl_backlog_histlen");
+        held.and_then(|text| text.parse().ok()).expect("a number")
+    };
+    assert!(held_after_writes() <= 2 * MIB);
+    let mut replica = kevy_tests::replicas::Node::replica(2, members.inner_ports(A).1[0], "");
+    replica.await_info("master_link_status", "up");
+    replica.stop();
+    assert!(held_after_writes() >= 4 * MIB);
+}

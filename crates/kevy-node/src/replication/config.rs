@@ -36,7 +36,7 @@ fn source_config(env: &Env) -> SourceConfig {
     let shards = env.shards();
     SourceConfig {
         port: Some(env.settings().server.port),
-        backlog_bytes: backlog_bytes(env),
+        backlog_bytes: initial_backlog_bytes(env),
         reconnect_window: Duration::from_millis(settings.reconnect_window_ms),
         ignores_epochs: ignores_epochs(env),
         ..SourceConfig::new(env.id(), shards)
@@ -46,6 +46,16 @@ fn source_config(env: &Env) -> SourceConfig {
 /// The size of one shard's backlog.
 pub(crate) fn backlog_bytes(env: &Env) -> usize {
     (env.settings().replication.replication_buffer_size / u64::from(env.shards())) as usize
+}
+
+/// The same until the first replica connects. Members with scopes follow each other through feeds, and most never get a replica.
+pub(super) fn initial_backlog_bytes(env: &Env) -> usize {
+    const WITH_SCOPES_BYTES: usize = 1024 * 1024;
+    if env.has_scopes() {
+        backlog_bytes(env).min(WITH_SCOPES_BYTES)
+    } else {
+        backlog_bytes(env)
+    }
 }
 
 /// A sink for this shard, whose state is at `position`.

@@ -186,7 +186,11 @@ impl Replication {
         let is_of_redis = matches!(end, End::Primary(id) if self.redis_connected(env, id));
         match (end, &mut self.role) {
             _ if is_of_redis => {}
-            (End::Replica(id), _) => self.source.handle_open(id, &peer.address, now),
+            (End::Replica(id), _) => {
+                self.has_had_replica = true;
+                self.apply_settings(env);
+                self.source.handle_open(id, &peer.address, now);
+            }
             (End::Primary(id), Role::Replica(following)) if following.sink.awaits(id) => {
                 self.links.is_unreachable = false;
                 following.sink.handle_connected(id, now);

@@ -98,6 +98,7 @@ pub(crate) struct Replication {
     source: Source,
     role: Role,
     links: Links,
+    has_had_replica: bool,
     cutting: Cutting,
     /// What of the log is not known to be durable, as the stream counts it.
     marks: Marks,
@@ -245,6 +246,7 @@ impl Replication {
             source: new_source(cx.env, history, offset),
             role: Role::Primary,
             links: Links::default(),
+            has_had_replica: false,
             cutting: Cutting::default(),
             marks: Marks::default(),
             open: OpenParts::default(),
@@ -352,7 +354,11 @@ impl Replication {
     /// Takes over what can be set while the node runs.
     pub(crate) fn apply_settings(&mut self, env: &Env) {
         if !self.follows_redis() {
-            self.source.set_backlog_bytes(backlog_bytes(env));
+            self.source.set_backlog_bytes(if self.has_had_replica {
+                backlog_bytes(env)
+            } else {
+                config::initial_backlog_bytes(env)
+            });
         }
     }
 
