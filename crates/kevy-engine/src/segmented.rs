@@ -10,6 +10,7 @@
 //! (a copy of small numbers). So an insertion never moves more entries than one segment holds, memory grows smoothly,
 //! and segments in directory order hold entries in hash order: `SCAN` walks the hash, whatever splits and merges.
 
+mod scan;
 mod segment;
 
 use alloc::boxed::Box;
@@ -38,8 +39,6 @@ const MAX_DEPTH: u32 = 32;
 /// Sizes that the list of segments skips. mimalloc sets 4 MB aside for such a block, and huge pages make all of that resident.
 const SPARSE_BYTES: Range<usize> = 80 * 1024..572 * 1024;
 
-/// The most segments that one step of a scan looks into for each entry wanted: a bound where most are empty.
-const SEGMENTS_PER_ENTRY: usize = 10;
 /// How many random places are tried before any entry will do. Half of all places are taken or more; after mass deletions
 /// an eighth.
 const RANDOM_TRIES: usize = 1000;
@@ -63,6 +62,9 @@ impl Place {
 pub(crate) trait Keyed {
     /// The key.
     fn key(&self) -> &[u8];
+
+    /// Begins to load the key into the cache, if it lies apart.
+    fn prefetch_key(&self) {}
 }
 
 impl<const N: usize> Keyed for [u8; N] {
@@ -216,43 +218,6 @@ impl<E: Keyed> SegmentedTable<E> {
         self.len * (size_of::<E>() + SHARE_BYTES)
             + self.segments.len() * size_of::<Segment<E>>()
             + self.directory.len() * size_of::<u32>()
-    }
-
-    /// One step of a scan: about `count` entries from position `from` on, in hash order, and the position to go on from
-    /// (`None` at the end). An entry that is present from the first step, which starts at 0, to the last is met at least
-    /// once, whatever comes and goes meanwhile.
-    pub(crate) fn scan(&self, from: u64, count: usize) -> (Vec<&E>, Option<u64>) {
-        let mut found = Vec::new();
-        let count = count.max(1);
-        let mut next = from;
-        for _ in 0..count.saturating_mul(SEGMENTS_PER_ENTRY) {
-            if next >= POSITIONS {
-                return (found, None);
-            }
-            let (mut here, after) = self.segment_from(next);
-            let wanted = count - found.len();
-            next = after;
-            if here.len() > wanted {
-                next = cut(&mut here, wanted, after);
-            }
-            found.extend(here.into_iter().map(|(_, entry)| entry));
-            if found.len() >= count {
-                break;
-            }
-        }
-        (found, Some(next).filter(|&next| next < POSITIONS))
-    }
-
-    /// The entries from position `from` to the end of its segment, sorted, and the position after the segment.
-    fn segment_from(&self, from: u64) -> (Vec<(u64, &E)>, u64) {
-        let (entries, after) = self.segment_at(from);
-        let mut here: Vec<(u64, &E)> = entries
-            .iter()
-            .map(|entry| (position(self.hash(entry.key())), entry))
-            .filter(|(position, _)| *position >= from)
-            .collect();
-        here.sort_unstable_by_key(|(position, _)| *position);
-        (here, after)
     }
 
     /// The place of a random entry; all are equally likely.
@@ -480,15 +445,6 @@ pub(crate) fn draw_to_front<T>(all: &mut Vec<T>, count: usize, rng: &mut Rng) {
         all.swap(at, other);
     }
     all.truncate(count);
-}
-
-/// Keeps the first `wanted` of `here` and those at the same position as the last of these; says what comes next.
-fn cut<E>(here: &mut Vec<(u64, &E)>, wanted: usize, after: u64) -> u64 {
-    let last = here[wanted.saturating_sub(1)].0;
-    let keep = here.partition_point(|(position, _)| *position <= last);
-    let next = here.get(keep).map_or(after, |(position, _)| *position);
-    here.truncate(keep);
-    next
 }
 
 /// The position of a hash in `SCAN` order.

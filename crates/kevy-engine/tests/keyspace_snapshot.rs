@@ -97,6 +97,19 @@ fn a_snapshot_is_of_one_moment_and_the_effects_since_lead_to_the_next() {
         for _ in 0..rng.below(400) {
             change(&mut keyspace, &mut Effects::off(), databases, &mut rng);
         }
+        // Large tables are walked by segment, and steps end within one if the values are long.
+        let is_large = seed % 100 < 3;
+        for number in 0..if is_large { 5000 } else { 0 } {
+            let (key, value) = (format!("many{number}"), vec![b'v'; seed as usize * 2]);
+            keyspace.set_string(
+                key.as_bytes(),
+                &value,
+                Expiry::Never,
+                NOW,
+                &mut Effects::off(),
+            );
+        }
+        let least = if is_large { 64 } else { 1 };
         let before = state(&keyspace);
         keyspace.begin_snapshot();
         let mut restored = empty();
@@ -106,7 +119,7 @@ fn a_snapshot_is_of_one_moment_and_the_effects_since_lead_to_the_next() {
                 change(&mut keyspace, &mut since, databases, &mut rng);
             }
             let mut effects = Effects::on();
-            let progress = keyspace.advance_snapshot(1 + rng.below(20) as usize, &mut effects);
+            let progress = keyspace.advance_snapshot(least + rng.below(20) as usize, &mut effects);
             replay(&mut restored, &effects);
             match progress {
                 SnapshotProgress::Running => {}

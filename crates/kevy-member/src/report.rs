@@ -180,7 +180,7 @@ impl Member {
 
     /// How far this member is with moving the keys under no scope away.
     #[doc(hidden)]
-    pub fn failover_phase(&self) -> Option<kevy_scope::MovePhase> {
+    pub fn failover_phase(&self) -> Option<kevy_scope::moving::MovePhase> {
         let status = self.moving.as_ref()?.status(&self.cx);
         (self.cx.router.table().unscoped() == Some(status.scope)).then_some(status.phase)
     }

@@ -278,8 +278,13 @@ fn push_number(out: &mut BytesMut, number: u64) {
     match number {
         // Most lengths, and a copy of known size is no call.
         ..0x80 => out.extend_from_slice(&[number as u8]),
-        _ => out.extend_from_slice(encode::u64(number, &mut encode::u64_buffer())),
+        _ => push_long_number(out, number),
     }
+}
+
+#[inline(never)]
+fn push_long_number(out: &mut BytesMut, number: u64) {
+    out.extend_from_slice(encode::u64(number, &mut encode::u64_buffer()));
 }
 
 impl<'a> Entries<'a> {

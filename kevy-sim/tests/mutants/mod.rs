@@ -10,7 +10,7 @@ const HINTS: &[(&str, u64)] = &[
     ("counted-outsider", 109),
     ("discard-tail", 55),
     ("forget-down-after", 82),
-    ("forget-first-write", 8),
+    ("forget-first-write", 74),
     ("forgotten-members", 25),
     ("ignored-ledger", 159),
     ("keep-stagings-in-sync", 61),

@@ -9,6 +9,7 @@
 use super::{Entry, Keyspace};
 use crate::segmented::{POSITIONS, SegmentedTable, position};
 use alloc::boxed::Box;
+use alloc::vec::Vec;
 use core::ops::ControlFlow;
 
 /// Divides a table's keys into those that are written and those that are not.
@@ -56,13 +57,36 @@ impl Frontier {
         &mut self,
         table: &SegmentedTable<Entry>,
         count: usize,
+        write: impl FnMut(&Entry) -> ControlFlow<()>,
+    ) {
+        if !self.is_at_end() {
+            let (entries, next) = table.scan(self.next, count);
+            self.pass(table, &entries, next.unwrap_or(POSITIONS), write);
+        }
+    }
+
+    /// The same up to the end of a segment. Each step hashes and sorts all keys of its segments, however few it passes.
+    pub(super) fn advance_segment(
+        &mut self,
+        table: &SegmentedTable<Entry>,
+        write: impl FnMut(&Entry) -> ControlFlow<()>,
+    ) {
+        if !self.is_at_end() {
+            let (entries, next) = table.segment_from(self.next);
+            let entries: Vec<_> = entries.into_iter().map(|(_, entry)| entry).collect();
+            self.pass(table, &entries, next, write);
+        }
+    }
+
+    /// `entries` are all those before position `next`.
+    fn pass(
+        &mut self,
+        table: &SegmentedTable<Entry>,
+        entries: &[&Entry],
+        next: u64,
         mut write: impl FnMut(&Entry) -> ControlFlow<()>,
     ) {
-        if self.is_at_end() {
-            return;
-        }
-        let (entries, next) = table.scan(self.next, count);
-        for (passed, entry) in (1..).zip(&entries) {
+        for (passed, entry) in (1..).zip(entries) {
             let is_due = self.skipped.remove_by_key(entry.key()).is_none();
             if is_due && write(entry).is_break() && passed < entries.len() {
                 self.next = position(table.hash(entries[passed].key()));
@@ -75,7 +99,6 @@ impl Frontier {
                 return;
             }
         }
-        let next = next.unwrap_or(POSITIONS);
         debug_assert!(next > self.next, "a walk only moves forward");
         self.next = next;
     }

@@ -105,6 +105,14 @@ impl Keyed for Entry {
     fn key(&self) -> &[u8] {
         Self::key(self)
     }
+
+    #[inline]
+    fn prefetch_key(&self) {
+        match self {
+            Self::String(blob) => blob.prefetch(),
+            Self::Object(object) => crate::raw::prefetch(&**object),
+        }
+    }
 }
 
 /// The keys of one shard.

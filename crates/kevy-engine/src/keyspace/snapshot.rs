@@ -13,10 +13,14 @@ use crate::segmented::Place;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use core::ops::ControlFlow;
+use core::ops::{ControlFlow, RangeInclusive};
 
 /// A step that is asked for so many entries writes one piece of large values.
 const ENTRIES_PER_PIECE: usize = 64;
+/// In a table of so many keys, a step that is asked for a part of a segment takes all of it, or about so many bytes.
+const MANY_KEYS: usize = 4096;
+const SEGMENT_COUNTS: RangeInclusive<usize> = 64..=256;
+const SEGMENT_STEP_BYTES: usize = 64 * 1024;
 
 /// A snapshot being taken.
 #[derive(Debug)]
@@ -116,16 +120,26 @@ impl Keyspace {
     }
 
     fn walk(&mut self, snapshot: &mut Snapshot, count: usize) {
-        let mut large = Vec::new();
-        snapshot.frontier.advance(&self.table, count, |entry| {
+        let by_segment = self.table.len() >= MANY_KEYS && SEGMENT_COUNTS.contains(&count);
+        let (mut large, mut passed, mut bytes) = (Vec::new(), 0, 0);
+        let write = |entry: &Entry| {
             if entry.memory_bytes() < snapshot.large_value_bytes {
                 entry.emit_effects(&mut snapshot.effects);
                 snapshot.entries += 1;
             } else {
                 large.push(entry.key().to_vec());
             }
+            (passed, bytes) = (passed + 1, bytes + entry.memory_bytes());
+            if by_segment && passed >= count && bytes >= SEGMENT_STEP_BYTES {
+                return ControlFlow::Break(());
+            }
             ControlFlow::Continue(())
-        });
+        };
+        if by_segment {
+            snapshot.frontier.advance_segment(&self.table, write);
+        } else {
+            snapshot.frontier.advance(&self.table, count, write);
+        }
         for key in large {
             if let Some(entry) = self.held_mut(&key) {
                 snapshot.begin_large(entry);

@@ -198,6 +198,11 @@ impl Durability {
         std::mem::take(&mut self.events)
     }
 
+    #[inline]
+    pub(crate) fn has_events(&self) -> bool {
+        !self.events.is_empty() || self.log().is_some_and(|log| !log.events.is_empty())
+    }
+
     /// Panics if an invariant is broken.
     pub(crate) fn check(&self, env: &Env) {
         assert!(

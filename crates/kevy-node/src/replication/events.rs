@@ -73,6 +73,11 @@ impl Replication {
         std::mem::take(&mut self.events)
     }
 
+    #[inline]
+    pub(crate) fn has_events(&self) -> bool {
+        !self.events.is_empty()
+    }
+
     /// Tells the node of this process something; it lives on shard 0.
     pub(crate) fn tell_node(&mut self, message: NodeMessage) {
         self.events.push(Event::ToNode(message));

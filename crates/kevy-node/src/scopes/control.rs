@@ -105,6 +105,11 @@ impl Control {
         std::mem::take(&mut self.events)
     }
 
+    #[inline]
+    pub(super) fn has_events(&self) -> bool {
+        !self.events.is_empty()
+    }
+
     pub(super) fn await_move(&mut self, caller: Caller) {
         self.mover = Some(caller);
     }

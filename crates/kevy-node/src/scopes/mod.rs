@@ -182,6 +182,11 @@ impl Scoping {
         std::mem::take(&mut self.events)
     }
 
+    #[inline]
+    pub(crate) fn has_events(&self) -> bool {
+        !self.events.is_empty() || self.control().is_some_and(Control::has_events)
+    }
+
     /// Panics if an invariant is broken.
     pub(crate) fn check(&self, env: &Env) {
         assert!(

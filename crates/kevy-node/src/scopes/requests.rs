@@ -7,7 +7,8 @@ use bytes::Bytes;
 use kevy_proto::election::NodeId;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
-use kevy_scope::{MovePhase, UNSCOPED};
+use kevy_scope::UNSCOPED;
+use kevy_scope::moving::MovePhase;
 use std::time::Duration;
 
 /// What a client wants of scopes.

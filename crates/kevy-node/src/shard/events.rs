@@ -121,7 +121,21 @@ impl Shard {
     }
 
     /// Carries out what the parts have reported. What follows from one event is done before the next.
+    #[inline]
     pub(super) fn dispatch_events(&mut self) {
+        if self.durability.has_events()
+            || self
+                .replication
+                .as_deref()
+                .is_some_and(Replication::has_events)
+            || self.scopes.as_deref().is_some_and(Scoping::has_events)
+        {
+            self.dispatch_pending_events();
+        }
+    }
+
+    #[inline(never)]
+    fn dispatch_pending_events(&mut self) {
         // All are taken first: carrying one out may wait for a latch, and other handlers run meanwhile.
         let of_log = self.durability.take_events();
         let of_replication = self

@@ -263,6 +263,13 @@ impl CommandTable {
         let speed = |named: &Named| match named.handler {
             handler if handler.flags().contains(Flags::FAST) => Speed::Fast,
             Handler::Engine(row) if row.complexity == "O(1)" => Speed::Constant,
+            // `MSET` takes constant time for each key, and a command with many is timed alone anyway.
+            Handler::Engine(row)
+                if row.flags.kind() == Kind::Overwrite
+                    && matches!(row.placement, Placement::Split(_)) =>
+            {
+                Speed::Constant
+            }
             Handler::Engine(_) | Handler::Node(_) => Speed::Other,
         };
         self.all().iter().map(speed).collect()

@@ -1,0 +1,62 @@
+//! The entries of a table in the order of their hashes, some at a time.
+
+use super::{Keyed, POSITIONS, SegmentedTable, position};
+use alloc::vec::Vec;
+
+/// The most segments that one step of a scan looks into for each entry wanted: a bound where most are empty.
+const SEGMENTS_PER_ENTRY: usize = 10;
+
+impl<E: Keyed> SegmentedTable<E> {
+    /// One step of a scan: about `count` entries from position `from` on, in hash order, and the position to go on from
+    /// (`None` at the end). An entry that is present from the first step, which starts at 0, to the last is met at least
+    /// once, whatever comes and goes meanwhile.
+    pub(crate) fn scan(&self, from: u64, count: usize) -> (Vec<&E>, Option<u64>) {
+        let mut found = Vec::new();
+        let count = count.max(1);
+        let mut next = from;
+        for _ in 0..count.saturating_mul(SEGMENTS_PER_ENTRY) {
+            if next >= POSITIONS {
+                return (found, None);
+            }
+            let (mut here, after) = self.segment_from(next);
+            let wanted = count - found.len();
+            next = after;
+            if here.len() > wanted {
+                next = cut(&mut here, wanted, after);
+            }
+            found.extend(here.into_iter().map(|(_, entry)| entry));
+            if found.len() >= count {
+                break;
+            }
+        }
+        (found, Some(next).filter(|&next| next < POSITIONS))
+    }
+
+    /// The entries from position `from` to the end of its segment, sorted, and the position after the segment.
+    pub(crate) fn segment_from(&self, from: u64) -> (Vec<(u64, &E)>, u64) {
+        /// So many cache misses overlap.
+        const AHEAD: usize = 16;
+        let (entries, after) = self.segment_at(from);
+        let mut here = Vec::with_capacity(entries.len());
+        for (at, entry) in entries.iter().enumerate() {
+            if let Some(later) = entries.get(at + AHEAD) {
+                later.prefetch_key();
+            }
+            let position = position(self.hash(entry.key()));
+            if position >= from {
+                here.push((position, entry));
+            }
+        }
+        here.sort_unstable_by_key(|(position, _)| *position);
+        (here, after)
+    }
+}
+
+/// Keeps the first `wanted` of `here` and those at the same position as the last of these; says what comes next.
+fn cut<E>(here: &mut Vec<(u64, &E)>, wanted: usize, after: u64) -> u64 {
+    let last = here[wanted.saturating_sub(1)].0;
+    let keep = here.partition_point(|(position, _)| *position <= last);
+    let next = here.get(keep).map_or(after, |(position, _)| *position);
+    here.truncate(keep);
+    next
+}
