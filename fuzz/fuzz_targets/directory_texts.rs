@@ -1,4 +1,4 @@
-//! Layouts, manifests, checkpoints and `upstream.meta`: no text panics, and what is accepted is written back to the same value.
+//! Layouts, manifests, checkpoints, `upstream.meta` and `group.meta`: no text panics, and what is accepted is written back to the same value.
 #![no_main]
 
 // By path: `sealed` is private.
@@ -9,6 +9,7 @@ mod checkpoint;
 #[path = "../../crates/kevy-log/src/manifest.rs"]
 mod manifest;
 
+use kevy_proto::group::{Addressee, GroupId};
 use kevy_proto::replication::KnownMembers;
 use manifest::sealed;
 use std::fmt::{Debug, Display};
@@ -31,7 +32,14 @@ libfuzzer_sys::fuzz_target!(|text: &str| {
         round_trip::<checkpoint::Checkpoint>(&text);
     }
     let checksum = kevy_proto::log::checksum(text.as_bytes());
-    if let Some(known) = KnownMembers::decode(format!("{text}crc32c {checksum:08x}\n").as_bytes()) {
+    let file = format!("{text}crc32c {checksum:08x}\n");
+    if let Some(id) = GroupId::decode_file(file.as_bytes()) {
+        assert_eq!(GroupId::decode_file(id.encode_file().as_bytes()), Some(id));
+    }
+    if let Some(to) = Addressee::parse(text.as_bytes()) {
+        assert_eq!(Addressee::parse(to.to_string().as_bytes()), Some(to));
+    }
+    if let Some(known) = KnownMembers::decode(file.as_bytes()) {
         assert_eq!(KnownMembers::decode(known.encode().as_bytes()), Some(known));
     }
 });

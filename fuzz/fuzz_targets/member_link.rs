@@ -96,6 +96,9 @@ fn member() -> (Member, u32) {
     };
     let memory = Memory::Known(ScopeMemory::empty(id("b")));
     let member = Member::new((router, feeds), (config, POLICY), memory, 7, NOW.monotonic);
+    let mut member = member.with_group_id();
+    member.poll_disk(NOW.monotonic).expect("it reads its id");
+    member.handle_disk(&Ok(Bytes::new()), NOW.monotonic);
     (member, checksum)
 }
 

@@ -22,6 +22,7 @@ extern crate alloc;
 pub mod block_queue;
 pub mod command;
 pub mod election;
+pub mod group;
 pub mod ids;
 pub mod lease;
 pub mod log;

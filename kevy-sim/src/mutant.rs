@@ -24,6 +24,8 @@ pub enum Mutant {
     UngroupedPipeline,
     /// A failing disk is reported as a syntax error.
     WrongRefusal,
+    /// A member takes election messages from another group.
+    AdmittedStranger,
 }
 
 /// Gives `mutant` to the nodes that `simulate` starts on this thread.
@@ -42,5 +44,6 @@ pub(crate) fn injected() -> Option<Mutation> {
         Mutant::SeparateRecovery => Mutation::SeparateRecovery,
         Mutant::UngroupedPipeline => Mutation::UngroupedPipeline,
         Mutant::WrongRefusal => Mutation::WrongRefusal,
+        Mutant::AdmittedStranger => Mutation::AdmittedStranger,
     })
 }

@@ -42,6 +42,7 @@ fn elections_that_do_wrong_are_found() {
 #[test]
 fn members_that_mishandle_their_data_are_found() {
     let mutants = [
+        "admitted-stranger",
         "no-checkpoint",
         "rehomed-member",
         "shown-abandoned",

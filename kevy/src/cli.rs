@@ -9,6 +9,7 @@ use crate::backup::Backup;
 use crate::check::Check;
 use crate::export::Export;
 use crate::import::Import;
+use crate::reset::Reset;
 use crate::top::Top;
 use clap::{Parser, Subcommand};
 use flags::{DirectiveFlags, join_values};
@@ -32,6 +33,8 @@ pub(crate) enum Task {
     Backup(Backup),
     /// Look through a data directory.
     Check(Check),
+    /// Set a member's data aside.
+    Reset(Reset),
     /// Show running servers in the terminal.
     Top(Top),
     /// Everything asked for is done, or faults were reported.
@@ -69,6 +72,8 @@ enum Subtask {
     Backup(Backup),
     /// Look through the data directory of a stopped server: exit code 0 if it is whole, 1 if not
     Check(Check),
+    /// Set the data of a stopped member aside, so that it joins its peers as a new one
+    Reset(Reset),
     /// Show the shards of a running server and the members of its group, live
     #[command(after_help = TOP_KEYS)]
     Top(Top),
@@ -115,6 +120,7 @@ pub(crate) fn task() -> Task {
         Some(Subtask::Export(export)) => return Task::Export(export),
         Some(Subtask::Backup(backup)) => return Task::Backup(backup),
         Some(Subtask::Check(check)) => return Task::Check(check),
+        Some(Subtask::Reset(reset)) => return Task::Reset(reset),
         None => None,
     };
     let only_check = checked.is_some();

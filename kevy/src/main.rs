@@ -12,6 +12,7 @@ mod import;
 mod info;
 mod memory;
 mod metrics;
+mod reset;
 mod server;
 mod startup;
 mod top;
@@ -31,6 +32,7 @@ fn main() -> ExitCode {
         Task::Backup(backup) => backup.run(),
         Task::Top(top) => top.run(),
         Task::Check(check) => check.run(),
+        Task::Reset(reset) => reset.run(),
         Task::Leave(code) => code,
     }
 }

@@ -73,7 +73,13 @@ fn a_rolling_upgrade_under_load_loses_no_acknowledged_write() {
         println!("{} acknowledged writes", workload.acknowledged());
         let histories = workload.end();
         members.write_everywhere("SET audited 1");
+        let id = |index| {
+            kevy_tests::process::poll(|| {
+                members.info(index, "group_id").filter(|id| !id.is_empty())
+            })
+        };
         for index in 0..3 {
+            assert!(id(index).is_some() && id(index) == id(0));
             for history in &histories {
                 audit(&mut members.connect(index), history);
             }

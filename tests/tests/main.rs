@@ -19,6 +19,7 @@ mod handover;
 mod import;
 mod one_server;
 mod operations;
+mod operators;
 mod oracle;
 mod overload;
 mod peer_ports;

@@ -35,6 +35,7 @@ mod prerequisites;
 mod repair;
 mod replay;
 mod rollback;
+mod small_file;
 mod snapshot;
 mod streamed;
 mod survey;
@@ -65,10 +66,12 @@ pub use replay::replay;
 #[doc(hidden)]
 pub use replay::{COMMANDS, Effect, Replayer, changes_libraries};
 pub use rollback::check_rollback;
+#[doc(hidden)]
+#[doc(hidden)]
+pub use small_file::{SmallFile, SmallFileEvent};
 pub use snapshot::SnapshotWriter;
 pub use streamed::{SnapshotFrames, SnapshotReader};
 pub use survey::{Judgement, OpenParts, Survey, judge};
-#[doc(hidden)]
 pub use texts::read_layout;
 pub use writer::{
     LogWriter, Operation, RETRY_AFTER, SYNC_INTERVAL, SyncPolicy, WRITE_BYTES, WRITE_DELAY,

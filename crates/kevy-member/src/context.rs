@@ -3,8 +3,10 @@
 use crate::links::Links;
 use crate::rounds::{Barriers, Flushes};
 use crate::storage::Storage;
-use crate::{Action, Feeds, LinkId, Notice, Router};
+use crate::{Action, Feeds, Identity, LinkId, Notice, Router};
 use kevy_proto::election::NodeId;
+use kevy_proto::group::GroupId;
+use kevy_proto::log::checksum;
 use kevy_proto::rng::Rng;
 use kevy_proto::time::Instant;
 use kevy_scope::moving::CHUNK_BYTES;
@@ -52,6 +54,8 @@ pub(crate) struct Context {
     pub(crate) router: Arc<Router>,
     pub(crate) feeds: Arc<Feeds>,
     pub(crate) ownership: Ownership,
+    /// None in a host that was written before groups had ids.
+    pub(crate) identity: Option<Identity>,
     pub(crate) links: Links,
     pub(crate) storage: Storage,
     pub(crate) barriers: Barriers,
@@ -81,9 +85,24 @@ impl Context {
         self.router.table().scope(scope).prefix.as_str()
     }
 
-    /// Members that exchange a scope must agree on its keys, and on who the members are.
-    pub(crate) fn tables_checksum(&self) -> u32 {
-        self.router.membership().checksum() ^ self.router.table().prefixes_checksum()
+    /// Members that exchange a scope must agree on its keys, on who the members are, and on their group.
+    fn tables_checksum(&self, group: Option<GroupId>) -> u32 {
+        self.router.membership().checksum()
+            ^ self.router.table().prefixes_checksum()
+            ^ group.map_or(0, |id| checksum(id.as_bytes()))
+    }
+
+    /// That checksum, for a subscription at a member.
+    pub(crate) fn tables_for(&self, member: usize) -> u32 {
+        self.tables_checksum(self.identity.as_ref().and_then(|of| of.group_for(member)))
+    }
+
+    /// Whether a member that subscribes has sent the right one.
+    pub(crate) fn accepts_tables(&self, member: usize, tables: u32) -> bool {
+        let identity = self.identity.as_ref();
+        tables == self.tables_checksum(identity.and_then(Identity::group))
+            || (tables == self.tables_checksum(None)
+                && !identity.is_some_and(|of| of.is_known_to(member)))
     }
 
     /// Whether flow control allows another frame of entries. What is under way must stay well within the backlog.

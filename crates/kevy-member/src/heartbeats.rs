@@ -92,8 +92,10 @@ impl Heartbeats {
         while let Some(heartbeat) = cx.ownership.poll_heartbeat(cx.now) {
             let index = cx.router.membership().index_of(&heartbeat.envelope.to);
             let link = index.and_then(|index| self.peers[index].as_ref()?.link);
-            if let Some(link) = link {
-                cx.links.send_heartbeat(link, &heartbeat, own);
+            let mut own = own.clone();
+            own.hello = index.and_then(|index| cx.identity.as_ref()?.hello(index));
+            if let Some(link) = link.filter(|_| own.hello.is_some() || cx.identity.is_none()) {
+                cx.links.send_heartbeat(link, &heartbeat, &own);
             }
         }
     }

@@ -19,6 +19,7 @@ mod context;
 mod feeds;
 mod follower;
 mod heartbeats;
+mod identity;
 mod keys;
 mod links;
 mod log;
@@ -33,6 +34,8 @@ mod storage;
 pub use action::{Action, Durability, Notice};
 pub use context::{MemberConfig, Policy};
 pub use feeds::{Feeds, Recorder, Written};
+#[doc(hidden)]
+pub use identity::Identity;
 pub use keys::Stores;
 pub use links::LinkId;
 pub use member::Member;

@@ -253,6 +253,7 @@ impl Member {
             ("scope_unreplicated_files", files.join(",")),
         ];
         fields.extend(self.info_of_moves());
+        fields.extend(cx.identity.iter().flat_map(|of| of.info(now)));
         fields
     }
 

@@ -129,6 +129,10 @@ impl Storage {
         number <= self.done
     }
 
+    pub(crate) fn is_busy(&self) -> bool {
+        self.under_way.is_some()
+    }
+
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.rests_until
     }

@@ -1,10 +1,11 @@
-//! What a member tells the others for the sake of clients. Its frame is of a kind that release 0.1.0 skips.
+//! What a member tells the others of its group, and for the sake of clients. Its frame is of a kind that release 0.1.0 skips.
 
 use super::encode::kind;
 use super::{Envelope, field, frame, take_field};
+use crate::group::{GroupId, Hello};
 use crate::replication::Epoch;
 use alloc::string::String;
-use bytes::BytesMut;
+use bytes::{Buf, BytesMut};
 
 /// Length, version and kind.
 const HEADER_BYTES: usize = 6;
@@ -16,6 +17,7 @@ const SHARD_PORT_BASE: u8 = 33;
 const SENTINEL_PORT: u8 = 34;
 const FAILOVER: u8 = 35;
 const CLUSTER_SHARDS: u8 = 36;
+const HELLO: u8 = 37;
 
 /// Where a member's clients connect, beyond what the table of members says.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,6 +33,8 @@ pub struct Announcement {
     pub failover: Option<Epoch>,
     /// The number of its shard ports, if it has scopes and answers there for all of them.
     pub cluster_shards: Option<u16>,
+    /// The sender's group. Releases before 0.1.1 send none.
+    pub hello: Option<Hello>,
 }
 
 impl Announcement {
@@ -56,6 +60,14 @@ impl Announcement {
         if let Some(count) = self.cluster_shards {
             field(out, CLUSTER_SHARDS, &count.to_le_bytes());
         }
+        if let Some(hello) = &self.hello {
+            let group = hello.group.as_ref().map_or(&[][..], |id| id.as_bytes());
+            field(
+                out,
+                HELLO,
+                &[&hello.nonce.to_le_bytes(), &hello.echo.to_le_bytes(), group].concat(),
+            );
+        }
     }
 
     /// Reads one whole frame, as [`decode_frame`](super::decode_frame) has measured it. None if it is of another kind, or has a
@@ -78,6 +90,7 @@ impl Announcement {
                 SHARD_PORT_BASE => found.shard_port_base = Some(port()?),
                 SENTINEL_PORT => found.sentinel_port = Some(port()?),
                 CLUSTER_SHARDS => found.cluster_shards = Some(port()?),
+                HELLO => found.hello = Some(hello(bytes)?),
                 FAILOVER => {
                     found.failover = Some(Epoch(u64::from_le_bytes(bytes.try_into().ok()?)));
                 }
@@ -86,6 +99,14 @@ impl Announcement {
         }
         Some(found)
     }
+}
+
+fn hello(mut bytes: &[u8]) -> Option<Hello> {
+    Some(Hello {
+        nonce: bytes.try_get_u64_le().ok()?,
+        echo: bytes.try_get_u64_le().ok()?,
+        group: bytes.first_chunk().copied().map(GroupId::from_bytes),
+    })
 }
 
 /// A host goes into lines of words, so it has no spaces.
@@ -123,6 +144,11 @@ mod tests {
             shard_port_base: Some(7000),
             sentinel_port: Some(26379),
             cluster_shards: Some(4),
+            hello: Some(Hello {
+                group: Some(GroupId::from_bytes([7; 16])),
+                nonce: 1,
+                echo: 2,
+            }),
             failover: Some(Epoch(3)),
         };
         for announcement in [full, Announcement::default()] {

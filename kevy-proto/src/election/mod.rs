@@ -9,7 +9,7 @@
 //! ACCEPT     voter -> candidate    you have my vote of this epoch, which is durable: my positions
 //! REFUSE     voter -> candidate    no, and why; with the voter's epoch
 //! HANDOVER   primary -> heir       I have given up my epoch for good: stand now
-//! ANNOUNCE   member -> all         with each heartbeat: where its clients connect; no part of the election
+//! ANNOUNCE   member -> all         before each of those: its group, and where its clients connect
 //! ```
 //!
 //! Every frame names its sender, its receiver and a checksum of the table of members, so that nothing is believed that was

@@ -1,5 +1,6 @@
 //! What a replica asks for beyond the stream: the pair `CAPA name,name` of its handshake.
 
+use crate::group::Addressee;
 use crate::resp::Args;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -19,15 +20,25 @@ pub struct Capabilities {
     pub cuts: bool,
     /// `labels`: it publishes keyspace events, and wants the [labels](crate::log::LABEL) that name them.
     pub labels: bool,
+    /// The pair `TO`: it is a member, and any other server is to refuse it.
+    pub addressee: Option<Addressee>,
 }
 
 impl Capabilities {
     /// Those that a `REPLICATE` request names.
     pub fn of_handshake(request: Args<'_>) -> Self {
-        let is_key = |at: &usize| request.at(*at - 1).eq_ignore_ascii_case(b"CAPA");
-        let values = (2..request.len()).step_by(2).filter(is_key);
-        let mut capabilities = Self::default();
-        for name in values.flat_map(|at| request.at(at).split(|byte| *byte == b',')) {
+        let values_of = |key: &'static [u8]| {
+            let is_key = move |at: &usize| request.at(*at - 1).eq_ignore_ascii_case(key);
+            (2..request.len())
+                .step_by(2)
+                .filter(is_key)
+                .map(move |at| request.at(at))
+        };
+        let mut capabilities = Self {
+            addressee: values_of(b"TO").find_map(Addressee::parse),
+            ..Self::default()
+        };
+        for name in values_of(b"CAPA").flat_map(|names| names.split(|byte| *byte == b',')) {
             capabilities.publications |= name == b"publish";
             capabilities.members |= name == b"members";
             capabilities.databases |= name == b"databases";

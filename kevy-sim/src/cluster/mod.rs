@@ -24,6 +24,7 @@ mod options;
 mod outsider;
 mod publications;
 mod queue;
+mod stranger;
 mod troubles;
 mod words;
 
@@ -216,6 +217,7 @@ impl Scene for Play {
 
     async fn administrate(self: Rc<Self>, number: u32) {
         publications::start(&self);
+        stranger::start(&self);
         crate::members::spawn_witness(
             &self,
             outsider::is_present(&self.context().options),

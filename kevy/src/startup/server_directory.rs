@@ -1,15 +1,15 @@
 //! The data directory of a running server. One that writes nothing leaves it alone, and takes it at its first save.
 
-use super::{StartError, data_directory};
+use super::StartError;
+use super::data_directory::{self, file_names, set_aside};
 use kevy_log::fs::DirectoryLock;
-use kevy_log::{CHECKPOINT_FILE, LAYOUT_FILE, Layout, is_shard_file};
+use kevy_log::{LAYOUT_FILE, Layout};
 use kevy_node::durability::{DataDirectory, Listing, UNFINISHED_FILE};
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Mutex, PoisonError};
-use std::time::SystemTime;
 
 /// The directory, and whether it is this process's.
 #[derive(Debug)]
@@ -55,47 +55,22 @@ impl ServerDirectory {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(error),
         };
-        let names = self.names()?;
+        let names = file_names(&self.path)?;
         Ok(Listing { names, generation })
     }
 
-    fn names(&self) -> io::Result<Vec<String>> {
-        let entries = self.path.read_dir()?;
-        entries
-            .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
-            .collect()
-    }
-
-    /// Moves a log that this server has not loaded into a directory of its own: a save must not destroy it.
+    /// A save must not destroy a log that this server has not loaded.
     fn set_log_aside(&self) -> io::Result<()> {
-        let mut names = self.names()?;
-        let has = |wanted: &str| names.iter().any(|name| name == wanted);
-        if has(UNFINISHED_FILE) && !has(LAYOUT_FILE) {
-            return Ok(());
+        let has = |name| self.path.join(name).try_exists();
+        if (has(LAYOUT_FILE)? || !has(UNFINISHED_FILE)?)
+            && let Some(aside) = set_aside(&self.path, &[])?
+        {
+            tracing::warn!(
+                "Moving a log that this server has not loaded to {}; remove that once you do not need it",
+                aside.display()
+            );
         }
-        names.retain(|name| {
-            is_shard_file(name) || [LAYOUT_FILE, CHECKPOINT_FILE].contains(&&**name)
-        });
-        if names.is_empty() {
-            return Ok(());
-        }
-        let unix_ms = SystemTime::UNIX_EPOCH
-            .elapsed()
-            .unwrap_or_default()
-            .as_millis();
-        let aside = self.path.join(format!("kevy.replaced.{unix_ms}"));
-        tracing::warn!(
-            "Moving a log that this server has not loaded to {}; remove that once you do not need it",
-            aside.display()
-        );
-        fs::create_dir(&aside)?;
-        // The layout last: until then a crash leaves a log that is known to lack files.
-        names.sort_by_key(|name| name == LAYOUT_FILE);
-        for name in names {
-            fs::rename(self.path.join(&name), aside.join(name))?;
-        }
-        File::open(aside)?.sync_all()?;
-        File::open(&self.path)?.sync_all()
+        Ok(())
     }
 }
 

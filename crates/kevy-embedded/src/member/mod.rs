@@ -120,13 +120,10 @@ impl Member {
         let feeds = Arc::new(Feeds::new(router.table().clone()));
         let shared = (Arc::clone(&router), Arc::clone(&feeds));
         Ok(Self {
-            machine: Mutex::new(kevy_member::Member::new(
-                shared,
-                (settings, policy),
-                memory,
-                random(),
-                now,
-            )),
+            machine: Mutex::new(
+                kevy_member::Member::new(shared, (settings, policy), memory, random(), now)
+                    .with_group_id(),
+            ),
             standing: RwLock::new(Standing {
                 view: None,
                 losses: vec![0; router.table().len()],

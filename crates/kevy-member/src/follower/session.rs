@@ -78,15 +78,14 @@ impl Session {
         (holder, term): (NodeId, Term),
         position: Option<StreamPosition>,
     ) -> Option<Self> {
-        let address = cx
-            .router
-            .peer_address(cx.router.membership().index_of(&holder)?);
+        let member = cx.router.membership().index_of(&holder)?;
+        let address = cx.router.peer_address(member);
         let link = cx.links.connect(address, Role::Stream, cx.now);
         let offers_keys = cx.ownership.copy(scope).is_unmerged;
         let subscription = Subscription {
             from: cx.own(),
             to: holder,
-            tables: cx.tables_checksum(),
+            tables: cx.tables_for(member),
             prefix: cx.router.table().scope(scope).prefix.clone(),
             term,
             position,

@@ -1,9 +1,11 @@
-//! What members tell each other for Sentinel and cluster clients: their addresses, and requests for a failover.
+//! What members tell each other beside their scopes: their group, their addresses, and requests for a failover.
 
 use super::Member;
+use crate::{Identity, LinkId};
 use kevy_proto::election::{Announcement, Discovery, NodeId};
+use kevy_proto::group::GroupId;
 use kevy_proto::replication::Epoch;
-use kevy_proto::scope::{BeatEnvelope, Term};
+use kevy_proto::scope::{BeatEnvelope, Heartbeat, Term};
 use kevy_proto::time::Instant;
 use kevy_scope::UNSCOPED;
 use std::time::Duration;
@@ -14,6 +16,22 @@ impl Member {
     pub fn announcing(mut self, own: Announcement) -> Self {
         self.discovery = Discovery::new(own, self.discovery.heard().len());
         self
+    }
+
+    /// Makes it keep its group's id in `group.meta`, and ignore other groups. The host must carry out reads too.
+    #[must_use]
+    pub fn with_group_id(mut self) -> Self {
+        let cx = &mut self.cx;
+        cx.identity = Some(Identity::new(
+            cx.router.membership().clone(),
+            cx.rng.next_u64(),
+        ));
+        self
+    }
+
+    /// The id of its group, once it is known.
+    pub fn group_id(&self) -> Option<GroupId> {
+        self.cx.identity.as_ref()?.group()
     }
 
     /// What the others have announced.
@@ -44,11 +62,25 @@ impl Member {
             .is_some_and(|(_, term)| self.discovery.request_failover(Epoch(term.0), now))
     }
 
-    pub(super) fn take_announcement(
+    pub(super) fn take_heartbeat(
         &mut self,
-        envelope: &BeatEnvelope,
+        link: LinkId,
+        heartbeat: &Heartbeat,
         announcement: Announcement,
     ) {
+        let (envelope, now) = (&heartbeat.envelope, self.cx.now);
+        let (parties, identity) = (
+            (envelope.from, envelope.to, envelope.table),
+            self.cx.identity.as_mut(),
+        );
+        if identity.is_none_or(|of| of.admit(parties, announcement.hello, now)) {
+            self.heartbeats.handle(&mut self.cx, link, heartbeat);
+            self.carry_out_effects();
+            self.take_announcement(envelope, announcement);
+        }
+    }
+
+    fn take_announcement(&mut self, envelope: &BeatEnvelope, announcement: Announcement) {
         let (own, membership) = (self.cx.own(), self.cx.router.membership());
         let is_ours = envelope.to == own && envelope.table == membership.checksum();
         if let Some(from) = membership.index_of(&envelope.from).filter(|_| is_ours)

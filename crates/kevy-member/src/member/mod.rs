@@ -2,6 +2,7 @@
 
 mod discovery;
 mod effects;
+mod files;
 mod resignation;
 
 use crate::context::Context;
@@ -14,7 +15,6 @@ use crate::rounds::{Barriers, Flushes};
 use crate::source::Source;
 use crate::storage::Storage;
 use crate::{Action, Durability, Feeds, LinkId, MemberConfig, Policy, Router, Stores};
-use kevy_log::{DiskOperation, DiskResult};
 use kevy_proto::election::{Announcement, Discovery, NodeId};
 use kevy_proto::rng::Rng;
 use kevy_proto::scope::{LinkFrame, Subscription};
@@ -89,6 +89,7 @@ impl Member {
             cx: Context {
                 ownership: Ownership::replicated(machine, config.duties, memory, entropy, now),
                 links: Links::new(members * (table.len() + SPARE_LINKS_PER_MEMBER)),
+                identity: None,
                 storage: Storage::default(),
                 barriers: Barriers::default(),
                 flushes: Flushes::default(),
@@ -126,9 +127,7 @@ impl Member {
         self.cx.links.handle_bytes(link, bytes, now);
         while let Some((frame, announcement)) = self.cx.links.poll_frame(link) {
             if let LinkFrame::Heartbeat(heartbeat) = &frame {
-                self.heartbeats.handle(&mut self.cx, link, heartbeat);
-                self.carry_out_effects();
-                self.take_announcement(&heartbeat.envelope, announcement.unwrap_or_default());
+                self.take_heartbeat(link, heartbeat, announcement.unwrap_or_default());
             } else if let LinkFrame::Subscribe(subscription) = &frame {
                 self.subscribe(link, subscription);
             } else {
@@ -139,16 +138,15 @@ impl Member {
 
     fn subscribe(&mut self, link: LinkId, wish: &Subscription) {
         let cx = &mut self.cx;
-        let is_meant =
-            wish.to == cx.own() && wish.from != cx.own() && wish.tables == cx.tables_checksum();
+        let is_meant = wish.to == cx.own() && wish.from != cx.own();
         let member = cx
             .router
             .membership()
             .index_of(&wish.from)
-            .filter(|_| is_meant);
+            .filter(|member| is_meant && cx.accepts_tables(*member, wish.tables));
         let Some((member, scope)) = member.zip(cx.router.table().find(wish.prefix.as_bytes()))
         else {
-            let reason = "it has other [cluster] peers or scopes. Give all members the same";
+            let reason = "it is in another group, or has other [cluster] peers or scopes. Give all members the same";
             return cx.links.refuse(link, reason.into());
         };
         match &mut self.scopes[scope.index()].source {
@@ -176,18 +174,6 @@ impl Member {
     }
 
     // ---- answers of the host -------------------------------------------------------------------------------------------
-
-    /// The next operation on a file. One runs at a time.
-    pub fn poll_disk(&mut self, now: Instant) -> Option<DiskOperation> {
-        self.cx.storage.poll(now)
-    }
-
-    /// It has ended.
-    pub fn handle_disk(&mut self, result: &DiskResult, now: Instant) {
-        if let Some(version) = self.cx.storage.handle_done(result, now) {
-            self.cx.ownership.handle_persisted(version, now);
-        }
-    }
 
     /// See [`Action::Barrier`].
     pub fn handle_barrier(&mut self, number: u64) {
@@ -328,7 +314,7 @@ impl Member {
         }
         let moving = self.moving.as_ref().and_then(Move::deadline);
         let others =
-            Instant::earliest(&[self.heartbeats.deadline(cx), cx.storage.deadline(), moving]);
+            Instant::earliest(&[self.heartbeats.deadline(cx), self.disk_deadline(), moving]);
         let due = cx.ownership.deadline();
         let sends = self
             .scopes

@@ -68,6 +68,8 @@ pub enum Mutation {
     UngroupedPipeline,
     /// A failing disk is reported as a syntax error.
     WrongRefusal,
+    /// A member takes election messages from another group.
+    AdmittedStranger,
 }
 
 type IsContended = dyn FnMut(&[ShardId]) -> bool;

@@ -21,13 +21,15 @@ pub(crate) use time::Lease;
 use connection::Sockets;
 use kevy_config::{ReplicationRole, Settings, Startup};
 use kevy_member::Router;
+use kevy_proto::election::NodeId;
+use kevy_proto::group::{Addressee, GroupId};
 use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::rng::Rng;
 use kevy_proto::slot::SlotMap;
 use kevy_proto::time::Now;
 use parking_lot::{Mutex, MutexGuard};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use time::Time;
 
@@ -58,6 +60,8 @@ pub(crate) struct Env {
     settings: Settings,
     /// The other settings, which all shards share.
     startup: Arc<Mutex<Startup>>,
+    /// Shard 0 of a member sets it for all shards.
+    group_id: Arc<OnceLock<GroupId>>,
     commit: &'static str,
     map: SlotMap,
     /// How many databases clients may name.
@@ -85,6 +89,7 @@ impl Env {
             map: SlotMap::new(settings.server.threads),
             commit: "00000000",
             startup: Arc::default(),
+            group_id: Arc::default(),
             databases: kevy_config::DEFAULT_DATABASES,
             router: config.router().map(Arc::new),
             now: config.now,
@@ -123,8 +128,24 @@ impl Env {
         *self.startup() = startup;
     }
 
-    pub(crate) fn join(&mut self, startup: Arc<Mutex<Startup>>) {
-        self.startup = startup;
+    pub(crate) fn join(&mut self, startup: Arc<Mutex<Startup>>, group_id: Arc<OnceLock<GroupId>>) {
+        (self.startup, self.group_id) = (startup, group_id);
+    }
+
+    pub(crate) fn note_group_id(&self, id: Option<GroupId>) {
+        if let Some(id) = id {
+            assert_eq!(*self.group_id.get_or_init(|| id), id, "it never changes");
+        }
+    }
+
+    /// That member of this node's group, or any; none until the group has an id.
+    pub(crate) fn addressee(&self, member: Option<NodeId>) -> Option<Addressee> {
+        Some(Addressee::new(*self.group_id.get()?, member))
+    }
+
+    /// The same for this node.
+    pub(crate) fn identity(&self) -> Option<Addressee> {
+        self.addressee(Some(self.settings.membership().ok()??.own().id))
     }
 
     #[inline]

@@ -67,9 +67,15 @@ impl Elector {
         self.ballot = Writing::Due(ballot, at);
     }
 
-    /// A ballot that is to be written now.
+    /// The next operation on `group.meta` or on the ballot. One runs at a time.
     pub(crate) fn poll_ballot(&mut self, env: &Env) -> Option<DiskOperation> {
         let now = env.now().monotonic;
+        if self.identity.is_busy() || matches!(self.ballot, Writing::UnderWay(_)) {
+            return None;
+        }
+        if let Some(operation) = self.identity.poll_disk(DiskTask::Ballot, now) {
+            return Some(operation);
+        }
         let Writing::Due(ballot, at) = self.ballot else {
             return None;
         };
@@ -84,10 +90,12 @@ impl Elector {
         })
     }
 
-    /// A ballot was written, or not.
+    /// It has ended.
     pub(crate) fn handle_ballot(&mut self, env: &Env, result: &DiskResult) {
         let now = env.clock();
-        if let Writing::UnderWay(ballot) = self.ballot {
+        if self.identity.is_busy() {
+            self.identity.handle_disk(result, now);
+        } else if let Writing::UnderWay(ballot) = self.ballot {
             match result {
                 Ok(_) => {
                     self.ballot = Writing::Nothing;

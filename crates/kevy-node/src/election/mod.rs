@@ -25,14 +25,15 @@ pub use ballot::{BallotError, read_ballot};
 pub(crate) use handover::Succession;
 pub(crate) use state::ElectionState;
 
-use crate::base::{Caller, Env, Slot};
+use crate::base::{Caller, Env, Mutation, Slot};
 use crate::group::own_announcement;
 use crate::peers::Peers;
 use crate::replication::{Replication, ShardMessage};
 use kevy_config::Settings;
 use kevy_elect::{Config, Election, Memory, Missing, Timing};
+use kevy_member::Identity;
 use kevy_proto::election::{
-    Announcement, Ballot, Discovery, Message, Positions, ShardPosition, decode_frame, encode_frame,
+    Announcement, Ballot, Discovery, Positions, ShardPosition, decode_frame, encode_frame,
 };
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::Epoch;
@@ -92,6 +93,7 @@ pub(crate) struct Elector {
     /// What the shards know of the lease.
     told_lease: Option<Instant>,
     discovery: Discovery,
+    identity: Identity,
 }
 
 /// What becomes of a ballot.
@@ -112,6 +114,7 @@ impl Elector {
 
     /// Goes on with the election: once a turn.
     fn drive(&mut self, cx: &mut Context<'_>, now: Instant, random: u64) -> Option<Event> {
+        cx.env.note_group_id(self.identity.group());
         if self.election.deadline() <= now {
             self.election.handle_timeout(random, now);
         }
@@ -132,12 +135,14 @@ impl Elector {
         }
         self.tell_lease(cx.replication);
         while let Some(envelope) = self.election.poll_message(cx.env.clock()) {
-            if let Some(index) = self.election.config().membership.index_of(&envelope.to) {
+            if let Some(index) = self.election.config().membership.index_of(&envelope.to)
+                && let Some(hello) = self.identity.hello(index)
+            {
+                let mut announcement = self.discovery.announcement(now).clone();
+                announcement.hello = Some(hello);
                 cx.peers.say(index, |out| {
-                    // First, so that whoever learns of a primary knows its address.
-                    if matches!(envelope.message, Message::Heartbeat(_)) {
-                        self.discovery.announcement(now).encode(&envelope, out);
-                    }
+                    // First, so that the receiver knows the sender's group and address.
+                    announcement.encode(&envelope, out);
                     encode_frame(&envelope, out);
                 });
             }
@@ -156,7 +161,18 @@ impl Elector {
         };
         while let Some((envelope, announcement)) = cx.peers.poll_frame(cx.env, slot, decode) {
             match announcement {
-                Some(announcement) => self.take_announcement(cx, &envelope, announcement),
+                Some(announcement) => {
+                    let parties = (envelope.from, envelope.to, envelope.table);
+                    let is_admitted =
+                        self.identity
+                            .admit(parties, announcement.hello, cx.env.clock())
+                            || cx.env.is_mutant(Mutation::AdmittedStranger);
+                    cx.peers.set_ignored(slot, !is_admitted);
+                    if is_admitted {
+                        self.take_announcement(cx, &envelope, announcement);
+                    }
+                }
+                None if cx.peers.is_ignored(slot) => {}
                 None => self.election.handle_message(&envelope, cx.env.clock()),
             }
         }
@@ -182,7 +198,7 @@ impl Elector {
 
     fn deadline(&self) -> Option<Instant> {
         let ballot = match &self.ballot {
-            Writing::Due(_, at) => Some(*at),
+            Writing::Due(_, at) => Some(*at).filter(|_| !self.identity.is_busy()),
             Writing::Nothing | Writing::UnderWay(_) => None,
         };
         Instant::earliest(&[Some(self.election.deadline()), ballot])
@@ -223,6 +239,7 @@ impl Elector {
         }
         let known = Positions::new(positions.clone()).map_err(|fault| fault.to_string())?;
         Ok(Self {
+            identity: Identity::new(config.membership.clone(), entropy),
             discovery: Discovery::new(
                 own_announcement(env.settings(), env.shards()),
                 config.membership.members().len(),

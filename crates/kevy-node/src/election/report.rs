@@ -67,7 +67,7 @@ impl Elector {
         let down: Vec<_> = election.down().map(|id| id.to_string()).collect();
         let has_lease = election.may_acknowledge(env.now().monotonic);
         let needs_resync = election.ballot().is_none_or(|ballot| ballot.hollow);
-        vec![
+        let mut fields = vec![
             ("election_node_id", membership.own().id.to_string()),
             ("election_role", standing.into()),
             ("election_epoch", election.epoch().to_string()),
@@ -81,7 +81,9 @@ impl Elector {
             ("election_needs_resync", u8::from(needs_resync).to_string()),
             ("election_lease", u8::from(has_lease).to_string()),
             ("election_down", down.join(",")),
-        ]
+        ];
+        fields.extend(self.identity.info(env.now().monotonic));
+        fields
     }
 }
 

@@ -66,7 +66,12 @@ enum End {
     /// To a member, by its place in the table.
     To(usize),
     /// From somebody.
-    From { input: BytesMut, number: u64 },
+    From {
+        input: BytesMut,
+        number: u64,
+        /// Its last announcement was not admitted, so neither is the message behind it.
+        is_ignored: bool,
+    },
 }
 
 impl Peers {
@@ -163,11 +168,13 @@ impl Peers {
         stale
     }
 
-    /// The slot of the connection of others that is the oldest, if there are too many.
+    /// The slot of the connection of others that is the oldest, if there are too many. Strangers go first.
     fn oldest_if_too_many(&mut self) -> Option<Slot> {
         let incoming = self.by_slot.iter().filter_map(|(slot, end)| match end {
             End::To(_) => None,
-            End::From { number, .. } => Some((*number, *slot)),
+            End::From {
+                number, is_ignored, ..
+            } => Some(((!is_ignored, *number), *slot)),
         });
         let incoming: Vec<_> = incoming.collect();
         if incoming.len() <= self.incoming_max {
@@ -239,7 +246,14 @@ impl Peers {
         let Some(number) = number else {
             self.next_incoming += 1;
             let (input, number) = (BytesMut::new(), self.next_incoming);
-            self.by_slot.insert(slot, End::From { input, number });
+            self.by_slot.insert(
+                slot,
+                End::From {
+                    input,
+                    number,
+                    is_ignored: false,
+                },
+            );
             if let Some(oldest) = self.oldest_if_too_many() {
                 env.sockets().close(oldest);
             }
@@ -261,6 +275,22 @@ impl Peers {
             // Nobody has anything to say here.
             End::To(_) => None,
         }
+    }
+
+    pub(crate) fn set_ignored(&mut self, slot: Slot, ignores: bool) {
+        if let Some(End::From { is_ignored, .. }) = self.by_slot.get_mut(&slot) {
+            *is_ignored = ignores;
+        }
+    }
+
+    pub(crate) fn is_ignored(&self, slot: Slot) -> bool {
+        matches!(
+            self.by_slot.get(&slot),
+            Some(End::From {
+                is_ignored: true,
+                ..
+            })
+        )
     }
 
     /// Bytes came over a connection between members.

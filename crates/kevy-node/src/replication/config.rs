@@ -1,6 +1,7 @@
 //! How a shard's source and sink are set up.
 
 use crate::base::{Env, Mutation};
+use kevy_proto::election::NodeId;
 use kevy_proto::ids::ShardId;
 use kevy_proto::pacing::SYNC_RESERVE_BYTES;
 use kevy_proto::replication::{Capabilities, History, Position};
@@ -101,6 +102,16 @@ pub(super) fn share(env: &Env) -> Option<Share> {
         shard: env.id(),
         shards: env.shards(),
     })
+}
+
+/// The only member with this host. Members that share one cannot get each other's address.
+pub(super) fn member_at(env: &Env, host: &str) -> Option<NodeId> {
+    let membership = env.settings().membership().ok()??;
+    let mut found = membership
+        .members()
+        .iter()
+        .filter(|of| of.host.trim_matches(['[', ']']) == host);
+    Some(found.next()?.id).filter(|_| found.next().is_none())
 }
 
 /// Only a mutant of the simulator does.

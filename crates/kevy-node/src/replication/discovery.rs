@@ -3,14 +3,15 @@
 
 use super::change::Next;
 use super::upstream::Upstream;
-use super::upstream_file::UpstreamFile;
 use super::{Replication, Role};
 use crate::base::{Env, Mutation};
 use bytes::Bytes;
 use kevy_elect::{Election, Member};
-use kevy_log::{DiskOperation, DiskResult};
+use kevy_log::{DiskOperation, DiskResult, DiskTask, SmallFile, SmallFileEvent};
 use kevy_proto::ids::ShardId;
-use kevy_proto::replication::{Address, Epoch, Members};
+use kevy_proto::replication::{
+    Address, Epoch, KnownMembers, MAX_UPSTREAM_FILE_BYTES, Members, UPSTREAM_FILE,
+};
 use kevy_proto::time::Instant;
 use kevy_replicate::{Finder, FinderEffect, LinkId};
 use std::time::Duration;
@@ -26,7 +27,8 @@ pub(super) struct Discovery {
     finder: Option<Finder>,
     /// Which finder the connections belong to: each numbers its own from 1.
     generation: u64,
-    file: UpstreamFile,
+    /// `upstream.meta`.
+    file: SmallFile,
     /// The file names members of the cluster that the given upstream belongs to.
     knows_cluster: bool,
     /// On a member: when it looks at the election again, and whether it had the lease when it last did.
@@ -126,19 +128,32 @@ impl Replication {
     /// At the start of an outside replica: its upstream may be down, and its members are in the data directory.
     pub(super) fn recall_members(&mut self, env: &Env) {
         if self.discovery.finder.is_some() && stores_members(env) {
-            self.discovery.file.read();
+            self.discovery
+                .file
+                .read(UPSTREAM_FILE, MAX_UPSTREAM_FILE_BYTES);
         }
     }
 
     /// What is to be done with `upstream.meta` now.
     pub(crate) fn poll_upstream_file(&mut self, env: &Env) -> Option<DiskOperation> {
-        self.discovery.file.poll(env.now().monotonic)
+        // A node has a ballot or a finder, never both.
+        self.discovery
+            .file
+            .poll(DiskTask::Ballot, env.now().monotonic)
     }
 
     /// An operation on `upstream.meta` has ended.
     pub(crate) fn handle_upstream_file(&mut self, env: &Env, result: &DiskResult) {
         let now = env.now().monotonic;
-        let known = self.discovery.file.handle(result, now);
+        let Some(SmallFileEvent::Read(bytes)) = self.discovery.file.handle(result, now) else {
+            return;
+        };
+        let known = KnownMembers::decode(&bytes);
+        if known.is_none() && !bytes.is_empty() {
+            tracing::warn!(
+                "{UPSTREAM_FILE} is damaged or of a newer format: if the upstream is down, use REPLICAOF with a running member"
+            );
+        }
         if let (Some(known), Some(finder)) = (known, &mut self.discovery.finder) {
             let members = known.members_for(finder.given());
             self.discovery.knows_cluster = !members.is_empty();
@@ -174,7 +189,7 @@ impl Replication {
         if let Some(known) = finder.take_changed_members()
             && stores_members(env)
         {
-            self.discovery.file.write(&known);
+            self.discovery.file.replace(UPSTREAM_FILE, known.encode());
         }
         while let Some(effect) = self.discovery.finder.as_mut().and_then(Finder::poll_effect) {
             match effect {

@@ -1,6 +1,7 @@
 //! Connections of replication: which socket belongs to which machine, and what waits to be sent.
 
 use super::asking::QUESTION;
+use super::config::member_at;
 use super::discovery::is_probe;
 use super::{Replication, Role};
 use crate::base::{Door, Env, Peer, Slot};
@@ -188,11 +189,16 @@ impl Replication {
             _ if is_of_redis => {}
             (End::Replica(id), _) => {
                 self.has_had_replica = true;
+                self.source.set_identity(env.identity());
                 self.apply_settings(env);
                 self.source.handle_open(id, &peer.address, now);
             }
             (End::Primary(id), Role::Replica(following)) if following.sink.awaits(id) => {
                 self.links.is_unreachable = false;
+                let upstream = following.upstream.as_ref();
+                following
+                    .sink
+                    .set_addressee(env.addressee(upstream.and_then(|at| member_at(env, &at.host))));
                 following.sink.handle_connected(id, now);
             }
             (End::Question(_) | End::Probe(_), _) => {}

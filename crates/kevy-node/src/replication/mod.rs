@@ -34,7 +34,6 @@ mod start;
 mod steps;
 mod target;
 mod upstream;
-mod upstream_file;
 mod visibility;
 mod waits;
 

@@ -72,6 +72,7 @@ impl Control {
                 entropy,
                 cx.env.clock(),
             )
+            .with_group_id()
             .announcing(own_announcement(settings, cx.env.shards())),
             is_due: true,
             deadline: Instant::default(),
@@ -133,6 +134,7 @@ impl Control {
         {
             return;
         }
+        cx.env.note_group_id(self.member.group_id());
         self.member.drive(policy(cx), cx.env.clock());
         while let Some(action) = self.member.poll_action() {
             self.carry_out(cx.env, action);

@@ -153,7 +153,8 @@ impl Shard {
 
     fn share_with_parts(&mut self) {
         let shared = &self.shared;
-        self.env.join(Arc::clone(&shared.startup));
+        self.env
+            .join(Arc::clone(&shared.startup), Arc::clone(&shared.group_id));
         self.metrics.join(Arc::clone(&shared.slow_log));
         self.stores.join(Arc::clone(&shared.stores));
         self.scripts.join(Arc::clone(&shared.scripts));

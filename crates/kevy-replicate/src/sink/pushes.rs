@@ -4,6 +4,7 @@ use super::{PartNotice, Sink, SinkEffect, SinkReport, State, TransactionKey};
 use crate::PUBLICATION_BYTES;
 use crate::cuts::CUT;
 use bytes::{Buf, Bytes};
+use kevy_proto::group::Addressee;
 use kevy_proto::ids::TransactionId;
 use kevy_proto::replication::{
     Capabilities, CutRange, History, HistoryId, Members, Publications, Push, StreamFault,
@@ -54,6 +55,11 @@ impl Sink {
     /// Asks for more than the stream, from the next handshake on.
     pub fn set_capabilities(&mut self, capabilities: Capabilities) {
         self.pushes.wanted = capabilities;
+    }
+
+    /// Names the member that it expects, from the next handshake on.
+    pub fn set_addressee(&mut self, addressee: Option<Addressee>) {
+        self.pushes.wanted.addressee = addressee;
     }
 
     /// Handles the push at the start of the input; false if it is not all there.

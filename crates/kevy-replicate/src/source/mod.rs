@@ -28,6 +28,7 @@ pub use transfer::SnapshotTransfer;
 
 use crate::Backlog;
 use bytes::Bytes;
+use kevy_proto::group::Addressee;
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::{CutRange, Epoch, History, HistoryId, Members};
 use kevy_proto::time::Instant;
@@ -212,6 +213,8 @@ pub struct Source {
     members_needed: usize,
     /// There are keys in other databases than 0.
     has_databases: bool,
+    /// Who this node is, if it is a member and knows its group.
+    identity: Option<Addressee>,
     offers_cuts: bool,
     sync_reserve_bytes: Option<usize>,
     /// Those of the newest branch: at most one for each entry of the backlog.
@@ -244,6 +247,7 @@ impl Source {
             members: None,
             members_needed: 0,
             has_databases: false,
+            identity: None,
             offers_cuts: false,
             sync_reserve_bytes: None,
             cuts: VecDeque::new(),

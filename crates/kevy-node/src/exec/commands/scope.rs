@@ -8,6 +8,7 @@ use crate::shard::Shard;
 use bytes::{Bytes, BytesMut};
 use kevy_proto::command::{Flags, Kind};
 use kevy_proto::election::NodeId;
+use kevy_proto::group::Addressee;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 const SCOPES: NodeCommand = NodeCommand {
@@ -50,17 +51,13 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
             },
             NodeCommand {
                 name: "noforward",
-                arity: 2,
+                arity: -2,
                 flags: ALWAYS
                     .with(Flags::NOSCRIPT)
                     .with(Flags::ALLOW_BUSY)
                     .with(Flags::NO_MULTI),
                 summary: "Turns forwarding off for this connection: it gets MISDIRECTED.",
-                run: |_, session, _, reply| {
-                    session.forwarded.is_off = true;
-                    session.has_failed_watch |= session.forwarded.watch.take().is_some();
-                    super::ok(session, reply)
-                },
+                run: no_forward,
                 ..SCOPES
             },
             NodeCommand {
@@ -133,13 +130,30 @@ const SCOPE_HELP: &[&str] = &[
     "SCOPE <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "LIST",
     "    Return for each scope its prefix, its owner and its state.",
-    "NOFORWARD",
+    "NOFORWARD [<group>/<member>]",
     "    Do not forward this connection's commands to other members.",
+    "    With an argument, fail unless this server is that member.",
     "TAKEOVER <prefix>",
     "    Write a scope that has no writer with the keys that are here. Writes may be lost.",
     "HELP",
     "    Lists the subcommands.",
 ];
+
+fn no_forward(
+    shard: &mut Shard,
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
+    if let Some(word) = args.get(2) {
+        let to = Addressee::parse(word).filter(|_| args.len() == 3);
+        let checked = to.ok_or(ErrorReply::Syntax)?.check(shard.env.identity());
+        checked.map_err(|text| ErrorReply::Other(text.into()))?;
+    }
+    session.forwarded.is_off = true;
+    session.has_failed_watch |= session.forwarded.watch.take().is_some();
+    super::ok(session, reply)
+}
 
 fn member(name: &[u8]) -> Result<NodeId, ErrorReply> {
     let text = std::str::from_utf8(name).ok();

@@ -15,6 +15,7 @@ use crate::scripting::SharedScripts;
 use crate::store::SharedStores;
 use crossbeam_utils::CachePadded;
 use kevy_config::Startup;
+use kevy_proto::group::GroupId;
 use kevy_proto::ids::ShardId;
 use parking_lot::Mutex;
 use std::sync::{Arc, OnceLock};
@@ -31,6 +32,7 @@ pub struct Shared {
     pub(crate) streams: Arc<SharedStreams>,
     /// Set on a member of `[cluster] peers`.
     pub(crate) group: Option<Group>,
+    pub(crate) group_id: Arc<OnceLock<GroupId>>,
     pub(crate) startup: Arc<Mutex<Startup>>,
     /// Set if the shards stop in order to be started again.
     pub(crate) restart: OnceLock<Restart>,
@@ -49,6 +51,7 @@ impl Shared {
             logs: Arc::new(SharedLogs::new(config, shards)),
             streams: Arc::new(SharedStreams::new(shards)),
             group: Group::new(&config.settings, shards),
+            group_id: Arc::default(),
             startup: Arc::default(),
             restart: OnceLock::new(),
             summaries: (0..shards).map(|_| CachePadded::default()).collect(),

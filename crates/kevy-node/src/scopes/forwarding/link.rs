@@ -2,6 +2,7 @@
 
 use crate::base::Slot;
 use bytes::{Buf, BytesMut};
+use kevy_proto::group::Addressee;
 use kevy_proto::ids::ConnectionId;
 use kevy_proto::resp::{ReplyDecoder, RespVersion, encode_request};
 use std::collections::{BTreeSet, VecDeque};
@@ -43,9 +44,17 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    pub(super) fn new(client: ConnectionId, member: usize, address: String) -> Self {
+    pub(super) fn new(
+        client: ConnectionId,
+        member: usize,
+        address: String,
+        to: Option<Addressee>,
+    ) -> Self {
         let mut output = BytesMut::new();
-        encode_request([&b"SCOPE"[..], b"NOFORWARD"], &mut output);
+        let to = to.map(|to| to.to_string());
+        let mut greeting = vec![&b"SCOPE"[..], b"NOFORWARD"];
+        greeting.extend(to.as_deref().map(str::as_bytes));
+        encode_request(greeting, &mut output);
         Self {
             client,
             member,
@@ -195,7 +204,7 @@ mod tests {
     use super::*;
 
     fn link() -> Link {
-        let mut link = Link::new(ConnectionId(7), 1, "b:6004".into());
+        let mut link = Link::new(ConnectionId(7), 1, "b:6004".into(), None);
         link.use_version(RespVersion::V3);
         link.send(&[b"INCR", b"n"], Some(4));
         link.send(&[b"GET", b"n"], Some(5));

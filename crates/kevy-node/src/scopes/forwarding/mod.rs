@@ -63,10 +63,12 @@ impl Forwarding {
             self.waiting.push_back(FORWARDING | self.last_number);
             FORWARDING | self.last_number
         });
-        let link = self
-            .links
-            .entry(number)
-            .or_insert_with(|| Link::new(client, member, address()));
+        let link = self.links.entry(number).or_insert_with(|| {
+            let name = env
+                .router()
+                .map(|router| router.membership().members()[member].id);
+            Link::new(client, member, address(), env.addressee(name))
+        });
         let was_empty = link.output().is_empty();
         write(link);
         if let Some(slot) = link.slot.filter(|_| was_empty) {

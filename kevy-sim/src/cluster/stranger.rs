@@ -1,0 +1,68 @@
+//! The primary of another group with the same names, which reaches the members by stale addresses. They must ignore it, also
+//! while they form their group and after losing a disk.
+
+use super::Play;
+use crate::members::{Scene, name_of, settings};
+use crate::turmoil_host::{ELECTION_PORT, replication_port};
+use crate::world::{sleep, spawn, timeout};
+use bytes::BytesMut;
+use kevy_proto::election::{
+    Announcement, Envelope, Heartbeat, Message, Positions, Standing, encode_frame,
+};
+use kevy_proto::group::{GroupId, Hello};
+use kevy_proto::ids::ShardId;
+use kevy_proto::replication::Epoch;
+use kevy_proto::rng::Rng;
+use std::rc::Rc;
+use tokio::io::AsyncWriteExt;
+use turmoil::net::TcpStream;
+
+/// Starts it in three seeds of seventeen.
+pub(super) fn start(play: &Rc<Play>) {
+    if play.context().options.seed % 17 < 3 {
+        spawn(intrude(Rc::clone(play)));
+    }
+}
+
+async fn intrude(play: Rc<Play>) {
+    let (options, pause) = (
+        &play.context().options,
+        play.options().timing().heartbeat * 2,
+    );
+    let membership = settings::<Play>(0, options).membership().ok().flatten();
+    let membership = membership.expect("they are members");
+    let (mut rng, members) = (Rng::from_seed(options.seed ^ 0x57a6), membership.members());
+    let (mut announcement, mut hello) = (Announcement::default(), Hello::default());
+    (hello.group, hello.nonce) = (Some(GroupId::from_bytes([1; 16])), 1);
+    announcement.hello = Some(hello);
+    for round in (1..).take_while(|_| !play.is_over()) {
+        let [from, to] = [0; 2].map(|_| rng.below(members.len() as u64) as usize);
+        let envelope = Envelope {
+            from: members[from].id,
+            to: members[to].id,
+            table: membership.checksum(),
+            message: Message::Heartbeat(Heartbeat {
+                epoch: Epoch(round),
+                standing: Standing::Primary,
+                primary: Some(members[from].id),
+                round,
+                echo: None,
+                resigned: Epoch(0),
+                free: false,
+                blank: false,
+                positions: Positions::empty(options.shards),
+                stream_port: Some(replication_port(ShardId(0))),
+            }),
+        };
+        let mut frames = BytesMut::new();
+        announcement.encode(&envelope, &mut frames);
+        encode_frame(&envelope, &mut frames);
+        // The member may be down.
+        let _connection = timeout(pause, async {
+            let mut stream = TcpStream::connect((name_of(to), ELECTION_PORT)).await?;
+            stream.write_all(&frames).await.map(|()| stream)
+        })
+        .await;
+        sleep(pause).await;
+    }
+}

@@ -1,0 +1,51 @@
+//! `kevy reset <dir>`: a stopped member forgets its data and its group. Nothing is deleted.
+
+use crate::startup::StartError;
+use crate::startup::data_directory::{lock, set_aside};
+use kevy_proto::election::BALLOT_FILE;
+use kevy_proto::group::GROUP_FILE;
+use kevy_proto::replication::UPSTREAM_FILE;
+use kevy_proto::scope::SCOPE_MEMORY_FILE;
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+/// They go before the data, so that a crash cannot leave a member that vouches for data that it lacks.
+const STATE_FILES: [&str; 4] = [BALLOT_FILE, SCOPE_MEMORY_FILE, GROUP_FILE, UPSTREAM_FILE];
+
+/// What to reset.
+#[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
+pub(crate) struct Reset {
+    /// The data directory; no server may be using it
+    dir: PathBuf,
+}
+
+impl Reset {
+    pub(crate) fn run(&self) -> ExitCode {
+        let text = match self.reset() {
+            Ok(Some(aside)) => format!(
+                "Moved the data to {}; remove that once you do not need it. The next start is that of a new member",
+                aside.display()
+            ),
+            Ok(None) => format!("{} has no data", self.dir.display()),
+            Err(error) => {
+                eprintln!("kevy: {error}");
+                return ExitCode::FAILURE;
+            }
+        };
+        // It is done, whether or not anybody reads.
+        let _ = writeln!(io::stdout(), "{text}");
+        ExitCode::SUCCESS
+    }
+
+    fn reset(&self) -> Result<Option<PathBuf>, StartError> {
+        let failed = |error| StartError::Directory {
+            path: self.dir.clone(),
+            error,
+        };
+        // A lock would make the directory.
+        self.dir.read_dir().map_err(failed)?;
+        let _lock = lock(&self.dir)?;
+        set_aside(&self.dir, &STATE_FILES).map_err(failed)
+    }
+}

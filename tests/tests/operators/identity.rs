@@ -1,0 +1,96 @@
+//! Groups with the same names do not mix.
+
+use super::{await_field, await_value, files, run_on, stop};
+use kevy_tests::binary::repository;
+use kevy_tests::connection::request;
+use kevy_tests::members::Members;
+use kevy_tests::reply::Reply;
+use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+const SAMPLE_ID: &str = "5b0222de224aa79afe7f92b5dd531cee";
+const C: usize = 2;
+
+/// Member `c` of another group comes to have the address of ours.
+fn stranger_is_ignored_until_it_is_reset(start: fn() -> Members) {
+    let (mut ours, mut theirs) = (start(), start());
+    for (members, value) in [(&mut ours, "ours"), (&mut theirs, "theirs")] {
+        members.write(members.writer_of("key"), &format!("SET key {value}"));
+        (0..3).for_each(|index| await_value(members, index, "key", value));
+        await_field(members, C, "group_id");
+        stop(members, C);
+    }
+    let id = await_field(&ours, 0, "group_id");
+    ours.wipe(C);
+    fs::rename(theirs.directory(C), ours.directory(C)).expect("it replaces an empty directory");
+    ours.start_again(C);
+    assert_eq!(await_field(&ours, 0, "group_stranger"), "c");
+    await_field(&ours, C, "group_stranger");
+    let writer = ours.writer_of("other");
+    assert_ne!(writer, C);
+    await_value(&ours, writer, "key", "ours");
+    assert_eq!(ours.connect(C).run("KEYS *").items(), [Reply::bulk("key")]);
+    assert_ne!(await_field(&ours, C, "group_id"), id);
+
+    stop(&mut ours, C);
+    run_on(&ours, C, &["reset"]);
+    ours.start_again(C);
+    await_value(&ours, C, "key", "ours");
+    assert_eq!(await_field(&ours, C, "group_id"), id);
+    assert_eq!(files(&ours, C, "kevy.replaced.").len(), 1);
+}
+
+#[test]
+fn an_electing_group_ignores_a_stranger_until_it_is_reset() {
+    stranger_is_ignored_until_it_is_reset(|| Members::start(3, 2, ""));
+}
+
+#[test]
+fn a_group_with_scopes_ignores_a_stranger_until_it_is_reset() {
+    stranger_is_ignored_until_it_is_reset(|| {
+        Members::start_with_scopes(3, 2, ("bill:=a|b", ""), "")
+    });
+}
+
+#[test]
+fn an_id_in_format_1_spreads_and_guards_streams_and_forwarding() -> std::io::Result<()> {
+    let members = Members::new(3, 1, "");
+    fs::copy(
+        repository().join("tests/data/group-1/group.meta"),
+        members.directory(C).join("group.meta"),
+    )?;
+    let members = members.start_all();
+    assert_eq!(await_field(&members, 0, "group_id"), SAMPLE_ID);
+    members.await_reply(0, &format!("SCOPE NOFORWARD {SAMPLE_ID}/a"), |reply| {
+        *reply == Reply::ok()
+    });
+    for other in [format!("{SAMPLE_ID}/b"), format!("{:032}/a", 0)] {
+        let refusal = format!(
+            "ERR this server is {SAMPLE_ID}/a, not {other}: check the address in [cluster] peers"
+        );
+        assert_eq!(
+            members
+                .connect(0)
+                .ask(&["SCOPE", "NOFORWARD", &other])
+                .error(),
+            refusal
+        );
+        let (mut stream, mut answer) = (
+            TcpStream::connect(("127.0.0.1", members.inner_ports(0).1[0]))?,
+            String::new(),
+        );
+        stream.write_all(&request(&[
+            "REPLICATE",
+            "FROM",
+            "0",
+            "ID",
+            "r",
+            "TO",
+            &other,
+        ]))?;
+        stream.read_to_string(&mut answer)?;
+        assert_eq!(answer, format!("-{refusal}\r\n"));
+    }
+    Ok(())
+}
