@@ -3,8 +3,9 @@
 use super::encode::kind;
 use super::{Envelope, field, frame, take_field};
 use crate::group::{GroupId, Hello};
-use crate::replication::Epoch;
+use crate::replication::{Epoch, HistoryId};
 use alloc::string::String;
+use alloc::vec::Vec;
 use bytes::{Buf, BytesMut};
 
 /// Length, version and kind.
@@ -18,6 +19,7 @@ const SENTINEL_PORT: u8 = 34;
 const FAILOVER: u8 = 35;
 const CLUSTER_SHARDS: u8 = 36;
 const HELLO: u8 = 37;
+const BRANCH: u8 = 38;
 
 /// Where a member's clients connect, beyond what the table of members says.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -35,6 +37,8 @@ pub struct Announcement {
     pub cluster_shards: Option<u16>,
     /// The sender's group. Releases before 0.1.1 send none.
     pub hello: Option<Hello>,
+    /// Before the first election: the branches that led to the sender's data, if it has any.
+    pub branches: Vec<HistoryId>,
 }
 
 impl Announcement {
@@ -59,6 +63,9 @@ impl Announcement {
         }
         if let Some(count) = self.cluster_shards {
             field(out, CLUSTER_SHARDS, &count.to_le_bytes());
+        }
+        for branch in &self.branches {
+            field(out, BRANCH, &branch.0.to_le_bytes());
         }
         if let Some(hello) = &self.hello {
             let group = hello.group.as_ref().map_or(&[][..], |id| id.as_bytes());
@@ -91,6 +98,9 @@ impl Announcement {
                 SENTINEL_PORT => found.sentinel_port = Some(port()?),
                 CLUSTER_SHARDS => found.cluster_shards = Some(port()?),
                 HELLO => found.hello = Some(hello(bytes)?),
+                BRANCH => found
+                    .branches
+                    .push(HistoryId(u128::from_le_bytes(bytes.try_into().ok()?))),
                 FAILOVER => {
                     found.failover = Some(Epoch(u64::from_le_bytes(bytes.try_into().ok()?)));
                 }
@@ -144,6 +154,7 @@ mod tests {
             shard_port_base: Some(7000),
             sentinel_port: Some(26379),
             cluster_shards: Some(4),
+            branches: alloc::vec![HistoryId(1), HistoryId(2)],
             hello: Some(Hello {
                 group: Some(GroupId::from_bytes([7; 16])),
                 nonce: 1,

@@ -1,5 +1,6 @@
 //! What operators do to a group costs it no data.
 
+mod bootstrap;
 mod identity;
 
 use kevy_tests::members::Members;

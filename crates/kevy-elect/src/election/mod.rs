@@ -72,6 +72,8 @@ pub struct Election {
     willing_since: Option<Instant>,
     /// Before it, this member does not stand.
     rest_until: Instant,
+    /// The owner does not allow the first election yet.
+    is_bootstrap_held: bool,
     lease: Lease,
     /// Whom the owner was told to follow.
     followed: Option<(NodeId, Epoch)>,
@@ -123,6 +125,7 @@ impl Election {
             heartbeats,
             willing_since: None,
             rest_until: now,
+            is_bootstrap_held: false,
             lease: Lease::new(members),
             followed: None,
             resync_goal: None,

@@ -12,6 +12,7 @@
 //! is sent to anybody before it is durable.
 
 mod ballot;
+mod bootstrap;
 mod discovery;
 mod handover;
 mod partial_sync;
@@ -29,6 +30,7 @@ use crate::base::{Caller, Env, Mutation, Slot};
 use crate::group::own_announcement;
 use crate::peers::Peers;
 use crate::replication::{Replication, ShardMessage};
+use bootstrap::Bootstrap;
 use kevy_config::Settings;
 use kevy_elect::{Config, Election, Memory, Missing, Timing};
 use kevy_member::Identity;
@@ -36,7 +38,7 @@ use kevy_proto::election::{
     Announcement, Ballot, Discovery, Positions, ShardPosition, decode_frame, encode_frame,
 };
 use kevy_proto::ids::ShardId;
-use kevy_proto::replication::Epoch;
+use kevy_proto::replication::{Epoch, History};
 use kevy_proto::time::Instant;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -94,6 +96,7 @@ pub(crate) struct Elector {
     told_lease: Option<Instant>,
     discovery: Discovery,
     identity: Identity,
+    bootstrap: Bootstrap,
 }
 
 /// What becomes of a ballot.
@@ -115,6 +118,7 @@ impl Elector {
     /// Goes on with the election: once a turn.
     fn drive(&mut self, cx: &mut Context<'_>, now: Instant, random: u64) -> Option<Event> {
         cx.env.note_group_id(self.identity.group());
+        self.drive_bootstrap(now);
         if self.election.deadline() <= now {
             self.election.handle_timeout(random, now);
         }
@@ -140,6 +144,7 @@ impl Elector {
             {
                 let mut announcement = self.discovery.announcement(now).clone();
                 announcement.hello = Some(hello);
+                announcement.branches = self.bootstrap.branches();
                 cx.peers.say(index, |out| {
                     // First, so that the receiver knows the sender's group and address.
                     announcement.encode(&envelope, out);
@@ -213,7 +218,12 @@ impl Elector {
         );
     }
 
-    fn new(env: &mut Env, positions: Vec<ShardPosition>, is_lost: bool) -> Result<Self, String> {
+    fn new(
+        env: &mut Env,
+        history: &History,
+        positions: Vec<ShardPosition>,
+        is_lost: bool,
+    ) -> Result<Self, String> {
         let now = env.clock();
         let entropy = env.rng().next_u64();
         let config = election_config(env.settings())?;
@@ -239,6 +249,7 @@ impl Elector {
         }
         let known = Positions::new(positions.clone()).map_err(|fault| fault.to_string())?;
         Ok(Self {
+            bootstrap: Bootstrap::new(history, &positions, entropy),
             identity: Identity::new(config.membership.clone(), entropy),
             discovery: Discovery::new(
                 own_announcement(env.settings(), env.shards()),

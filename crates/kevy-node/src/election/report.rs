@@ -81,6 +81,7 @@ impl Elector {
             ("election_needs_resync", u8::from(needs_resync).to_string()),
             ("election_lease", u8::from(has_lease).to_string()),
             ("election_down", down.join(",")),
+            ("election_unrelated", self.bootstrap.unrelated()),
         ];
         fields.extend(self.identity.info(env.now().monotonic));
         fields

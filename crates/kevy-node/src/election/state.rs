@@ -58,7 +58,7 @@ impl ElectionState {
             .into_values()
             .map(|(position, _)| position)
             .collect();
-        match Elector::new(cx.env, positions, is_lost) {
+        match Elector::new(cx.env, cx.replication.history(), positions, is_lost) {
             Ok(elector) => {
                 cx.peers
                     .start(cx.env, &elector.election.config().membership);

@@ -324,6 +324,10 @@ impl Replication {
         }
     }
 
+    pub(crate) fn history(&self) -> &History {
+        self.source.history()
+    }
+
     /// The last entry of the stream.
     pub(crate) fn last_offset(&self) -> u64 {
         self.source.last_offset()

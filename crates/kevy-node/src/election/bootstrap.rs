@@ -1,0 +1,86 @@
+//! The first election of a group. Its winner's data replaces all other, and positions only rank copies of one history. So members
+//! whose data is unrelated wait until an operator has chosen.
+
+use super::Elector;
+use kevy_proto::election::{NodeId, ShardPosition};
+use kevy_proto::replication::{Epoch, History, HistoryId};
+use kevy_proto::time::Instant;
+
+#[derive(Debug)]
+pub(super) struct Bootstrap {
+    /// Those that led to this member's data. Empty if it has none, and once the group has an epoch.
+    branches: Vec<HistoryId>,
+    /// All members with data, if some two of them share no branch.
+    unrelated: Vec<NodeId>,
+}
+
+impl Bootstrap {
+    pub(super) fn new(history: &History, positions: &[ShardPosition], entropy: u64) -> Self {
+        let mut branches: Vec<_> = history.branches().iter().map(|branch| branch.id).collect();
+        if positions.iter().all(|position| position.offset == 0) {
+            branches.clear();
+        } else if history.is_unknown() {
+            // What a server wrote alone, or imported, is related to nothing.
+            branches = vec![HistoryId(entropy.into())];
+        }
+        Self {
+            branches,
+            unrelated: Vec::new(),
+        }
+    }
+
+    pub(super) fn branches(&self) -> Vec<HistoryId> {
+        self.branches.clone()
+    }
+
+    /// Their names, with commas between them.
+    pub(super) fn unrelated(&self) -> String {
+        let names: Vec<_> = self.unrelated.iter().map(NodeId::as_str).collect();
+        names.join(",")
+    }
+}
+
+impl Elector {
+    /// Allows the first election once all members were heard, and their data is of one history.
+    pub(super) fn drive_bootstrap(&mut self, now: Instant) {
+        let (election, bootstrap) = (&self.election, &mut self.bootstrap);
+        if election.epoch() > Epoch(0) {
+            bootstrap.branches.clear();
+            return bootstrap.unrelated.clear();
+        }
+        let (membership, mut holders, mut are_all_heard) =
+            (&election.config().membership, Vec::new(), true);
+        for (member, heard) in membership.members().iter().zip(self.discovery.heard()) {
+            match heard {
+                _ if member.id == membership.own().id => {
+                    holders.push((member.id, &bootstrap.branches))
+                }
+                Some(heard) => holders.push((member.id, &heard.branches)),
+                // Release f312852 sends only heartbeats.
+                None => are_all_heard &= election.stream_port(&member.id).is_some(),
+            }
+        }
+        holders.retain(|(_, branches)| !branches.is_empty());
+        let are_related = holders.iter().all(|(_, one)| {
+            holders
+                .iter()
+                .all(|(_, other)| one.iter().any(|branch| other.contains(branch)))
+        });
+        let unrelated = holders
+            .iter()
+            .map(|(id, _)| *id)
+            .filter(|_| !are_related)
+            .collect();
+        if std::mem::replace(&mut bootstrap.unrelated, unrelated) != bootstrap.unrelated
+            && !are_related
+        {
+            tracing::error!(
+                "No primary is elected, because the members {} hold unrelated data. `kevy status` counts their keys. \
+                 Stop each whose data you do not want, run `kevy reset` on its directory, and start it again",
+                bootstrap.unrelated()
+            );
+        }
+        self.election
+            .hold_bootstrap(!(are_all_heard && are_related), now);
+    }
+}

@@ -1,0 +1,59 @@
+//! Servers with data form a group.
+
+use super::{await_field, await_value, run_on, stop};
+use kevy_tests::members::Members;
+use kevy_tests::process::{Signal, poll};
+use kevy_tests::replicas::{Node, await_same};
+use kevy_tests::reply::Reply;
+use kevy_tests::server::{Kevy, Server};
+use std::fs;
+
+/// Stops a server, and gives its files to a member.
+fn turn_into_member(server: &mut Server, members: &Members, index: usize) {
+    server.process().signal(Signal::TERM);
+    assert!(server.process().wait().success());
+    fs::rename(server.directory(), members.directory(index))
+        .expect("it replaces an empty directory");
+}
+
+#[test]
+fn unrelated_data_waits_for_the_operator() {
+    let members = Members::new(3, 2, "");
+    for (index, value) in [(0, "test"), (2, "precious")] {
+        let mut server = Kevy::threads(2).durable().start();
+        assert_eq!(server.connect().ask(&["SET", "key", value]), Reply::ok());
+        turn_into_member(&mut server, &members, index);
+    }
+    let mut members = members.start_all();
+    for index in 0..3 {
+        poll(|| {
+            members
+                .info(index, "election_role")
+                .filter(|role| role == "follower")
+        })
+        .expect("it may vote");
+        assert_eq!(await_field(&members, index, "election_unrelated"), "a,c");
+    }
+    // Stopping a member does not choose the other.
+    stop(&mut members, 2);
+    assert_eq!(await_field(&members, 0, "election_down"), "c");
+    assert_eq!(await_field(&members, 0, "election_epoch"), "0");
+    stop(&mut members, 0);
+    run_on(&members, 0, &["reset"]);
+    members.start_again(0);
+    members.start_again(2);
+    (0..3).for_each(|index| await_value(&members, index, "key", "precious"));
+}
+
+#[test]
+fn a_primary_and_its_replica_need_no_operator() {
+    let (members, mut primary) = (Members::new(3, 2, ""), Node::primary(2, ""));
+    let mut replica = Node::replica_of(&primary, "");
+    assert_eq!(primary.connect().run("SET key old"), Reply::ok());
+    await_same(&primary, &replica);
+    turn_into_member(replica.server(), &members, 0);
+    assert_eq!(primary.connect().run("SET key new"), Reply::ok());
+    turn_into_member(primary.server(), &members, 2);
+    let members = members.start_all();
+    (0..3).for_each(|index| await_value(&members, index, "key", "new"));
+}
