@@ -7,6 +7,7 @@ use crate::glommio_host::mesh::{Doorbell, MeshPort, mesh};
 use crate::glommio_host::network::{ConnectionCount, DOORBELL};
 use crate::glommio_host::runtime::{Running, Runtime};
 use crate::glommio_host::{GlommioHost, HostParts, probe};
+use crate::healing::set_damage_aside;
 use crate::import::{Preload, load_at_start};
 use crate::memory::BackgroundReclaimer;
 use crate::metrics::{self, Board};
@@ -71,7 +72,7 @@ fn abort_on_panic() {
     }));
 }
 
-fn serve(mut settings: Settings, startup: Startup, process: Process) -> Result<(), StartError> {
+fn serve(settings: Settings, startup: Startup, process: Process) -> Result<(), StartError> {
     signals::ignore_harmless().map_err(StartError::while_doing("ignore signals"))?;
     let reclaimer = BackgroundReclaimer::start(settings.server.threads)
         .map_err(StartError::while_doing("start a thread"))?;
@@ -93,6 +94,25 @@ fn serve(mut settings: Settings, startup: Startup, process: Process) -> Result<(
         common.directory.note_log_loaded();
     }
     warn_if_open(&settings);
+    let result = run_with_restarts(settings.clone(), &mut common);
+    if let Err(error @ (StartError::Data { .. } | StartError::Executor { .. })) = &result {
+        match set_damage_aside(&settings) {
+            Ok(Some(aside)) => {
+                tracing::error!("{error}");
+                tracing::warn!(
+                    "Moved the damaged data to {}; remove that once this member has resynced from a primary. Until then it does not vote",
+                    aside.display()
+                );
+                return run_with_restarts(settings, &mut common);
+            }
+            Ok(None) => {}
+            Err(reason) => tracing::error!("Cannot set the damaged data aside: {reason}"),
+        }
+    }
+    result
+}
+
+fn run_with_restarts(mut settings: Settings, common: &mut Common) -> Result<(), StartError> {
     let directory = PathBuf::from(&settings.server.dir);
     block_on(keep_shard_count(
         &mut FileDisk::new(&directory),
@@ -102,7 +122,7 @@ fn serve(mut settings: Settings, startup: Startup, process: Process) -> Result<(
         directory,
         error: fault.to_string(),
     })?;
-    while let Some(restart) = open_and_run(settings, &common)? {
+    while let Some(restart) = open_and_run(settings, common)? {
         settings = restart.settings().clone();
         common.startup = restart.startup().clone();
     }

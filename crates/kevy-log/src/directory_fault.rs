@@ -23,3 +23,14 @@ pub enum DirectoryFault {
     #[error("{0}: cannot replay the command {1}. Check that no newer kevy wrote it")]
     Request(String, String),
 }
+
+impl DirectoryFault {
+    /// Whether data is lost. Otherwise a newer version wrote it, or the file system refuses access.
+    pub(crate) fn is_damage(&self) -> bool {
+        match self {
+            Self::Missing(_) | Self::Text(_, ManifestFault::Checksum) => true,
+            Self::Load(fault) => !fault.is_of_newer_version(),
+            Self::Disk(..) | Self::Text(..) | Self::Request(..) => false,
+        }
+    }
+}

@@ -64,6 +64,27 @@ pub enum Leftover {
     Unfinished,
 }
 
+/// Whether files are damaged or missing, and none is unreadable or of a newer version.
+pub async fn is_damaged(disk: &mut impl Disk) -> bool {
+    if let Err(fault) = crate::check_rollback(disk, false).await {
+        return fault.is_damage();
+    }
+    let is_understood = |shard: &ShardInspection| {
+        shard
+            .manifest
+            .as_ref()
+            .err()
+            .is_none_or(DirectoryFault::is_damage)
+            && shard.files.iter().all(|file| match &file.state {
+                FileState::Damaged(fault) => !fault.is_of_newer_version(),
+                FileState::Unreadable(_) => false,
+                FileState::Missing | FileState::Whole | FileState::Torn { .. } => true,
+            })
+    };
+    let inspection = inspect_directory(disk, &mut |_| {}).await;
+    inspection.is_ok_and(|found| !found.is_whole() && found.shards.iter().all(is_understood))
+}
+
 /// Looks through a data directory. `progress` is handed the number of bytes read so far, now and then.
 ///
 /// # Errors

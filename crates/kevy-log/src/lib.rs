@@ -51,7 +51,7 @@ pub use directory_writer::DirectoryWriter;
 pub use disk::{Disk, at_once};
 pub use file_inspection::{Count, FileInspection, FileState};
 pub use incoming::{IncomingSnapshot, ReceivedSnapshot};
-pub use inspection::{Inspection, Leftover, ShardInspection, inspect_directory};
+pub use inspection::{Inspection, Leftover, ShardInspection, inspect_directory, is_damaged};
 pub use journal::{Journal, JournalConfig, JournalNews, SEGMENT_BYTES};
 pub use load_fault::{LoadFault, LoadReason};
 pub use loader::{Loader, PIECE_BYTES};

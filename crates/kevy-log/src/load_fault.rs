@@ -37,6 +37,16 @@ pub enum LoadReason {
     },
 }
 
+impl LoadFault {
+    /// Whether the file is intact, and this version does not understand it.
+    pub(crate) fn is_of_newer_version(&self) -> bool {
+        matches!(
+            self.reason,
+            LoadReason::Header(SegmentFault::Format(_)) | LoadReason::Entry(EntryFault::Kind(_))
+        )
+    }
+}
+
 impl fmt::Display for LoadFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {

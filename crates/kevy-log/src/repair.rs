@@ -20,14 +20,13 @@ use super::decisions::{self, Decision};
 use super::directory::{DirectoryFault, perform};
 use super::file_inspection::{Count, FileInspection, FileState};
 use super::inspection::{Inspection, ShardInspection};
-use super::load_fault::LoadReason;
 use super::loader::PIECE_BYTES;
 use super::manifest::{Files, Manifest};
 use super::operation::DiskAction;
 use crate::Disk;
 use bytes::{Bytes, BytesMut};
 use kevy_proto::ids::ShardId;
-use kevy_proto::log::{EntryFault, FileKind, SEGMENT_HEADER_BYTES, SegmentFault, SegmentHeader};
+use kevy_proto::log::{FileKind, SEGMENT_HEADER_BYTES, SegmentHeader};
 
 /// What is to be cut of a shard's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -157,17 +156,9 @@ fn beyond_repair(file: &FileInspection) -> Option<String> {
     let FileState::Damaged(fault) = &file.state else {
         return None;
     };
-    match &fault.reason {
-        LoadReason::Header(SegmentFault::Format(_)) | LoadReason::Entry(EntryFault::Kind(_)) => {
-            Some(format!("{fault}: a newer kevy wrote it. Use that version"))
-        }
-        LoadReason::Header(_)
-        | LoadReason::Misplaced(_)
-        | LoadReason::Damaged(_)
-        | LoadReason::Entry(EntryFault::Malformed)
-        | LoadReason::Incomplete
-        | LoadReason::Keys { .. } => None,
-    }
+    fault
+        .is_of_newer_version()
+        .then(|| format!("{fault}: a newer kevy wrote it. Use that version"))
 }
 
 impl Cut {

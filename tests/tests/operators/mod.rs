@@ -1,6 +1,7 @@
 //! What operators do to a group costs it no data.
 
 mod bootstrap;
+mod healing;
 mod identity;
 
 use kevy_tests::members::Members;

@@ -234,15 +234,14 @@ impl Elector {
             ..config
         };
         let mut memory = member.memory;
-        // Who is alone has acknowledged nothing but what its own recovery keeps, and nobody to copy from.
-        if let Memory::Ballot(ballot) = &mut memory
-            && is_lost
-            && config.membership.members().len() > 1
-        {
-            tracing::warn!(
-                "This member has lost its replication position, and does not vote until it has resynced from a primary"
-            );
-            ballot.hollow = true;
+        if let Memory::Ballot(ballot) = &mut memory {
+            // Who is alone has nobody to copy from.
+            ballot.hollow = (ballot.hollow || is_lost) && config.membership.members().len() > 1;
+            if ballot.hollow {
+                tracing::warn!(
+                    "This member has lost data or its replication position, and does not vote until it has resynced from a primary"
+                );
+            }
         }
         if let Some(warning) = config.membership.warning() {
             tracing::warn!("[cluster] {warning}");
