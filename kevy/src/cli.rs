@@ -10,7 +10,7 @@ use crate::check::Check;
 use crate::export::Export;
 use crate::import::Import;
 use crate::reset::Reset;
-use crate::top::Top;
+use crate::top::{Status, Top};
 use clap::{Parser, Subcommand};
 use flags::{DirectiveFlags, join_values};
 use kevy_engine::glob;
@@ -37,6 +37,8 @@ pub(crate) enum Task {
     Reset(Reset),
     /// Show running servers in the terminal.
     Top(Top),
+    /// Print a group once.
+    Status(Status),
     /// Everything asked for is done, or faults were reported.
     Leave(ExitCode),
 }
@@ -77,6 +79,8 @@ enum Subtask {
     /// Show the shards of a running server and the members of its group, live
     #[command(after_help = TOP_KEYS)]
     Top(Top),
+    /// Print a group once, with remedies: exit code 0 if it is well, 1 if it has problems, 3 if the server does not answer
+    Status(Status),
     /// Print completions for a shell
     Completions {
         /// The shell that is to read them
@@ -121,6 +125,7 @@ pub(crate) fn task() -> Task {
         Some(Subtask::Backup(backup)) => return Task::Backup(backup),
         Some(Subtask::Check(check)) => return Task::Check(check),
         Some(Subtask::Reset(reset)) => return Task::Reset(reset),
+        Some(Subtask::Status(status)) => return Task::Status(status),
         None => None,
     };
     let only_check = checked.is_some();

@@ -12,6 +12,11 @@ impl Info {
         Self::of_pairs(text.lines().filter(|line| !line.starts_with('#')), ':')
     }
 
+    /// The `name=value` words of a line.
+    pub(crate) fn of_words(line: &str) -> Self {
+        Self::of_pairs(line.split(' '), '=')
+    }
+
     fn of_pairs<'a>(pairs: impl Iterator<Item = &'a str>, separator: char) -> Self {
         let pairs = pairs.filter_map(|pair| pair.split_once(separator));
         Self(pairs.map(|(name, of)| (name.into(), of.into())).collect())

@@ -34,6 +34,7 @@ fn main() -> ExitCode {
         Task::Top(top) => top.run(),
         Task::Check(check) => check.run(),
         Task::Reset(reset) => reset.run(),
+        Task::Status(status) => status.run(),
         Task::Leave(code) => code,
     }
 }

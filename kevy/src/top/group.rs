@@ -1,17 +1,20 @@
-//! The servers that `kevy top` asks: the first one, and those that it names. Any of them may go away and come back.
+//! The servers that `kevy top` and `kevy status` ask: the first one, and those that it names. Any of them may go away and come back.
 
 use crate::endpoint::{Connection, Endpoint, call, unexpected};
 use crate::info::Info;
-use std::io::{self, BufReader, Read};
+use kevy_proto::resp::{Reply, ReplyDecoder};
+use std::io::{self, BufRead, BufReader};
 use std::time::{Duration, Instant};
 
 /// All members and replicas that a group can have.
 const SERVERS: usize = 128;
-/// The longest reply to `INFO`; 1,024 shards take 200 KB.
-const INFO_BYTES: usize = 4 << 20;
+/// The longest reply; the `INFO` of 1,024 shards takes 200 KB.
+const REPLY_BYTES: usize = 4 << 20;
 /// A server that takes longer to accept or to answer is shown as down.
 const TIMEOUT: Duration = Duration::from_secs(1);
 const SECTIONS: [&str; 4] = ["INFO", "default", "shards", "members"];
+/// Why an embedded member has no sample.
+pub(super) const EMBEDDED: &str = "embedded store";
 
 pub(super) struct Group(Vec<Server>);
 
@@ -36,16 +39,27 @@ pub(super) struct Sample {
     pub(super) before: Option<(Duration, Info)>,
 }
 
+impl Sample {
+    pub(super) fn label(&self) -> &str {
+        self.name.as_ref().unwrap_or(&self.address)
+    }
+}
+
+/// A server's replies to `CONFIG GET *` and `SCOPE LIST`; empty where it gives none.
+#[derive(Debug, Default)]
+pub(super) struct Details {
+    pub(super) settings: Vec<(String, String)>,
+    pub(super) scopes: Vec<(String, String)>,
+}
+
 impl Group {
     /// # Errors
     /// If `first` does not answer.
-    pub(super) fn open(first: Endpoint) -> io::Result<Self> {
+    pub(super) fn open(first: Endpoint) -> Result<Self, String> {
         let mut group = Self(vec![Server::new(first, None)]);
         if let Err(reason) = &group.sample()[0].info {
             let first = &group.0[0].endpoint;
-            return Err(io::Error::other(format!(
-                "cannot ask {first}: {reason}. Name a running server with --host and --port"
-            )));
+            return Err(format!("cannot ask {first}: {reason}"));
         }
         // Rates need two answers of each server that was found.
         group.sample();
@@ -77,6 +91,22 @@ impl Group {
         });
         samples.sort_by(|one, other| one.name.cmp(&other.name));
         samples
+    }
+
+    /// As [`Group::sample`], with details.
+    pub(super) fn describe(&mut self) -> Vec<(Sample, Details)> {
+        let samples = self.sample().into_iter().map(|sample| {
+            let server = self
+                .0
+                .iter_mut()
+                .find(|of| sample.info.is_ok() && of.endpoint.to_string() == sample.address);
+            let details = server.map(|server| Details {
+                settings: server.ask_for_pairs(&["CONFIG", "GET", "*"]),
+                scopes: server.ask_for_pairs(&["SCOPE", "LIST"]),
+            });
+            (sample, details.unwrap_or_default())
+        });
+        samples.collect()
     }
 
     fn discover(&mut self, info: &Info) {
@@ -125,13 +155,15 @@ impl Server {
     )]
     fn sample(&mut self) -> Sample {
         let info = if self.is_embedded {
-            Err("embedded store".into())
+            Err(EMBEDDED.into())
         } else {
-            self.ask().map_err(|error| match error.kind() {
-                io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => "no answer".into(),
-                io::ErrorKind::ConnectionRefused => "connection refused".into(),
-                _ => error.to_string(),
-            })
+            self.ask(&SECTIONS)
+                .map(|reply| Info::parse(&text(&reply)))
+                .map_err(|error| match error.kind() {
+                    io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => "no answer".into(),
+                    io::ErrorKind::ConnectionRefused => "connection refused".into(),
+                    _ => error.to_string(),
+                })
         };
         let (now, mut before) = (Instant::now(), None);
         if let Ok(info) = &info {
@@ -150,24 +182,58 @@ impl Server {
         }
     }
 
-    fn ask(&mut self) -> io::Result<Info> {
-        // The server may have closed an idle connection, or restarted.
-        if let Some(connection) = self.connection.take()
-            && let Ok(info) = self.ask_on(connection)
-        {
-            return Ok(info);
-        }
-        self.ask_on(BufReader::new(self.endpoint.connect(TIMEOUT, TIMEOUT)?))
+    fn ask_for_pairs(&mut self, words: &[&str]) -> Vec<(String, String)> {
+        let Ok(Reply::Array(items)) = self.ask(words) else {
+            return Vec::new();
+        };
+        items
+            .as_chunks()
+            .0
+            .iter()
+            .map(|[name, value]| (text(name), text(value)))
+            .collect()
     }
 
-    fn ask_on(&mut self, mut connection: BufReader<Box<dyn Connection>>) -> io::Result<Info> {
-        let line = call(&mut connection, &SECTIONS)?;
-        let digits = line.strip_prefix(b"$").map(String::from_utf8_lossy);
-        let length = digits.and_then(|digits| digits.parse::<usize>().ok());
-        let length = length.filter(|length| *length <= INFO_BYTES);
-        let mut text = vec![0; length.ok_or_else(|| unexpected(&line))? + b"\r\n".len()];
-        connection.read_exact(&mut text)?;
-        self.connection = Some(connection);
-        Ok(Info::parse(&String::from_utf8_lossy(&text)))
+    fn ask(&mut self, words: &[&str]) -> io::Result<Reply> {
+        // The server may have closed an idle connection, or restarted.
+        if let Some(connection) = self.connection.take()
+            && let Ok(reply) = self.ask_on(connection, words)
+        {
+            return Ok(reply);
+        }
+        self.ask_on(
+            BufReader::new(self.endpoint.connect(TIMEOUT, TIMEOUT)?),
+            words,
+        )
     }
+
+    /// Takes only a string or an array.
+    fn ask_on(
+        &mut self,
+        mut connection: BufReader<Box<dyn Connection>>,
+        words: &[&str],
+    ) -> io::Result<Reply> {
+        let line = call(&mut connection, words)?;
+        let (mut input, mut decoder) = ([&line[..], b"\r\n"].concat(), ReplyDecoder::new());
+        while matches!(input[0], b'$' | b'*') && input.len() <= REPLY_BYTES {
+            if let Some((reply, _)) = decoder.decode(&input).map_err(|_| unexpected(&line))? {
+                self.connection = Some(connection);
+                return Ok(reply);
+            }
+            let count = connection.fill_buf()?.len();
+            if count == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            input.extend_from_slice(connection.buffer());
+            connection.consume(count);
+        }
+        Err(unexpected(&line))
+    }
+}
+
+fn text(reply: &Reply) -> String {
+    reply
+        .as_bytes()
+        .map(|bytes| String::from_utf8_lossy(bytes).into_owned())
+        .unwrap_or_default()
 }

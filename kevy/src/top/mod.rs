@@ -1,8 +1,13 @@
-//! `kevy top`: the members of a group and the shards of one of them, refreshed in place.
+//! `kevy top`: the members of a group and the shards of one of them, refreshed in place. `kevy status` asks the same servers once.
 
+mod diagnosis;
 mod group;
+mod health;
 mod screen;
+mod status;
 mod terminal;
+
+pub(crate) use status::Status;
 
 use crate::endpoint::Endpoint;
 use group::Group;
@@ -32,7 +37,12 @@ fn interval(text: &str) -> Result<Duration, &'static str> {
 impl Top {
     /// Exit code 1 if the first server does not answer at the start.
     pub(crate) fn run(&self) -> ExitCode {
-        let result = Group::open(self.server.clone()).and_then(|group| match self.count {
+        let group = Group::open(self.server.clone()).map_err(|reason| {
+            io::Error::other(format!(
+                "{reason}. Name a running server with --host and --port"
+            ))
+        });
+        let result = group.and_then(|group| match self.count {
             None if io::stdout().is_terminal() => terminal::show(group, self.interval),
             count => print(group, self.interval, count.unwrap_or(1)),
         });

@@ -1,6 +1,7 @@
 //! The lines that `kevy top` shows for one round of samples.
 
 use super::group::Sample;
+use super::health::{self, keys, lag, role};
 use crate::info::Info;
 
 const UNKNOWN: &str = "-";
@@ -59,10 +60,7 @@ pub(super) fn lines(samples: &[Sample], chosen: Option<&str>, width: usize) -> V
     let mut lines = table(heading, rows.collect(), (width, optional));
     lines.extend(unwritten_scopes(samples).map(|text| line(&text, Style::Trouble)));
     if let Some(sample) = samples.get(shown) {
-        let title = format!(
-            "Shards of {}",
-            sample.name.as_ref().unwrap_or(&sample.address)
-        );
+        let title = format!("Shards of {}", sample.label());
         lines.extend(["", &title].map(|text| line(text, Style::Plain)));
         let heading = "SHARD,<LOAD,OPS/S,CROSS,CLIENTS,KEYS,MEMORY,SYNC LAG";
         match shard_rows(sample) {
@@ -94,47 +92,13 @@ fn unwritten_scopes(samples: &[Sample]) -> Option<String> {
     })
 }
 
-fn role(info: &Info) -> &str {
-    let members = info.rows("member");
-    let own = members.values().find(|member| member.is_set("myself"));
-    match (info.text("election_role"), own, info.text("role")) {
-        (Some("follower"), ..) | (None, None, Some("slave")) => "replica",
-        (Some(role), ..) => role,
-        (None, Some(own), _) if !own.is_set("primary") => "member",
-        (None, ..) => "primary",
-    }
-}
-
-/// What is wrong with a server that answers, if anything.
+/// What is wrong with a server that answers, or else with its group.
 fn trouble(info: &Info) -> Option<String> {
-    let is = |name, value| info.text(name) == Some(value);
     let members = info.rows("member");
     let down = members.values().filter(|member| !member.is_set("up"));
     let down: Vec<_> = down.filter_map(|member| member.text("id")).collect();
-    let has_primary = members.is_empty() || members.values().any(|of| of.is_set("primary"));
-    let number = |name| info.number(name).unwrap_or(0.0);
-    let counted = number("used_memory") - number("mem_not_counted_for_evict");
-    let is_full = number("maxmemory") > 0.0 && counted > number("maxmemory");
-    let troubles = [
-        (info.is_set("loading"), "loading"),
-        (is("aof_last_write_status", "err"), "log fails"),
-        (
-            is("election_role", "primary") && is("election_lease", "0"),
-            "fenced",
-        ),
-        (!has_primary, "no primary"),
-        (info.is_set("master_sync_in_progress"), "full sync"),
-        (is("master_link_status", "down"), "link down"),
-        (is("write_refusal", "NOREPLICAS"), "lacks replicas"),
-        (is("write_refusal", "MISCONF"), "save fails"),
-        (
-            is_full && is("maxmemory_policy", "noeviction"),
-            "out of memory",
-        ),
-    ];
-    let first = troubles.iter().find(|(holds, _)| *holds);
-    first
-        .map(|(_, words)| (*words).to_owned())
+    health::trouble(info)
+        .map(|(words, _)| words.to_owned())
         .or_else(|| (!down.is_empty()).then(|| format!("{} down", down.join(","))))
 }
 
@@ -154,17 +118,14 @@ fn server_cells(sample: &Sample) -> (Vec<String>, bool) {
     let commands = before.and_then(|(time, before)| {
         Some(growth(info, before, "total_commands_processed")? / time.as_secs_f64())
     });
-    let databases = info.rows("db");
-    let keys = databases.values().filter_map(|of| of.number("keys"));
-    let lag = info.number("slave_lag_frames");
     let trouble = trouble(info);
     cells.extend([
         role(info).into(),
         info.text("members_epoch").unwrap_or(UNKNOWN).into(),
-        count(lag.or_else(|| info.number("scope_follower_lag"))),
+        count(lag(info)),
         count(commands),
         count(info.number("connected_clients")),
-        count(Some(keys.fold(0.0, |sum, keys| sum + keys))),
+        count(Some(keys(info))),
         size(info.number("used_memory")),
         trouble
             .clone()
@@ -236,7 +197,7 @@ fn scaled(number: Option<f64>, step: f64, units: [&str; 5]) -> String {
 }
 
 /// `heading` names the columns; those marked with `<` are aligned left. The `optional` ones go, in their order, until it fits.
-fn table(
+pub(super) fn table(
     heading: &str,
     mut rows: Vec<(Vec<String>, Style)>,
     (most, optional): (usize, &[&str]),
@@ -270,7 +231,7 @@ fn table(
     lines.collect()
 }
 
-fn line(text: &str, style: Style) -> Line {
+pub(super) fn line(text: &str, style: Style) -> Line {
     let text = text.replace(char::is_control, "?");
     Line { text, style }
 }

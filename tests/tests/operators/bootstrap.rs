@@ -1,11 +1,11 @@
 //! Servers with data form a group.
 
-use super::{await_field, await_value, run_on, stop};
+use super::{await_field, await_status, await_value, run_on, stop};
 use kevy_tests::members::Members;
 use kevy_tests::process::{Signal, poll};
 use kevy_tests::replicas::{Node, await_same};
 use kevy_tests::reply::Reply;
-use kevy_tests::server::{Kevy, Server};
+use kevy_tests::server::{Server, Spec};
 use std::fs;
 
 /// Stops a server, and gives its files to a member.
@@ -20,7 +20,7 @@ fn turn_into_member(server: &mut Server, members: &Members, index: usize) {
 fn unrelated_data_waits_for_the_operator() {
     let members = Members::new(3, 2, "");
     for (index, value) in [(0, "test"), (2, "precious")] {
-        let mut server = Kevy::threads(2).durable().start();
+        let mut server = Spec::threads(2).durable().start();
         assert_eq!(server.connect().ask(&["SET", "key", value]), Reply::ok());
         turn_into_member(&mut server, &members, index);
     }
@@ -34,6 +34,12 @@ fn unrelated_data_waits_for_the_operator() {
         .expect("it may vote");
         assert_eq!(await_field(&members, index, "election_unrelated"), "a,c");
     }
+    await_status(
+        members.port(1),
+        &[],
+        1,
+        &["a,c hold unrelated data", "kevy reset"],
+    );
     // Stopping a member does not choose the other.
     stop(&mut members, 2);
     assert_eq!(await_field(&members, 0, "election_down"), "c");

@@ -1,6 +1,6 @@
 //! Groups with the same names do not mix.
 
-use super::{await_field, await_value, files, run_on, stop};
+use super::{await_field, await_status, await_value, files, run_on, stop};
 use kevy_tests::binary::repository;
 use kevy_tests::connection::request;
 use kevy_tests::members::Members;
@@ -27,6 +27,7 @@ fn stranger_is_ignored_until_it_is_reset(start: fn() -> Members) {
     ours.start_again(C);
     assert_eq!(await_field(&ours, 0, "group_stranger"), "c");
     await_field(&ours, C, "group_stranger");
+    await_status(ours.port(0), &[], 1, &[&id, "c belongs to another group"]);
     let writer = ours.writer_of("other");
     assert_ne!(writer, C);
     await_value(&ours, writer, "key", "ours");

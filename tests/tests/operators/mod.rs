@@ -3,6 +3,7 @@
 mod bootstrap;
 mod healing;
 mod identity;
+mod status;
 
 use kevy_tests::members::Members;
 use kevy_tests::process::{Signal, poll};
@@ -21,6 +22,17 @@ fn run_on(members: &Members, index: usize, words: &[&str]) -> String {
     let ended = run_kevy(&[words, &[directory]].concat(), &[]);
     assert_eq!(ended.code, Some(0), "{ended:?}");
     ended.stdout
+}
+
+/// Waits until `kevy status` ends with `code` and prints all `parts`.
+fn await_status(port: u16, flags: &[&str], code: i32, parts: &[&str]) {
+    let (address, mut last) = (format!("127.0.0.1:{port}"), None);
+    let found = poll(|| {
+        let ended = last.insert(run_kevy(&[&["status", &address], flags].concat(), &[]));
+        (ended.code == Some(code) && parts.iter().all(|part| ended.stdout.contains(part)))
+            .then_some(())
+    });
+    assert!(found.is_some(), "{parts:?}: {last:?}");
 }
 
 /// The value of a field of `INFO replication`, once it has one.

@@ -53,7 +53,7 @@ impl Elector {
         for (member, heard) in membership.members().iter().zip(self.discovery.heard()) {
             match heard {
                 _ if member.id == membership.own().id => {
-                    holders.push((member.id, &bootstrap.branches))
+                    holders.push((member.id, &bootstrap.branches));
                 }
                 Some(heard) => holders.push((member.id, &heard.branches)),
                 // Release f312852 sends only heartbeats.

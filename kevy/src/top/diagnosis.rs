@@ -1,0 +1,285 @@
+//! What the answers of a group's servers say about the group. `kevy status --json` prints these types.
+
+use super::group::{Details, EMBEDDED, Sample};
+use super::health::{keys, lag, role, trouble};
+use crate::info::Info;
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+/// Settings that are each server's own, and second names of others.
+const NOT_COMPARED: &str = "port bind unixsocket dir metrics-listen cluster-node-id cluster-port-base cluster-announce-host \
+    cluster-announce-port-base cluster-elect-port-base cluster-sentinel-port replication-role replication-listen-port-base \
+    replication-upstream replicaof masterauth primaryauth masteruser primaryuser lua-time-limit repl-backlog-size min-replicas-max-lag";
+const PEERS: &str = "cluster-peers";
+const SCOPES: &str = "cluster-scopes";
+
+#[derive(Debug, Serialize)]
+pub(super) struct Report {
+    /// The one that most members have.
+    pub(super) group_id: Option<String>,
+    pub(super) servers: Vec<Server>,
+    pub(super) scopes: Vec<Scope>,
+    /// The values of the settings that differ, by server.
+    pub(super) differences: BTreeMap<String, BTreeMap<String, String>>,
+    /// Causes come before their effects.
+    pub(super) problems: Vec<Problem>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Server {
+    pub(super) name: Option<String>,
+    pub(super) address: String,
+    pub(super) role: Option<String>,
+    pub(super) epoch: Option<u64>,
+    pub(super) lag: Option<u64>,
+    pub(super) keys: Option<u64>,
+    pub(super) state: String,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Scope {
+    pub(super) prefix: String,
+    pub(super) owner: String,
+    pub(super) standbys: Vec<String>,
+    pub(super) state: String,
+}
+
+#[derive(Debug, PartialEq, Serialize)]
+pub(super) struct Problem {
+    pub(super) what: String,
+    pub(super) remedy: &'static str,
+}
+
+type Answers = [(Sample, Details)];
+
+fn infos(answers: &Answers) -> impl Iterator<Item = (&str, &Info)> + Clone {
+    answers
+        .iter()
+        .filter_map(|(sample, _)| Some((sample.label(), sample.info.as_ref().ok()?)))
+}
+
+fn filled<'a>(info: &'a Info, name: &str) -> Option<&'a str> {
+    info.text(name).filter(|text| !text.is_empty())
+}
+
+impl Report {
+    pub(super) fn new(answers: &Answers) -> Self {
+        let ids = infos(answers).filter_map(|(_, info)| filled(info, "group_id"));
+        let group_id = ids
+            .clone()
+            .max_by_key(|id| ids.clone().filter(|other| other == id).count());
+        let mut report = Self {
+            group_id: group_id.map(String::from),
+            servers: answers
+                .iter()
+                .map(|(sample, _)| Server::new(sample))
+                .collect(),
+            scopes: scopes(answers),
+            differences: differences(answers),
+            problems: Vec::new(),
+        };
+        report.examine_membership(answers);
+        infos(answers).for_each(|(name, info)| report.examine_data(name, info));
+        report.examine_writers(answers);
+        report
+    }
+
+    fn add(&mut self, what: String, remedy: &'static str) {
+        let problem = Problem { what, remedy };
+        if !self.problems.contains(&problem) {
+            self.problems.push(problem);
+        }
+    }
+
+    fn examine_membership(&mut self, answers: &Answers) {
+        for setting in [PEERS, SCOPES] {
+            if self.differences.contains_key(setting) {
+                self.add(
+                    format!("the members have different {setting}"),
+                    "Give all the same, and restart those that you change",
+                );
+            }
+        }
+        for (sample, _) in answers {
+            if let Some(reason) = sample
+                .info
+                .as_ref()
+                .err()
+                .filter(|reason| *reason != EMBEDDED)
+            {
+                self.add(
+                    format!("{} does not answer: {reason}", sample.label()),
+                    "Start it, or check its address",
+                );
+            }
+        }
+        for (name, info) in infos(answers) {
+            if let Some(id) =
+                filled(info, "group_id").filter(|id| Some(*id) != self.group_id.as_deref())
+            {
+                self.add(
+                    format!("{name} belongs to another group, {id}"),
+                    "Check its address. To make it a member here, stop it, run `kevy reset` on its directory, and start it",
+                );
+            } else if let Some(stranger) = filled(info, "group_stranger") {
+                self.add(
+                    format!("member {stranger} of another group connects, and is ignored"),
+                    "Check the addresses in that group's peers",
+                );
+            }
+            for member in info.rows("member").values().filter(|of| !of.is_set("up")) {
+                let other = member.text("id").unwrap_or_default();
+                if infos(answers).any(|(name, _)| name == other) {
+                    self.add(
+                        format!("{name} does not hear {other}"),
+                        "Check the election ports between them, and their logs",
+                    );
+                }
+            }
+        }
+    }
+
+    fn examine_data(&mut self, name: &str, info: &Info) {
+        if let Some(names) = filled(info, "election_unrelated") {
+            self.add(
+                format!("the members {names} hold unrelated data"),
+                "Stop each whose data you do not want, run `kevy reset` on its directory, and start it",
+            );
+        }
+        if info.is_set("election_needs_resync") && info.number("election_epoch") > Some(0.0) {
+            self.add(
+                format!("{name} has lost its copy, and does not vote"),
+                "It resyncs from the next primary. If no majority has a copy, see \"When nobody can be elected\" in docs/AVAILABILITY.md",
+            );
+        }
+    }
+
+    fn examine_writers(&mut self, answers: &Answers) {
+        let closed = self
+            .scopes
+            .iter()
+            .filter(|of| ["vacant", "fenced", "down"].contains(&&*of.state));
+        self.problems.extend(closed.map(|scope| Problem {
+            what: format!("scope '{}' has no writer", scope.prefix),
+            remedy: "Start its owner and a majority of the members. If the owner's data is gone, run SCOPE TAKEOVER on a follower",
+        }));
+        let mut by_trouble: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (name, trouble) in
+            infos(answers).filter_map(|(name, info)| Some((name, trouble(info)?)))
+        {
+            by_trouble.entry(trouble).or_default().push(name);
+        }
+        for ((words, remedy), names) in by_trouble {
+            self.add(format!("{words} ({})", names.join(",")), remedy);
+        }
+    }
+}
+
+impl Server {
+    fn new(sample: &Sample) -> Self {
+        let info = sample.info.as_ref().ok();
+        let whole = |number: Option<f64>| number.map(|number| number as u64);
+        Self {
+            name: sample.name.clone(),
+            address: sample.address.clone(),
+            role: info.map(|info| role(info).into()),
+            epoch: whole(info.and_then(|info| info.number("members_epoch"))),
+            lag: whole(info.and_then(lag)),
+            keys: whole(info.map(keys)),
+            state: match &sample.info {
+                Ok(info) => trouble(info).map_or("ok", |(words, _)| words).into(),
+                Err(reason) => reason.clone(),
+            },
+        }
+    }
+}
+
+/// Each scope as the member that holds it describes it.
+fn scopes(answers: &Answers) -> Vec<Scope> {
+    let mut views: BTreeMap<&str, Vec<(&str, Info)>> = BTreeMap::new();
+    for (sample, details) in answers {
+        for (prefix, words) in &details.scopes {
+            views
+                .entry(prefix)
+                .or_default()
+                .push((sample.label(), Info::of_words(words)));
+        }
+    }
+    let scopes = views.iter().filter_map(|(prefix, views)| {
+        let (name, view) = views.iter().max_by_key(|(name, view)| {
+            (
+                view.number("term").map(|term| term as u64),
+                view.text("owner") == Some(name),
+            )
+        })?;
+        let owner = view.text("owner")?;
+        let is_embedded = |(of, _): &(Sample, Details)| {
+            of.label() == owner && of.info.as_ref().is_err_and(|reason| reason == EMBEDDED)
+        };
+        let state = match view.text("state")? {
+            "taken" => "taken over",
+            state if *name == owner => state,
+            _ if answers.iter().any(is_embedded) => EMBEDDED,
+            _ => "down",
+        };
+        let standbys = views
+            .iter()
+            .filter(|(_, view)| view.text("copy") == Some("standby"));
+        Some(Scope {
+            prefix: (*prefix).into(),
+            owner: owner.into(),
+            standbys: standbys.map(|(name, _)| (*name).into()).collect(),
+            state: state.into(),
+        })
+    });
+    scopes.collect()
+}
+
+fn differences(answers: &Answers) -> BTreeMap<String, BTreeMap<String, String>> {
+    let mut all: BTreeMap<String, BTreeMap<String, String>> = BTreeMap::new();
+    for (sample, details) in answers {
+        let version = sample
+            .info
+            .as_ref()
+            .ok()
+            .and_then(|info| info.text("kevy_version"));
+        let settings = details
+            .settings
+            .iter()
+            .map(|(name, value)| (&**name, &**value));
+        for (name, value) in settings.chain(version.map(|value| ("version", value))) {
+            if let Some(value) = comparable(name, value, sample.name.is_some()) {
+                all.entry(name.into())
+                    .or_default()
+                    .insert(sample.label().into(), value);
+            }
+        }
+    }
+    all.retain(|_, values| values.values().min() != values.values().max());
+    all
+}
+
+/// What of a setting should be the same on all servers.
+fn comparable(name: &str, value: &str, is_member: bool) -> Option<String> {
+    let is_alias = name.contains("slave") || name.contains("ziplist");
+    if is_alias
+        || NOT_COMPARED.split(' ').any(|of| of == name)
+        || (name.starts_with("cluster-") && !is_member)
+    {
+        return None;
+    }
+    let entries = value
+        .split(',')
+        .map(str::trim)
+        .filter(|entry| !entry.is_empty());
+    let mut entries: Vec<_> = match name {
+        // Members may know each other by different addresses.
+        PEERS => entries
+            .filter_map(|entry| entry.split('@').next())
+            .collect(),
+        SCOPES => entries.collect(),
+        _ => vec![value],
+    };
+    entries.sort_unstable();
+    Some(entries.join(","))
+}

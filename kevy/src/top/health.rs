@@ -1,0 +1,71 @@
+//! What one server's `INFO` says of its role and health.
+
+use crate::info::Info;
+
+pub(super) fn role(info: &Info) -> &str {
+    let members = info.rows("member");
+    let own = members.values().find(|member| member.is_set("myself"));
+    match (info.text("election_role"), own, info.text("role")) {
+        (Some("follower"), ..) | (None, None, Some("slave")) => "replica",
+        (Some(role), ..) => role,
+        (None, Some(own), _) if !own.is_set("primary") => "member",
+        (None, ..) => "primary",
+    }
+}
+
+pub(super) fn keys(info: &Info) -> f64 {
+    let databases = info.rows("db");
+    let keys = databases.values().filter_map(|of| of.number("keys"));
+    keys.fold(0.0, |sum, keys| sum + keys)
+}
+
+pub(super) fn lag(info: &Info) -> Option<f64> {
+    let lag = info.number("slave_lag_frames");
+    lag.or_else(|| info.number("scope_follower_lag"))
+}
+
+/// The first thing that is wrong with the server itself, and the remedy.
+pub(super) fn trouble(info: &Info) -> Option<(&'static str, &'static str)> {
+    const DISK: &str = "Free disk space, or replace the disk. The server's log has the error";
+    const WAIT: &str = "Wait until it is done";
+    let is = |name, value| info.text(name) == Some(value);
+    let members = info.rows("member");
+    let has_primary = members.is_empty() || members.values().any(|of| of.is_set("primary"));
+    let number = |name| info.number(name).unwrap_or(0.0);
+    let counted = number("used_memory") - number("mem_not_counted_for_evict");
+    let is_full = number("maxmemory") > 0.0 && counted > number("maxmemory");
+    let troubles = [
+        (info.is_set("loading"), "loading", WAIT),
+        (is("aof_last_write_status", "err"), "log fails", DISK),
+        (
+            is("election_role", "primary") && is("election_lease", "0"),
+            "fenced",
+            "The primary accepts writes again once it hears a majority",
+        ),
+        (
+            !has_primary,
+            "no primary",
+            "An election takes about 6 s. It needs a majority of members with data; the first one needs all members",
+        ),
+        (info.is_set("master_sync_in_progress"), "full sync", WAIT),
+        (
+            is("master_link_status", "down"),
+            "link down",
+            "Check the primary's replication ports, and the replica's log",
+        ),
+        (
+            is("write_refusal", "NOREPLICAS"),
+            "lacks replicas",
+            "Start more replicas, or lower min-replicas-to-write",
+        ),
+        (is("write_refusal", "MISCONF"), "save fails", DISK),
+        (
+            is_full && is("maxmemory_policy", "noeviction"),
+            "out of memory",
+            "Delete keys, raise maxmemory, or set maxmemory-policy",
+        ),
+    ];
+    troubles
+        .into_iter()
+        .find_map(|(holds, words, remedy)| holds.then_some((words, remedy)))
+}

@@ -1,0 +1,116 @@
+//! `kevy status`: a group at one moment, with what is wrong and what to do about it.
+
+use super::diagnosis::{Report, Scope};
+use super::group::Group;
+use super::screen::{Style, line, table};
+use crate::endpoint::Endpoint;
+use std::io::{self, Write};
+use std::process::ExitCode;
+
+/// The server that was named does not answer. 2 is that of a wrong command line.
+const EXIT_UNREACHABLE: u8 = 3;
+
+/// Which server to begin with.
+#[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
+pub(crate) struct Status {
+    /// The client address of any member, primary or replica
+    #[arg(value_name = "HOST:PORT", default_value = "127.0.0.1:6004", value_parser = address)]
+    server: Endpoint,
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+fn address(text: &str) -> Result<Endpoint, &'static str> {
+    let parts = text.rsplit_once(':');
+    parts
+        .and_then(|(host, port)| Endpoint::tcp(host, port))
+        .ok_or("give a host and a port, such as 10.0.0.1:6004")
+}
+
+impl Status {
+    pub(crate) fn run(&self) -> ExitCode {
+        let mut group = match Group::open(self.server.clone()) {
+            Ok(group) => group,
+            Err(reason) => {
+                eprintln!("kevy: {reason}. Name a running server as HOST:PORT");
+                return ExitCode::from(EXIT_UNREACHABLE);
+            }
+        };
+        let report = Report::new(&group.describe());
+        let text = if self.json {
+            serde_json::to_string(&report).expect("its maps have strings as keys")
+        } else {
+            text(&report)
+        };
+        match writeln!(io::stdout(), "{text}") {
+            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => ExitCode::FAILURE,
+            Ok(()) | Err(_) => ExitCode::from(u8::from(!report.problems.is_empty())),
+        }
+    }
+}
+
+fn text(report: &Report) -> String {
+    fn cell(value: Option<impl ToString>) -> String {
+        value.map_or("-".into(), |value| value.to_string())
+    }
+    let tabulate = |heading, rows: Vec<Vec<String>>| {
+        let rows = rows.into_iter().map(|cells| (cells, Style::Plain));
+        let lines = table(heading, rows.collect(), (usize::MAX, &[]));
+        lines
+            .into_iter()
+            .map(|line| line.text)
+            .chain([String::new()])
+    };
+    let mut lines: Vec<_> = report
+        .group_id
+        .iter()
+        .map(|id| format!("Group {id}"))
+        .collect();
+    let servers = report.servers.iter().map(|of| {
+        vec![
+            cell(of.name.as_ref()),
+            of.address.clone(),
+            cell(of.role.as_ref()),
+            cell(of.epoch),
+            cell(of.lag),
+            cell(of.keys),
+            of.state.clone(),
+        ]
+    });
+    lines.extend(tabulate(
+        "<NAME,<ADDRESS,<ROLE,EPOCH,LAG,KEYS,<STATE",
+        servers.collect(),
+    ));
+    if !report.scopes.is_empty() {
+        let cells = |of: &Scope| {
+            vec![
+                of.prefix.clone(),
+                of.owner.clone(),
+                cell(Some(of.standbys.join(",")).filter(|names| !names.is_empty())),
+                of.state.clone(),
+            ]
+        };
+        lines.extend(tabulate(
+            "<SCOPE,<OWNER,<STANDBYS,<STATE",
+            report.scopes.iter().map(cells).collect(),
+        ));
+    }
+    for (setting, values) in &report.differences {
+        let values: Vec<_> = values
+            .iter()
+            .map(|(name, value)| format!("{name} has '{value}'"))
+            .collect();
+        lines.push(format!("{setting} differs: {}", values.join(", ")));
+    }
+    for problem in &report.problems {
+        lines.push(format!("Problem: {}.", problem.what));
+        lines.push(format!("  {}.", problem.remedy));
+    }
+    lines.extend(report.problems.is_empty().then(|| "No problems.".into()));
+    let lines: Vec<_> = lines
+        .iter()
+        .map(|text| line(text, Style::Plain).text)
+        .collect();
+    lines.join("\n")
+}

@@ -1,0 +1,49 @@
+//! `kevy status`.
+
+use super::await_status;
+use kevy_tests::members::Members;
+use kevy_tests::replicas::Node;
+use kevy_tests::server::run_kevy;
+
+#[test]
+fn it_shows_scopes_differences_and_a_missing_writer() {
+    let mut members = Members::start_with_scopes(3, 1, ("bill:=a|b,auth:=c", ""), "");
+    let port = members.port(1);
+    let bill = r#"{"prefix":"bill:","owner":"a","standbys":["b"],"state":"open"}"#;
+    await_status(
+        port,
+        &["--json"],
+        0,
+        &[bill, r#""differences":{},"problems":[]"#],
+    );
+    members.write(0, "CONFIG SET hz 20");
+    await_status(
+        port,
+        &[],
+        0,
+        &["hz differs: a has '20', b has '10', c has '10'\nNo problems."],
+    );
+    members.kill(2);
+    await_status(
+        port,
+        &[],
+        1,
+        &["c does not answer", "scope 'auth:' has no writer"],
+    );
+    await_status(members.port(2), &[], 3, &[]);
+    assert_eq!(run_kevy(&["status", "6004"], &[]).code, Some(2));
+}
+
+#[test]
+fn it_finds_a_static_primary_from_its_replica() {
+    let mut primary = Node::primary(1, "");
+    let replica = Node::replica_of(&primary, "");
+    await_status(
+        replica.port(),
+        &[],
+        0,
+        &[" primary ", " replica ", "\n\nNo problems."],
+    );
+    primary.kill();
+    await_status(replica.port(), &[], 1, &["Problem: link down"]);
+}
