@@ -50,6 +50,7 @@ const OF_ADMINISTRATION: &[(&str, &[&str])] = &[
             "ERR source and target are the same",
             "ERR the scope's writer is '*'",
             "ERR '*' is down",
+            "ERR '*' is still handing the primary role over; retry later",
             "ERR another move from this server is in progress; retry when it has ended",
             "ERR no move of '*' from this server can be aborted",
             "ERR '*' was not moved to *: it was aborted",

@@ -222,9 +222,11 @@ impl Member {
             .copy_of(scope, to)
             .is_none_or(|copy| copy.is_candidate);
         if cx.router.table().unscoped() == Some(scope) && !is_candidate {
-            return Err(format!(
-                "ERR '{to}' is an embedded store, and cannot be the primary"
-            ));
+            return Err(if self.is_server(to) == Some(false) {
+                format!("ERR '{to}' is an embedded store, and cannot be the primary")
+            } else {
+                format!("ERR '{to}' is still handing the primary role over; retry later")
+            });
         }
         let source = self.scopes[scope.index()].source.as_mut();
         match source.filter(|_| cx.ownership.is_serving(scope)) {
