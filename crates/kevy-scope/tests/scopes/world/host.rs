@@ -2,8 +2,9 @@
 
 use super::{Event, MILLISECOND, World};
 use bytes::Bytes;
-use kevy_log::DiskAction;
+use kevy_log::{DiskAction, DiskOperation};
 use kevy_member::Action;
+use kevy_proto::group::GROUP_FILE;
 use kevy_proto::scope::ScopeState;
 use kevy_proto::time::Now;
 use std::io;
@@ -29,7 +30,7 @@ impl World {
             Event::Heartbeat { from, frame } => self.receive_heartbeat(member, from, &frame),
             Event::Segment(link) => self.receive_segment(member, link),
             Event::ConnectFailed(link) => process.member.handle_closed(link, "unreachable"),
-            Event::DiskDone(action) => self.finish_disk_operation(member, &action),
+            Event::DiskDone(operation) => self.finish_disk_operation(member, &operation),
             Event::BarrierPassed(number) => process.member.handle_barrier(number),
             Event::Flushed {
                 kind,
@@ -65,7 +66,7 @@ impl World {
         }
         self.process(member).member.check();
         if let Some(operation) = self.process(member).member.poll_disk(monotonic) {
-            self.after_disk(member, Event::DiskDone(operation.action));
+            self.after_disk(member, Event::DiskDone(operation));
         }
     }
 
@@ -106,12 +107,18 @@ impl World {
         self.schedule(after, member, event);
     }
 
-    fn finish_disk_operation(&mut self, member: usize, action: &DiskAction) {
+    fn finish_disk_operation(&mut self, member: usize, operation: &DiskOperation) {
+        let action = &operation.action;
         let is_target = self.ownership(member).receiving().is_some();
         let mut result = Ok(Bytes::new());
         if self.has_move_faults && is_target && self.rng.below(10) == 0 {
             self.observer.count("disk full");
             result = Err(io::Error::from(io::ErrorKind::StorageFull).into());
+        } else if &*operation.file == GROUP_FILE {
+            if let DiskAction::Replace(bytes) = action {
+                self.sites[member].group_file = bytes.clone();
+            }
+            result = Ok(self.sites[member].group_file.clone());
         } else if let DiskAction::Replace(bytes) = action {
             self.sites[member].file = Some(ScopeState::decode(bytes).expect("a valid file"));
             self.observe_file(member);

@@ -8,7 +8,7 @@ mod operator;
 mod site;
 
 use kevy_elect::Membership;
-use kevy_log::DiskAction;
+use kevy_log::DiskOperation;
 use kevy_member::{Durability, LinkId, MemberConfig, Policy, Router};
 use kevy_proto::election::NodeId;
 use kevy_proto::rng::Rng;
@@ -63,7 +63,7 @@ enum Event {
     /// The next segment of a stream arrives.
     Segment(LinkId),
     ConnectFailed(LinkId),
-    DiskDone(DiskAction),
+    DiskDone(DiskOperation),
     BarrierPassed(u64),
     /// The first `changes` entries of the log are durable.
     Flushed {

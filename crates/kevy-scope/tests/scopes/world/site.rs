@@ -19,6 +19,8 @@ pub(crate) struct Site {
     pub(super) process: Option<Process>,
     /// `scopes.meta`.
     pub(crate) file: Option<ScopeState>,
+    /// `group.meta`.
+    pub(super) group_file: bytes::Bytes,
     /// The keys on disk, without the log of the running process.
     pub(super) snapshot: BTreeSet<Key>,
 }
@@ -68,7 +70,7 @@ impl Site {
         let feeds = Arc::new(Feeds::new(router.table().clone()));
         let memory = self.file.clone().map_or(Memory::Lost, Memory::Stored);
         let shared = (Arc::new(router), Arc::clone(&feeds));
-        let member = Member::new(shared, config, memory, entropy, now);
+        let member = Member::new(shared, config, memory, entropy, now).with_group_id();
         self.process = Some(Process {
             view: member.ownership().view(now),
             member,
