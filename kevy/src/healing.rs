@@ -6,6 +6,7 @@ use kevy_elect::Memory;
 use kevy_log::fs::FileDisk;
 use kevy_log::{DiskAction, is_damaged};
 use kevy_node::election::read_ballot;
+use kevy_node::scopes::read_scopes;
 use kevy_node::settings::Settings;
 use kevy_proto::election::{BALLOT_FILE, Ballot};
 use kevy_proto::replication::Epoch;
@@ -42,15 +43,19 @@ pub(crate) fn set_damage_aside(settings: &Settings) -> io::Result<Option<PathBuf
 
 /// Before data is cut from a directory: records that it is no complete copy. Returns whether it is a member's.
 pub(crate) fn mark_incomplete(directory: &Path) -> io::Result<bool> {
-    let has_scopes = directory.join(SCOPE_MEMORY_FILE).try_exists()?;
-    if has_scopes {
-        // Without the file, the member learns from the others that its copies are not current.
-        let to = format!("{SCOPE_MEMORY_FILE}.damaged");
-        FileDisk::new(directory)
-            .act(SCOPE_MEMORY_FILE, DiskAction::Rename { to })
-            .map_err(io::Error::other)?;
-    }
-    Ok(withdraw_vote(directory)? || has_scopes)
+    let mut disk = FileDisk::new(directory);
+    let change = match block_on(read_scopes(&mut disk)).map_err(io::Error::other)? {
+        kevy_scope::Memory::Stored(mut state) => {
+            state.mark_incomplete();
+            DiskAction::Replace(state.encode().into())
+        }
+        // Under format 1 a scope has no other copy.
+        kevy_scope::Memory::Known(_) | kevy_scope::Memory::Lost => return withdraw_vote(directory),
+    };
+    disk.act(SCOPE_MEMORY_FILE, change)
+        .map_err(io::Error::other)?;
+    // Either file may be left from an earlier configuration.
+    withdraw_vote(directory).and(Ok(true))
 }
 
 /// Records that the member needs a resync. False if it has seen no election, so that no other member may have its data.

@@ -121,6 +121,23 @@ impl fmt::Display for Generation {
 }
 
 impl ScopeState {
+    /// Records that keys may be missing. The member keeps its terms, but no copy counts as complete, and a resync saves
+    /// what it replaces.
+    pub fn mark_incomplete(&mut self) {
+        for record in &mut self.memory.scopes {
+            let is_holder = record.holder == self.memory.node && record.given.is_none();
+            (record.data, record.staged) = (None, None);
+            record.over = record.over.or(is_holder.then_some(record.term));
+            if let Some((_, copy)) = self.copies.iter_mut().find(|(of, _)| *of == record.prefix) {
+                copy.wants_back |= is_holder;
+            }
+        }
+        for (_, copy) in &mut self.copies {
+            copy.is_loading |= copy.complete.take().is_some();
+            copy.is_received = false;
+        }
+    }
+
     /// The file's text.
     pub fn encode(&self) -> String {
         let mut text = format!("{TITLE}prefixes {:08x}\n", self.prefixes);

@@ -1,6 +1,6 @@
 //! Damage to one member's files costs the group nothing.
 
-use super::{await_field, await_value, files, run_on, stop};
+use super::{await_field, await_status, await_value, files, run_on, stop};
 use kevy_tests::members::Members;
 use kevy_tests::process::poll;
 use kevy_tests::reply::Reply;
@@ -122,4 +122,29 @@ fn a_repaired_writer_gets_its_scope_from_the_fallback() {
     let members = members.start_all();
     members.write(0, "SET bill:last v");
     (0..3).for_each(|index| await_keys(&members, index));
+}
+
+#[test]
+fn a_scope_with_only_repaired_copies_waits_for_the_operator() {
+    let mut members = Members::start_with_scopes(3, 1, ("bill:=a|b", ""), "");
+    write_keys(&members, 0);
+    members.await_copy(1, "bill:", "standby");
+    (0..3).for_each(|index| await_keys(&members, index));
+    for index in (0..3).rev() {
+        stop(&mut members, index);
+        damage(&members, index, ".log");
+        run_on(&members, index, &["check", "--repair"]);
+    }
+    let members = members.start_all();
+    await_status(
+        members.port(0),
+        &[],
+        1,
+        &["vacant", "scope 'bill:' has no writer"],
+    );
+    members.write(1, "SCOPE TAKEOVER bill:");
+    members.write(1, "SCOPE TAKEOVER *");
+    members.write(1, "SET other v");
+    members.write(0, "SET bill:last v");
+    await_value(&members, 0, "bill:0", "v");
 }

@@ -19,7 +19,7 @@ use kevy_proto::election::{Announcement, Discovery, NodeId};
 use kevy_proto::rng::Rng;
 use kevy_proto::scope::{LinkFrame, Subscription};
 use kevy_proto::time::{Instant, Now};
-use kevy_scope::{Config, Memory, MoveRefusal, MoveReport, Ownership, ScopeIndex};
+use kevy_scope::{Config, Memory, MoveRefusal, MoveReport, Ownership, ScopeIndex, TakeoverRefusal};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -260,6 +260,13 @@ impl Member {
     pub fn force_takeover(&mut self, prefix: &[u8], now: Instant) -> Result<(), String> {
         let scope = self.find(prefix)?;
         let forced = self.cx.ownership.force_takeover(scope, now);
+        if let Err(TakeoverRefusal::BetterCopy(id)) = forced
+            && self.cx.ownership.copy(scope).is_loading
+        {
+            return Err(format!(
+                "ERR the copy here is incomplete, and '{id}' has a complete one, which may be older; run SCOPE TAKEOVER there, or stop it to keep this one"
+            ));
+        }
         forced.map_err(|refusal| refusal.to_string())?;
         let prefix = self.cx.prefix(scope);
         tracing::warn!("An operator has declared this member's keys of scope '{prefix}' complete");
