@@ -1,7 +1,8 @@
 //! `kevy reset <dir>`: a stopped member forgets its data and its group. Nothing is deleted.
 
 use crate::startup::StartError;
-use crate::startup::data_directory::{lock, set_aside};
+use crate::startup::data_directory::{file_names, lock, set_aside};
+use kevy_log::{LAYOUT_FILE, is_shard_file};
 use kevy_proto::election::BALLOT_FILE;
 use kevy_proto::group::GROUP_FILE;
 use kevy_proto::replication::UPSTREAM_FILE;
@@ -27,7 +28,13 @@ impl Reset {
                 "Moved the data to {}; remove that once you do not need it. The next start is that of a new member",
                 aside.display()
             ),
-            Ok(None) => format!("{} has no data", self.dir.display()),
+            Ok(None) => {
+                eprintln!(
+                    "kevy: {} has no data to reset. Name the member's data directory",
+                    self.dir.display()
+                );
+                return ExitCode::FAILURE;
+            }
             Err(error) => {
                 eprintln!("kevy: {error}");
                 return ExitCode::FAILURE;
@@ -43,8 +50,13 @@ impl Reset {
             path: self.dir.clone(),
             error,
         };
-        // A lock would make the directory.
-        self.dir.read_dir().map_err(failed)?;
+        // A lock would leave a file in whatever directory was named.
+        let is_ours = |name: &String| {
+            name == LAYOUT_FILE || is_shard_file(name) || STATE_FILES.contains(&&**name)
+        };
+        if !file_names(&self.dir).map_err(failed)?.iter().any(is_ours) {
+            return Ok(None);
+        }
         let _lock = lock(&self.dir)?;
         set_aside(&self.dir, &STATE_FILES).map_err(failed)
     }

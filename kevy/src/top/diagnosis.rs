@@ -33,6 +33,7 @@ pub(super) struct Server {
     pub(super) epoch: Option<u64>,
     pub(super) lag: Option<u64>,
     pub(super) keys: Option<u64>,
+    pub(super) unreplicated_files: Option<String>,
     pub(super) state: String,
 }
 
@@ -79,6 +80,7 @@ impl Report {
             problems: Vec::new(),
         };
         report.examine_membership(answers);
+        report.examine_links(answers);
         infos(answers).for_each(|(name, info)| report.examine_data(name, info));
         report.examine_writers(answers);
         report
@@ -100,19 +102,6 @@ impl Report {
                 );
             }
         }
-        for (sample, _) in answers {
-            if let Some(reason) = sample
-                .info
-                .as_ref()
-                .err()
-                .filter(|reason| *reason != EMBEDDED)
-            {
-                self.add(
-                    format!("{} does not answer: {reason}", sample.label()),
-                    "Start it, or check its address",
-                );
-            }
-        }
         for (name, info) in infos(answers) {
             if let Some(id) =
                 filled(info, "group_id").filter(|id| Some(*id) != self.group_id.as_deref())
@@ -127,14 +116,42 @@ impl Report {
                     "Check the addresses in that group's peers",
                 );
             }
-            for member in info.rows("member").values().filter(|of| !of.is_set("up")) {
-                let other = member.text("id").unwrap_or_default();
-                if infos(answers).any(|(name, _)| name == other) {
-                    self.add(
-                        format!("{name} does not hear {other}"),
-                        "Check the election ports between them, and their logs",
-                    );
+        }
+        let elects = infos(answers).any(|(_, info)| info.text("election_role").is_some());
+        if elects && self.differences.contains_key("threads") {
+            self.add(
+                "members with different shard counts ignore each other".into(),
+                "One without data adopts the group's count. Stop those whose data you do not want, run `kevy reset` on their directories, and start them",
+            );
+        }
+    }
+
+    fn examine_links(&mut self, answers: &Answers) {
+        // A problem of membership explains why members ignore each other.
+        let are_links_suspect = self.problems.is_empty();
+        for (sample, _) in answers {
+            let name = sample.label();
+            match &sample.info {
+                Err(reason) if reason != EMBEDDED => self.add(
+                    format!("{name} does not answer: {reason}"),
+                    "Start it, or check its address",
+                ),
+                Ok(info) if are_links_suspect => {
+                    let members = info.rows("member");
+                    let unheard = members
+                        .values()
+                        .filter(|of| !of.is_set("up"))
+                        .filter_map(|of| of.text("id"));
+                    for other in
+                        unheard.filter(|other| infos(answers).any(|(name, _)| name == *other))
+                    {
+                        self.add(
+                            format!("{name} does not hear {other}"),
+                            "Check the election ports between them, and their logs",
+                        );
+                    }
                 }
+                Ok(_) | Err(_) => {}
             }
         }
     }
@@ -161,7 +178,7 @@ impl Report {
             .filter(|of| ["vacant", "fenced", "down"].contains(&&*of.state));
         self.problems.extend(closed.map(|scope| Problem {
             what: format!("scope '{}' has no writer", scope.prefix),
-            remedy: "Start its owner and a majority of the members. If the owner's data is gone, run SCOPE TAKEOVER on a follower",
+            remedy: "Start its owner and a majority of the members. If the owner's data is gone or incomplete, run SCOPE TAKEOVER on the member with the best copy",
         }));
         let mut by_trouble: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (name, trouble) in
@@ -186,6 +203,9 @@ impl Server {
             epoch: whole(info.and_then(|info| info.number("members_epoch"))),
             lag: whole(info.and_then(lag)),
             keys: whole(info.map(keys)),
+            unreplicated_files: info
+                .and_then(|info| filled(info, "scope_unreplicated_files"))
+                .map(String::from),
             state: match &sample.info {
                 Ok(info) => trouble(info).map_or("ok", |(words, _)| words).into(),
                 Err(reason) => reason.clone(),

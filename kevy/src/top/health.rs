@@ -45,7 +45,7 @@ pub(super) fn trouble(info: &Info) -> Option<(&'static str, &'static str)> {
         (
             !has_primary,
             "no primary",
-            "An election takes about 6 s. It needs a majority of members with data; the first one needs all members",
+            "An election takes about 6 s. It needs a majority of members with data; the first one needs all members. With scopes, SCOPE TAKEOVER * accepts an incomplete copy",
         ),
         (info.is_set("master_sync_in_progress"), "full sync", WAIT),
         (

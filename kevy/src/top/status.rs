@@ -103,6 +103,12 @@ fn text(report: &Report) -> String {
             .collect();
         lines.push(format!("{setting} differs: {}", values.join(", ")));
     }
+    lines.extend(report.servers.iter().filter_map(|of| {
+        let (name, files) = of.name.as_ref().zip(of.unreplicated_files.as_ref())?;
+        Some(format!(
+            "A resync has replaced keys of {name}, which saved them in {files}"
+        ))
+    }));
     for problem in &report.problems {
         lines.push(format!("Problem: {}.", problem.what));
         lines.push(format!("  {}.", problem.remedy));
