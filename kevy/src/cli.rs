@@ -132,7 +132,11 @@ pub(crate) fn task() -> Task {
     let named = checked.flatten().or(file);
     match effective_settings(named, line.directives) {
         Ok((configuration, _)) if only_check => Task::Leave(print_settings(&configuration)),
-        Ok((configuration, file)) => Task::Serve(Box::new(configuration), file),
+        Ok((mut configuration, file)) => {
+            let threads = usize::from(configuration.settings.server.threads);
+            configuration.startup.overrides_threads = threads != usable_cores();
+            Task::Serve(Box::new(configuration), file)
+        }
         Err(faults) => {
             report("kevy: ", &faults);
             Task::Leave(ExitCode::from(EXIT_FAULTS))

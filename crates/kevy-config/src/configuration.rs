@@ -58,6 +58,8 @@ pub struct Startup {
     pub stop_writes_on_bgsave_error: bool,
     /// Where metrics and probes are served over HTTP, if anywhere.
     pub metrics_listen: Option<SocketAddr>,
+    /// The host says that `threads` is not the number of its cores, so a rewritten file must state it.
+    pub overrides_threads: bool,
 }
 
 impl Default for Startup {
@@ -71,6 +73,7 @@ impl Default for Startup {
             dbfilename: "dump.rdb".into(),
             stop_writes_on_bgsave_error: true,
             metrics_listen: None,
+            overrides_threads: false,
         }
     }
 }

@@ -40,12 +40,18 @@ impl Configuration {
     }
 }
 
+/// `before` is what the file gives if the machine has as many cores as there are threads.
+pub(super) fn must_write(row: Row, wanted: &Configuration, before: &Configuration) -> bool {
+    row.toml_text(wanted) != row.toml_text(before)
+        || (row.name() == "threads" && wanted.startup.overrides_threads)
+}
+
 fn rewritten_toml(text: &str, wanted: &Configuration) -> Result<String, String> {
     let before = resolved(text, &wanted.settings)?;
     let mut document: DocumentMut = text.parse().map_err(|_| "not TOML".to_owned())?;
     for row in rows() {
         let value = row.toml_text(wanted);
-        if value != row.toml_text(&before) {
+        if must_write(row, wanted, &before) {
             // An empty text that is also the default means "not set".
             let is_unset = value.as_deref() == Some("\"\"") && value == row.default_toml();
             put(&mut document, row, value.filter(|_| !is_unset))?;

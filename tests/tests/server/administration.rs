@@ -153,3 +153,37 @@ fn client_kill_with_maxage_spares_younger_clients() {
     poll(|| (kill("1") == Reply::Integer(1)).then_some(())).expect("it becomes a second old");
     assert_eq!(old.read_to_end().expect("it is closed"), b"");
 }
+
+#[test]
+fn a_rewrite_keeps_the_thread_count_of_a_flag() -> std::io::Result<()> {
+    if redis_stands_in() {
+        return Ok(());
+    }
+    let threads = if std::thread::available_parallelism()?.get() == 3 {
+        2
+    } else {
+        3
+    };
+    for (name, text) in [
+        ("kevy.toml", "[server]\nhz = 20\n"),
+        ("redis.conf", "hz 20\n"),
+    ] {
+        let directory = TempDir::new()?;
+        let path = directory.path().join(name);
+        std::fs::write(&path, text)?;
+        let server = Spec::threads(threads)
+            .arg("--config")
+            .arg(&path)
+            .start_in(directory);
+        assert_eq!(server.connect().run("CONFIG REWRITE"), Reply::ok());
+        let ended = kevy_tests::server::run_kevy(
+            &["check-config", name],
+            &[(name, &std::fs::read_to_string(&path)?)],
+        );
+        assert!(
+            ended.stdout.contains(&format!("\nthreads = {threads}\n")),
+            "{ended:?}"
+        );
+    }
+    Ok(())
+}

@@ -4,7 +4,7 @@ use super::file::split_line;
 use super::takes_several_words;
 use crate::Configuration;
 use crate::directive::{Row, rows};
-use crate::rewrite::resolved;
+use crate::rewrite::{must_write, resolved};
 use core::fmt::Write as _;
 
 /// As [`rewritten`](crate::rewrite::rewritten), without its last check.
@@ -17,9 +17,7 @@ pub(crate) fn rewritten(text: &str, wanted: &Configuration) -> Result<String, St
             || old.replication.role != new.replication.role);
     let mut text = text.to_owned();
     for row in rows() {
-        if row.toml_text(wanted) != row.toml_text(&before)
-            || may_lose_log && row.name() == "appendonly"
-        {
+        if must_write(row, wanted, &before) || may_lose_log && row.name() == "appendonly" {
             text = with_row(&text, row, wanted);
         }
     }
