@@ -4,7 +4,7 @@ use super::Replication;
 use super::change::{Change, INCOMPLETE, Next, Step, address};
 use super::target::address_of;
 use crate::base::{Caller, Env};
-use crate::group::NOT_PRIMARY;
+use crate::group::{FailoverState, NOT_PRIMARY};
 use kevy_proto::replication::Epoch;
 use kevy_proto::resp::ErrorReply;
 use kevy_replicate::ReplicaStatus;
@@ -148,18 +148,12 @@ impl Replication {
     }
 
     pub(crate) fn abort_failover(&mut self, caller: Caller) {
-        let change = self.change();
-        match change {
-            // Once the target was asked to lead there is no way back but its refusal.
-            Some(Change {
-                wish: RoleWish::FailOver { .. },
-                step: Step::Asking | Step::Fencing { .. } | Step::HandingOver { .. },
-                ..
-            }) => {
-                self.fail_change("the failover was aborted");
-                self.reply(caller, Ok(()));
-            }
-            Some(_) | None => self.refuse_change(caller, "ERR No failover in progress."),
+        // Once the target was asked to lead there is no way back but its refusal.
+        if self.failover_state() == Some(FailoverState::WaitingForSync) {
+            self.fail_change("the failover was aborted");
+            self.reply(caller, Ok(()));
+        } else {
+            self.refuse_change(caller, "ERR No failover in progress.");
         }
     }
 }
