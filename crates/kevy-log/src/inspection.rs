@@ -66,8 +66,11 @@ pub enum Leftover {
 
 /// Whether files are damaged or missing, and none is unreadable or of a newer version.
 pub async fn is_damaged(disk: &mut impl Disk) -> bool {
-    if let Err(fault) = crate::check_rollback(disk, false).await {
-        return fault.is_damage();
+    match crate::check_rollback(disk, false).await {
+        Err(fault) => return fault.is_damage(),
+        // Until a rollback is complete, the manifests name files that it has removed.
+        Ok(true) => return false,
+        Ok(false) => {}
     }
     let is_understood = |shard: &ShardInspection| {
         shard

@@ -128,11 +128,9 @@ impl ScopeState {
             let is_holder = record.holder == self.memory.node && record.given.is_none();
             (record.data, record.staged) = (None, None);
             record.over = record.over.or(is_holder.then_some(record.term));
-            if let Some((_, copy)) = self.copies.iter_mut().find(|(of, _)| *of == record.prefix) {
-                copy.wants_back |= is_holder;
-            }
         }
         for (_, copy) in &mut self.copies {
+            copy.wants_back |= copy.complete.is_some() && !copy.is_received;
             copy.is_loading |= copy.complete.take().is_some();
             copy.is_received = false;
         }
