@@ -204,7 +204,7 @@ fn copy_log(from: &std::path::Path, to: &std::path::Path) {
     }
     for entry in fs::read_dir(from).expect("a directory").flatten() {
         let name = entry.file_name();
-        let is_own = ["scopes.meta", "kevy.toml", "kevy.lock"]
+        let is_own = ["group.meta", "scopes.meta", "kevy.toml", "kevy.lock"]
             .iter()
             .any(|own| name == *own);
         if entry.path().is_file() && !is_own {

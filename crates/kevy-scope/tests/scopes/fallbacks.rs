@@ -350,11 +350,16 @@ fn a_writer_does_not_resign_before_its_standby_has_synced() {
     let mut world = settled(Handback::Manual);
     world.disk[B] = 500;
     assert!(world.put(A));
-    // The write is applied and acknowledged after one flush, and durable after the next.
+    // The write is applied and acknowledged after one flush, and durable after the next, which is slow.
+    assert!((0..500).any(|_| {
+        world.pass(1);
+        world.copy_of(B) == world.copy_of(A)
+    }));
+    world.disk[B] = 20_000;
     world.pass(600);
     world.resign(A, false);
     assert_eq!(world.answer(A), Answer::Here);
-    world.pass(1_500);
+    world.pass(21_000);
     world.resign(A, false);
     assert_ne!(world.answer(A), Answer::Here);
     world.is_clean();
