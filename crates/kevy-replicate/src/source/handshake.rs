@@ -284,7 +284,7 @@ impl Source {
             let text = "ERR send REPLICATE before REPLCONF ACK";
             return self.refuse(link, text, CloseReason::Protocol);
         }
-        open.heard_at = now;
+        (open.heard_at, open.is_suspect) = (now, false);
         let slot = open.replica.as_ref().and_then(|id| self.slots.get_mut(id));
         let Some(slot) = slot.filter(|slot| slot.link == Some(link)) else {
             return;

@@ -106,6 +106,8 @@ pub(super) struct Link {
     pub(super) snapshot_attempts: u32,
     /// From the start of its snapshot until it has caught up: how many bytes that has had.
     pub(super) synced_bytes: Option<usize>,
+    /// It has said nothing since it fell out of the backlog. It may be hung although its socket takes bytes, so it gets no reserve.
+    pub(super) is_suspect: bool,
     /// How many heartbeats have been due since it last took bytes.
     pub(super) stalled_beats: u32,
     pub(super) capabilities: Capabilities,
@@ -131,6 +133,7 @@ impl Link {
             beat_due: false,
             snapshot_attempts: 0,
             synced_bytes: None,
+            is_suspect: false,
             stalled_beats: 0,
             capabilities: Capabilities::default(),
             publications: Unsent::default(),

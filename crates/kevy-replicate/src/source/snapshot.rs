@@ -129,7 +129,8 @@ impl Source {
     }
 
     pub(super) fn reserve_for_syncs(&mut self) {
-        let needs = self.links.values().filter_map(|link| {
+        let links = self.links.values().filter(|link| !link.is_suspect);
+        let needs = links.filter_map(|link| {
             let bytes = link.synced_bytes?.saturating_add(self.sync_reserve_bytes?);
             match link.state {
                 LinkState::Loading { offset, .. } => Some((offset + 1, bytes)),
@@ -180,6 +181,7 @@ impl Source {
             let event = match &link.state {
                 LinkState::Live if link.next < first => {
                     let replica = name();
+                    link.is_suspect = true;
                     let slot = self.slots.get_mut(&replica);
                     slot.into_iter().for_each(Slot::begin_full_sync);
                     SourceEvent::FellOut {

@@ -439,6 +439,23 @@ fn the_reserve_ends_with_the_first_acknowledgement_after_catching_up() {
 }
 
 #[test]
+fn a_replica_that_fell_behind_gets_a_reserve_only_if_it_is_heard_again() {
+    for is_heard in [false, true] {
+        let mut source = source(5000, 10);
+        source.set_sync_reserve(50_000);
+        greet(&mut source, 1, &at(A, 1, 10));
+        (0..100).for_each(|number| _ = source.append(effects(number, 100)));
+        assert!(said(&mut source, 1).contains("FULLSYNC"));
+        source.snapshot_begin(LinkId(1), 110).expect("wanted");
+        if is_heard {
+            ack(&mut source, 1, 0, seconds(0));
+        }
+        (0..100).for_each(|number| _ = source.append(effects(number, 100)));
+        assert_eq!(source.backlog().uses_reserve(), is_heard);
+    }
+}
+
+#[test]
 fn a_stalled_replica_leaves_its_snapshot_only_for_another_replica() {
     let mut source = source(5000, 10);
     greet(&mut source, 1, &at(B, 1, 10));
