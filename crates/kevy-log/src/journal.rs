@@ -23,7 +23,7 @@ use super::snapshot::SnapshotWriter;
 use super::survey::Survey;
 use super::writer::{LogWriter, Operation, SyncPolicy};
 use bytes::{Bytes, BytesMut};
-use kevy_proto::log::{Entries, Entry, FileKind, Requests, SegmentHeader, TransactionPart};
+use kevy_proto::log::{Entry, FileKind, SegmentHeader, TransactionPart};
 use kevy_proto::replication::Position;
 use kevy_proto::resp::Args;
 use kevy_proto::time::Instant;
@@ -82,6 +82,7 @@ pub struct Journal {
     /// A segment has begun.
     is_open: bool,
     is_closed: bool,
+    closing_rolls: u8,
 }
 
 /// Work on the set of files, by its next step.
@@ -150,6 +151,7 @@ impl Journal {
             base_bytes,
             is_open: false,
             is_closed: false,
+            closing_rolls: 0,
         }
     }
 
@@ -189,24 +191,6 @@ impl Journal {
     /// Up to where the kernel has the log.
     pub fn written(&self) -> u64 {
         self.writer.written()
-    }
-
-    /// Hands out what was appended and is not known to be durable; `None` for what is too long to stand in one frame.
-    pub fn for_each_undurable(&self, mut take: impl FnMut(Option<Requests<'_>>)) {
-        for entry in self.writer.undurable().flat_map(Entries::of).flatten() {
-            match entry {
-                Entry::Effects(requests) | Entry::Part(_, requests) => take(Some(requests)),
-                // Its first pieces may be durable, and gone from here.
-                Entry::Piece(_) => take(None),
-                Entry::Dropped { .. }
-                | Entry::Skipped { .. }
-                | Entry::EarlierRunsSettled
-                | Entry::Position(_)
-                | Entry::Reached(_)
-                | Entry::SnapshotBegin(_)
-                | Entry::SnapshotEnd { .. } => {}
-            }
-        }
     }
 
     /// Bytes that are held because they are not known to be durable.

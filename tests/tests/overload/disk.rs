@@ -19,7 +19,7 @@ fn restarted_on_a_full_disk(is_torn: bool) -> Server {
     assert_eq!(server.connect().run("PFADD seen x"), Reply::Integer(1));
     let (_, directory) = server.stop(Signal::TERM);
     if is_torn {
-        let segment = directory.path().join("1.shard-0.2.log");
+        let segment = directory.path().join("1.shard-0.3.log");
         let file = std::fs::File::options().append(true).open(segment);
         file.and_then(|mut file| file.write_all(b"torn"))
             .expect("the last segment");

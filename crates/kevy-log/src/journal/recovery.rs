@@ -1,9 +1,14 @@
-//! What a journal logs at the start and at the end of a run.
+//! What a journal logs at the start and at the end of a run, and what a crash would take.
 
-use super::{Journal, JournalConfig};
+use super::{Chore, Journal, JournalConfig};
 use crate::{Loader, SyncPolicy};
-use kevy_proto::log::{Entry, push_dropped, push_earlier_runs_settled, push_skipped};
+use kevy_proto::log::{
+    Entries, Entry, Requests, push_dropped, push_earlier_runs_settled, push_skipped,
+};
 use kevy_proto::time::Instant;
+
+/// How often a shutdown begins a new segment, if entries keep coming.
+const CLOSING_ROLLS: u8 = 3;
 
 impl Journal {
     /// Continues the log that `loader` has loaded.
@@ -41,16 +46,47 @@ impl Journal {
         self.note(&Entry::EarlierRunsSettled);
     }
 
-    /// Takes the next step of a clean shutdown; returns whether it is complete. A last frame follows once the log is durable, so
-    /// that damage before that frame is not taken for a torn tail.
-    pub fn close(&mut self, now: Instant, epoch: u64) -> bool {
-        if self.synced() == self.end() {
-            if std::mem::replace(&mut self.is_closed, true) {
-                return true;
+    /// Hands out what was appended and is not known to be durable; `None` for what is too long to stand in one frame.
+    pub fn for_each_undurable(&self, mut take: impl FnMut(Option<Requests<'_>>)) {
+        for entry in self.writer.undurable().flat_map(Entries::of).flatten() {
+            match entry {
+                Entry::Effects(requests) | Entry::Part(_, requests) => take(Some(requests)),
+                // Its first pieces may be durable, and gone from here.
+                Entry::Piece(_) => take(None),
+                Entry::Dropped { .. }
+                | Entry::Skipped { .. }
+                | Entry::EarlierRunsSettled
+                | Entry::Position(_)
+                | Entry::Reached(_)
+                | Entry::SnapshotBegin(_)
+                | Entry::SnapshotEnd { .. } => {}
             }
-            self.append(now, epoch, push_earlier_runs_settled);
         }
-        self.request_sync();
+    }
+
+    /// Takes the next step of a clean shutdown; returns whether it is complete.
+    ///
+    /// The log ends with an empty segment. Only the last segment can be torn, so any change to the others is known as damage.
+    /// In case the disk has no room for that, a last frame first records that all before it is durable.
+    pub fn close(&mut self, now: Instant, epoch: u64) -> bool {
+        if self.synced() != self.end() {
+            self.request_sync();
+            return false;
+        }
+        if !std::mem::replace(&mut self.is_closed, true) {
+            self.append(now, epoch, push_earlier_runs_settled);
+            self.request_sync();
+            return false;
+        }
+        if self.chore != Chore::None {
+            return self.chore_retry_at.is_some() && !self.is_chore_busy;
+        }
+        if self.end() == self.writer.segment_start() || self.closing_rolls == CLOSING_ROLLS {
+            return true;
+        }
+        self.closing_rolls += 1;
+        self.writer.roll();
+        self.chore = Chore::Drain;
         false
     }
 
