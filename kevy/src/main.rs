@@ -8,7 +8,6 @@ mod cli;
 mod endpoint;
 mod export;
 mod glommio_host;
-mod healing;
 mod import;
 mod info;
 mod memory;

@@ -1,18 +1,15 @@
 //! `kevy reset <dir>`: a stopped member forgets its data and its group. Nothing is deleted.
 
+use crate::glommio_host::clock::HostClock;
 use crate::startup::StartError;
-use crate::startup::data_directory::{file_names, lock, set_aside};
-use kevy_log::{LAYOUT_FILE, is_shard_file};
-use kevy_proto::election::BALLOT_FILE;
-use kevy_proto::group::GROUP_FILE;
-use kevy_proto::replication::UPSTREAM_FILE;
-use kevy_proto::scope::SCOPE_MEMORY_FILE;
+use crate::startup::data_directory::{file_names, lock};
+use kevy_log::fs::FileDisk;
+use kevy_log::{LAYOUT_FILE, at_once, is_shard_file};
+use kevy_node::healing::{STATE_FILES, reset};
+use kevy_node::host::Clock;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
-
-/// They go before the data, so that a crash cannot leave a member that vouches for data that it lacks.
-const STATE_FILES: [&str; 4] = [BALLOT_FILE, SCOPE_MEMORY_FILE, GROUP_FILE, UPSTREAM_FILE];
 
 /// What to reset.
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
@@ -58,6 +55,9 @@ impl Reset {
             return Ok(None);
         }
         let _lock = lock(&self.dir)?;
-        set_aside(&self.dir, &STATE_FILES).map_err(failed)
+        let unix_ms = HostClock::start().now().unix.0;
+        let aside = at_once(reset(&mut FileDisk::new(&self.dir), unix_ms));
+        let aside = aside.map_err(|error| failed(io::Error::other(error)))?;
+        Ok(aside.map(|name| self.dir.join(name)))
     }
 }

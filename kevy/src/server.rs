@@ -7,7 +7,6 @@ use crate::glommio_host::mesh::{Doorbell, MeshPort, mesh};
 use crate::glommio_host::network::{ConnectionCount, DOORBELL};
 use crate::glommio_host::runtime::{Running, Runtime};
 use crate::glommio_host::{GlommioHost, HostParts, probe};
-use crate::healing::set_damage_aside;
 use crate::import::{Preload, load_at_start};
 use crate::memory::BackgroundReclaimer;
 use crate::metrics::{self, Board};
@@ -20,6 +19,7 @@ use futures_lite::future::block_on;
 use kevy_log::fs::FileDisk;
 use kevy_node::drive::drive;
 use kevy_node::election::{MemberConfig, read_ballot};
+use kevy_node::healing::{DataSource, set_damage_aside};
 use kevy_node::host::{Clock, Door, Entropy};
 use kevy_node::log::{JournalConfig, Opener, open_directory};
 use kevy_node::message::Message;
@@ -95,13 +95,17 @@ fn serve(settings: Settings, startup: Startup, process: Process) -> Result<(), S
     }
     warn_if_open(&settings);
     let result = run_with_restarts(settings.clone(), &mut common);
-    if let Err(error @ (StartError::Data { .. } | StartError::Executor { .. })) = &result {
-        match set_damage_aside(&settings) {
+    if let Err(error @ (StartError::Data { .. } | StartError::Executor { .. })) = &result
+        && let Some(source) = DataSource::of(&settings)
+    {
+        let (path, now) = (Path::new(&settings.server.dir), HostClock::start().now());
+        let disk = &mut FileDisk::new(path);
+        match block_on(set_damage_aside(disk, source, &common.startup, now.unix.0)) {
             Ok(Some(aside)) => {
                 tracing::error!("{error}");
                 tracing::warn!(
-                    "Moved the damaged data to {}; remove that once this member has resynced from a primary. Until then it does not vote",
-                    aside.display()
+                    "Moved the damaged data to {}; remove that once this server has resynced. Until then it does not count as a copy",
+                    path.join(aside).display()
                 );
                 return run_with_restarts(settings, &mut common);
             }

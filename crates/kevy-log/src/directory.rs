@@ -7,6 +7,7 @@
 //! replacing the layout is the step that makes it count. A crash before it leaves files of a generation that is to come,
 //! which are removed; a crash after it leaves files of one that has been, which are set aside.
 
+use super::aside::finish_interrupted;
 use super::checkpoint::CHECKPOINT_FILE;
 pub use super::directory_fault::DirectoryFault;
 use super::journal::JournalConfig;
@@ -54,6 +55,7 @@ pub async fn open_directory(
         None => make(disk, opener).await?,
     };
     clean(disk, layout).await?;
+    finish_interrupted(disk, layout).await?;
     roll_back(disk, layout).await?;
     set_aside(disk, layout, opener.now).await?;
     let layout = if layout.shards == opener.shards {

@@ -30,7 +30,8 @@ impl DirectoryFault {
         match self {
             Self::Missing(_) | Self::Text(_, ManifestFault::Checksum) => true,
             Self::Load(fault) => !fault.is_of_newer_version(),
-            Self::Disk(..) | Self::Text(..) | Self::Request(..) => false,
+            Self::Disk(_, fault) => fault.kind == std::io::ErrorKind::NotFound,
+            Self::Text(..) | Self::Request(..) => false,
         }
     }
 }

@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
 /// Files of the data directory, one operation after the other: at the start, and for tools. Each name is a plain file name
-/// inside of it.
+/// inside of it, except when data is set aside ([`ALL_ENTRIES`](crate::ALL_ENTRIES)).
 pub trait Disk {
     /// Does something with a file.
     ///

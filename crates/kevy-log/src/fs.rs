@@ -66,25 +66,39 @@ impl FileDisk {
             }
             DiskAction::Sync => self.sync(name)?,
             DiskAction::Replace(bytes) => {
+                self.create_parent(name)?;
                 let temporary = self.directory.join(format!("{name}{TEMPORARY_SUFFIX}"));
                 let mut file = File::create(&temporary)?;
                 file.write_all(&bytes)?;
                 file.sync_all()?;
                 fs::rename(temporary, path())?;
-                self.sync_directory()?;
+                self.sync_parent(name)?;
             }
             DiskAction::Cut { length } => {
                 let file = OpenOptions::new().write(true).open(path())?;
                 file.set_len(length)?;
                 file.sync_all()?;
             }
+            DiskAction::Remove if name.ends_with('/') => fs::remove_dir(path())?,
             DiskAction::Remove => match fs::remove_file(path()) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 Ok(()) | Err(_) => {}
             },
             DiskAction::Rename { to } => {
-                fs::rename(path(), self.directory.join(to))?;
+                self.create_parent(&to)?;
+                fs::rename(path(), self.directory.join(&to))?;
+                if to.contains('/') {
+                    self.sync_parent(&to)?;
+                }
                 self.sync_directory()?;
+            }
+            DiskAction::Read { .. } if name.ends_with('/') => {
+                let mut listing = Vec::new();
+                for entry in fs::read_dir(path())? {
+                    listing.extend(entry?.file_name().as_encoded_bytes());
+                    listing.push(b'/');
+                }
+                return Ok(listing.into());
             }
             DiskAction::Read { offset, length } => {
                 let mut file = File::open(path())?;
@@ -126,6 +140,18 @@ impl FileDisk {
 
     fn sync_directory(&self) -> io::Result<()> {
         File::open(&self.directory)?.sync_all()
+    }
+
+    fn create_parent(&self, name: &str) -> io::Result<()> {
+        let parent = name.rsplit_once('/');
+        parent.map_or(Ok(()), |(parent, _)| {
+            create_durably(&self.directory.join(parent))
+        })
+    }
+
+    fn sync_parent(&self, name: &str) -> io::Result<()> {
+        let parent = name.rsplit_once('/').map_or("", |(parent, _)| parent);
+        File::open(self.directory.join(parent))?.sync_all()
     }
 
     fn names(&self) -> io::Result<Vec<String>> {

@@ -4,12 +4,13 @@
 //! this goes on: a person who has to decide wants to know what is whole before a fault and what can be read behind it.
 //! What to do about a fault is a matter of [`repair`](super::repair).
 
+use super::aside::parse_commit;
 use super::decisions::{Decided, Decision};
 use super::directory::{DirectoryFault, is_unfinished, list};
 use super::expected::Expected;
 use super::file_inspection::{FileInspection, FileReader, FileState, Met};
 use super::manifest::{Files, LAYOUT_FILE, Layout, Manifest};
-use super::rollback::read_checkpoint;
+use super::rollback::{read_checkpoint, read_images};
 use super::survey::{Judgement, Survey, judge, short_ends, truncation};
 use super::texts::{read_layout, read_manifest};
 use crate::Disk;
@@ -64,13 +65,11 @@ pub enum Leftover {
     Unfinished,
 }
 
-/// Whether files are damaged or missing, and none is unreadable or of a newer version.
+/// Whether files are damaged or missing, and none is unreadable or of a newer version. An interrupted resync is rolled back first.
 pub async fn is_damaged(disk: &mut impl Disk) -> bool {
-    match crate::check_rollback(disk, false).await {
-        Err(fault) => return fault.is_damage(),
-        // Until a rollback is complete, the manifests name files that it has removed.
-        Ok(true) => return false,
-        Ok(false) => {}
+    // Until a rollback is complete, the manifests name files that it has removed.
+    if let Err(fault) = crate::check_rollback(disk, true).await {
+        return fault.is_damage();
     }
     let is_understood = |shard: &ShardInspection| {
         shard
@@ -373,7 +372,11 @@ async fn leftovers(
     shards: &[ShardInspection],
 ) -> Result<Vec<(String, Leftover)>, DirectoryFault> {
     let mut names = list(disk).await?;
-    for image in read_checkpoint(disk, layout).await? {
+    let mut images = read_checkpoint(disk, layout).await?;
+    for name in names.iter().filter(|name| parse_commit(name).is_some()) {
+        images.extend(read_images(disk, name, layout).await?);
+    }
+    for image in images {
         let kept = super::directory::files(layout).named_by(&image.manifest);
         names.retain(|name| !kept.contains(name));
     }

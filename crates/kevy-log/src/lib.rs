@@ -5,6 +5,7 @@
 
 #![forbid(unsafe_code)]
 
+mod aside;
 mod checkpoint;
 mod consistent_cut;
 mod counting;
@@ -42,6 +43,9 @@ mod survey;
 mod texts;
 mod writer;
 
+pub use aside::{
+    ASIDE_PREFIX, AsideReason, MOST_COPIES_ASIDE, is_aside_full, set_aside, set_checkpoint_aside,
+};
 #[doc(hidden)]
 pub use checkpoint::{CHECKPOINT_FILE, Checkpoint, ShardImage};
 pub use directory::{
@@ -58,7 +62,9 @@ pub use loader::{Loader, PIECE_BYTES};
 #[doc(hidden)]
 pub use manifest::is_shard_file;
 pub use manifest::{Files, LAYOUT_FILE, Layout, Manifest, ManifestFault, SnapshotFile};
-pub use operation::{DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask, TEMPORARY_SUFFIX};
+pub use operation::{
+    ALL_ENTRIES, DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask, TEMPORARY_SUFFIX,
+};
 pub use piece::{LoadProgress, Piece, TornTail};
 pub use pieces::FRAME_BYTES;
 pub use repair::{Cut, KeptCopy, Remedy, RepairPlan, cut_log, plan_repair, remedy};

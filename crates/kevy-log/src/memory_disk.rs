@@ -1,9 +1,9 @@
 //! A data directory in memory, for tests: what is written is durable at once, and every operation can be the last.
 
-use super::operation::{DiskAction, DiskFault, DiskResult};
+use super::operation::{ALL_ENTRIES, DiskAction, DiskFault, DiskResult};
 use crate::Disk;
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 /// Files by name.
@@ -33,9 +33,23 @@ impl MemoryDisk {
     }
 }
 
+/// What reading `directory` gives on a disk with files of these names.
+pub fn listing<'a>(directory: &str, names: impl Iterator<Item = &'a String>) -> Bytes {
+    let prefix = directory.strip_prefix(ALL_ENTRIES).unwrap_or(directory);
+    let entries = names.filter_map(|name| name.strip_prefix(prefix)?.split('/').next());
+    let entries = entries.collect::<BTreeSet<_>>().into_iter();
+    entries
+        .flat_map(|name| [name, "/"])
+        .collect::<String>()
+        .into()
+}
+
 impl Disk for MemoryDisk {
     async fn perform(&mut self, file: &str, action: DiskAction) -> DiskResult {
         if let DiskAction::Read { offset, length } = action {
+            if file.ends_with('/') {
+                return Ok(listing(file, self.files.keys()));
+            }
             let content = self.existing(file)?;
             let start = content.len().min(offset as usize);
             let end = content.len().min(start + length);
@@ -67,6 +81,7 @@ impl Disk for MemoryDisk {
     }
 
     async fn list(&mut self) -> Result<Vec<String>, DiskFault> {
-        Ok(self.files.keys().cloned().collect())
+        let names = self.files.keys().filter(|name| !name.contains('/'));
+        Ok(names.cloned().collect())
     }
 }

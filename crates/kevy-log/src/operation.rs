@@ -7,15 +7,30 @@ use std::sync::Arc;
 /// What a file is called, behind its name, until it is complete and takes the place of the old one.
 pub const TEMPORARY_SUFFIX: &str = ".tmp";
 
+/// The name of the data directory itself.
+///
+/// A name that ends in `/` is a directory. Reading it gives the name of each entry and a `/`, whatever the offset and the
+/// length; removing it fails unless it is empty. `directory/file` is a file in a subdirectory, which
+/// [`DiskAction::Replace`] and [`DiskAction::Rename`] create if need be.
+pub const ALL_ENTRIES: &str = "./";
+
 /// Something to be done with one file. Of each task at most one operation is under way.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskOperation {
     /// What it is for; its end is reported under this name.
     pub task: DiskTask,
-    /// The file's plain name.
+    /// The file's name in the data directory; see [`ALL_ENTRIES`] for subdirectories.
     pub file: Arc<str>,
     /// What to do.
     pub action: DiskAction,
+}
+
+impl DiskOperation {
+    /// Whether it concerns a directory, or a file in a subdirectory.
+    pub fn uses_directories(&self) -> bool {
+        self.file.contains('/')
+            || matches!(&self.action, DiskAction::Rename { to } if to.contains('/'))
+    }
 }
 
 /// What an operation is for.

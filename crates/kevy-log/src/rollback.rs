@@ -1,5 +1,6 @@
 //! Takes a data directory back to its checkpoint.
 
+use super::aside::finish_interrupted;
 use super::checkpoint::{CHECKPOINT_FILE, Checkpoint, ShardImage};
 use super::directory::{DirectoryFault, files, perform, remove_unnamed, replace};
 use super::manifest::{Layout, Manifest, ManifestFault};
@@ -12,8 +13,17 @@ pub(super) async fn read_checkpoint(
     disk: &mut impl Disk,
     layout: Layout,
 ) -> Result<Vec<ShardImage>, DirectoryFault> {
-    let fault = |fault| DirectoryFault::Text(CHECKPOINT_FILE.into(), fault);
-    let text = read_text(disk, CHECKPOINT_FILE).await?.unwrap_or_default();
+    read_images(disk, CHECKPOINT_FILE, layout).await
+}
+
+/// The same for a checkpoint under any name.
+pub(super) async fn read_images(
+    disk: &mut impl Disk,
+    name: &str,
+    layout: Layout,
+) -> Result<Vec<ShardImage>, DirectoryFault> {
+    let fault = |fault| DirectoryFault::Text(name.into(), fault);
+    let text = read_text(disk, name).await?.unwrap_or_default();
     let Checkpoint(images) = text.parse().map_err(fault)?;
     let found = images
         .iter()
@@ -39,6 +49,7 @@ pub async fn check_rollback(disk: &mut impl Disk, restore: bool) -> Result<bool,
     };
     let is_due = !read_checkpoint(disk, layout).await?.is_empty();
     if restore {
+        finish_interrupted(disk, layout).await?;
         roll_back(disk, layout).await?;
     }
     Ok(is_due)

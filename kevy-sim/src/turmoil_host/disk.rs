@@ -11,6 +11,7 @@ use crate::faults::{Stalls, Tripwire};
 use crate::world::{simulated_time, sleep};
 use bytes::{Bytes, BytesMut};
 use kevy_node::host::Disk;
+use kevy_node::log::memory_disk::listing;
 use kevy_node::log::{DiskAction, DiskFault, DiskResult};
 use kevy_proto::rng::Rng;
 use std::cell::{Cell, RefCell};
@@ -414,6 +415,10 @@ impl SimulatedDisk {
                 inner.files.insert(to, file);
                 inner.removed.clear();
             }
+            DiskAction::Read { .. } if name.ends_with('/') => {
+                self.operate().await?;
+                return Ok(listing(name, self.inner.borrow().files.keys()));
+            }
             DiskAction::Read { offset, length } => {
                 self.operate().await?;
                 let inner = self.inner.borrow();
@@ -437,7 +442,9 @@ impl Disk for SimulatedDisk {
 
     async fn list(&mut self) -> Result<Vec<String>, DiskFault> {
         self.operate().await?;
-        Ok(self.inner.borrow().files.keys().cloned().collect())
+        let mut names = self.names();
+        names.retain(|name| !name.contains('/'));
+        Ok(names)
     }
 }
 

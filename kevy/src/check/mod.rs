@@ -7,11 +7,11 @@ mod report;
 
 use crate::glommio_host::clock::HostClock;
 use crate::glommio_host::entropy::HostEntropy;
-use crate::healing::mark_incomplete;
 use crate::startup::{StartError, data_directory};
 use futures_lite::future::block_on;
 use kevy_log::fs::FileDisk;
 use kevy_log::plan_repair;
+use kevy_node::healing::mark_incomplete;
 use kevy_node::host::{Clock, Entropy};
 use kevy_node::log::{
     Cut, DirectoryFault, Files, Inspection, LAYOUT_FILE, check_rollback, cut_log, inspect_directory,
@@ -84,7 +84,7 @@ fn check(directory: &Path, wants_repair: bool) -> Result<(String, bool), CheckEr
         text.push_str(report::verdict(&inspection, wants_repair));
         return Ok((text, inspection.is_whole()));
     }
-    repair(directory, &mut disk, &inspection, &mut text)?;
+    repair(&mut disk, &inspection, &mut text)?;
     let again = inspect(&mut disk)?;
     report::describe_transactions(&mut text, &again);
     text.push_str(report::verdict(&again, wants_repair));
@@ -113,7 +113,6 @@ fn has_data(directory: &Path) -> bool {
 
 /// Cuts what can be cut, and says what is lost and what cannot be mended.
 fn repair(
-    directory: &Path,
     disk: &mut FileDisk,
     inspection: &Inspection,
     text: &mut String,
@@ -125,7 +124,8 @@ fn repair(
         let _ = writeln!(text, "not repaired: shard {shard}: {reason}");
     }
     if !plan.cuts.is_empty()
-        && mark_incomplete(directory)
+        && block_on(mark_incomplete(disk))
+            .map_err(io::Error::other)
             .map_err(StartError::while_doing("mark this copy as incomplete"))?
     {
         text.push_str("this is a member of a group: its copy counts as incomplete until it has resynced from the others\n");

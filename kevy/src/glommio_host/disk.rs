@@ -7,7 +7,9 @@
 use super::executor::Outstanding;
 use super::segment::OpenSegment;
 use bytes::{Bytes, BytesMut};
+use glommio::executor;
 use glommio::io::{BufferedFile, Directory, remove, rename};
+use kevy_log::fs::FileDisk;
 use kevy_node::host::Event;
 use kevy_node::log::{DiskAction, DiskFault, DiskOperation, DiskResult, TEMPORARY_SUFFIX};
 use std::cell::RefCell;
@@ -89,8 +91,16 @@ impl GlommioDisk {
         let shared = Rc::clone(&self.shared);
         let running = shared.outstanding.begin();
         glommio::spawn_local(async move {
+            let uses_directories = operation.uses_directories();
             let DiskOperation { task, file, action } = operation;
-            let result = shared.perform(file, action).await;
+            let result = if uses_directories {
+                let mut disk = FileDisk::new(&shared.directory);
+                executor()
+                    .spawn_blocking(move || disk.act(&file, action))
+                    .await
+            } else {
+                shared.perform(file, action).await
+            };
             let mut done = shared.done.borrow_mut();
             done.events.push_back(Event::Disk { task, result });
             if let Some(waker) = done.waker.take() {

@@ -1,16 +1,9 @@
-//! The data directory belongs to one process: a lock that the kernel lets go of when the process dies, however it dies. Its owner can
-//! set the data aside.
+//! The data directory belongs to one process: a lock that the kernel lets go of when the process dies, however it dies.
 
 use super::StartError;
 use kevy_log::fs::{DirectoryLock, LockFault};
-use kevy_log::{CHECKPOINT_FILE, LAYOUT_FILE, is_shard_file};
-use std::fs::{self, File};
 use std::io;
-use std::path::{Path, PathBuf};
-use std::time::SystemTime;
-
-/// Begins the names of the directories that [`set_aside`] makes.
-pub(crate) const ASIDE_PREFIX: &str = "kevy.replaced.";
+use std::path::Path;
 
 /// Makes `directory` if need be and locks it.
 ///
@@ -29,35 +22,6 @@ pub(crate) fn file_names(directory: &Path) -> io::Result<Vec<String>> {
     entries
         .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
         .collect()
-}
-
-/// Moves the files `first`, and then the log, into a new directory within the locked one. Returns that, unless there was nothing to move.
-pub(crate) fn set_aside(directory: &Path, first: &[&str]) -> io::Result<Option<PathBuf>> {
-    let mut steps = [const { Vec::new() }; 3];
-    for name in file_names(directory)? {
-        // The layout last: until then a crash leaves a log that is known to lack files.
-        let step = match &*name {
-            LAYOUT_FILE => 2,
-            name if name == CHECKPOINT_FILE || is_shard_file(name) => 1,
-            name if first.contains(&name) => 0,
-            _ => continue,
-        };
-        steps[step].push(name);
-    }
-    if steps.iter().all(Vec::is_empty) {
-        return Ok(None);
-    }
-    let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    let aside = directory.join(format!("{ASIDE_PREFIX}{}", since.as_millis()));
-    fs::create_dir(&aside)?;
-    for names in steps {
-        for name in names {
-            fs::rename(directory.join(&name), aside.join(name))?;
-        }
-        File::open(&aside)?.sync_all()?;
-        File::open(directory)?.sync_all()?;
-    }
-    Ok(Some(aside))
 }
 
 #[cfg(test)]

@@ -1,10 +1,12 @@
 //! The data directory of a running server. One that writes nothing leaves it alone, and takes it at its first save.
 
 use super::StartError;
-use super::data_directory::{self, file_names, set_aside};
-use kevy_log::fs::DirectoryLock;
-use kevy_log::{LAYOUT_FILE, Layout};
+use super::data_directory::{self, file_names};
+use crate::glommio_host::clock::HostClock;
+use kevy_log::fs::{DirectoryLock, FileDisk};
+use kevy_log::{AsideReason, LAYOUT_FILE, Layout, at_once, set_aside};
 use kevy_node::durability::{DataDirectory, Listing, UNFINISHED_FILE};
+use kevy_node::host::Clock;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -62,12 +64,15 @@ impl ServerDirectory {
     /// A save must not destroy a log that this server has not loaded.
     fn set_log_aside(&self) -> io::Result<()> {
         let has = |name| self.path.join(name).try_exists();
-        if (has(LAYOUT_FILE)? || !has(UNFINISHED_FILE)?)
-            && let Some(aside) = set_aside(&self.path, &[])?
-        {
+        if !has(LAYOUT_FILE)? && has(UNFINISHED_FILE)? {
+            return Ok(());
+        }
+        let (mut disk, now) = (FileDisk::new(&self.path), HostClock::start().now());
+        let moved = at_once(set_aside(&mut disk, AsideReason::Unwanted, &[], now.unix.0));
+        if let Some(aside) = moved.map_err(io::Error::other)? {
             tracing::warn!(
                 "Moving a log that this server has not loaded to {}; remove that once you do not need it",
-                aside.display()
+                self.path.join(aside).display()
             );
         }
         Ok(())

@@ -17,6 +17,7 @@ mod disk;
 mod dispatch;
 pub mod drive;
 mod events;
+pub mod healing;
 pub mod host;
 mod keeper;
 mod memory;
