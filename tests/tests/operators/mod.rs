@@ -3,6 +3,7 @@
 mod bootstrap;
 mod healing;
 mod identity;
+mod procedures;
 mod status;
 
 use kevy_tests::members::Members;
