@@ -1,7 +1,7 @@
 //! The texts that say which files count, read from a data directory.
 
 use super::directory::{DirectoryFault, list, perform};
-use super::manifest::{Files, LAYOUT_FILE, Layout, Manifest, ManifestFault};
+use super::manifest::{Files, LAYOUT_FILE, Layout, Manifest, ManifestFault, is_shard_file};
 use super::operation::DiskAction;
 use crate::Disk;
 use kevy_proto::ids::ShardId;
@@ -32,10 +32,8 @@ pub async fn read_layout(disk: &mut impl Disk) -> Result<Option<Layout>, Directo
 /// Whether there is more than an interrupted first start leaves: empty first segments, and their manifests.
 async fn has_shard_data(disk: &mut impl Disk) -> Result<bool, DirectoryFault> {
     let names = list(disk).await?;
-    for name in names
-        .iter()
-        .filter(|name| Files::generation_of(name).is_some())
-    {
+    // Copies that were kept for people stay behind when the data is set aside.
+    for name in names.iter().filter(|name| is_shard_file(name)) {
         let parts = name
             .strip_prefix("1.")
             .and_then(|rest| rest.split_once('.'));

@@ -86,10 +86,12 @@ impl Replication {
             None => (History::unknown(), 1),
         };
         history.cut(offset);
+        // The data may be from a group that elects, and a history whose epochs go back cannot be read.
+        let epoch = history.tip().map_or(Epoch(0), |tip| tip.epoch);
         let mut primary = Self::new(cx, shared, history, offset);
         primary
             .source
-            .lead(HistoryId(cx.env.config().replication.branch), Epoch(0));
+            .lead(HistoryId(cx.env.config().replication.branch), epoch);
         primary.log_position(cx.env, cx.log);
         primary
     }
