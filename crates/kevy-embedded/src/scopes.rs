@@ -77,6 +77,11 @@ impl Scopes {
         }
         let own = self.members.own().id;
         match self.table.writer_of(&touched) {
+            Ok(Some(writer)) if self.members.index_of(&writer).is_none() => {
+                Err(KevyError::Unavailable(format!(
+                    "NOREPLICAS the writer of these keys, {writer}, is not in peers"
+                )))
+            }
             Ok(Some(writer)) if writer != own => Err(KevyError::Misdirected {
                 writer: self.address(&writer),
             }),

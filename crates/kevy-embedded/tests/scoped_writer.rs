@@ -142,7 +142,6 @@ fn a_table_that_is_wrong_opens_nothing() {
     );
     for (scopes, text) in [
         (" ", "scopes is empty"),
-        ("x:=d", "'x:=d' in scopes: 'd' is not in peers"),
         (
             "x:=a, x:=b",
             "'x:' is listed twice in scopes, for 'a' and for 'b': a prefix has one writer and at most one fallback",

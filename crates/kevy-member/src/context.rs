@@ -86,22 +86,25 @@ impl Context {
     }
 
     /// Members that exchange a scope must agree on its keys, on who the members are, and on their group.
-    fn tables_checksum(&self, group: Option<GroupId>) -> u32 {
+    fn tables_checksum(&self, prefixes: u32, group: Option<GroupId>) -> u32 {
         self.router.membership().checksum()
-            ^ self.router.table().prefixes_checksum()
+            ^ prefixes
             ^ group.map_or(0, |id| checksum(id.as_bytes()))
     }
 
-    /// That checksum, for a subscription at a member.
-    pub(crate) fn tables_for(&self, member: usize) -> u32 {
-        self.tables_checksum(self.identity.as_ref().and_then(|of| of.group_for(member)))
+    /// That checksum, for a subscription at a member that divides the keys by `prefixes`.
+    pub(crate) fn tables_for(&self, member: usize, prefixes: u32) -> u32 {
+        self.tables_checksum(
+            prefixes,
+            self.identity.as_ref().and_then(|of| of.group_for(member)),
+        )
     }
 
     /// Whether a member that subscribes has sent the right one.
-    pub(crate) fn accepts_tables(&self, member: usize, tables: u32) -> bool {
+    pub(crate) fn accepts_tables(&self, member: usize, prefixes: u32, tables: u32) -> bool {
         let identity = self.identity.as_ref();
-        tables == self.tables_checksum(identity.and_then(Identity::group))
-            || (tables == self.tables_checksum(None)
+        tables == self.tables_checksum(prefixes, identity.and_then(Identity::group))
+            || (tables == self.tables_checksum(prefixes, None)
                 && !identity.is_some_and(|of| of.is_known_to(member)))
     }
 

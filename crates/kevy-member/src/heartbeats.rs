@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::links::Role;
 use kevy_proto::election::Announcement;
 use kevy_proto::lease::Liveness;
-use kevy_proto::scope::Heartbeat;
+use kevy_proto::scope::{Heartbeat, RegionStatus};
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
@@ -40,7 +40,13 @@ impl Heartbeats {
         }
     }
 
-    pub(crate) fn handle(&mut self, cx: &mut Context, link: LinkId, heartbeat: &Heartbeat) {
+    pub(crate) fn handle(
+        &mut self,
+        cx: &mut Context,
+        link: LinkId,
+        heartbeat: &Heartbeat,
+        regions: &[RegionStatus],
+    ) {
         let (envelope, membership) = (&heartbeat.envelope, cx.router.membership());
         let index = membership.index_of(&envelope.from);
         if let Some(index) = index.filter(|_| envelope.table == membership.checksum())
@@ -48,13 +54,15 @@ impl Heartbeats {
         {
             cx.links.set_role(link, Role::From(index));
             // Its words come first: those from before it was down must not count as current.
-            cx.ownership.handle_heartbeat(heartbeat, cx.now);
+            cx.ownership
+                .handle_heartbeat_with(heartbeat, regions, cx.now);
             if peer.liveness.hear(cx.now) {
                 tracing::info!("Member {} is up", envelope.from);
                 cx.ownership.handle_up(&envelope.from, cx.now);
             }
         } else {
-            cx.ownership.handle_heartbeat(heartbeat, cx.now);
+            cx.ownership
+                .handle_heartbeat_with(heartbeat, regions, cx.now);
         }
     }
 
@@ -93,6 +101,7 @@ impl Heartbeats {
             let index = cx.router.membership().index_of(&heartbeat.envelope.to);
             let link = index.and_then(|index| self.peers[index].as_ref()?.link);
             let mut own = own.clone();
+            own.regions = cx.ownership.regions();
             own.hello = index.and_then(|index| cx.identity.as_ref()?.hello(index));
             if let Some(link) = link.filter(|_| own.hello.is_some() || cx.identity.is_none()) {
                 cx.links.send_heartbeat(link, &heartbeat, &own);

@@ -118,35 +118,26 @@ pub(crate) struct Keys<'a> {
 }
 
 impl Keys<'_> {
+    /// The keys of a scope of another table.
+    pub(crate) fn of_region<'a>(
+        &'a mut self,
+        table: &'a ScopeTable,
+        scope: ScopeIndex,
+    ) -> Keys<'a> {
+        Keys {
+            stores: self.stores,
+            table,
+            scope,
+            now: self.now,
+        }
+    }
+
     /// One step of a walk, within one database of one store: until `visit` returns false, or enough keys were looked at.
     pub(crate) fn walk(&mut self, cursor: &mut Cursor, mut visit: impl FnMut(&Entry) -> bool) {
-        let (count, mut goes_on) = (self.stores.count(), true);
-        let keyspace = self.stores.get(cursor.store).0;
-        keyspace.select(cursor.database);
-        let walk = cursor
-            .frontier
-            .get_or_insert_with(|| Box::new(keyspace.begin_walk()));
-        for _ in 0..KEYS_PER_STEP / KEYS_PER_SCAN {
-            keyspace.advance_walk(walk, KEYS_PER_SCAN, |entry| {
-                goes_on = self.table.lookup(entry.key()) != Some(self.scope) || visit(entry);
-                if goes_on {
-                    ControlFlow::Continue(())
-                } else {
-                    ControlFlow::Break(())
-                }
-            });
-            if !goes_on {
-                break;
-            }
-        }
-        if walk.is_at_end() {
-            cursor.frontier = None;
-            (cursor.store, cursor.database) = match keyspace.database_after(cursor.database) {
-                Some(next) => (cursor.store, next),
-                None if cursor.store + 1 < count => (cursor.store + 1, 0),
-                None => (usize::MAX, 0),
-            };
-        }
+        let (table, scope) = (self.table, self.scope);
+        walk(self.stores, cursor, |entry| {
+            table.lookup(entry.key()) != Some(scope) || visit(entry)
+        });
     }
 
     /// One step of a walk that encodes about `most_bytes` of keys. Returns their entries and their number. With
@@ -260,6 +251,41 @@ impl Keys<'_> {
         effects.emit_again(effect);
         self.stores.record(index);
         true
+    }
+}
+
+/// As [`Keys::walk`], over the keys of all scopes.
+pub(crate) fn walk(
+    stores: &mut dyn Stores,
+    cursor: &mut Cursor,
+    mut visit: impl FnMut(&Entry) -> bool,
+) {
+    let (count, mut goes_on) = (stores.count(), true);
+    let keyspace = stores.get(cursor.store).0;
+    keyspace.select(cursor.database);
+    let walk = cursor
+        .frontier
+        .get_or_insert_with(|| Box::new(keyspace.begin_walk()));
+    for _ in 0..KEYS_PER_STEP / KEYS_PER_SCAN {
+        keyspace.advance_walk(walk, KEYS_PER_SCAN, |entry| {
+            goes_on = visit(entry);
+            if goes_on {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
+        });
+        if !goes_on {
+            break;
+        }
+    }
+    if walk.is_at_end() {
+        cursor.frontier = None;
+        (cursor.store, cursor.database) = match keyspace.database_after(cursor.database) {
+            Some(next) => (cursor.store, next),
+            None if cursor.store + 1 < count => (cursor.store + 1, 0),
+            None => (usize::MAX, 0),
+        };
     }
 }
 

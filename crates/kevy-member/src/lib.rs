@@ -30,6 +30,8 @@ mod rounds;
 mod router;
 mod source;
 mod storage;
+mod survey;
+mod writers;
 
 pub use action::{Action, Durability, Notice};
 pub use context::{MemberConfig, Policy};

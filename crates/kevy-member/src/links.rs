@@ -223,7 +223,12 @@ impl Links {
         if let Some(link) = self.by_id.get_mut(&id) {
             link.held.clear();
         }
-        self.send(id, &LinkFrame::Refused(reason));
+        self.finish(id, &LinkFrame::Refused(reason));
+    }
+
+    /// Sends a last frame, and closes the connection.
+    pub(crate) fn finish(&mut self, id: LinkId, frame: &LinkFrame) {
+        self.send(id, frame);
         match self.by_id.get_mut(&id).filter(|link| link.is_connected) {
             Some(link) => (link.role, link.input) = (Role::Closing, BytesMut::new()),
             None => self.remove(id),

@@ -1,7 +1,30 @@
 //! What ownership does, in words for the log.
 
+use crate::Router;
 use crate::context::Context;
 use kevy_scope::{Effect, Report};
+
+/// What an operator should know of the table, at the start.
+pub(crate) fn table(router: &Router) {
+    let (membership, table) = (router.membership(), router.table());
+    if let Some(warning) = table.warning(membership.members().len()) {
+        tracing::warn!("[cluster] {warning}");
+    }
+    for (row, id) in table.absent_members(|id| membership.index_of(id).is_some()) {
+        let (role, result) = if id == row.writer {
+            (
+                "writer",
+                "Writes to it are refused, unless a member holds it already",
+            )
+        } else {
+            ("fallback", "It has none")
+        };
+        tracing::warn!(
+            "[cluster] the {role} of scope '{}', {id}, is not in peers. {result}",
+            row.prefix
+        );
+    }
+}
 
 pub(crate) fn effect(cx: &Context, effect: &Effect) {
     if let Effect::Opened { scope, term } = effect {

@@ -7,6 +7,7 @@ use kevy_proto::scope::{Term, decode_ingest};
 use kevy_proto::time::Instant;
 use kevy_scope::moving::{Outcome, TargetRefusal};
 use kevy_scope::{Posture, ScopeIndex, View};
+use std::collections::BTreeSet;
 
 /// Names and values.
 type Lines = Vec<(String, String)>;
@@ -252,9 +253,24 @@ impl Member {
             ),
             ("scope_unreplicated_files", files.join(",")),
         ];
+        fields.extend(self.info_of_edits());
         fields.extend(self.info_of_moves());
         fields.extend(cx.identity.iter().flat_map(|of| of.info(now)));
         fields
+    }
+
+    /// What keeps scopes closed after an edit of the table, or in a new group.
+    fn info_of_edits(&self) -> [(&'static str, String); 3] {
+        let (ownership, scopes) = (&self.cx.ownership, || self.scopes.iter().map(|of| of.index));
+        let held = scopes().filter(|scope| ownership.record(*scope).holder == self.cx.own());
+        let missing = held.flat_map(|scope| ownership.missing_prefixes(scope));
+        let gathering = scopes().filter(|scope| ownership.is_gathering(*scope));
+        let awaited = gathering.flat_map(|scope| ownership.awaited_members(scope));
+        [
+            ("scopes_differing_members", joined(ownership.disagreeing())),
+            ("scopes_missing_prefixes", joined(missing)),
+            ("scopes_awaited_members", joined(awaited)),
+        ]
     }
 
     fn info_of_moves(&self) -> Vec<(&'static str, String)> {
@@ -289,4 +305,10 @@ impl Member {
         }
         fields
     }
+}
+
+/// Each once, in order, with commas between them.
+fn joined(items: impl Iterator<Item = impl ToString>) -> String {
+    let texts: BTreeSet<_> = items.map(|item| item.to_string()).collect();
+    Vec::from_iter(texts).join(",")
 }

@@ -163,6 +163,13 @@ impl Router {
         if self.table.unscoped() == Some(scope) {
             return "NOREPLICAS no primary is elected for keys under no scope; retry later".into();
         }
+        let row = self.table.scope(scope);
+        if self.membership.index_of(&row.writer).is_none() {
+            return format!(
+                "NOREPLICAS the writer of scope '{}', {}, is not in [cluster] peers; add it there, or name another in scopes",
+                row.prefix, row.writer
+            );
+        }
         format!(
             "NOREPLICAS this member lacks keys of scope '{}' and cannot be its writer; retry later, or see SCOPE LIST",
             self.table.scope(scope).prefix

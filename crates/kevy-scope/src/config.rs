@@ -141,4 +141,8 @@ pub enum Mutation {
     SkipLastPiece,
     /// A full sync lets a `RENAME` go on whose first pieces the follower lacks.
     KeepStagingsInSync,
+    /// Members vote for each other although their tables give a scope different keys.
+    IgnorePrefixes,
+    /// A scope opens without the keys of a prefix that was removed from the table.
+    SkipMerge,
 }

@@ -32,12 +32,13 @@ mod config;
 mod effect;
 pub mod moving;
 mod ownership;
+mod region;
 mod table;
 
 pub use answer::{Answer, Posture, Split, View};
 pub use config::{Config, Duties, Handback, Mutation, Timing};
 pub use effect::{Effect, MoveReport, Report, Ticket};
 pub use ownership::{
-    Ingest, MAX_QUEUED_EFFECTS, Memory, MoveRefusal, MoveStatus, Ownership, TakeoverRefusal,
+    Fetch, Ingest, MAX_QUEUED_EFFECTS, Memory, MoveRefusal, MoveStatus, Ownership, TakeoverRefusal,
 };
 pub use table::{Scope, ScopeFault, ScopeIndex, ScopeTable, ScopeWarning, Touched, UNSCOPED};

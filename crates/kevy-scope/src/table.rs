@@ -1,4 +1,4 @@
-//! The table of scopes: which member writes which prefix of keys. The same on all members, and changed only with a restart.
+//! The table of scopes: which member writes which prefix of keys. It changes only with a restart.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -9,7 +9,7 @@ use kevy_proto::scope::{MAX_SCOPES, Prefix, PrefixFault};
 /// The table of scopes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScopeTable {
-    /// In the order of their prefixes; at least one.
+    /// In the order of their prefixes; at least one, if only that of all keys.
     scopes: Vec<Scope>,
     /// The scope of all other keys, if there is one. It is the last, and outside of that order.
     unscoped: Option<ScopeIndex>,
@@ -69,7 +69,7 @@ pub enum ScopeFault {
     /// An entry names a member by what is no name.
     #[error("'{0}' in scopes: {1}")]
     Id(String, NodeIdFault),
-    /// An entry names a member that is not in the table of members.
+    /// An entry names a member that is not in the table of members. No longer a fault: see [`ScopeTable::absent_members`].
     #[error("'{0}' in scopes: '{1}' is not in peers")]
     Unknown(String, NodeId),
     /// An entry's fallback is its writer.
@@ -96,14 +96,14 @@ pub enum ScopeWarning {
 }
 
 impl ScopeTable {
-    /// Reads `prefix=writer[|fallback], ...`; none if there are no scopes. `members`: the names in the table of members.
+    /// Reads `prefix=writer[|fallback], ...`; none if there are no scopes. A name need not be one of the members.
     ///
     /// # Errors
     /// The first fault.
-    pub fn parse(setting: &str, members: &[NodeId]) -> Result<Option<Self>, ScopeFault> {
+    pub fn parse(setting: &str, _members: &[NodeId]) -> Result<Option<Self>, ScopeFault> {
         let entries = setting.split(',').map(str::trim);
         let entries = entries.filter(|entry| !entry.is_empty());
-        let scopes: Result<Vec<_>, _> = entries.map(|entry| Scope::parse(entry, members)).collect();
+        let scopes: Result<Vec<_>, _> = entries.map(Scope::parse).collect();
         let mut scopes = scopes?;
         if scopes.len() > MAX_SCOPES {
             return Err(ScopeFault::TooMany(scopes.len()));
@@ -112,26 +112,32 @@ impl ScopeTable {
         for pair in scopes.windows(2) {
             check_pair(&pair[0], &pair[1])?;
         }
+        Ok((!scopes.is_empty()).then(|| Self::of_sorted(scopes)))
+    }
+
+    fn of_sorted(mut scopes: Vec<Scope>) -> Self {
         for at in 0..scopes.len() {
             scopes[at].enclosing = enclosing(&scopes, at);
         }
         let unscoped = None;
-        Ok((!scopes.is_empty()).then_some(Self { scopes, unscoped }))
+        Self { scopes, unscoped }
+    }
+
+    /// A table that only divides the keys: these prefixes and [`UNSCOPED`], without writers.
+    pub fn of_prefixes<'a>(prefixes: impl IntoIterator<Item = &'a Prefix>) -> Self {
+        let named = prefixes.into_iter().filter(|of| of.as_str() != UNSCOPED);
+        let mut scopes: Vec<_> = named.cloned().map(Scope::without_writer).collect();
+        scopes.sort_by(|one, other| one.prefix.cmp(&other.prefix));
+        scopes.dedup();
+        Self::of_sorted(scopes).with_unscoped()
     }
 
     /// Adds the scope [`UNSCOPED`], of all keys that have no other. Its configured writer is no member, so its holder is elected.
     #[must_use]
     pub fn with_unscoped(mut self) -> Self {
-        if let (None, Ok(prefix), Ok(writer)) =
-            (self.unscoped, Prefix::new(UNSCOPED), NodeId::new(UNSCOPED))
-        {
+        if let (None, Ok(prefix)) = (self.unscoped, Prefix::new(UNSCOPED)) {
             self.unscoped = Some(ScopeIndex(self.scopes.len() as u16));
-            self.scopes.push(Scope {
-                prefix,
-                writer,
-                fallback: None,
-                enclosing: None,
-            });
+            self.scopes.push(Scope::without_writer(prefix));
         }
         self
     }
@@ -236,6 +242,24 @@ impl ScopeTable {
         self.scopes.len()
     }
 
+    /// The writers and fallbacks for which `is_member` does not hold, each with its scope.
+    pub fn absent_members(&self, is_member: impl Fn(&NodeId) -> bool) -> Vec<(&Scope, NodeId)> {
+        let named = self.named().iter().flat_map(|row| {
+            let ids = [row.writer].into_iter().chain(row.fallback);
+            ids.map(move |id| (row, id))
+        });
+        named.filter(|(_, id)| !is_member(id)).collect()
+    }
+
+    /// The scope of the key `prefix`; for [`UNSCOPED`], that scope.
+    pub(crate) fn covering(&self, prefix: &Prefix) -> Option<ScopeIndex> {
+        self.lookup(crate::region::stem(prefix))
+    }
+
+    pub(crate) fn prefixes(&self) -> Vec<&Prefix> {
+        self.scopes.iter().map(|row| &row.prefix).collect()
+    }
+
     /// What an operator should know. `members`: how many there are.
     pub fn warning(&self, members: usize) -> Option<ScopeWarning> {
         let fallbacks = self.scopes.iter().any(|scope| scope.fallback.is_some());
@@ -265,8 +289,22 @@ fn check_pair(one: &Scope, other: &Scope) -> Result<(), ScopeFault> {
     }
 }
 
+/// The holder of a term that has none.
+pub(crate) fn nobody() -> NodeId {
+    NodeId::new(UNSCOPED).expect("it is a valid name")
+}
+
 impl Scope {
-    fn parse(entry: &str, members: &[NodeId]) -> Result<Self, ScopeFault> {
+    fn without_writer(prefix: Prefix) -> Self {
+        Self {
+            prefix,
+            writer: nobody(),
+            fallback: None,
+            enclosing: None,
+        }
+    }
+
+    fn parse(entry: &str) -> Result<Self, ScopeFault> {
         let (prefix, owners) = entry
             .split_once('=')
             .ok_or_else(|| ScopeFault::Shape(entry.to_string()))?;
@@ -278,12 +316,7 @@ impl Scope {
             return Err(ScopeFault::Pattern(text.trim_end_matches('*').to_string()));
         }
         let member = |name: &str| {
-            let id = NodeId::new(name.trim());
-            let id = id.map_err(|fault| ScopeFault::Id(entry.to_string(), fault))?;
-            let known = members.contains(&id);
-            known
-                .then_some(id)
-                .ok_or_else(|| ScopeFault::Unknown(entry.to_string(), id))
+            NodeId::new(name.trim()).map_err(|fault| ScopeFault::Id(entry.to_string(), fault))
         };
         let (writer, fallback) = match owners.split_once('|') {
             Some((writer, fallback)) => (member(writer)?, Some(member(fallback)?)),
@@ -386,8 +419,6 @@ mod tests {
                 "app:*=a",
                 "'app:*' in scopes: a prefix is not a pattern; write 'app:'",
             ),
-            ("app:=d", "'app:=d' in scopes: 'd' is not in peers"),
-            ("app:=a|d", "'app:=a|d' in scopes: 'd' is not in peers"),
             ("app:=a|", "'app:=a|' in scopes: the name is empty"),
             (
                 "x=a|a",

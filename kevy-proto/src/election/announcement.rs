@@ -4,6 +4,7 @@ use super::encode::kind;
 use super::{Envelope, field, frame, take_field};
 use crate::group::{GroupId, Hello};
 use crate::replication::{Epoch, HistoryId};
+use crate::scope::RegionStatus;
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::{Buf, BytesMut};
@@ -20,6 +21,7 @@ const FAILOVER: u8 = 35;
 const CLUSTER_SHARDS: u8 = 36;
 const HELLO: u8 = 37;
 const BRANCH: u8 = 38;
+const REGION: u8 = 48;
 
 /// Where a member's clients connect, beyond what the table of members says.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -39,6 +41,8 @@ pub struct Announcement {
     pub hello: Option<Hello>,
     /// Before the first election: the branches that led to the sender's data, if it has any.
     pub branches: Vec<HistoryId>,
+    /// With scopes: the keys of which the heartbeat has no word.
+    pub regions: Vec<RegionStatus>,
 }
 
 impl Announcement {
@@ -63,6 +67,9 @@ impl Announcement {
         }
         if let Some(count) = self.cluster_shards {
             field(out, CLUSTER_SHARDS, &count.to_le_bytes());
+        }
+        for region in &self.regions {
+            field(out, REGION, &region.encode());
         }
         for branch in &self.branches {
             field(out, BRANCH, &branch.0.to_le_bytes());
@@ -97,6 +104,7 @@ impl Announcement {
                 SHARD_PORT_BASE => found.shard_port_base = Some(port()?),
                 SENTINEL_PORT => found.sentinel_port = Some(port()?),
                 CLUSTER_SHARDS => found.cluster_shards = Some(port()?),
+                REGION => found.regions.push(RegionStatus::decode(bytes)?),
                 HELLO => found.hello = Some(hello(bytes)?),
                 BRANCH => found
                     .branches

@@ -60,7 +60,7 @@ pub struct ScopeState {
     pub memory: ScopeMemory,
     /// A checksum of the prefixes of the table under which it was written.
     pub prefixes: u32,
-    /// One for each scope of that table; empty if the file has format 1.
+    /// One for each scope of that table, and for each removed prefix that is not merged yet; empty if the file has format 1.
     pub copies: Vec<(Prefix, CopyState)>,
 }
 
@@ -173,7 +173,7 @@ impl ScopeState {
             prefixes: u32::from_str_radix(prefixes, 16).ok()?,
             copies,
         };
-        (1..=MAX_SCOPES + 1)
+        (1..=2 * MAX_SCOPES + 1)
             .contains(&state.copies.len())
             .then_some(state)
     }

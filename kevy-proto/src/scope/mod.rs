@@ -23,6 +23,8 @@ mod link;
 mod link_decode;
 mod memory;
 mod prefix;
+mod region;
+mod writers;
 
 pub use beat::{Beat, BeatEnvelope, Standing, Word, encode_beat, is_beat};
 pub use beat_decode::decode_beat;
@@ -41,6 +43,8 @@ pub use memory::{
     MAX_SCOPE_MEMORY_BYTES, SCOPE_MEMORY_FILE, ScopeMemory, ScopeMemoryFault, ScopeRecord, Staged,
 };
 pub use prefix::{MAX_PREFIX_BYTES, Prefix, PrefixFault};
+pub use region::RegionStatus;
+pub use writers::{MAX_WRITERS_BYTES, WRITERS_FILE, decode_writers, encode_writers};
 
 use crate::election::NodeId;
 use core::fmt;

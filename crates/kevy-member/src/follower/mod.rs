@@ -1,11 +1,15 @@
-//! A scope that another member writes: this member follows it, or deletes a copy that it does not need.
+//! A scope that another member writes: this member follows it, or deletes a copy that it does not need. Before it opens a scope
+//! itself, it fetches the keys of removed prefixes.
 
+mod fetch;
+mod loading;
 mod resync;
 mod session;
 
 use crate::context::Context;
 use crate::keys::Keys;
 use crate::{Durability, LinkId};
+use fetch::Fetching;
 use kevy_proto::election::NodeId;
 use kevy_proto::rng::Rng;
 use kevy_proto::scope::{StreamPosition, Term};
@@ -41,6 +45,7 @@ pub(crate) struct Follower {
 enum Task {
     Idle,
     Following(Box<Session>),
+    Fetching(Box<Fetching>),
     /// Behind a barrier the keys are deleted, as by a full sync of none.
     Deleting(u64, Box<Resync>),
     /// The deletion is being made durable.
@@ -79,7 +84,7 @@ impl Follower {
     pub(crate) fn loaded(&self) -> Option<(u64, u64)> {
         match &self.task {
             Task::Following(session) => session.loaded(),
-            Task::Idle | Task::Deleting(..) | Task::Deleted(_) => None,
+            Task::Idle | Task::Fetching(_) | Task::Deleting(..) | Task::Deleted(_) => None,
         }
     }
 
@@ -118,6 +123,10 @@ impl Follower {
                 let result = session.drive(cx);
                 let applied = session.position().filter(|_| session.is_streaming());
                 self.note_staleness(cx, applied);
+                self.note_result(cx, result);
+            }
+            Task::Fetching(fetching) => {
+                let result = fetching.drive(cx);
                 self.note_result(cx, result);
             }
             Task::Deleting(..) | Task::Deleted(_) if is_needed => self.stop(cx),
@@ -164,17 +173,16 @@ impl Follower {
 
     fn begin_task(&mut self, cx: &mut Context) {
         let scope = self.scope;
-        if let Some(upstream) = cx.ownership.upstream(scope) {
-            if self
-                .backoff
-                .as_ref()
-                .is_none_or(|(tried, _)| *tried != upstream)
-            {
-                let (beat, rng) = (cx.timing().beat, Rng::from_seed(cx.rng.next_u64()));
-                self.backoff = Some((upstream, Backoff::new(beat, beat * BACKOFF_BEATS, rng)));
-                self.connect_at = cx.now;
+        if cx.ownership.has_removed_prefixes(scope) {
+            self.position = None;
+        }
+        if let Some(fetch) = cx.ownership.next_fetch(scope, cx.now) {
+            if self.may_connect(cx, (fetch.source, fetch.term)) {
+                let fetching = Fetching::connect(cx, scope, fetch);
+                self.task = fetching.map_or(Task::Idle, |of| Task::Fetching(Box::new(of)));
             }
-            if self.connect_at <= cx.now && cx.ownership.may_subscribe(scope) {
+        } else if let Some(upstream) = cx.ownership.upstream(scope) {
+            if self.may_connect(cx, upstream) && cx.ownership.may_subscribe(scope) {
                 let session = Session::connect(cx, scope, upstream, self.position);
                 self.task =
                     session.map_or(Task::Idle, |session| Task::Following(Box::new(session)));
@@ -190,6 +198,15 @@ impl Follower {
             resync.finish();
             self.task = Task::Deleting(cx.barriers.request(), Box::new(resync));
         }
+    }
+
+    fn may_connect(&mut self, cx: &mut Context, to: (NodeId, Term)) -> bool {
+        if self.backoff.as_ref().is_none_or(|(tried, _)| *tried != to) {
+            let (beat, rng) = (cx.timing().beat, Rng::from_seed(cx.rng.next_u64()));
+            self.backoff = Some((to, Backoff::new(beat, beat * BACKOFF_BEATS, rng)));
+            self.connect_at = cx.now;
+        }
+        self.connect_at <= cx.now
     }
 
     fn note_result(&mut self, cx: &mut Context, result: Result<(), String>) {
@@ -223,6 +240,7 @@ impl Follower {
     fn stop(&mut self, cx: &mut Context) {
         let saved = match std::mem::replace(&mut self.task, Task::Idle) {
             Task::Following(session) => session.end(cx),
+            Task::Fetching(fetching) => fetching.end(cx),
             Task::Deleting(_, resync) => resync.end(cx),
             Task::Idle | Task::Deleted(_) => None,
         };
@@ -232,6 +250,7 @@ impl Follower {
     pub(crate) fn has_work(&self, cx: &Context) -> bool {
         match &self.task {
             Task::Following(session) => session.has_work(cx),
+            Task::Fetching(fetching) => fetching.has_work(cx),
             Task::Deleting(barrier, resync) => {
                 cx.barriers.has_passed(*barrier)
                     && cx.ownership.is_copy_saved(self.scope)
@@ -246,6 +265,11 @@ impl Follower {
         match &mut self.task {
             Task::Following(session) => {
                 let result = session.work(cx, keys);
+                keys.stores.commit();
+                self.note_result(cx, result);
+            }
+            Task::Fetching(fetching) => {
+                let result = fetching.work(cx, keys);
                 keys.stores.commit();
                 self.note_result(cx, result);
             }

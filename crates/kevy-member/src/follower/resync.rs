@@ -34,6 +34,8 @@ pub(crate) struct SavedKeys {
 #[derive(Debug)]
 pub(super) struct Resync {
     scope: ScopeIndex,
+    /// It replaces only the keys of a removed prefix.
+    is_region: bool,
     /// Where the listing goes on, until it is done.
     listing: Option<Cursor>,
     /// The keys that were here, and that the writer has not mentioned yet.
@@ -73,13 +75,19 @@ struct Comparison {
 impl Resync {
     pub(super) fn new(cx: &Context, scope: ScopeIndex) -> Self {
         Self {
+            is_region: false,
+            ..Self::of_region(cx, scope, cx.ownership.copy(scope).is_received)
+        }
+    }
+
+    pub(super) fn of_region(cx: &Context, scope: ScopeIndex, is_received: bool) -> Self {
+        Self {
             scope,
+            is_region: true,
             listing: Some(Cursor::default()),
             old: BTreeSet::new(),
             is_finished: false,
-            must_save: cx.has_disk
-                && !cx.ownership.copy(scope).is_received
-                && !cx.is_mutant(Mutation::DiscardTail),
+            must_save: cx.has_disk && !is_received && !cx.is_mutant(Mutation::DiscardTail),
             saved: None,
             saving: None,
             large: None,
@@ -134,7 +142,9 @@ impl Resync {
             self.listing.take_if(|cursor| cursor.is_at_end());
             if self.listing.is_none() && self.old.is_empty() {
                 self.must_save = false;
-                cx.ownership.note_received(self.scope, cx.now);
+                if !self.is_region {
+                    cx.ownership.note_received(self.scope, cx.now);
+                }
             }
             return;
         }

@@ -4,6 +4,7 @@
 //! (offering ->) waiting -> preparing -> (full sync ->) streaming
 //! ```
 
+use super::loading::Loading;
 use super::resync::{Resync, SavedKeys};
 use crate::context::{Context, RECORDS_BYTES};
 use crate::keys::{Cursor, Keys, entries_of};
@@ -16,10 +17,6 @@ use kevy_proto::resp::ErrorReply;
 use kevy_proto::scope::{Generation, LinkFrame, MoveId, StreamPosition, Subscription, Term};
 use kevy_scope::{Ingest, ScopeIndex};
 use std::collections::VecDeque;
-
-/// The log is synced after so many bytes of a full sync, which waits if the sync before is not done. Long syncs would hold up
-/// the replies of other scopes.
-const SYNC_BYTES: usize = 8 * 1024 * 1024;
 
 #[derive(Debug)]
 pub(super) struct Session {
@@ -54,16 +51,6 @@ enum Phase {
     Streaming,
 }
 
-#[derive(Debug)]
-struct Loading {
-    resync: Resync,
-    keys: u64,
-    bytes: u64,
-    /// The last flush, and how many bytes have come since.
-    flush: u64,
-    unsynced_bytes: usize,
-}
-
 /// A frame of a move that is not answered yet. Later frames wait, so that answers keep their order.
 #[derive(Clone, Copy, Debug)]
 enum Ingesting {
@@ -81,11 +68,11 @@ impl Session {
         let member = cx.router.membership().index_of(&holder)?;
         let address = cx.router.peer_address(member);
         let link = cx.links.connect(address, Role::Stream, cx.now);
-        let offers_keys = cx.ownership.copy(scope).is_unmerged;
+        let offers_keys = cx.ownership.must_offer(scope);
         let subscription = Subscription {
             from: cx.own(),
             to: holder,
-            tables: cx.tables_for(member),
+            tables: cx.tables_for(member, cx.ownership.prefixes_checksum_of(&holder)),
             prefix: cx.router.table().scope(scope).prefix.clone(),
             term,
             position,
@@ -149,6 +136,11 @@ impl Session {
     /// Why the session is over; an empty text if this member has just no use for it any more.
     pub(super) fn drive(&mut self, cx: &mut Context) -> Result<(), String> {
         if cx.ownership.upstream(self.scope) != Some(self.upstream) {
+            return Err(String::new());
+        }
+        // Only a full sync makes one copy of them and the rest.
+        if self.position.is_some() && cx.ownership.has_removed_prefixes(self.scope) {
+            self.position = None;
             return Err(String::new());
         }
         loop {
@@ -243,13 +235,7 @@ impl Session {
             self.phase = Phase::Streaming;
             self.await_flush(cx);
         } else {
-            self.phase = Phase::Loading(Box::new(Loading {
-                resync: Resync::new(cx, self.scope),
-                keys: 0,
-                bytes: 0,
-                flush: 0,
-                unsynced_bytes: 0,
-            }));
+            self.phase = Phase::Loading(Loading::new(Resync::new(cx, self.scope)));
         }
     }
 
@@ -351,12 +337,7 @@ impl Session {
             _ if cx.ownership.upstream(self.scope) != Some(self.upstream) => false,
             Phase::Offering(_) => cx.has_window(self.link),
             Phase::Waiting | Phase::Preparing(_) => false,
-            Phase::Loading(loading) => {
-                let is_throttled = loading.unsynced_bytes >= SYNC_BYTES
-                    && !cx.flushes.is_done(Durability::Forced, loading.flush);
-                let has_input = !loading.resync.takes_frames() || self.has_entries(cx);
-                has_input && !is_throttled && !loading.resync.is_waiting(cx)
-            }
+            Phase::Loading(loading) => loading.has_work(cx, self.link),
             Phase::Streaming => self.has_entries(cx),
         }
     }
@@ -429,31 +410,5 @@ impl Session {
         }
         self.await_flush(cx);
         Ok(())
-    }
-}
-
-impl Loading {
-    fn work(&mut self, cx: &mut Context, keys: &mut Keys<'_>, link: LinkId) -> Result<(), String> {
-        if self.unsynced_bytes >= SYNC_BYTES {
-            (self.flush, self.unsynced_bytes) = (cx.flushes.request(Durability::Forced), 0);
-        }
-        let (entries, are_keys) = match cx.links.peek(link).filter(|_| self.resync.takes_frames()) {
-            Some(LinkFrame::Keys(entries)) => (entries.clone(), true),
-            Some(LinkFrame::Records(_, entries)) => (entries.clone(), false),
-            Some(_) | None => {
-                self.resync.step(cx, keys);
-                return Ok(());
-            }
-        };
-        if !self.resync.prepare(cx, keys, &entries, are_keys) {
-            return Ok(());
-        }
-        cx.links.pop_and_credit(link);
-        if are_keys {
-            self.keys += entries_of(&entries).count() as u64;
-            self.bytes += entries.len() as u64;
-        }
-        self.unsynced_bytes += entries.len();
-        self.resync.apply(keys, &entries, are_keys)
     }
 }

@@ -2,7 +2,7 @@
 
 use super::Member;
 use crate::{Identity, LinkId};
-use kevy_proto::election::{Announcement, Discovery, NodeId};
+use kevy_proto::election::{Announcement, Discovery, NodeId, Rank};
 use kevy_proto::group::GroupId;
 use kevy_proto::replication::Epoch;
 use kevy_proto::scope::{BeatEnvelope, Heartbeat, Term};
@@ -18,14 +18,30 @@ impl Member {
         self
     }
 
-    /// Makes it keep its group's id in `group.meta`, and ignore other groups. The host must carry out reads too.
+    /// Makes it keep its group's id in `group.meta`, and ignore other groups; and keep the configured writers in
+    /// `writers.meta`. The host must carry out reads too.
     #[must_use]
     pub fn with_group_id(mut self) -> Self {
+        self.writers.read();
         let cx = &mut self.cx;
         cx.identity = Some(Identity::new(
             cx.router.membership().clone(),
             cx.rng.next_u64(),
         ));
+        self
+    }
+
+    /// Its keys were written by the elected primaries of a group without scopes, and have this rank.
+    #[must_use]
+    pub fn with_elected_copy(mut self, rank: Rank) -> Self {
+        self.cx.ownership.note_elected_copy(rank, self.cx.now);
+        self
+    }
+
+    /// Its log has lost no write since its last run, so followers need not save what a full sync from it replaces.
+    #[must_use]
+    pub fn with_intact_log(mut self) -> Self {
+        self.cx.ownership.note_intact_log();
         self
     }
 
@@ -66,7 +82,7 @@ impl Member {
         &mut self,
         link: LinkId,
         heartbeat: &Heartbeat,
-        announcement: Announcement,
+        mut announcement: Announcement,
     ) {
         let (envelope, now) = (&heartbeat.envelope, self.cx.now);
         let (parties, identity) = (
@@ -74,7 +90,9 @@ impl Member {
             self.cx.identity.as_mut(),
         );
         if identity.is_none_or(|of| of.admit(parties, announcement.hello, now)) {
-            self.heartbeats.handle(&mut self.cx, link, heartbeat);
+            let regions = std::mem::take(&mut announcement.regions);
+            self.heartbeats
+                .handle(&mut self.cx, link, heartbeat, &regions);
             self.carry_out_effects();
             self.take_announcement(envelope, announcement);
         }

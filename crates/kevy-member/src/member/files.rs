@@ -15,12 +15,15 @@ impl Member {
         identity
             .and_then(|of| of.poll_disk(DiskTask::Scopes, now))
             .or_else(|| self.cx.storage.poll(now))
+            .or_else(|| self.writers.poll_disk(&self.cx, now))
     }
 
     /// It has ended.
     pub fn handle_disk(&mut self, result: &DiskResult, now: Instant) {
         if let Some(identity) = self.cx.identity.as_mut().filter(|of| of.is_busy()) {
             identity.handle_disk(result, now);
+        } else if self.writers.is_busy() {
+            self.writers.handle_disk(&mut self.cx, result, now);
         } else if let Some(version) = self.cx.storage.handle_done(result, now) {
             self.cx.ownership.handle_persisted(version, now);
         }
@@ -31,6 +34,8 @@ impl Member {
     }
 
     fn is_disk_busy(&self) -> bool {
-        self.cx.storage.is_busy() || self.cx.identity.as_ref().is_some_and(Identity::is_busy)
+        self.cx.storage.is_busy()
+            || self.writers.is_busy()
+            || self.cx.identity.as_ref().is_some_and(Identity::is_busy)
     }
 }

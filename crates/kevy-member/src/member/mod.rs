@@ -3,6 +3,7 @@
 mod discovery;
 mod effects;
 mod files;
+mod operator;
 mod resignation;
 
 use crate::context::Context;
@@ -12,14 +13,16 @@ use crate::keys::Keys;
 use crate::links::{Links, Role};
 use crate::moves::Move;
 use crate::rounds::{Barriers, Flushes};
-use crate::source::Source;
+use crate::source::{Source, Supply};
 use crate::storage::Storage;
+use crate::survey::Survey;
+use crate::writers::Writers;
 use crate::{Action, Durability, Feeds, LinkId, MemberConfig, Policy, Router, Stores};
-use kevy_proto::election::{Announcement, Discovery, NodeId};
+use kevy_proto::election::{Announcement, Discovery};
 use kevy_proto::rng::Rng;
 use kevy_proto::scope::{LinkFrame, Subscription};
 use kevy_proto::time::{Instant, Now};
-use kevy_scope::{Config, Memory, MoveRefusal, MoveReport, Ownership, ScopeIndex, TakeoverRefusal};
+use kevy_scope::{Config, Memory, MoveReport, Ownership, ScopeIndex};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -32,6 +35,8 @@ pub struct Member {
     pub(crate) cx: Context,
     heartbeats: Heartbeats,
     discovery: Discovery,
+    survey: Survey,
+    writers: Writers,
     /// In the order of the table.
     pub(crate) scopes: Vec<Scope>,
     pub(crate) moving: Option<Move>,
@@ -46,6 +51,8 @@ pub(crate) struct Scope {
     /// While this member writes it.
     pub(crate) source: Option<Source>,
     pub(crate) follower: Follower,
+    /// While it sends the keys of a removed prefix to the holder.
+    supply: Option<Supply>,
     /// The stores expire, evict and flush its keys.
     is_own: bool,
 }
@@ -61,9 +68,7 @@ impl Member {
     ) -> Self {
         let (membership, table) = (router.membership(), router.table());
         let members = membership.members().len();
-        if let Some(warning) = table.warning(members) {
-            tracing::warn!("[cluster] {warning}");
-        }
+        crate::log::table(&router);
         let machine = Config {
             own: membership.own().id,
             members: membership.members().iter().map(|of| of.id).collect(),
@@ -76,31 +81,36 @@ impl Member {
         let scopes = table.iter().map(|(index, _)| Scope {
             index,
             source: None,
+            supply: None,
             follower: Follower::new(index),
             is_own: false,
         });
+        let (scopes, own) = (scopes.collect(), membership.own_index());
+        let mut cx = Context {
+            ownership: Ownership::replicated(machine, config.duties, memory, entropy, now),
+            links: Links::new(members * (table.len() + SPARE_LINKS_PER_MEMBER)),
+            identity: None,
+            storage: Storage::default(),
+            barriers: Barriers::default(),
+            flushes: Flushes::default(),
+            actions: VecDeque::new(),
+            has_disk: config.has_disk,
+            rng: Rng::from_seed(entropy),
+            router,
+            feeds,
+            policy,
+            now,
+        };
         Self {
-            heartbeats: Heartbeats::new(members, membership.own_index(), now),
+            heartbeats: Heartbeats::new(members, own, now),
             discovery: Discovery::new(Announcement::default(), members),
-            scopes: scopes.collect(),
+            scopes,
             moving: None,
             last_move: None,
             handback_from: now,
-            cx: Context {
-                ownership: Ownership::replicated(machine, config.duties, memory, entropy, now),
-                links: Links::new(members * (table.len() + SPARE_LINKS_PER_MEMBER)),
-                identity: None,
-                storage: Storage::default(),
-                barriers: Barriers::default(),
-                flushes: Flushes::default(),
-                actions: VecDeque::new(),
-                has_disk: config.has_disk,
-                rng: Rng::from_seed(entropy),
-                router,
-                feeds,
-                policy,
-                now,
-            },
+            survey: Survey::begin(&mut cx),
+            writers: Writers::default(),
+            cx,
         }
     }
 
@@ -137,15 +147,37 @@ impl Member {
     }
 
     fn subscribe(&mut self, link: LinkId, wish: &Subscription) {
-        let cx = &mut self.cx;
+        let (cx, prefix) = (&mut self.cx, wish.prefix.as_bytes());
         let is_meant = wish.to == cx.own() && wish.from != cx.own();
         let member = cx
             .router
             .membership()
             .index_of(&wish.from)
-            .filter(|member| is_meant && cx.accepts_tables(*member, wish.tables));
-        let Some((member, scope)) = member.zip(cx.router.table().find(wish.prefix.as_bytes()))
-        else {
+            .filter(|_| is_meant);
+        let table = cx.router.table();
+        if let (Some(member), None, Some(outer)) =
+            (member, table.find(prefix), table.lookup(prefix))
+        {
+            let scope = &mut self.scopes[outer.index()];
+            let is_still = scope.source.is_none() && scope.follower.is_idle();
+            match is_still
+                .then(|| Supply::begin(cx, (outer, member), link, wish))
+                .flatten()
+            {
+                Some(supply) => scope
+                    .supply
+                    .replace(supply)
+                    .into_iter()
+                    .for_each(|old| old.end(cx)),
+                None => cx
+                    .links
+                    .refuse(link, "it has no current copy of these keys now".into()),
+            }
+            return;
+        }
+        let member =
+            member.filter(|at| cx.accepts_tables(*at, table.prefixes_checksum(), wish.tables));
+        let Some((member, scope)) = member.zip(table.find(prefix)) else {
             let reason = "it is in another group, or has other [cluster] peers or scopes. Give all members the same";
             return cx.links.refuse(link, reason.into());
         };
@@ -190,94 +222,6 @@ impl Member {
         self.cx.ownership.handle_first_write(scope, now);
     }
 
-    // ---- operators -----------------------------------------------------------------------------------------------------
-
-    /// `MOVE-SCOPE <prefix> <from> <to>`. [`Action::MoveEnded`] follows.
-    ///
-    /// # Errors
-    /// The reply, if the move is not begun.
-    pub fn begin_move(
-        &mut self,
-        prefix: &[u8],
-        from: &NodeId,
-        to: &NodeId,
-        now: Instant,
-    ) -> Result<(), String> {
-        self.cx.now = now;
-        self.start_move(prefix, from, to, true)
-    }
-
-    fn start_move(
-        &mut self,
-        prefix: &[u8],
-        from: &NodeId,
-        to: &NodeId,
-        is_requested: bool,
-    ) -> Result<(), String> {
-        let cx = &mut self.cx;
-        let checked = cx.ownership.check_move(prefix, from, to, cx.now);
-        let scope = checked.map_err(|refusal| refusal.to_string())?;
-        let is_candidate = cx
-            .ownership
-            .copy_of(scope, to)
-            .is_none_or(|copy| copy.is_candidate);
-        if cx.router.table().unscoped() == Some(scope) && !is_candidate {
-            return Err(if self.is_server(to) == Some(false) {
-                format!("ERR '{to}' is an embedded store, and cannot be the primary")
-            } else {
-                format!("ERR '{to}' is still handing the primary role over; retry later")
-            });
-        }
-        let source = self.scopes[scope.index()].source.as_mut();
-        match source.filter(|_| cx.ownership.is_serving(scope)) {
-            Some(_) if self.moving.is_some() => return Err(MoveRefusal::Busy.to_string()),
-            Some(source) => self.moving = Move::begin(cx, scope, *to, source, is_requested),
-            None => return Err(MoveRefusal::Fenced.to_string()),
-        }
-        Ok(())
-    }
-
-    /// `MOVE-SCOPE <prefix> ABORT`. Returns whether there was a move that could still be called off.
-    pub fn abort_move(&mut self, prefix: &[u8], now: Instant) -> bool {
-        self.cx.now = now;
-        let scope = self.cx.router.table().find(prefix);
-        let moving = self
-            .moving
-            .as_mut()
-            .filter(|moving| Some(moving.scope()) == scope);
-        let Some(Ok(report)) = moving.map(|moving| moving.abort(&mut self.cx)) else {
-            return false;
-        };
-        self.end_move(report);
-        self.carry_out_effects();
-        true
-    }
-
-    /// `SCOPE TAKEOVER <prefix>`.
-    ///
-    /// # Errors
-    /// The reply, if it is refused.
-    pub fn force_takeover(&mut self, prefix: &[u8], now: Instant) -> Result<(), String> {
-        let scope = self.find(prefix)?;
-        let forced = self.cx.ownership.force_takeover(scope, now);
-        if let Err(TakeoverRefusal::BetterCopy(id)) = forced
-            && self.cx.ownership.copy(scope).is_loading
-        {
-            return Err(format!(
-                "ERR the copy here is incomplete, and '{id}' has a complete one, which may be older; run SCOPE TAKEOVER there, or stop it to keep this one"
-            ));
-        }
-        forced.map_err(|refusal| refusal.to_string())?;
-        let prefix = self.cx.prefix(scope);
-        tracing::warn!("An operator has declared this member's keys of scope '{prefix}' complete");
-        Ok(())
-    }
-
-    pub(crate) fn find(&self, prefix: &[u8]) -> Result<ScopeIndex, String> {
-        let scope = self.cx.router.table().find(prefix);
-        scope.ok_or_else(|| MoveRefusal::UnknownScope(prefix.to_vec()).to_string())
-    }
-
     // ---- turns ---------------------------------------------------------------------------------------------------------
 
     /// Does everything that is due and needs no keys.
@@ -292,6 +236,13 @@ impl Member {
                     source.drive(&mut self.cx);
                 }
                 scope.follower.drive(&mut self.cx, scope.source.is_some());
+                let is_still = scope.source.is_none() && scope.follower.is_idle();
+                if let Some(supply) = scope
+                    .supply
+                    .take_if(|of| !(of.drive(&mut self.cx) && is_still))
+                {
+                    supply.end(&mut self.cx);
+                }
             }
             let has_carried_out = self.carry_out_effects();
             self.drive_move();
@@ -299,8 +250,11 @@ impl Member {
                 break;
             }
         }
-        self.heartbeats
-            .send(&mut self.cx, self.discovery.announcement(now));
+        // The others would take it for a member without keys.
+        if !(self.cx.ownership.is_blank() && self.survey.is_running(&self.cx)) {
+            self.heartbeats
+                .send(&mut self.cx, self.discovery.announcement(now));
+        }
         let cx = &mut self.cx;
         cx.links.drive(&cx.timing(), now);
         cx.actions.extend(cx.barriers.poll());
@@ -334,18 +288,26 @@ impl Member {
 
     /// Whether [`Member::work`] would do something. While the log cannot take writes, pass false for `may_write`.
     pub fn has_work(&self, may_write: bool) -> bool {
-        self.scopes.iter().any(|scope| {
-            let source = scope.source.as_ref();
-            self.is_changing(scope)
-                || source.is_some_and(|of| of.has_work(&self.cx, may_write && scope.is_own))
-                || (may_write && scope.follower.has_work(&self.cx))
-        })
+        self.survey.is_running(&self.cx)
+            || self.scopes.iter().any(|scope| {
+                let source = scope.source.as_ref();
+                self.is_changing(scope)
+                    || scope
+                        .supply
+                        .as_ref()
+                        .is_some_and(|of| of.has_work(&self.cx))
+                    || source.is_some_and(|of| of.has_work(&self.cx, may_write && scope.is_own))
+                    || (may_write && scope.follower.has_work(&self.cx))
+            })
     }
 
     /// Takes one step of everything that needs the keys.
     pub fn work(&mut self, stores: &mut dyn Stores, may_write: bool, now: Now) {
         if self.scopes.iter().any(|scope| self.is_changing(scope)) {
             self.change_roles(stores, now);
+        }
+        if self.survey.is_running(&self.cx) {
+            self.survey.step(&mut self.cx, stores);
         }
         let router = Arc::clone(&self.cx.router);
         for scope in &mut self.scopes {
@@ -357,6 +319,13 @@ impl Member {
             };
             if let Some(source) = &mut scope.source {
                 source.work(&mut self.cx, &mut keys, may_write && scope.is_own);
+            }
+            let cx = &mut self.cx;
+            if let Some(supply) = scope
+                .supply
+                .take_if(|of| of.has_work(cx) && !of.work(cx, &mut keys))
+            {
+                supply.end(cx);
             }
             if may_write && scope.follower.has_work(&self.cx) {
                 scope.follower.work(&mut self.cx, &mut keys);

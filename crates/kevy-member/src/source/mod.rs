@@ -5,6 +5,7 @@
 
 mod pacing;
 mod subscriber;
+mod supply;
 
 use crate::context::Context;
 use crate::feeds::Acks;
@@ -19,6 +20,7 @@ use pacing::Pacing;
 use std::time::Duration;
 use subscriber::End;
 pub(crate) use subscriber::Subscriber;
+pub(crate) use supply::Supply;
 
 #[derive(Debug)]
 pub(crate) struct Source {
@@ -240,7 +242,9 @@ impl Source {
 
     fn choose_standbys(&mut self, cx: &mut Context, end: u64) {
         let generation = cx.ownership.generation(self.scope);
-        let is_settled = generation.is_some() && !cx.ownership.is_changing_generation(self.scope);
+        let is_settled = generation.is_some()
+            && !cx.ownership.is_changing_generation(self.scope)
+            && !cx.ownership.is_gathering(self.scope);
         if let Some(generation) = generation.filter(|newer| *newer != self.generation) {
             self.generation = generation;
             self.followers

@@ -1,10 +1,13 @@
 //! Beats: what members say to each other, and what follows from what is heard.
 
+use super::disagreement::Regions;
 use super::{Heard, MAX_QUEUED_EFFECTS, Ownership};
 use crate::moving::MoveSource;
 use crate::{Mutation, Report, ScopeIndex};
 use kevy_proto::election::NodeId;
-use kevy_proto::scope::{Beat, BeatEnvelope, CopyStatus, Heartbeat, Standing, Term, Word};
+use kevy_proto::scope::{
+    Beat, BeatEnvelope, CopyStatus, Heartbeat, RegionStatus, Standing, Term, Word,
+};
 use kevy_proto::time::Instant;
 
 impl Ownership {
@@ -63,13 +66,23 @@ impl Ownership {
 
     /// A heartbeat has come.
     pub fn handle_heartbeat(&mut self, heartbeat: &Heartbeat, now: Instant) {
-        self.take_beat(&heartbeat.envelope, &heartbeat.copies, now);
+        self.handle_heartbeat_with(heartbeat, &[], now);
+    }
+
+    /// A heartbeat has come, with its sender's [regions](Ownership::regions).
+    pub fn handle_heartbeat_with(
+        &mut self,
+        heartbeat: &Heartbeat,
+        regions: &[RegionStatus],
+        now: Instant,
+    ) {
+        self.take_beat(&heartbeat.envelope, (&heartbeat.copies, regions), now);
     }
 
     pub(super) fn take_beat(
         &mut self,
         envelope: &BeatEnvelope,
-        copies: &[CopyStatus],
+        (copies, regions): (&[CopyStatus], &[RegionStatus]),
         now: Instant,
     ) {
         if self.effects.len() >= MAX_QUEUED_EFFECTS {
@@ -88,13 +101,14 @@ impl Ownership {
         if after.is_some_and(|after| !self.heartbeats.is_starting(after)) {
             self.peers[from].witness = Some(beat.blank);
         }
-        self.peers[from].was_blank |= beat.blank;
         if beat.blank {
             // What it said before it lost its memory does not hold any more.
             self.peers[from].words.fill(None);
         }
+        let agreed = self.hear_regions(from, Regions::new(beat, copies, regions), now);
         for (at, word) in beat.words.iter().enumerate() {
-            if let Some(scope) = self.config.table.find(word.prefix.as_bytes()) {
+            let scope = self.config.table.find(word.prefix.as_bytes());
+            if let Some(scope) = scope.filter(|scope| agreed[scope.index()]) {
                 let heard = Heard {
                     word: word.clone(),
                     copy: copies.get(at).copied().unwrap_or_default(),

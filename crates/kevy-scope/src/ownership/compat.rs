@@ -79,7 +79,7 @@ impl Ownership {
 
     /// As [`Ownership::handle_heartbeat`], for the mode of [`Ownership::new`].
     pub fn handle_beat(&mut self, envelope: &BeatEnvelope, now: Instant) {
-        self.take_beat(envelope, &[], now);
+        self.take_beat(envelope, (&[], &[]), now);
     }
 
     /// Asks to be upheld in the next term, if there is a reason.

@@ -3,22 +3,36 @@
 //! A holder announces a generation before it accepts writes, and a new one before it stops waiting for a standby. The generation
 //! counts once a majority that upholds the holder remembers it. That majority meets the one of any later claim, and a member
 //! upholds no claim whose copy is of an older generation than the newest that it knows.
+//!
+//! The upper half of a generation's number counts the writers that may have begun without the last writes: after a crash, or by a
+//! take-over. When it changes, a follower may be ahead of the writer, so its next full sync saves what it replaces.
 
 use super::{Heard, Ownership};
 use crate::{Mutation, ScopeIndex};
+use alloc::vec::Vec;
 use kevy_proto::election::NodeId;
-use kevy_proto::scope::{CopyState, CopyStatus, Generation, Term};
+use kevy_proto::scope::{CopyState, CopyStatus, Generation, Prefix, Term};
 use kevy_proto::time::Instant;
+
+/// What one such writer adds to the number.
+const LOSS: u64 = 1 << 32;
 
 /// What is known of this member's keys of one scope.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Copy {
     pub(super) state: CopyState,
     pub(super) durable: CopyState,
+    /// The keys under removed prefixes, in their order. `state` is of the other keys.
+    pub(super) removed: Vec<Region>,
+    pub(super) durable_removed: Vec<Region>,
+    /// No key was found here at the start.
+    pub(super) is_empty: bool,
     /// The last generation that this run has announced as the holder.
     announced: Option<Generation>,
     /// The last of them that a majority remembers.
     established: Option<Generation>,
+    /// A generation of which this member has every write, replicated or not.
+    pub(super) has_all_of: Option<Generation>,
     /// The term for which the owner records writes.
     serves_in: Option<Term>,
     invited: Option<NodeId>,
@@ -37,6 +51,48 @@ pub(super) struct Copy {
     pub(super) unfit_since: Option<Instant>,
 }
 
+/// The keys under a prefix that is not in the table, and has a history of its own.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Region {
+    pub(super) prefix: Prefix,
+    pub(super) copy: CopyState,
+}
+
+impl Region {
+    pub(super) fn new(prefix: Prefix, copy: CopyState) -> Self {
+        Self { prefix, copy }
+    }
+
+    /// Whether these are its newest keys, or it has never opened.
+    pub(super) fn is_current(&self) -> bool {
+        self.copy.complete.unwrap_or_default() >= self.copy.newest
+    }
+}
+
+fn has_keys(copy: &CopyState) -> bool {
+    copy.complete.is_some() || copy.is_loading
+}
+
+/// Whether a resync has to save the keys that it replaces.
+fn has_own_keys(copy: &CopyState) -> bool {
+    has_keys(copy) && !copy.is_received
+}
+
+/// Takes note of a generation.
+pub(super) fn raise(copy: &mut CopyState, newest: Generation) {
+    if newest > copy.newest {
+        copy.is_received &= newest.number / LOSS == copy.newest.number / LOSS;
+        copy.newest = newest;
+    }
+}
+
+/// Makes one incomplete copy of two.
+pub(super) fn fold(copy: &mut CopyState, other: &CopyState) {
+    copy.newest = copy.newest.max(other.newest);
+    copy.is_received &= !has_own_keys(other);
+    (copy.is_loading, copy.complete) = (has_keys(copy) || has_keys(other), None);
+}
+
 impl Ownership {
     /// What this member remembers of its keys of a scope.
     pub fn copy(&self, scope: ScopeIndex) -> CopyState {
@@ -46,7 +102,9 @@ impl Ownership {
     /// Whether that is durable.
     pub fn is_copy_saved(&self, scope: ScopeIndex) -> bool {
         let state = self.state(scope);
-        state.copy.state == state.copy.durable && state.record.data == state.durable.data
+        let copy = &state.copy;
+        (copy.state, &copy.removed) == (copy.durable, &copy.durable_removed)
+            && state.record.data == state.durable.data
     }
 
     /// What another member has last said of its keys of a scope, unless it is down.
@@ -118,6 +176,13 @@ impl Ownership {
         term.is_some() && term == self.state(scope).copy.serves_in
     }
 
+    /// The log has lost nothing since the last run. To be said at the start.
+    pub fn note_intact_log(&mut self) {
+        for state in self.scopes.iter_mut().filter(|of| of.record.data.is_some()) {
+            state.copy.has_all_of = state.copy.state.complete;
+        }
+    }
+
     /// Asks a member to follow a scope that is to move there; none when the move is over.
     pub fn invite(&mut self, scope: ScopeIndex, target: Option<NodeId>) {
         self.state_mut(scope).copy.invited = target;
@@ -129,13 +194,20 @@ impl Ownership {
         let state = self.state(scope);
         let announced_in = state.copy.announced.map(|generation| generation.term);
         let is_due = announced_in != Some(state.record.term) && state.record.data.is_some();
-        is_due && self.is_eligible(scope) && self.announce(scope, now)
+        is_due && self.has_all_keys(scope) && self.announce(scope, now)
+    }
+
+    /// Whether this member has the newest keys of a scope, those of removed prefixes included.
+    pub(super) fn has_all_keys(&self, scope: ScopeIndex) -> bool {
+        self.is_eligible(scope) && self.missing(scope).next().is_none()
     }
 
     fn announce(&mut self, scope: ScopeIndex, now: Instant) -> bool {
-        let own = self.config.own;
+        let (own, writer) = (self.config.own, self.config.table.scope(scope).writer);
         let state = self.state_mut(scope);
-        let (term, newest) = (state.record.term, state.copy.state.newest);
+        let (term, old) = (state.record.term, state.copy.state);
+        let removed = state.copy.removed.iter().map(|region| region.copy.newest);
+        let newest = removed.fold(old.newest, Generation::max);
         let is_leased = state.holds(&own) && state.lease.is_valid(now);
         if !is_leased || newest.term > term {
             return false;
@@ -143,16 +215,23 @@ impl Ownership {
         let last = if newest.term == term {
             newest.number
         } else {
-            0
+            old.newest.number / LOSS * LOSS
         };
-        let number = last.saturating_add(1);
+        // The copy of a move's target is newer than all generations of the source.
+        let has_all = old.complete > Some(old.newest)
+            || state.copy.has_all_of == Some(old.newest)
+            || old.newest.number == 0;
+        let number = last.saturating_add(if has_all { 1 } else { LOSS + 1 });
         let newest = Generation { term, number };
-        state.copy.announced = Some(newest);
+        (state.copy.announced, state.copy.has_all_of) = (Some(newest), Some(newest));
         state.copy.state = CopyState {
             newest,
             complete: Some(newest),
+            is_loading: old.is_loading && old.complete.is_some(),
+            wants_back: old.wants_back && writer != own,
             ..CopyState::default()
         };
+        state.copy.removed.clear();
         self.say_soon();
         true
     }
@@ -179,7 +258,7 @@ impl Ownership {
     pub(super) fn hear_generation(&mut self, scope: ScopeIndex, newest: Generation, now: Instant) {
         let copy = &mut self.state_mut(scope).copy.state;
         if newest > copy.newest {
-            copy.newest = newest;
+            raise(copy, newest);
             self.save(Mutation::ForgetGrant, now);
             // The holder waits for it.
             self.say_soon();
@@ -197,7 +276,9 @@ impl Ownership {
         }
         let reads = self.duties.reads.contains(&scope);
         // A former writer syncs once, to save what the scope has lost of its writes.
-        let was_writer = record.data.is_some() || state.copy.state.is_unmerged;
+        let was_writer = record.data.is_some()
+            || self.must_offer(scope)
+            || state.copy.removed.iter().any(|of| has_own_keys(&of.copy));
         reads || self.is_candidate(scope) || self.is_move_target(scope) || was_writer
     }
 
@@ -245,13 +326,22 @@ impl Ownership {
         let state = self.state(scope);
         let (record, copy) = (&state.record, &state.copy.state);
         let is_elsewhere = !state.blank && record.holder != self.config.own && !record.leftover;
-        let has_keys = copy.complete.is_some() || copy.is_loading;
+        // Deleting nothing is how it forgets the removed prefixes.
+        let has_keys = has_keys(copy) || self.has_removed_prefixes(scope);
         has_keys && is_elsewhere && !self.wants_copy(scope) && self.may_subscribe(scope)
     }
 
     /// The holder's stream continues this member's keys; or with `is_full` they are about to be replaced or deleted. They must
     /// not change before [`Ownership::is_copy_saved`].
     pub fn begin_following(&mut self, scope: ScopeIndex, is_full: bool, now: Instant) {
+        let copy = &mut self.state_mut(scope).copy;
+        copy.is_empty = true;
+        if is_full && !copy.removed.is_empty() {
+            for region in copy.removed.drain(..) {
+                fold(&mut copy.state, &region.copy);
+            }
+            self.save(Mutation::None, now);
+        }
         self.change_copy(scope, now, |copy, data| {
             (*data, copy.is_unmerged) = (None, false);
             if is_full {
@@ -305,7 +395,7 @@ impl Ownership {
         }
     }
 
-    fn change_copy(
+    pub(super) fn change_copy(
         &mut self,
         scope: ScopeIndex,
         now: Instant,

@@ -101,7 +101,7 @@ impl Ownership {
         if !state.lease.is_valid(now) {
             return Err(MoveRefusal::Fenced);
         }
-        if state.record.leftover || state.record.staged.is_some() {
+        if state.record.leftover || state.record.staged.is_some() || self.is_gathering(scope) {
             return Err(MoveRefusal::Busy);
         }
         // The first write waits until it is remembered that there is one: until then nobody has written.

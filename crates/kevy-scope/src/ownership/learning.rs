@@ -1,17 +1,27 @@
 //! What a member knows when it starts, and how one that has lost its memory learns it from others.
 
+use super::editing::translate;
 use super::{Memory, Ownership, State};
+use crate::table::nobody;
 use crate::{Mutation, Report, ScopeIndex};
 use alloc::vec::Vec;
 use kevy_proto::election::NodeId;
-use kevy_proto::scope::{ScopeRecord, Term};
+use kevy_proto::scope::{ScopeRecord, Standing, Term};
 use kevy_proto::time::Instant;
 
 impl Ownership {
     pub(super) fn recall(&mut self, memory: Memory, now: Instant) {
         let (memory, stored) = match memory {
-            Memory::Known(memory) => (memory, (0, Vec::new())),
-            Memory::Stored(state) => (state.memory, (state.prefixes, state.copies)),
+            Memory::Known(memory) => (memory, (true, Vec::new())),
+            Memory::Stored(file) if file.copies.is_empty() => (file.memory, (true, Vec::new())),
+            Memory::Stored(file) => {
+                let (translated, removed) = translate(&file, &self.config.table);
+                for (state, removed) in self.scopes.iter_mut().zip(removed) {
+                    state.copy.removed = removed;
+                }
+                let is_changed = translated != file;
+                (translated.memory, (is_changed, translated.copies))
+            }
             Memory::Lost => {
                 self.forget();
                 return self.report(Report::MemoryLost);
@@ -24,7 +34,11 @@ impl Ownership {
         for record in memory.scopes {
             match self.config.table.find(record.prefix.as_bytes()) {
                 Some(scope) if from == own => {
-                    self.scopes[scope.index()] = State::new(record, self.peers.len(), now);
+                    let state = &mut self.scopes[scope.index()];
+                    *state = State {
+                        copy: core::mem::take(&mut state.copy),
+                        ..State::new(record, self.peers.len(), now)
+                    };
                 }
                 Some(scope) => self.recall_copy(scope.index(), record, from),
                 None if from == own => self.unlisted.push(record),
@@ -76,16 +90,16 @@ impl Ownership {
                 continue;
             }
             let record = self.learned(at);
-            let is_held = self.member(&record.holder).is_some();
+            self.scopes[at].record = record;
+            self.rules.learn(self, ScopeIndex(at as u16));
+            let is_held = self.member(&self.scopes[at].record.holder).is_some();
             let state = &mut self.scopes[at];
             state.blank = false;
             state.learned_in = self.version + 1;
-            state.seen = (record.term, record.holder);
+            state.seen = (state.record.term, state.record.holder);
             if is_held {
                 state.promise = self.heartbeats.promise(now);
             }
-            state.record = record;
-            self.rules.learn(self, ScopeIndex(at as u16));
         }
         self.save(Mutation::None, now);
         self.report(Report::MemoryLearned);
@@ -98,12 +112,14 @@ impl Ownership {
         let heard = self
             .others()
             .filter_map(|index| self.peers[index].words[at].as_ref());
-        let newest = heard.max_by_key(|heard| heard.word.term);
-        let newest = newest.filter(|heard| heard.word.term > old.term);
-        let mut record = match newest {
-            Some(heard) => ScopeRecord::new(prefix, heard.word.term, heard.word.holder),
-            None => ScopeRecord::new(prefix, old.term, old.holder),
+        // The table may name another writer than the one that held the first term.
+        let newest = heard.max_by_key(|of| (of.word.term, of.word.standing == Standing::Won));
+        let newest = newest.map(|heard| (heard.word.term, heard.word.holder));
+        let (term, holder) = match self.term_in_other_tables(ScopeIndex(at as u16)) {
+            Some(term) if newest.is_none_or(|(newest, _)| newest < term) => (term, nobody()),
+            Some(_) | None => newest.unwrap_or((old.term, old.holder)),
         };
+        let mut record = ScopeRecord::new(prefix, term, holder);
         let is_own = record.holder == self.config.own;
         if record.term == Term(0) && is_own {
             record.data = Some(Term(0));

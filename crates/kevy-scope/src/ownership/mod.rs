@@ -15,11 +15,15 @@
 //! keeps the scope until it is handed back by a move, or until its own data directory is brought to the writer.
 
 mod beats;
+mod bootstrap;
 mod claims;
 mod compat;
 mod copies;
+mod disagreement;
+mod editing;
 mod giving;
 mod learning;
+mod merging;
 mod posture;
 mod receiving;
 mod refusal;
@@ -29,6 +33,7 @@ mod rules;
 mod succession;
 
 pub use giving::MoveStatus;
+pub use merging::Fetch;
 pub use receiving::Ingest;
 pub use refusal::{MoveRefusal, TakeoverRefusal};
 
@@ -36,7 +41,8 @@ use crate::moving::{MoveSource, MoveTarget};
 use crate::{Config, Duties, Effect, Mutation, Report, ScopeIndex, View};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
-use copies::Copy;
+use copies::{Copy, Region};
+use disagreement::Regions;
 use kevy_proto::election::NodeId;
 use kevy_proto::lease::{self, Heartbeats, Lease, Promise};
 use kevy_proto::rounds::Rounds;
@@ -72,7 +78,7 @@ pub struct Ownership {
     rules: &'static dyn Rules,
     /// In the order of the table.
     scopes: Vec<State>,
-    /// Of scopes that are not in the table: kept for the day when they are again.
+    /// Of scopes in a file of format 1 that are not in the table: kept for the day when they are again.
     unlisted: Vec<ScopeRecord>,
     /// In the order of the members; the own place is not used.
     peers: Vec<Peer>,
@@ -81,7 +87,7 @@ pub struct Ownership {
     /// The newest version that is durable.
     persisted: u64,
     /// What is being made durable, the oldest first.
-    saving: VecDeque<(u64, Vec<(ScopeRecord, CopyState)>)>,
+    saving: VecDeque<(u64, Vec<Saved>)>,
     source: Option<MoveSource>,
     /// When this member last stopped being the source of a move.
     source_ended_at: Option<Instant>,
@@ -121,6 +127,9 @@ struct State {
     handback_reported: Option<Term>,
 }
 
+/// What is stored of one scope.
+type Saved = (ScopeRecord, CopyState, Vec<Region>);
+
 /// Another member.
 #[derive(Clone, Debug)]
 struct Peer {
@@ -129,8 +138,7 @@ struct Peer {
     heard: Option<u64>,
     /// It has said, after this member's wait, that it is blank, or what it knows.
     witness: Option<bool>,
-    /// It was heard while it had no memory.
-    was_blank: bool,
+    regions: Regions,
     /// What it last said of each scope.
     words: Vec<Option<Heard>>,
     /// Something is to be said to it.
@@ -180,7 +188,7 @@ impl Ownership {
             down: false,
             heard: None,
             witness: None,
-            was_blank: false,
+            regions: Regions::default(),
             words: scopes.iter().map(|_| None).collect(),
             due: true,
         };
@@ -264,8 +272,10 @@ impl Ownership {
         self.finish(now);
     }
 
-    fn take_durable(&mut self, records: Vec<(ScopeRecord, CopyState)>, now: Instant) {
-        for (at, (state, (record, copy))) in self.scopes.iter_mut().zip(records).enumerate() {
+    fn take_durable(&mut self, records: Vec<Saved>, now: Instant) {
+        for (at, (state, (record, copy, removed))) in
+            self.scopes.iter_mut().zip(records).enumerate()
+        {
             let (old, new) = (state.durable.staged, record.staged);
             if let Some(Staged { id, .. }) = old.filter(|_| old != new) {
                 let scope = ScopeIndex(at as u16);
@@ -275,6 +285,7 @@ impl Ownership {
                 state.staged_from = now;
             }
             (state.durable, state.copy.durable) = (record, copy);
+            state.copy.durable_removed = removed;
         }
         self.conclude_source(now);
         self.conclude_target();
@@ -319,14 +330,14 @@ impl Ownership {
         let records: Vec<_> = self
             .scopes
             .iter()
-            .map(|state| (state.record.clone(), state.copy.state))
+            .map(|State { record, copy, .. }| (record.clone(), copy.state, copy.removed.clone()))
             .collect();
         if kind != Mutation::None && self.mutated(kind) {
             self.take_durable(records, now);
             return;
         }
         self.version += 1;
-        let told = records.iter().map(|(record, _)| record);
+        let told = records.iter().map(|(record, ..)| record);
         let told = told.zip(self.config.table.iter());
         let forgotten = self.is_blank();
         let known = self

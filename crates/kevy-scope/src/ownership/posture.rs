@@ -55,6 +55,9 @@ impl Ownership {
         if let Some(source) = self.source.as_ref().filter(|s| s.scope() == scope) {
             return Posture::Moving(source.to());
         }
+        if let Some(writer) = self.writer_in_other_table(scope) {
+            return Posture::Elsewhere(writer);
+        }
         let readiness = self.rules.readiness(self, scope);
         if readiness.is_vacant {
             return Posture::Fenced;
@@ -89,7 +92,8 @@ impl Ownership {
         } else {
             self.given_by(scope, &record.holder, record.term)
         };
-        given.map_or(record.holder, |given| given.to)
+        let successor = given.map(|given| given.to);
+        (successor.or_else(|| self.writer_in_other_table(scope))).unwrap_or(record.holder)
     }
 
     /// Where writes go that are not for this member. Those who have no part in the scope follow their table as long as that leads
@@ -97,7 +101,8 @@ impl Ownership {
     fn redirect(&self, scope: ScopeIndex, is_next: bool) -> Posture {
         let own = self.config.own;
         let scope_row = self.config.table.scope(scope);
-        let (writer, fallback) = (scope_row.writer, scope_row.fallback);
+        let writer = scope_row.writer;
+        let fallback = scope_row.fallback.filter(|id| self.member(id).is_some());
         let record = &self.state(scope).record;
         let owner = self.present_holder(scope);
         if owner == own {
@@ -118,7 +123,7 @@ impl Ownership {
         let by_table = owner == writer || fallback == Some(owner);
         Posture::Elsewhere(match fallback {
             Some(fallback) if owner == writer && self.is_down(&writer) => fallback,
-            Some(_) | None if has_part || by_table || self.is_down(&writer) => owner,
+            Some(_) | None if has_part || by_table || self.is_gone(&writer) => owner,
             Some(_) | None => writer,
         })
     }
@@ -132,16 +137,25 @@ impl Ownership {
         }
         let is_next = self.is_candidate(scope) && !self.is_unscoped(scope);
         let is_due = state.holds(&own) || (is_next && self.is_down(&record.holder));
+        let lacks_source = self
+            .missing(scope)
+            .any(|of| self.source_of(scope, of).is_none());
         self.member(&record.holder).is_none()
-            || (is_due && !state.blank && !self.is_eligible(scope))
+            || (is_due && !state.blank && (!self.is_eligible(scope) || lacks_source))
     }
 
     /// Whether reads of a scope are answered here.
     pub(super) fn is_readable(&self, scope: ScopeIndex) -> bool {
         let (own, state) = (self.config.own, self.state(scope));
         let copy = &state.copy.state;
+        if copy.is_loading {
+            return false;
+        }
         if state.holds(&own) {
-            return self.is_serving(scope) || self.is_eligible(scope);
+            return self.is_serving(scope) || self.has_all_keys(scope);
+        }
+        if self.has_removed_prefixes(scope) {
+            return false;
         }
         // A former writer's keys may have writes that the scope has lost.
         let is_copy = copy.is_received || copy.newest == Generation::default();

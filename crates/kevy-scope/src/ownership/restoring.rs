@@ -2,7 +2,9 @@
 
 use super::rules::StoredCopies;
 use super::{Ownership, State};
+use crate::table::nobody;
 use crate::{Mutation, ScopeIndex};
+use alloc::vec::Vec;
 use kevy_proto::election::NodeId;
 use kevy_proto::scope::{CopyState, Generation, ScopeMemory, ScopeState, Term};
 use kevy_proto::time::Instant;
@@ -11,12 +13,20 @@ impl Ownership {
     /// The file for an [`Effect::Persist`](crate::Effect::Persist) of a machine that replicates.
     pub fn stored(&self, version: u64, memory: ScopeMemory) -> ScopeState {
         let saving = self.saving.iter().filter(|(of, _)| *of == version);
-        let copies = saving.flat_map(|(_, records)| records);
-        let copies = copies.map(|(record, copy)| (record.prefix.clone(), *copy));
+        // It has every known record, because the next table may name other writers.
+        let (mut scopes, mut copies) = (Vec::new(), Vec::new());
+        for (record, copy, removed) in saving.flat_map(|(_, saved)| saved) {
+            let is_known = !memory.forgotten || memory.scopes.contains(record);
+            let regions = State::stored_regions(record, removed);
+            for (record, copy) in [(record.clone(), *copy)].into_iter().chain(regions) {
+                copies.push((record.prefix.clone(), copy));
+                scopes.extend(is_known.then_some(record));
+            }
+        }
         ScopeState {
-            memory,
+            memory: ScopeMemory { scopes, ..memory },
             prefixes: self.config.table.prefixes_checksum(),
-            copies: copies.collect(),
+            copies,
         }
     }
 
@@ -24,39 +34,27 @@ impl Ownership {
     pub(super) fn restore_copies(
         &mut self,
         from: NodeId,
-        (prefixes, copies): StoredCopies,
+        (is_changed, copies): StoredCopies,
         now: Instant,
     ) {
-        let is_same_table = prefixes == self.config.table.prefixes_checksum();
         for at in 0..self.scopes.len() {
             let scope = ScopeIndex(at as u16);
             let is_unscoped = self.is_unscoped(scope);
             let state = &mut self.scopes[at];
             match copies.iter().find(|(of, _)| *of == state.record.prefix) {
                 Some((_, copy)) => state.copy.state = *copy,
-                None if !state.blank => state.upgrade(is_unscoped, copies.is_empty()),
+                None if !state.blank => state.upgrade(is_unscoped),
                 None => {}
             }
-            // The scope may have gained keys that this member wrote under another prefix.
-            state.copy.state.is_received &= is_same_table;
             if from != self.config.own {
                 self.restore_foreign_copy(scope, from);
             }
         }
-        for (prefix, copy) in &copies {
-            let was_written = copy.complete.is_some() && !copy.is_received;
-            if let (None, Some(outer)) = (
-                self.config.table.find(prefix.as_bytes()),
-                self.config.table.lookup(prefix.as_bytes()),
-            ) {
-                self.state_mut(outer).copy.state.is_unmerged |=
-                    was_written && from == self.config.own;
-            }
-        }
         for state in &mut self.scopes {
             state.copy.durable = state.copy.state;
+            state.copy.durable_removed.clone_from(&state.copy.removed);
         }
-        if !is_same_table {
+        if is_changed {
             self.save(Mutation::None, now);
         }
     }
@@ -80,25 +78,28 @@ impl Ownership {
     pub(super) fn learn_copy(&mut self, scope: ScopeIndex) {
         let (own, row) = (self.config.own, self.config.table.scope(scope).clone());
         let is_unscoped = self.is_unscoped(scope);
-        let is_new_cluster = self.others().all(|index| self.peers[index].was_blank);
+        let state = self.state_mut(scope);
+        let has_first_term = state.record.data.take().is_some();
+        self.rank_elected_copies(scope);
         let state = self.state_mut(scope);
         let (record, copy) = (&mut state.record, &mut state.copy.state);
         let is_unopened = copy.newest == Generation::default() && !copy.is_copied_directory;
-        if is_unopened && (is_unscoped || record.data.is_some()) {
-            copy.complete = Some(Generation::default());
+        copy.is_unmerged |= is_unscoped && is_unopened;
+        if is_unopened && (is_unscoped || has_first_term) {
+            record.data = has_first_term.then_some(Term(0));
+            self.begin_empty(scope);
         } else {
-            record.data = None;
             record.over = (record.holder == own).then_some(record.term);
-            let is_near = record.holder == own || Some(record.holder) == row.fallback;
+            let is_near =
+                [own, nobody()].contains(&record.holder) || Some(record.holder) == row.fallback;
             copy.wants_back |= row.writer == own && is_near;
         }
-        copy.is_unmerged |= is_unscoped && (is_unopened || is_new_cluster);
     }
 }
 
 impl State {
-    /// Derives the copy of a scope that the file says nothing about: it has format 1, or the scope is new.
-    fn upgrade(&mut self, is_unscoped: bool, is_format_1: bool) {
+    /// Derives the copy of a scope that the file says nothing about: it has format 1.
+    fn upgrade(&mut self, is_unscoped: bool) {
         let record = &mut self.record;
         // Its source has kept the keys, and takes the scope back.
         record.staged = None;
@@ -111,7 +112,7 @@ impl State {
             complete,
             is_received: given.is_some(),
             // A fallback of that format may have taken over without them.
-            is_unmerged: is_format_1 && (is_unscoped || record.data.is_some()),
+            is_unmerged: is_unscoped || record.data.is_some(),
             ..CopyState::default()
         };
     }

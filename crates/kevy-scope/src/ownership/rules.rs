@@ -9,8 +9,8 @@ use kevy_proto::election::NodeId;
 use kevy_proto::scope::{CopyState, MoveId, Prefix};
 use kevy_proto::time::Instant;
 
-/// The checksum of the prefixes that a file was written with, and the copies that it lists.
-pub(super) type StoredCopies = (u32, Vec<(Prefix, CopyState)>);
+/// Whether a file has to be written again, and the copies that it lists.
+pub(super) type StoredCopies = (bool, Vec<(Prefix, CopyState)>);
 
 /// Terms, leases and moves are the same under all rules.
 pub(super) trait Rules: Debug + Sync + RefUnwindSafe {
@@ -71,8 +71,10 @@ impl Rules for Replicated {
     }
 
     fn tend(&self, machine: &mut Ownership, scope: ScopeIndex, now: Instant) {
+        machine.tend_configured_writer(scope, now);
         machine.tend_succession(scope, now);
         machine.tend_generation(scope, now);
+        machine.tend_gathering(scope, now);
     }
 
     /// The caller polls [`Ownership::handback_target`], because the writer must catch up first.
@@ -80,7 +82,7 @@ impl Rules for Replicated {
 
     fn readiness(&self, machine: &Ownership, scope: ScopeIndex) -> Readiness {
         Readiness {
-            is_writable: machine.is_serving(scope),
+            is_writable: machine.is_serving(scope) && !machine.is_gathering(scope),
             is_readable: machine.is_readable(scope),
             is_vacant: machine.is_vacant(scope),
             is_next: machine.is_candidate(scope),

@@ -50,7 +50,9 @@ impl Ownership {
     pub(super) fn is_candidate(&self, scope: ScopeIndex) -> bool {
         let (own, row) = (self.config.own, self.config.table.scope(scope));
         let holder = self.state(scope).record.holder;
-        let is_returning = row.writer == own && (Some(holder) == row.fallback || holder == own);
+        let is_near =
+            Some(holder) == row.fallback || holder == own || self.member(&holder).is_none();
+        let is_returning = row.writer == own && (is_near || self.copy(scope).wants_back);
         self.is_fallback(scope)
             || is_returning
             || (self.is_unscoped(scope) && self.duties.may_be_primary)
@@ -62,10 +64,12 @@ impl Ownership {
         let has_held = state.record.data.is_some() || state.record.holder == self.config.own;
         let is_target = state.record.staged.is_some();
         let is_forced = state.copy.forced_in == Some(state.copy.state.newest);
+        let is_last_writer = self.member(&state.record.holder).is_none()
+            && state.copy.state.complete > Some(Generation::default());
         // The source of a move makes no claim until the target has heard of the commit, so nobody may wait for one.
         !state.record.leftover
             && state.copy.resigned_in.is_none()
-            && (self.is_candidate(scope) || has_held || is_target || is_forced)
+            && (self.is_candidate(scope) || has_held || is_last_writer || is_target || is_forced)
     }
 
     /// Whether the holder that this member upholds has said that it will never again use its lease.
@@ -183,13 +187,14 @@ impl Ownership {
         }
     }
 
-    /// Whether this member has lost its memory, and all others say that they have no copy.
+    /// Whether this member has keys that it wrote but cannot vouch for, and all others say that they have no copy.
     fn has_only_keys(&self, scope: ScopeIndex) -> bool {
         let has_none = |index| {
             let heard = self.fresh(scope, &self.config.members[index]);
             heard.is_some_and(|heard| heard.copy.complete.is_none() && !heard.copy.is_loading)
         };
-        !self.copy(scope).is_copied_directory && self.others().all(has_none)
+        let copy = &self.state(scope).copy;
+        !copy.is_empty && !copy.state.is_copied_directory && self.others().all(has_none)
     }
 
     /// Declares the keys that are here to be the scope.
@@ -213,7 +218,7 @@ impl Ownership {
         if self.state(scope).blank {
             return Err(TakeoverRefusal::Blank);
         }
-        if self.is_serving(scope) {
+        if self.is_serving(scope) && !self.is_gathering(scope) {
             return Err(TakeoverRefusal::AlreadyWriter);
         }
         let others = self.others().map(|index| self.config.members[index]);
@@ -225,12 +230,17 @@ impl Ownership {
             return Err(TakeoverRefusal::NotNeeded(*id));
         }
         // A reader's copy has no generation, so offsets decide. That of a member that has restarted is 0.
+        let rank = |complete: Option<Generation>, offset: u64, is_loading: bool| {
+            (
+                complete.map(|of| (offset, of)),
+                is_loading && complete.is_none(),
+            )
+        };
         let own = &self.state(scope).copy;
-        let own = own.state.complete.map(|_| own.offset);
-        let offsets = copies
-            .iter()
-            .map(|(id, copy)| (copy.complete.map(|_| copy.offset), *id));
-        if let Some((_, id)) = offsets.max().filter(|(offset, _)| *offset > own) {
+        let own = rank(own.state.complete, own.offset, own.state.is_loading);
+        let ranks =
+            (copies.iter()).map(|(id, of)| (rank(of.complete, of.offset, of.is_loading), *id));
+        if let Some((_, id)) = ranks.max().filter(|(rank, _)| *rank > own) {
             return Err(TakeoverRefusal::BetterCopy(id));
         }
         // The target of a move may have failed for good before it heard of the commit.
@@ -252,6 +262,11 @@ impl Ownership {
         let successor = given.map_or(holder, |given| given.to);
         let has_resigned = given.is_some() && successor == holder;
         let is_absent = self.is_absent(scope, &successor, now) || has_resigned;
+        if has_resigned && holder != own {
+            // It has waited for its standbys.
+            let copy = &mut self.state_mut(scope).copy;
+            copy.has_all_of = copy.state.complete;
+        }
         let state = self.state(scope);
         if !self.is_eligible(scope) || now < state.claim_from || state.copy.resigned_in.is_some() {
             return None;
@@ -303,7 +318,7 @@ impl Ownership {
         is_long || self.is_gone(id)
     }
 
-    fn is_gone(&self, id: &NodeId) -> bool {
+    pub(super) fn is_gone(&self, id: &NodeId) -> bool {
         self.member(id).is_none() || self.is_down(id)
     }
 }

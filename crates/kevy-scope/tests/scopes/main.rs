@@ -1,7 +1,9 @@
 //! Scope ownership as `kevy-member` runs it, in scripted scenarios and in random networks.
 
+mod bootstrap;
 mod cluster;
 mod compat;
+mod editing;
 mod fallbacks;
 mod moves;
 mod random;

@@ -1,5 +1,6 @@
 //! Random networks, clocks, disks and crashes, with moves, take-overs and hand-backs. Each seed is a run; a run that fails says its seed.
 
+use super::editing::TABLES;
 use super::world::{MILLISECOND, Options, World};
 use kevy_scope::{Handback, Mutation};
 use std::collections::BTreeMap;
@@ -39,6 +40,12 @@ fn run_with(seed: u64, mutation: Mutation, step: fn(&mut World)) -> World {
         step(&mut world);
         if world.observer.violation.is_some() {
             return world;
+        }
+    }
+    // The operator finishes the rolling restart.
+    for member in world.running() {
+        if *world.table_of(member) != world.table {
+            world.crash(member);
         }
     }
     world.heal();
@@ -142,6 +149,36 @@ fn step_with_restarted_voters(world: &mut World) {
     }
 }
 
+/// Sometimes edits `scopes`, also before the last edit has reached every member.
+fn step_with_edits(world: &mut World) {
+    let member = world.rng.below(world.options.members as u64) as usize;
+    match world.rng.below(16) {
+        0 => {
+            let table = TABLES[world.rng.below(TABLES.len() as u64) as usize];
+            world.push_table(table);
+        }
+        1..5 => {
+            world.crash(member);
+            world.start(member);
+        }
+        _ => step_with_shutdown(world),
+    }
+}
+
+#[test]
+fn invariants_hold_while_scopes_is_edited() {
+    let seeds =
+        std::env::var("KEVY_SCOPE_SEEDS").map_or(RUNS / 2, |of| of.parse().expect("a number"));
+    for seed in 0..seeds {
+        if let Some(violation) = run_with(seed, Mutation::None, step_with_edits)
+            .observer
+            .violation
+        {
+            panic!("seed {seed}: {violation}");
+        }
+    }
+}
+
 #[test]
 fn invariants_hold_when_voters_restart_and_change_sides() {
     for seed in 0..RUNS / 4 {
@@ -215,19 +252,20 @@ fn runs(seeds: std::ops::Range<u64>) -> BTreeMap<&'static str, u64> {
 
 /// A mutant, the invariant that must catch it, and the seed to try first.
 const MUTANTS: &[(Mutation, &str, u64)] = &[
-    (Mutation::SkipLease, "one_writer_per_prefix", 11),
-    (Mutation::LeaseFromArrival, "one_writer_per_prefix", 20),
-    (Mutation::ForgetDownAfter, "one_writer_per_prefix", 3),
-    (Mutation::ForgetGrant, "one_writer_per_prefix", 0),
+    (Mutation::SkipLease, "one_writer_per_prefix", 1),
+    (Mutation::LeaseFromArrival, "one_writer_per_prefix", 1),
+    (Mutation::ForgetDownAfter, "one_writer_per_prefix", 12),
+    (Mutation::ForgetGrant, "one_writer_per_prefix", 3),
     (Mutation::ForgetFirstWrite, "progress", 3),
     (Mutation::ForgetCommit, "ingest_all_or_nothing", 1),
     (Mutation::CommitBeforeOk, "commit_needs_target", 1),
-    (Mutation::GiveAfterWrites, "no_lost_ack", 10),
+    (Mutation::GiveAfterWrites, "no_lost_ack", 13),
     (Mutation::ApplyWhenSealed, "ingest_all_or_nothing", 1),
-    (Mutation::TrustOldWords, "commit_needs_target", 2),
+    (Mutation::TrustOldWords, "commit_needs_target", 0),
     (Mutation::TakeOverEmpty, "no_lost_ack", 0),
-    (Mutation::TakeOverStale, "no_lost_ack", 5),
+    (Mutation::TakeOverStale, "no_lost_ack", 6),
     (Mutation::SkipStandbys, "no_lost_ack", 12),
+    (Mutation::IgnorePrefixes, "one_writer_per_prefix", 65),
 ];
 
 #[test]
@@ -237,6 +275,8 @@ fn every_mutant_is_caught() {
         let mut seeds = std::iter::once(*first_seed).chain(0..2 * RUNS);
         let faults = if *mutant == Mutation::ForgetGrant {
             step_with_restarted_voters
+        } else if *mutant == Mutation::IgnorePrefixes {
+            step_with_edits
         } else {
             step
         };

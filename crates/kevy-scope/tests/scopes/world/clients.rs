@@ -18,7 +18,10 @@ impl World {
         if self.rng.below(1000) >= self.writes {
             return false;
         }
-        let (scope, now) = (self.random_scope(), self.clock(member));
+        let count = self.table_of(member).len() as u64;
+        let chosen = self.rng.below(count) as usize;
+        let (scope, _) = self.table_of(member).iter().nth(chosen).expect("a scope");
+        let now = self.clock(member);
         let process = self.process(member);
         if process.view.posture(scope) == Posture::FirstWrite {
             process.member.handle_first_write(scope, now);
@@ -38,7 +41,14 @@ impl World {
         if self.process(member).view.answer(scope, now) != Answer::Here {
             return false;
         }
-        let key = format!("{}{}", self.table.scope(scope).prefix, self.rng.next_u64()).into_bytes();
+        let key = loop {
+            let (number, table) = (self.rng.next_u64(), self.table_of(member));
+            let key = format!("{}{number}", table.scope(scope).prefix).into_bytes();
+            if table.lookup(&key) == Some(scope) {
+                break key;
+            }
+        };
+        self.observer.accepted.insert(key.clone());
         let process = self.process(member);
         let written = process.store.write(&key);
         assert!(!written.is_empty(), "an open scope records its writes");
@@ -64,7 +74,7 @@ impl World {
         let ready: Vec<_> = process.unacknowledged.extract_if(.., is_ready).collect();
         for write in ready {
             self.observer.count("write acknowledged");
-            let is_fallback = self.table.scope(write.scope).fallback == Some(id(member));
+            let is_fallback = self.table_of(member).scope(write.scope).fallback == Some(id(member));
             if !(is_fallback && self.observer.copy_is_old) {
                 self.observer.acknowledged.insert(write.key);
             }

@@ -4,8 +4,7 @@ use super::{Event, MILLISECOND, World};
 use bytes::Bytes;
 use kevy_log::{DiskAction, DiskOperation};
 use kevy_member::Action;
-use kevy_proto::group::GROUP_FILE;
-use kevy_proto::scope::ScopeState;
+use kevy_proto::scope::{SCOPE_MEMORY_FILE, ScopeState};
 use kevy_proto::time::Now;
 use std::io;
 
@@ -114,15 +113,20 @@ impl World {
         if self.has_move_faults && is_target && self.rng.below(10) == 0 {
             self.observer.count("disk full");
             result = Err(io::Error::from(io::ErrorKind::StorageFull).into());
-        } else if &*operation.file == GROUP_FILE {
+        } else if operation.file.ends_with(".meta") && &*operation.file != SCOPE_MEMORY_FILE {
+            let file = self.sites[member]
+                .files
+                .entry(operation.file.to_string())
+                .or_default();
             if let DiskAction::Replace(bytes) = action {
-                self.sites[member].group_file = bytes.clone();
+                *file = bytes.clone();
             }
-            result = Ok(self.sites[member].group_file.clone());
+            result = Ok(file.clone());
         } else if let DiskAction::Replace(bytes) = action {
             self.sites[member].file = Some(ScopeState::decode(bytes).expect("a valid file"));
             self.observe_file(member);
-        } else if matches!(action, DiskAction::Write { .. }) {
+        } else if let DiskAction::Write { bytes, .. } = action {
+            self.sites[member].saved.extend_from_slice(bytes);
             self.observer.count("unreplicated keys saved");
         }
         let now = self.clock(member);

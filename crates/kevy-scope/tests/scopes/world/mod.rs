@@ -12,6 +12,7 @@ use kevy_log::DiskOperation;
 use kevy_member::{Durability, LinkId, MemberConfig, Policy, Router};
 use kevy_proto::election::NodeId;
 use kevy_proto::rng::Rng;
+use kevy_proto::scope::Prefix;
 use kevy_proto::time::Instant;
 use kevy_scope::{Duties, Handback, Mutation, Ownership, ScopeTable, Timing};
 use site::{Process, Site};
@@ -76,7 +77,12 @@ enum Event {
 pub(crate) struct World {
     pub(crate) sites: Vec<Site>,
     pub(crate) options: Options,
+    /// What members start with.
     pub(crate) table: ScopeTable,
+    /// Of all tables so far.
+    prefixes: BTreeSet<Prefix>,
+    /// `scopes` was edited, so the table does not tell which directories may be replaced.
+    was_edited: bool,
     /// True time, in nanoseconds.
     pub(crate) now: u64,
     queue: BTreeMap<(u64, u64), (usize, Event)>,
@@ -103,7 +109,7 @@ pub(crate) fn id(member: usize) -> NodeId {
     NodeId::new(["a", "b", "c", "d", "e"][member]).expect("a name")
 }
 
-fn index_of(id: NodeId) -> usize {
+pub(crate) fn index_of(id: NodeId) -> usize {
     usize::from(id.as_bytes()[0] - b'a')
 }
 
@@ -112,14 +118,15 @@ impl World {
     pub(crate) fn new(options: Options) -> Self {
         let mut rng = Rng::from_seed(options.seed);
         let members: Vec<_> = (0..options.members).map(id).collect();
-        let table = ScopeTable::parse(options.scopes, &members).expect("a table");
         let drifts = (0..options.members)
             .map(|_| rng.below(2 * MAX_DRIFT_PPM as u64) as i64 - MAX_DRIFT_PPM)
             .map(|drift| if options.drift { drift } else { 0 })
             .collect();
         let mut world = Self {
             sites: members.iter().map(|_| Site::default()).collect(),
-            table: table.expect("scopes").with_unscoped(),
+            table: ScopeTable::of_prefixes([]),
+            prefixes: BTreeSet::new(),
+            was_edited: false,
             options,
             now: 0,
             queue: BTreeMap::new(),
@@ -135,11 +142,25 @@ impl World {
             writes: 0,
             observer: observer::Observer::default(),
         };
+        world.push_table(options.scopes);
         for member in 0..options.members {
             world.start(member);
             world.schedule(0, member, Event::Turn);
         }
         world
+    }
+
+    /// Edits `scopes` for each member that starts from now on.
+    pub(crate) fn push_table(&mut self, scopes: &str) {
+        let table = ScopeTable::parse(scopes, &[]).expect("a table");
+        self.table = table.map_or_else(|| ScopeTable::of_prefixes([]), ScopeTable::with_unscoped);
+        self.was_edited = !self.prefixes.is_empty();
+        self.prefixes
+            .extend(self.table.iter().map(|(_, row)| row.prefix.clone()));
+    }
+
+    pub(crate) fn table_of(&self, member: usize) -> &ScopeTable {
+        &self.sites[member].process.as_ref().expect("it is up").table
     }
 
     fn policy(&self) -> Policy {

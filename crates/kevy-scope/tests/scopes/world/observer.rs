@@ -13,7 +13,9 @@ use std::fmt::Write as _;
 pub(crate) struct Observer {
     pub(crate) violation: Option<String>,
     /// The keys that must exist in the end.
-    pub(super) acknowledged: BTreeSet<Key>,
+    pub(crate) acknowledged: BTreeSet<Key>,
+    /// Those and all that a standby may lack.
+    pub(crate) accepted: BTreeSet<Key>,
     moves: BTreeMap<MoveId, Move>,
     /// A fallback's directory was copied while it ran, so its later writes may be lost with it.
     pub(super) copy_is_old: bool,
@@ -74,35 +76,40 @@ impl World {
             .keyspace
             .iter()
             .map(|entry| entry.key().to_vec());
-        keys.filter(|key| self.table.lookup(key) == Some(scope))
+        keys.filter(|key| process.table.lookup(key) == Some(scope))
             .collect()
     }
 
-    fn lease_holders(&self, scope: ScopeIndex) -> impl Iterator<Item = usize> {
+    /// The members that may acknowledge a write to `key`.
+    fn lease_holders(&self, key: &[u8]) -> impl Iterator<Item = usize> {
         (0..self.sites.len()).filter(move |member| {
             let process = self.sites[*member].process.as_ref();
-            process.is_some_and(|of| of.view.may_acknowledge(scope, self.clock(*member)))
+            process.is_some_and(|of| {
+                let scope = of.table.lookup(key).expect("a scope");
+                of.view.may_acknowledge(scope, self.clock(*member))
+            })
         })
     }
 
     /// The members that accept writes to a scope, at once or when the client retries.
     pub(crate) fn writers(&self, scope: ScopeIndex) -> Vec<usize> {
+        let key = self.table.scope(scope).prefix.as_bytes();
         let is_open = |member: &usize| {
+            let scope = self.table_of(*member).lookup(key).expect("a scope");
             let view = self.ownership(*member).view(self.clock(*member));
             matches!(view.posture(scope), Posture::Open | Posture::FirstWrite)
         };
-        self.lease_holders(scope).filter(is_open).collect()
+        self.lease_holders(key).filter(is_open).collect()
     }
 
     /// `one_writer_per_prefix`: two members may never acknowledge writes to one scope at the same time.
     pub(super) fn check_leases(&mut self) {
-        let shared = self
-            .scopes()
-            .find(|scope| self.lease_holders(*scope).count() > 1);
-        if let Some(scope) = shared {
-            let holders: Vec<_> = self.lease_holders(scope).map(id).collect();
+        let mut prefixes = self.prefixes.iter();
+        let shared = prefixes.find(|prefix| self.lease_holders(prefix.as_bytes()).count() > 1);
+        if let Some(prefix) = shared {
+            let holders: Vec<_> = self.lease_holders(prefix.as_bytes()).map(id).collect();
             self.fail(&format!(
-                "one_writer_per_prefix: {holders:?} hold {scope:?}"
+                "one_writer_per_prefix: {holders:?} hold {prefix:?}"
             ));
         }
     }
@@ -226,10 +233,16 @@ impl World {
         self.observer.fail(format!("{text}\n{}", self.picture()));
     }
 
-    pub(super) fn picture(&self) -> String {
+    pub(crate) fn picture(&self) -> String {
         let mut picture = String::new();
-        for scope in self.scopes() {
-            for member in self.running() {
+        for member in self.running() {
+            _ = writeln!(
+                picture,
+                "{} {:?}",
+                id(member),
+                self.ownership(member).regions()
+            );
+            for (scope, _) in self.table_of(member).iter() {
                 let ownership = self.ownership(member);
                 let posture = ownership.view(self.clock(member)).posture(scope);
                 let (record, copy) = (ownership.record(scope), ownership.copy(scope));

@@ -45,6 +45,9 @@ impl World {
     /// The manual hand-back: copies the directory of a fallback that has accepted writes to the writer, which is down.
     pub(crate) fn copy_back(&mut self, scope: ScopeIndex) {
         let row = self.table.scope(scope).clone();
+        if self.was_edited {
+            return;
+        }
         let Some(fallback) = row.fallback.map(index_of) else {
             return;
         };

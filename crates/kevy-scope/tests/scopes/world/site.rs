@@ -5,9 +5,10 @@ use super::network::Stream;
 use kevy_engine::keyspace::{Expiry, ForeignKeys};
 use kevy_engine::{Effects, Keyspace};
 use kevy_member::{Feeds, LinkId, Member, MemberConfig, Policy, Recorder, Router, Stores, Written};
+use kevy_proto::election::Rank;
 use kevy_proto::scope::{ScopeRecord, ScopeState};
 use kevy_proto::time::{Instant, Now};
-use kevy_scope::{Memory, View};
+use kevy_scope::{Memory, ScopeTable, View};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -19,14 +20,20 @@ pub(crate) struct Site {
     pub(super) process: Option<Process>,
     /// `scopes.meta`.
     pub(crate) file: Option<ScopeState>,
-    /// `group.meta`.
-    pub(super) group_file: bytes::Bytes,
+    /// The other small files.
+    pub(super) files: BTreeMap<String, bytes::Bytes>,
+    /// What is in its files of unreplicated keys.
+    pub(crate) saved: Vec<u8>,
+    /// What the keys are, if a group without scopes wrote them.
+    pub(crate) elected_copy: Option<Rank>,
     /// The keys on disk, without the log of the running process.
-    pub(super) snapshot: BTreeSet<Key>,
+    pub(crate) snapshot: BTreeSet<Key>,
 }
 
 pub(crate) struct Process {
     pub(crate) member: Member,
+    /// The table that it has started with.
+    pub(crate) table: ScopeTable,
     pub(super) store: Store,
     /// The last published view.
     pub(super) view: View,
@@ -67,13 +74,18 @@ impl Site {
             );
         }
         keyspace.set_foreign_keys(router.foreign_keys(|_| false));
-        let feeds = Arc::new(Feeds::new(router.table().clone()));
+        let table = router.table().clone();
+        let feeds = Arc::new(Feeds::new(table.clone()));
         let memory = self.file.clone().map_or(Memory::Lost, Memory::Stored);
         let shared = (Arc::new(router), Arc::clone(&feeds));
-        let member = Member::new(shared, config, memory, entropy, now).with_group_id();
+        let mut member = Member::new(shared, config, memory, entropy, now).with_group_id();
+        if let Some(rank) = self.elected_copy {
+            member = member.with_elected_copy(rank);
+        }
         self.process = Some(Process {
             view: member.ownership().view(now),
             member,
+            table,
             store: Store {
                 keyspace,
                 feeds,

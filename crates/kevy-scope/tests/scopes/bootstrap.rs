@@ -1,0 +1,154 @@
+//! Keys that are there before a member knows of scopes: in a new group, and after `scopes.meta` was lost.
+
+use super::cluster::{A, B, C};
+use super::world::{Options, World};
+use kevy_proto::election::Rank;
+use kevy_proto::replication::Epoch;
+use kevy_scope::Answer;
+
+fn options(scopes: &'static str, seed: u64) -> Options {
+    Options {
+        scopes,
+        seed,
+        embedded: 0,
+        ..Options::default()
+    }
+}
+
+/// A group that has not formed, in which each member has so many keys of each scope.
+fn with_keys(counts: [u64; 3], seed: u64) -> World {
+    let mut world = World::new(options("p:=a|b, q:=b", seed));
+    for (member, count) in counts.into_iter().enumerate() {
+        world.crash(member);
+        let keys =
+            (0..count).flat_map(|n| ["p:", "q:", "*"].map(|of| format!("{of}{n}").into_bytes()));
+        world.sites[member].snapshot = keys.collect();
+        world
+            .observer
+            .accepted
+            .extend(world.sites[member].snapshot.clone());
+    }
+    world
+}
+
+/// Starts all members, and checks that no scope opens with fewer keys than `count`.
+fn opens_with(world: &mut World, count: usize) {
+    world.heal();
+    for _ in 0..1_500 {
+        world.pass(10);
+        for scope in world.scopes() {
+            for member in world.running() {
+                let view = world.ownership(member).view(world.clock(member));
+                let is_open = view.answer(scope, world.clock(member)) == Answer::Here;
+                assert!(
+                    !is_open || world.keys(member, scope).len() == count,
+                    "{}",
+                    world.picture()
+                );
+            }
+        }
+    }
+    world.check_settled("after the first start");
+}
+
+#[test]
+fn keys_in_any_member_reach_their_writers_before_those_open() {
+    for (seed, counts) in (0..).zip([[0, 0, 300], [300, 0, 0], [300; 3], [100, 300, 200]]) {
+        let mut world = with_keys(counts, seed);
+        opens_with(&mut world, 300);
+        assert!(world.sites.iter().all(|site| site.saved.is_empty()));
+    }
+}
+
+#[test]
+fn the_newest_copy_of_an_electing_group_becomes_every_scope() {
+    // `b` is a deposed primary, with writes that the group has dropped.
+    for best in [A, C] {
+        let mut counts = [200, 400, 200];
+        counts[best] = 300;
+        let mut world = with_keys(counts, 1);
+        world.observer.accepted = world.sites[best].snapshot.clone();
+        for (site, offsets) in world.sites.iter_mut().zip(counts) {
+            let epoch = Epoch(if offsets == 400 { 4 } else { 5 });
+            let offsets = offsets.into();
+            site.elected_copy = Some(Rank { epoch, offsets });
+        }
+        opens_with(&mut world, 300);
+        assert_eq!(
+            [A, B, C].map(|member| world.sites[member].saved.is_empty()),
+            [true, false, true]
+        );
+    }
+}
+
+#[test]
+fn a_scope_whose_only_copy_is_gone_is_not_served_empty() {
+    let mut world = World::new(options("p:=a, q:=b, r:=c", 1));
+    world.pass(8_000);
+    assert!(world.put(A));
+    world.start_blank(A);
+    world.pass(30_000);
+    assert_eq!(world.writers(world.scope()), []);
+    let now = world.clock(A);
+    assert_eq!(world.process(A).member.force_takeover(b"p:", now), Ok(()));
+    world.pass(5_000);
+    assert_eq!(world.answer(A), Answer::Here);
+}
+
+#[test]
+fn keys_without_their_state_file_outrank_an_empty_writer() {
+    let mut world = World::new(Options {
+        min_replicas: 1,
+        ..options("p:=a, q:=b", 1)
+    });
+    world.pass(8_000);
+    assert!(world.put(A));
+    world.pass(2_000);
+    world.crash(A);
+    world.crash(C);
+    world.sites[C].file = None;
+    world.crash(B);
+    world.sites[B].snapshot.clear();
+    world.sites[B]
+        .file
+        .iter_mut()
+        .flat_map(|of| &mut of.copies)
+        .for_each(|(_, copy)| copy.complete = None);
+    world.start_blank(A);
+    world.heal();
+    world.pass(30_000);
+    assert_eq!(world.writers(world.scope()), []);
+    let now = world.clock(A);
+    let refusal = world.process(A).member.force_takeover(b"p:", now);
+    assert!(refusal.is_err_and(|text| text.contains("'c' has keys of it")));
+    let now = world.clock(C);
+    assert_eq!(world.process(C).member.force_takeover(b"p:", now), Ok(()));
+    world.pass(15_000);
+    assert_eq!(
+        (world.writers(world.scope()), world.copy_of(A)),
+        (vec![A], 1)
+    );
+}
+
+#[test]
+fn a_follower_saves_the_writes_that_its_writer_has_lost() {
+    let mut world = World::new(Options {
+        min_replicas: 1,
+        ..options("p:=a, q:=b", 1)
+    });
+    world.pass(8_000);
+    assert!(world.put(A));
+    world.pass(2_000);
+    world.crash(A);
+    world.crash(C);
+    let lost = world.sites[A].snapshot.pop_first().expect("a key");
+    world.heal();
+    world.pass(8_000);
+    assert_eq!([A, C].map(|member| world.copy_of(member)), [0, 0]);
+    assert!(
+        world.sites[C]
+            .saved
+            .windows(lost.len())
+            .any(|of| of == lost)
+    );
+}

@@ -1,0 +1,202 @@
+//! Edits of `scopes`, at once and by rolling restart.
+
+use super::cluster::{A, B, C, misdirected};
+use super::world::{Options, World, id, index_of};
+use kevy_scope::{Answer, Mutation};
+
+/// Clients write keys that end in digits, so each of these has keys under every prefix of the others.
+pub(crate) const TABLES: [&str; 8] = [
+    "p:=a|b, q:=c",
+    "p:=a|b, p:1=c|a, q:=c",
+    "p:=a|b, p:1=c, p:12=b, q:=c, *1=a",
+    "p:=b|a, q:=a|c",
+    "p:1=b, q:=c",
+    "p=c|b, q:5=a",
+    "q:=c",
+    "",
+];
+
+fn busy(scopes: &'static str, options: Options) -> World {
+    let mut world = World::new(Options { scopes, ..options });
+    world.writes = 400;
+    world.pass(10_000);
+    world
+}
+
+fn servers() -> Options {
+    Options {
+        embedded: 0,
+        ..Options::default()
+    }
+}
+
+impl World {
+    fn restart(&mut self, member: usize, downtime: u64) {
+        self.crash(member);
+        self.pass(downtime);
+        self.start(member);
+    }
+
+    /// Each scope is with its configured writer, and has every write that was accepted.
+    #[track_caller]
+    pub(crate) fn check_settled(&mut self, what: &str) {
+        self.writes = 0;
+        self.pass(25_000);
+        self.observer.acknowledged = self.observer.accepted.clone();
+        self.check_healed();
+        assert_eq!(self.observer.violation, None, "{what}");
+        for (scope, row) in self
+            .table
+            .iter()
+            .filter(|(of, _)| Some(*of) != self.table.unscoped())
+        {
+            assert_eq!(
+                self.writers(scope),
+                [index_of(row.writer)],
+                "{what}\n{}",
+                self.picture()
+            );
+        }
+        for member in self.running() {
+            assert_eq!(self.ownership(member).regions(), [], "{what}");
+        }
+    }
+}
+
+#[test]
+fn every_edit_at_once_keeps_every_write() {
+    for (from, to) in TABLES
+        .into_iter()
+        .flat_map(|from| TABLES.map(|to| (from, to)))
+    {
+        let mut world = busy(from, servers());
+        world.push_table(to);
+        [A, B, C].into_iter().for_each(|member| world.crash(member));
+        [A, B, C].into_iter().for_each(|member| world.start(member));
+        world.pass(10_000);
+        world.check_settled(&format!("from '{from}' to '{to}'"));
+    }
+}
+
+#[test]
+fn a_scope_keeps_the_writes_that_its_last_writer_accepted_after_the_majority_had_left() {
+    for (from, to) in [(TABLES[0], TABLES[1]), (TABLES[1], TABLES[0])] {
+        let mut world = busy(from, servers());
+        world.push_table(to);
+        for member in [C, B, A] {
+            world.writes = 0;
+            world.pass(1_000);
+            world.restart(member, if member == A { 20_000 } else { 0 });
+            world.writes = 400;
+            world.pass(8_000);
+        }
+        world.check_settled(to);
+    }
+}
+
+#[test]
+fn while_members_disagree_the_other_scopes_go_on_and_clients_are_sent_to_the_writer() {
+    let mut world = busy("p:=a|b, q:=c|b", servers());
+    world.push_table("p:=a|b, p:2=c, q:=c|b");
+    world.writes = 0;
+    world.restart(B, 0);
+    world.pass(8_000);
+    let differing: Vec<_> = world.ownership(A).disagreeing().collect();
+    assert_eq!(differing, [id(B)]);
+    assert_eq!(
+        (world.answer(A), world.answer(B)),
+        (Answer::Here, misdirected(A))
+    );
+    let other = world.table.find(b"q:").expect("a scope");
+    world.crash(C);
+    world.pass(8_000);
+    assert_eq!(world.writers(other), [B]);
+    world.is_clean();
+}
+
+#[test]
+fn a_scope_stays_where_it_was_moved_until_its_own_entry_is_edited() {
+    let mut world = busy("p:=a, q:=c", servers());
+    let scope = world.table.find(b"p:").expect("a scope");
+    world.move_scope(scope, B);
+    world.pass(3_000);
+    for (table, writer) in [("p:=a, q:=b", B), ("p:=c, q:=b", C)] {
+        world.push_table(table);
+        [A, B, C]
+            .into_iter()
+            .for_each(|member| world.restart(member, 0));
+        world.pass(15_000);
+        assert_eq!(world.writers(scope), [writer]);
+    }
+    world.check_settled("at the end");
+}
+
+#[test]
+fn a_removed_prefix_whose_writer_is_gone_waits_for_an_operator() {
+    let mut world = busy("p:=a, p:1=c|b", servers());
+    world.writes = 0;
+    world.pass(1_000);
+    world.push_table("p:=a");
+    world.crash(C);
+    [A, B]
+        .into_iter()
+        .for_each(|member| world.restart(member, 0));
+    world.pass(20_000);
+    let scope = world.table.find(b"p:").expect("a scope");
+    assert_eq!(world.writers(scope), []);
+    let missing: Vec<_> = world
+        .ownership(A)
+        .missing_prefixes(scope)
+        .map(ToString::to_string)
+        .collect();
+    assert_eq!(missing, ["p:1"]);
+    let now = world.clock(A);
+    let refusal = world.process(A).member.force_takeover(b"p:1", now);
+    assert!(refusal.is_err_and(|text| text.starts_with("ERR 'b' has a more recent copy")));
+    let now = world.clock(B);
+    assert_eq!(world.process(B).member.force_takeover(b"p:1", now), Ok(()));
+    world.check_settled("without its writer");
+}
+
+#[test]
+fn a_prefix_whose_writer_is_no_member_opens_once_it_has_one() {
+    let mut world = busy("p:=z|b, q:=c", servers());
+    assert_eq!(
+        [A, B, C].map(|member| world.answer(member)),
+        [Answer::Fenced; 3]
+    );
+    world.push_table("p:=a|b, q:=c");
+    [A, B, C]
+        .into_iter()
+        .for_each(|member| world.restart(member, 0));
+    world.pass(10_000);
+    world.check_settled("with a writer");
+}
+
+#[test]
+fn a_scope_that_opens_without_a_removed_prefix_is_caught() {
+    let mutation = Mutation::SkipMerge;
+    let mut world = busy(
+        TABLES[1],
+        Options {
+            mutation,
+            ..servers()
+        },
+    );
+    world.push_table("p:=b, q:=c");
+    world.cut.insert((C, A));
+    world.pass(3_000);
+    world.observer.acknowledged = world.observer.accepted.clone();
+    [A, B, C]
+        .into_iter()
+        .for_each(|member| world.restart(member, 0));
+    world.heal();
+    world.pass(20_000);
+    world.check_healed();
+    assert!(
+        world
+            .observer
+            .violation
+            .is_some_and(|of| of.starts_with("no_lost_ack"))
+    );
+}

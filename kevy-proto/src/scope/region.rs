@@ -1,0 +1,99 @@
+//! What a heartbeat says of keys that no word covers. It travels in the announcement, and earlier releases skip it.
+//!
+//! ```text
+//! flags:u8  newest:u64,u64  complete:u64,u64  prefix      flags: 1 is a scope, 2 is loading, 4 has a complete copy
+//! ```
+
+use super::{CopyState, Generation, Prefix, Term};
+use alloc::vec::Vec;
+use bytes::{Buf, BufMut};
+
+const IS_SCOPE: u8 = 1;
+const IS_LOADING: u8 = 2;
+const IS_COMPLETE: u8 = 4;
+
+/// A member's copy of a *region*: the keys whose longest prefix, of all that the member reports, is this one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RegionStatus {
+    /// Which.
+    pub prefix: Prefix,
+    /// It is a scope of the sender's table. Otherwise it was one, and is not merged into the enclosing scope yet.
+    pub is_scope: bool,
+    /// The newest generation that the sender knows of.
+    pub newest: Generation,
+    /// The generation of its complete copy.
+    pub complete: Option<Generation>,
+    /// It has keys that are no complete copy.
+    pub is_loading: bool,
+}
+
+impl RegionStatus {
+    /// What is to be said of `copy`.
+    pub fn new(prefix: Prefix, is_scope: bool, copy: &CopyState) -> Self {
+        Self {
+            prefix,
+            is_scope,
+            newest: copy.newest,
+            complete: copy.complete,
+            is_loading: copy.is_loading,
+        }
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut out = alloc::vec![
+            (u8::from(self.is_scope) * IS_SCOPE)
+                | (u8::from(self.is_loading) * IS_LOADING)
+                | (u8::from(self.complete.is_some()) * IS_COMPLETE)
+        ];
+        for generation in [self.newest, self.complete.unwrap_or_default()] {
+            out.put_u64_le(generation.term.0);
+            out.put_u64_le(generation.number);
+        }
+        out.put_slice(self.prefix.as_bytes());
+        out
+    }
+
+    pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
+        let flags = bytes.try_get_u8().ok()?;
+        let mut generation = || {
+            Some(Generation {
+                term: Term(bytes.try_get_u64_le().ok()?),
+                number: bytes.try_get_u64_le().ok()?,
+            })
+        };
+        let (newest, complete) = (generation()?, generation()?);
+        Some(Self {
+            prefix: Prefix::from_bytes(bytes).ok()?,
+            is_scope: flags & IS_SCOPE != 0,
+            newest,
+            complete: (flags & IS_COMPLETE != 0).then_some(complete),
+            is_loading: flags & IS_LOADING != 0,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_region_is_read_as_it_was_written_and_not_from_less() {
+        let newest = Generation {
+            term: Term(3),
+            number: 9,
+        };
+        for complete in [None, Some(Generation::default()), Some(newest)] {
+            let copy = CopyState {
+                newest,
+                complete,
+                is_loading: complete.is_none(),
+                ..CopyState::default()
+            };
+            let region = RegionStatus::new(Prefix::new("p").unwrap(), complete.is_some(), &copy);
+            let bytes = region.encode();
+            assert_eq!(RegionStatus::decode(&bytes), Some(region));
+            assert!((0..bytes.len()).all(|end| RegionStatus::decode(&bytes[..end]).is_none()));
+        }
+    }
+}

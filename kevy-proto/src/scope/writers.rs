@@ -1,0 +1,44 @@
+//! The configured writers with which a member last ran. A scope stays where an operator has moved it, until its entry is edited.
+//!
+//! ```text
+//! kevy writers 1
+//! app:billing: a                a prefix and its writer
+//! crc32c 1b2c3d4e               of all lines before
+//! ```
+
+use super::{MAX_SCOPES, Prefix};
+use crate::election::NodeId;
+use crate::sealed::{seal, unseal};
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+/// The name of the file, in the data directory.
+pub const WRITERS_FILE: &str = "writers.meta";
+/// The file is never longer.
+pub const MAX_WRITERS_BYTES: usize = MAX_SCOPES * 256;
+
+const TITLE: &str = "kevy writers 1\n";
+
+/// The file's text.
+pub fn encode_writers(writers: &[(Prefix, NodeId)]) -> String {
+    let mut text = String::from(TITLE);
+    text.extend(
+        writers
+            .iter()
+            .map(|(prefix, id)| format!("{prefix} {id}\n")),
+    );
+    seal(&text)
+}
+
+/// Reads that text; none if it is damaged or of another format.
+pub fn decode_writers(file: &[u8]) -> Option<Vec<(Prefix, NodeId)>> {
+    let lines = unseal(file, MAX_WRITERS_BYTES)?
+        .strip_prefix(TITLE)?
+        .lines();
+    let writer = |line: &str| {
+        let (prefix, id) = line.split_once(' ')?;
+        Some((Prefix::new(prefix).ok()?, NodeId::new(id).ok()?))
+    };
+    lines.map(writer).collect()
+}
