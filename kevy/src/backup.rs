@@ -1,5 +1,7 @@
 //! `kevy backup`: an RDB file of one moment, from a running server. It asks as `redis-cli --rdb` does.
 
+mod scopes;
+
 use crate::endpoint::{Connection, Endpoint, call, unexpected};
 use crate::export::{Target, write_new_file};
 use crate::transfer::{STANDARD_STREAM, TransferError, say};
@@ -15,6 +17,11 @@ const MARK_BYTES: usize = 40;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the server may send nothing.
 const READ_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// In the refusal of a member that has only some of its group's scopes.
+const LACKS_SCOPE: &str = "has no complete copy of scope";
+
+type Stream = BufReader<Box<dyn Connection>>;
 
 /// Which server to back up, and where to.
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
@@ -55,13 +62,13 @@ impl Backup {
 
     /// Writes the file to `out`, and returns its size.
     fn receive(&self, out: &mut dyn Write) -> Result<u64, TransferError> {
-        let fault = |error| TransferError::Server {
-            address: self.server.to_string(),
-            error,
+        let fault = server_fault(&self.server);
+        let (mut server, mark) = match begin(&self.server, self.target, &[]) {
+            Err(error) if error.to_string().contains(LACKS_SCOPE) => {
+                return scopes::gather(self, out);
+            }
+            begun => begun.map_err(fault)?,
         };
-        let connection = self.server.connect(CONNECT_TIMEOUT, READ_TIMEOUT);
-        let mut server = BufReader::with_capacity(PIECE_BYTES, connection.map_err(fault)?);
-        let mark = ask(&mut server, self.target).map_err(fault)?;
         // The server closes the connection behind the mark, so the last bytes are held back until then.
         let (mut held, mut bytes) = (Vec::new(), 0);
         while let piece @ [_, ..] = server.fill_buf().map_err(fault)? {
@@ -83,19 +90,33 @@ impl Backup {
     }
 }
 
-/// Asks for the file, and returns the mark that will end it.
-fn ask(server: &mut BufReader<impl Connection>, target: Target) -> io::Result<Vec<u8>> {
+fn server_fault(server: &Endpoint) -> impl Fn(io::Error) -> TransferError + Copy {
+    move |error| TransferError::Server {
+        address: server.to_string(),
+        error,
+    }
+}
+
+fn connect(server: &Endpoint) -> io::Result<Stream> {
+    let connection = server.connect(CONNECT_TIMEOUT, READ_TIMEOUT)?;
+    Ok(BufReader::with_capacity(PIECE_BYTES, connection))
+}
+
+/// Asks for the file, with `more` options of `REPLCONF`. Returns the connection, and the mark that will end the file.
+fn begin(server: &Endpoint, target: Target, more: &[&str]) -> io::Result<(Stream, Vec<u8>)> {
+    let mut server = connect(server)?;
     let mut options = vec!["REPLCONF", "capa", "eof", "rdb-only", "1"];
+    options.extend(more);
     if target == Target::Valkey {
         options.extend(["rdb-target", "valkey"]);
     }
-    let line = call(server, &options)?;
+    let line = call(&mut server, &options)?;
     if line != b"+OK" {
         return Err(unexpected(&line));
     }
-    let line = call(server, &["SYNC"])?;
+    let line = call(&mut server, &["SYNC"])?;
     let mark = line
         .strip_prefix(b"$EOF:")
         .filter(|mark| mark.len() == MARK_BYTES);
-    mark.map(<[u8]>::to_vec).ok_or_else(|| unexpected(&line))
+    Ok((server, mark.ok_or_else(|| unexpected(&line))?.to_vec()))
 }

@@ -370,7 +370,7 @@ async fn rehome(
     let loaded = load(disk, old, opener, report).await?;
     let total: usize = loaded.keyspaces.iter().map(Keyspace::len).sum();
     let mut written = 0;
-    let mut writer = DirectoryWriter::with_layout(layout, &loaded.libraries, opener.run);
+    let mut writer = DirectoryWriter::with_layout(layout, &loaded.libraries, opener.run, None);
     for mut keyspace in loaded.keyspaces {
         for (database, key) in keyspace.keys_where(|_, _| true) {
             keyspace.select(database);

@@ -11,6 +11,7 @@ use kevy_engine::Effects;
 use kevy_engine::keyspace::Detached;
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::{FileKind, SegmentHeader};
+use kevy_proto::replication::Position;
 use kevy_proto::resp::RequestBuffer;
 use kevy_proto::slot::SlotMap;
 
@@ -38,15 +39,25 @@ struct ShardFile {
 impl DirectoryWriter {
     /// Begins a directory for so many `shards`; `run` is a number that no other run has.
     pub fn new(shards: u16, run: u64) -> Self {
+        Self::at_position(shards, run, None)
+    }
+
+    /// The same for keys that are at `position` of a replication history.
+    pub fn at_position(shards: u16, run: u64, position: Option<&Position>) -> Self {
         let layout = Layout {
             generation: GENERATION,
             shards,
         };
-        Self::with_layout(layout, &[], run)
+        Self::with_layout(layout, &[], run, position)
     }
 
     /// Begins any generation of a directory. Every shard gets the requests that load the function `libraries`.
-    pub(super) fn with_layout(layout: Layout, libraries: &[RequestBuffer], run: u64) -> Self {
+    pub(super) fn with_layout(
+        layout: Layout,
+        libraries: &[RequestBuffer],
+        run: u64,
+        position: Option<&Position>,
+    ) -> Self {
         let shards = layout.shards;
         let shard_file = |index| {
             let header = SegmentHeader {
@@ -58,7 +69,7 @@ impl DirectoryWriter {
                 run,
             };
             let file = files(layout).snapshot(header.shard, NUMBER);
-            let mut writer = SnapshotWriter::new(file.into(), &header, &[], false, None);
+            let mut writer = SnapshotWriter::new(file.into(), &header, &[], false, position);
             writer.push(libraries.iter().map(RequestBuffer::args));
             ShardFile { writer, keys: 0 }
         };

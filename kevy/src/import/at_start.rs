@@ -5,13 +5,18 @@ use super::loader::Loaded;
 use super::placing::drain;
 use super::source::Source;
 use super::target::{self, Contents};
+use crate::glommio_host::entropy::HostEntropy;
 use crate::startup::StartError;
 use crate::transfer::TransferError;
 use kevy_engine::Keyspace;
+use kevy_node::host::Entropy;
 use kevy_node::log::LAYOUT_FILE;
-use kevy_node::settings::{ReplicationRole, Settings};
+use kevy_node::settings::Settings;
 use kevy_node::shard::Shard;
+use kevy_proto::election::BALLOT_FILE;
+use kevy_proto::replication::{Epoch, History, HistoryId, Position};
 use kevy_proto::resp::RequestBuffer;
+use kevy_proto::scope::SCOPE_MEMORY_FILE;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -62,25 +67,16 @@ pub(super) fn load_redis_files(
     if !has_log && source.is_none() {
         return Ok(None);
     }
-    let follows =
-        settings.cluster.peers.is_some() || settings.replication.role == ReplicationRole::Replica;
     let source = match (Contents::of(directory)?, source) {
         (Contents::Data, _) if has_log => {
             warn_of_newer_files(directory, names);
             target::remove_marker(directory);
             return Ok(None);
         }
-        (Contents::Interrupted, source) if has_log && (follows || source.is_none()) => {
+        (Contents::Interrupted, None) if has_log => {
             return Err(refusal("an import into it was interrupted, or the switch to a log: run `kevy import` again, or use an empty directory".into()));
         }
         (Contents::Data, _) | (_, None) => return Ok(None),
-        (_, Some(source)) if follows => {
-            tracing::warn!(
-                "Not loading {}: replicas and members of a cluster take their data from the group. docs/MIGRATING.md says how to start a cluster with it",
-                source.display()
-            );
-            return Ok(None);
-        }
         (Contents::Orphans, Some(source)) => {
             return Err(refusal(format!(
                 "it holds files of shards but no kevy.layout: restore that from a backup, or remove them to load {}",
@@ -89,6 +85,16 @@ pub(super) fn load_redis_files(
         }
         (Contents::NoData | Contents::Interrupted, Some(source)) => source,
     };
+    // The group would take the file's keys for the copy that this member has vouched for.
+    let mut state = [BALLOT_FILE, SCOPE_MEMORY_FILE].into_iter();
+    if settings.cluster.peers.is_some()
+        && let Some(state) = state.find(|name| directory.join(name).exists())
+    {
+        return Err(refusal(format!(
+            "{} cannot be loaded, because {state} shows that this member has run before. Use an empty directory to start a new group from the file, or move the file away to resync from this group",
+            source.display()
+        )));
+    }
     for other in found {
         tracing::warn!(
             "Not loading {}: {} takes precedence",
@@ -136,6 +142,15 @@ fn is_there(path: &Path) -> bool {
     }
 }
 
+/// Servers that load the same files get histories with a common first branch, so a new group knows that their data is related.
+/// Keys may expire between their starts. The second branch therefore differs, which makes a replica ask for a full sync.
+fn first_position(source: &Source) -> Result<Position, TransferError> {
+    let mut history = History::begin(HistoryId(source.fingerprint()?.into()), Epoch(0), 1);
+    let own = u128::from(HostEntropy.next_u64()) << 64 | u128::from(HostEntropy.next_u64());
+    history.fork(HistoryId(own), Epoch(0), 1);
+    Ok(Position { history, offset: 1 })
+}
+
 pub(super) fn load(settings: &Settings, source: PathBuf) -> Result<Option<Preload>, TransferError> {
     tracing::info!("Loading {}", source.display());
     let import = Import {
@@ -147,7 +162,9 @@ pub(super) fn load(settings: &Settings, source: PathBuf) -> Result<Option<Preloa
     };
     let source = Source::find(&import.source)?;
     let (report, preload) = if settings.persistence.aof {
-        (import.write(&source)?, None)
+        let is_copied = settings.replicates() && !settings.has_scopes();
+        let position = is_copied.then(|| first_position(&source)).transpose()?;
+        (import.write(&source, position.as_ref())?, None)
     } else {
         let Loaded {
             keyspace,

@@ -33,6 +33,7 @@ use crate::transfer::{Progress, TransferError, say};
 use kevy_node::host::{Clock, Entropy};
 use kevy_node::log::Opener;
 use kevy_node::settings::MAX_SHARDS;
+use kevy_proto::replication::Position;
 use loader::{Loaded, Loader};
 use placing::Placing;
 use report::Report;
@@ -78,14 +79,15 @@ impl Import {
         let _lock = data_directory::lock(&self.dir)?;
         // A server or another import may have had the directory in between.
         target::refuse_used(&self.dir, &self.source)?;
-        self.write(&source)
+        self.write(&source, None)
     }
 
     /// Makes the data of the directory, which is locked and has none.
-    fn write(&self, source: &Source) -> Result<Report, TransferError> {
+    fn write(&self, source: &Source, position: Option<&Position>) -> Result<Report, TransferError> {
         let opener = self.opener();
         target::make(&self.dir, || {
-            let mut loaded = self.read(source, &opener, Some(Placing::new(&self.dir, &opener)))?;
+            let placing = Placing::new(&self.dir, &opener, position);
+            let mut loaded = self.read(source, &opener, Some(placing))?;
             if let Some(mut placing) = loaded.placing {
                 placing.place(&mut loaded.keyspace)?;
                 placing.finish(&loaded.libraries)?;

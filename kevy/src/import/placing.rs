@@ -10,6 +10,7 @@ use kevy_engine::Keyspace;
 use kevy_engine::keyspace::{Cursor, Detached};
 use kevy_log::fs::FileDisk;
 use kevy_node::log::{DirectoryWriter, Opener};
+use kevy_proto::replication::Position;
 use kevy_proto::resp::RequestBuffer;
 use std::hash::BuildHasher;
 use std::path::{Path, PathBuf};
@@ -28,11 +29,11 @@ pub(super) struct Placing {
 
 impl Placing {
     /// Begins a directory in `directory`, which exists and is empty.
-    pub(super) fn new(directory: &Path, opener: &Opener) -> Self {
+    pub(super) fn new(directory: &Path, opener: &Opener, position: Option<&Position>) -> Self {
         Self {
             directory: directory.to_owned(),
             disk: FileDisk::new(directory),
-            writer: DirectoryWriter::new(opener.shards, opener.run),
+            writer: DirectoryWriter::at_position(opener.shards, opener.run, position),
             hashes: [opener.seed, opener.run].map(FixedState::with_seed),
             fingerprints: Vec::new(),
         }

@@ -3,8 +3,12 @@
 use crate::transfer::{STANDARD_STREAM, TransferError};
 use kevy_engine::redis_aof::{MANIFEST_MAX_BYTES, Manifest};
 use std::fs::{self, File};
+use std::hash::{DefaultHasher, Hasher};
 use std::io::Read;
 use std::path::{Path, PathBuf};
+
+/// How much is read at once.
+const PIECE_BYTES: usize = 1 << 20;
 
 /// The files of an import.
 #[derive(Debug)]
@@ -38,6 +42,19 @@ impl Source {
     /// Bytes of all files; 0 for standard input.
     pub(super) fn size_bytes(&self) -> u64 {
         self.size_bytes
+    }
+
+    /// A hash of the files' contents.
+    pub(super) fn fingerprint(&self) -> Result<u64, TransferError> {
+        let (mut hasher, mut piece) = (DefaultHasher::new(), vec![0; PIECE_BYTES]);
+        for path in &self.files {
+            let fault = TransferError::reading(path);
+            let mut file = File::open(path).map_err(&fault)?;
+            while let count @ 1.. = file.read(&mut piece).map_err(&fault)? {
+                hasher.write(&piece[..count]);
+            }
+        }
+        Ok(hasher.finish())
     }
 
     /// The files in order; only of the last may the end be missing.

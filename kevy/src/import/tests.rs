@@ -114,7 +114,7 @@ fn streamed(bytes: &[u8]) -> Result<Vec<String>, TransferError> {
         seed: 1,
         now: NOW,
     };
-    let placing = Placing::new(target.path(), &opener);
+    let placing = Placing::new(target.path(), &opener, None);
     let mut loader = Loader::new(1, NOW, None).place_in(placing);
     loader.memory_bytes = 1;
     let mut progress = Progress::new("import", 1);

@@ -134,6 +134,8 @@ pub(crate) struct SyncWish {
     pub(crate) is_for_backup: bool,
     pub(crate) omits_keys: bool,
     pub(crate) is_for_valkey: bool,
+    /// It takes the file of a member that lacks scopes, if the file says which.
+    pub(crate) selects_scopes: bool,
     pub(crate) is_sending: bool,
 }
 

@@ -99,6 +99,13 @@ impl Dump {
         }
     }
 
+    /// Adds an auxiliary field, before the first [`Dump::advance`].
+    pub(crate) fn note(&mut self, name: &str, value: &str) {
+        if let Some(writer) = &mut self.writer {
+            writer.aux(name.as_bytes(), value.as_bytes());
+        }
+    }
+
     /// Whether the last byte was handed out.
     pub(crate) fn is_complete(&self) -> bool {
         self.writer.is_none()

@@ -135,10 +135,25 @@ impl Scoping {
         let (_, lacking) =
             scopes.find(|(scope, _)| view.answer_read(*scope) != kevy_scope::Answer::Here)?;
         let text = format!(
-            "ERR this member has no complete copy of scope '{}': a backup needs a member that writes or follows every scope",
+            "ERR this member has no complete copy of scope '{}': `kevy backup` fetches each scope from a member that has it",
             lacking.prefix
         );
         Some(ErrorReply::Other(text.into()))
+    }
+
+    /// What this member has of each scope (`open`, `complete` or `none`), and its prefix. That of the keys under no scope is empty.
+    pub(crate) fn copies_for_backup(&self) -> Result<Vec<(&'static str, String)>, ErrorReply> {
+        let (view, table) = (self.view.as_ref().ok_or(STARTING)?, self.router.table());
+        let copies = table.iter().map(|(scope, row)| {
+            let copy = match (view.answer_read(scope), view.posture(scope)) {
+                (kevy_scope::Answer::Here, Posture::Open) => "open",
+                (kevy_scope::Answer::Here, _) => "complete",
+                _ => "none",
+            };
+            let prefix = (table.unscoped() != Some(scope)).then(|| row.prefix.to_string());
+            (copy, prefix.unwrap_or_default())
+        });
+        Ok(copies.collect())
     }
 
     /// The place in the table of the other member that writes all of `keys`, if there is one.

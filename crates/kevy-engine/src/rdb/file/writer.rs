@@ -139,6 +139,12 @@ impl FileWriter {
         self.out.extend_from_slice(&records.bytes);
     }
 
+    /// Writes the record of a key from another file, whose version is this one or [`FileVersion::Redis7_0`].
+    pub fn copied_record(&mut self, database: u32, record: &[u8]) {
+        self.records(&Records::new(database), None);
+        self.out.extend_from_slice(record);
+    }
+
     /// Bytes that wait to be taken.
     pub fn waiting_bytes(&self) -> usize {
         self.out.len()

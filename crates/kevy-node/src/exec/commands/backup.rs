@@ -69,7 +69,8 @@ fn configure(_: &mut Shard, session: &mut Session, args: Args<'_>, out: &mut Byt
             b"rdb-target" if is(value, "redis") || is(value, "valkey") => {
                 wish.is_for_valkey = is(value, "valkey");
             }
-            b"rdb-target" => return Err(ErrorReply::Syntax),
+            b"rdb-scopes" if is(value, "listed") => wish.selects_scopes = true,
+            b"rdb-target" | b"rdb-scopes" => return Err(ErrorReply::Syntax),
             _ => {
                 let before = "ERR Unrecognized REPLCONF option: ";
                 return Err(ErrorReply::quoting(before, option, ""));
@@ -89,7 +90,7 @@ fn sync(shard: &mut Shard, session: &mut Session, _: Args<'_>, _: &mut BytesMut)
         let text = "ERR SYNC is not possible on a connection that gets messages";
         return Err(ErrorReply::text(text));
     }
-    if let Some(error) = shard.refusal_of_backup() {
+    if let Some(error) = shard.refusal_of_backup(wish.selects_scopes) {
         return Err(error);
     }
     let limits = shard.env.settings().server.client_output_buffer_limit;
@@ -98,7 +99,12 @@ fn sync(shard: &mut Shard, session: &mut Session, _: Args<'_>, _: &mut BytesMut)
         is_for_valkey: wish.is_for_valkey,
         backlog_bytes: limits.replica.hard_bytes,
     };
-    let dump = Dump::begin(&shard.env, &mut shard.stores, &mut shard.scripts, options);
+    let scopes = shard.scopes.as_ref().filter(|_| wish.selects_scopes);
+    let copies = scopes.map(|of| of.copies_for_backup()).transpose()?;
+    let mut dump = Dump::begin(&shard.env, &mut shard.stores, &mut shard.scripts, options);
+    for (copy, prefix) in copies.into_iter().flatten() {
+        dump.note(&format!("kevy-scope-{copy}"), &prefix);
+    }
     // As any read, it shows nothing that a crash or a failover could still undo.
     for id in shard.env.all_shards() {
         shard.depend_on(id);
@@ -108,11 +114,16 @@ fn sync(shard: &mut Shard, session: &mut Session, _: Args<'_>, _: &mut BytesMut)
 }
 
 impl Shard {
-    fn refusal_of_backup(&mut self) -> Option<ErrorReply> {
+    fn refusal_of_backup(&mut self, selects_scopes: bool) -> Option<ErrorReply> {
         let is_full = !self.durability.has_room_for_backup();
         let too_many = ErrorReply::text("ERR too many backups are under way; try again later");
         self.read_refusal()
-            .or_else(|| self.scopes.as_ref()?.refusal_of_backup())
+            .or_else(|| {
+                self.scopes
+                    .as_ref()
+                    .filter(|_| !selects_scopes)?
+                    .refusal_of_backup()
+            })
             .or(is_full.then_some(too_many))
             .or_else(|| self.awaits_first_copy().then_some(NO_COPY))
     }

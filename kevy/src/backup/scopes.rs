@@ -1,0 +1,251 @@
+//! The backup of a group in which the chosen member lacks scopes: each scope comes from a member that has it.
+//!
+//! After `REPLCONF rdb-scopes listed`, a member's file begins with an auxiliary field for each scope, which says what the member
+//! had of it at the file's moment. A first, empty file of each member tells whom to ask. The chosen members then send their files
+//! at the same time, and the records of their scopes are copied into one.
+
+use super::{Backup, PIECE_BYTES, Stream, begin, connect, server_fault};
+use crate::endpoint::{Endpoint, call, unexpected};
+use crate::export::Target;
+use crate::glommio_host::clock::HostClock;
+use crate::info::Info;
+use crate::transfer::TransferError;
+use kevy_engine::rdb::file::{FileReader, FileVersion, FileWriter, Item, Step};
+use kevy_engine::value::EncodingLimits;
+use kevy_node::host::Clock;
+use std::collections::BTreeMap;
+use std::io::{self, BufRead, Read, Write};
+
+const SCOPE_FIELD: &[u8] = b"kevy-scope-";
+/// The longest reply to `INFO members`.
+const INFO_BYTES: u64 = 1 << 20;
+
+/// What a member has of a scope; the best is last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Holding {
+    Nothing,
+    Copy,
+    Writer,
+}
+
+/// By prefix. That of the keys under no scope is empty.
+type Holdings = BTreeMap<Vec<u8>, Holding>;
+
+/// The file of one member, as it arrives.
+struct Part {
+    server: Endpoint,
+    stream: Stream,
+    reader: FileReader,
+    /// The bytes that have come, and how many of them belong to items that were read.
+    bytes: Vec<u8>,
+    used: usize,
+    version: u16,
+    holdings: Holdings,
+    libraries: Vec<Vec<u8>>,
+    /// Set once the header is over.
+    database: Option<u32>,
+    has_ended: bool,
+    /// The scopes that are taken from it.
+    wanted: Vec<Vec<u8>>,
+}
+
+/// Writes the file to `out`, and returns its size.
+pub(super) fn gather(backup: &Backup, out: &mut dyn Write) -> Result<u64, TransferError> {
+    let (mut parts, libraries) = open_parts(backup)?;
+    let version = match (parts.iter().map(|part| part.version).max(), backup.target) {
+        (None | Some(..=10), _) => FileVersion::Redis7_0,
+        (Some(_), Target::Valkey) => FileVersion::Valkey9,
+        (Some(_), _) => FileVersion::Redis7_4,
+    };
+    let (mut writer, mut size) = (FileWriter::new(version), 0);
+    writer.origin(HostClock::start().now().unix);
+    libraries.iter().for_each(|code| writer.function(code));
+    let mut write = |bytes: Vec<u8>| {
+        size += bytes.len() as u64;
+        out.write_all(&bytes).and_then(|()| out.flush())
+    };
+    // In turns: a member gives up a backup that is not read.
+    while !parts.is_empty() {
+        for part in &mut parts {
+            let copied = part.copy_piece(&mut writer);
+            copied.map_err(server_fault(&part.server))?;
+            write(writer.take()).map_err(TransferError::writing(&backup.rdb))?;
+        }
+        parts.retain(|part| !part.has_ended);
+    }
+    write(writer.finish()).map_err(TransferError::writing(&backup.rdb))?;
+    Ok(size)
+}
+
+/// Begins the files that hold every scope once. Also returns the function libraries of all members that answer.
+fn open_parts(backup: &Backup) -> Result<(Vec<Part>, Vec<Vec<u8>>), TransferError> {
+    let fault = server_fault(&backup.server);
+    let probe =
+        |server: &Endpoint| Part::open(server, backup.target, &["rdb-filter-only", "functions"]);
+    let mut probes = vec![probe(&backup.server).map_err(fault)?];
+    let mut silent = String::new();
+    for server in members(&backup.server).map_err(fault)? {
+        match probe(&server) {
+            Ok(found) if found.holdings.keys().eq(probes[0].holdings.keys()) => probes.push(found),
+            Ok(_) => silent.extend([format!("; {server} has other scopes")]),
+            Err(error) => silent.extend([format!("; {server}: {error}")]),
+        }
+    }
+    let mut wanted = vec![Vec::new(); probes.len()];
+    for prefix in probes[0].holdings.keys() {
+        let holdings = probes.iter().map(|probe| probe.holdings[prefix]);
+        let best = holdings.enumerate().max_by_key(|(_, holding)| *holding);
+        let Some((at, _)) = best.filter(|(_, holding)| *holding > Holding::Nothing) else {
+            return Err(fault(io::Error::other(format!(
+                "no member has a complete copy of scope '{}'{silent}. `kevy status` says why",
+                shown(prefix)
+            ))));
+        };
+        wanted[at].push(prefix.clone());
+    }
+    let mut parts = Vec::new();
+    for (probe, wanted) in probes.iter().zip(wanted).filter(|(_, of)| !of.is_empty()) {
+        let fault = server_fault(&probe.server);
+        let part = Part::open(&probe.server, backup.target, &[]).map_err(fault)?;
+        let has = |prefix: &Vec<u8>| part.holdings.get(prefix) > Some(&Holding::Nothing);
+        if !(part.holdings.keys().eq(probe.holdings.keys()) && wanted.iter().all(has)) {
+            return Err(fault(io::Error::other(
+                "its scopes have just changed. Try again",
+            )));
+        }
+        parts.push(Part { wanted, ..part });
+    }
+    Ok((parts, libraries(probes)))
+}
+
+/// Libraries are not replicated between these members. Of those with one name, the first member's counts.
+fn libraries(probes: Vec<Part>) -> Vec<Vec<u8>> {
+    let mut by_name = BTreeMap::new();
+    for probe in probes {
+        for code in probe.libraries {
+            let line = code.split(|byte| *byte == b'\n').next().unwrap_or_default();
+            let mut words = line.split(u8::is_ascii_whitespace);
+            let name = words.find(|word| word.to_ascii_lowercase().starts_with(b"name="));
+            let name = name.map_or(line, |word| &word[b"name=".len()..]).to_vec();
+            if *by_name.entry(name.clone()).or_insert_with(|| code.clone()) != code {
+                eprintln!(
+                    "kevy: the library '{}' of {} differs from an earlier member's, and is left out",
+                    name.escape_ascii(),
+                    probe.server
+                );
+            }
+        }
+    }
+    by_name.into_values().collect()
+}
+
+/// The servers of the group. An embedded member has no port for clients.
+fn members(server: &Endpoint) -> io::Result<Vec<Endpoint>> {
+    let mut stream = connect(server)?;
+    let line = call(&mut stream, &["INFO", "members"])?;
+    let length = line.strip_prefix(b"$").map(String::from_utf8_lossy);
+    let length = length.and_then(|length| length.parse::<u64>().ok());
+    let length = length.ok_or_else(|| unexpected(&line))?;
+    let mut text = String::new();
+    stream
+        .take(length.min(INFO_BYTES))
+        .read_to_string(&mut text)?;
+    let rows = Info::parse(&text).rows("member");
+    let servers = rows.values().filter(|row| !row.is_set("embedded"));
+    let addresses = servers.filter_map(|row| row.text("address")?.rsplit_once(':'));
+    Ok(addresses
+        .filter_map(|(host, port)| Endpoint::tcp(host, port))
+        .collect())
+}
+
+fn shown(prefix: &[u8]) -> String {
+    let name = if prefix.is_empty() { b"*" } else { prefix };
+    name.escape_ascii().to_string()
+}
+
+impl Part {
+    /// Asks for the file, and reads up to its first key.
+    fn open(server: &Endpoint, target: Target, more: &[&str]) -> io::Result<Self> {
+        let (stream, _) = begin(server, target, &[&["rdb-scopes", "listed"], more].concat())?;
+        let mut part = Self {
+            server: server.clone(),
+            stream,
+            reader: FileReader::new(EncodingLimits::default()),
+            bytes: Vec::new(),
+            used: 0,
+            version: 0,
+            holdings: Holdings::new(),
+            libraries: Vec::new(),
+            database: None,
+            has_ended: false,
+            wanted: Vec::new(),
+        };
+        while part.database.is_none() && !part.has_ended {
+            if !part.read_item(None)? {
+                part.receive()?;
+            }
+        }
+        Ok(part)
+    }
+
+    /// Copies the wanted keys that have come, and receives more.
+    fn copy_piece(&mut self, writer: &mut FileWriter) -> io::Result<()> {
+        while !self.has_ended {
+            if !self.read_item(Some(writer))? {
+                return self.receive();
+            }
+        }
+        Ok(())
+    }
+
+    fn receive(&mut self) -> io::Result<()> {
+        let piece = self.stream.fill_buf()?;
+        if piece.is_empty() {
+            let words = "the connection ended before the file did; the server's log says why";
+            return Err(io::Error::other(words));
+        }
+        self.bytes.drain(..std::mem::take(&mut self.used));
+        self.bytes.shrink_to(2 * PIECE_BYTES.max(self.bytes.len()));
+        self.bytes.extend_from_slice(piece);
+        self.reader.push(piece);
+        let length = piece.len();
+        self.stream.consume(length);
+        Ok(())
+    }
+
+    /// False if the next item has not come completely.
+    fn read_item(&mut self, writer: Option<&mut FileWriter>) -> io::Result<bool> {
+        let mut is_wanted = false;
+        match self.reader.next().map_err(io::Error::other)? {
+            Step::NeedsMore => return Ok(false),
+            Step::Ended | Step::Item(Item::End { .. }) => self.has_ended = true,
+            Step::Item(Item::Version(version)) => self.version = version,
+            Step::Item(Item::Function(code)) => self.libraries.push(code.into_owned()),
+            Step::Item(Item::Database(number)) => {
+                self.database = Some(u32::try_from(number).map_err(io::Error::other)?);
+            }
+            Step::Item(Item::Aux { name, value }) => {
+                let holding = name.strip_prefix(SCOPE_FIELD).map(|word| match word {
+                    b"open" => Holding::Writer,
+                    b"complete" => Holding::Copy,
+                    _ => Holding::Nothing,
+                });
+                self.holdings
+                    .extend(holding.map(|holding| (value.into_owned(), holding)));
+            }
+            Step::Item(Item::Key(item)) => {
+                // In byte order, the longest prefix of a key is the last.
+                let scope = self.holdings.keys().rfind(|of| item.key.starts_with(of));
+                is_wanted = scope.is_some_and(|scope| self.wanted.binary_search(scope).is_ok());
+            }
+            Step::Item(_) => {}
+        }
+        // An item includes the expiry time before it.
+        let end = self.bytes.len() - self.reader.rest().len();
+        let record = &self.bytes[std::mem::replace(&mut self.used, end)..end];
+        if let Some(writer) = writer.filter(|_| is_wanted) {
+            writer.copied_record(self.database.unwrap_or(0), record);
+        }
+        Ok(true)
+    }
+}
