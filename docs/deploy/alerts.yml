@@ -105,3 +105,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A resync of {{ $labels.instance }} saved keys in an unreplicated file. Review it."
+      - alert: KevyBitRot
+        expr: kevy_scrub_damaged_files_total > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The scrub of {{ $labels.instance }} has found damaged files. Check the disk."
+      - alert: KevyDataSetAside
+        expr: kevy_sync_copies_set_aside_total > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A full sync of {{ $labels.instance }} moved writes that the primary lacks to a kevy.replaced directory. Review it."

@@ -26,6 +26,8 @@ pub enum Mutant {
     WrongRefusal,
     /// A member takes election messages from another group.
     AdmittedStranger,
+    /// A full sync deletes writes that its source never had.
+    DiscardedCopy,
 }
 
 /// Gives `mutant` to the nodes that `simulate` starts on this thread.
@@ -45,5 +47,6 @@ pub(crate) fn injected() -> Option<Mutation> {
         Mutant::UngroupedPipeline => Mutation::UngroupedPipeline,
         Mutant::WrongRefusal => Mutation::WrongRefusal,
         Mutant::AdmittedStranger => Mutation::AdmittedStranger,
+        Mutant::DiscardedCopy => Mutation::DiscardedCopy,
     })
 }

@@ -56,6 +56,8 @@ pub struct Startup {
     pub dbfilename: String,
     /// `stop-writes-on-bgsave-error`.
     pub stop_writes_on_bgsave_error: bool,
+    /// `scrub-rate`, in bytes per second over all shards.
+    pub scrub_rate: u64,
     /// Where metrics and probes are served over HTTP, if anywhere.
     pub metrics_listen: Option<SocketAddr>,
     /// The host says that `threads` is not the number of its cores, so a rewritten file must state it.
@@ -72,6 +74,7 @@ impl Default for Startup {
             credentials: Credentials::default(),
             dbfilename: "dump.rdb".into(),
             stop_writes_on_bgsave_error: true,
+            scrub_rate: 1024 * 1024,
             metrics_listen: None,
             overrides_threads: false,
         }

@@ -5,6 +5,10 @@
 //! A sync sets aside the copy that its checkpoint names. It commits by renaming the checkpoint to `<marker>.<unix ms>`, and
 //! then moves the files. Whoever finds such a file finishes that.
 
+mod job;
+
+pub use job::AsideJob;
+
 use super::checkpoint::{CHECKPOINT_FILE, ShardImage};
 use super::directory::{DirectoryFault, files, list, perform, replace};
 use super::manifest::{LAYOUT_FILE, Layout, is_shard_file};
@@ -113,10 +117,8 @@ async fn interrupted(
 
 /// Ends the checkpoint, and sets aside the copy that it names. No manifest may name a file of that copy. Returns the directory.
 ///
-/// # Errors
-/// As the file system says. The next start finishes the work, or rolls back.
-#[doc(hidden)]
-pub async fn set_checkpoint_aside(
+/// After an error or a crash, the next start finishes the work or rolls back.
+async fn set_checkpoint_aside(
     disk: &mut impl Disk,
     layout: Layout,
     reason: AsideReason,

@@ -36,6 +36,7 @@ mod prerequisites;
 mod repair;
 mod replay;
 mod rollback;
+mod scrub;
 mod small_file;
 mod snapshot;
 mod streamed;
@@ -43,9 +44,9 @@ mod survey;
 mod texts;
 mod writer;
 
-pub use aside::{
-    ASIDE_PREFIX, AsideReason, MOST_COPIES_ASIDE, is_aside_full, set_aside, set_checkpoint_aside,
-};
+#[doc(hidden)]
+pub use aside::AsideJob;
+pub use aside::{ASIDE_PREFIX, AsideReason, MOST_COPIES_ASIDE, is_aside_full, set_aside};
 #[doc(hidden)]
 pub use checkpoint::{CHECKPOINT_FILE, Checkpoint, ShardImage};
 pub use directory::{
@@ -67,12 +68,15 @@ pub use operation::{
 };
 pub use piece::{LoadProgress, Piece, TornTail};
 pub use pieces::FRAME_BYTES;
-pub use repair::{Cut, KeptCopy, Remedy, RepairPlan, cut_log, plan_repair, remedy};
+pub use repair::{
+    Cut, KeptCopy, Remedy, RepairPlan, cut_log, forget_position, plan_repair, remedy,
+};
 pub use replay::replay;
 #[doc(hidden)]
 pub use replay::{COMMANDS, Effect, Replayer, changes_libraries};
 pub use rollback::check_rollback;
 #[doc(hidden)]
+pub use scrub::{Scrub, ScrubNews};
 #[doc(hidden)]
 pub use small_file::{SmallFile, SmallFileEvent};
 pub use snapshot::SnapshotWriter;

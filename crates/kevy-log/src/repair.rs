@@ -26,7 +26,8 @@ use super::operation::DiskAction;
 use crate::Disk;
 use bytes::{Bytes, BytesMut};
 use kevy_proto::ids::ShardId;
-use kevy_proto::log::{FileKind, SEGMENT_HEADER_BYTES, SegmentHeader};
+use kevy_proto::log::{FileKind, SEGMENT_HEADER_BYTES, SegmentHeader, encode_frame, push_position};
+use kevy_proto::replication::Position;
 
 /// What is to be cut of a shard's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -224,6 +225,34 @@ pub async fn cut_log(
     for copy in cut.copies.iter().filter(|copy| copy.file != name) {
         perform(disk, &copy.file, DiskAction::Remove).await?;
     }
+    Ok(())
+}
+
+/// Records in the log of a repaired shard that its keys are no state that a primary had, so that a replica gets a full sync.
+///
+/// # Errors
+/// As the file system says.
+pub async fn forget_position(
+    disk: &mut impl Disk,
+    shard: &ShardInspection,
+) -> Result<(), DirectoryFault> {
+    let Some(last) = shard
+        .files
+        .last()
+        .filter(|last| last.state == FileState::Whole)
+    else {
+        return Ok(());
+    };
+    let mut entries = BytesMut::new();
+    push_position(&mut entries, &Position::doubtful());
+    let bytes = [
+        &encode_frame(last.positions.1, 0, 0, &entries)[..],
+        &entries,
+    ]
+    .concat();
+    let (offset, bytes) = (last.bytes, bytes.into());
+    perform(disk, &last.file, DiskAction::Write { offset, bytes }).await?;
+    perform(disk, &last.file, DiskAction::Sync).await?;
     Ok(())
 }
 

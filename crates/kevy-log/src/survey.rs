@@ -38,6 +38,8 @@ pub struct Survey {
     end_in_file: (Arc<str>, u64),
     /// The last part with prerequisites that a later one calls settled, and its run.
     last_settled: Option<(u64, TransactionId, OpenPart)>,
+    /// How many of the last run's last entries say that earlier runs are settled.
+    closing_entries: u8,
 }
 
 /// The transactions of one run of the process that a shard has logged and that other shards may lack. Each run has its own numbers.
@@ -133,7 +135,23 @@ impl Survey {
     pub fn begin_run(&mut self, run: u64) {
         if self.order.last() != Some(&run) {
             self.order.push(run);
+            self.closing_entries = 0;
         }
+    }
+
+    /// Whether the last run ended with a clean shutdown, so that the log has all that it wrote.
+    pub fn is_closed(&self) -> bool {
+        self.closing_entries >= 2
+    }
+
+    /// Looks at the next entry of a segment.
+    pub(crate) fn note_closing(&mut self, entry: &Entry<'_>) {
+        let is_closing = matches!(entry, Entry::EarlierRunsSettled);
+        self.closing_entries = if is_closing {
+            self.closing_entries.saturating_add(1)
+        } else {
+            0
+        };
     }
 
     /// The frames that follow are of `epoch`.

@@ -122,6 +122,79 @@ pub fn judge_fault(bytes: &[u8], position: u64) -> Verdict {
     witness.map_or(Verdict::TornTail, |witness| Verdict::Damaged { witness })
 }
 
+/// Verifies consecutive frames that come in pieces of any size, without keeping them.
+#[derive(Debug)]
+pub struct FrameCheck {
+    /// Where in the log the present frame begins, and how many of its bytes have come.
+    position: u64,
+    taken: u64,
+    header: [u8; FRAME_HEADER_BYTES],
+    digest: crc_fast::Digest,
+}
+
+impl FrameCheck {
+    /// The first frame is at `position` of the log.
+    pub fn new(position: u64) -> Self {
+        Self {
+            position,
+            taken: 0,
+            header: [0; FRAME_HEADER_BYTES],
+            digest: crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi),
+        }
+    }
+
+    /// Where the last whole frame ends.
+    pub fn position(&self) -> u64 {
+        self.position
+    }
+
+    /// Takes the next bytes.
+    ///
+    /// # Errors
+    /// What is wrong with the frame at [`FrameCheck::position`].
+    pub fn push(&mut self, mut bytes: &[u8]) -> Result<(), FrameFault> {
+        while !bytes.is_empty() {
+            let taken = usize::try_from(self.taken).unwrap_or(usize::MAX);
+            if taken < FRAME_HEADER_BYTES {
+                let (part, rest) = bytes.split_at(bytes.len().min(FRAME_HEADER_BYTES - taken));
+                self.header[taken..taken + part.len()].copy_from_slice(part);
+                (self.taken, bytes) = (self.taken + part.len() as u64, rest);
+                continue;
+            }
+            let length = FRAME_HEADER_BYTES as u64 + u64::from(u32_at(&self.header, 4));
+            if taken == FRAME_HEADER_BYTES {
+                if u64_at(&self.header, 8) != self.position || length == self.taken {
+                    return Err(FrameFault::Misplaced);
+                }
+                self.digest.reset();
+                self.digest.update(&self.header[CHECKED_FROM..]);
+            }
+            let (part, rest) = bytes.split_at(bytes.len().min((length - self.taken) as usize));
+            self.digest.update(part);
+            (self.taken, bytes) = (self.taken + part.len() as u64, rest);
+            if self.taken == length {
+                if self.digest.finalize() as u32 != u32_at(&self.header, 0) {
+                    return Err(FrameFault::Checksum);
+                }
+                (self.position, self.taken) = (self.position + length, 0);
+            }
+        }
+        Ok(())
+    }
+
+    /// There are no more bytes.
+    ///
+    /// # Errors
+    /// If they end within a frame.
+    pub fn end(&self) -> Result<(), FrameFault> {
+        if self.taken == 0 {
+            Ok(())
+        } else {
+            Err(FrameFault::Short)
+        }
+    }
+}
+
 fn sum_of(header: &[u8; FRAME_HEADER_BYTES], entries: &[u8]) -> u32 {
     let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
     digest.update(&header[CHECKED_FROM..]);
@@ -133,6 +206,26 @@ fn sum_of(header: &[u8; FRAME_HEADER_BYTES], entries: &[u8]) -> u32 {
 mod tests {
     use super::*;
     use alloc::vec::Vec;
+
+    #[test]
+    fn frames_are_verified_in_pieces_of_any_size() {
+        let (first, second) = (
+            encode_frame(7, 0, 1, b"one"),
+            encode_frame(42, 7, 1, b"second"),
+        );
+        let bytes = [&first[..], b"one", &second, b"second"].concat();
+        let verify = |bytes: &[u8], size| {
+            let mut check = FrameCheck::new(7);
+            bytes.chunks(size).try_for_each(|piece| check.push(piece))?;
+            check.end().map(|()| check.position())
+        };
+        for size in 1..=bytes.len() {
+            assert_eq!(verify(&bytes, size), Ok(80));
+            let mut changed = bytes.clone();
+            changed[size - 1] ^= 1;
+            assert!(verify(&changed, size).is_err(), "byte {size}");
+        }
+    }
 
     /// Three frames from position 100 on; the last two know that the first is durable.
     fn log() -> Vec<u8> {

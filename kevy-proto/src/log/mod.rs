@@ -37,7 +37,8 @@ pub use entry::{
     push_skipped, push_snapshot_begin, push_snapshot_end,
 };
 pub use frame::{
-    FRAME_HEADER_BYTES, Frame, FrameFault, Verdict, decode_frame, encode_frame, judge_fault,
+    FRAME_HEADER_BYTES, Frame, FrameCheck, FrameFault, Verdict, decode_frame, encode_frame,
+    judge_fault,
 };
 pub use frames::{Frames, SegmentEnd};
 pub use label::{LABEL, is_label, without_labels};

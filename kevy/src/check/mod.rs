@@ -10,7 +10,7 @@ use crate::glommio_host::entropy::HostEntropy;
 use crate::startup::{StartError, data_directory};
 use futures_lite::future::block_on;
 use kevy_log::fs::FileDisk;
-use kevy_log::plan_repair;
+use kevy_log::{forget_position, plan_repair};
 use kevy_node::healing::mark_incomplete;
 use kevy_node::host::{Clock, Entropy};
 use kevy_node::log::{
@@ -123,11 +123,11 @@ fn repair(
         // Writing to a string does not fail.
         let _ = writeln!(text, "not repaired: shard {shard}: {reason}");
     }
-    if !plan.cuts.is_empty()
+    let is_member = !plan.cuts.is_empty()
         && block_on(mark_incomplete(disk))
             .map_err(io::Error::other)
-            .map_err(StartError::while_doing("mark this copy as incomplete"))?
-    {
+            .map_err(StartError::while_doing("mark this copy as incomplete"))?;
+    if is_member {
         text.push_str("this is a member of a group: its copy counts as incomplete until it has resynced from the others\n");
     }
     for cut in &plan.cuts {
@@ -138,6 +138,11 @@ fn repair(
             .any(|shard| shard.shard == cut.shard && !shard.is_whole());
         if is_damaged || cut.lost_bytes > 0 {
             text.push_str(&report::describe_cut(cut));
+        }
+    }
+    if !is_member && !plan.later_snapshots.is_empty() {
+        for shard in &inspect(disk)?.shards {
+            block_on(forget_position(disk, shard))?;
         }
     }
     text.push_str(&report::describe_later_snapshots(&plan.later_snapshots));

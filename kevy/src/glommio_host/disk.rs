@@ -6,12 +6,15 @@
 
 use super::executor::Outstanding;
 use super::segment::OpenSegment;
+use super::uncached;
 use bytes::{Bytes, BytesMut};
 use glommio::executor;
 use glommio::io::{BufferedFile, Directory, remove, rename};
 use kevy_log::fs::FileDisk;
 use kevy_node::host::Event;
-use kevy_node::log::{DiskAction, DiskFault, DiskOperation, DiskResult, TEMPORARY_SUFFIX};
+use kevy_node::log::{
+    DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask, TEMPORARY_SUFFIX,
+};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
@@ -88,19 +91,28 @@ impl GlommioDisk {
                 .events
                 .push_back(Event::Disk { task, result });
         }
+        if operation.uses_directories() {
+            let mut disk = FileDisk::new(&self.shared.directory);
+            let DiskOperation { task, file, action } = operation;
+            let work = executor().spawn_blocking(move || disk.act(&file, action));
+            return self.spawn(task, work);
+        }
+        let (shared, DiskOperation { task, file, action }) = (Rc::clone(&self.shared), operation);
+        self.spawn(task, async move { shared.perform(file, action).await });
+    }
+
+    /// The same for the scrub, on the executor's thread for blocking calls.
+    pub(crate) fn start_uncached(&self, DiskOperation { task, file, action }: DiskOperation) {
+        let directory = self.shared.directory.clone();
+        let work = move || uncached::perform(&directory, &file, action);
+        self.spawn(task, executor().spawn_blocking(work));
+    }
+
+    fn spawn(&self, task: DiskTask, work: impl Future<Output = DiskResult> + 'static) {
         let shared = Rc::clone(&self.shared);
         let running = shared.outstanding.begin();
         glommio::spawn_local(async move {
-            let uses_directories = operation.uses_directories();
-            let DiskOperation { task, file, action } = operation;
-            let result = if uses_directories {
-                let mut disk = FileDisk::new(&shared.directory);
-                executor()
-                    .spawn_blocking(move || disk.act(&file, action))
-                    .await
-            } else {
-                shared.perform(file, action).await
-            };
+            let result = work.await;
             let mut done = shared.done.borrow_mut();
             done.events.push_back(Event::Disk { task, result });
             if let Some(waker) = done.waker.take() {
@@ -325,7 +337,6 @@ async fn write_all(file: &BufferedFile, offset: u64, content: &[u8]) -> io::Resu
 mod tests {
     use super::*;
     use glommio::{LocalExecutorBuilder, Placement};
-    use kevy_node::log::DiskTask;
 
     /// Runs `work` on an executor of its own, with an empty directory.
     fn in_directory(work: impl AsyncFnOnce(&Path)) {

@@ -3,6 +3,7 @@
 use super::mesh::Bell;
 use super::segment::OpenSegment;
 use super::syncer::leave_core_of_shard;
+use super::uncached;
 use bytes::Bytes;
 use kevy_log::fs::FileDisk;
 use kevy_node::host::Event;
@@ -25,6 +26,7 @@ pub(super) struct DiskThread {
 #[derive(Debug)]
 enum Request {
     Perform(DiskOperation),
+    PerformUncached(DiskOperation),
     CloseFiles,
 }
 
@@ -41,11 +43,16 @@ impl DiskThread {
             leave_core_of_shard();
             let mut disk = FileDisk::new(&path);
             for request in requested {
-                let Request::Perform(DiskOperation { task, file, action }) = request else {
-                    disk = FileDisk::new(&path);
-                    continue;
+                let (task, result) = match request {
+                    Request::Perform(of) => (of.task, disk.act(&of.file, of.action)),
+                    Request::PerformUncached(of) => {
+                        (of.task, uncached::perform(&path, &of.file, of.action))
+                    }
+                    Request::CloseFiles => {
+                        disk = FileDisk::new(&path);
+                        continue;
+                    }
                 };
-                let result = disk.act(&file, action);
                 if done.send(Event::Disk { task, result }).is_ok() {
                     bell.ring();
                 }
@@ -82,6 +89,12 @@ impl DiskThread {
             self.segment.close(&operation.file);
         }
         self.send(Request::Perform(operation));
+    }
+
+    /// The same for the scrub.
+    pub(super) fn begin_uncached(&mut self, operation: DiskOperation) {
+        self.under_way += 1;
+        self.send(Request::PerformUncached(operation));
     }
 
     /// As [`OpenSegment::write`], in this directory.

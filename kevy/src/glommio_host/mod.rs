@@ -30,6 +30,7 @@ pub(crate) mod segment;
 mod socket;
 pub(crate) mod spin;
 mod syncer;
+mod uncached;
 mod wakeups;
 
 use balance::Balancer;
@@ -451,6 +452,14 @@ impl Storage for GlommioHost {
         }
         if let Some(event) = self.syncer.as_mut().and_then(Syncer::poll) {
             events.push(event);
+        }
+    }
+
+    fn start_uncached(&mut self, operation: DiskOperation) {
+        if let Some(disk) = &self.disk {
+            disk.start_uncached(operation);
+        } else if let Some(thread) = &mut self.disk_thread {
+            thread.begin_uncached(operation);
         }
     }
 

@@ -59,6 +59,11 @@ pub(super) const LOG: &[Field] = &[
     Field("aof_current_size", "log_size_bytes", 1.0, "Size of the snapshots and the log on disk."),
     Field("aof_rewrite_in_progress", "snapshot_in_progress", 1.0, "Whether a snapshot that shortens the log is being written."),
     Field("aof_last_bgrewrite_status", "snapshot_ok", 1.0, "Whether the last snapshot that shortens the log succeeded."),
+    Field("scrub_status", "scrub_ok", 1.0, "Whether all damaged files that the scrub has found were replaced."),
+    Field("scrub_passes", "scrub_passes_total", 1.0, "Passes of the scrub that found all files intact, counted for each shard."),
+    Field("scrub_read_bytes", "scrub_read_bytes_total", 1.0, "Bytes that the scrub has read."),
+    Field("scrub_damaged_files", "scrub_damaged_files_total", 1.0, "Damaged files that the scrub has found."),
+    Field("sync_copies_set_aside", "sync_copies_set_aside_total", 1.0, "Syncs that moved data which the primary lacks to a kevy.replaced directory."),
 ];
 
 /// Of `shard<n>`.

@@ -148,3 +148,19 @@ fn a_scope_with_only_repaired_copies_waits_for_the_operator() {
     members.write(0, "SET bill:last v");
     await_value(&members, 0, "bill:0", "v");
 }
+
+#[test]
+fn a_damaged_writer_fetches_its_scope() {
+    let scopes = ("bill:=a|b,solo:=a", "follow = \"none\"\n");
+    let mut members = Members::start_with_scopes(3, 2, scopes, "");
+    write_keys(&members, 0);
+    members.write(0, "SET solo:1 v");
+    members.await_copy(1, "bill:", "standby");
+    await_keys(&members, 1);
+    (0..3).rev().for_each(|index| stop(&mut members, index));
+    damage(&members, 0, ".log");
+    let members = members.start_all();
+    members.write(0, "SET bill:last v");
+    await_keys(&members, 0);
+    assert_eq!(files(&members, 0, "kevy.replaced.").len(), 1);
+}

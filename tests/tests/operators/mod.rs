@@ -4,6 +4,9 @@ mod bootstrap;
 mod healing;
 mod identity;
 mod procedures;
+mod replaced;
+mod restore;
+mod scrub;
 mod status;
 
 use kevy_tests::members::Members;

@@ -72,6 +72,21 @@ pub(super) static ROWS: &[Directive<Startup>] = &[
         ..blank()
     },
     Directive {
+        section: "persistence",
+        key: "scrub_rate",
+        name: "scrub-rate",
+        kind: Kind::Memory {
+            min: 0,
+            max: i64::MAX as u64,
+            field: Field {
+                read: |startup| Some(startup.scrub_rate),
+                write: |startup, bytes| startup.scrub_rate = bytes,
+            },
+        },
+        about: "How many bytes per second are read back from the log and the snapshots to find damage, over all shards. 0: none.",
+        ..blank()
+    },
+    Directive {
         section: "metrics",
         key: "listen",
         name: metrics::NAME,

@@ -2,6 +2,7 @@
 //! is left after a repair.
 
 mod decisions;
+mod durable;
 mod prefix;
 mod sample;
 

@@ -2,6 +2,7 @@
 
 use super::{Chore, Journal};
 use crate::checkpoint::{Checkpoint, ShardImage};
+use crate::manifest::Layout;
 use bytes::Bytes;
 use kevy_proto::log::SEGMENT_HEADER_BYTES;
 use std::sync::Arc;
@@ -20,17 +21,41 @@ impl Journal {
     #[doc(hidden)]
     pub fn pin(&mut self) -> ShardImage {
         debug_assert!(self.is_open);
-        *self.pin.image.get_or_insert(ShardImage {
-            manifest: self.config.manifest,
-            last_segment_bytes: SEGMENT_HEADER_BYTES as u64 + self.writer.synced()
-                - self.writer.segment_start(),
-        })
+        let image = self.image();
+        *self.pin.image.get_or_insert(image)
     }
 
     #[doc(hidden)]
     pub fn unpin(&mut self) {
         self.pin.image = None;
         self.unneeded.extend(self.pin.kept.drain(..));
+    }
+
+    /// Whether the manifest names a file of the pinned image.
+    #[doc(hidden)]
+    pub fn uses_pinned_files(&self) -> bool {
+        let first = self.config.manifest.segments.0;
+        self.pin
+            .image
+            .is_some_and(|image| first <= image.manifest.segments.1)
+    }
+
+    /// The files that there are, as far as they are durable.
+    pub(crate) fn image(&self) -> ShardImage {
+        ShardImage {
+            manifest: self.config.manifest,
+            last_segment_bytes: SEGMENT_HEADER_BYTES as u64 + self.writer.synced()
+                - self.writer.segment_start(),
+        }
+    }
+
+    /// The layout that names its files.
+    #[doc(hidden)]
+    pub fn layout(&self) -> Layout {
+        Layout {
+            generation: self.config.files.generation,
+            shards: self.config.manifest.shards,
+        }
     }
 
     pub(super) fn remove_unless_pinned(&mut self, file: String) {

@@ -74,7 +74,10 @@ impl Journal {
             return false;
         }
         if !std::mem::replace(&mut self.is_closed, true) {
-            self.append(now, epoch, push_earlier_runs_settled);
+            // Twice, which tells it from the entry that a start writes.
+            self.append(now, epoch, |out| {
+                (0..2).for_each(|_| push_earlier_runs_settled(out))
+            });
             self.request_sync();
             return false;
         }

@@ -22,6 +22,9 @@ impl Loader {
             Pass::Survey => {
                 self.note_what_does_not_count(entry, frame.position);
                 self.survey.note(entry);
+                if kind == FileKind::Log {
+                    self.survey.note_closing(entry);
+                }
             }
             Pass::Load => self.load_entry(frame, entry, kind == FileKind::Log, apply),
         }

@@ -30,6 +30,10 @@ pub enum NodeEvent<'a> {
     Refused(&'a [u8]),
     /// A hidden replica serves reads again.
     Shown,
+    /// A sync has set the old copy aside.
+    SetAside,
+    /// The scrub has found a damaged file.
+    DamageFound,
     /// A snapshot was written to disk.
     SnapshotSaved,
     /// A step of a snapshot has left a collection partly written.

@@ -70,6 +70,8 @@ pub enum Mutation {
     WrongRefusal,
     /// A member takes election messages from another group.
     AdmittedStranger,
+    /// A full sync deletes writes that its source never had.
+    DiscardedCopy,
 }
 
 type IsContended = dyn FnMut(&[ShardId]) -> bool;

@@ -47,6 +47,8 @@ pub(crate) struct Loading {
     /// Shards that know that all can.
     ready: Vec<bool>,
     judgement: Judgement,
+    /// The logs of all shards end with a clean shutdown.
+    was_closed: bool,
 
     began: Instant,
     next_report: Instant,
@@ -93,6 +95,7 @@ impl Loading {
             opened: vec![false; usize::from(shards)],
             ready: vec![false; usize::from(shards)],
             judgement: Judgement::default(),
+            was_closed: false,
 
             began: now,
             retry_at: now,
@@ -208,6 +211,7 @@ impl Loading {
             return;
         };
         let judgement = judge(&surveys);
+        self.was_closed = surveys.iter().all(Survey::is_closed);
         self.surveys = Vec::new();
         if env.is_mutant(crate::base::Mutation::SeparateRecovery) {
             self.loader.begin_load(&judgement);
@@ -237,7 +241,9 @@ impl Loading {
             Journal::resume(config, SyncPolicy::EverySecond, &self.loader, now.monotonic);
         journal.limit_files(self.largest_file_bytes);
         let fsync = env.settings().persistence.appendfsync;
-        Log::new(journal, fsync, self.judgement.epoch + 1, env)
+        let mut log = Log::new(journal, fsync, self.judgement.epoch + 1, env);
+        log.follows_clean_shutdown = self.was_closed;
+        log
     }
 }
 
@@ -382,6 +388,7 @@ impl Durability {
         tracing::info!(
             shard = env.id().0,
             keys = stores.inspect(env.id(), |store| store.keyspace.len()),
+            after_clean_shutdown = log.follows_clean_shutdown,
             "Data loaded from disk: {:.3} seconds",
             env.now()
                 .monotonic

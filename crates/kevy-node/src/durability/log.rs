@@ -45,6 +45,8 @@ pub(crate) struct Log {
     pub(super) first_epoch: u64,
     /// All shards are loaded.
     pub(super) is_serving: bool,
+    /// The logs of all shards ended with a clean shutdown before this run.
+    pub(crate) follows_clean_shutdown: bool,
     /// When a shutdown stops waiting for a disk that fails.
     pub(super) gives_up_at: Option<Instant>,
     /// Its entries are replicated.
@@ -84,6 +86,7 @@ impl Log {
             commit_epoch: first_epoch,
             first_epoch,
             is_serving: false,
+            follows_clean_shutdown: false,
             gives_up_at: None,
             is_streamed: false,
             appended: VecDeque::new(),
@@ -183,6 +186,14 @@ impl Log {
 
     pub(crate) fn unpin(&mut self) {
         self.journal.unpin();
+    }
+
+    pub(crate) fn uses_pinned_files(&self) -> bool {
+        self.journal.uses_pinned_files()
+    }
+
+    pub(crate) fn layout(&self) -> kevy_log::Layout {
+        self.journal.layout()
     }
 
     pub(crate) fn write_checkpoint(&mut self, checkpoint: &Checkpoint) {

@@ -6,6 +6,7 @@
 //! * While a log cannot be written, writes are refused.
 //!
 //! `loading` reads it all back at the start, `reloading` while the shard serves, and `snapshots` keeps the log short.
+//! `scrubbing` looks for bit rot.
 //! `switching` begins and ends it. A `dump` is an RDB file of all stores, for `backups` and for `saving` without a log.
 
 mod backlog;
@@ -21,6 +22,7 @@ mod proxy_sync;
 mod reloading;
 mod replicated;
 mod saving;
+mod scrubbing;
 mod settle;
 mod snapshots;
 mod switching;
@@ -67,6 +69,7 @@ pub(crate) struct SharedLogs {
     startup: Startup,
     lent: Box<[CachePadded<LentLog>]>,
     saving: saving::Saving,
+    scrubs: scrubbing::SharedScrubs,
     /// Each backup under way has a clone.
     backup_seats: Arc<()>,
 }
@@ -75,6 +78,7 @@ impl SharedLogs {
     pub(crate) fn new(config: &ShardConfig, shards: u16) -> Self {
         Self {
             saving: saving::Saving::new(config),
+            scrubs: scrubbing::SharedScrubs::default(),
             backup_seats: Arc::default(),
             startup: Startup::default(),
             lent: (0..shards).map(|_| CachePadded::default()).collect(),
@@ -97,6 +101,7 @@ pub(crate) struct Durability {
     /// The host's limit on the size of a file.
     largest_file_bytes: u64,
     backups: Vec<backups::Backup>,
+    scrubbing: scrubbing::Scrubbing,
     /// For the host to start.
     proxy_syncs: Vec<ProxySync>,
     gate: Gate,
@@ -113,6 +118,7 @@ impl Durability {
             journal_operations: 0,
             largest_file_bytes: u64::MAX,
             backups: Vec::new(),
+            scrubbing: scrubbing::Scrubbing::new(shards),
             proxy_syncs: Vec::new(),
             gate: Gate::default(),
             events: Vec::new(),
@@ -146,8 +152,12 @@ impl Durability {
 
     /// The next read of the log or a snapshot.
     pub(crate) fn poll_read(&mut self, env: &Env, stores: &Stores) -> Option<DiskOperation> {
-        self.poll_loading(env, stores)
-            .or_else(|| self.log.as_mut()?.poll_reload())
+        self.poll_loading(env, stores).or_else(|| {
+            self.log
+                .as_mut()
+                .filter(|_| !self.scrubbing.is_busy())?
+                .poll_reload()
+        })
     }
 
     /// The next operation of the journal.

@@ -127,6 +127,9 @@ impl Replication {
 
     /// Nobody has locks: the new keys take the place of the old ones.
     pub(crate) fn install_granted(&mut self, cx: &mut Context<'_>) {
+        if let Some(Install::Received(_, position, Step::Queued)) = self.install.as_deref() {
+            self.note_replacement(cx, position);
+        }
         let Some(Install::Received(received, _, step @ Step::Queued)) = self.install.as_deref_mut()
         else {
             return;

@@ -159,7 +159,8 @@ impl Replication {
     /// Tells the node that what it asked for is durable.
     pub(super) fn tell_settled(&mut self, cx: &mut Context<'_>) {
         let synced = cx.log.stable();
-        if self.settling_at.take_if(|at| *at <= synced).is_some() {
+        if self.settling_at.is_some_and(|at| at <= synced) && self.leave_old_files(cx.env, cx.log) {
+            self.settling_at = None;
             *self.shared.by_shard[cx.env.id().index()].image.lock() = Some(cx.log.pin());
             self.tell_node(NodeMessage::Settled);
         }

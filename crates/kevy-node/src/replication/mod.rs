@@ -17,6 +17,7 @@ mod asking;
 mod change;
 mod config;
 mod cuts;
+mod discarding;
 mod discovery;
 mod events;
 mod full_sync;
@@ -62,6 +63,7 @@ use asking::Question;
 use config::new_source;
 use crossbeam_utils::CachePadded;
 use cuts::{Cutting, SharedCuts};
+use discarding::SharedDiscards;
 use discovery::Discovery;
 pub(crate) use events::Event;
 use full_sync::FullSync;
@@ -109,6 +111,8 @@ pub(crate) struct Replication {
     is_full_sync_queued: bool,
     /// A snapshot on its way from the primary.
     install: Option<Box<Install>>,
+    /// On shard 0: the old copy on its way aside.
+    aside: Option<Box<kevy_log::AsideJob>>,
     /// Entries that may be applied and wait for locks.
     pending: VecDeque<Incoming>,
     /// A place in the queue of locks was taken for them.
@@ -154,6 +158,7 @@ pub(crate) struct Replication {
 pub(crate) struct SharedStreams {
     by_shard: Box<[CachePadded<StreamStatus>]>,
     pub(crate) redis: SharedRedis,
+    pub(crate) discards: SharedDiscards,
     cuts: CachePadded<SharedCuts>,
 }
 
@@ -171,6 +176,7 @@ impl SharedStreams {
         Self {
             by_shard: (0..shards).map(|_| CachePadded::default()).collect(),
             redis: SharedRedis::default(),
+            discards: SharedDiscards::default(),
             cuts: CachePadded::default(),
         }
     }
@@ -252,6 +258,7 @@ impl Replication {
             full_sync: None,
             is_full_sync_queued: false,
             install: None,
+            aside: None,
             pending: VecDeque::new(),
             is_apply_queued: false,
             budget: apply::Budget::default(),

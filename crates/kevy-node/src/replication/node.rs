@@ -294,6 +294,7 @@ impl Replication {
     pub(crate) fn take_shard_message(&mut self, cx: &mut Context<'_>, message: ShardMessage) {
         match message {
             ShardMessage::Hide => {
+                self.note_replacement_by_redis(cx);
                 self.set_shown(false);
                 self.tell_node(NodeMessage::Hidden);
                 self.tell_position();

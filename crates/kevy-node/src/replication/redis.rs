@@ -5,6 +5,7 @@
 
 use super::change::{Next, Step};
 use super::config::{backlog_bytes, new_sink};
+use super::discarding::redis_branch;
 use super::events::Event;
 use super::node::NodeMessage;
 use super::upstream::Upstream;
@@ -379,7 +380,7 @@ impl Replication {
         if is_whole {
             tracing::info!(keys, "The primary's snapshot is loaded");
             let high = u128::from(env.rng().next_u64());
-            let branch = HistoryId(high << 64 | u128::from(env.rng().next_u64()));
+            let branch = redis_branch(high << 64 | u128::from(env.rng().next_u64()));
             self.events.push(Event::Redis(RedisStep::Loaded(branch)));
         }
     }

@@ -119,6 +119,11 @@ impl Replication {
         let mut replica = Self::new(cx, shared, history, offset);
         let address = upstream.as_ref().map(Upstream::to_string);
         replica.source.follow(address);
+        // A repair can leave shards at places that no stream continues together.
+        let is_incomplete = cx.env.config().election.is_some_and(
+            |of| matches!(of.memory, kevy_elect::Memory::Ballot(ballot) if ballot.hollow),
+        );
+        let position = position.filter(|position| !is_incomplete || position.offset == 0);
         let mut sink = new_sink(cx.env, position);
         if upstream.is_none() {
             sink.stop();

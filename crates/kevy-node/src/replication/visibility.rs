@@ -155,7 +155,7 @@ impl Replication {
                 cuts: &self.shared.cuts,
                 is_stopping: self.is_stopping(),
                 is_catching_up: cx.catch_up.is_under_way,
-                is_writing_checkpoint: cx.log.is_writing_checkpoint(),
+                is_writing_checkpoint: cx.log.is_writing_checkpoint() || self.aside.is_some(),
             };
             match self
                 .node
@@ -176,7 +176,7 @@ impl Replication {
                     cx.log
                         .write_checkpoint(&Checkpoint((0..cx.env.shards()).map(image).collect()));
                 }
-                Some(Action::DropCheckpoint) => cx.log.write_checkpoint(&Checkpoint::default()),
+                Some(Action::DropCheckpoint) => self.drop_checkpoint(cx),
                 Some(Action::Show) => {
                     self.tell_election(Notice::Consistent);
                     self.tell_shards(ShardMessage::Show);

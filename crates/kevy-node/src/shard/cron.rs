@@ -21,6 +21,7 @@ impl Shard {
             self.close_slow(slot);
         }
         self.with_log(|log, env, _, _| log.settle_if_due(env));
+        self.durability.pace_scrub(&self.env, self.cron_interval());
         self.release_spare_batch();
         self.release_memory_if_due();
 

@@ -26,6 +26,7 @@ impl Shard {
             .or_else(|| self.durability.poll_journal(&self.env))
             .or_else(|| self.lifecycle.keeper.poll_disk())
             .or_else(|| self.replication.as_mut()?.poll_upstream_file(&self.env))
+            .or_else(|| self.replication.as_mut()?.poll_aside(&self.env))
     }
 
     /// An operation on a file has ended.
@@ -33,7 +34,15 @@ impl Shard {
         if let Err(fault) = &result {
             self.durability.note_startup_fault(&self.env, fault);
         }
-        if task == DiskTask::Load {
+        let is_setting_aside = self
+            .replication
+            .as_deref()
+            .is_some_and(Replication::is_setting_aside);
+        if task == DiskTask::Load && self.durability.is_scrubbing() {
+            self.durability.handle_scrub(&self.env, &result);
+        } else if task == DiskTask::Scopes && is_setting_aside {
+            self.with_replication(|of, cx| of.handle_aside(cx, result));
+        } else if task == DiskTask::Load {
             self.handle_read(&result);
         } else if task == DiskTask::Ballot && !self.env.elects() {
             self.with_replication(|of, cx| of.handle_upstream_file(cx.env, &result));

@@ -70,6 +70,10 @@ pub async fn drive<H: Host + 'static>(
         while let Some(request) = shard.durability.poll_proxy_sync() {
             host.borrow_mut().sync_for(request);
         }
+        if let Some(operation) = shard.durability.poll_scrub() {
+            driver.operations += 1;
+            host.borrow_mut().start_uncached(operation);
+        }
         if let Some(failure) = shard.failure() {
             return Err(io::Error::other(failure.to_owned()));
         }

@@ -195,6 +195,12 @@ pub trait Storage {
     /// the writes that had ended before it began.
     fn start(&mut self, operation: DiskOperation);
 
+    /// As [`Storage::start`], for the scrub. A read should bypass the page cache; its offset and length are multiples of 4 KiB.
+    /// A bad sector is reported as [`io::ErrorKind::InvalidData`].
+    fn start_uncached(&mut self, operation: DiskOperation) {
+        self.start(operation);
+    }
+
     /// Appends the ends of operations that are over already, so that replies which wait for them leave in the same turn. A host
     /// may leave them for [`Transport::wait`].
     fn poll_ended(&mut self, _events: &mut Vec<Event>) {}

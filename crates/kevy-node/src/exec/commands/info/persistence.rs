@@ -10,6 +10,9 @@ pub(super) fn persistence(shard: &Shard, total: &Total) -> String {
     let reports = total.save_reports();
     let mut fields = snapshot_fields(shard, total, &reports);
     fields.extend(log_fields(&reports));
+    if !reports.is_empty() {
+        fields.extend(file_fields(shard));
+    }
     section("Persistence", &fields)
 }
 
@@ -85,6 +88,24 @@ fn log_fields(reports: &[SaveReport]) -> Fields {
         ]);
     }
     fields
+}
+
+fn file_fields(shard: &Shard) -> Fields {
+    let scrub = shard.durability.scrub_report();
+    let (copies, last_copy) = shard.shared.streams.discards.report();
+    let status = if scrub.damaged_shards > 0 {
+        "err"
+    } else {
+        "ok"
+    };
+    vec![
+        ("scrub_status", status.to_owned()),
+        ("scrub_passes", scrub.passes.to_string()),
+        ("scrub_read_bytes", scrub.read_bytes.to_string()),
+        ("scrub_damaged_files", scrub.damaged_files.to_string()),
+        ("sync_copies_set_aside", copies.to_string()),
+        ("sync_last_copy_set_aside", last_copy),
+    ]
 }
 
 fn flag(is_set: bool) -> String {

@@ -1,0 +1,136 @@
+//! Runs [`set_checkpoint_aside`] beside a shard's turns: each operation that it awaits is handed to the host.
+
+use super::{AsideReason, set_checkpoint_aside};
+use crate::{
+    DirectoryFault, Disk, DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask, Layout,
+};
+use kevy_proto::time::Instant;
+use std::cell::RefCell;
+use std::fmt;
+use std::io::{self, ErrorKind};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+/// How long a failed operation waits. The replica serves no reads meanwhile.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+
+/// The end of a sync that sets the old copy aside.
+pub struct AsideJob {
+    work: Pin<Box<dyn Future<Output = Result<String, DirectoryFault>>>>,
+    relay: Relay,
+    is_busy: bool,
+    /// Set while an operation fails.
+    retry_at: Option<Instant>,
+}
+
+/// The disk as the work sees it.
+#[derive(Clone, Default)]
+struct Relay(Rc<RefCell<Exchange>>);
+
+#[derive(Default)]
+struct Exchange {
+    asked: Option<(String, DiskAction)>,
+    answer: Option<DiskResult>,
+}
+
+impl Disk for Relay {
+    async fn perform(&mut self, file: &str, action: DiskAction) -> DiskResult {
+        self.0.borrow_mut().asked = Some((file.into(), action));
+        let answer = || self.0.borrow_mut().answer.take();
+        std::future::poll_fn(|_| answer().map_or(Poll::Pending, Poll::Ready)).await
+    }
+
+    async fn list(&mut self) -> Result<Vec<String>, DiskFault> {
+        Err(io::Error::from(ErrorKind::Unsupported).into())
+    }
+}
+
+impl AsideJob {
+    /// Begins to set aside the copy that the checkpoint names. No manifest may name a file of that copy.
+    pub fn new(layout: Layout, reason: AsideReason, unix_ms: i64) -> Self {
+        let relay = Relay::default();
+        let mut disk = relay.clone();
+        let work = async move { set_checkpoint_aside(&mut disk, layout, reason, unix_ms).await };
+        let mut job = Self {
+            work: Box::pin(work),
+            relay,
+            is_busy: false,
+            retry_at: None,
+        };
+        let outcome = job.advance();
+        debug_assert!(outcome.is_none(), "it begins with an operation");
+        job
+    }
+
+    /// Whether an operation is under way.
+    pub fn is_busy(&self) -> bool {
+        self.is_busy
+    }
+
+    /// The next operation. No other of `task` may be under way.
+    pub fn poll(&mut self, task: DiskTask, now: Instant) -> Option<DiskOperation> {
+        if self.is_busy || self.retry_at.is_some_and(|at| now < at) {
+            return None;
+        }
+        let (file, action) = self.relay.0.borrow().asked.clone()?;
+        self.is_busy = true;
+        let file = file.into();
+        Some(DiskOperation { task, file, action })
+    }
+
+    /// It has ended. Returns the outcome once there is one.
+    pub fn handle(
+        &mut self,
+        result: DiskResult,
+        now: Instant,
+    ) -> Option<Result<String, DirectoryFault>> {
+        self.is_busy = false;
+        let mut exchange = self.relay.0.borrow_mut();
+        if let (Err(fault), Some((file, action))) = (&result, &exchange.asked)
+            && !is_final(fault, file, action)
+        {
+            if self.retry_at.replace(now + RETRY_AFTER).is_none() {
+                tracing::warn!(
+                    "Cannot set the old copy aside, retrying: {file}: {fault}. Check the disk and its free space"
+                );
+            }
+            return None;
+        }
+        (exchange.asked, exchange.answer) = (None, Some(result));
+        drop(exchange);
+        self.retry_at = None;
+        self.advance()
+    }
+
+    fn advance(&mut self) -> Option<Result<String, DirectoryFault>> {
+        let mut context = Context::from_waker(Waker::noop());
+        match self.work.as_mut().poll(&mut context) {
+            Poll::Ready(outcome) => Some(outcome),
+            Poll::Pending => None,
+        }
+    }
+}
+
+/// The work copes with a missing file, and with an older copy that an operator has changed.
+fn is_final(fault: &DiskFault, file: &str, action: &DiskAction) -> bool {
+    let is_of_older_copy =
+        *action == DiskAction::Remove || (file.ends_with('/') && file != crate::ALL_ENTRIES);
+    let is_changed = matches!(
+        fault.kind,
+        ErrorKind::PermissionDenied
+            | ErrorKind::DirectoryNotEmpty
+            | ErrorKind::NotADirectory
+            | ErrorKind::IsADirectory
+            | ErrorKind::ResourceBusy
+            | ErrorKind::ReadOnlyFilesystem
+    );
+    fault.kind == ErrorKind::NotFound || (is_of_older_copy && is_changed)
+}
+
+impl fmt::Debug for AsideJob {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("AsideJob").finish_non_exhaustive()
+    }
+}

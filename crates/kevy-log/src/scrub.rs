@@ -1,0 +1,280 @@
+//! Reads a running shard's files back and verifies their checksums, to find bit rot while memory still has the data.
+//!
+//! A pure machine. A *pass* covers what was durable when it began: the layout (on shard 0), the manifest, the snapshot and the
+//! segments. It ends at the first damage, or when a snapshot has replaced its files.
+
+use super::checkpoint::ShardImage;
+use super::directory::files;
+use super::expected::Expected;
+use super::journal::Journal;
+use super::load_fault::{LoadFault, LoadReason};
+use super::manifest::{LAYOUT_FILE, Layout, Manifest};
+use super::operation::{DiskAction, DiskOperation, DiskResult, DiskTask};
+use kevy_proto::log::{FileKind, FrameCheck, SEGMENT_HEADER_BYTES, SegmentHeader};
+use std::io::ErrorKind;
+use std::sync::Arc;
+
+/// How much is read at once. Offsets are multiples of it, as reads past the page cache require.
+const PIECE_BYTES: usize = 256 * 1024;
+/// What any operation costs at least.
+const BLOCK_BYTES: usize = 4096;
+
+/// The scrub of one shard.
+#[derive(Debug, Default)]
+pub struct Scrub {
+    pass: Option<Pass>,
+    /// Bytes that must be granted before the next operation. Negative if some are left over.
+    debt_bytes: i64,
+    is_busy: bool,
+    /// A file is damaged until the first segment of this generation is later than this one.
+    damaged: Option<(Layout, u64)>,
+}
+
+/// What has become of an operation.
+#[derive(Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ScrubNews {
+    /// Nothing to report.
+    Nothing,
+    /// All files are intact.
+    Passed,
+    /// A file is not: what is wrong with it.
+    Damaged(String),
+}
+
+#[derive(Debug)]
+struct Pass {
+    layout: Layout,
+    image: ShardImage,
+    snapshot_bytes: u64,
+    step: Step,
+    /// How much of the present file was read.
+    offset: u64,
+    /// Where its frames begin in the log, and how far they are verified.
+    frames: Option<(u64, FrameCheck)>,
+    /// Where the next segment must begin, if that is known.
+    position: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    Layout,
+    /// No snapshot replaces the layout.
+    RewriteLayout,
+    Manifest,
+    File(FileKind, u64),
+}
+
+impl Scrub {
+    /// Allows reading so many more bytes. What was not used of earlier ones expires.
+    pub fn grant(&mut self, bytes: u64) {
+        self.debt_bytes = self.debt_bytes.max(0).saturating_sub_unsigned(bytes);
+    }
+
+    /// Reads nothing until so many more bytes were granted.
+    pub fn pause(&mut self, bytes: u64) {
+        self.debt_bytes = self.debt_bytes.max(0).saturating_add_unsigned(bytes);
+    }
+
+    /// Whether [`Scrub::poll`] may have something.
+    #[inline]
+    pub fn is_due(&self) -> bool {
+        self.debt_bytes < 0 && !self.is_busy
+    }
+
+    /// Whether an operation is under way.
+    pub fn is_busy(&self) -> bool {
+        self.is_busy
+    }
+
+    /// Whether the manifest still names a damaged file. Only a snapshot ends that.
+    pub fn needs_snapshot(&self, journal: &Journal) -> bool {
+        let first = journal.config().manifest.segments.0;
+        self.damaged
+            .is_some_and(|(layout, last)| layout == journal.layout() && first <= last)
+    }
+
+    /// The next operation. No other of [`DiskTask::Load`] may be under way.
+    pub fn poll(&mut self, journal: &Journal) -> Option<DiskOperation> {
+        if !self.is_due() || self.needs_snapshot(journal) {
+            return None;
+        }
+        self.pass.take_if(|pass| pass.is_outdated(journal));
+        let pass = self.pass.get_or_insert_with(|| Pass::new(journal));
+        let (offset, length) = (pass.offset, PIECE_BYTES);
+        self.is_busy = true;
+        Some(DiskOperation {
+            task: DiskTask::Load,
+            file: pass.file(),
+            action: match pass.step {
+                Step::RewriteLayout => DiskAction::Replace(pass.layout.to_string().into()),
+                Step::Layout | Step::Manifest | Step::File(..) => {
+                    DiskAction::Read { offset, length }
+                }
+            },
+        })
+    }
+
+    /// It has ended. The host reports a bad sector as [`ErrorKind::InvalidData`]. There is no `journal` if the log was switched off.
+    pub fn handle(&mut self, journal: Option<&Journal>, result: &DiskResult) -> ScrubNews {
+        self.is_busy = false;
+        let read_bytes = result.as_ref().map_or(PIECE_BYTES, bytes::Bytes::len);
+        self.debt_bytes += read_bytes.max(BLOCK_BYTES) as i64;
+        self.pass
+            .take_if(|pass| journal.is_none_or(|journal| pass.is_outdated(journal)));
+        let Some(pass) = &mut self.pass else {
+            return ScrubNews::Nothing;
+        };
+        let checked = match result {
+            Ok(bytes) => pass.check(bytes),
+            Err(fault) if matches!(fault.kind, ErrorKind::NotFound | ErrorKind::InvalidData) => {
+                Err(format!("{}: {fault}", pass.file()))
+            }
+            // A lack of descriptors, for example, says nothing about the file.
+            Err(_) => Ok(false),
+        };
+        match (checked, pass.step) {
+            (Ok(false), _) => ScrubNews::Nothing,
+            (Ok(true), _) => {
+                self.pass = None;
+                ScrubNews::Passed
+            }
+            (Err(damage), Step::Layout | Step::RewriteLayout) => {
+                pass.step = Step::RewriteLayout;
+                ScrubNews::Damaged(damage)
+            }
+            (Err(damage), Step::Manifest | Step::File(..)) => {
+                self.damaged = Some((pass.layout, pass.image.manifest.segments.1));
+                self.pass = None;
+                ScrubNews::Damaged(damage)
+            }
+        }
+    }
+}
+
+impl Pass {
+    fn new(journal: &Journal) -> Self {
+        let image = journal.image();
+        Self {
+            layout: journal.layout(),
+            image,
+            snapshot_bytes: journal.sizes().1,
+            step: match image.manifest.shard.0 {
+                0 => Step::Layout,
+                _ => Step::Manifest,
+            },
+            offset: 0,
+            frames: None,
+            position: image.manifest.snapshot.map(|file| file.position),
+        }
+    }
+
+    fn is_outdated(&self, journal: &Journal) -> bool {
+        self.layout != journal.layout()
+            || self.image.manifest.snapshot != journal.config().manifest.snapshot
+    }
+
+    fn file(&self) -> Arc<str> {
+        let (files, shard) = (files(self.layout), self.image.manifest.shard);
+        match self.step {
+            Step::Layout | Step::RewriteLayout => LAYOUT_FILE.into(),
+            Step::Manifest => files.manifest(shard).into(),
+            Step::File(FileKind::Snapshot, number) => files.snapshot(shard, number).into(),
+            Step::File(FileKind::Log, number) => files.segment(shard, number).into(),
+        }
+    }
+
+    /// Takes what was read. Returns whether the pass is complete.
+    fn check(&mut self, bytes: &[u8]) -> Result<bool, String> {
+        let (manifest, file) = (self.image.manifest, self.file());
+        let (first, last) = manifest.segments;
+        let text = || String::from_utf8_lossy(bytes);
+        let damaged = |fault| format!("{file} is damaged: {fault}");
+        self.step = match self.step {
+            Step::Layout => text()
+                .parse::<Layout>()
+                .map(|_| Step::Manifest)
+                .map_err(damaged)?,
+            Step::RewriteLayout => Step::Manifest,
+            Step::Manifest => {
+                text().parse::<Manifest>().map_err(damaged)?;
+                let snapshot = |of: crate::SnapshotFile| Step::File(FileKind::Snapshot, of.number);
+                manifest
+                    .snapshot
+                    .map_or(Step::File(FileKind::Log, first), snapshot)
+            }
+            Step::File(kind, number) => {
+                let checked = self.check_frames(kind, number, bytes).map_err(|reason| {
+                    let offset = self.frames.as_ref().map_or(0, |(start, frames)| {
+                        SEGMENT_HEADER_BYTES as u64 + frames.position() - start
+                    });
+                    LoadFault {
+                        file,
+                        offset,
+                        reason,
+                    }
+                    .to_string()
+                });
+                match (checked?, kind) {
+                    (false, _) => self.step,
+                    (true, FileKind::Snapshot) => Step::File(FileKind::Log, first),
+                    (true, FileKind::Log) if number == last => return Ok(true),
+                    (true, FileKind::Log) => Step::File(FileKind::Log, number + 1),
+                }
+            }
+        };
+        Ok(false)
+    }
+
+    /// Returns whether the file has ended.
+    fn check_frames(
+        &mut self,
+        kind: FileKind,
+        number: u64,
+        piece: &[u8],
+    ) -> Result<bool, LoadReason> {
+        let manifest = self.image.manifest;
+        // The length of an earlier segment shows in the header of the next.
+        let length = match kind {
+            FileKind::Snapshot => Some(self.snapshot_bytes),
+            FileKind::Log => {
+                (number == manifest.segments.1).then_some(self.image.last_segment_bytes)
+            }
+        };
+        let mut bytes = piece;
+        if let (FileKind::Log, Some(length)) = (kind, length) {
+            // What follows may be in the middle of being written.
+            bytes = &piece[..(piece.len() as u64).min(length - self.offset) as usize];
+        }
+        self.offset += bytes.len() as u64;
+        let is_end = bytes.len() < PIECE_BYTES;
+        let (_, frames) = if let Some(frames) = &mut self.frames {
+            frames
+        } else {
+            let header = SegmentHeader::decode(bytes).map_err(LoadReason::Header)?;
+            let expected = Expected {
+                kind,
+                shard: manifest.shard,
+                shards: manifest.shards,
+                number,
+                position: self.position,
+            };
+            expected.check(&header).map_err(LoadReason::Misplaced)?;
+            bytes = bytes.get(SEGMENT_HEADER_BYTES..).unwrap_or_default();
+            self.frames
+                .insert((header.position, FrameCheck::new(header.position)))
+        };
+        frames.push(bytes).map_err(LoadReason::Damaged)?;
+        if is_end {
+            frames.end().map_err(LoadReason::Damaged)?;
+            if length.is_some_and(|length| length != self.offset) {
+                return Err(LoadReason::Incomplete);
+            }
+            if kind == FileKind::Log {
+                self.position = Some(frames.position());
+            }
+            (self.offset, self.frames) = (0, None);
+        }
+        Ok(is_end)
+    }
+}

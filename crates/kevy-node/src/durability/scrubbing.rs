@@ -1,0 +1,122 @@
+//! Paces the scrub, and answers the damage that it finds with a snapshot from memory.
+
+use super::{Durability, SaveKind};
+use crate::base::{Env, NodeEvent};
+use kevy_log::{DiskOperation, DiskResult, Scrub, ScrubNews};
+use parking_lot::Mutex;
+use std::time::Duration;
+
+/// Before each pass the scrub rests for as long as it takes to read this much. Otherwise it would read small files all the time.
+const PAUSE_BYTES: u64 = 64 * 1024 * 1024;
+
+/// What the scrubs of all shards have done since they started.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ScrubReport {
+    pub(crate) read_bytes: u64,
+    /// Counted for each shard.
+    pub(crate) passes: u64,
+    pub(crate) damaged_files: u64,
+    /// Shards whose damaged file no snapshot has replaced yet.
+    pub(crate) damaged_shards: u64,
+}
+
+pub(super) type SharedScrubs = Mutex<ScrubReport>;
+
+#[derive(Debug)]
+pub(super) struct Scrubbing {
+    scrub: Scrub,
+    /// This shard counts in [`ScrubReport::damaged_shards`].
+    is_damaged: bool,
+}
+
+impl Scrubbing {
+    pub(super) fn new(shards: u16) -> Self {
+        let mut scrub = Scrub::default();
+        scrub.pause(PAUSE_BYTES / u64::from(shards.max(1)));
+        Self {
+            scrub,
+            is_damaged: false,
+        }
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        self.scrub.is_busy()
+    }
+}
+
+impl Durability {
+    /// Lets the scrub read its share for `interval`, and asks for the snapshot that it needs. Called by the cron.
+    pub(crate) fn pace_scrub(&mut self, env: &Env, interval: Duration) {
+        // A log that is being switched on or off has no layout.
+        let counts = !self.saves_dumps() && !self.is_closing();
+        let Scrubbing { scrub, is_damaged } = &mut self.scrubbing;
+        let log = self.log.as_mut().filter(|log| log.is_serving && counts);
+        let rate = u128::from(env.startup().scrub_rate);
+        let bytes = (rate * interval.as_millis()).div_ceil(1000 * u128::from(env.shards()));
+        scrub.grant(if log.is_some() {
+            u64::try_from(bytes).unwrap_or(u64::MAX)
+        } else {
+            0
+        });
+        let damaged = log.filter(|log| scrub.needs_snapshot(&log.journal));
+        if *is_damaged && damaged.is_none() {
+            *is_damaged = false;
+            self.shared.scrubs.lock().damaged_shards -= 1;
+            tracing::warn!(
+                shard = env.id().0,
+                "A snapshot has replaced the damaged file"
+            );
+        }
+        if let Some(log) = damaged
+            && !log.is_saving()
+            && log.journal.allows_automatic_snapshot(env.now().monotonic)
+        {
+            log.want_snapshot(SaveKind::Rewrite, None);
+        }
+    }
+
+    /// The scrub's next operation.
+    #[inline]
+    pub(crate) fn poll_scrub(&mut self) -> Option<DiskOperation> {
+        if !self.scrubbing.scrub.is_due() || self.is_closing() {
+            return None;
+        }
+        // A reload uses the same task.
+        let log = self.log.as_ref().filter(|log| !log.is_reloading())?;
+        self.scrubbing.scrub.poll(&log.journal)
+    }
+
+    /// Whether such an operation is under way.
+    pub(crate) fn is_scrubbing(&self) -> bool {
+        self.scrubbing.is_busy()
+    }
+
+    /// It has ended.
+    pub(crate) fn handle_scrub(&mut self, env: &Env, result: &DiskResult) {
+        let Scrubbing { scrub, is_damaged } = &mut self.scrubbing;
+        let journal = self.log.as_ref().map(|log| &log.journal);
+        let news = scrub.handle(journal, result);
+        if let ScrubNews::Damaged(damage) = &news {
+            env.emit(NodeEvent::DamageFound);
+            tracing::error!(
+                shard = env.id().0,
+                "The scrub has found damage: {damage}. The file is replaced from memory. Check the disk"
+            );
+        }
+        let mut report = self.shared.scrubs.lock();
+        report.read_bytes += result.as_ref().map_or(0, |bytes| bytes.len() as u64);
+        report.damaged_files += u64::from(matches!(news, ScrubNews::Damaged(_)));
+        if !*is_damaged && journal.is_some_and(|journal| scrub.needs_snapshot(journal)) {
+            *is_damaged = true;
+            report.damaged_shards += 1;
+        }
+        if news == ScrubNews::Passed {
+            report.passes += 1;
+            scrub.pause(PAUSE_BYTES / u64::from(env.shards()));
+        }
+    }
+
+    pub(crate) fn scrub_report(&self) -> ScrubReport {
+        self.shared.scrubs.lock().clone()
+    }
+}

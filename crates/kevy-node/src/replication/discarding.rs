@@ -1,0 +1,185 @@
+//! A sync that would discard writes which its source never had sets the old copy aside.
+//!
+//! The checkpoint holds that copy until the new one is whole (`visibility`). If some shard has found such writes, all shards
+//! leave the checkpoint's files by a snapshot, and shard 0 moves these files instead of dropping the checkpoint.
+
+use super::{Context, Replication};
+use crate::base::{Env, Mutation, NodeEvent};
+use crate::durability::{Log, SaveKind};
+use kevy_log::{AsideJob, AsideReason, Checkpoint, DiskOperation, DiskResult, DiskTask};
+use kevy_proto::replication::{Continuity, History, HistoryId, Position};
+use parking_lot::Mutex;
+
+/// The high bits of a branch that is a copy of a Redis.
+const REDIS_BRANCH: u128 = 0x5245_4449;
+const REDIS_BRANCH_SHIFT: u32 = 96;
+
+/// What all shards know of it.
+#[derive(Debug, Default)]
+pub(crate) struct SharedDiscards {
+    /// Why the copy of the present checkpoint has to be kept, if it has to.
+    reason: Mutex<Option<AsideReason>>,
+    /// How many copies were set aside since the shards started, and the last one's directory.
+    done: Mutex<(u64, String)>,
+}
+
+impl SharedDiscards {
+    pub(crate) fn report(&self) -> (u64, String) {
+        self.done.lock().clone()
+    }
+
+    fn note(&self, reason: AsideReason) {
+        let mut known = self.reason.lock();
+        *known = known.max(Some(reason));
+    }
+}
+
+/// A name for a snapshot from a Redis. It is still known for that after a restart.
+pub(super) fn redis_branch(random: u128) -> HistoryId {
+    HistoryId(REDIS_BRANCH << REDIS_BRANCH_SHIFT | random >> (u128::BITS - REDIS_BRANCH_SHIFT))
+}
+
+/// Why the state at `offset` of `history` is none that `new` went through, if it is none.
+fn judge(history: &History, offset: u64, new: &Position) -> Option<AsideReason> {
+    let branches = history.branches();
+    // A state from which branches set out is of all of them.
+    let is_contained = branches.iter().enumerate().any(|(at, branch)| {
+        let end = branches.get(at + 1).map_or(u64::MAX, |next| next.start);
+        let (id, epoch) = (Some(branch.id), Some(branch.epoch));
+        (branch.start..=end).contains(&offset)
+            && new.history.judge(id, epoch, offset, new.offset) == Continuity::Continues
+    });
+    let mut theirs = new.history.branches().iter();
+    if is_contained || offset == 0 {
+        None
+    } else if theirs.any(|theirs| branches.iter().any(|ours| ours.id == theirs.id)) {
+        Some(AsideReason::Diverged)
+    } else {
+        Some(AsideReason::Unrelated)
+    }
+}
+
+impl Replication {
+    /// The state at `new` is about to replace this shard's.
+    pub(super) fn note_replacement(&self, cx: &mut Context<'_>, new: &Position) {
+        match judge(self.history(), self.last_offset(), new) {
+            // Lost deletions matter only within a history.
+            Some(AsideReason::Unrelated) if is_empty(cx) => {}
+            Some(reason) => self.shared.discards.note(reason),
+            None => {}
+        }
+    }
+
+    /// A snapshot from a Redis may replace this shard's state. Redis's stream does not tell whether it has all of an earlier one.
+    pub(super) fn note_replacement_by_redis(&self, cx: &mut Context<'_>) {
+        let last = self.history().branch_of_entry(self.last_offset());
+        let last = last.or(self.history().branches().first());
+        let is_of_redis = last.is_some_and(|of| of.id.0 >> REDIS_BRANCH_SHIFT == REDIS_BRANCH);
+        if self.follows_redis() && !is_of_redis && !is_empty(cx) {
+            self.shared.discards.note(AsideReason::Unrelated);
+        }
+    }
+
+    /// Whether this shard needs no file of a copy that is to be set aside. If it does, it takes a snapshot.
+    pub(super) fn leave_old_files(&self, env: &Env, log: &mut Log) -> bool {
+        // A snapshot that is arriving waits for this answer, and shard 0 will ask again after it.
+        if self.install.is_some()
+            || !log.uses_pinned_files()
+            || self.shared.discards.reason.lock().is_none()
+        {
+            return true;
+        }
+        if !log.is_saving() && log.may_save_full_sync(env) {
+            log.want_snapshot(SaveKind::Rewrite, None);
+        }
+        false
+    }
+
+    /// On shard 0: the new copy is whole and durable.
+    pub(super) fn drop_checkpoint(&mut self, cx: &mut Context<'_>) {
+        let reason = self.shared.discards.reason.lock().take();
+        match reason.filter(|_| !cx.env.is_mutant(Mutation::DiscardedCopy)) {
+            Some(reason) => {
+                debug_assert!(!cx.log.uses_pinned_files());
+                let job = AsideJob::new(cx.log.layout(), reason, cx.env.now().unix.0);
+                self.aside = Some(Box::new(job));
+            }
+            None => cx.log.write_checkpoint(&Checkpoint::default()),
+        }
+    }
+
+    /// The next operation that sets the old copy aside. A replica has no scopes and saves no RDB file, so their task is free.
+    #[inline]
+    pub(crate) fn poll_aside(&mut self, env: &Env) -> Option<DiskOperation> {
+        let job = self.aside.as_mut()?;
+        job.poll(DiskTask::Scopes, env.now().monotonic)
+    }
+
+    /// Whether such an operation is under way.
+    pub(crate) fn is_setting_aside(&self) -> bool {
+        self.aside.as_deref().is_some_and(AsideJob::is_busy)
+    }
+
+    /// It has ended.
+    pub(crate) fn handle_aside(&mut self, cx: &mut Context<'_>, result: DiskResult) {
+        let now = cx.env.now().monotonic;
+        match self.aside.as_mut().and_then(|job| job.handle(result, now)) {
+            None => {}
+            Some(Ok(directory)) => {
+                self.aside = None;
+                cx.env.emit(NodeEvent::SetAside);
+                let mut done = self.shared.discards.done.lock();
+                *done = (done.0 + 1, directory);
+                drop(done);
+                self.advance_node(cx);
+            }
+            // Going on would delete the old files.
+            Some(Err(fault)) => cx
+                .env
+                .fail(format!("cannot set the old copy aside: {fault}")),
+        }
+    }
+}
+
+/// A store that another shard has latched counts as having keys.
+fn is_empty(cx: &mut Context<'_>) -> bool {
+    let is_empty = cx.stores.inspect(cx.env.id(), |of| of.keyspace.is_empty());
+    is_empty == Some(true) && cx.scripts.library_effects().is_empty()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kevy_proto::replication::Epoch;
+
+    fn history(branches: &[(u128, u64)]) -> History {
+        let mut history = History::unknown();
+        for &(id, start) in branches {
+            history.fork(HistoryId(id), Epoch(0), start);
+        }
+        history
+    }
+
+    #[test]
+    fn only_a_state_that_the_source_went_through_may_be_deleted() {
+        use AsideReason::{Diverged, Unrelated};
+        let new = Position {
+            history: history(&[(1, 0), (2, 10)]),
+            offset: 20,
+        };
+        for (branches, offset, expected) in [
+            (&[][..], 0, None),
+            (&[(1, 0)], 10, None),
+            (&[(1, 0), (2, 10)], 20, None),
+            (&[(1, 0), (3, 7)], 7, None),
+            (&[(1, 0)], 11, Some(Diverged)),
+            (&[(1, 0), (3, 7)], 8, Some(Diverged)),
+            (&[(1, 0), (2, 10)], 21, Some(Diverged)),
+            (&[(4, 0)], 5, Some(Unrelated)),
+            (&[], 1, Some(Unrelated)),
+        ] {
+            let found = judge(&history(branches), offset, &new);
+            assert_eq!(found, expected, "{branches:?} at {offset}");
+        }
+    }
+}

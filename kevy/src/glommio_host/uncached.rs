@@ -1,0 +1,50 @@
+//! Reads for the scrub. They bypass the page cache, which would hide what the disk holds and lose pages that others need.
+
+use bytes::Bytes;
+use kevy_log::fs::FileDisk;
+use kevy_log::{DiskAction, DiskFault, DiskResult};
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::Path;
+
+/// What `O_DIRECT` needs of the buffer's address.
+const ALIGNMENT_BYTES: usize = 4096;
+
+/// Does an operation with blocking calls.
+pub(super) fn perform(directory: &Path, name: &str, action: DiskAction) -> DiskResult {
+    let DiskAction::Read { offset, length } = action else {
+        return FileDisk::new(directory).act(name, action);
+    };
+    let read = |flags| read(&directory.join(name), flags, offset, length);
+    let result = read(libc::O_DIRECT).or_else(|error| match error.raw_os_error() {
+        // The file system has no direct I/O.
+        Some(libc::EINVAL) => read(0),
+        _ => Err(error),
+    });
+    result.map_err(|error| match error.raw_os_error() {
+        // The last two are how file systems report their own checksums.
+        Some(libc::EIO | libc::ENODATA | libc::EBADMSG | libc::EUCLEAN) => DiskFault {
+            kind: io::ErrorKind::InvalidData,
+            ..error.into()
+        },
+        _ => error.into(),
+    })
+}
+
+fn read(path: &Path, flags: i32, offset: u64, length: usize) -> io::Result<Bytes> {
+    let file = File::options().read(true).custom_flags(flags).open(path)?;
+    let mut buffer = vec![0; length + ALIGNMENT_BYTES];
+    let start = buffer.as_ptr().addr().wrapping_neg() % ALIGNMENT_BYTES;
+    let mut filled = 0;
+    while filled < length {
+        let room = &mut buffer[start + filled..start + length];
+        let count = file.read_at(room, offset + filled as u64)?;
+        filled += count;
+        // Only the end of the file leaves a part of a block.
+        if count == 0 || !count.is_multiple_of(ALIGNMENT_BYTES) {
+            break;
+        }
+    }
+    Ok(Bytes::from(buffer).slice(start..start + filled))
+}
