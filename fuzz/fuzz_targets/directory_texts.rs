@@ -9,7 +9,7 @@ mod checkpoint;
 #[path = "../../crates/kevy-log/src/manifest.rs"]
 mod manifest;
 
-use kevy_proto::group::{Addressee, GroupId};
+use kevy_proto::group::{Addressee, GroupFile};
 use kevy_proto::replication::KnownMembers;
 use manifest::sealed;
 use std::fmt::{Debug, Display};
@@ -33,8 +33,8 @@ libfuzzer_sys::fuzz_target!(|text: &str| {
     }
     let checksum = kevy_proto::log::checksum(text.as_bytes());
     let file = format!("{text}crc32c {checksum:08x}\n");
-    if let Some(id) = GroupId::decode_file(file.as_bytes()) {
-        assert_eq!(GroupId::decode_file(id.encode_file().as_bytes()), Some(id));
+    if let Some(known) = GroupFile::decode(file.as_bytes()) {
+        assert_eq!(GroupFile::decode(known.encode().as_bytes()), Some(known));
     }
     if let Some(to) = Addressee::parse(text.as_bytes()) {
         assert_eq!(Addressee::parse(to.to_string().as_bytes()), Some(to));

@@ -4,21 +4,29 @@
 //! ```text
 //! kevy group 1
 //! id 5b0222de224aa79afe7f92b5dd531cee
+//! version 4                     how often its members have changed
+//! members a,b,c
+//! next a,b,c,d                  only while a change is being stored
+//! peers a@10.0.0.1:6204:6004,…  the addresses with which this member last ran
 //! crc32c 1b2c3d4e               of all lines before
 //! ```
 
 use crate::election::NodeId;
+use crate::number::parse_digits;
 use crate::sealed::{seal, unseal};
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
 use core::fmt;
 
 /// The name of the file, in the data directory of each member.
 pub const GROUP_FILE: &str = "group.meta";
 /// The file is never longer.
-pub const MAX_GROUP_FILE_BYTES: usize = 256;
+pub const MAX_GROUP_FILE_BYTES: usize = 16 * 1024;
 
-const HEAD: &str = "kevy group 1\nid ";
+/// The most names that are read; a table has fewer.
+const MAX_NAMES: usize = 32;
+const TITLE: &str = "kevy group 1";
 
 /// Random, and drawn once for a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,22 +49,110 @@ impl GroupId {
         let digits = core::str::from_utf8(text).ok().filter(|_| is_valid)?;
         Some(Self(u128::from_str_radix(digits, 16).ok()?.to_be_bytes()))
     }
-
-    /// The text of [`GROUP_FILE`].
-    pub fn encode_file(&self) -> String {
-        seal(&format!("{HEAD}{self}\n"))
-    }
-
-    /// Reads that text; none if it is damaged or of another format.
-    pub fn decode_file(file: &[u8]) -> Option<Self> {
-        let line = unseal(file, MAX_GROUP_FILE_BYTES)?.strip_prefix(HEAD)?;
-        Self::parse(line.strip_suffix('\n')?.as_bytes())
-    }
 }
 
 impl fmt::Display for GroupId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:032x}", u128::from_be_bytes(self.0))
+    }
+}
+
+/// The members whose majority counts (docs/decisions/0023-changing-members.md). Names are in order.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MemberList {
+    /// How often the members have changed.
+    pub version: u64,
+    /// The members of this version.
+    pub members: Vec<NodeId>,
+    /// Those of the next one while it is being stored; else empty.
+    pub next: Vec<NodeId>,
+}
+
+/// Names with commas between them.
+pub fn join_names(names: &[NodeId]) -> String {
+    let names: Vec<_> = names.iter().map(NodeId::as_str).collect();
+    names.join(",")
+}
+
+fn parse_names(text: &str) -> Option<Vec<NodeId>> {
+    let names = text.split(',').take(MAX_NAMES + 1);
+    let names: Vec<_> = names
+        .map(|name| NodeId::new(name).ok())
+        .collect::<Option<_>>()?;
+    (names.len() <= MAX_NAMES && names.is_sorted_by(|a, b| a < b)).then_some(names)
+}
+
+impl MemberList {
+    /// Its lines, in the file and in announcements.
+    pub(crate) fn encode(&self) -> String {
+        let (version, members) = (self.version, join_names(&self.members));
+        let lines = format!("version {version}\nmembers {members}\n");
+        if self.next.is_empty() {
+            return lines;
+        }
+        format!("{lines}next {}\n", join_names(&self.next))
+    }
+
+    pub(crate) fn decode(text: &str) -> Option<Self> {
+        let mut lines = text.lines();
+        Some(Self {
+            version: parse_digits(lines.next()?.strip_prefix("version ")?.as_bytes())?,
+            members: parse_names(lines.next()?.strip_prefix("members ")?)?,
+            next: match lines.next().and_then(|line| line.strip_prefix("next ")) {
+                Some(names) => parse_names(names)?,
+                None => Vec::new(),
+            },
+        })
+    }
+}
+
+/// What a member says of the list of members with each heartbeat.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ListStatus {
+    /// The newest that it knows. It names a next one only when that is durable.
+    pub list: MemberList,
+    /// The checksum of the names in its `peers` setting.
+    pub configured: u32,
+    /// It has caught up with the group, and agrees to change to that setting.
+    pub is_ready: bool,
+}
+
+/// The content of [`GROUP_FILE`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct GroupFile {
+    /// The group.
+    pub id: GroupId,
+    /// Its members.
+    pub list: MemberList,
+    /// Their addresses, as in the setting `peers`. A member that is being removed is reached there.
+    pub peers: String,
+}
+
+impl GroupFile {
+    /// `peers` is one line.
+    pub fn new(id: GroupId, list: MemberList, peers: String) -> Self {
+        Self { id, list, peers }
+    }
+
+    /// The file's text.
+    pub fn encode(&self) -> String {
+        let (id, list, peers) = (self.id, self.list.encode(), &self.peers);
+        seal(&format!("{TITLE}\nid {id}\n{list}peers {peers}\n"))
+    }
+
+    /// Reads that text; none if it is damaged or of another format.
+    pub fn decode(file: &[u8]) -> Option<Self> {
+        let text = unseal(file, MAX_GROUP_FILE_BYTES)?.strip_prefix(TITLE)?;
+        let (id, rest) = text.strip_prefix("\nid ")?.split_once('\n')?;
+        let (list, peers) = rest.split_once("\npeers ")?;
+        Some(Self {
+            id: GroupId::parse(id.as_bytes())?,
+            list: MemberList::decode(list)?,
+            peers: peers.strip_suffix('\n')?.into(),
+        })
     }
 }
 
@@ -132,13 +228,19 @@ mod tests {
 
     #[test]
     fn any_damage_to_the_file_is_noticed() {
-        let file = GROUP.encode_file().into_bytes();
-        assert_eq!(GroupId::decode_file(&file), Some(GROUP));
+        let file = include_bytes!("../../tests/data/group-1/group.meta").to_vec();
+        let known = GroupFile::decode(&file).unwrap();
+        assert_eq!(
+            (known.list.version, join_names(&known.list.members)),
+            (4, "a,b".into())
+        );
+        assert_eq!(join_names(&known.list.next), "a,b,c");
+        assert_eq!(known.encode().as_bytes(), file);
         for at in 0..file.len() {
             let mut changed = file.clone();
             changed[at] ^= 1;
-            assert_eq!(GroupId::decode_file(&changed), None);
-            assert_eq!(GroupId::decode_file(&file[..at]), None);
+            assert_eq!(GroupFile::decode(&changed), None);
+            assert_eq!(GroupFile::decode(&file[..at]), None);
         }
     }
 

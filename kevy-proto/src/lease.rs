@@ -20,6 +20,94 @@ pub const fn quorum(members: usize) -> usize {
     members / 2 + 1
 }
 
+/// Whose support counts, as one member sees it: a majority of the group, and while a change of members is being stored also one of
+/// the new list (docs/decisions/0023-changing-members.md).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Quorum {
+    own: usize,
+    current: Voters,
+    next: Voters,
+}
+
+/// One list of members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct Voters {
+    /// A bit for each that is in the member table.
+    places: u64,
+    /// It includes those that are not.
+    count: usize,
+}
+
+fn bits(places: impl Iterator<Item = usize>) -> u64 {
+    places.fold(0, |bits, at| bits | 1_u64.unbounded_shl(at as u32))
+}
+
+impl Voters {
+    fn new(places: impl Iterator<Item = Option<usize>> + Clone) -> Self {
+        Self {
+            count: places.clone().count(),
+            places: bits(places.flatten()),
+        }
+    }
+
+    fn is_majority(self, members: u64) -> bool {
+        (self.places & members).count_ones() as usize >= quorum(self.count)
+    }
+}
+
+impl Quorum {
+    /// A majority of the whole table, seen by the member `own`.
+    pub fn of_table(own: usize, members: usize) -> Self {
+        Self::new(own, (0..members).map(Some))
+    }
+
+    /// A majority of the members at these places. One without a place is never heard.
+    pub fn new(own: usize, places: impl Iterator<Item = Option<usize>> + Clone) -> Self {
+        let current = Voters::new(places);
+        Self {
+            own,
+            current,
+            next: current,
+        }
+    }
+
+    /// Also needs a majority of the members at these places.
+    #[must_use]
+    pub fn and(self, places: impl Iterator<Item = Option<usize>> + Clone) -> Self {
+        let next = Voters::new(places);
+        Self { next, ..self }
+    }
+
+    /// Whether this member and `peers` are a quorum.
+    pub fn is_met(&self, peers: impl Iterator<Item = usize>) -> bool {
+        self.is_met_by(peers.chain([self.own]))
+    }
+
+    /// Whether `members` are a quorum.
+    pub fn is_met_by(&self, members: impl Iterator<Item = usize>) -> bool {
+        let members = bits(members);
+        self.current.is_majority(members) && self.next.is_majority(members)
+    }
+
+    /// Whether every majority of either list has one of `members`.
+    pub fn intersects(&self, members: impl Iterator<Item = usize>) -> bool {
+        let members = bits(members);
+        [self.current, self.next].iter().all(|list| {
+            (list.places & members).count_ones() as usize + quorum(list.count) > list.count
+        })
+    }
+
+    /// Whether a member belongs to the group. One that is being added does not yet.
+    pub fn is_voter(&self, member: usize) -> bool {
+        self.current.places & bits([member].into_iter()) != 0
+    }
+
+    /// How many members the group has.
+    pub fn members(&self) -> usize {
+        self.current.count
+    }
+}
+
 /// A member's heartbeat rounds since its start, and its peers' acknowledgements of them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Heartbeats {
@@ -74,7 +162,7 @@ impl Heartbeats {
     }
 
     /// When a lease of `length` would end if every acknowledgement granted it.
-    pub fn heard_by_quorum_until(&self, quorum: usize, length: Duration) -> Option<Instant> {
+    pub fn heard_by_quorum_until(&self, quorum: Quorum, length: Duration) -> Option<Instant> {
         self.acks.expiry(quorum, length)
     }
 
@@ -103,23 +191,20 @@ impl Heartbeats {
     /// Whether a member that has lost its disk has heard enough to recover its votes: from all peers, or from enough with
     /// their state to intersect every quorum that it may have been part of.
     ///
-    /// `witnesses` has an item for each peer that acknowledged a round sent after the start-up wait: whether it has its state.
+    /// `witnesses` has an item for each peer that acknowledged a round sent after the start-up wait: its place, and whether it has its state.
     pub fn can_recover(
         &self,
-        quorum: usize,
-        witnesses: impl Iterator<Item = bool>,
+        quorum: Quorum,
+        witnesses: impl Iterator<Item = (usize, bool)> + Clone,
         now: Instant,
     ) -> bool {
-        if self.is_starting(now) {
-            return false;
-        }
-        let (members, mut all, mut intact) = (self.acks.0.len(), 0, 0);
-        for has_state in witnesses {
-            all += 1;
-            intact += usize::from(has_state);
-        }
-        debug_assert!(all <= members, "each peer counts once");
-        intact + quorum > members || all + 1 >= members
+        let intact = witnesses.clone().filter(|(_, has_state)| *has_state);
+        let is_silent = |peer: &usize| {
+            *peer != quorum.own && witnesses.clone().all(|(other, _)| other != *peer)
+        };
+        let voters = (0..self.acks.0.len()).filter(|peer| quorum.is_voter(*peer));
+        let has_heard_all = voters.filter(|peer| !is_silent(peer)).count() == quorum.members();
+        !self.is_starting(now) && (has_heard_all || quorum.intersects(intact.map(|(at, _)| at)))
     }
 }
 
@@ -167,8 +252,8 @@ impl Lease {
         self.grants.0[peer]
     }
 
-    /// Makes the lease end `length` after the newest round that `quorum` members, including this one, have granted.
-    pub fn renew(&mut self, quorum: usize, length: Duration) {
+    /// Makes the lease end `length` after the newest round that a quorum has granted.
+    pub fn renew(&mut self, quorum: Quorum, length: Duration) {
         self.end = self.grants.expiry(quorum, length);
     }
 
@@ -251,15 +336,13 @@ impl Acks {
         self.0[peer] = self.0[peer].max(Some(sent_at));
     }
 
-    fn expiry(&self, quorum: usize, length: Duration) -> Option<Instant> {
-        debug_assert!(quorum >= 1, "a quorum includes this member");
-        let peers = quorum - 1;
-        if peers == 0 {
+    fn expiry(&self, quorum: Quorum, length: Duration) -> Option<Instant> {
+        if quorum.is_met(core::iter::empty()) {
             return Some(FOREVER);
         }
-        let mut times: Vec<_> = self.0.iter().flatten().copied().collect();
-        times.sort_unstable();
-        Some(*times.iter().nth_back(peers - 1)? + length)
+        let since = |at: Instant| (0..self.0.len()).filter(move |peer| self.0[*peer] >= Some(at));
+        let times = self.0.iter().flatten().copied();
+        Some(times.filter(|at| quorum.is_met(since(*at))).max()? + length)
     }
 }
 
@@ -284,6 +367,15 @@ mod tests {
     }
 
     #[test]
+    fn a_change_needs_both_majorities_and_a_new_member_does_not_count_itself() {
+        let old = Quorum::new(3, [Some(0), Some(1), None].into_iter());
+        assert!(old.is_met(0..2) && !old.is_met(0..1) && !old.is_voter(3));
+        let joint = Quorum::of_table(0, 1).and((0..3).map(Some));
+        assert!(joint.is_met(2..3) && !joint.is_met(0..0) && !joint.is_met_by(1..3));
+        assert!(joint.intersects(0..2) && !joint.intersects(1..3));
+    }
+
+    #[test]
     fn a_lease_counts_from_the_newest_round_that_a_quorum_granted() {
         let mut lease = Lease::new(5);
         for (peer, sent_at, end) in [
@@ -293,21 +385,21 @@ mod tests {
             (1, 5, Some(60)),
         ] {
             lease.grant(peer, at(sent_at));
-            lease.renew(3, LEASE);
+            lease.renew(Quorum::of_table(0, 5), LEASE);
             assert_eq!(lease.end(), end.map(at));
         }
         assert!(lease.is_valid(at(59)) && !lease.is_valid(at(60)));
         lease.revoke();
         assert_eq!((lease.end(), lease.granted_at(1)), (None, Some(at(30))));
         lease.reset();
-        lease.renew(3, LEASE);
+        lease.renew(Quorum::of_table(0, 5), LEASE);
         assert_eq!(lease.end(), None);
     }
 
     #[test]
     fn a_single_member_needs_no_grant() {
         let mut lease = Lease::new(1);
-        lease.renew(1, LEASE);
+        lease.renew(Quorum::of_table(0, 1), LEASE);
         assert_eq!(lease.end(), Some(FOREVER));
     }
 
@@ -325,7 +417,11 @@ mod tests {
     #[test]
     fn recovery_needs_the_startup_wait_and_a_witness_of_every_quorum() {
         let recovers = |witnesses: &[bool], now| {
-            heartbeats(5).can_recover(3, witnesses.iter().copied(), at(now))
+            heartbeats(5).can_recover(
+                Quorum::of_table(0, 5),
+                (1..).zip(witnesses.iter().copied()),
+                at(now),
+            )
         };
         assert!(!recovers(&[true; 4], 49));
         assert!(!recovers(&[true, true, false], 50));

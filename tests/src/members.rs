@@ -26,6 +26,8 @@ pub struct Members {
     cluster: String,
     config: String,
     has_all_ports: bool,
+    /// The names in `peers`; none: all.
+    listed: Option<String>,
     /// In place of the binary under test.
     binary: Option<PathBuf>,
     /// At which address a member, the first, finds another, the second.
@@ -90,6 +92,7 @@ impl Members {
             cluster: String::new(),
             config: config.into(),
             has_all_ports: false,
+            listed: None,
             binary: None,
             host: |_, _| Ipv4Addr::LOCALHOST,
             all: (0..count).map(member).collect(),
@@ -99,6 +102,11 @@ impl Members {
     /// Sets the table of `scopes` for the next start of each member; `cluster` is more of `[cluster]`.
     pub fn set_scopes(&mut self, scopes: &str, cluster: &str) {
         self.cluster = format!("scopes = \"{scopes}\"\n{cluster}");
+    }
+
+    /// Sets who is in `peers` at the next start of each member: their letters.
+    pub fn set_peers(&mut self, names: &str) {
+        self.listed = Some(names.into());
     }
 
     /// Sets more of `[cluster]` for the next start of each member.
@@ -155,6 +163,11 @@ impl Members {
     pub fn table(&self, viewer: usize) -> String {
         let members = self.all.iter().enumerate();
         let entries: Vec<_> = members
+            .filter(|(index, _)| {
+                self.listed
+                    .as_ref()
+                    .is_none_or(|of| of.contains(Self::name(*index)))
+            })
             .map(|(index, member)| {
                 let (elect, clients) = (member.ports.at(ELECTION), member.ports.at(CLIENTS));
                 let host = (self.host)(viewer, index);

@@ -66,6 +66,10 @@ pub enum Mutation {
     QuorumOfLive,
     /// The owner continues streams by their offset, whatever epoch a handshake names.
     IgnoreEpochInHandshake,
+    /// A majority of the `peers` setting counts, whatever the group has agreed on.
+    QuorumOfSetting,
+    /// A change of members takes effect before a majority of the old ones has stored it.
+    ChangeWithoutMajority,
 }
 
 impl Mutation {

@@ -3,6 +3,7 @@
 //! * [`Election`]: the machine of one member. It is given messages, the time, and how far its copy of the data is; it hands back
 //!   what to make durable, what to say to whom, and what this member is to be: candidate, elected, primary, follower, fenced.
 //! * [`Membership`]: who the members are, and how many are a quorum.
+//! * [`Reconfiguration`]: how they agree to add or remove one.
 //! * [`Timing`]: the constants, and the rule that ties lease, silence and clock drift together.
 //!
 //! It knows nothing of sockets, files, clocks, nor of what is replicated. The bytes are in [`kevy_proto::election`]; why it is safe,
@@ -18,6 +19,7 @@ mod effect;
 mod election;
 mod membership;
 mod peer;
+mod reconfiguration;
 mod role;
 mod timing;
 
@@ -25,5 +27,6 @@ pub use config::{Config, Mutation};
 pub use effect::{Effect, Missing, Report};
 pub use election::{Election, HandoverRefused, MAX_QUEUED_EFFECTS, Memory};
 pub use membership::{MAX_MEMBERS, Member, Membership, MembershipFault, MembershipWarning};
+pub use reconfiguration::{Change, Reconfiguration};
 pub use role::{Catching, Handing, Leader, Role};
 pub use timing::{MAX_CLOCK_DRIFT_PPM, Timing, TimingFault};

@@ -1,9 +1,10 @@
-//! Who the members are. The table is the same on all of them and changes only with a restart.
+//! Who the members are. The table changes only with a restart.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
 use kevy_proto::election::{NodeId, NodeIdFault};
+use kevy_proto::group::join_names;
 use kevy_proto::log::checksum;
 
 /// The most members of a table.
@@ -32,6 +33,8 @@ pub struct Membership {
     /// In the order of their names.
     members: Vec<Member>,
     own: usize,
+    /// The names in the setting, without those that [`Membership::including`] has added.
+    configured: Vec<NodeId>,
     checksum: u32,
 }
 
@@ -111,8 +114,10 @@ impl Membership {
         let own = members
             .binary_search_by_key(&own, |member| member.id)
             .map_err(|_| MembershipFault::UnknownOwn(own))?;
+        let configured: Vec<_> = members.iter().map(|member| member.id).collect();
         Ok(Self {
-            checksum: checksum_of(&members),
+            checksum: checksum_of(&configured),
+            configured,
             members,
             own,
         })
@@ -143,6 +148,27 @@ impl Membership {
             };
         }
         Self::new(self.own().id, members)
+    }
+
+    /// Adds those of `former`, in the form of `peers`, that the table lacks: a member that is being removed has to be reached
+    /// until the group has agreed on that. The checksum stays.
+    #[must_use]
+    pub fn including(mut self, former: &str) -> Self {
+        let own = self.own().id;
+        for member in former.split(',').flat_map(Member::parse) {
+            if let Err(at) = self.members.binary_search_by_key(&member.id, |of| of.id)
+                && self.members.len() < MAX_MEMBERS
+            {
+                self.own += usize::from(member.id < own);
+                self.members.insert(at, member);
+            }
+        }
+        self
+    }
+
+    /// The names in the setting, in order.
+    pub fn configured(&self) -> &[NodeId] {
+        &self.configured
     }
 
     /// More than half of the table, whoever is alive.
@@ -184,7 +210,7 @@ impl Membership {
 
     /// What an operator should know.
     pub fn warning(&self) -> Option<MembershipWarning> {
-        match self.members.len() {
+        match self.configured.len() {
             1 => Some(MembershipWarning::Alone),
             2 => Some(MembershipWarning::Two),
             count if count % 2 == 0 => Some(MembershipWarning::Even),
@@ -204,9 +230,16 @@ fn same_address(members: &[Member]) -> Option<(NodeId, NodeId)> {
 }
 
 /// Of names only: members may know each other by different addresses.
-fn checksum_of(members: &[Member]) -> u32 {
-    let names: Vec<_> = members.iter().map(|member| member.id.as_str()).collect();
-    checksum(names.join(",").as_bytes())
+pub(crate) fn checksum_of(names: &[NodeId]) -> u32 {
+    checksum(join_names(names).as_bytes())
+}
+
+impl fmt::Display for Member {
+    /// Its entry in `peers`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (id, host) = (self.id, &self.host);
+        write!(f, "{id}@{host}:{}:{}", self.elect_port, self.client_port)
+    }
 }
 
 impl Member {

@@ -85,11 +85,17 @@ impl Context {
         self.router.table().scope(scope).prefix.as_str()
     }
 
-    /// Members that exchange a scope must agree on its keys, on who the members are, and on their group.
+    /// Members that exchange a scope must agree on its keys, and on their group or else on who the members are.
     fn tables_checksum(&self, prefixes: u32, group: Option<GroupId>) -> u32 {
-        self.router.membership().checksum()
-            ^ prefixes
-            ^ group.map_or(0, |id| checksum(id.as_bytes()))
+        let members = self.router.membership().checksum();
+        prefixes ^ group.map_or(members, |id| checksum(id.as_bytes()))
+    }
+
+    /// Tells the scopes whose support counts.
+    pub(crate) fn apply_quorum(&mut self) {
+        if let Some(identity) = &self.identity {
+            self.ownership.set_quorum(identity.quorum(), self.now);
+        }
     }
 
     /// That checksum, for a subscription at a member that divides the keys by `prefixes`.

@@ -97,13 +97,17 @@ impl Heartbeats {
 
     /// Sends what is due. A connection that does not take it loses it: the next heartbeat says it again.
     pub(crate) fn send(&self, cx: &mut Context, own: &Announcement) {
-        while let Some(heartbeat) = cx.ownership.poll_heartbeat(cx.now) {
+        while let Some(mut heartbeat) = cx.ownership.poll_heartbeat(cx.now) {
             let index = cx.router.membership().index_of(&heartbeat.envelope.to);
             let link = index.and_then(|index| self.peers[index].as_ref()?.link);
             let mut own = own.clone();
             own.regions = cx.ownership.regions();
-            own.hello = index.and_then(|index| cx.identity.as_ref()?.hello(index));
-            if let Some(link) = link.filter(|_| own.hello.is_some() || cx.identity.is_none()) {
+            let table = match cx.identity.as_ref().zip(index) {
+                Some((identity, index)) => identity.announce(index, &mut own, cx.now),
+                None => Some(heartbeat.envelope.table),
+            };
+            if let Some((link, table)) = link.zip(table) {
+                heartbeat.envelope.table = table;
                 cx.links.send_heartbeat(link, &heartbeat, &own);
             }
         }

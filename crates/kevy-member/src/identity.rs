@@ -1,31 +1,52 @@
-//! How the members of a group, with or without scopes, agree on its id and keep other groups out (decision 0022).
+//! How the members of a group, with or without scopes, agree on its id and keep other groups out (decision 0022), and keep
+//! the list of its members (decision 0023).
 
-use kevy_elect::Membership;
-use kevy_log::{DiskOperation, DiskResult, DiskTask, SmallFile, SmallFileEvent};
-use kevy_proto::election::NodeId;
-use kevy_proto::group::{GROUP_FILE, GroupId, Hello, MAX_GROUP_FILE_BYTES};
+use kevy_elect::{Change, Membership, Mutation, Reconfiguration};
+use kevy_log::{Disk, DiskAction, DiskOperation, DiskResult, DiskTask, SmallFile, SmallFileEvent};
+use kevy_proto::election::{Announcement, NodeId};
+use kevy_proto::group::{
+    GROUP_FILE, GroupFile, GroupId, Hello, MAX_GROUP_FILE_BYTES, MemberList, join_names,
+};
+use kevy_proto::lease::Quorum;
 use kevy_proto::rng::Rng;
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
-/// How often a stranger is logged.
+/// How often a stranger, an ignored member and a change that does not complete are logged.
 const REPORT_INTERVAL: Duration = Duration::from_mins(1);
 /// For how long after its last message it is shown in `INFO`.
 const SHOWN_FOR: Duration = Duration::from_secs(5);
 
-/// One member's knowledge of its group's id.
+/// The addresses with which a member last ran, for [`Membership::including`]. Faults of the file are left to [`Identity`].
+pub async fn read_former_peers(disk: &mut impl Disk) -> String {
+    let (offset, length) = (0, MAX_GROUP_FILE_BYTES + 1);
+    let bytes = disk.perform(GROUP_FILE, DiskAction::Read { offset, length });
+    let file = bytes.await.ok().and_then(|bytes| GroupFile::decode(&bytes));
+    file.map(|file| file.peers).unwrap_or_default()
+}
+
+/// One member's knowledge of its group's id and members.
 #[derive(Debug)]
 pub struct Identity {
     membership: Membership,
+    down_after: Duration,
+    mutation: Mutation,
     state: State,
+    /// Until there is an id, that of the setting.
+    members: Reconfiguration,
     rng: Rng,
     nonce: u64,
     /// In the order of the table.
     peers: Vec<Peer>,
     file: SmallFile,
+    /// The list that the file was last asked to hold, and that of the write under way.
+    saved: Option<MemberList>,
+    writing: Option<MemberList>,
     /// The last member of another group that was heard, and when.
     stranger: Option<(NodeId, Instant)>,
     report_at: Instant,
+    report_ignored_at: Instant,
+    report_change_at: Instant,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +62,7 @@ enum State {
 struct Peer {
     nonce: u64,
     said: Said,
+    heard_at: Option<Instant>,
 }
 
 /// The last that a member has said of its group.
@@ -56,18 +78,45 @@ enum Said {
 
 impl Identity {
     /// Begins to read the file. `entropy`: other random bits at each start.
-    pub fn new(membership: Membership, entropy: u64) -> Self {
+    pub fn new(membership: Membership, down_after: Duration, entropy: u64) -> Self {
         let (mut rng, mut file) = (Rng::from_seed(entropy), SmallFile::default());
         file.read(GROUP_FILE, MAX_GROUP_FILE_BYTES);
         Self {
             peers: vec![Peer::default(); membership.members().len()],
+            members: Reconfiguration::new(membership.clone(), None, down_after, Instant::default()),
             membership,
+            down_after,
+            mutation: Mutation::None,
+            saved: None,
+            writing: None,
+            report_ignored_at: Instant::default(),
+            report_change_at: Instant::default(),
             state: State::Reading,
             nonce: rng.next_u64() | 1,
             rng,
             file,
             stranger: None,
             report_at: Instant::default(),
+        }
+    }
+
+    /// For tests only.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_mutation(self, mutation: Mutation) -> Self {
+        Self { mutation, ..self }
+    }
+
+    /// Who the members are.
+    pub fn members(&self) -> &Reconfiguration {
+        &self.members
+    }
+
+    /// Whose support counts; nobody's until the file is read. It may change with each call that takes `&mut self`.
+    pub fn quorum(&self) -> Quorum {
+        match self.state {
+            State::Reading => Quorum::new(self.membership.own_index(), [None].into_iter()),
+            State::Unknown | State::Drawn(_) | State::Known(_) => self.members.quorum(),
         }
     }
 
@@ -90,21 +139,26 @@ impl Identity {
         self.peers[member].said == Said::OurId
     }
 
-    /// What goes with a message to a member. While there is none, nothing may be sent.
-    pub fn hello(&self, to: usize) -> Option<Hello> {
-        let mut hello = Hello::default();
-        (hello.group, hello.nonce, hello.echo) = (self.group(), self.nonce, self.peers[to].nonce);
-        (self.state != State::Reading).then_some(hello)
+    /// Completes what goes with a message to a member. Returns the checksum of the table to send, or none if nothing may be sent.
+    pub fn announce(&self, to: usize, own: &mut Announcement, now: Instant) -> Option<u32> {
+        let (mut hello, peer) = (Hello::default(), &self.peers[to]);
+        (hello.group, hello.nonce, hello.echo) = (self.group(), self.nonce, peer.nonce);
+        (own.hello, own.list) = (Some(hello), self.group().map(|_| self.members.status()));
+        // A removed member is told so while it runs. Its address may be another's afterwards.
+        let is_gone = self.members.is_removed(&self.membership.members()[to].id)
+            && peer.heard_at.is_none_or(|at| at + self.down_after <= now);
+        (self.state != State::Reading && !is_gone).then(|| self.members.checksum())
     }
 
-    /// Whether a message is to be handled, given its sender, receiver and table, and what came with it.
+    /// Whether a message is to be handled, given its sender, receiver and table, and what came with it. If so, its table counts
+    /// as this member's, and [`Identity::quorum`] applies to it.
     pub fn admit(
         &mut self,
         (from, to, table): (NodeId, NodeId, u32),
-        hello: Option<Hello>,
+        announcement: &Announcement,
         now: Instant,
     ) -> bool {
-        let (ours, theirs) = (self.group(), hello.and_then(|hello| hello.group));
+        let (ours, theirs) = (self.group(), announcement.hello.and_then(|of| of.group));
         if self.state == State::Reading {
             return false;
         }
@@ -112,17 +166,43 @@ impl Identity {
             self.report_stranger(from, ours, theirs, now);
             return false;
         }
-        let is_meant =
-            to == self.membership.own().id && from != to && table == self.membership.checksum();
-        let Some(from) = self.membership.index_of(&from).filter(|_| is_meant) else {
-            // The caller reports and drops it.
-            return true;
+        if to != self.membership.own().id || from == to {
+            let reason = format!(
+                "it addresses this member as {to}. Check node_id and the addresses in [cluster] peers"
+            );
+            return self.ignore(from, &reason, now);
+        }
+        let Some(index) = self.membership.index_of(&from) else {
+            let reason = "it is not in [cluster] peers. To add it, restart this member with the new list; if it was removed, stop it";
+            return self.ignore(from, reason, now);
         };
-        let peer = &mut self.peers[from];
-        let Some(hello) = hello else {
+        // Only members of a group that has an id can tell which of two lists counts.
+        let has_list = announcement.hello.is_some() && ours.or(theirs).is_some();
+        if !has_list && table != self.members.checksum() {
+            let reason = "it has a different [cluster] peers setting. Give all members the same until the group has an id";
+            return self.ignore(from, reason, now);
+        }
+        if !self.greet(index, announcement, now) {
+            return false;
+        }
+        let status = announcement.list.as_ref();
+        if status.is_some_and(|status| !self.members.hear(index, status, now)) {
+            let reason = "its list of members contradicts this member's. Stop it, run `kevy reset` on its directory, and start it again";
+            return self.ignore(from, reason, now);
+        }
+        self.peers[index].heard_at = Some(now);
+        self.save();
+        true
+    }
+
+    /// Takes a hello. Returns whether its sender is of this group.
+    fn greet(&mut self, from: usize, announcement: &Announcement, now: Instant) -> bool {
+        let (ours, peer) = (self.group(), &mut self.peers[from]);
+        let Some(hello) = announcement.hello else {
             peer.said = Said::NoHello;
             return true;
         };
+        let theirs = hello.group;
         // Anybody can reach this member by a stale address. The echo shows that it also reaches the sender, at the one in its own table.
         let is_verified = hello.echo == self.nonce || (ours.is_some() && ours == theirs);
         if is_verified || theirs.is_none() {
@@ -135,25 +215,106 @@ impl Identity {
         match (ours, theirs) {
             (None, Some(group)) => {
                 tracing::info!("Joined the group {group}");
-                self.state = State::Known(group);
-                self.file.replace(GROUP_FILE, group.encode_file());
+                let list = announcement.list.as_ref().map(|of| of.list.clone());
+                self.begin(State::Known(group), list, now);
             }
-            (None, None) => self.draw_if_due(),
+            (None, None) => self.draw_if_due(now),
             (Some(_), _) => {}
         }
         true
     }
 
+    fn begin(&mut self, state: State, list: Option<MemberList>, now: Instant) {
+        self.members = Reconfiguration::new(self.membership.clone(), list, self.down_after, now);
+        self.members.set_mutation(self.mutation);
+        (self.state, self.saved, self.writing) = (state, None, None);
+    }
+
+    /// Writes the file if the list has changed.
+    fn save(&mut self) {
+        let list = self.members.list();
+        if self.saved.as_ref() == Some(list) {
+            return;
+        }
+        let Some(file) = self.contents() else { return };
+        if self
+            .saved
+            .as_ref()
+            .is_some_and(|old| old.members != list.members)
+        {
+            tracing::info!(
+                "The members of the group are now {}",
+                join_names(&list.members)
+            );
+            self.report_change_at = Instant::default();
+        }
+        self.saved = Some(list.clone());
+        self.file.replace(GROUP_FILE, file.encode());
+    }
+
+    fn contents(&self) -> Option<GroupFile> {
+        let (State::Drawn(group) | State::Known(group)) = self.state else {
+            return None;
+        };
+        let (list, table) = (self.members.list(), self.membership.members().iter());
+        let listed = table.filter(|of| list.members.contains(&of.id) || list.next.contains(&of.id));
+        let peers: Vec<_> = listed.map(ToString::to_string).collect();
+        Some(GroupFile::new(group, list.clone(), peers.join(",")))
+    }
+
+    /// Goes on with a change of members. `is_ready`: see [`Reconfiguration::set_ready`].
+    pub fn drive(&mut self, is_ready: bool, now: Instant) {
+        self.members.set_ready(is_ready, now);
+        self.save();
+        if now < self.report_change_at || self.group().is_none() {
+            return;
+        }
+        self.report_change_at = now + REPORT_INTERVAL;
+        let members = &self.members.list().members;
+        if members == self.membership.configured() {
+            return;
+        }
+        let (old, new) = (
+            join_names(members),
+            join_names(self.membership.configured()),
+        );
+        match self.members.change(now) {
+            Change::Refused => tracing::error!(
+                "[cluster] peers is refused, and the members remain {old}: {new} differs in more than one member. \
+                 Restart with a list that adds or removes one, and make the next change when group_members shows it"
+            ),
+            Change::Conflict(others) => tracing::error!(
+                "The members remain {old}: [cluster] peers names {new} here, and a third list on {}. Give all members the same",
+                join_names(&others)
+            ),
+            Change::Pending(_) if !members.contains(&self.membership.own().id) => tracing::warn!(
+                "This member does not vote, because the members are {old}. It is added when all run with {new} in [cluster] peers. \
+                 If it was removed, stop it"
+            ),
+            Change::Pending(_) => tracing::warn!(
+                "The members change from {old} to {new} when all of these run with the new [cluster] peers and have caught up"
+            ),
+            _ => {}
+        }
+    }
+
+    fn ignore(&mut self, name: NodeId, reason: &str, now: Instant) -> bool {
+        if self.report_ignored_at <= now {
+            self.report_ignored_at = now + REPORT_INTERVAL;
+            tracing::warn!("Ignoring {name}: {reason}");
+        }
+        false
+    }
+
     /// Only the first member draws an id, and only when all others have said that they have none.
-    fn draw_if_due(&mut self) {
+    fn draw_if_due(&mut self, now: Instant) {
         if self.state == State::Unknown
             && self.membership.own_index() == 0
             && self.peers[1..].iter().all(|peer| peer.said == Said::NoId)
         {
             let bits = u128::from(self.rng.next_u64()) << 64 | u128::from(self.rng.next_u64());
             let group = GroupId::from_bytes(bits.to_be_bytes());
-            self.state = State::Drawn(group);
-            self.file.replace(GROUP_FILE, group.encode_file());
+            self.begin(State::Drawn(group), None, now);
         }
     }
 
@@ -175,33 +336,63 @@ impl Identity {
 
     /// The next operation on the file. No other of `task` may be under way.
     pub fn poll_disk(&mut self, task: DiskTask, now: Instant) -> Option<DiskOperation> {
-        self.file.poll(task, now)
+        let operation = self.file.poll(task, now)?;
+        self.writing.clone_from(&self.saved);
+        Some(operation)
     }
 
     /// It has ended.
     pub fn handle_disk(&mut self, result: &DiskResult, now: Instant) {
-        match (self.file.handle(result, now), self.state) {
-            (Some(SmallFileEvent::Read(bytes)), _) => {
-                self.state = GroupId::decode_file(&bytes).map_or(State::Unknown, State::Known);
-                if self.state == State::Unknown && !bytes.is_empty() {
-                    tracing::warn!(
-                        "{GROUP_FILE} is damaged: this member learns the id from the others"
-                    );
+        match self.file.handle(result, now) {
+            Some(SmallFileEvent::Read(bytes)) => self.recall(&bytes, now),
+            Some(SmallFileEvent::Replaced) => {
+                // None if another group's id was adopted meanwhile.
+                if let Some(list) = self.writing.take() {
+                    self.members.handle_stored(&list, now);
+                    if let State::Drawn(group) = self.state {
+                        tracing::info!("Formed the group {group}");
+                        self.state = State::Known(group);
+                    }
                 }
-                self.draw_if_due();
-            }
-            (Some(SmallFileEvent::Replaced), State::Drawn(group)) => {
-                tracing::info!("Formed the group {group}");
-                self.state = State::Known(group);
             }
             _ => {}
+        }
+        self.save();
+    }
+
+    fn recall(&mut self, bytes: &[u8], now: Instant) {
+        let Some(file) = GroupFile::decode(bytes) else {
+            if !bytes.is_empty() {
+                tracing::warn!("{GROUP_FILE} is damaged: this member learns it from the others");
+            }
+            self.begin(State::Unknown, None, now);
+            return self.draw_if_due(now);
+        };
+        self.begin(State::Known(file.id), Some(file.list.clone()), now);
+        // Otherwise it is written again, with the addresses of this run.
+        if self.contents().as_ref() == Some(&file) {
+            self.members.handle_stored(&file.list, now);
+            self.saved = Some(file.list);
         }
     }
 
     /// The fields of `INFO replication`.
-    pub fn info(&self, now: Instant) -> [(&'static str, String); 2] {
+    pub fn info(&self, now: Instant) -> [(&'static str, String); 5] {
         let stranger = self.stranger.filter(|(_, at)| now < *at + SHOWN_FOR);
+        let members = self
+            .group()
+            .map(|_| join_names(&self.members.list().members));
+        let (change, names) = match self.members.change(now) {
+            _ if self.group().is_none() => ("", Vec::new()),
+            Change::Pending(names) => ("pending", names),
+            Change::Conflict(names) => ("conflict", names),
+            Change::Refused => ("refused", Vec::new()),
+            _ => ("none", Vec::new()),
+        };
         [
+            ("group_members", members.unwrap_or_default()),
+            ("group_change", change.into()),
+            ("group_change_awaits", join_names(&names)),
             (
                 "group_id",
                 self.group().map(|id| id.to_string()).unwrap_or_default(),
@@ -235,8 +426,11 @@ mod tests {
                 NodeId::new(["a", "b", "c"][index]).unwrap(),
                 "a@h:1,b@h:2,c@h:3",
             );
-            let identity = Identity::new(membership.unwrap(), entropy);
-            assert_eq!(identity.hello(0), None);
+            let identity = Identity::new(membership.unwrap(), SHOWN_FOR, entropy);
+            assert_eq!(
+                identity.announce(0, &mut Announcement::default(), NOW),
+                None
+            );
             let mut site = Self { identity, file };
             site.run_disk();
             site
@@ -251,7 +445,13 @@ mod tests {
             }
         }
 
-        fn hear(&mut self, from: usize, hello: Option<Hello>) -> bool {
+        fn hello(&self, to: usize) -> Announcement {
+            let mut own = Announcement::default();
+            self.identity.announce(to, &mut own, NOW);
+            own
+        }
+
+        fn hear(&mut self, from: usize, hello: &Announcement) -> bool {
             let table = &self.identity.membership;
             let parties = (table.members()[from].id, table.own().id, table.checksum());
             self.identity.admit(parties, hello, NOW)
@@ -265,8 +465,8 @@ mod tests {
     fn settle(sites: &mut [Site]) {
         for step in 0..40 {
             let (from, to) = (step % sites.len(), step / sites.len() % sites.len());
-            let hello = sites[from].identity.hello(to);
-            sites[to].hear(from, hello);
+            let hello = sites[from].hello(to);
+            sites[to].hear(from, &hello);
             sites[to].run_disk();
         }
     }
@@ -277,15 +477,15 @@ mod tests {
             let (mut rng, mut sites) = (Rng::from_seed(seed), new_group(seed));
             for _ in 0..100 {
                 let [from, to] = [0; 2].map(|_| rng.below(3) as usize);
-                let hello = sites[from].identity.hello(to);
+                let hello = sites[from].hello(to);
                 match rng.below(10) {
                     0 => sites[to] = Site::start(to, sites[to].file.clone(), rng.next_u64()),
                     1 => sites[to].run_disk(),
-                    _ => _ = sites[to].hear(from, hello),
+                    _ => _ = sites[to].hear(from, &hello),
                 }
             }
             settle(&mut sites);
-            let ids = sites.map(|site| GroupId::decode_file(&site.file).unwrap());
+            let ids = sites.map(|site| GroupFile::decode(&site.file).unwrap().id);
             assert_eq!(ids, [ids[0]; 3], "seed {seed}");
         }
     }
@@ -293,7 +493,7 @@ mod tests {
     #[test]
     fn an_upgrade_draws_the_id_after_its_last_member() {
         let mut sites = new_group(1);
-        assert!(sites[0].hear(2, None));
+        assert!(sites[0].hear(2, &Announcement::default()));
         settle(&mut sites[..2]);
         assert_eq!(sites[0].identity.group(), None);
         settle(&mut sites);
@@ -306,11 +506,11 @@ mod tests {
         settle(&mut ours);
         settle(&mut theirs);
         let group = ours[0].identity.group();
-        assert!(!ours[0].hear(1, theirs[1].identity.hello(0)));
-        assert_eq!(ours[0].identity.info(NOW)[1].1, "b");
-        assert!(!ours[0].hear(1, new_group(3)[1].identity.hello(0)));
+        assert!(!ours[0].hear(1, &theirs[1].hello(0)));
+        assert_eq!(ours[0].identity.info(NOW)[4].1, "b");
+        assert!(!ours[0].hear(1, &new_group(3)[1].hello(0)));
         ours[0] = Site::start(0, Bytes::new(), 99);
-        assert!(!ours[0].hear(1, theirs[1].identity.hello(0)));
+        assert!(!ours[0].hear(1, &theirs[1].hello(0)));
         settle(&mut ours);
         assert_eq!(ours[0].identity.group(), group);
     }

@@ -37,7 +37,7 @@ pub use action::{Action, Durability, Notice};
 pub use context::{MemberConfig, Policy};
 pub use feeds::{Feeds, Recorder, Written};
 #[doc(hidden)]
-pub use identity::Identity;
+pub use identity::{Identity, read_former_peers};
 pub use keys::Stores;
 pub use links::LinkId;
 pub use member::Member;

@@ -2,7 +2,7 @@
 
 use super::encode::kind;
 use super::{Envelope, field, frame, take_field};
-use crate::group::{GroupId, Hello};
+use crate::group::{GroupId, Hello, ListStatus, MemberList};
 use crate::replication::{Epoch, HistoryId};
 use crate::scope::RegionStatus;
 use alloc::string::String;
@@ -21,6 +21,7 @@ const FAILOVER: u8 = 35;
 const CLUSTER_SHARDS: u8 = 36;
 const HELLO: u8 = 37;
 const BRANCH: u8 = 38;
+const LIST: u8 = 39;
 const REGION: u8 = 48;
 
 /// Where a member's clients connect, beyond what the table of members says.
@@ -39,6 +40,8 @@ pub struct Announcement {
     pub cluster_shards: Option<u16>,
     /// The sender's group. Releases before 0.1.1 send none.
     pub hello: Option<Hello>,
+    /// The members of its group, once that has an id.
+    pub list: Option<ListStatus>,
     /// Before the first election: the branches that led to the sender's data, if it has any.
     pub branches: Vec<HistoryId>,
     /// With scopes: the keys of which the heartbeat has no word.
@@ -74,6 +77,15 @@ impl Announcement {
         for branch in &self.branches {
             field(out, BRANCH, &branch.0.to_le_bytes());
         }
+        if let Some(status) = &self.list {
+            let (flags, list) = ([u8::from(status.is_ready)], status.list.encode());
+            let parts = [
+                &status.configured.to_le_bytes()[..],
+                &flags,
+                list.as_bytes(),
+            ];
+            field(out, LIST, &parts.concat());
+        }
         if let Some(hello) = &self.hello {
             let group = hello.group.as_ref().map_or(&[][..], |id| id.as_bytes());
             field(
@@ -106,6 +118,7 @@ impl Announcement {
                 CLUSTER_SHARDS => found.cluster_shards = Some(port()?),
                 REGION => found.regions.push(RegionStatus::decode(bytes)?),
                 HELLO => found.hello = Some(hello(bytes)?),
+                LIST => found.list = Some(list(bytes)?),
                 BRANCH => found
                     .branches
                     .push(HistoryId(u128::from_le_bytes(bytes.try_into().ok()?))),
@@ -124,6 +137,14 @@ fn hello(mut bytes: &[u8]) -> Option<Hello> {
         nonce: bytes.try_get_u64_le().ok()?,
         echo: bytes.try_get_u64_le().ok()?,
         group: bytes.first_chunk().copied().map(GroupId::from_bytes),
+    })
+}
+
+fn list(mut bytes: &[u8]) -> Option<ListStatus> {
+    Some(ListStatus {
+        configured: bytes.try_get_u32_le().ok()?,
+        is_ready: bytes.try_get_u8().ok()? & 1 != 0,
+        list: MemberList::decode(core::str::from_utf8(bytes).ok()?)?,
     })
 }
 
@@ -167,6 +188,11 @@ mod tests {
                 group: Some(GroupId::from_bytes([7; 16])),
                 nonce: 1,
                 echo: 2,
+            }),
+            list: Some(ListStatus {
+                list: MemberList::decode("version 2\nmembers a\nnext a,b\n").unwrap(),
+                configured: 9,
+                is_ready: true,
             }),
             failover: Some(Epoch(3)),
         };

@@ -48,7 +48,7 @@ impl Discovery {
     /// Takes a member's announcement. Returns the epoch whose primary it asks to hand over.
     pub fn hear(&mut self, from: usize, mut announcement: Announcement) -> Option<Epoch> {
         let request = announcement.failover.take();
-        announcement.hello = None;
+        (announcement.hello, announcement.list) = (None, None);
         if self.heard[from].as_ref() != Some(&announcement) {
             self.heard[from] = Some(announcement);
             self.changes += 1;

@@ -1,5 +1,6 @@
 //! What a replica asks for beyond the stream: the pair `CAPA name,name` of its handshake.
 
+use crate::election::NodeId;
 use crate::group::Addressee;
 use crate::resp::Args;
 use alloc::string::String;
@@ -20,7 +21,9 @@ pub struct Capabilities {
     pub cuts: bool,
     /// `labels`: it publishes keyspace events, and wants the [labels](crate::log::LABEL) that name them.
     pub labels: bool,
-    /// The pair `TO`: it is a member, and any other server is to refuse it.
+    /// The pair `MEMBER`: its name among the members of a cluster that elects.
+    pub member: Option<NodeId>,
+    /// The pair `TO`: any other server is to refuse it.
     pub addressee: Option<Addressee>,
 }
 
@@ -36,6 +39,7 @@ impl Capabilities {
         };
         let mut capabilities = Self {
             addressee: values_of(b"TO").find_map(Addressee::parse),
+            member: values_of(b"MEMBER").find_map(|name| NodeId::from_bytes(name).ok()),
             ..Self::default()
         };
         for name in values_of(b"CAPA").flat_map(|names| names.split(|byte| *byte == b',')) {

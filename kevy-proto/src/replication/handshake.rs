@@ -144,6 +144,7 @@ impl Handshake {
         pair("PORT", self.port.map(|port| format!("{port}")));
         pair("CATCHUP", self.catch_up.map(|epoch| format!("{epoch}")));
         pair("CAPA", capabilities.names());
+        pair("MEMBER", capabilities.member.map(|id| format!("{id}")));
         pair("TO", capabilities.addressee.map(|to| format!("{to}")));
         let words: Vec<_> = words.iter().map(String::as_bytes).collect();
         encode_request(words, out);

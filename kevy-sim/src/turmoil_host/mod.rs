@@ -25,7 +25,7 @@ use crate::trace::Trace;
 use crate::world::{Bell, Task, TaskSet, current_host, simulated_time, sleep, spawn};
 use connection::{Connection, Inbox};
 use kevy_elect::Memory;
-use kevy_node::election::{MemberConfig, is_of_election, read_ballot};
+use kevy_node::election::{MemberConfig, is_of_election, read_ballot, read_former_peers};
 use kevy_node::host::{Clock, Entropy};
 use kevy_node::log::{JournalConfig, Opener, open_directory};
 use kevy_node::replication::ReplicationConfig;
@@ -66,6 +66,8 @@ pub struct Seat {
     pub memory: Option<Memory>,
     /// What a member with scopes remembers of them.
     pub scopes: Option<kevy_scope::Memory>,
+    /// The addresses with which a member last ran.
+    pub former_peers: String,
 }
 
 impl Seat {
@@ -91,7 +93,7 @@ impl Seat {
         };
         configure(&mut config);
         Box::pin(kevy_node::drive::drive(
-            Shard::new(config),
+            Shard::with_former_peers(config, &self.former_peers),
             self.host,
             || {},
         ))
@@ -279,6 +281,14 @@ impl Node {
         let mut journals = self.open_data(process.now()).await?.into_iter();
         let memory = self.remember().await?;
         let scopes = self.remember_scopes().await?;
+        let former_peers = match self
+            .disk
+            .as_ref()
+            .filter(|_| memory.is_some() || scopes.is_some())
+        {
+            Some(disk) => read_former_peers(&mut disk.reliable()).await,
+            None => String::new(),
+        };
         let branch = self.draw_branch();
         listen::open(&process).await?;
         let mut shards = TaskSet::default();
@@ -294,6 +304,7 @@ impl Node {
                 branch,
                 memory,
                 scopes: scopes.clone(),
+                former_peers: former_peers.clone(),
             };
             shards.spawn((self.make_shard)(seat));
         }

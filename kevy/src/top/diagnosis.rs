@@ -94,8 +94,10 @@ impl Report {
     }
 
     fn examine_membership(&mut self, answers: &Answers) {
+        self.examine_peers(answers);
+        let is_changing = !self.problems.is_empty();
         for setting in [PEERS, SCOPES] {
-            if self.differences.contains_key(setting) {
+            if self.differences.contains_key(setting) && !(setting == PEERS && is_changing) {
                 self.add(
                     format!("the members have different {setting}"),
                     "Give all the same, and restart those that you change",
@@ -123,6 +125,37 @@ impl Report {
                 "members with different shard counts ignore each other".into(),
                 "One without data adopts the group's count. Stop those whose data you do not want, run `kevy reset` on their directories, and start them",
             );
+        }
+    }
+
+    /// Changes of `peers` that have not taken effect.
+    fn examine_peers(&mut self, answers: &Answers) {
+        for (sample, details) in answers {
+            let Ok(info) = &sample.info else { continue };
+            let setting = details.settings.iter().find(|(name, _)| name == PEERS);
+            let new = setting.and_then(|(name, value)| comparable(name, value, true));
+            let (name, new) = (sample.label(), new.unwrap_or_default());
+            let [old, change, others] = ["group_members", "group_change", "group_change_awaits"]
+                .map(|field| info.text(field).unwrap_or_default());
+            match change {
+                "refused" => self.add(
+                    format!("{name} refuses to change the members from {old} to {new}"),
+                    "Restart it with a peers setting that adds or removes one member. Make the next change when that one is complete",
+                ),
+                "conflict" => self.add(
+                    format!("{name} and {others} ask for different changes of the members {old}"),
+                    "Give all the same peers setting, with one member more or less, and restart those that you change",
+                ),
+                "pending" if !old.split(',').any(|member| member == name) => self.add(
+                    format!("{name} is not one of the members {old}, and does not vote"),
+                    "To add it, restart the others in turn with it in peers. If it was removed, stop it",
+                ),
+                "pending" => self.add(
+                    format!("the change of members from {old} to {new} waits for {others}"),
+                    "Start or restart those in turn with the new peers setting, and let them catch up. Move scopes away from a member that leaves",
+                ),
+                _ => {}
+            }
         }
     }
 

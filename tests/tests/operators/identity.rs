@@ -63,6 +63,8 @@ fn an_id_in_format_1_spreads_and_guards_streams_and_forwarding() -> std::io::Res
     )?;
     let members = members.start_all();
     assert_eq!(await_field(&members, 0, "group_id"), SAMPLE_ID);
+    // The file was written in the middle of a change from a,b, which the others complete.
+    super::await_members(&members, "abc");
     members.await_reply(0, &format!("SCOPE NOFORWARD {SAMPLE_ID}/a"), |reply| {
         *reply == Reply::ok()
     });

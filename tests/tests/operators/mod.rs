@@ -3,6 +3,7 @@
 mod bootstrap;
 mod healing;
 mod identity;
+mod peers;
 mod procedures;
 mod replaced;
 mod restore;
@@ -43,6 +44,17 @@ fn await_status(port: u16, flags: &[&str], code: i32, parts: &[&str]) {
 fn await_field(members: &Members, index: usize, field: &str) -> String {
     let value = poll(|| members.info(index, field).filter(|value| !value.is_empty()));
     value.unwrap_or_else(|| panic!("no {field}: {}", members.words(index)))
+}
+
+/// Waits until the members with these letters say that they are the group.
+fn await_members(members: &Members, names: &str) {
+    let list: Vec<_> = names.chars().map(String::from).collect();
+    let line = format!("group_members:{}\r\ngroup_change:none", list.join(","));
+    for index in names.bytes().map(|name| usize::from(name - b'a')) {
+        members.await_reply(index, "INFO replication", |reply| {
+            reply.text().contains(&line)
+        });
+    }
 }
 
 fn await_value(members: &Members, index: usize, key: &str, value: &str) {

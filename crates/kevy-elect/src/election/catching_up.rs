@@ -17,8 +17,8 @@ use kevy_proto::time::Instant;
 
 /// How the voters stand to what is here.
 struct Survey {
-    /// How many, this member included, had no more than what is here.
-    covered: usize,
+    /// Who had no more than what is here.
+    covered: Vec<usize>,
     /// Who had more and is heard.
     ahead: Vec<usize>,
     /// Who had more and is down.
@@ -73,15 +73,12 @@ impl Election {
         let (overdue, ready) = (catching.until <= now, catching.caught_up);
         let hopeless = catching.until + self.timing().catch_up <= now;
         let survey = self.survey(&catching.accepted);
-        let attainable = if overdue {
-            survey.covered
-        } else {
-            survey.covered + survey.ahead.len()
-        };
+        let ahead = survey.ahead.iter().filter(|_| !overdue);
+        let attainable = survey.covered.iter().chain(ahead).copied();
         if self.mutated(Mutation::OpenBeforeCatchUp) && self.has_lease(now) {
             return self.open(&survey);
         }
-        if hopeless || attainable < self.quorum() {
+        if hopeless || !self.quorum().is_met(attainable) {
             return self.give_up(now);
         }
         let missing = if overdue { Vec::new() } else { self.missing() };
@@ -99,7 +96,7 @@ impl Election {
         let beyond = beyond.into_iter().map(|(index, _)| *index);
         let (lost, ahead) = beyond.partition(|index| self.peers[*index].is_down());
         Survey {
-            covered: covered.len() + 1,
+            covered: covered.into_iter().map(|(index, _)| *index).collect(),
             ahead,
             lost,
         }

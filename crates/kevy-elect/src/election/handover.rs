@@ -69,7 +69,8 @@ impl Election {
     ) -> Result<(), HandoverRefused> {
         let membership = &self.config.0.membership;
         let index = membership.index_of(target);
-        let index = index.filter(|index| *index != membership.own_index());
+        let index =
+            index.filter(|index| *index != membership.own_index() && self.is_eligible(target));
         if !self.may_acknowledge(now) {
             return Err(HandoverRefused::NotPrimary);
         }
@@ -105,6 +106,7 @@ impl Election {
         let is_caught_up = move |index: &usize| {
             let peer = &self.peers[*index];
             !peer.is_down()
+                && self.quorum.is_voter(*index)
                 && self.lease.granted_at(*index) >= Some(since)
                 && peer
                     .positions
@@ -126,7 +128,7 @@ impl Election {
             ))
         });
         let best = followers
-            .filter(|(_, id)| is_eligible(id))
+            .filter(|(_, id)| self.is_eligible(id) && is_eligible(id))
             .max_by_key(|(merit, _)| *merit);
         best.map(|(_, id)| id)
     }

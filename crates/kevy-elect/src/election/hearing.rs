@@ -84,7 +84,7 @@ impl Election {
         }
     }
 
-    fn renew_lease(&mut self) {
+    pub(super) fn renew_lease(&mut self) {
         debug_assert!(self.role.leads(), "only the winner of an epoch has a lease");
         self.lease.renew(self.quorum(), self.timing().lease);
     }
@@ -136,17 +136,20 @@ impl Election {
 
     /// A lost copy is whole again when it has all that a primary had at some time after this member started: what was acknowledged
     /// before is in it, and what was acknowledged since did not count on this member unless it had it. The goal stays fixed, because
-    /// under load the primary is ahead at every heartbeat.
+    /// under load the primary is ahead at every heartbeat. A change of members waits for the same.
     fn make_whole(&mut self, heartbeat: &Heartbeat) {
-        let Some(ballot) = self.ballot.filter(|ballot| ballot.hollow) else {
-            return;
+        let hollow = self.ballot.filter(|ballot| ballot.hollow);
+        let since = match (hollow, self.resync) {
+            (Some(_), _) => Instant::default(),
+            (None, Some(resync)) if !resync.is_done => resync.since,
+            (None, _) => return,
         };
         self.resync_goal
             .take_if(|(epoch, _)| *epoch != heartbeat.epoch);
         let echo = heartbeat
             .echo
             .and_then(|echo| self.heartbeats.rounds().sent_at(echo.round));
-        if self.resync_goal.is_none() && echo.is_some() {
+        if self.resync_goal.is_none() && echo >= Some(since) {
             self.resync_goal = Some((heartbeat.epoch, heartbeat.positions.clone()));
         }
         let goal = self.resync_goal.as_ref();
@@ -154,6 +157,9 @@ impl Election {
             return;
         }
         self.resync_goal = None;
+        let Some(ballot) = hollow else {
+            return self.resync.iter_mut().for_each(|of| of.is_done = true);
+        };
         let epoch = ballot.epoch;
         self.set_ballot(Ballot {
             hollow: false,
@@ -185,14 +191,15 @@ impl Election {
         if self.ballot.is_some() {
             return;
         }
-        let witnesses = self.peers.iter().filter_map(|peer| peer.witness);
-        let witnesses = witnesses.filter(|witness| !self.heartbeats.is_starting(witness.after));
-        let have_ballots = witnesses.clone().map(|witness| !witness.blank);
+        let peers = self.peers.iter().enumerate();
+        let witnesses = peers.filter_map(|(index, peer)| Some((index, peer.witness?)));
+        let witnesses = witnesses.filter(|(_, of)| !self.heartbeats.is_starting(of.after));
+        let have_ballots = witnesses.clone().map(|(index, of)| (index, !of.blank));
         if self
             .heartbeats
             .can_recover(self.quorum(), have_ballots, now)
         {
-            let epochs = witnesses.map(|witness| witness.epoch);
+            let epochs = witnesses.map(|(_, witness)| witness.epoch);
             let epoch = epochs.max().unwrap_or_default();
             // In epoch 0 nothing was ever acknowledged.
             let hollow = epoch > Epoch(0);

@@ -16,6 +16,7 @@
 mod catching_up;
 mod handover;
 mod hearing;
+mod members;
 mod shard_count;
 mod speaking;
 mod voting;
@@ -30,10 +31,11 @@ use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 use handover::Handed;
 use kevy_proto::election::{Ballot, Envelope, Message, NodeId, Positions, Vote};
-use kevy_proto::lease::{FOREVER, Heartbeats, Lease, Promise};
+use kevy_proto::lease::{FOREVER, Heartbeats, Lease, Promise, Quorum};
 use kevy_proto::replication::Epoch;
 use kevy_proto::rounds::Rounds;
 use kevy_proto::time::Instant;
+use members::Resync;
 
 /// How many effects may wait for an owner that does not drain them. Beyond it messages are ignored as if they had been lost.
 pub const MAX_QUEUED_EFFECTS: usize = 256;
@@ -68,6 +70,7 @@ pub struct Election {
     /// In the order of the table; the own place is not used.
     peers: Vec<Peer>,
     heartbeats: Heartbeats,
+    quorum: Quorum,
     /// Since when a majority would vote.
     willing_since: Option<Instant>,
     /// Before it, this member does not stand.
@@ -77,7 +80,9 @@ pub struct Election {
     lease: Lease,
     /// Whom the owner was told to follow.
     followed: Option<(NodeId, Epoch)>,
-    /// While its copy is lost: how far it has to come, as the primary of this epoch first said.
+    /// What a change of members waits for.
+    resync: Option<Resync>,
+    /// While its copy is lost, or for that: how far it has to come, as the primary of this epoch first said.
     resync_goal: Option<(Epoch, Positions)>,
     effects: VecDeque<Effect>,
 }
@@ -112,6 +117,7 @@ impl Election {
             heartbeats.end_startup(now);
         }
         let mut election = Self {
+            quorum: Quorum::of_table(config.membership.own_index(), members),
             config: Shared(Arc::new(config)),
             ballot,
             durable: ballot,
@@ -128,6 +134,7 @@ impl Election {
             is_bootstrap_held: false,
             lease: Lease::new(members),
             followed: None,
+            resync: None,
             resync_goal: None,
             effects: VecDeque::new(),
         };
@@ -344,15 +351,6 @@ impl Election {
     fn id_of(&self, index: usize) -> NodeId {
         self.config.0.membership.members()[index].id
     }
-
-    /// More than half of the table.
-    fn quorum(&self) -> usize {
-        if self.mutated(Mutation::QuorumOfLive) {
-            let live = self.others().filter(|index| !self.peers[*index].is_down());
-            return live.count().div_ceil(2) + 1;
-        }
-        self.config.0.membership.quorum()
-    }
 }
 
 /// What can be asked at any time.
@@ -415,9 +413,10 @@ impl Election {
         index.is_some_and(|index| self.peers[index].is_down())
     }
 
-    /// Who has not been heard for `down_after`.
+    /// The members of the group that have not been heard for `down_after`.
     pub fn down(&self) -> impl Iterator<Item = NodeId> {
-        let down = self.others().filter(|index| self.peers[*index].is_down());
+        let voters = self.others().filter(|index| self.quorum.is_voter(*index));
+        let down = voters.filter(|index| self.peers[*index].is_down());
         down.map(|index| self.id_of(index))
     }
 

@@ -37,8 +37,8 @@ impl Election {
         let supports = |index: &usize| {
             self.peers[*index].would_vote() && self.heartbeats.is_heard_by(*index, now)
         };
-        let votes = || self.others().filter(supports).count() + 1;
-        if waits && self.is_free(now) && !self.is_mixed() && votes() >= self.quorum() {
+        let can_win = || self.is_voter() && self.quorum().is_met(self.others().filter(supports));
+        if waits && self.is_free(now) && !self.is_mixed() && can_win() {
             self.willing_since = self.willing_since.or(Some(now));
         } else {
             self.willing_since = None;
@@ -61,7 +61,9 @@ impl Election {
     fn is_better(&self, index: usize) -> bool {
         let own = self.positions.rank();
         let smaller = index < self.config.0.membership.own_index();
-        let rank = self.peers[index].rank();
+        let rank = self.peers[index]
+            .rank()
+            .filter(|_| self.quorum.is_voter(index));
         rank.is_some_and(|rank| rank > own || (rank == own && smaller))
     }
 
@@ -286,8 +288,9 @@ impl Election {
         let Role::Candidate(candidacy) = &self.role else {
             return;
         };
-        let own = usize::from(self.durable == self.ballot);
-        if candidacy.accepted.len() + own >= self.quorum() && !self.is_mixed() {
+        let own = (self.durable == self.ballot).then(|| self.config.0.membership.own_index());
+        let voters = candidacy.accepted.keys().copied().chain(own);
+        if self.quorum().is_met_by(voters) && self.is_voter() && !self.is_mixed() {
             let accepted = candidacy.accepted.clone();
             self.win(accepted, now);
         }
@@ -298,7 +301,7 @@ impl Election {
             // The next candidacy is at a higher epoch than the voter's.
             return self.adopt(refuse.epoch, Vote::None, now);
         }
-        let (epoch, members, quorum) = (self.epoch(), self.peers.len(), self.quorum());
+        let (epoch, others, quorum) = (self.epoch(), self.others(), self.quorum());
         let Role::Candidate(candidacy) = &mut self.role else {
             return;
         };
@@ -309,7 +312,7 @@ impl Election {
         );
         if refuse.offered == epoch && final_word {
             candidacy.refused.insert(from);
-            if candidacy.refused.len() + quorum > members {
+            if !quorum.is_met(others.filter(|index| !candidacy.refused.contains(index))) {
                 candidacy.until = now;
             }
         }

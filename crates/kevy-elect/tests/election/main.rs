@@ -4,3 +4,4 @@ mod cluster;
 mod conversations;
 mod model;
 mod network;
+mod reconfiguration;

@@ -80,6 +80,12 @@ impl Member {
             let resolved = members.with_election_ports(base);
             members = resolved.map_err(|fault| KevyError::InvalidInput(fault.to_string()))?;
         }
+        if let Some(directory) = directory {
+            let former = kevy_log::at_once(kevy_member::read_former_peers(&mut FileDisk::new(
+                directory,
+            )));
+            members = members.including(&former);
+        }
         let own = members.own().clone();
         let router = Arc::new(Router::new(members, table));
         let duties =

@@ -26,8 +26,10 @@ impl Member {
         let cx = &mut self.cx;
         cx.identity = Some(Identity::new(
             cx.router.membership().clone(),
+            cx.timing().down_after,
             cx.rng.next_u64(),
         ));
+        cx.apply_quorum();
         self
     }
 
@@ -89,13 +91,44 @@ impl Member {
             (envelope.from, envelope.to, envelope.table),
             self.cx.identity.as_mut(),
         );
-        if identity.is_none_or(|of| of.admit(parties, announcement.hello, now)) {
+        let verdict = identity.map(|of| of.admit(parties, &announcement, now));
+        self.cx.apply_quorum();
+        if verdict != Some(false) {
+            let mut heartbeat = heartbeat.clone();
+            if verdict.is_some() {
+                heartbeat.envelope.table = self.cx.router.membership().checksum();
+            }
             let regions = std::mem::take(&mut announcement.regions);
             self.heartbeats
-                .handle(&mut self.cx, link, heartbeat, &regions);
+                .handle(&mut self.cx, link, &heartbeat, &regions);
             self.carry_out_effects();
-            self.take_announcement(envelope, announcement);
+            self.take_announcement(&heartbeat.envelope, announcement);
         }
+    }
+
+    /// Goes on with a change of members. A primary that is to be removed is asked to hand over.
+    pub(super) fn drive_members(&mut self) {
+        let now = self.cx.now;
+        let primary = self.serving_primary(now);
+        let Some(identity) = &mut self.cx.identity else {
+            return;
+        };
+        let (staying, ownership) = (self.cx.router.membership().configured(), &self.cx.ownership);
+        let since = identity.members().catch_up_since();
+        identity.drive(
+            since.is_some_and(|at| ownership.has_caught_up(at, staying)),
+            now,
+        );
+        if primary.is_some_and(|(id, _)| identity.members().is_leaving(&id, now)) {
+            self.request_failover(now);
+        }
+        self.cx.apply_quorum();
+    }
+
+    /// Whether a member of the table has been removed from the group.
+    pub fn is_removed(&self, id: &NodeId) -> bool {
+        let identity = self.cx.identity.as_ref();
+        identity.is_some_and(|of| of.members().is_removed(id))
     }
 
     fn take_announcement(&mut self, envelope: &BeatEnvelope, announcement: Announcement) {

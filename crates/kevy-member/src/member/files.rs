@@ -22,6 +22,7 @@ impl Member {
     pub fn handle_disk(&mut self, result: &DiskResult, now: Instant) {
         if let Some(identity) = self.cx.identity.as_mut().filter(|of| of.is_busy()) {
             identity.handle_disk(result, now);
+            self.cx.apply_quorum();
         } else if self.writers.is_busy() {
             self.writers.handle_disk(&mut self.cx, result, now);
         } else if let Some(version) = self.cx.storage.handle_done(result, now) {

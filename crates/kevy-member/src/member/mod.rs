@@ -227,6 +227,7 @@ impl Member {
     /// Does everything that is due and needs no keys.
     pub fn drive(&mut self, policy: Policy, now: Instant) {
         (self.cx.policy, self.cx.now) = (policy, now);
+        self.drive_members();
         self.heartbeats.drive(&mut self.cx);
         self.carry_out_effects();
         // An effect may let a part go on, and that may have effects.

@@ -89,10 +89,10 @@ impl ScopesConfig {
 
 impl ShardConfig {
     /// The members and scopes, if this node is a member with scopes.
-    pub(crate) fn router(&self) -> Option<kevy_member::Router> {
+    pub(crate) fn router(&self, former_peers: &str) -> Option<kevy_member::Router> {
         self.scopes.as_ref()?;
         let (members, table) = (
-            self.settings.membership().ok()??,
+            self.settings.membership().ok()??.including(former_peers),
             self.settings.scopes().ok()??,
         );
         Some(kevy_member::Router::new(members, table))

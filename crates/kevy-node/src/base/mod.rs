@@ -20,6 +20,7 @@ pub(crate) use time::Lease;
 
 use connection::Sockets;
 use kevy_config::{ReplicationRole, Settings, Startup};
+use kevy_elect::Membership;
 use kevy_member::Router;
 use kevy_proto::election::NodeId;
 use kevy_proto::group::{Addressee, GroupId};
@@ -52,6 +53,13 @@ impl From<Result<(), ErrorReply>> for Reply {
     }
 }
 
+/// What shard 0 of a member tells all shards of its group.
+#[derive(Debug, Default)]
+pub(crate) struct SharedGroup {
+    id: OnceLock<GroupId>,
+    voters: Mutex<Vec<NodeId>>,
+}
+
 /// The environment of one shard.
 #[derive(Debug)]
 pub(crate) struct Env {
@@ -60,8 +68,9 @@ pub(crate) struct Env {
     settings: Settings,
     /// The other settings, which all shards share.
     startup: Arc<Mutex<Startup>>,
-    /// Shard 0 of a member sets it for all shards.
-    group_id: Arc<OnceLock<GroupId>>,
+    group: Arc<SharedGroup>,
+    /// `[cluster] peers`, and the members that it is about to remove.
+    membership: Option<Membership>,
     commit: &'static str,
     map: SlotMap,
     /// How many databases clients may name.
@@ -83,15 +92,20 @@ pub(crate) struct Env {
 }
 
 impl Env {
-    pub(crate) fn new(config: ShardConfig) -> Self {
+    pub(crate) fn new(config: ShardConfig, former_peers: &str) -> Self {
         let settings = (*config.settings).clone();
         Self {
             map: SlotMap::new(settings.server.threads),
             commit: "00000000",
             startup: Arc::default(),
-            group_id: Arc::default(),
+            group: Arc::default(),
+            membership: settings
+                .membership()
+                .ok()
+                .flatten()
+                .map(|of| of.including(former_peers)),
             databases: kevy_config::DEFAULT_DATABASES,
-            router: config.router().map(Arc::new),
+            router: config.router(former_peers).map(Arc::new),
             now: config.now,
             time: Time::default(),
             rng: Rng::from_seed(config.seed ^ 0x6b65_7679),
@@ -128,24 +142,33 @@ impl Env {
         *self.startup() = startup;
     }
 
-    pub(crate) fn join(&mut self, startup: Arc<Mutex<Startup>>, group_id: Arc<OnceLock<GroupId>>) {
-        (self.startup, self.group_id) = (startup, group_id);
+    pub(crate) fn join(&mut self, startup: Arc<Mutex<Startup>>, group: Arc<SharedGroup>) {
+        (self.startup, self.group) = (startup, group);
+    }
+
+    pub(crate) fn membership(&self) -> Option<&Membership> {
+        self.membership.as_ref()
+    }
+
+    /// The members whose acknowledgements make a majority.
+    pub(crate) fn voters(&self) -> MutexGuard<'_, Vec<NodeId>> {
+        self.group.voters.lock()
     }
 
     pub(crate) fn note_group_id(&self, id: Option<GroupId>) {
         if let Some(id) = id {
-            assert_eq!(*self.group_id.get_or_init(|| id), id, "it never changes");
+            assert_eq!(*self.group.id.get_or_init(|| id), id, "it never changes");
         }
     }
 
     /// That member of this node's group, or any; none until the group has an id.
     pub(crate) fn addressee(&self, member: Option<NodeId>) -> Option<Addressee> {
-        Some(Addressee::new(*self.group_id.get()?, member))
+        Some(Addressee::new(*self.group.id.get()?, member))
     }
 
     /// The same for this node.
     pub(crate) fn identity(&self) -> Option<Addressee> {
-        self.addressee(Some(self.settings.membership().ok()??.own().id))
+        self.addressee(Some(self.membership()?.own().id))
     }
 
     #[inline]

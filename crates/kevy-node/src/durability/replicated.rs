@@ -153,8 +153,7 @@ impl Log {
             }),
         }
         if replicated.has_abandoned() {
-            let peers = env.settings().cluster.peers.as_deref();
-            let half = peers.map_or(0, |peers| peers.split(',').count() / 2);
+            let half = env.voters().len() / 2;
             let needs_majority =
                 env.elects() && wanted >= half && !env.is_mutant(Mutation::ShownAbandoned);
             replicated.show_abandoned(acknowledged(if needs_majority { half } else { 0 }, durably));

@@ -56,6 +56,7 @@ impl Elector {
                     holders.push((member.id, &bootstrap.branches));
                 }
                 Some(heard) => holders.push((member.id, &heard.branches)),
+                None if !membership.configured().contains(&member.id) => {}
                 // Release f312852 sends only heartbeats.
                 None => are_all_heard &= election.stream_port(&member.id).is_some(),
             }

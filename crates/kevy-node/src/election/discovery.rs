@@ -62,11 +62,21 @@ impl Elector {
             // A member that was never heard has announced no port, and is not down yet.
             !election.is_down(id) && election.stream_port(id).is_some()
         };
+        let is_removed = |at: &usize| {
+            self.identity
+                .members()
+                .is_removed(&membership.members()[*at].id)
+        };
         Status {
             epoch: election.epoch().0,
             primary: primary.filter(|index| writes || *index != membership.own_index()),
             up: membership.others().filter(is_up).map(|at| 1 << at).sum(),
             embedded: 0,
+            removed: membership
+                .others()
+                .filter(is_removed)
+                .map(|at| 1 << at)
+                .sum(),
             announcements: self.discovery.changes(),
         }
     }

@@ -121,13 +121,12 @@ impl Elector {
     /// Whether another member leads, or could be elected with this one's vote.
     pub(crate) fn succession(&self, peers: &Peers) -> Succession {
         let election = &self.election;
-        let reachable = self
-            .other_members()
-            .filter(|member| self.is_reachable(peers, &member.id))
-            .count();
+        let table = &election.config().membership;
+        let is_reachable = |at: &usize| self.is_reachable(peers, &table.members()[*at].id);
+        let (quorum, reachable) = (election.quorum(), || table.others().filter(is_reachable));
         if !election.role().leads() && election.primary().is_some() {
             Succession::Complete
-        } else if reachable > 0 && reachable + 1 >= election.config().membership.quorum() {
+        } else if reachable().any(|at| quorum.is_voter(at)) && quorum.is_met(reachable()) {
             Succession::Possible
         } else {
             Succession::Impossible

@@ -15,6 +15,7 @@ mod ballot;
 mod bootstrap;
 mod discovery;
 mod handover;
+mod members;
 mod partial_sync;
 mod report;
 mod state;
@@ -24,6 +25,7 @@ pub use crate::base::MemberConfig;
 pub use crate::peers::is_of_election;
 pub use ballot::{BallotError, read_ballot};
 pub(crate) use handover::Succession;
+pub use kevy_member::read_former_peers;
 pub(crate) use state::ElectionState;
 
 use crate::base::{Caller, Env, Mutation, Slot};
@@ -31,11 +33,10 @@ use crate::group::own_announcement;
 use crate::peers::Peers;
 use crate::replication::{Replication, ShardMessage};
 use bootstrap::Bootstrap;
-use kevy_config::Settings;
 use kevy_elect::{Config, Election, Memory, Missing, Timing};
 use kevy_member::Identity;
 use kevy_proto::election::{
-    Announcement, Ballot, Discovery, Positions, ShardPosition, decode_frame, encode_frame,
+    Announcement, Ballot, Discovery, NodeId, Positions, ShardPosition, decode_frame, encode_frame,
 };
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::{Epoch, History};
@@ -94,6 +95,7 @@ pub(crate) struct Elector {
     caller: Option<Caller>,
     /// What the shards know of the lease.
     told_lease: Option<Instant>,
+    told_voters: Vec<NodeId>,
     discovery: Discovery,
     identity: Identity,
     bootstrap: Bootstrap,
@@ -118,6 +120,7 @@ impl Elector {
     /// Goes on with the election: once a turn.
     fn drive(&mut self, cx: &mut Context<'_>, now: Instant, random: u64) -> Option<Event> {
         cx.env.note_group_id(self.identity.group());
+        self.drive_members(cx, now);
         self.drive_bootstrap(now);
         if self.election.deadline() <= now {
             self.election.handle_timeout(random, now);
@@ -138,12 +141,12 @@ impl Elector {
             }
         }
         self.tell_lease(cx.replication);
-        while let Some(envelope) = self.election.poll_message(cx.env.clock()) {
+        while let Some(mut envelope) = self.election.poll_message(cx.env.clock()) {
+            let mut announcement = self.discovery.announcement(now).clone();
             if let Some(index) = self.election.config().membership.index_of(&envelope.to)
-                && let Some(hello) = self.identity.hello(index)
+                && let Some(table) = self.identity.announce(index, &mut announcement, now)
             {
-                let mut announcement = self.discovery.announcement(now).clone();
-                announcement.hello = Some(hello);
+                envelope.table = table;
                 announcement.branches = self.bootstrap.branches();
                 cx.peers.say(index, |out| {
                     // First, so that the receiver knows the sender's group and address.
@@ -164,21 +167,23 @@ impl Elector {
             let frame = decode_frame(bytes)?;
             Ok(frame.map(|(of, length)| ((of, Announcement::decode(&bytes[..length])), length)))
         };
-        while let Some((envelope, announcement)) = cx.peers.poll_frame(cx.env, slot, decode) {
+        while let Some((mut envelope, announcement)) = cx.peers.poll_frame(cx.env, slot, decode) {
+            let parties = (envelope.from, envelope.to, envelope.table);
+            let now = cx.env.clock();
+            let is_admitted = match (&announcement, cx.peers.is_admitted(slot)) {
+                (Some(announcement), _) => self.identity.admit(parties, announcement, now),
+                (None, None) => self.identity.admit(parties, &Announcement::default(), now),
+                (None, Some(is_admitted)) => is_admitted,
+            } || cx.env.is_mutant(Mutation::AdmittedStranger);
+            self.election.set_quorum(self.identity.quorum(), now);
+            envelope.table = self.election.config().membership.checksum();
+            if announcement.is_some() {
+                cx.peers.set_admitted(slot, is_admitted);
+            }
             match announcement {
-                Some(announcement) => {
-                    let parties = (envelope.from, envelope.to, envelope.table);
-                    let is_admitted =
-                        self.identity
-                            .admit(parties, announcement.hello, cx.env.clock())
-                            || cx.env.is_mutant(Mutation::AdmittedStranger);
-                    cx.peers.set_ignored(slot, !is_admitted);
-                    if is_admitted {
-                        self.take_announcement(cx, &envelope, announcement);
-                    }
-                }
-                None if cx.peers.is_ignored(slot) => {}
-                None => self.election.handle_message(&envelope, cx.env.clock()),
+                _ if !is_admitted => {}
+                Some(announcement) => self.take_announcement(cx, &envelope, announcement),
+                None => self.election.handle_message(&envelope, now),
             }
         }
     }
@@ -226,7 +231,7 @@ impl Elector {
     ) -> Result<Self, String> {
         let now = env.clock();
         let entropy = env.rng().next_u64();
-        let config = election_config(env.settings())?;
+        let config = election_config(env)?;
         let member = env.config().election.ok_or("this node is not a member")?;
         let config = Config {
             timing: member.timing,
@@ -249,7 +254,8 @@ impl Elector {
         let known = Positions::new(positions.clone()).map_err(|fault| fault.to_string())?;
         Ok(Self {
             bootstrap: Bootstrap::new(history, &positions, entropy),
-            identity: Identity::new(config.membership.clone(), entropy),
+            identity: Identity::new(config.membership.clone(), config.timing.down_after, entropy)
+                .with_mutation(config.mutation),
             discovery: Discovery::new(
                 own_announcement(env.settings(), env.shards()),
                 config.membership.members().len(),
@@ -269,6 +275,7 @@ impl Elector {
             is_handing_over: false,
             caller: None,
             told_lease: None,
+            told_voters: Vec::new(),
         })
     }
 
@@ -291,8 +298,8 @@ impl Elector {
     }
 }
 
-fn election_config(settings: &Settings) -> Result<Config, String> {
-    let membership = settings.membership().map_err(|fault| fault.to_string())?;
+fn election_config(env: &Env) -> Result<Config, String> {
+    let (settings, membership) = (env.settings(), env.membership().cloned());
     let membership = membership.ok_or("[cluster] peers is not set")?;
     let shards = settings.server.threads;
     let config = Config::new(membership, Timing::default(), shards);

@@ -3,6 +3,7 @@
 use super::Elector;
 use crate::base::Env;
 use kevy_elect::{Effect, Report, Role};
+use kevy_proto::lease::quorum;
 
 /// Puts what the election says into the log.
 pub(super) fn log_effect(effect: &Effect) {
@@ -63,7 +64,7 @@ impl Elector {
             Role::Elected(_) => "elected",
             Role::Primary(_) => "primary",
         };
-        let primary = election.primary();
+        let (primary, members) = (election.primary(), election.quorum().members());
         let down: Vec<_> = election.down().map(|id| id.to_string()).collect();
         let has_lease = election.may_acknowledge(env.now().monotonic);
         let needs_resync = election.ballot().is_none_or(|ballot| ballot.hollow);
@@ -75,8 +76,8 @@ impl Elector {
                 "election_primary",
                 primary.map(|id| id.to_string()).unwrap_or_default(),
             ),
-            ("election_members", membership.members().len().to_string()),
-            ("election_quorum", membership.quorum().to_string()),
+            ("election_members", members.to_string()),
+            ("election_quorum", quorum(members).to_string()),
             ("election_mixed", u8::from(election.is_mixed()).to_string()),
             ("election_needs_resync", u8::from(needs_resync).to_string()),
             ("election_lease", u8::from(has_lease).to_string()),

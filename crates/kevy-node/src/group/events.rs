@@ -68,7 +68,7 @@ mod tests {
         let mut settings = Settings::default();
         settings.cluster.node_id = Some("a".into());
         settings.cluster.peers = Some("a@h1:1:2,b@[::1]:3:4,c@h3:5:6".into());
-        Group::new(&settings, 1).unwrap()
+        Group::new(&settings, settings.membership().unwrap().unwrap(), 1)
     }
 
     fn status(primary: Option<usize>, up: u32) -> Status {

@@ -54,12 +54,15 @@ pub(crate) struct Status {
     pub(crate) up: u32,
     /// A bit for each member that is known to be an embedded store, which has no clients.
     pub(crate) embedded: u32,
+    /// A bit for each member that has been removed in this run.
+    pub(crate) removed: u32,
     /// Counts the changes of announcements.
     pub(crate) announcements: u64,
 }
 
 /// One member.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct MemberView {
     pub(crate) id: NodeId,
     /// An IPv6 address has no brackets.
@@ -68,6 +71,7 @@ pub(crate) struct MemberView {
     pub(crate) sentinel_port: Option<u16>,
     pub(crate) is_up: bool,
     pub(crate) is_embedded: bool,
+    pub(crate) is_removed: bool,
     /// Its shard ports answer for the same slots as this member's, whatever the scopes of their keys.
     pub(crate) is_in_cluster: bool,
     shard_port_base: u16,
@@ -129,11 +133,11 @@ impl GroupView {
         let master = self.master().id;
         self.members
             .iter()
-            .filter(move |of| of.id != master && !of.is_embedded)
+            .filter(move |of| of.id != master && !of.is_embedded && !of.is_removed)
     }
 
     pub(crate) fn quorum(&self) -> usize {
-        self.members.len() / 2 + 1
+        self.members.iter().filter(|of| !of.is_removed).count() / 2 + 1
     }
 }
 
@@ -160,9 +164,7 @@ pub(crate) fn own_announcement(settings: &Settings, shards: u16) -> Announcement
 }
 
 impl Group {
-    /// None unless the settings name members.
-    pub(crate) fn new(settings: &Settings, shards: u16) -> Option<Self> {
-        let membership = settings.membership().ok()??;
+    pub(crate) fn new(settings: &Settings, membership: Membership, shards: u16) -> Self {
         let view = GroupView {
             members: Vec::new(),
             own: membership.own_index(),
@@ -179,7 +181,7 @@ impl Group {
         };
         let first = group.next_view(&Status::default(), &[]);
         *group.view.write() = Arc::new(first);
-        Some(group)
+        group
     }
 
     pub(crate) fn view(&self) -> Arc<GroupView> {
@@ -211,6 +213,7 @@ impl Group {
                 sentinel_port: told.and_then(|told| told.sentinel_port),
                 is_up: is_own || status.up & (1 << index) != 0,
                 is_embedded: status.embedded & (1 << index) != 0,
+                is_removed: status.removed & (1 << index) != 0,
                 is_in_cluster: self.elects
                     || (shards.is_some() && shards == self.own.cluster_shards),
                 shard_port_base: base.unwrap_or(usual_base),

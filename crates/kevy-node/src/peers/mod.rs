@@ -69,8 +69,8 @@ enum End {
     From {
         input: BytesMut,
         number: u64,
-        /// Its last announcement was not admitted, so neither is the message behind it.
-        is_ignored: bool,
+        /// Whether its last announcement was admitted, and with it the message behind it. Release f312852 sends none.
+        is_admitted: Option<bool>,
     },
 }
 
@@ -173,8 +173,10 @@ impl Peers {
         let incoming = self.by_slot.iter().filter_map(|(slot, end)| match end {
             End::To(_) => None,
             End::From {
-                number, is_ignored, ..
-            } => Some(((!is_ignored, *number), *slot)),
+                number,
+                is_admitted,
+                ..
+            } => Some(((*is_admitted != Some(false), *number), *slot)),
         });
         let incoming: Vec<_> = incoming.collect();
         if incoming.len() <= self.incoming_max {
@@ -251,7 +253,7 @@ impl Peers {
                 End::From {
                     input,
                     number,
-                    is_ignored: false,
+                    is_admitted: None,
                 },
             );
             if let Some(oldest) = self.oldest_if_too_many() {
@@ -277,20 +279,17 @@ impl Peers {
         }
     }
 
-    pub(crate) fn set_ignored(&mut self, slot: Slot, ignores: bool) {
-        if let Some(End::From { is_ignored, .. }) = self.by_slot.get_mut(&slot) {
-            *is_ignored = ignores;
+    pub(crate) fn set_admitted(&mut self, slot: Slot, admits: bool) {
+        if let Some(End::From { is_admitted, .. }) = self.by_slot.get_mut(&slot) {
+            *is_admitted = Some(admits);
         }
     }
 
-    pub(crate) fn is_ignored(&self, slot: Slot) -> bool {
-        matches!(
-            self.by_slot.get(&slot),
-            Some(End::From {
-                is_ignored: true,
-                ..
-            })
-        )
+    pub(crate) fn is_admitted(&self, slot: Slot) -> Option<bool> {
+        match self.by_slot.get(&slot)? {
+            End::From { is_admitted, .. } => *is_admitted,
+            End::To(_) => None,
+        }
     }
 
     /// Bytes came over a connection between members.

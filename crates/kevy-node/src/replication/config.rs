@@ -22,13 +22,15 @@ pub(super) fn new_source(env: &Env, history: History, offset: u64) -> Source {
     if env.has_cuts() {
         source.offer_cuts();
     }
-    if env.elects()
-        && !env.is_mutant(Mutation::CountedOutsider)
-        && let Ok(Some(membership)) = env.settings().membership()
-    {
-        source.set_members_needed(membership.members().len() / 2);
-    }
+    apply_voters(env, &mut source);
     source
+}
+
+/// Tells a source whose acknowledgements an election would see.
+pub(super) fn apply_voters(env: &Env, source: &mut Source) {
+    if env.elects() && !env.is_mutant(Mutation::CountedOutsider) {
+        source.set_voters(env.voters().clone());
+    }
 }
 
 /// How this shard's source is set up.
@@ -66,6 +68,10 @@ pub(super) fn new_sink(env: &mut Env, position: Option<Position>) -> Sink {
     let mut capabilities = Capabilities::default();
     capabilities.publications = env.id() == ShardId(0);
     capabilities.members = !env.elects();
+    capabilities.member = env
+        .membership()
+        .map(|table| table.own().id)
+        .filter(|_| env.elects());
     capabilities.databases = true;
     capabilities.labels = true;
     capabilities.cuts = env.has_cuts() && !env.is_mutant(Mutation::ShardAhead);
@@ -106,7 +112,7 @@ pub(super) fn share(env: &Env) -> Option<Share> {
 
 /// The only member with this host. Members that share one cannot get each other's address.
 pub(super) fn member_at(env: &Env, host: &str) -> Option<NodeId> {
-    let membership = env.settings().membership().ok()??;
+    let membership = env.membership()?;
     let mut found = membership
         .members()
         .iter()

@@ -87,7 +87,8 @@ impl Replication {
         }
         (discovery.refresh_at, discovery.leads) = (now + REFRESH_INTERVAL, leads);
         let config = election.config();
-        let table = config.membership.members();
+        let table = config.membership.members().iter();
+        let table: Vec<_> = table.filter(|of| election.is_eligible(&of.id)).collect();
         let address_of = |member: &Member| {
             let is_own = member.id == config.membership.own().id;
             let own_port = config.stream_port.filter(|_| is_own);
@@ -97,12 +98,20 @@ impl Replication {
             })
         };
         let primary = election.primary();
-        let primary = table.iter().find(|member| Some(member.id) == primary);
+        let primary = table
+            .iter()
+            .copied()
+            .find(|member| Some(member.id) == primary);
         let mut members = Members::default();
         (members.epoch, members.leads) = (election.epoch(), leads);
         members.primary = primary.and_then(address_of);
-        members.addresses = table.iter().filter_map(address_of).collect();
+        members.addresses = table.into_iter().filter_map(address_of).collect();
         self.source.set_members(members);
+    }
+
+    /// Takes the members that shard 0 has named. It tells the lease whenever they change.
+    pub(crate) fn apply_voters(&mut self, env: &Env) {
+        super::config::apply_voters(env, &mut self.source);
     }
 
     /// Says whether replicas must know other databases than 0.

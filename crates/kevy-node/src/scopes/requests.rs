@@ -174,6 +174,8 @@ impl Scoping {
         for index in membership.others() {
             let is_server = member.is_server(&membership.members()[index].id);
             status.up |= u32::from(is_server.is_some()) << index;
+            let is_removed = member.is_removed(&membership.members()[index].id);
+            status.removed |= u32::from(is_removed) << index;
             status.embedded |= u32::from(is_server == Some(false)) << index;
         }
         Some(status)

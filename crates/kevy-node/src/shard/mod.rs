@@ -106,7 +106,13 @@ struct Lifecycle {
 impl Shard {
     /// A shard without keys and sessions.
     pub fn new(config: ShardConfig) -> Self {
-        let (env, commands) = (Env::new(config), CommandTable::new());
+        Self::with_former_peers(config, "")
+    }
+
+    /// The same for a member, with what [`read_former_peers`](crate::election::read_former_peers) has found. Without it, a
+    /// member that is being removed from `[cluster] peers` counts as down.
+    pub fn with_former_peers(config: ShardConfig, former_peers: &str) -> Self {
+        let (env, commands) = (Env::new(config, former_peers), CommandTable::new());
         let (config, is_first) = (env.config(), env.id() == ShardId(0));
         let mut shard = Self {
             metrics: Metrics::new(env.now(), commands.speeds()),
@@ -121,7 +127,7 @@ impl Shard {
             exec: Exec::default(),
             commands,
             outbox: Outbox::new(env.id(), env.shards()),
-            shared: Arc::new(Shared::new(config, if is_first { env.shards() } else { 0 })),
+            shared: Arc::new(Shared::new(&env, if is_first { env.shards() } else { 0 })),
             lifecycle: Lifecycle::default(),
             env,
         };

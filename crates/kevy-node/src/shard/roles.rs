@@ -166,6 +166,9 @@ impl Shard {
     /// Shard 0 tells this shard something.
     pub(super) fn take_shard_message(&mut self, message: ShardMessage) {
         if let ShardMessage::Lease(end) = message {
+            if let Some(replication) = &mut self.replication {
+                replication.apply_voters(&self.env);
+            }
             return self.take_lease(end);
         }
         if let ShardMessage::Deposed { for_good } = message {

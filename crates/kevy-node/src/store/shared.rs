@@ -72,7 +72,7 @@ impl SharedStores {
             ordered_slots,
             lazy_free: Arc::default(),
             feeds: config
-                .router()
+                .router("")
                 .map(|router| Arc::new(Feeds::new(router.table().clone()))),
             progress: (0..shards).map(|_| CachePadded::default()).collect(),
         }

@@ -239,10 +239,9 @@ impl Source {
         let slot = self.slots.entry(handshake.id.clone()).or_default();
         let before = slot.link.filter(|before| *before != link);
         slot.attach(link, continues, handshake.port);
-        slot.is_outside = self
-            .links
-            .get(&link)
-            .is_some_and(|open| open.capabilities.members);
+        let capabilities = self.links.get(&link).map(|open| open.capabilities);
+        slot.is_outside = capabilities.is_some_and(|of| of.members);
+        slot.member = capabilities.and_then(|of| of.member);
         if let Some(before) = before {
             self.close(before, CloseReason::Replaced);
         }

@@ -211,6 +211,7 @@ pub struct Source {
     members: Option<Members>,
     /// How many members must have a write before other replicas count.
     members_needed: usize,
+    voters: Option<Vec<kevy_proto::election::NodeId>>,
     /// There are keys in other databases than 0.
     has_databases: bool,
     /// Who this node is, if it is a member and knows its group.
@@ -246,6 +247,7 @@ impl Source {
             events: VecDeque::new(),
             members: None,
             members_needed: 0,
+            voters: None,
             has_databases: false,
             identity: None,
             offers_cuts: false,

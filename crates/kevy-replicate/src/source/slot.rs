@@ -3,6 +3,7 @@
 use super::Source;
 use super::link::{LinkId, LinkState};
 use crate::Freshness;
+use kevy_proto::election::NodeId;
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
@@ -20,6 +21,8 @@ pub(super) struct Slot {
     port: Option<u16>,
     /// It has said that it is no member of a cluster.
     pub(super) is_outside: bool,
+    /// Its name as one, unless its release does not say it.
+    pub(super) member: Option<NodeId>,
     full_syncs: u64,
     partial_syncs: u64,
 }
@@ -140,7 +143,7 @@ impl Source {
                 .is_some_and(|at| now.saturating_since(at) <= max_lag)
         };
         let good = || self.live().filter(is_good);
-        let members = good().filter(|slot| !slot.is_outside).count();
+        let members = good().filter(|slot| self.is_member(slot)).count();
         if members < self.members_needed {
             members
         } else {
@@ -152,6 +155,17 @@ impl Source {
     /// does not see what only a replica outside of it has.
     pub fn set_members_needed(&mut self, count: usize) {
         self.members_needed = count;
+    }
+
+    /// As [`Source::set_members_needed`], for a majority of `members`, this one included. Others count as outside replicas.
+    pub fn set_voters(&mut self, members: Vec<NodeId>) {
+        self.members_needed = members.len() / 2;
+        self.voters = Some(members);
+    }
+
+    fn is_member(&self, slot: &Slot) -> bool {
+        let names = slot.member.as_ref().zip(self.voters.as_ref());
+        !slot.is_outside && names.is_none_or(|(name, voters)| voters.contains(name))
     }
 
     /// How many replicas have applied everything up to `offset` (`WAIT`).
@@ -183,7 +197,7 @@ impl Source {
     /// Up to where at least `replicas` replicas have applied everything (`min_replicas_to_write`), and, if `durably`, would have it
     /// after a crash: what waits for them may go up to here. No limit if `replicas` is 0.
     pub fn acknowledged_offset(&self, replicas: usize, durably: bool) -> u64 {
-        let members = self.live().filter(|slot| !slot.is_outside);
+        let members = self.live().filter(|slot| self.is_member(slot));
         let on_members = offset_on(members, replicas.min(self.members_needed), durably);
         if replicas <= self.members_needed {
             return on_members;

@@ -3,6 +3,7 @@
 use super::{Heard, Ownership};
 use crate::{Mutation, Report, ScopeIndex};
 use kevy_proto::election::NodeId;
+use kevy_proto::lease::Quorum;
 use kevy_proto::scope::{Given, ScopeRecord, Standing, Term};
 use kevy_proto::time::Instant;
 
@@ -17,7 +18,11 @@ impl Ownership {
         let known = !state.blank && state.learned_in <= self.persisted;
         let holds = known && state.holds(&own) && same && durable.given.is_none();
         let skips_lease = self.mutated(Mutation::SkipLease) && state.won;
-        let quorum = if skips_lease { 1 } else { self.quorum() };
+        let quorum = if skips_lease {
+            Quorum::of_table(0, 1)
+        } else {
+            self.quorum
+        };
         let state = &mut self.scopes[scope.index()];
         if holds {
             state.lease.renew(quorum, self.config.timing.lease);

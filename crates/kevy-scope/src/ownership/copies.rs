@@ -250,7 +250,7 @@ impl Ownership {
                 (word.term, word.holder) == (announced.term, own) && copy.newest >= announced
             })
         };
-        if self.others().filter(remembers).count() + 1 >= self.quorum() {
+        if self.quorum.is_met(self.others().filter(remembers)) {
             self.state_mut(scope).copy.established = Some(announced);
         }
     }

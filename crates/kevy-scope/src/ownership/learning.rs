@@ -80,9 +80,9 @@ impl Ownership {
         if !self.is_blank() {
             return;
         }
-        let witnesses = self.others().filter_map(|index| self.peers[index].witness);
-        let have_state = witnesses.map(|blank| !blank);
-        if !self.heartbeats.can_recover(self.quorum(), have_state, now) {
+        let witnesses = self.peers.iter().enumerate();
+        let have_state = witnesses.filter_map(|(index, peer)| Some((index, !peer.witness?)));
+        if !self.heartbeats.can_recover(self.quorum, have_state, now) {
             return;
         }
         for at in 0..self.scopes.len() {

@@ -23,6 +23,7 @@ mod disagreement;
 mod editing;
 mod giving;
 mod learning;
+mod members;
 mod merging;
 mod posture;
 mod receiving;
@@ -44,7 +45,7 @@ use alloc::vec::Vec;
 use copies::{Copy, Region};
 use disagreement::Regions;
 use kevy_proto::election::NodeId;
-use kevy_proto::lease::{self, Heartbeats, Lease, Promise};
+use kevy_proto::lease::{Heartbeats, Lease, Promise, Quorum};
 use kevy_proto::rounds::Rounds;
 use kevy_proto::scope::{
     CopyState, CopyStatus, MoveId, ScopeMemory, ScopeRecord, ScopeState, Staged, Standing, Term,
@@ -83,6 +84,7 @@ pub struct Ownership {
     /// In the order of the members; the own place is not used.
     peers: Vec<Peer>,
     heartbeats: Heartbeats,
+    quorum: Quorum,
     version: u64,
     /// The newest version that is durable.
     persisted: u64,
@@ -198,6 +200,10 @@ impl Ownership {
             unlisted: Vec::new(),
             peers: config.members.iter().map(|_| peer.clone()).collect(),
             heartbeats: Heartbeats::new(members, rounds, config.timing.down_after, now),
+            quorum: Quorum::of_table(
+                config.members.partition_point(|id| *id < config.own),
+                members,
+            ),
             version: 0,
             persisted: 0,
             saving: VecDeque::new(),
@@ -393,10 +399,6 @@ impl Ownership {
     fn others(&self) -> impl Iterator<Item = usize> + use<> {
         let own = self.member(&self.config.own);
         (0..self.config.members.len()).filter(move |index| Some(*index) != own)
-    }
-
-    fn quorum(&self) -> usize {
-        lease::quorum(self.config.members.len())
     }
 
     fn state(&self, scope: ScopeIndex) -> &State {

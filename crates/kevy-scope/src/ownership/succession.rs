@@ -55,7 +55,7 @@ impl Ownership {
         let is_returning = row.writer == own && (is_near || self.copy(scope).wants_back);
         self.is_fallback(scope)
             || is_returning
-            || (self.is_unscoped(scope) && self.duties.may_be_primary)
+            || (self.is_unscoped(scope) && self.duties.may_be_primary && self.is_voter())
     }
 
     /// Whether this member takes the scope over if its copy is good enough.
@@ -294,9 +294,9 @@ impl Ownership {
             return None;
         }
         // As a pre-vote: a claim that cannot win would only cost the holder a term.
-        let others = self.others().map(|index| self.config.members[index]);
-        let is_free = |id: &NodeId| self.copy_of(scope, id).is_some_and(|copy| copy.is_free);
-        let can_win = others.filter(is_free).count() + 1 >= self.quorum();
+        let copy_at = |index: usize| self.copy_of(scope, &self.config.members[index]);
+        let is_free = |index: &usize| copy_at(*index).is_some_and(|copy| copy.is_free);
+        let can_win = self.quorum.is_met(self.others().filter(is_free));
         let is_best = self.better_candidate(scope).is_none();
         (self.is_unbound(scope, now) && can_win && is_best).then_some(Standing::Claims)
     }

@@ -168,7 +168,7 @@ impl Shard {
 /// The other members that answer clients.
 fn others(view: &GroupView) -> impl Iterator<Item = &MemberView> {
     let members = view.members().iter();
-    members.filter(|of| of.id != view.own().id && !of.is_embedded)
+    members.filter(|of| of.id != view.own().id && !of.is_embedded && !of.is_removed)
 }
 
 /// 40 hex digits that depend on the member's name alone, so that all members tell the same.

@@ -4,7 +4,7 @@
 
 use super::restart::Restart;
 use super::summary::Summary;
-use crate::base::ShardConfig;
+use crate::base::{Env, SharedGroup};
 use crate::clients::SharedClients;
 use crate::durability::SharedLogs;
 use crate::exec::batch::Queues;
@@ -15,7 +15,6 @@ use crate::scripting::SharedScripts;
 use crate::store::SharedStores;
 use crossbeam_utils::CachePadded;
 use kevy_config::Startup;
-use kevy_proto::group::GroupId;
 use kevy_proto::ids::ShardId;
 use parking_lot::Mutex;
 use std::sync::{Arc, OnceLock};
@@ -32,7 +31,7 @@ pub struct Shared {
     pub(crate) streams: Arc<SharedStreams>,
     /// Set on a member of `[cluster] peers`.
     pub(crate) group: Option<Group>,
-    pub(crate) group_id: Arc<OnceLock<GroupId>>,
+    pub(crate) group_id: Arc<SharedGroup>,
     pub(crate) startup: Arc<Mutex<Startup>>,
     /// Set if the shards stop in order to be started again.
     pub(crate) restart: OnceLock<Restart>,
@@ -41,7 +40,8 @@ pub struct Shared {
 
 impl Shared {
     /// The shared state of a process of so many shards.
-    pub(crate) fn new(config: &ShardConfig, shards: u16) -> Self {
+    pub(crate) fn new(env: &Env, shards: u16) -> Self {
+        let config = env.config();
         Self {
             stores: Arc::new(SharedStores::new(config, shards)),
             queues: Queues::new(shards),
@@ -50,7 +50,9 @@ impl Shared {
             clients: Arc::new(SharedClients::new(shards)),
             logs: Arc::new(SharedLogs::new(config, shards)),
             streams: Arc::new(SharedStreams::new(shards)),
-            group: Group::new(&config.settings, shards),
+            group: env
+                .membership()
+                .map(|table| Group::new(&config.settings, table.clone(), shards)),
             group_id: Arc::default(),
             startup: Arc::default(),
             restart: OnceLock::new(),

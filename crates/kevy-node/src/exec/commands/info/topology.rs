@@ -43,7 +43,12 @@ pub(super) fn members(shard: &Shard, _: &Total) -> String {
         return text;
     };
     let _ = write!(text, "members_epoch:{}\r\n", view.epoch());
-    for (index, member) in view.members().iter().enumerate() {
+    for (index, member) in view
+        .members()
+        .iter()
+        .filter(|of| !of.is_removed)
+        .enumerate()
+    {
         let is_primary = view.primary().is_some_and(|of| of.id == member.id);
         let _ = write!(
             text,

@@ -1,0 +1,262 @@
+//! How a group, with or without scopes, adds or removes a member (decision 0023).
+//!
+//! The `peers` setting only proposes a list. Majorities are those of the list that the group has stored, until
+//!
+//! 1. all members of the new list run with it and have caught up. Whoever sees that stores it as the *next* list, and so does
+//!    whoever hears of it. From then on they need a majority of both lists.
+//! 2. a majority of the old list has stored it. Then it is the list of the next version, and spreads with every message.
+
+use crate::membership::checksum_of;
+use crate::{Membership, Mutation};
+use alloc::vec;
+use alloc::vec::Vec;
+use core::time::Duration;
+use kevy_proto::election::NodeId;
+use kevy_proto::group::{ListStatus, MemberList};
+use kevy_proto::lease::Quorum;
+use kevy_proto::time::Instant;
+
+/// One member's knowledge of who the members are.
+#[derive(Clone, Debug)]
+pub struct Reconfiguration {
+    membership: Membership,
+    down_after: Duration,
+    list: MemberList,
+    is_durable: bool,
+    /// By then every lease and candidacy under an earlier version has ended.
+    settled_at: Instant,
+    is_ready: bool,
+    /// By place in the table: what each said last, and when.
+    heard: Vec<Option<(ListStatus, Instant)>>,
+    mutation: Mutation,
+}
+
+/// What becomes of a member's `peers` setting.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Change {
+    /// It names the members of the group.
+    None,
+    /// It takes effect when these members run with it, and have caught up.
+    Pending(Vec<NodeId>),
+    /// These members have a third list.
+    Conflict(Vec<NodeId>),
+    /// It differs in more than one member.
+    Refused,
+}
+
+impl Reconfiguration {
+    /// A member that starts with `list`, which is not durable yet. Without one, its setting stands in.
+    pub fn new(
+        membership: Membership,
+        list: Option<MemberList>,
+        down_after: Duration,
+        now: Instant,
+    ) -> Self {
+        let mut first = MemberList::default();
+        first.members = membership.configured().to_vec();
+        Self {
+            heard: vec![None; membership.members().len()],
+            membership,
+            down_after,
+            list: list.unwrap_or(first),
+            is_durable: false,
+            settled_at: now + down_after,
+            is_ready: false,
+            mutation: Mutation::None,
+        }
+    }
+
+    /// For tests only.
+    #[doc(hidden)]
+    pub fn set_mutation(&mut self, mutation: Mutation) {
+        self.mutation = mutation;
+    }
+
+    /// The list. The owner stores it whenever it changes, and then calls [`Reconfiguration::handle_stored`].
+    pub fn list(&self) -> &MemberList {
+        &self.list
+    }
+
+    /// The checksum of its members' names.
+    pub fn checksum(&self) -> u32 {
+        checksum_of(&self.list.members)
+    }
+
+    /// Whose support counts. The owner applies it before it handles the message that came with a status.
+    pub fn quorum(&self) -> Quorum {
+        let (table, own) = (&self.membership, self.membership.own_index());
+        let place = |id: &NodeId| table.index_of(id);
+        if self.mutation.is(Mutation::QuorumOfSetting) {
+            return Quorum::new(own, table.configured().iter().map(place));
+        }
+        let quorum = Quorum::new(own, self.list.members.iter().map(place));
+        if self.list.next.is_empty() {
+            return quorum;
+        }
+        quorum.and(self.list.next.iter().map(place))
+    }
+
+    /// The members that stay. A write that a majority of them has is on every majority of the old list and of the new one.
+    pub fn staying(&self) -> impl Iterator<Item = NodeId> {
+        let next = Some(&self.list.next[..]).filter(|next| !next.is_empty());
+        let next = next.or(self.proposal());
+        let members = self.list.members.iter().copied();
+        members.filter(move |id| next.is_none_or(|next| next.contains(id)))
+    }
+
+    /// Whether a member of the table has been removed.
+    pub fn is_removed(&self, id: &NodeId) -> bool {
+        let (list, configured) = (&self.list, self.membership.configured());
+        !list.members.contains(id) && !list.next.contains(id) && !configured.contains(id)
+    }
+
+    /// The setting, if it is a safe change: one member more or less, or any number beside a single one.
+    fn proposal(&self) -> Option<&[NodeId]> {
+        let (old, new) = (&self.list.members, self.membership.configured());
+        let kept = old.iter().filter(|id| new.contains(id)).count();
+        let changes = old.len() + new.len() - 2 * kept;
+        let grows_from_one = old.len() == 1 && kept == 1 && changes > 0;
+        (changes == 1 || grows_from_one).then_some(new)
+    }
+
+    /// While there is a change to make: the owner has to catch up with what the group has at this time, or later.
+    pub fn catch_up_since(&self) -> Option<Instant> {
+        self.proposal().map(|_| self.settled_at)
+    }
+
+    /// Says whether it has, and whether all writes go to members that stay.
+    pub fn set_ready(&mut self, is_ready: bool, now: Instant) {
+        self.is_ready = is_ready && self.catch_up_since().is_some_and(|since| since <= now);
+        self.advance(now);
+    }
+
+    /// Whether `id` is to be removed, and all others run without it. If it is the primary, it has to hand over now.
+    pub fn is_leaving(&self, id: &NodeId, now: Instant) -> bool {
+        self.proposal().is_some_and(|new| {
+            !new.contains(id) && self.lacking(new, now, |of| self.agrees(of)).is_empty()
+        })
+    }
+
+    /// What goes with each message.
+    pub fn status(&self) -> ListStatus {
+        let mut status = ListStatus::default();
+        status.list.clone_from(&self.list);
+        if !self.is_durable {
+            status.list.next.clear();
+        }
+        status.configured = self.membership.checksum();
+        status.is_ready = self.is_ready && self.is_durable;
+        status
+    }
+
+    /// Takes the status of the member at place `from`. False if it contradicts this list: then its message must be dropped.
+    pub fn hear(&mut self, from: usize, status: &ListStatus, now: Instant) -> bool {
+        let theirs = &status.list;
+        self.heard[from] = Some((status.clone(), now));
+        if theirs.version > self.list.version {
+            self.adopt(theirs.clone(), now);
+        } else if theirs.version == self.list.version {
+            let is_new = !theirs.next.is_empty() && theirs.next != self.list.next;
+            if theirs.members != self.list.members || (is_new && !self.list.next.is_empty()) {
+                return false;
+            }
+            if is_new {
+                self.prepare(theirs.next.clone());
+            }
+        }
+        self.advance(now);
+        true
+    }
+
+    /// `list` is durable.
+    pub fn handle_stored(&mut self, list: &MemberList, now: Instant) {
+        self.is_durable = *list == self.list;
+        self.advance(now);
+    }
+
+    fn prepare(&mut self, next: Vec<NodeId>) {
+        (self.list.next, self.is_durable) = (next, false);
+    }
+
+    fn adopt(&mut self, list: MemberList, now: Instant) {
+        (self.list, self.is_durable, self.is_ready) = (list, false, false);
+        self.settled_at = now + self.down_after;
+    }
+
+    fn advance(&mut self, now: Instant) {
+        if !self.is_durable {
+            return;
+        }
+        if self.list.next.is_empty() {
+            let is_due = |new: &&[NodeId]| self.is_ready && self.awaited(new, now).is_empty();
+            if let Some(new) = self.proposal().filter(is_due) {
+                self.prepare(new.to_vec());
+            }
+            return;
+        }
+        let old = &self.list.members;
+        let stored = old.len() - self.lacking(old, now, |of| of.list == self.list).len();
+        if (stored > old.len() / 2 || self.mutation.is(Mutation::ChangeWithoutMajority))
+            && let Some(version) = self.list.version.checked_add(1)
+        {
+            let mut list = MemberList::default();
+            (list.version, list.members) = (version, self.list.next.clone());
+            self.adopt(list, now);
+        }
+    }
+
+    fn agrees(&self, status: &ListStatus) -> bool {
+        status.list.version == self.list.version && status.configured == self.membership.checksum()
+    }
+
+    fn awaited(&self, new: &[NodeId], now: Instant) -> Vec<NodeId> {
+        self.lacking(new, now, |of| self.agrees(of) && of.is_ready)
+    }
+
+    /// What a member that is up has said last.
+    fn said(&self, id: &NodeId, now: Instant) -> Option<&ListStatus> {
+        let (status, at) = self.heard[self.membership.index_of(id)?].as_ref()?;
+        (now < *at + self.down_after / 2).then_some(status)
+    }
+
+    /// The other members among `ids` whose status is not as `is_wanted`.
+    fn lacking(
+        &self,
+        ids: &[NodeId],
+        now: Instant,
+        is_wanted: impl Fn(&ListStatus) -> bool,
+    ) -> Vec<NodeId> {
+        let others = ids.iter().filter(|id| **id != self.membership.own().id);
+        let lacking = others.filter(|id| !self.said(id, now).is_some_and(&is_wanted));
+        lacking.copied().collect()
+    }
+
+    /// What becomes of this member's setting.
+    pub fn change(&self, now: Instant) -> Change {
+        let (list, configured) = (&self.list, self.membership.configured());
+        if !list.next.is_empty() {
+            return Change::Pending(self.lacking(&list.members, now, |of| of.list == *list));
+        }
+        let Some(new) = self.proposal() else {
+            return match (list.members == configured, self.is_durable) {
+                (true, true) => Change::None,
+                (true, false) => Change::Pending(vec![self.membership.own().id]),
+                (false, _) => Change::Refused,
+            };
+        };
+        let known = [self.checksum(), self.membership.checksum()];
+        let is_third = |of: &ListStatus| !known.contains(&of.configured);
+        let others = new.iter().copied();
+        let others: Vec<_> = others
+            .filter(|id| self.said(id, now).is_some_and(is_third))
+            .collect();
+        if !others.is_empty() {
+            return Change::Conflict(others);
+        }
+        let mut awaited = self.awaited(new, now);
+        awaited.extend((!self.is_ready).then_some(self.membership.own().id));
+        awaited.sort_unstable();
+        Change::Pending(awaited)
+    }
+}
