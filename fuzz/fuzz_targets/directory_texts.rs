@@ -39,7 +39,8 @@ libfuzzer_sys::fuzz_target!(|text: &str| {
     if let Some(to) = Addressee::parse(text.as_bytes()) {
         assert_eq!(Addressee::parse(to.to_string().as_bytes()), Some(to));
     }
-    if let Some(known) = KnownMembers::decode(file.as_bytes()) {
-        assert_eq!(KnownMembers::decode(known.encode().as_bytes()), Some(known));
+    if let Some((known, group)) = KnownMembers::decode_with_group(file.as_bytes()) {
+        let again = KnownMembers::decode_with_group(known.encode_with(group).as_bytes());
+        assert_eq!(again, Some((known, group)));
     }
 });

@@ -181,6 +181,16 @@ impl Addressee {
         Self { group, member }
     }
 
+    /// The group.
+    pub fn group(&self) -> GroupId {
+        self.group
+    }
+
+    /// The member, unless any will do.
+    pub fn member(&self) -> Option<NodeId> {
+        self.member
+    }
+
     /// Reads `<group>` or `<group>/<member>`.
     pub fn parse(text: &[u8]) -> Option<Self> {
         let mut words = text.splitn(2, |byte| *byte == b'/');

@@ -18,7 +18,7 @@ use crate::startup::{StartError, config_file, logging, signals, usage};
 use futures_lite::future::block_on;
 use kevy_log::fs::FileDisk;
 use kevy_node::drive::drive;
-use kevy_node::election::{MemberConfig, read_ballot, read_former_peers};
+use kevy_node::election::{MemberConfig, read_ballot};
 use kevy_node::healing::{DataSource, set_damage_aside};
 use kevy_node::host::{Clock, Door, Entropy};
 use kevy_node::log::{JournalConfig, Opener, open_directory};
@@ -27,6 +27,7 @@ use kevy_node::replication::ReplicationConfig;
 use kevy_node::restart::{Restart, keep_shard_count};
 use kevy_node::scopes::{ScopesConfig, read_scopes};
 use kevy_node::settings::{Configuration, Settings, Startup};
+use kevy_node::shard::GroupMemory;
 use kevy_node::shard::{Process, Shard, ShardConfig};
 use kevy_proto::ids::ShardId;
 use mio::{Poll, Waker};
@@ -159,7 +160,7 @@ fn open_and_run(mut settings: Settings, common: &Common) -> Result<Option<Restar
     let member = Memories {
         election: remember_elections(&settings)?,
         scopes: remember_scopes(&settings)?,
-        former_peers: block_on(read_former_peers(&mut FileDisk::new(Path::new(
+        group: block_on(GroupMemory::read(&mut FileDisk::new(Path::new(
             &settings.server.dir,
         )))),
     };
@@ -221,7 +222,7 @@ fn remember_scopes(settings: &Settings) -> Result<Option<ScopesConfig>, StartErr
 struct Memories {
     election: Option<MemberConfig>,
     scopes: Option<ScopesConfig>,
-    former_peers: String,
+    group: GroupMemory,
 }
 
 /// Lowers `maxclients` to what the limit on open files allows.
@@ -270,7 +271,7 @@ fn run_shards(
     let mut seats = seats(settings, common, &plan, polls, listeners, &doorbells);
     for seat in &mut seats {
         seat.config.election = member.election;
-        seat.former_peers.clone_from(&member.former_peers);
+        seat.group.clone_from(&member.group);
         seat.config.scopes.clone_from(&member.scopes);
     }
     for (seat, journal) in seats.iter_mut().zip(journals) {
@@ -349,7 +350,7 @@ fn doorbells(shards: u16) -> io::Result<(Vec<Poll>, Arc<[Doorbell]>)> {
 struct Seat {
     parts: HostParts,
     config: ShardConfig,
-    former_peers: String,
+    group: GroupMemory,
     preload: Vec<Preload>,
     directory: Arc<ServerDirectory>,
     reclaimer: BackgroundReclaimer,
@@ -406,7 +407,7 @@ fn seats(
                 election: None,
                 scopes: None,
             },
-            former_peers: String::new(),
+            group: GroupMemory::default(),
             preload: Vec::new(),
             directory: Arc::clone(&common.directory),
             reclaimer: common.reclaimer.clone(),
@@ -435,7 +436,7 @@ impl Seat {
 
     /// The shard's whole life. When it ends, for whatever reason, the others end too.
     async fn run(self, ready: Sender<()>) -> io::Result<()> {
-        let mut shard = Shard::with_former_peers(self.config, &self.former_peers);
+        let mut shard = Shard::with_memory(self.config, &self.group);
         shard.set_startup(self.startup);
         shard.set_commit(env!("BUILD_COMMIT"));
         shard.set_reclaimer(Box::new(self.reclaimer));

@@ -25,13 +25,16 @@ mod error;
 pub use error::ReplicaError;
 
 use crate::Position;
+use crate::refusals::stranger;
 use crate::wire::DecodedFrame;
 use bytes::{Bytes, BytesMut};
 use error::is_end;
+use kevy_proto::group::Addressee;
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::{
-    Answer, Capabilities, EntryFrame, Epoch, Handshake, History, SnapshotDigest, SnapshotTotals,
-    StreamLimits, StreamMessage, Terms, decode_message, push_ack,
+    Answer, Capabilities, EntryFrame, Epoch, Handshake, History, PUSH_PREFIX, Push, SnapshotDigest,
+    SnapshotTotals, StreamFault, StreamLimits, StreamMessage, Terms, decode_message, decode_push,
+    push_ack,
 };
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -126,6 +129,7 @@ pub struct ReplicaClient {
     acked_at: Instant,
     heard_at: Instant,
     ended: bool,
+    group: Option<Addressee>,
 }
 
 impl ReplicaClient {
@@ -166,6 +170,18 @@ impl ReplicaClient {
         addr: impl ToSocketAddrs,
         options: &ConnectOptions,
     ) -> Result<Self, ReplicaError> {
+        Self::connect_to_group(addr, options, None)
+    }
+
+    /// As [`ReplicaClient::connect_with`], to a server of the [group](ReplicaClient::group) that an earlier connection has named.
+    ///
+    /// # Errors
+    /// Also [`ReplicaError::HandshakeRejected`] if another server has the address.
+    pub fn connect_to_group(
+        addr: impl ToSocketAddrs,
+        options: &ConnectOptions,
+        group: Option<Addressee>,
+    ) -> Result<Self, ReplicaError> {
         let stream = open(addr, options.handshake_timeout)?;
         stream.set_nodelay(true)?;
         stream.set_write_timeout(Some(options.link_timeout))?;
@@ -188,12 +204,22 @@ impl ReplicaClient {
             acked_at: now,
             heard_at: now,
             ended: false,
+            group: None,
         };
-        client.shake_hands(now + options.handshake_timeout)?;
+        client.shake_hands(group, now + options.handshake_timeout)?;
         Ok(client)
     }
 
-    fn shake_hands(&mut self, until: Instant) -> Result<(), ReplicaError> {
+    /// The server's group, if it is a member of one. Keep it with the position, as text that [`Addressee::parse`] reads.
+    pub fn group(&self) -> Option<Addressee> {
+        self.group
+    }
+
+    fn shake_hands(
+        &mut self,
+        group: Option<Addressee>,
+        until: Instant,
+    ) -> Result<(), ReplicaError> {
         let Position { history, offset } = &self.options.position;
         let branch = history.branch_at(*offset);
         let handshake = Handshake {
@@ -205,12 +231,16 @@ impl ReplicaClient {
         };
         let mut out = BytesMut::new();
         let mut capabilities = Capabilities::default();
-        capabilities.databases = true;
+        (capabilities.databases, capabilities.group) = (true, true);
+        capabilities.addressee = group;
         handshake.encode_with(capabilities, &mut out);
         self.stream.write_all(&out)?;
         loop {
             if let Some((message, _)) = self.take_message()? {
-                return self.take_answer(message);
+                return match group.and_then(|expected| stranger(expected, self.group)) {
+                    Some(text) => Err(ReplicaError::HandshakeRejected(text)),
+                    None => self.take_answer(message),
+                };
             }
             let left = until.saturating_duration_since(Instant::now());
             if left.is_zero() {
@@ -295,8 +325,19 @@ impl ReplicaClient {
     }
 
     fn take_message(&mut self) -> Result<Option<(StreamMessage, Bytes)>, ReplicaError> {
+        let malformed = |fault: StreamFault| ReplicaError::Frame(fault.into());
+        while self.input.first() == Some(&PUSH_PREFIX) {
+            let push = decode_push(&self.input, &self.options.limits).map_err(malformed)?;
+            let Some(([kind, payload], length)) = push else {
+                return Ok(None);
+            };
+            let push = self.input.split_to(length).freeze();
+            if let Ok(Push::Group(group)) = Push::parse(&push[kind], push.slice(payload)) {
+                self.group = Some(group);
+            }
+        }
         let decoded = decode_message(&self.input, &self.options.limits);
-        let decoded = decoded.map_err(|fault| ReplicaError::Frame(fault.into()))?;
+        let decoded = decoded.map_err(malformed)?;
         Ok(decoded.map(|(message, length)| (message, self.input.split_to(length).freeze())))
     }
 

@@ -3,9 +3,12 @@
 //! It learns the members' addresses from its upstream. While that is no primary, it asks all of them, each over a connection of its
 //! own (a *probe*), so that one that does not answer delays nothing. The sinks keep trying the upstream meanwhile.
 
+use crate::refusals::is_expected;
 use crate::{LinkId, Sink};
 use bytes::{Bytes, BytesMut};
 use core::net::IpAddr;
+use kevy_proto::election::NodeId;
+use kevy_proto::group::Addressee;
 use kevy_proto::replication::{
     Address, Epoch, KnownMembers, MAX_ADDRESSES, MEMBERS_REQUEST, Members, Push, StreamFault,
     StreamLimits, decode_push,
@@ -51,10 +54,14 @@ pub struct Finder {
     upstream: Address,
     /// The epoch in which `upstream` is known to have been the primary.
     epoch: Epoch,
+    /// Whom the first upstream with an id has said to expect. No other group is followed.
+    group: Option<Addressee>,
+    /// The member that has said at `upstream` that it is the primary.
+    name: Option<NodeId>,
     members: Vec<Address>,
     /// `members` are of an earlier run or of the settings, and no member has been heard yet.
     is_hearsay: bool,
-    /// `members` have changed since [`Finder::take_changed_members`].
+    /// `members` or `group` have changed since [`Finder::take_changed_members`].
     has_changed: bool,
     /// While the primary is looked for: when the members are asked next.
     ask_at: Option<Instant>,
@@ -78,6 +85,8 @@ struct Candidate {
     epoch: Epoch,
     /// It has said itself that it has the lease; else another member has named it.
     leads: bool,
+    /// Its name, if it has said so itself.
+    name: Option<NodeId>,
 }
 
 impl Finder {
@@ -87,6 +96,8 @@ impl Finder {
             given: upstream.clone(),
             upstream,
             epoch: Epoch(0),
+            group: None,
+            name: None,
             members: Vec::new(),
             is_hearsay: false,
             has_changed: false,
@@ -96,6 +107,28 @@ impl Finder {
             best: None,
             effects: VecDeque::new(),
         }
+    }
+
+    /// For a replica that has followed `group` before.
+    #[must_use]
+    pub fn within(self, group: Option<Addressee>) -> Self {
+        Self { group, ..self }
+    }
+
+    /// The group that the replica follows, once an upstream has named one. It is stored with [`Finder::take_changed_members`].
+    pub fn group(&self) -> Option<Addressee> {
+        self.group
+    }
+
+    /// What each sink is to be given with [`Sink::set_addressee`] before its handshake.
+    pub fn addressee(&self) -> Option<Addressee> {
+        let group = self.group?;
+        Some(Addressee::new(group.group(), group.member().or(self.name)))
+    }
+
+    fn is_of_group(&self, members: &Members) -> bool {
+        self.group
+            .is_none_or(|group| group.check(members.speaker).is_ok())
     }
 
     /// Whom the replica is to follow.
@@ -132,10 +165,19 @@ impl Finder {
 
     /// Looks at the sink of the first stream, and does what is due. Once a turn, while that sink follows [`Finder::upstream`].
     pub fn advance(&mut self, sink: &mut Sink, now: Instant) {
-        if let Some(mut members) = sink.take_members() {
+        // Whether it names a member changes when the group gets or loses scopes.
+        if let Some(found) = sink.upstream_group()
+            && self
+                .group
+                .is_none_or(|group| group != found && is_expected(group, found))
+        {
+            (self.group, self.has_changed) = (Some(found), true);
+        }
+        if let Some(mut members) = sink.take_members().filter(|of| self.is_of_group(of)) {
             self.learn(&self.upstream.clone(), &mut members);
             if members.leads {
                 self.epoch = members.epoch;
+                self.name = members.speaker.and_then(|of| of.member());
             }
         }
         if self.is_hearsay && sink.has_primary(now) {
@@ -149,7 +191,7 @@ impl Finder {
         if self.members.is_empty() || sink.has_primary(now) {
             (self.ask_at, self.best) = (None, None);
         } else if let Some((best, _)) = self.best.take_if(|(_, at)| *at <= now) {
-            self.epoch = best.epoch;
+            (self.epoch, self.name) = (best.epoch, best.name);
             if best.address != self.upstream {
                 self.upstream = best.address.clone();
                 self.effects.push_back(FinderEffect::Follow(best.address));
@@ -213,7 +255,9 @@ impl Finder {
             return;
         };
         self.effects.push_back(FinderEffect::Disconnect(link));
-        if let (Some(probe), Ok(Push::Members(mut members))) = (self.probes.remove(&link), answer) {
+        if let (Some(probe), Ok(Push::Members(mut members))) = (self.probes.remove(&link), answer)
+            && self.is_of_group(&members)
+        {
             self.learn(&probe.address, &mut members);
             self.consider(probe.address, members, now);
         }
@@ -260,6 +304,7 @@ impl Finder {
             address,
             epoch,
             leads,
+            name: members.speaker.and_then(|of| of.member()).filter(|_| leads),
         };
         let rank = |of: &Candidate| (of.epoch, of.leads, of.address == self.upstream);
         self.best = Some(match self.best.take() {

@@ -21,6 +21,7 @@ mod finder;
 mod freshness;
 #[doc(hidden)]
 pub mod psync;
+mod refusals;
 mod release;
 mod share;
 mod sink;
@@ -35,6 +36,8 @@ pub use client::{ConnectOptions, ReplicaClient, ReplicaError, ReplicaEvent};
 pub use finder::{Finder, FinderEffect};
 #[doc(hidden)]
 pub use freshness::Freshness;
+#[doc(hidden)]
+pub use refusals::RateLimit;
 pub use release::{Contained, Release, ReleasedPart};
 pub use share::{OwnRequests, Share};
 pub use sink::{

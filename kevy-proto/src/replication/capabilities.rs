@@ -21,6 +21,8 @@ pub struct Capabilities {
     pub cuts: bool,
     /// `labels`: it publishes keyspace events, and wants the [labels](crate::log::LABEL) that name them.
     pub labels: bool,
+    /// `group`: it is no member, and wants to be told whom it follows.
+    pub group: bool,
     /// The pair `MEMBER`: its name among the members of a cluster that elects.
     pub member: Option<NodeId>,
     /// The pair `TO`: any other server is to refuse it.
@@ -47,6 +49,7 @@ impl Capabilities {
             capabilities.members |= name == b"members";
             capabilities.databases |= name == b"databases";
             capabilities.cuts |= name == b"cuts";
+            capabilities.group |= name == b"group";
             capabilities.labels |= name == b"labels";
         }
         capabilities
@@ -60,6 +63,7 @@ impl Capabilities {
             (self.databases, "databases"),
             (self.cuts, "cuts"),
             (self.labels, "labels"),
+            (self.group, "group"),
         ];
         let names: Vec<_> = all.iter().filter(|(is, _)| *is).map(|of| of.1).collect();
         (!names.is_empty()).then(|| names.join(","))

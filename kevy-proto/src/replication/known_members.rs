@@ -1,7 +1,8 @@
 //! The file in which a replica outside of a cluster keeps the members' addresses, to find the primary after a restart.
 //!
 //! ```text
-//! kevy upstream 1
+//! kevy upstream 2               format 1 has no group, and is written while there is none
+//! group 5b0222de…531cee         with "/<member>" if only that one may be followed
 //! upstream 10.0.0.1:16004       the upstream that led to them
 //! member 10.0.0.1:16004
 //! member 10.0.0.2:16004
@@ -9,6 +10,7 @@
 //! ```
 
 use super::{Address, MAX_ADDRESSES};
+use crate::group::Addressee;
 use crate::sealed::{seal, unseal};
 use alloc::format;
 use alloc::string::String;
@@ -20,6 +22,7 @@ pub const UPSTREAM_FILE: &str = "upstream.meta";
 pub const MAX_UPSTREAM_FILE_BYTES: usize = 16 * 1024;
 
 const TITLE: &str = "kevy upstream 1";
+const TITLE_WITH_GROUP: &str = "kevy upstream 2";
 
 /// The content of [`UPSTREAM_FILE`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,19 +36,38 @@ pub struct KnownMembers {
 impl KnownMembers {
     /// The file's text.
     pub fn encode(&self) -> String {
-        let mut lines = format!("{TITLE}\nupstream {}\n", self.upstream);
+        self.encode_with(None)
+    }
+
+    /// The same for a replica that follows `group`.
+    pub fn encode_with(&self, group: Option<Addressee>) -> String {
+        let head = group.map_or(TITLE.into(), |group| {
+            format!("{TITLE_WITH_GROUP}\ngroup {group}")
+        });
+        let mut lines = format!("{head}\nupstream {}\n", self.upstream);
         lines.extend(self.members.iter().map(|at| format!("member {at}\n")));
         seal(&lines)
     }
 
     /// Reads the file's text; none if it is damaged or of another format.
     pub fn decode(file: &[u8]) -> Option<Self> {
+        Self::decode_with_group(file).map(|(known, _)| known)
+    }
+
+    /// The same, with the group that the replica follows.
+    pub fn decode_with_group(file: &[u8]) -> Option<(Self, Option<Addressee>)> {
         let mut lines = unseal(file, MAX_UPSTREAM_FILE_BYTES)?.lines();
-        lines.next().filter(|title| *title == TITLE)?;
+        let group = match lines.next()? {
+            TITLE => None,
+            TITLE_WITH_GROUP => Some(Addressee::parse(
+                lines.next()?.strip_prefix("group ")?.as_bytes(),
+            )?),
+            _ => return None,
+        };
         let upstream = Address::parse(lines.next()?.strip_prefix("upstream ")?)?;
         let members = lines.map(|line| Address::parse(line.strip_prefix("member ")?));
         let members: Vec<_> = members.collect::<Option<_>>()?;
-        (members.len() <= MAX_ADDRESSES).then_some(Self { upstream, members })
+        (members.len() <= MAX_ADDRESSES).then_some((Self { upstream, members }, group))
     }
 
     /// The members, if `upstream` belongs to the same cluster as far as the file tells.
@@ -74,11 +96,20 @@ mod tests {
     }
 
     #[test]
+    fn format_2_names_the_group() {
+        let file = include_bytes!("../../../tests/data/upstream-2/upstream.meta");
+        let (known, group) = KnownMembers::decode_with_group(file).expect("a sound file");
+        assert_eq!(group, Addressee::parse(b"5b0222de224aa79afe7f92b5dd531cee"));
+        assert_eq!(known.encode().as_bytes(), FORMAT_1);
+        assert_eq!(known.encode_with(group).as_bytes(), file);
+    }
+
+    #[test]
     fn a_truncated_or_newer_file_is_not_read() {
         for length in 0..FORMAT_1.len() {
             assert_eq!(KnownMembers::decode(&FORMAT_1[..length]), None);
         }
-        let newer = seal("kevy upstream 2\nupstream a:1\n");
+        let newer = seal("kevy upstream 3\nupstream a:1\n");
         assert_eq!(KnownMembers::decode(newer.as_bytes()), None);
     }
 

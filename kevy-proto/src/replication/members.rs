@@ -7,6 +7,7 @@
 use super::Epoch;
 use super::decode::word;
 use super::push::{MEMBERS, push_frame};
+use crate::group::Addressee;
 use crate::number::parse_digits;
 use crate::resp::Args;
 use alloc::format;
@@ -43,6 +44,8 @@ pub struct Members {
     pub primary: Option<Address>,
     /// The members whose ports it knows, itself included.
     pub addresses: Vec<Address>,
+    /// Its group and name, once the group has an id.
+    pub speaker: Option<Addressee>,
 }
 
 impl Address {
@@ -88,6 +91,9 @@ impl Members {
             // Writing to a string cannot fail.
             let _ = write!(text, " {key} {address}");
         }
+        if let Some(speaker) = self.speaker {
+            let _ = write!(text, " I {speaker}");
+        }
         push_frame(out, MEMBERS, text.len(), |out| {
             out.extend_from_slice(text.as_bytes());
         });
@@ -101,6 +107,7 @@ impl Members {
             match key {
                 "EPOCH" => members.epoch = Epoch(word(value.as_bytes()).ok()?),
                 "LEADS" => members.leads = value == "1",
+                "I" => members.speaker = Addressee::parse(value.as_bytes()),
                 "PRIMARY" => members.primary = Address::parse(value),
                 "MEMBER" if members.addresses.len() < MAX_ADDRESSES => {
                     members.addresses.extend(Address::parse(value));

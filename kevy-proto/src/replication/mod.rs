@@ -47,7 +47,7 @@ pub use message::{
     push_entry_header, push_ping, push_snapshot_begin, push_snapshot_chunk, push_snapshot_end,
 };
 pub use publications::{Publications, Published, push_publications};
-pub use push::{PUSH_PREFIX, Push};
+pub use push::{PUSH_PREFIX, Push, push_group};
 
 use core::fmt;
 

@@ -2,6 +2,8 @@
 
 use super::message::push_line;
 use super::{CutRange, LINE_END, Members, Publications, StreamFault};
+use crate::group::Addressee;
+use alloc::string::ToString;
 use bytes::{Bytes, BytesMut};
 
 /// The first byte of a push. No other message begins with it.
@@ -10,6 +12,7 @@ pub const PUSH_PREFIX: u8 = b'>';
 pub(super) const PUBLISH: &str = "publish";
 pub(super) const MEMBERS: &str = "members";
 pub(super) const ORDERED: &str = "ordered";
+const GROUP: &str = "group";
 pub(super) const CUT: &str = "cut";
 
 /// A message outside the offsets.
@@ -24,6 +27,8 @@ pub enum Push {
     Ordered,
     /// Cuts lie here.
     Cut(CutRange),
+    /// Before the answer, or once there is an id: whom the replica is to expect from now on.
+    Group(Addressee),
     /// A kind that this version does not know.
     Unknown,
 }
@@ -39,10 +44,19 @@ impl Push {
             Ok(MEMBERS) => Members::parse(&payload).map(Self::Members),
             Ok(ORDERED) => Some(Self::Ordered),
             Ok(CUT) => CutRange::parse(&payload).map(Self::Cut),
+            Ok(GROUP) => Addressee::parse(&payload).map(Self::Group),
             Ok(_) | Err(_) => Some(Self::Unknown),
         };
         push.ok_or(StreamFault::Envelope)
     }
+}
+
+/// Appends [`Push::Group`].
+pub fn push_group(out: &mut BytesMut, group: Addressee) {
+    let text = group.to_string();
+    push_frame(out, GROUP, text.len(), |out| {
+        out.extend_from_slice(text.as_bytes())
+    });
 }
 
 /// Appends a push, whose payload of `length` bytes `write` appends.

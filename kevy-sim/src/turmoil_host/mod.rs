@@ -25,13 +25,14 @@ use crate::trace::Trace;
 use crate::world::{Bell, Task, TaskSet, current_host, simulated_time, sleep, spawn};
 use connection::{Connection, Inbox};
 use kevy_elect::Memory;
-use kevy_node::election::{MemberConfig, is_of_election, read_ballot, read_former_peers};
+use kevy_node::election::{MemberConfig, is_of_election, read_ballot};
 use kevy_node::host::{Clock, Entropy};
 use kevy_node::log::{JournalConfig, Opener, open_directory};
 use kevy_node::replication::ReplicationConfig;
 use kevy_node::restart::{Restart, keep_shard_count};
 use kevy_node::scopes::{ScopesConfig, read_scopes};
 use kevy_node::settings::{ReplicationRole, Settings};
+use kevy_node::shard::GroupMemory;
 use kevy_node::shard::{Shard, ShardConfig};
 use kevy_proto::election::Envelope;
 use kevy_proto::ids::ShardId;
@@ -66,8 +67,6 @@ pub struct Seat {
     pub memory: Option<Memory>,
     /// What a member with scopes remembers of them.
     pub scopes: Option<kevy_scope::Memory>,
-    /// The addresses with which a member last ran.
-    pub former_peers: String,
 }
 
 impl Seat {
@@ -93,7 +92,7 @@ impl Seat {
         };
         configure(&mut config);
         Box::pin(kevy_node::drive::drive(
-            Shard::with_former_peers(config, &self.former_peers),
+            Shard::with_memory(config, self.host.group_memory()),
             self.host,
             || {},
         ))
@@ -177,6 +176,7 @@ pub struct Hooks {
 
 /// What the shards of one node share.
 pub(crate) struct Process {
+    group_memory: GroupMemory,
     options: Rc<Options>,
     trace: Rc<Trace>,
     marks: Rc<Marks>,
@@ -276,19 +276,15 @@ impl Node {
     }
 
     async fn run_shards(&self) -> io::Result<Option<Restart>> {
-        let process = Rc::new(self.process());
+        let mut process = self.process();
+        if let Some(disk) = &self.disk {
+            process.group_memory = GroupMemory::read(&mut disk.reliable()).await;
+        }
+        let process = Rc::new(process);
         self.starts.set(self.starts.get() + 1);
         let mut journals = self.open_data(process.now()).await?.into_iter();
         let memory = self.remember().await?;
         let scopes = self.remember_scopes().await?;
-        let former_peers = match self
-            .disk
-            .as_ref()
-            .filter(|_| memory.is_some() || scopes.is_some())
-        {
-            Some(disk) => read_former_peers(&mut disk.reliable()).await,
-            None => String::new(),
-        };
         let branch = self.draw_branch();
         listen::open(&process).await?;
         let mut shards = TaskSet::default();
@@ -304,7 +300,6 @@ impl Node {
                 branch,
                 memory,
                 scopes: scopes.clone(),
-                former_peers: former_peers.clone(),
             };
             shards.spawn((self.make_shard)(seat));
         }
@@ -377,6 +372,7 @@ impl Node {
         let queues = Queues::new(&options, self.sabotage, self.seed_for(0x3e54));
         let inboxes = (0..options.shards).map(|_| Rc::default()).collect();
         Process {
+            group_memory: GroupMemory::default(),
             clock: NodeClock::new(options.drift_ppm, options.unix_offset_millis),
             trace: Rc::clone(&self.trace),
             marks: Rc::clone(&self.marks),

@@ -61,6 +61,10 @@ impl Drop for ShardHost {
 }
 
 impl ShardHost {
+    pub(super) fn group_memory(&self) -> &kevy_node::shard::GroupMemory {
+        &self.process.group_memory
+    }
+
     pub(crate) fn new(process: Rc<Process>, shard: ShardId, rng: Rng) -> Self {
         Self {
             process,

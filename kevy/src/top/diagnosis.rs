@@ -119,6 +119,17 @@ impl Report {
                 );
             }
         }
+        for (name, info) in infos(answers) {
+            let followed = filled(info, "master_group_id");
+            if let Some(id) = followed.filter(|id| Some(*id) != self.group_id.as_deref())
+                && info.text("master_link_status") == Some("down")
+            {
+                self.add(
+                    format!("{name} follows the group {id}, and finds no member of it"),
+                    "It keeps its data. Check the upstream's address. To follow that server, send the replica REPLICAOF",
+                );
+            }
+        }
         let elects = infos(answers).any(|(_, info)| info.text("election_role").is_some());
         if elects && self.differences.contains_key("threads") {
             self.add(

@@ -1,9 +1,12 @@
 //! Groups with the same names do not mix.
 
 use super::{await_field, await_status, await_value, files, run_on, stop};
+use kevy_embedded::Store;
 use kevy_tests::binary::repository;
 use kevy_tests::connection::request;
 use kevy_tests::members::Members;
+use kevy_tests::process::poll;
+use kevy_tests::replicas::Node;
 use kevy_tests::reply::Reply;
 use std::fs;
 use std::io::{Read, Write};
@@ -52,6 +55,75 @@ fn a_group_with_scopes_ignores_a_stranger_until_it_is_reset() {
     stranger_is_ignored_until_it_is_reset(|| {
         Members::start_with_scopes(3, 2, ("bill:=a|b", ""), "")
     });
+}
+
+/// The only member of another group comes to have the address of the one that a server and a store follow.
+fn replicas_keep_their_data_from_a_stranger(cluster: &str) {
+    const STRANGER: &str = "but this replica follows the group";
+    let mut members = Members::new(1, 2, "");
+    members.set_cluster(cluster);
+    let mut members = members.start_all();
+    members.write(0, "SET key ours");
+    let (id, port_base) = (
+        await_field(&members, 0, "group_id"),
+        members.inner_ports(0).1[0],
+    );
+    let mut replica = Node::replica(2, port_base, "");
+    let store = Store::open_replica(&format!("127.0.0.1:{port_base}")).expect("a store");
+    let has = |replica: &Node, value| replica.connect().run("GET key") == Reply::bulk(value);
+    let is_stored = || {
+        store
+            .get(b"key")
+            .ok()
+            .flatten()
+            .is_some_and(|value| value == b"ours")
+    };
+    assert!(poll(|| (has(&replica, "ours") && is_stored()).then_some(())).is_some());
+    replica.await_info("master_group_id", &id);
+    let follows = || store.info().replica.expect("a replica");
+    assert_eq!(follows().group_id.as_ref(), Some(&id));
+
+    stop(&mut members, 0);
+    members.wipe(0);
+    members.start_again(0);
+    members.write(0, "SET key theirs");
+    let other = await_field(&members, 0, "group_id");
+    let refusal = || follows().last_error.filter(|text| text.contains(&other));
+    assert!(poll(refusal).is_some_and(|text| text.contains(STRANGER)));
+    replica.await_log(&other, 1);
+    replica.stop();
+    replica.start_again();
+    replica.await_log(STRANGER, 1);
+    await_status(
+        replica.port(),
+        &[],
+        1,
+        &[&format!("follows the group {id}")],
+    );
+    // Both shards have tried several times by now.
+    let has_retried = || replica.count("uptime_in_seconds") >= 2;
+    assert!(poll(|| has_retried().then_some(())).is_some());
+    assert_eq!(replica.log().matches(STRANGER).count(), 1);
+    assert_eq!(members.words(0).matches("handshake was refused").count(), 1);
+    assert!(has(&replica, "ours") && is_stored());
+
+    let adopt = format!("REPLICAOF 127.0.0.1 {}", members.port(0));
+    assert_eq!(replica.connect().run(&adopt), Reply::ok());
+    assert!(poll(|| has(&replica, "theirs").then_some(())).is_some());
+    replica.stop();
+    replica.start_again();
+    replica.await_info("master_link_status", "up");
+    assert_eq!(replica.info("master_group_id"), other);
+}
+
+#[test]
+fn replicas_of_an_electing_group_keep_their_data_from_a_stranger() {
+    replicas_keep_their_data_from_a_stranger("");
+}
+
+#[test]
+fn replicas_of_a_member_with_scopes_keep_their_data_from_a_stranger() {
+    replicas_keep_their_data_from_a_stranger("scopes = \"bill:=a\"");
 }
 
 #[test]

@@ -11,8 +11,8 @@ use kevy_proto::replication::Capabilities;
 use kevy_proto::rng::Rng;
 use kevy_proto::time::{Instant, Now};
 use kevy_replicate::{
-    Contained, Incoming, LinkId, Position, Release, Sink, SinkConfig, SinkEffect, SinkReport,
-    Together,
+    Contained, Incoming, LinkId, Position, RateLimit, Release, Sink, SinkConfig, SinkEffect,
+    SinkReport, Together,
 };
 
 pub(super) struct Follower<'a> {
@@ -25,6 +25,7 @@ pub(super) struct Follower<'a> {
     applier: Applier<'a>,
     /// Entries of this turn. The sinks' limits on what they hold bound it.
     batch: Vec<(ShardId, Incoming)>,
+    refusals: RateLimit,
 }
 
 pub(super) struct Stream {
@@ -48,6 +49,7 @@ impl<'a> Follower<'a> {
             together: Together::new(1),
             applier: Applier::new(core, 1),
             batch: Vec::new(),
+            refusals: RateLimit::default(),
         };
         follower.add_streams(1);
         follower
@@ -66,6 +68,7 @@ impl<'a> Follower<'a> {
             let mut capabilities = Capabilities::default();
             capabilities.publications = index == 0;
             capabilities.members = true;
+            capabilities.group = true;
             capabilities.databases = true;
             capabilities.cuts = true;
             sink.set_capabilities(capabilities);
@@ -215,6 +218,11 @@ impl<'a> Follower<'a> {
             SinkEffect::Connect(link) => stream.link = Some(link),
             SinkEffect::Disconnect(_) | SinkEffect::Report(SinkReport::Lost) => stream.link = None,
             SinkEffect::Report(report @ SinkReport::Discarded { .. }) => tracing::warn!("{report}"),
+            SinkEffect::Report(report @ SinkReport::Refused(_))
+                if !self.refusals.admits(&report.to_string(), now.monotonic) =>
+            {
+                lock(&self.replica.state).info.last_error = Some(report.to_string());
+            }
             SinkEffect::Report(report) => self.replica.note_error(report.to_string()),
             SinkEffect::Attached { .. } => {
                 if id == ShardId(0) {

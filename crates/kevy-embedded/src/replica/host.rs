@@ -98,6 +98,10 @@ impl Host<'_> {
         let finder = &mut self.finder;
         self.probes.exchange(finder, &self.poll, now.monotonic);
         finder.advance(&mut follower.streams[0].sink, now.monotonic);
+        if finder.take_changed_members().is_some() {
+            lock(&self.replica.state).info.group_id =
+                finder.group().map(|of| of.group().to_string());
+        }
         if !self.probes.take_effects(finder, &self.poll) {
             return Ok(());
         }
@@ -139,6 +143,7 @@ impl Host<'_> {
                 link.untried = Some(untried);
                 return Ok(());
             }
+            sink.set_addressee(self.finder.addressee());
             sink.handle_connected(link.id, now);
         }
         if sink.wants_bytes() {

@@ -64,6 +64,8 @@ pub struct ReplicaInfo {
     pub upstream: String,
     /// The address that is followed now: `upstream`, or that of the primary which its cluster has elected.
     pub primary: String,
+    /// The id of the group that is followed, once a member has named it. The store follows no other server from then on.
+    pub group_id: Option<String>,
     /// How many streams the primary has; 0 before it was reached.
     pub streams: usize,
     /// How many of them are connected.

@@ -5,6 +5,7 @@ mod connection;
 #[doc(hidden)]
 pub mod events;
 mod injection;
+mod memory;
 pub mod process;
 mod signals;
 mod time;
@@ -18,6 +19,9 @@ pub use signals::{ScriptSignals, SlowScript};
 pub use time::Clock;
 pub(crate) use time::Lease;
 
+pub use memory::GroupMemory;
+pub(crate) use memory::{Followed, SharedGroup};
+
 use connection::Sockets;
 use kevy_config::{ReplicationRole, Settings, Startup};
 use kevy_elect::Membership;
@@ -30,7 +34,7 @@ use kevy_proto::rng::Rng;
 use kevy_proto::slot::SlotMap;
 use kevy_proto::time::Now;
 use parking_lot::{Mutex, MutexGuard};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 use time::Time;
 
@@ -51,13 +55,6 @@ impl From<Result<(), ErrorReply>> for Reply {
     fn from(result: Result<(), ErrorReply>) -> Self {
         result.map_or_else(Self::Failed, |()| Self::Done)
     }
-}
-
-/// What shard 0 of a member tells all shards of its group.
-#[derive(Debug, Default)]
-pub(crate) struct SharedGroup {
-    id: OnceLock<GroupId>,
-    voters: Mutex<Vec<NodeId>>,
 }
 
 /// The environment of one shard.
@@ -92,13 +89,14 @@ pub(crate) struct Env {
 }
 
 impl Env {
-    pub(crate) fn new(config: ShardConfig, former_peers: &str) -> Self {
+    pub(crate) fn new(config: ShardConfig, memory: &GroupMemory) -> Self {
+        let former_peers = &memory.former_peers;
         let settings = (*config.settings).clone();
         Self {
             map: SlotMap::new(settings.server.threads),
             commit: "00000000",
             startup: Arc::default(),
-            group: Arc::default(),
+            group: Arc::new(SharedGroup::new(memory)),
             membership: settings
                 .membership()
                 .ok()
@@ -144,6 +142,22 @@ impl Env {
 
     pub(crate) fn join(&mut self, startup: Arc<Mutex<Startup>>, group: Arc<SharedGroup>) {
         (self.startup, self.group) = (startup, group);
+    }
+
+    pub(crate) fn shared_group(&self) -> Arc<SharedGroup> {
+        Arc::clone(&self.group)
+    }
+
+    pub(crate) fn followed(&self) -> MutexGuard<'_, Followed> {
+        self.group.followed.lock()
+    }
+
+    /// Whether a refused handshake is to be logged: each message once a minute, by one shard.
+    pub(crate) fn logs_refusal(&self, message: &impl ToString) -> bool {
+        self.group
+            .refusals
+            .lock()
+            .admits(&message.to_string(), self.now.monotonic)
     }
 
     pub(crate) fn membership(&self) -> Option<&Membership> {

@@ -25,7 +25,6 @@ pub use crate::base::MemberConfig;
 pub use crate::peers::is_of_election;
 pub use ballot::{BallotError, read_ballot};
 pub(crate) use handover::Succession;
-pub use kevy_member::read_former_peers;
 pub(crate) use state::ElectionState;
 
 use crate::base::{Caller, Env, Mutation, Slot};

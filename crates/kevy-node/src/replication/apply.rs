@@ -120,6 +120,7 @@ impl Replication {
                     self.events.push(Event::AdoptShards(shards));
                 }
                 None if self.links.is_unreachable && report == SinkReport::Lost => {}
+                _ if matches!(report, SinkReport::Refused(_)) && !cx.env.logs_refusal(&report) => {}
                 Some(_) | None => report_sink(cx.env.id().0, &report),
             },
         }

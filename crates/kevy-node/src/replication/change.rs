@@ -280,6 +280,7 @@ impl Replication {
         if is_target && field(text, "role") != Some("slave") {
             return self.fail_change(&format!("{host}:{port} is not a replica"));
         }
+        self.forget_group(env);
         let shards = env.shards();
         if !is_target && self.is_replica() {
             if let Some(change) = self.change_mut() {

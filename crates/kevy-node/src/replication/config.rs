@@ -67,7 +67,7 @@ pub(super) fn new_sink(env: &mut Env, position: Option<Position>) -> Sink {
     let mut sink = Sink::new(sink_config(env), position, rng, env.now().monotonic);
     let mut capabilities = Capabilities::default();
     capabilities.publications = env.id() == ShardId(0);
-    capabilities.members = !env.elects();
+    (capabilities.members, capabilities.group) = (!env.elects(), !env.elects());
     capabilities.member = env
         .membership()
         .map(|table| table.own().id)

@@ -4,7 +4,7 @@
 use super::change::Next;
 use super::upstream::Upstream;
 use super::{Replication, Role};
-use crate::base::{Env, Mutation};
+use crate::base::{Env, Followed, Mutation};
 use bytes::Bytes;
 use kevy_elect::{Election, Member};
 use kevy_log::{DiskOperation, DiskResult, DiskTask, SmallFile, SmallFileEvent};
@@ -104,6 +104,7 @@ impl Replication {
             .find(|member| Some(member.id) == primary);
         let mut members = Members::default();
         (members.epoch, members.leads) = (election.epoch(), leads);
+        members.speaker = env.identity();
         members.primary = primary.and_then(address_of);
         members.addresses = table.into_iter().filter_map(address_of).collect();
         self.source.set_members(members);
@@ -131,7 +132,16 @@ impl Replication {
                 host: upstream.host.clone(),
                 port: upstream.port_base,
             })
+            .within(env.followed().group)
         });
+    }
+
+    /// The operator has named an upstream: it may be of any group.
+    pub(super) fn forget_group(&mut self, env: &Env) {
+        let group = std::mem::take(&mut *env.followed()).group;
+        if group.is_some() && stores_members(env) {
+            self.discovery.file.replace(UPSTREAM_FILE, String::new());
+        }
     }
 
     /// At the start of an outside replica: its upstream may be down, and its members are in the data directory.
@@ -187,6 +197,9 @@ impl Replication {
 
     /// On an outside replica: looks for the primary while the upstream is none. A change of role goes first. Once a turn.
     pub(crate) fn drive_finder(&mut self, env: &mut Env) {
+        if env.id() == ShardId(0) {
+            self.source.set_identity(env.identity());
+        }
         if self.is_changing() || self.follows_redis() {
             return;
         }
@@ -195,10 +208,14 @@ impl Replication {
             return;
         };
         finder.advance(&mut following.sink, env.now().monotonic);
+        let (group, addressee) = (finder.group(), finder.addressee());
+        *env.followed() = Followed { group, addressee };
         if let Some(known) = finder.take_changed_members()
             && stores_members(env)
         {
-            self.discovery.file.replace(UPSTREAM_FILE, known.encode());
+            self.discovery
+                .file
+                .replace(UPSTREAM_FILE, known.encode_with(group));
         }
         while let Some(effect) = self.discovery.finder.as_mut().and_then(Finder::poll_effect) {
             match effect {

@@ -183,7 +183,14 @@ impl Replication {
         while let Some(event) = self.source.poll_event() {
             cx.env.emit(NodeEvent::Source(&event));
             match event {
-                SourceEvent::Close { link, .. } => self.close_replica(link),
+                SourceEvent::Close { link, reason } => {
+                    self.close_replica(link);
+                    if reason == kevy_replicate::CloseReason::Refused
+                        && !cx.env.logs_refusal(&event)
+                    {
+                        continue;
+                    }
+                }
                 SourceEvent::Attached {
                     continues: true, ..
                 } => stats.partial_syncs += 1,

@@ -196,9 +196,11 @@ impl Replication {
             (End::Primary(id), Role::Replica(following)) if following.sink.awaits(id) => {
                 self.links.is_unreachable = false;
                 let upstream = following.upstream.as_ref();
-                following
-                    .sink
-                    .set_addressee(env.addressee(upstream.and_then(|at| member_at(env, &at.host))));
+                following.sink.set_addressee(if env.elects() {
+                    env.addressee(upstream.and_then(|at| member_at(env, &at.host)))
+                } else {
+                    env.followed().addressee
+                });
                 following.sink.handle_connected(id, now);
             }
             (End::Question(_) | End::Probe(_), _) => {}

@@ -242,6 +242,9 @@ impl Replication {
         if let Some(following) = self.following_mut() {
             following.upstream = Some(upstream);
         }
+        if let Some(psync) = self.psync_mut() {
+            psync.set_group(env.followed().group);
+        }
     }
 
     /// What is here continues no history of a kevy.
@@ -326,6 +329,8 @@ impl Replication {
             }
             Effect::FullSync => tracing::info!("Full sync: {upstream} sends a snapshot"),
             Effect::PartialSync => tracing::info!("Partial resync: {upstream} continues"),
+            Effect::Failed(reason)
+                if env.followed().group.is_some() && !env.logs_refusal(&reason) => {}
             Effect::Failed(reason) => {
                 tracing::warn!("The link to {upstream} is down, retrying: {reason}");
             }

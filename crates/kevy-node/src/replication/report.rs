@@ -72,10 +72,13 @@ impl Replication {
     pub(crate) fn report(
         &self,
         env: &Env,
-        election: Vec<(&'static str, String)>,
+        mut election: Vec<(&'static str, String)>,
     ) -> ReplicationReport {
         let now = env.now().monotonic;
-
+        let followed = env.followed().group;
+        if env.id() == ShardId(0) && !env.elects() && self.is_replica() {
+            election.extend(followed.map(|of| ("master_group_id", of.group().to_string())));
+        }
         let source = &self.source;
         let branches = source.history().branches();
         let max_lag = Duration::from_millis(env.settings().replication.min_replicas_max_lag_ms);

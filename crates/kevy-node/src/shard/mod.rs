@@ -26,6 +26,7 @@ mod roles;
 mod shutdown;
 
 use crate::base::Env;
+pub use crate::base::GroupMemory;
 use crate::clients::Clients;
 use crate::durability::Durability;
 use crate::election::ElectionState;
@@ -106,13 +107,13 @@ struct Lifecycle {
 impl Shard {
     /// A shard without keys and sessions.
     pub fn new(config: ShardConfig) -> Self {
-        Self::with_former_peers(config, "")
+        Self::with_memory(config, &GroupMemory::default())
     }
 
-    /// The same for a member, with what [`read_former_peers`](crate::election::read_former_peers) has found. Without it, a
-    /// member that is being removed from `[cluster] peers` counts as down.
-    pub fn with_former_peers(config: ShardConfig, former_peers: &str) -> Self {
-        let (env, commands) = (Env::new(config, former_peers), CommandTable::new());
+    /// The same for a node with a data directory. Otherwise a member that is being removed from `[cluster] peers` counts as down,
+    /// and an outside replica forgets its group at each start.
+    pub fn with_memory(config: ShardConfig, memory: &GroupMemory) -> Self {
+        let (env, commands) = (Env::new(config, memory), CommandTable::new());
         let (config, is_first) = (env.config(), env.id() == ShardId(0));
         let mut shard = Self {
             metrics: Metrics::new(env.now(), commands.speeds()),

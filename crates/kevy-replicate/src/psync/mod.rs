@@ -21,8 +21,10 @@ pub use stream::LONGEST_STEP_BYTES;
 
 use crate::LinkId;
 use crate::backoff::Backoff;
+use crate::refusals::stranger;
 use bytes::{Bytes, BytesMut};
 use handshake::{Greeting, Outcome};
+use kevy_proto::group::Addressee;
 use kevy_proto::resp::{RequestBuffer, encode_request};
 use kevy_proto::rng::Rng;
 use kevy_proto::time::Instant;
@@ -106,6 +108,8 @@ pub struct Psync {
     is_stopping: bool,
     /// It is known that the other server is no kevy.
     is_identified: bool,
+    /// The replica follows a group of kevy servers, so a Redis at the address is a stranger.
+    group: Option<Addressee>,
     /// The input holds no whole work.
     is_starved: bool,
     is_heartbeat_due: bool,
@@ -134,6 +138,7 @@ impl Psync {
             is_open: false,
             is_stopping: false,
             is_identified,
+            group: None,
             is_starved: true,
             is_heartbeat_due: false,
             input: BytesMut::new(),
@@ -145,6 +150,11 @@ impl Psync {
             down_since: None,
             error: None,
         }
+    }
+
+    /// While there is a group, a server that turns out to be a Redis is not followed.
+    pub fn set_group(&mut self, group: Option<Addressee>) {
+        self.group = group;
     }
 
     /// Whether this connection is the one that it waits for.
@@ -175,6 +185,11 @@ impl Psync {
         while let State::Greeting(greeting) = &mut self.state {
             match greeting.advance(&mut self.input)? {
                 None => return Ok(()),
+                Some(Outcome::IsRedis)
+                    if let Some(text) = self.group.and_then(|of| stranger(of, None)) =>
+                {
+                    return Err(text);
+                }
                 Some(Outcome::IsRedis) => self.is_identified = true,
                 Some(Outcome::IsKevy(port_base)) => {
                     self.leave(State::Stopped, now);

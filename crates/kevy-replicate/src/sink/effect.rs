@@ -127,6 +127,9 @@ impl fmt::Display for SinkReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let why = match self {
             Self::Lost => return f.write_str("Lost the connection to the primary"),
+            Self::Refused(why) if why.starts_with(crate::refusals::STRANGER) => {
+                return f.write_str(why);
+            }
             Self::Refused(why) => return write!(f, "The primary refuses this replica: {why}"),
             Self::Discarded { common, entries } => {
                 return write!(

@@ -68,6 +68,12 @@ impl Sink {
 
     fn handle_message(&mut self, message: StreamMessage, bytes: &Bytes, now: Instant) {
         match (message, &self.state) {
+            (StreamMessage::Answer(_), State::Greeting { .. })
+                if let Some(text) = self.stranger() =>
+            {
+                self.pushes.members = None;
+                self.lose(SinkReport::Refused(text), now);
+            }
             (StreamMessage::Answer(Answer::Refused(text)), _) => {
                 self.lose(SinkReport::Refused(text), now);
             }

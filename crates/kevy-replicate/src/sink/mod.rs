@@ -259,7 +259,7 @@ impl Sink {
     fn connect(&mut self, now: Instant) {
         self.link = LinkId(self.link.0 + 1);
         self.state = State::Connecting { since: now };
-        (self.pushes.is_fenced, self.pushes.is_ordered) = (false, false);
+        self.pushes.begin_link();
         self.effects.push_back(SinkEffect::Connect(self.link));
     }
 

@@ -3,6 +3,7 @@
 use super::{PartNotice, Sink, SinkEffect, SinkReport, State, TransactionKey};
 use crate::PUBLICATION_BYTES;
 use crate::cuts::CUT;
+use crate::refusals::stranger;
 use bytes::{Buf, Bytes};
 use kevy_proto::group::Addressee;
 use kevy_proto::ids::TransactionId;
@@ -25,14 +26,20 @@ pub(super) struct Pushes {
     bytes: usize,
     dropped: usize,
     /// What the upstream has said last of its cluster, until it is taken.
-    members: Option<Members>,
+    pub(super) members: Option<Members>,
+    /// Whom it has said to be on this connection.
+    group: Option<Addressee>,
     /// It has said on this connection that it is not the primary, or has no lease.
-    pub(super) is_fenced: bool,
+    is_fenced: bool,
     /// It has said that this connection carries cuts.
     pub(super) is_ordered: bool,
 }
 
 impl Pushes {
+    pub(super) fn begin_link(&mut self) {
+        (self.is_fenced, self.is_ordered, self.group) = (false, false, None);
+    }
+
     fn hold(&mut self, branch: HistoryId, publications: Publications) {
         let bytes = self.bytes + publications.len_bytes();
         // Not reading would be no remedy: the writes that they wait for may come behind them.
@@ -62,6 +69,21 @@ impl Sink {
         self.pushes.wanted.addressee = addressee;
     }
 
+    /// Why an outside replica must not follow the server that answers it. The check is made here too, because earlier releases
+    /// accept any handshake.
+    pub(super) fn stranger(&self) -> Option<String> {
+        let wanted = self.pushes.wanted;
+        stranger(
+            wanted.addressee.filter(|_| wanted.group)?,
+            self.pushes.group,
+        )
+    }
+
+    /// Whom the upstream has said to be.
+    pub(crate) fn upstream_group(&self) -> Option<Addressee> {
+        self.pushes.group
+    }
+
     /// Handles the push at the start of the input; false if it is not all there.
     pub(super) fn take_push(&mut self, now: Instant) -> Result<bool, StreamFault> {
         let Some(([kind, payload], length)) = decode_push(&self.input, &self.config.limits)? else {
@@ -75,6 +97,8 @@ impl Sink {
             self.pushes.is_ordered = self.pushes.wanted.cuts;
         } else if let Push::Cut(cut) = push {
             self.take_cut(cut, now);
+        } else if let Push::Group(group) = push {
+            self.pushes.group = Some(group);
         } else if let Push::Members(members) = push {
             self.pushes.is_fenced = !members.leads;
             self.pushes.members = Some(members);
@@ -131,7 +155,7 @@ impl Sink {
 
     /// The upstream is another node from now on: what the last one has said of itself is void.
     pub fn forget_upstream(&mut self) {
-        (self.pushes.members, self.primary_port) = (None, None);
+        (self.pushes.members, self.pushes.group, self.primary_port) = (None, None, None);
     }
 
     fn stream_branch(&self) -> Option<HistoryId> {

@@ -3,7 +3,6 @@
 use super::link::{CloseReason, Link, LinkId, LinkState};
 use super::{Role, Source, SourceEvent};
 use bytes::{Buf, BytesMut};
-use kevy_proto::group::Addressee;
 use kevy_proto::replication::{
     Answer, Capabilities, Continuity, Handshake, Members, PeerRequest, Terms, VERSION, push_ordered,
 };
@@ -112,11 +111,6 @@ impl Source {
         self.has_databases = has_databases;
     }
 
-    /// Says who this node is. A replica that expects somebody else is refused.
-    pub fn set_identity(&mut self, identity: Option<Addressee>) {
-        self.identity = identity;
-    }
-
     /// A replica asks for the stream.
     pub fn handle_handshake(&mut self, link: LinkId, handshake: &Handshake, now: Instant) {
         let greets = |open: &Link| matches!(open.state, LinkState::Greeting);
@@ -124,6 +118,7 @@ impl Source {
             let text = "ERR REPLICATE was already sent on this connection";
             return self.refuse(link, text, CloseReason::Protocol);
         }
+        self.tell_group(link);
         let addressee = self.links[&link].capabilities.addressee;
         if let Some(Err(text)) = addressee.map(|to| to.check(self.identity)) {
             return self.refuse(link, &text, CloseReason::Refused);

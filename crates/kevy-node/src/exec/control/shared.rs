@@ -53,7 +53,7 @@ impl Shared {
             group: env
                 .membership()
                 .map(|table| Group::new(&config.settings, table.clone(), shards)),
-            group_id: Arc::default(),
+            group_id: env.shared_group(),
             startup: Arc::default(),
             restart: OnceLock::new(),
             summaries: (0..shards).map(|_| CachePadded::default()).collect(),

@@ -1,0 +1,63 @@
+//! What a node knows of its group, or of the one that it follows, on all shards.
+
+use kevy_log::{Disk, DiskAction};
+use kevy_proto::election::NodeId;
+use kevy_proto::group::{Addressee, GroupId};
+use kevy_proto::replication::{KnownMembers, MAX_UPSTREAM_FILE_BYTES, UPSTREAM_FILE};
+use kevy_replicate::RateLimit;
+use parking_lot::Mutex;
+use std::sync::OnceLock;
+
+/// What every shard has to know of groups before it makes a connection. The default is that of an empty directory.
+#[derive(Clone, Debug, Default)]
+pub struct GroupMemory {
+    /// On a member: the addresses with which it last ran.
+    pub(super) former_peers: String,
+    /// On an outside replica: the group that it follows.
+    followed: Option<Addressee>,
+}
+
+impl GroupMemory {
+    /// Reads it from the data directory. Faults of the files are reported by those that read them again.
+    pub async fn read(disk: &mut impl Disk) -> Self {
+        let (offset, length) = (0, MAX_UPSTREAM_FILE_BYTES + 1);
+        let read = disk.perform(UPSTREAM_FILE, DiskAction::Read { offset, length });
+        let file = read.await.unwrap_or_default();
+        Self {
+            followed: KnownMembers::decode_with_group(&file).and_then(|(_, group)| group),
+            former_peers: kevy_member::read_former_peers(disk).await,
+        }
+    }
+}
+
+/// What shard 0 keeps up to date for all shards.
+#[derive(Debug)]
+pub(crate) struct SharedGroup {
+    pub(super) id: OnceLock<GroupId>,
+    pub(super) voters: Mutex<Vec<NodeId>>,
+    pub(super) followed: Mutex<Followed>,
+    pub(super) refusals: Mutex<RateLimit>,
+}
+
+/// Whom an outside replica follows.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Followed {
+    /// As it is stored.
+    pub(crate) group: Option<Addressee>,
+    /// With the name of the present primary, if that is known.
+    pub(crate) addressee: Option<Addressee>,
+}
+
+impl SharedGroup {
+    pub(super) fn new(memory: &GroupMemory) -> Self {
+        Self {
+            id: OnceLock::new(),
+            voters: Mutex::default(),
+            followed: Mutex::new(Followed {
+                group: memory.followed,
+                addressee: memory.followed,
+            }),
+            refusals: Mutex::default(),
+        }
+    }
+}

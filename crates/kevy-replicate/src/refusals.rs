@@ -1,0 +1,59 @@
+//! Refused handshakes. A replica retries them for ever, so neither side logs each one.
+
+use kevy_proto::group::Addressee;
+use kevy_proto::time::Instant;
+use std::time::Duration;
+
+/// How often one message is logged.
+const INTERVAL: Duration = Duration::from_mins(1);
+/// How many different ones are logged in that time.
+const MAX_MESSAGES: usize = 16;
+
+pub(crate) const STRANGER: &str = "The server at the upstream's address";
+
+/// Whether a server that has said that it is `found` is the expected one. One that names no member checks the name itself.
+pub(crate) fn is_expected(expected: Addressee, found: Addressee) -> bool {
+    found.check(Some(expected)).is_ok() || expected.check(Some(found)).is_ok()
+}
+
+/// Why a replica that expects one server does not follow another, which has said that it is `found`.
+pub(crate) fn stranger(expected: Addressee, found: Option<Addressee>) -> Option<String> {
+    let found = match found {
+        None => "is in no group".into(),
+        Some(found) if is_expected(expected, found) => return None,
+        Some(found) => format!("is {found}"),
+    };
+    Some(format!(
+        "{STRANGER} {found}, but this replica follows the group {expected} and keeps its data. Check the address. \
+         To follow another group, send REPLICAOF or run `kevy reset` on the replica's directory; open an embedded store again"
+    ))
+}
+
+/// The messages that were logged lately.
+#[derive(Debug, Default)]
+pub struct RateLimit(Vec<(String, Instant)>);
+
+impl RateLimit {
+    /// Whether `message` is to be logged now.
+    pub fn admits(&mut self, message: &str, now: Instant) -> bool {
+        self.0.retain(|(_, at)| now < *at + INTERVAL);
+        let is_due = self.0.len() < MAX_MESSAGES && self.0.iter().all(|(old, _)| old != message);
+        if is_due {
+            self.0.push((message.into(), now));
+        }
+        is_due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_message_is_logged_once_in_an_interval_and_their_number_is_bounded() {
+        let (mut limit, now) = (RateLimit::default(), Instant::default());
+        let logged = (0..100).filter(|count| limit.admits(&(count / 2).to_string(), now));
+        assert_eq!(logged.count(), MAX_MESSAGES);
+        assert!(limit.admits("0", now + INTERVAL));
+    }
+}
