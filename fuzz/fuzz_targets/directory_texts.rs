@@ -1,4 +1,4 @@
-//! Layouts, manifests, checkpoints, `upstream.meta` and `group.meta`: no text panics, and what is accepted is written back to the same value.
+//! Layouts, manifests, checkpoints, and the small `.meta` files: no text panics, and what is accepted is written back to the same value.
 #![no_main]
 
 // By path: `sealed` is private.
@@ -11,6 +11,7 @@ mod manifest;
 
 use kevy_proto::group::{Addressee, GroupFile};
 use kevy_proto::replication::KnownMembers;
+use kevy_proto::scope::{decode_writers, encode_writers};
 use manifest::sealed;
 use std::fmt::{Debug, Display};
 use std::str::FromStr;
@@ -35,6 +36,9 @@ libfuzzer_sys::fuzz_target!(|text: &str| {
     let file = format!("{text}crc32c {checksum:08x}\n");
     if let Some(known) = GroupFile::decode(file.as_bytes()) {
         assert_eq!(GroupFile::decode(known.encode().as_bytes()), Some(known));
+    }
+    if let Some(writers) = decode_writers(file.as_bytes()) {
+        assert_eq!(decode_writers(encode_writers(&writers).as_bytes()), Some(writers));
     }
     if let Some(to) = Addressee::parse(text.as_bytes()) {
         assert_eq!(Addressee::parse(to.to_string().as_bytes()), Some(to));

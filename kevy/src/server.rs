@@ -29,6 +29,7 @@ use kevy_node::scopes::{ScopesConfig, read_scopes};
 use kevy_node::settings::{Configuration, Settings, Startup};
 use kevy_node::shard::GroupMemory;
 use kevy_node::shard::{Process, Shard, ShardConfig};
+use kevy_node::switching::{prepare_restart, resume_scopes};
 use kevy_proto::ids::ShardId;
 use mio::{Poll, Waker};
 use std::fmt::Write;
@@ -73,7 +74,7 @@ fn abort_on_panic() {
     }));
 }
 
-fn serve(settings: Settings, startup: Startup, process: Process) -> Result<(), StartError> {
+fn serve(mut settings: Settings, startup: Startup, process: Process) -> Result<(), StartError> {
     signals::ignore_harmless().map_err(StartError::while_doing("ignore signals"))?;
     let reclaimer = BackgroundReclaimer::start(settings.server.threads)
         .map_err(StartError::while_doing("start a thread"))?;
@@ -95,12 +96,13 @@ fn serve(settings: Settings, startup: Startup, process: Process) -> Result<(), S
         common.directory.note_log_loaded();
     }
     warn_if_open(&settings);
+    let disk = &mut FileDisk::new(Path::new(&settings.server.dir));
+    block_on(resume_scopes(disk, &mut settings)).map_err(|fault| unusable(&settings, &fault))?;
     let result = run_with_restarts(settings.clone(), &mut common);
     if let Err(error @ (StartError::Data { .. } | StartError::Executor { .. })) = &result
         && let Some(source) = DataSource::of(&settings)
     {
         let (path, now) = (Path::new(&settings.server.dir), HostClock::start().now());
-        let disk = &mut FileDisk::new(path);
         match block_on(set_damage_aside(disk, source, &common.startup, now.unix.0)) {
             Ok(Some(aside)) => {
                 tracing::error!("{error}");
@@ -118,20 +120,26 @@ fn serve(settings: Settings, startup: Startup, process: Process) -> Result<(), S
 }
 
 fn run_with_restarts(mut settings: Settings, common: &mut Common) -> Result<(), StartError> {
-    let directory = PathBuf::from(&settings.server.dir);
-    block_on(keep_shard_count(
-        &mut FileDisk::new(&directory),
-        &mut settings,
-    ))
-    .map_err(|fault| StartError::Data {
-        directory,
-        error: fault.to_string(),
-    })?;
+    let disk = &mut FileDisk::new(Path::new(&settings.server.dir));
+    block_on(keep_shard_count(disk, &mut settings)).map_err(|fault| unusable(&settings, &fault))?;
     while let Some(restart) = open_and_run(settings, common)? {
         settings = restart.settings().clone();
         common.startup = restart.startup().clone();
+        block_on(prepare_restart(
+            disk,
+            &restart,
+            HostClock::start().now().unix.0,
+        ))
+        .map_err(|fault| unusable(&settings, &fault))?;
     }
     Ok(())
+}
+
+fn unusable(settings: &Settings, fault: &impl ToString) -> StartError {
+    StartError::Data {
+        directory: PathBuf::from(&settings.server.dir),
+        error: fault.to_string(),
+    }
 }
 
 /// What every shard gets of the process.
@@ -184,10 +192,7 @@ fn open_data(settings: &Settings) -> Result<Vec<JournalConfig>, StartError> {
     };
     let mut disk = FileDisk::new(directory);
     let journals = block_on(open_directory(&mut disk, &opener));
-    journals.map_err(|fault| StartError::Data {
-        directory: directory.to_owned(),
-        error: fault.to_string(),
-    })
+    journals.map_err(|fault| unusable(settings, &fault))
 }
 
 /// What a member of a cluster that elects its primary remembers of elections; nothing if this is none.
@@ -197,10 +202,7 @@ fn remember_elections(settings: &Settings) -> Result<Option<MemberConfig>, Start
     }
     let directory = Path::new(&settings.server.dir);
     let mut disk = FileDisk::new(directory);
-    let memory = block_on(read_ballot(&mut disk)).map_err(|fault| StartError::Data {
-        directory: directory.to_owned(),
-        error: fault.to_string(),
-    })?;
+    let memory = block_on(read_ballot(&mut disk)).map_err(|fault| unusable(settings, &fault))?;
     Ok(Some(MemberConfig::new(memory)))
 }
 
@@ -211,10 +213,7 @@ fn remember_scopes(settings: &Settings) -> Result<Option<ScopesConfig>, StartErr
     }
     let directory = Path::new(&settings.server.dir);
     let mut disk = FileDisk::new(directory);
-    let memory = block_on(read_scopes(&mut disk)).map_err(|fault| StartError::Data {
-        directory: directory.to_owned(),
-        error: fault.to_string(),
-    })?;
+    let memory = block_on(read_scopes(&mut disk)).map_err(|fault| unusable(settings, &fault))?;
     Ok(Some(ScopesConfig::new(memory)))
 }
 

@@ -104,7 +104,7 @@ impl Core {
         let has_libraries = log.as_ref().is_some_and(|log| !log.libraries().is_empty());
         let has_keys = shards.iter().any(|shard| !shard.keyspace.is_empty());
         let writer = Writer::of(&config, log.as_ref(), !has_libraries && !has_keys)?;
-        let join = |scopes| Member::open(&config, scopes, directory.as_deref(), clock.monotonic());
+        let join = |scopes| Member::open(&config, scopes, log.as_deref(), clock.monotonic());
         let member = of_member.map(join).transpose()?;
         if let Some(member) = &member {
             let foreign = member.router.foreign_keys(|_| false);

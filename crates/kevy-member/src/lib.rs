@@ -16,6 +16,7 @@
 
 mod action;
 mod context;
+mod electors;
 mod feeds;
 mod follower;
 mod heartbeats;

@@ -158,6 +158,12 @@ impl Links {
         link.map(|link| link.is_connected = true).is_some()
     }
 
+    /// Whether it was accepted, and has sent nothing yet.
+    pub(crate) fn is_new(&self, id: LinkId) -> bool {
+        let link = self.by_id.get(&id);
+        link.is_some_and(|link| link.is_new && link.input.is_empty())
+    }
+
     pub(crate) fn handle_bytes(&mut self, id: LinkId, bytes: &[u8], now: Instant) {
         let link = self.by_id.get_mut(&id);
         if let Some(link) = link.filter(|link| !matches!(link.role, Role::To | Role::Closing)) {

@@ -253,21 +253,24 @@ impl Member {
             ),
             ("scope_unreplicated_files", files.join(",")),
         ];
-        fields.extend(self.info_of_edits());
+        fields.extend(self.info_of_edits(now));
         fields.extend(self.info_of_moves());
         fields.extend(cx.identity.iter().flat_map(|of| of.info(now)));
         fields
     }
 
     /// What keeps scopes closed after an edit of the table, or in a new group.
-    fn info_of_edits(&self) -> [(&'static str, String); 3] {
+    fn info_of_edits(&self, now: Instant) -> [(&'static str, String); 3] {
         let (ownership, scopes) = (&self.cx.ownership, || self.scopes.iter().map(|of| of.index));
         let held = scopes().filter(|scope| ownership.record(*scope).holder == self.cx.own());
         let missing = held.flat_map(|scope| ownership.missing_prefixes(scope));
         let gathering = scopes().filter(|scope| ownership.is_gathering(*scope));
         let awaited = gathering.flat_map(|scope| ownership.awaited_members(scope));
         [
-            ("scopes_differing_members", joined(ownership.disagreeing())),
+            (
+                "scopes_differing_members",
+                joined(self.differing_members(now)),
+            ),
             ("scopes_missing_prefixes", joined(missing)),
             ("scopes_awaited_members", joined(awaited)),
         ]

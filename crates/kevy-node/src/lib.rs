@@ -35,7 +35,7 @@ pub use clients::{pause, reply_order, session, subscriptions, tracking};
 pub use exec::{command_table, commands, message, observation, query, restart};
 pub use kevy_config as settings;
 pub use metrics::{histogram, latency, slow_log};
-pub use shard::{drive, healing, host};
+pub use shard::{drive, healing, host, switching};
 pub use store::lock_table;
 
 /// Counters of one shard. `INFO` adds those of all shards up.

@@ -39,6 +39,7 @@ pub use answer::{Answer, Posture, Split, View};
 pub use config::{Config, Duties, Handback, Mutation, Timing};
 pub use effect::{Effect, MoveReport, Report, Ticket};
 pub use ownership::{
-    Fetch, Ingest, MAX_QUEUED_EFFECTS, Memory, MoveRefusal, MoveStatus, Ownership, TakeoverRefusal,
+    Exit, Fetch, Ingest, MAX_QUEUED_EFFECTS, Memory, MoveRefusal, MoveStatus, Ownership,
+    TakeoverRefusal,
 };
 pub use table::{Scope, ScopeFault, ScopeIndex, ScopeTable, ScopeWarning, Touched, UNSCOPED};

@@ -42,3 +42,17 @@ pub fn decode_writers(file: &[u8]) -> Option<Vec<(Prefix, NodeId)>> {
     };
     lines.map(writer).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_file_is_read_as_it_was_written_and_not_when_it_is_damaged() {
+        let writers = [(Prefix::new("app:").unwrap(), NodeId::new("a").unwrap())];
+        let mut file = encode_writers(&writers).into_bytes();
+        assert_eq!(decode_writers(&file), Some(writers.to_vec()));
+        file[TITLE.len()] ^= 1;
+        assert_eq!(decode_writers(&file), None);
+    }
+}

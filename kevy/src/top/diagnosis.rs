@@ -207,6 +207,18 @@ impl Report {
                 "Stop each whose data you do not want, run `kevy reset` on its directory, and start it",
             );
         }
+        if let Some(names) = filled(info, "scopes_awaited_members") {
+            self.add(
+                format!("{name} opens its scopes when it has the keys of {names}"),
+                "Start them, and let them sync. To open a scope without their keys, run SCOPE TAKEOVER on its writer",
+            );
+        }
+        if let Some(prefixes) = filled(info, "scopes_missing_prefixes") {
+            self.add(
+                format!("{name} needs the keys of the removed prefixes {prefixes}"),
+                "Start their last writers with the new scopes setting. If one is gone, run SCOPE TAKEOVER for its prefix on a follower",
+            );
+        }
         if info.is_set("election_needs_resync") && info.number("election_epoch") > Some(0.0) {
             self.add(
                 format!("{name} has lost its copy, and does not vote"),

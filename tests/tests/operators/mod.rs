@@ -7,6 +7,7 @@ mod peers;
 mod procedures;
 mod replaced;
 mod restore;
+mod scopes;
 mod scrub;
 mod status;
 

@@ -43,7 +43,7 @@ const HELD_BYTES: u64 = 256 * 1024 * 1024;
 /// The logs of all shards.
 #[derive(Debug)]
 pub(crate) struct Log {
-    directory: PathBuf,
+    pub(crate) directory: PathBuf,
     clock: Clock,
     shards: Box<[ShardLog]>,
     ledger: Mutex<Ledger>,
@@ -56,6 +56,7 @@ pub(crate) struct Log {
     epoch: AtomicU64,
     /// Who reads or writes waits until it is durable.
     pub(crate) is_always: bool,
+    pub(crate) follows_clean_shutdown: bool,
     is_stopping: AtomicBool,
     pub(crate) report: OpenReport,
     _lock: DirectoryLock,

@@ -127,6 +127,7 @@ pub(crate) fn open(
         epoch: AtomicU64::new(epoch),
         is_always: config.appendfsync == crate::AppendFsync::Always,
         is_stopping: AtomicBool::new(false),
+        follows_clean_shutdown: surveys.iter().all(Survey::is_closed),
         report: report(&loaders, &judgement, shards),
         _lock: lock,
     })

@@ -11,6 +11,7 @@ use crate::config::Config;
 use crate::core::{Core, lock, random};
 use crate::held::Held;
 use crate::listener::Listener;
+use crate::log::Log;
 use crate::scopes::Scopes;
 use crate::{KevyError, KevyResult};
 use host::Host;
@@ -21,7 +22,6 @@ use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Instant;
 use kevy_scope::{Duties, Handback, Memory, Mutation, ScopeIndex, Timing, View};
 use mio::{Poll, Waker};
-use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock};
 use std::thread::{Builder, JoinHandle};
@@ -72,9 +72,10 @@ impl Member {
     pub(crate) fn open(
         config: &Config,
         scopes: Scopes,
-        directory: Option<&Path>,
+        log: Option<&Log>,
         now: Instant,
     ) -> KevyResult<Self> {
+        let directory = log.map(|log| log.directory.as_path());
         let (Scopes { mut members, table }, base) = (scopes, config.elect_port_base.unwrap_or(0));
         if members.own().elect_port == members.own().client_port {
             let resolved = members.with_election_ports(base);
@@ -125,11 +126,14 @@ impl Member {
         };
         let feeds = Arc::new(Feeds::new(router.table().clone()));
         let shared = (Arc::clone(&router), Arc::clone(&feeds));
+        let mut machine =
+            kevy_member::Member::new(shared, (settings, policy), memory, random(), now)
+                .with_group_id();
+        if log.is_some_and(|log| log.follows_clean_shutdown) {
+            machine = machine.with_intact_log();
+        }
         Ok(Self {
-            machine: Mutex::new(
-                kevy_member::Member::new(shared, (settings, policy), memory, random(), now)
-                    .with_group_id(),
-            ),
+            machine: Mutex::new(machine),
             standing: RwLock::new(Standing {
                 view: None,
                 losses: vec![0; router.table().len()],

@@ -7,7 +7,7 @@ use kevy_proto::group::GroupId;
 use kevy_proto::replication::Epoch;
 use kevy_proto::scope::{BeatEnvelope, Heartbeat, Term};
 use kevy_proto::time::Instant;
-use kevy_scope::UNSCOPED;
+use kevy_scope::{Exit, UNSCOPED};
 use std::time::Duration;
 
 impl Member {
@@ -50,6 +50,16 @@ impl Member {
     /// The id of its group, once it is known.
     pub fn group_id(&self) -> Option<GroupId> {
         self.cx.identity.as_ref()?.group()
+    }
+
+    /// The members that are up with other prefixes in `scopes`, or with none.
+    pub fn differing_members(&self, now: Instant) -> impl Iterator<Item = NodeId> {
+        self.cx.ownership.disagreeing().chain(self.electors.up(now))
+    }
+
+    /// With a table of no prefixes: whether its host is to restart it without scopes now.
+    pub fn exit(&self, now: Instant) -> Option<Exit> {
+        self.cx.ownership.exit(|id| self.electors.is_new(id, now))
     }
 
     /// What the others have announced.
@@ -98,6 +108,7 @@ impl Member {
             if verdict.is_some() {
                 heartbeat.envelope.table = self.cx.router.membership().checksum();
             }
+            self.electors.forget(&envelope.from);
             let regions = std::mem::take(&mut announcement.regions);
             self.heartbeats
                 .handle(&mut self.cx, link, &heartbeat, &regions);

@@ -7,6 +7,7 @@ mod operator;
 mod resignation;
 
 use crate::context::Context;
+use crate::electors::Electors;
 use crate::follower::Follower;
 use crate::heartbeats::Heartbeats;
 use crate::keys::Keys;
@@ -35,6 +36,7 @@ pub struct Member {
     pub(crate) cx: Context,
     heartbeats: Heartbeats,
     discovery: Discovery,
+    pub(crate) electors: Electors,
     survey: Survey,
     writers: Writers,
     /// In the order of the table.
@@ -108,6 +110,7 @@ impl Member {
             moving: None,
             last_move: None,
             handback_from: now,
+            electors: Electors::default(),
             survey: Survey::begin(&mut cx),
             writers: Writers::default(),
             cx,
@@ -134,6 +137,9 @@ impl Member {
     /// Bytes have come.
     pub fn handle_bytes(&mut self, link: LinkId, bytes: &[u8], now: Instant) {
         self.cx.now = now;
+        if self.cx.links.is_new(link) && self.electors.hear(&self.cx, bytes) {
+            return self.cx.links.remove(link);
+        }
         self.cx.links.handle_bytes(link, bytes, now);
         while let Some((frame, announcement)) = self.cx.links.poll_frame(link) {
             if let LinkFrame::Heartbeat(heartbeat) = &frame {

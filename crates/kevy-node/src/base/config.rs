@@ -93,7 +93,10 @@ impl ShardConfig {
         self.scopes.as_ref()?;
         let (members, table) = (
             self.settings.membership().ok()??.including(former_peers),
-            self.settings.scopes().ok()??,
+            self.settings
+                .scopes()
+                .ok()?
+                .unwrap_or_else(|| kevy_scope::ScopeTable::of_prefixes([])),
         );
         Some(kevy_member::Router::new(members, table))
     }

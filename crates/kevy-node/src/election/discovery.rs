@@ -72,6 +72,7 @@ impl Elector {
             primary: primary.filter(|index| writes || *index != membership.own_index()),
             up: membership.others().filter(is_up).map(|at| 1 << at).sum(),
             embedded: 0,
+            is_editing: false,
             removed: membership
                 .others()
                 .filter(is_removed)

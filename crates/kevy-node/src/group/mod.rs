@@ -56,6 +56,8 @@ pub(crate) struct Status {
     pub(crate) embedded: u32,
     /// A bit for each member that has been removed in this run.
     pub(crate) removed: u32,
+    /// Some member has other prefixes in `scopes`, or none.
+    pub(crate) is_editing: bool,
     /// Counts the changes of announcements.
     pub(crate) announcements: u64,
 }
@@ -102,6 +104,7 @@ pub(crate) struct GroupView {
     primary: Option<usize>,
     /// The last primary that this run has known.
     last_primary: Option<usize>,
+    is_editing: bool,
 }
 
 impl GroupView {
@@ -126,6 +129,11 @@ impl GroupView {
     /// The member that replies show as the master, which they must have. As in Redis, a failed one stays until it is replaced.
     pub(crate) fn master(&self) -> &MemberView {
         &self.members[self.last_primary.unwrap_or(self.own)]
+    }
+
+    /// Whether an edit of `scopes` has reached only some members.
+    pub(crate) fn is_editing(&self) -> bool {
+        self.is_editing
     }
 
     /// All servers but the master.
@@ -171,6 +179,7 @@ impl Group {
             epoch: 0,
             primary: None,
             last_primary: None,
+            is_editing: false,
         };
         let group = Self {
             own: own_announcement(settings, shards),
@@ -225,6 +234,7 @@ impl Group {
             epoch: status.primary.map_or(before.epoch, |_| status.epoch),
             primary: status.primary,
             last_primary: status.primary.or(before.last_primary),
+            is_editing: status.is_editing,
         }
     }
 }

@@ -26,6 +26,8 @@ const REST: Duration = Duration::from_millis(200);
 const RENEW_AFTER: Duration = Duration::from_secs(2);
 /// How often it is looked whether there are such members.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// How often a connection that cannot be read is logged.
+const REPORT_INTERVAL: Duration = Duration::from_mins(1);
 /// How much may wait to be sent over a connection; what does not fit is lost.
 const OUTPUT_BYTES: usize = 64 * 1024;
 /// How many connections of others are read at once, for each member.
@@ -42,6 +44,7 @@ pub(crate) struct Peers {
     next_number: u64,
     next_incoming: u64,
     next_look: Instant,
+    report_at: Instant,
 }
 
 #[derive(Debug)]
@@ -88,6 +91,7 @@ impl Peers {
             is_announced: false,
         });
         *self = Self {
+            report_at: Instant::default(),
             outgoing: outgoing.collect(),
             by_slot: BTreeMap::new(),
             incoming_max: membership.members().len() * INCOMING_PER_MEMBER,
@@ -313,7 +317,13 @@ impl Peers {
                 frame
             }),
             Err(fault) => {
-                tracing::warn!("Closing a connection to the election port: {fault}");
+                let now = env.now().monotonic;
+                if self.report_at <= now {
+                    self.report_at = now + REPORT_INTERVAL;
+                    tracing::warn!(
+                        "Closing a connection to the election port: {fault}. A member with [cluster] scopes connects so, until all have the same setting"
+                    );
+                }
                 self.member_closed(env, slot);
                 None
             }

@@ -4,7 +4,7 @@ use super::config::new_sink;
 use super::events::Event;
 use super::redis::by_client_port;
 use super::upstream::Upstream;
-use super::{Context, Following, Replication, Role, SharedStreams};
+use super::{Context, Following, NodeMessage, Replication, Role, SharedStreams};
 use kevy_config::ReplicationRole;
 use kevy_proto::log::push_position;
 use kevy_proto::replication::{Epoch, History, HistoryId, Position};
@@ -94,6 +94,18 @@ impl Replication {
             .lead(HistoryId(cx.env.config().replication.branch), epoch);
         primary.log_position(cx.env, cx.log);
         primary
+    }
+
+    /// Tells shard 0 the position, with epoch 0 unless an elected primary wrote the last entry: only its branch begins an epoch.
+    pub(crate) fn tell_elected_position(&mut self) {
+        let (history, mut position) = (self.source.history(), self.shard_position());
+        let mut branches = history.branches().iter();
+        if branches.find(|of| of.epoch == position.epoch)
+            != history.branch_of_entry(position.offset)
+        {
+            position.epoch = Epoch(0);
+        }
+        self.tell_node(NodeMessage::Started(position, false));
     }
 
     /// Begins to follow a primary, once there is one: `recovered` is what there is; `is_doubtful` if that is not known although

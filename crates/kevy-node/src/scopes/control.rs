@@ -6,6 +6,8 @@ use crate::base::{Caller, Env, NodeEvent, Slot};
 use crate::group::own_announcement;
 use kevy_log::DiskOperation;
 use kevy_member::{Action, LinkId, Member, MemberConfig, Notice, Policy};
+use kevy_proto::election::{Positions, ShardPosition};
+use kevy_proto::replication::Epoch;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
 use std::collections::{BTreeMap, VecDeque};
@@ -51,7 +53,7 @@ fn policy(cx: &Context<'_>) -> Policy {
 }
 
 impl Control {
-    pub(super) fn new(cx: &mut Context<'_>) -> Option<Self> {
+    pub(super) fn new(cx: &mut Context<'_>, elected: Vec<ShardPosition>) -> Option<Self> {
         let entropy = cx.env.rng().next_u64();
         let (router, scopes) = (cx.env.router()?, cx.env.config().scopes.as_ref()?);
         let (settings, own) = (cx.env.settings(), router.membership().own().id);
@@ -64,16 +66,24 @@ impl Control {
         };
         let shared = (Arc::clone(router), Arc::clone(cx.stores.feeds()?));
         let memory = scopes.memory.clone();
+        let mut member = Member::new(
+            shared,
+            (config, policy(cx)),
+            memory,
+            entropy,
+            cx.env.clock(),
+        )
+        .with_group_id()
+        .announcing(own_announcement(settings, cx.env.shards()));
+        let rank = Positions::new(elected).map(|positions| positions.rank());
+        if let Some(rank) = rank.ok().filter(|rank| rank.epoch > Epoch(0)) {
+            member = member.with_elected_copy(rank);
+        }
+        if cx.log.follows_clean_shutdown {
+            member = member.with_intact_log();
+        }
         Some(Self {
-            member: Member::new(
-                shared,
-                (config, policy(cx)),
-                memory,
-                entropy,
-                cx.env.clock(),
-            )
-            .with_group_id()
-            .announcing(own_announcement(settings, cx.env.shards())),
+            member,
             is_due: true,
             deadline: Instant::default(),
             may_have_work: false,
@@ -139,6 +149,8 @@ impl Control {
         while let Some(action) = self.member.poll_action() {
             self.carry_out(cx.env, action);
         }
+        self.events
+            .extend(self.member.exit(cx.env.clock()).map(Event::Exit));
         (self.deadline, self.may_have_work) = (self.member.deadline(), self.member.has_work(true));
     }
 

@@ -26,10 +26,11 @@ use crate::durability::Log;
 use crate::store::Stores;
 use kevy_engine::Command;
 use kevy_member::{Durability, Refusal, Router};
+use kevy_proto::election::ShardPosition;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Instant;
-use kevy_scope::{Posture, ScopeIndex, Touched, View};
+use kevy_scope::{Exit, Posture, ScopeIndex, Touched, View};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -57,6 +58,8 @@ pub(crate) enum Event {
     Closed,
     /// Another member writes a scope that was this one's, and may not have what waits for replicas here.
     Superseded,
+    /// The group goes on without scopes.
+    Exit(Exit),
 }
 
 /// A shard's part in scopes.
@@ -80,6 +83,8 @@ pub(crate) struct Scoping {
     control: Option<Box<Control>>,
     /// On shard 0, until then: how many shards have.
     started: u16,
+    /// Where their keys stand among the copies of an electing group; with epoch 0 if they are none.
+    elected: Vec<ShardPosition>,
     forwarding: Forwarding,
     events: Vec<Event>,
 }
@@ -98,6 +103,7 @@ impl Scoping {
             flushing: Vec::new(),
             control: None,
             started: 0,
+            elected: Vec::new(),
             forwarding: Forwarding::default(),
             events: Vec::new(),
         }))
@@ -242,7 +248,8 @@ impl Scoping {
             (ScopeMessage::Started, _) => {
                 self.started += 1;
                 if self.started == cx.env.shards() {
-                    self.control = Control::new(cx).map(Box::new);
+                    self.control =
+                        Control::new(cx, std::mem::take(&mut self.elected)).map(Box::new);
                 }
             }
             (ScopeMessage::FirstWrite(scope), Some(control)) => {
@@ -282,6 +289,11 @@ impl Scoping {
         let foreign = self.router.foreign_keys(|_| false);
         cx.stores.own().keyspace.set_foreign_keys(foreign);
         self.tell_scopes(ScopeMessage::Started);
+    }
+
+    /// On shard 0: what a shard has loaded, before it says that it has started.
+    pub(crate) fn note_elected(&mut self, position: ShardPosition) {
+        self.elected.push(position);
     }
 
     /// Tells shard 0 something.

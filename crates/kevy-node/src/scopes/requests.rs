@@ -169,6 +169,7 @@ impl Scoping {
             epoch: primary.map_or(0, |(_, term)| term.0),
             primary: primary.and_then(|(id, _)| membership.index_of(&id)),
             announcements: member.discovery().changes(),
+            is_editing: member.differing_members(now).next().is_some(),
             ..Status::default()
         };
         for index in membership.others() {

@@ -256,6 +256,7 @@ impl Shard {
                 .clients
                 .unblock_writers(&mut self.env, &mut self.metrics),
             Event::Superseded => self.give_up_on_replicas(),
+            Event::Exit(exit) => self.leave_scopes(exit),
         }
     }
 }

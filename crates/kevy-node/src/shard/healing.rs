@@ -12,11 +12,17 @@ use kevy_log::{
 use kevy_proto::election::{BALLOT_FILE, Ballot};
 use kevy_proto::group::GROUP_FILE;
 use kevy_proto::replication::{Epoch, UPSTREAM_FILE};
-use kevy_proto::scope::SCOPE_MEMORY_FILE;
+use kevy_proto::scope::{SCOPE_MEMORY_FILE, WRITERS_FILE};
 use std::fmt;
 
 /// What a node remembers of its group.
-pub const STATE_FILES: [&str; 4] = [BALLOT_FILE, SCOPE_MEMORY_FILE, GROUP_FILE, UPSTREAM_FILE];
+pub const STATE_FILES: [&str; 5] = [
+    BALLOT_FILE,
+    SCOPE_MEMORY_FILE,
+    WRITERS_FILE,
+    GROUP_FILE,
+    UPSTREAM_FILE,
+];
 
 /// Where a node can fetch its data again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -154,7 +160,11 @@ async fn withdraw_vote(disk: &mut impl Disk) -> Result<bool, HealingError> {
     }
 }
 
-async fn replace(disk: &mut impl Disk, file: &str, text: String) -> Result<(), DirectoryFault> {
+pub(super) async fn replace(
+    disk: &mut impl Disk,
+    file: &str,
+    text: String,
+) -> Result<(), DirectoryFault> {
     let result = disk.perform(file, DiskAction::Replace(text.into())).await;
     result
         .map(drop)

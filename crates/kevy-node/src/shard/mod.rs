@@ -24,6 +24,7 @@ mod memory;
 pub(crate) mod reporting;
 mod roles;
 mod shutdown;
+pub mod switching;
 
 use crate::base::Env;
 pub use crate::base::GroupMemory;

@@ -103,7 +103,9 @@ impl Shard {
             Standing::Alone | Standing::Primary => true,
             Standing::Replica { link, .. } => link.up && !link.syncing,
         };
-        *has_joined |= has_synced && primary != Some(None);
+        // A rolling restart has to go on before there is a primary again.
+        let is_editing = view.as_ref().is_some_and(|view| view.is_editing());
+        *has_joined |= has_synced && (primary != Some(None) || is_editing);
         let not_primary = match primary {
             Some(None) => Some("no primary is elected".to_owned()),
             Some(Some((id, false))) => Some(format!("the primary is {id}")),

@@ -26,6 +26,7 @@ impl Shard {
         self.dispatch_events();
         self.with_election(|election, cx| election.tell_started(cx.replication, is_lost));
         if self.scopes.is_some() {
+            self.with_replication(|replication, _| replication.tell_elected_position());
             self.own_store();
             self.with_scopes(Scoping::begin_scopes);
         }
@@ -152,6 +153,9 @@ impl Shard {
     )]
     pub(super) fn take_node_message(&mut self, from: ShardId, message: &NodeMessage) {
         match *message {
+            NodeMessage::Started(position, _) if self.scopes.is_some() => {
+                self.with_scopes(|scoping, _| scoping.note_elected(position))
+            }
             NodeMessage::Started(position, is_lost) => self
                 .with_election(|election, cx| election.note_started(cx, from, position, is_lost)),
             NodeMessage::Reached(position) => {

@@ -4,6 +4,7 @@ use super::Shard;
 use crate::exec::{Message, Restart, set_shards};
 use kevy_config::Settings;
 use kevy_proto::time::Instant;
+use kevy_scope::Exit;
 use std::time::Duration;
 
 /// How long a shutdown waits for replies that are outstanding.
@@ -26,12 +27,31 @@ pub(super) enum Shutdown {
 impl Shard {
     /// Stops all shards, to be started again with `settings`. False if they are stopping already.
     pub(super) fn restart(&mut self, settings: Settings) -> bool {
+        self.restart_with(settings, None)
+    }
+
+    /// Restarts without scopes, once the last one is merged.
+    pub(super) fn leave_scopes(&mut self, exit: Exit) {
+        let mut settings = self.env.settings().clone();
+        settings.cluster.scopes = None;
+        if self.restart_with(settings, Some(exit)) {
+            tracing::warn!(
+                "Going back to elections: the shards restart, and clients must reconnect"
+            );
+        }
+    }
+
+    fn restart_with(&mut self, settings: Settings, exit: Option<Exit>) -> bool {
         let startup = self.env.startup().clone();
         let is_first = !self.is_shutting_down()
             && self
                 .shared
                 .restart
-                .set(Restart { settings, startup })
+                .set(Restart {
+                    settings,
+                    startup,
+                    exit,
+                })
                 .is_ok();
         if is_first {
             self.shut_all_down();

@@ -23,6 +23,7 @@ mod disagreement;
 mod editing;
 mod giving;
 mod learning;
+mod leaving;
 mod members;
 mod merging;
 mod posture;
@@ -34,6 +35,7 @@ mod rules;
 mod succession;
 
 pub use giving::MoveStatus;
+pub use leaving::Exit;
 pub use merging::Fetch;
 pub use receiving::Ingest;
 pub use refusal::{MoveRefusal, TakeoverRefusal};

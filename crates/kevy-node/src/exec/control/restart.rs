@@ -2,7 +2,10 @@
 
 use crate::shard::Shard;
 use kevy_config::{ReplicationRole, Settings, Startup};
-use kevy_log::{DirectoryFault, Disk, read_layout};
+use kevy_log::{DirectoryFault, Disk, DiskAction, read_layout};
+use kevy_proto::election::BALLOT_FILE;
+use kevy_proto::scope::SCOPE_MEMORY_FILE;
+use kevy_scope::Exit;
 use std::{fmt, io};
 
 /// The shards have stopped cleanly, and ask their host to open the data directory and start them again. It is the error that
@@ -11,6 +14,8 @@ use std::{fmt, io};
 pub struct Restart {
     pub(crate) settings: Settings,
     pub(crate) startup: Startup,
+    /// Set if the member goes back from scopes to elections.
+    pub(crate) exit: Option<Exit>,
 }
 
 impl Restart {
@@ -54,7 +59,16 @@ pub async fn keep_shard_count(
     let follows = settings.replication.role == ReplicationRole::Replica
         && !settings.replication.single_source
         && !settings.has_scopes();
-    if (settings.elects() || follows)
+    let mut has = async |file| {
+        let (offset, length) = (0, 1);
+        disk.perform(file, DiskAction::Read { offset, length })
+            .await
+            .is_ok()
+    };
+    // Its position tells the first scopes whose copy is the newest.
+    let has_elected =
+        settings.has_scopes() && has(BALLOT_FILE).await && !has(SCOPE_MEMORY_FILE).await;
+    if (settings.elects() || follows || has_elected)
         && let Some(layout) = read_layout(disk).await?
         && layout.shards != settings.server.threads
     {
@@ -78,6 +92,7 @@ impl Shard {
     /// The settings with which a new process has the role that `REPLICAOF` or `FAILOVER` has given this one.
     pub(crate) fn settings_with_role(&self) -> Settings {
         let mut settings = self.env.settings().clone();
+        settings.cluster.scopes.take_if(|scopes| scopes.is_empty());
         let replication = &mut settings.replication;
         match self.replication.as_deref() {
             _ if self.env.elects() || self.env.has_scopes() => {}

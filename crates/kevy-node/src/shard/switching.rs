@@ -1,0 +1,123 @@
+//! What a host does with the directory of a member whose group gets its first scope, or loses its last one (decision 0024).
+
+use super::healing::{HealingError, replace};
+use crate::election::read_ballot;
+use crate::exec::Restart;
+use crate::scopes::read_scopes;
+use kevy_config::Settings;
+use kevy_log::{AsideReason, DirectoryFault, Disk, DiskAction, set_aside};
+use kevy_proto::election::{BALLOT_FILE, Ballot, Vote};
+use kevy_proto::group::{GROUP_FILE, GroupFile, MAX_GROUP_FILE_BYTES};
+use kevy_proto::replication::Epoch;
+use kevy_proto::scope::{SCOPE_MEMORY_FILE, Term, WRITERS_FILE};
+use kevy_scope::{Exit, Memory};
+use std::io::ErrorKind;
+
+/// At the start of the process: a member whose last scope was removed goes on with a table of no prefixes, until one member has all keys.
+///
+/// # Errors
+/// If the disk fails, or a newer version has written the member's state.
+pub async fn resume_scopes(
+    disk: &mut impl Disk,
+    settings: &mut Settings,
+) -> Result<(), HealingError> {
+    if !settings.elects() {
+        return Ok(());
+    }
+    let has_joined = match read_scopes(disk).await? {
+        Memory::Lost => return Ok(()),
+        Memory::Known(memory) => !memory.forgotten,
+        Memory::Stored(state) => !state.memory.forgotten,
+    };
+    // Release f2dc398 leaves the file behind, and does not write the other one.
+    let is_left_behind =
+        epoch(disk).await? > Epoch(0) && read(disk, WRITERS_FILE, 1).await?.is_none();
+    if has_joined && !is_left_behind {
+        tracing::warn!(
+            "[cluster] scopes was removed. Once all members run without it, they move all keys to one primary and elect again"
+        );
+        settings.cluster.scopes = Some(String::new());
+        return Ok(());
+    }
+    remove_scopes(disk).await
+}
+
+/// Before the shards are started again. A crash in here is like one before it.
+///
+/// # Errors
+/// If the disk fails.
+pub async fn prepare_restart(
+    disk: &mut impl Disk,
+    restart: &Restart,
+    unix_ms: i64,
+) -> Result<(), HealingError> {
+    match restart.exit {
+        Some(Exit::Primary(term)) => keep_data(disk, &restart.settings, term).await,
+        Some(_) => {
+            // The data began with these, and the next start would load them again.
+            let mut first = vec![BALLOT_FILE, SCOPE_MEMORY_FILE, WRITERS_FILE];
+            first.extend(restart.startup.redis_files.iter().map(String::as_str));
+            if let Some(aside) = set_aside(disk, AsideReason::Unwanted, &first, unix_ms).await? {
+                tracing::warn!(
+                    "Moved this member's copy to {aside}; remove that once it has resynced from the primary"
+                );
+            }
+            Ok(())
+        }
+        None => Ok(()),
+    }
+}
+
+/// Makes this member a group of one, which the others join once they have its data. Until then nobody else can be elected.
+async fn keep_data(
+    disk: &mut impl Disk,
+    settings: &Settings,
+    term: Term,
+) -> Result<(), HealingError> {
+    let file = read(disk, GROUP_FILE, MAX_GROUP_FILE_BYTES + 1).await?;
+    if let Some(mut file) = file.and_then(|bytes| GroupFile::decode(&bytes))
+        && let Ok(Some(membership)) = settings.membership()
+    {
+        file.list.version = file.list.version.saturating_add(1);
+        (file.list.members, file.list.next) = (vec![membership.own().id], Vec::new());
+        replace(disk, GROUP_FILE, file.encode()).await?;
+    }
+    // The first scope's terms began above the epochs in the log.
+    let ballot = Ballot {
+        epoch: epoch(disk).await?.max(Epoch(term.0)),
+        vote: Vote::None,
+        hollow: false,
+    };
+    replace(disk, BALLOT_FILE, ballot.encode()).await?;
+    remove_scopes(disk).await
+}
+
+async fn epoch(disk: &mut impl Disk) -> Result<Epoch, HealingError> {
+    Ok(match read_ballot(disk).await? {
+        kevy_elect::Memory::Ballot(ballot) => ballot.epoch,
+        kevy_elect::Memory::Lost => Epoch(0),
+    })
+}
+
+async fn remove_scopes(disk: &mut impl Disk) -> Result<(), HealingError> {
+    for file in [SCOPE_MEMORY_FILE, WRITERS_FILE] {
+        let removed = disk.perform(file, DiskAction::Remove).await;
+        removed.map_err(|fault| DirectoryFault::Disk(file.into(), fault))?;
+    }
+    Ok(())
+}
+
+async fn read(
+    disk: &mut impl Disk,
+    file: &str,
+    length: usize,
+) -> Result<Option<bytes::Bytes>, DirectoryFault> {
+    match disk
+        .perform(file, DiskAction::Read { offset: 0, length })
+        .await
+    {
+        Ok(bytes) => Ok(Some(bytes)),
+        Err(fault) if fault.kind == ErrorKind::NotFound => Ok(None),
+        Err(fault) => Err(DirectoryFault::Disk(file.into(), fault)),
+    }
+}

@@ -1,0 +1,179 @@
+//! `scopes` is edited by pushing the configuration and restarting members.
+
+use super::{await_field, await_members, files, stop};
+use kevy_tests::binary::repository;
+use kevy_tests::connection::Connection;
+use kevy_tests::members::{Members, assert_kept};
+use kevy_tests::process::poll;
+use kevy_tests::reply::Reply;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::thread;
+use std::time::Duration;
+
+/// Under each prefix of the tables here, and under none.
+const PREFIXES: [&str; 4] = ["bill:", "bill:eu:", "auth:", "other:"];
+
+/// Offers a new key of each prefix to every member until it is told to stop. Returns the keys that were acknowledged.
+fn write_everywhere(ports: &[u16], is_over: &AtomicBool, rounds: &AtomicUsize) -> Vec<String> {
+    let mut acknowledged = Vec::new();
+    for number in (0..100_000).take_while(|_| !is_over.load(Ordering::Relaxed)) {
+        let before = acknowledged.len();
+        for port in ports {
+            let Ok(mut client) = Connection::connect(*port) else {
+                continue;
+            };
+            client.limit(Duration::from_secs(3));
+            for prefix in PREFIXES {
+                let key = format!("{prefix}{number}:{port}");
+                match client.try_ask(&["SET", &key, &key]) {
+                    Ok(reply) => acknowledged.extend((reply == Reply::ok()).then_some(key)),
+                    Err(_) => break,
+                }
+            }
+        }
+        rounds.fetch_add(
+            usize::from(acknowledged.len() >= before + PREFIXES.len()),
+            Ordering::Relaxed,
+        );
+        thread::sleep(Duration::from_millis(20));
+    }
+    acknowledged
+}
+
+/// Ends the writer also if the test fails.
+struct Ending<'a>(&'a AtomicBool);
+
+impl Drop for Ending<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Runs `edit` under writes, and checks that the writer of each prefix has all that were acknowledged.
+fn audited(members: &mut Members, edit: impl FnOnce(&mut Members)) {
+    let (ports, is_over, rounds) = (members.ports(), AtomicBool::new(false), AtomicUsize::new(0));
+    let await_writes = |members: &Members| {
+        let goal = rounds.load(Ordering::Relaxed) + 10;
+        let reached = poll(|| (rounds.load(Ordering::Relaxed) >= goal).then_some(()));
+        assert!(
+            reached.is_some(),
+            "{:#?}",
+            [0, 1, 2].map(|at| members.words(at))
+        );
+    };
+    let acknowledged = thread::scope(|scope| {
+        let ending = Ending(&is_over);
+        let writer = scope.spawn(|| write_everywhere(&ports, &is_over, &rounds));
+        await_writes(members);
+        edit(members);
+        await_writes(members);
+        drop(ending);
+        writer.join().expect("the writer")
+    });
+    for prefix in PREFIXES {
+        let is_under = |key: &&String| {
+            let rest = key.strip_prefix(prefix);
+            rest.is_some_and(|rest| rest.starts_with(|first: char| first.is_ascii_digit()))
+        };
+        let keys: Vec<_> = acknowledged.iter().filter(is_under).cloned().collect();
+        assert_kept(&mut members.connect(members.writer_of(prefix)), &keys);
+    }
+}
+
+/// Restarts one member after the other. The next one stops when this one is heard, by the group or as a differing member.
+fn roll(members: &mut Members) {
+    for index in (0..members.count()).rev() {
+        stop(members, index);
+        members.start_again(index);
+        if index > 0 {
+            await_field(members, index, "scopes_differing_members");
+        }
+    }
+}
+
+fn await_writer(members: &Members, prefix: &str, writer: usize) {
+    let reached = poll(|| (members.writer_of(prefix) == writer).then_some(()));
+    assert!(reached.is_some(), "{prefix}: {}", members.words(writer));
+}
+
+#[test]
+fn prefixes_are_added_removed_and_given_to_other_writers_by_a_rolling_restart() {
+    let mut members = Members::new(3, 2, "");
+    members.set_scopes("bill:=a|b, auth:=b", "");
+    let mut members = members.start_all();
+    audited(&mut members, |members| {
+        members.set_scopes("bill:=b|a, bill:eu:=c", "");
+        roll(members);
+        await_writer(members, "bill:eu:", 2);
+        await_writer(members, "bill:", 1);
+    });
+}
+
+#[test]
+fn a_group_gets_its_first_scopes_and_loses_its_last_ones_by_rolling_restarts() {
+    let mut members = Members::start(3, 2, "");
+    audited(&mut members, |members| {
+        members.set_scopes("bill:=a|b, auth:=b", "");
+        roll(members);
+        await_writer(members, "auth:", 1);
+        await_writer(members, "bill:", 0);
+    });
+    audited(&mut members, |members| {
+        members.set_cluster("");
+        roll(members);
+        members.primary();
+        await_members(members, "abc");
+    });
+    members.await_same();
+    assert!((0..3).all(|index| files(&members, index, "scopes.meta").is_empty()));
+    let old = members.primary();
+    audited(&mut members, |members| members.kill(old));
+}
+
+#[test]
+fn a_first_scope_that_is_taken_back_halfway_leaves_the_group_as_it_was() {
+    let mut members = Members::start(3, 2, "");
+    audited(&mut members, |members| {
+        let index = members.primary();
+        for cluster in ["scopes = \"bill:=a\"", ""] {
+            members.set_cluster(cluster);
+            stop(members, index);
+            members.start_again(index);
+            let field = if cluster.is_empty() {
+                "election_primary"
+            } else {
+                "scopes_differing_members"
+            };
+            await_field(members, index, field);
+        }
+    });
+    members.await_same();
+}
+
+#[test]
+fn a_writer_that_is_not_in_peers_is_named_in_a_warning_and_in_refusals() {
+    let mut members = Members::new(3, 1, "");
+    members.set_scopes("app:billing:=a|b, app:auth:=embed-auth-1", "");
+    let members = members.start_all();
+    assert_eq!(members.writer_of("app:billing:1"), 0);
+    for index in 0..3 {
+        let refusal = members.connect(index).run("SET app:auth:1 v");
+        let text =
+            "NOREPLICAS the writer of scope 'app:auth:', embed-auth-1, is not in [cluster] peers";
+        assert!(
+            matches!(&refusal, Reply::Error(of) if of.starts_with(text)),
+            "{refusal:?}"
+        );
+        assert!(
+            members
+                .words(index)
+                .contains("embed-auth-1, is not in peers")
+        );
+    }
+    let sample =
+        std::fs::read(repository().join("tests/data/writers-1/writers.meta")).expect("a sample");
+    assert_eq!(
+        std::fs::read(members.directory(0).join("writers.meta")).ok(),
+        Some(sample)
+    );
+}
