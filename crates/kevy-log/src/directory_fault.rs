@@ -30,7 +30,7 @@ impl DirectoryFault {
         match self {
             Self::Missing(_) | Self::Text(_, ManifestFault::Checksum) => true,
             Self::Load(fault) => !fault.is_of_newer_version(),
-            Self::Disk(_, fault) => fault.kind == std::io::ErrorKind::NotFound,
+            Self::Disk(_, fault) => fault.is_loss(),
             Self::Text(..) | Self::Request(..) => false,
         }
     }

@@ -12,6 +12,9 @@ pub const LOCK_FILE: &str = "kevy.lock";
 /// More than any pid has.
 const LONGEST_PID: u64 = 20;
 
+/// Linux's `EIO` and `ENODATA` for a bad sector, and `EBADMSG` and `EUCLEAN` for a file system's own checksums.
+const LOST_DATA: [i32; 4] = [5, 61, 74, 117];
+
 /// Files of one directory, one operation after the other.
 #[derive(Debug)]
 pub struct FileDisk {
@@ -42,7 +45,9 @@ impl FileDisk {
     /// # Errors
     /// As the file system says.
     pub fn act(&mut self, name: &str, action: DiskAction) -> DiskResult {
-        self.do_act(name, action).map_err(DiskFault::from)
+        let is_read = matches!(action, DiskAction::Read { .. });
+        let fault = if is_read { read_fault } else { DiskFault::from };
+        self.do_act(name, action).map_err(fault)
     }
 
     fn do_act(&mut self, name: &str, action: DiskAction) -> io::Result<Bytes> {
@@ -179,6 +184,18 @@ impl Disk for FileDisk {
     }
 }
 
+/// The fault of a read. It is of the kind [`io::ErrorKind::InvalidData`] if the disk has lost the data.
+pub fn read_fault(error: io::Error) -> DiskFault {
+    let is_lost = error
+        .raw_os_error()
+        .is_some_and(|code| LOST_DATA.contains(&code));
+    let mut fault = DiskFault::from(error);
+    if is_lost {
+        fault.kind = io::ErrorKind::InvalidData;
+    }
+    fault
+}
+
 /// Why a directory cannot be locked.
 #[derive(Debug)]
 pub enum LockFault {
@@ -261,6 +278,17 @@ fn owner(file: &File) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_bad_sector_is_damage_and_a_lack_of_descriptors_is_not() {
+        for (code, is_damage) in [(5, true), (24, false)] {
+            let fault = read_fault(io::Error::from_raw_os_error(code));
+            assert_eq!(
+                crate::DirectoryFault::Disk(String::new(), fault).is_damage(),
+                is_damage
+            );
+        }
+    }
 
     #[test]
     fn a_write_goes_to_the_file_that_has_the_name_now() {

@@ -65,7 +65,7 @@ pub enum Leftover {
     Unfinished,
 }
 
-/// Whether files are damaged or missing, and none is unreadable or of a newer version. An interrupted resync is rolled back first.
+/// Whether files are damaged or missing, and none is inaccessible or of a newer version. An interrupted resync is rolled back first.
 pub async fn is_damaged(disk: &mut impl Disk) -> bool {
     // Until a rollback is complete, the manifests name files that it has removed.
     if let Err(fault) = crate::check_rollback(disk, true).await {
@@ -79,7 +79,7 @@ pub async fn is_damaged(disk: &mut impl Disk) -> bool {
             .is_none_or(DirectoryFault::is_damage)
             && shard.files.iter().all(|file| match &file.state {
                 FileState::Damaged(fault) => !fault.is_of_newer_version(),
-                FileState::Unreadable(_) => false,
+                FileState::Unreadable(fault) => fault.is_loss(),
                 FileState::Missing | FileState::Whole | FileState::Torn { .. } => true,
             })
     };

@@ -104,6 +104,14 @@ pub struct DiskFault {
 }
 
 impl DiskFault {
+    /// Whether a read has failed because the file or its data is gone.
+    pub(crate) fn is_loss(&self) -> bool {
+        matches!(
+            self.kind,
+            io::ErrorKind::NotFound | io::ErrorKind::InvalidData
+        )
+    }
+
     /// Whether the disk, a quota or a limit on the size of files is exhausted.
     pub fn is_lack_of_room(&self) -> bool {
         matches!(

@@ -11,7 +11,6 @@ use super::load_fault::{LoadFault, LoadReason};
 use super::manifest::{LAYOUT_FILE, Layout, Manifest};
 use super::operation::{DiskAction, DiskOperation, DiskResult, DiskTask};
 use kevy_proto::log::{FileKind, FrameCheck, SEGMENT_HEADER_BYTES, SegmentHeader};
-use std::io::ErrorKind;
 use std::sync::Arc;
 
 /// How much is read at once. Offsets are multiples of it, as reads past the page cache require.
@@ -22,7 +21,7 @@ const BLOCK_BYTES: usize = 4096;
 /// The scrub of one shard.
 #[derive(Debug, Default)]
 pub struct Scrub {
-    pass: Option<Pass>,
+    pass: Option<Box<Pass>>,
     /// Bytes that must be granted before the next operation. Negative if some are left over.
     debt_bytes: i64,
     is_busy: bool,
@@ -100,7 +99,9 @@ impl Scrub {
             return None;
         }
         self.pass.take_if(|pass| pass.is_outdated(journal));
-        let pass = self.pass.get_or_insert_with(|| Pass::new(journal));
+        let pass = self
+            .pass
+            .get_or_insert_with(|| Box::new(Pass::new(journal)));
         let (offset, length) = (pass.offset, PIECE_BYTES);
         self.is_busy = true;
         Some(DiskOperation {
@@ -115,7 +116,7 @@ impl Scrub {
         })
     }
 
-    /// It has ended. The host reports a bad sector as [`ErrorKind::InvalidData`]. There is no `journal` if the log was switched off.
+    /// It has ended. The host reports a bad sector as `InvalidData`. There is no `journal` if the log was switched off.
     pub fn handle(&mut self, journal: Option<&Journal>, result: &DiskResult) -> ScrubNews {
         self.is_busy = false;
         let read_bytes = result.as_ref().map_or(PIECE_BYTES, bytes::Bytes::len);
@@ -127,9 +128,7 @@ impl Scrub {
         };
         let checked = match result {
             Ok(bytes) => pass.check(bytes),
-            Err(fault) if matches!(fault.kind, ErrorKind::NotFound | ErrorKind::InvalidData) => {
-                Err(format!("{}: {fault}", pass.file()))
-            }
+            Err(fault) if fault.is_loss() => Err(format!("{}: {fault}", pass.file())),
             // A lack of descriptors, for example, says nothing about the file.
             Err(_) => Ok(false),
         };

@@ -1,8 +1,8 @@
 //! Reads for the scrub. They bypass the page cache, which would hide what the disk holds and lose pages that others need.
 
 use bytes::Bytes;
-use kevy_log::fs::FileDisk;
-use kevy_log::{DiskAction, DiskFault, DiskResult};
+use kevy_log::fs::{FileDisk, read_fault};
+use kevy_log::{DiskAction, DiskResult};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -22,14 +22,7 @@ pub(super) fn perform(directory: &Path, name: &str, action: DiskAction) -> DiskR
         Some(libc::EINVAL) => read(0),
         _ => Err(error),
     });
-    result.map_err(|error| match error.raw_os_error() {
-        // The last two are how file systems report their own checksums.
-        Some(libc::EIO | libc::ENODATA | libc::EBADMSG | libc::EUCLEAN) => DiskFault {
-            kind: io::ErrorKind::InvalidData,
-            ..error.into()
-        },
-        _ => error.into(),
-    })
+    result.map_err(read_fault)
 }
 
 fn read(path: &Path, flags: i32, offset: u64, length: usize) -> io::Result<Bytes> {

@@ -7,13 +7,19 @@ use super::source::Source;
 use super::target::{self, Contents};
 use crate::glommio_host::entropy::HostEntropy;
 use crate::startup::StartError;
+use crate::startup::data_directory::file_names;
 use crate::transfer::TransferError;
+use kevy_elect::Memory;
 use kevy_engine::Keyspace;
+use kevy_log::at_once;
+use kevy_log::fs::FileDisk;
+use kevy_node::election::read_ballot;
 use kevy_node::host::Entropy;
 use kevy_node::log::LAYOUT_FILE;
 use kevy_node::settings::Settings;
 use kevy_node::shard::Shard;
 use kevy_proto::election::BALLOT_FILE;
+use kevy_proto::group::GROUP_FILE;
 use kevy_proto::replication::{Epoch, History, HistoryId, Position};
 use kevy_proto::resp::RequestBuffer;
 use kevy_proto::scope::SCOPE_MEMORY_FILE;
@@ -68,6 +74,12 @@ pub(super) fn load_redis_files(
         return Ok(None);
     }
     let source = match (Contents::of(directory)?, source) {
+        (Contents::Data, Some(source)) if has_log && is_new_to_group(settings, directory) => {
+            return Err(refusal(format!(
+                "{} was not loaded at this member's first start, and the directory has kevy's files now. Put the file into an empty directory to start the group from it, or move it away",
+                source.display()
+            )));
+        }
         (Contents::Data, _) if has_log => {
             warn_of_newer_files(directory, names);
             target::remove_marker(directory);
@@ -109,6 +121,19 @@ pub(super) fn load_redis_files(
             directory.display()
         ))
     })
+}
+
+/// Whether this is a member that has neither imported anything nor joined its group. An import leaves snapshots.
+fn is_new_to_group(settings: &Settings, directory: &Path) -> bool {
+    let marks = [GROUP_FILE, SCOPE_MEMORY_FILE];
+    let is_mark = |name: &String| name.ends_with(".snapshot") || marks.contains(&name.as_str());
+    settings.cluster.peers.is_some()
+        && file_names(directory).is_ok_and(|names| !names.iter().any(is_mark))
+        && match at_once(read_ballot(&mut FileDisk::new(directory))) {
+            Ok(Memory::Ballot(ballot)) => ballot.epoch == Epoch(0),
+            Ok(Memory::Lost) => true,
+            Err(_) => false,
+        }
 }
 
 /// After a trial of kevy, Redis may have run in the directory again.

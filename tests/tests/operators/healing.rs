@@ -150,7 +150,7 @@ fn a_scope_with_only_repaired_copies_waits_for_the_operator() {
 }
 
 #[test]
-fn a_damaged_writer_fetches_its_scope() {
+fn a_damaged_writer_fetches_its_scope_and_serves_none_that_it_alone_had() {
     let scopes = ("bill:=a|b,solo:=a", "follow = \"none\"\n");
     let mut members = Members::start_with_scopes(3, 2, scopes, "");
     write_keys(&members, 0);
@@ -163,4 +163,8 @@ fn a_damaged_writer_fetches_its_scope() {
     members.write(0, "SET bill:last v");
     await_keys(&members, 0);
     assert_eq!(files(&members, 0, "kevy.replaced.").len(), 1);
+    for request in ["GET solo:1", "SET solo:2 v"] {
+        let reply = members.connect(0).run(request);
+        assert!(reply.error().contains("lacks keys of scope"), "{reply:?}");
+    }
 }

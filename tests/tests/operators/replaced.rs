@@ -90,9 +90,9 @@ fn a_replica_keeps_what_its_primary_never_had() {
     assert_eq!(primary.count("sync_full"), 2);
     assert_eq!(copies(&directory), kept);
 
-    let lost = primary.server().directory().to_owned();
+    let emptied = primary.server().directory().to_owned();
     primary.stop();
-    for entry in lost.read_dir().expect("a directory").flatten() {
+    for entry in emptied.read_dir().expect("a directory").flatten() {
         fs::remove_file(entry.path()).expect("a file");
     }
     primary.start_again();

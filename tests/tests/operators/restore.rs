@@ -78,6 +78,22 @@ fn a_group_starts_from_the_same_dump_in_all_directories() {
 }
 
 #[test]
+fn a_dump_that_comes_after_the_first_start_is_refused() {
+    let mut members = Members::new(3, 2, "");
+    members.start_again(0);
+    stop(&mut members, 0);
+    put(&backup_of("SET key v"), members.directory(0));
+    members.spawn(0);
+    poll(|| {
+        members
+            .words(0)
+            .contains("was not loaded at this member's first start")
+            .then_some(())
+    })
+    .expect("it is refused");
+}
+
+#[test]
 fn different_dumps_wait_until_only_one_is_left() {
     let members = Members::new(3, 2, "");
     put(&backup_of("SET key test"), members.directory(0));

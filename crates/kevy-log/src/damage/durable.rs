@@ -33,7 +33,7 @@ fn running() -> (Journal, MemoryDisk) {
     snapshot(&mut journal, &mut disk);
     for key in ["a", "b", "c"] {
         journal.append(NOW, 1, |out| {
-            push_effects(out, [set(key).args()].into_iter())
+            push_effects(out, [set(key).args()].into_iter());
         });
         drain(&mut journal, &mut disk);
     }
@@ -80,9 +80,9 @@ fn scrub_once(scrub: &mut Scrub, journal: &Journal, disk: &mut MemoryDisk) -> Sc
     loop {
         let operation = scrub.poll(journal).expect("the pass goes on");
         let result = at_once(disk.perform(&operation.file, operation.action));
-        match scrub.handle(Some(journal), &result) {
-            ScrubNews::Nothing => {}
-            news => return news,
+        let news = scrub.handle(Some(journal), &result);
+        if news != ScrubNews::Nothing {
+            return news;
         }
     }
 }

@@ -76,7 +76,8 @@ impl Journal {
         if !std::mem::replace(&mut self.is_closed, true) {
             // Twice, which tells it from the entry that a start writes.
             self.append(now, epoch, |out| {
-                (0..2).for_each(|_| push_earlier_runs_settled(out))
+                push_earlier_runs_settled(out);
+                push_earlier_runs_settled(out);
             });
             self.request_sync();
             return false;

@@ -282,7 +282,7 @@ impl Durability {
                     Ok(true) => {
                         loading.step = Step::Compare;
                         let survey = loading.loader.survey().clone();
-                        self.events.push(Event::Surveyed(survey.clone()));
+                        self.events.push(Event::Surveyed(survey.clone().into()));
                         loading.take_survey(env, env.id(), survey);
                     }
                 }

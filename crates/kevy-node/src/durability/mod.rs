@@ -51,7 +51,7 @@ pub use snapshots::{SaveKind, SaveReport};
 #[derive(Debug)]
 pub(crate) enum Event {
     /// Tell the other shards what this log knows of transactions.
-    Surveyed(Survey),
+    Surveyed(Box<Survey>),
     /// Tell them that this shard can serve.
     Opened,
     /// Tell them that all can, and hold requests until all know it.

@@ -9,6 +9,7 @@ use crate::durability::{Log, SaveKind};
 use kevy_log::{AsideJob, AsideReason, Checkpoint, DiskOperation, DiskResult, DiskTask};
 use kevy_proto::replication::{Continuity, History, HistoryId, Position};
 use parking_lot::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 /// The high bits of a branch that is a copy of a Redis.
 const REDIS_BRANCH: u128 = 0x5245_4449;
@@ -19,6 +20,8 @@ const REDIS_BRANCH_SHIFT: u32 = 96;
 pub(crate) struct SharedDiscards {
     /// Why the copy of the present checkpoint has to be kept, if it has to.
     reason: Mutex<Option<AsideReason>>,
+    /// A shard has answered the last `Settle` although it needs files of that copy.
+    is_copy_in_use: AtomicBool,
     /// How many copies were set aside since the shards started, and the last one's directory.
     done: Mutex<(u64, String)>,
 }
@@ -26,6 +29,11 @@ pub(crate) struct SharedDiscards {
 impl SharedDiscards {
     pub(crate) fn report(&self) -> (u64, String) {
         self.done.lock().clone()
+    }
+
+    /// Shard 0 is about to ask all shards to settle.
+    pub(super) fn begin_settling(&self) {
+        self.is_copy_in_use.store(false, SeqCst);
     }
 
     fn note(&self, reason: AsideReason) {
@@ -82,11 +90,13 @@ impl Replication {
 
     /// Whether this shard needs no file of a copy that is to be set aside. If it does, it takes a snapshot.
     pub(super) fn leave_old_files(&self, env: &Env, log: &mut Log) -> bool {
+        let discards = &self.shared.discards;
+        if !log.uses_pinned_files() {
+            return true;
+        }
         // A snapshot that is arriving waits for this answer, and shard 0 will ask again after it.
-        if self.install.is_some()
-            || !log.uses_pinned_files()
-            || self.shared.discards.reason.lock().is_none()
-        {
+        if self.install.is_some() || discards.reason.lock().is_none() {
+            discards.is_copy_in_use.store(true, SeqCst);
             return true;
         }
         if !log.is_saving() && log.may_save_full_sync(env) {
@@ -100,7 +110,8 @@ impl Replication {
         let reason = self.shared.discards.reason.lock().take();
         match reason.filter(|_| !cx.env.is_mutant(Mutation::DiscardedCopy)) {
             Some(reason) => {
-                debug_assert!(!cx.log.uses_pinned_files());
+                let is_in_use = self.shared.discards.is_copy_in_use.load(SeqCst);
+                assert!(!is_in_use, "no shard needs the files that are moved");
                 let job = AsideJob::new(cx.log.layout(), reason, cx.env.now().unix.0);
                 self.aside = Some(Box::new(job));
             }

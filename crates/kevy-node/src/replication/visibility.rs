@@ -163,6 +163,10 @@ impl Replication {
                 .and_then(|node| node.poll_action(circumstances))
             {
                 None => return,
+                Some(Action::Tell(ShardMessage::Settle)) => {
+                    self.shared.discards.begin_settling();
+                    self.tell_shards(ShardMessage::Settle);
+                }
                 Some(Action::Tell(message)) => self.tell_shards(message),
                 Some(Action::Release(release)) => self.begin_release(cx.env, release),
                 Some(Action::WriteCheckpoint) if cx.env.is_mutant(Mutation::NoCheckpoint) => {}

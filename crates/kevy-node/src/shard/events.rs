@@ -158,7 +158,7 @@ impl Shard {
         use crate::durability::Event;
         match event {
             Event::Surveyed(survey) => {
-                self.tell_others(|| Message::Surveyed(Box::new(survey.clone())));
+                self.tell_others(|| Message::Surveyed(survey.clone()));
             }
             Event::Opened => self.tell_others(|| Message::Opened),
             Event::Ready => {
