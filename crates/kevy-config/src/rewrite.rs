@@ -278,7 +278,7 @@ mod tests {
                 ..Inputs::default()
             };
             let mut wanted = Configuration::resolve(&inputs, 2, &|_| Ok(Vec::new())).unwrap();
-            let changes = "shutdown-timeout 7 stop-writes-on-bgsave-error no masterauth secret";
+            let changes = "shutdown-timeout 7 stop-writes-on-bgsave-error no masterauth secret scrub-rate 2mb";
             wanted
                 .config_set(&changes.split(' ').map(str::as_bytes).collect::<Vec<_>>())
                 .unwrap();
