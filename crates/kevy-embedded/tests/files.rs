@@ -275,7 +275,8 @@ fn damage_is_told_and_nothing_is_served() {
         .filter(|path| path.extension().is_some_and(|e| e == "log"))
         .collect();
     logs.sort();
-    let log = logs.last().unwrap();
+    // The last one is the empty segment of a clean end.
+    let log = &logs[logs.len() - 2];
     let mut bytes = fs::read(log).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
