@@ -104,6 +104,17 @@ impl Report {
                 );
             }
         }
+        let mut differing =
+            infos(answers).filter_map(|(_, of)| filled(of, "scopes_differing_members"));
+        if let Some(names) = differing
+            .next()
+            .filter(|_| !self.differences.contains_key(SCOPES))
+        {
+            self.add(
+                format!("{names} elect a primary, and the others have not left their scopes yet"),
+                "Start all members. If this lasts, stop those whose data you do not want, run `kevy reset` on their directories, and start them",
+            );
+        }
         for (name, info) in infos(answers) {
             if let Some(id) =
                 filled(info, "group_id").filter(|id| Some(*id) != self.group_id.as_deref())
@@ -205,6 +216,12 @@ impl Report {
             self.add(
                 format!("the members {names} hold unrelated data"),
                 "Stop each whose data you do not want, run `kevy reset` on its directory, and start it",
+            );
+        }
+        if info.is_set("election_awaits_data") && filled(info, "election_primary").is_none() {
+            self.add(
+                format!("{name} has not received the group's data yet, and cannot be elected"),
+                "Start the first primary. If its data is gone, restore a backup into a new group",
             );
         }
         if let Some(names) = filled(info, "scopes_awaited_members") {

@@ -1,6 +1,8 @@
 //! Servers with data form a group.
 
 use super::{await_field, await_status, await_value, run_on, stop};
+use kevy_proto::election::{BALLOT_FILE, Ballot, Vote};
+use kevy_proto::replication::Epoch;
 use kevy_tests::members::Members;
 use kevy_tests::process::{Signal, poll};
 use kevy_tests::replicas::{Node, await_same};
@@ -62,4 +64,27 @@ fn a_primary_and_its_replica_need_no_operator() {
     turn_into_member(primary.server(), &members, 2);
     let members = members.start_all();
     (0..3).for_each(|index| await_value(&members, index, "key", "new"));
+}
+
+#[test]
+fn empty_members_wait_for_a_first_primary_that_has_failed_before_they_synced() {
+    let (mut members, mut server) = (Members::new(3, 2, ""), Spec::threads(2).durable().start());
+    assert_eq!(server.connect().run("SET key precious"), Reply::ok());
+    turn_into_member(&mut server, &members, 2);
+    let ballot = Ballot {
+        epoch: Epoch(1),
+        vote: Vote::None,
+        hollow: false,
+    };
+    for index in 0..3 {
+        fs::write(members.directory(index).join(BALLOT_FILE), ballot.encode()).expect("a file");
+    }
+    members.start_again(0);
+    members.start_again(1);
+    for name in ["a", "b"] {
+        let problem = format!("{name} has not received the group's data yet");
+        await_status(members.port(0), &[], 1, &[&problem]);
+    }
+    members.start_again(2);
+    (0..3).for_each(|index| await_value(&members, index, "key", "precious"));
 }

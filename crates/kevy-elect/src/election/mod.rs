@@ -75,7 +75,7 @@ pub struct Election {
     willing_since: Option<Instant>,
     /// Before it, this member does not stand.
     rest_until: Instant,
-    /// The owner does not allow the first election yet.
+    /// The owner does not allow it to stand yet.
     is_bootstrap_held: bool,
     lease: Lease,
     /// Whom the owner was told to follow.
@@ -411,6 +411,15 @@ impl Election {
     pub fn is_down(&self, id: &NodeId) -> bool {
         let index = self.config.0.membership.index_of(id);
         index.is_some_and(|index| self.peers[index].is_down())
+    }
+
+    /// Whether its copy has no entry, not even the one with which each primary begins, and another voter's may have some.
+    pub fn may_lack_first_entries(&self) -> bool {
+        let is_empty = |positions: &Positions| positions.rank().offsets == 0;
+        let voters = self.others().filter(|index| self.quorum.is_voter(*index));
+        let mut peers = voters.map(|index| &self.peers[index]);
+        is_empty(&self.positions)
+            && peers.any(|peer| peer.is_down() || !peer.positions.as_ref().is_some_and(is_empty))
     }
 
     /// The members of the group that have not been heard for `down_after`.

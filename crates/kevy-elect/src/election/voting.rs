@@ -19,7 +19,7 @@ impl Election {
         may && !self.role.leads() && !bound
     }
 
-    /// While held, this member does not stand in the first election of its group.
+    /// While held, this member does not stand: its group is forming, or it has not got the group's first data yet.
     pub fn hold_bootstrap(&mut self, is_held: bool, now: Instant) {
         if core::mem::replace(&mut self.is_bootstrap_held, is_held) != is_held {
             self.watch_support(now);
@@ -32,7 +32,7 @@ impl Election {
     /// copy for a lost one.
     pub(super) fn watch_support(&mut self, now: Instant) {
         let blank = |index: usize| self.peers[index].blank && !self.peers[index].is_down();
-        let new = self.epoch() == Epoch(0) && (self.is_bootstrap_held || self.others().any(blank));
+        let new = self.is_bootstrap_held || (self.epoch() == Epoch(0) && self.others().any(blank));
         let waits = self.role == Role::Follower(None) && self.handed.is_none() && !new;
         let supports = |index: &usize| {
             self.peers[*index].would_vote() && self.heartbeats.is_heard_by(*index, now)

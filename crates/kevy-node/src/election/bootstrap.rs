@@ -1,5 +1,6 @@
 //! The first election of a group. Its winner's data replaces all other, and positions only rank copies of one history. So members
-//! whose data is unrelated wait until an operator has chosen.
+//! whose data is unrelated wait until an operator has chosen. And members that have received nothing yet do not replace a first
+//! primary that has brought data.
 
 use super::Elector;
 use kevy_proto::election::{NodeId, ShardPosition};
@@ -12,6 +13,8 @@ pub(super) struct Bootstrap {
     branches: Vec<HistoryId>,
     /// All members with data, if some two of them share no branch.
     unrelated: Vec<NodeId>,
+    /// False only if this run has seen the group form without data.
+    may_have_data: bool,
 }
 
 impl Bootstrap {
@@ -26,6 +29,7 @@ impl Bootstrap {
         Self {
             branches,
             unrelated: Vec::new(),
+            may_have_data: true,
         }
     }
 
@@ -41,12 +45,20 @@ impl Bootstrap {
 }
 
 impl Elector {
+    /// Whether this member does not stand, because it is empty and another may have the data with which the group has formed.
+    pub(super) fn awaits_data(&self) -> bool {
+        self.bootstrap.may_have_data
+            && self.election.epoch() > Epoch(0)
+            && self.election.may_lack_first_entries()
+    }
+
     /// Allows the first election once all members were heard, and their data is of one history.
     pub(super) fn drive_bootstrap(&mut self, now: Instant) {
         let (election, bootstrap) = (&self.election, &mut self.bootstrap);
         if election.epoch() > Epoch(0) {
             bootstrap.branches.clear();
-            return bootstrap.unrelated.clear();
+            bootstrap.unrelated.clear();
+            return self.election.hold_bootstrap(self.awaits_data(), now);
         }
         let (membership, mut holders, mut are_all_heard) =
             (&election.config().membership, Vec::new(), true);
@@ -62,6 +74,7 @@ impl Elector {
             }
         }
         holders.retain(|(_, branches)| !branches.is_empty());
+        bootstrap.may_have_data = !are_all_heard || !holders.is_empty();
         let are_related = holders.iter().all(|(_, one)| {
             holders
                 .iter()
@@ -81,7 +94,8 @@ impl Elector {
                 bootstrap.unrelated()
             );
         }
+        let is_behind = bootstrap.may_have_data && bootstrap.branches.is_empty();
         self.election
-            .hold_bootstrap(!(are_all_heard && are_related), now);
+            .hold_bootstrap(!(are_all_heard && are_related) || is_behind, now);
     }
 }

@@ -83,6 +83,10 @@ impl Elector {
             ("election_lease", u8::from(has_lease).to_string()),
             ("election_down", down.join(",")),
             ("election_unrelated", self.bootstrap.unrelated()),
+            (
+                "election_awaits_data",
+                u8::from(self.awaits_data()).to_string(),
+            ),
         ];
         fields.extend(self.identity.info(env.now().monotonic));
         fields
