@@ -160,10 +160,7 @@ fn a_writer_that_is_not_in_peers_is_named_in_a_warning_and_in_refusals() {
         let refusal = members.connect(index).run("SET app:auth:1 v");
         let text =
             "NOREPLICAS the writer of scope 'app:auth:', embed-auth-1, is not in [cluster] peers";
-        assert!(
-            matches!(&refusal, Reply::Error(of) if of.starts_with(text)),
-            "{refusal:?}"
-        );
+        assert!(refusal.error().starts_with(text), "{refusal:?}");
         assert!(
             members
                 .words(index)

@@ -91,7 +91,11 @@ impl Member {
             ));
         }
         if let Err(TakeoverRefusal::BetterCopy(id)) = forced
-            && self.cx.ownership.copy(scope).complete.is_none()
+            && self
+                .cx
+                .ownership
+                .copy_of(scope, &id)
+                .is_some_and(|of| of.complete.is_none())
         {
             return Err(format!(
                 "ERR this server has no copy of the scope, and '{id}' has keys of it; run SCOPE TAKEOVER there, or stop it to begin without them"

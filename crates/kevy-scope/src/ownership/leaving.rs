@@ -3,7 +3,7 @@
 //! A member leaves only while one with a better copy stays, so the last one has every write.
 
 use super::{Heard, Ownership};
-use alloc::vec::Vec;
+use crate::ScopeIndex;
 use kevy_proto::election::NodeId;
 use kevy_proto::scope::Term;
 
@@ -20,48 +20,53 @@ pub enum Exit {
 impl Ownership {
     /// Whether this member is to leave now. `has_left`: that member is heard as a new member of an electing group.
     pub fn exit(&self, has_left: impl Fn(&NodeId) -> bool) -> Option<Exit> {
-        let table = &self.config.table;
+        let (table, members) = (&self.config.table, &self.config.members);
         let scope = table
             .unscoped()
             .filter(|_| table.len() == 1 && !self.is_blank())?;
-        let (state, copy) = (self.state(scope), self.copy(scope));
+        let counts = |at: &usize| self.quorum.is_voter(*at) || !self.peers[*at].down;
+        let staying = || {
+            self.others()
+                .filter(counts)
+                .filter(|at| !has_left(&members[*at]))
+        };
+        let copy = self.copy(scope);
         let is_whole = !self.has_removed_prefixes(scope) && !copy.is_loading && !copy.is_unmerged;
-        let mut staying = Vec::new();
-        for at in self
-            .others()
-            .filter(|at| !has_left(&self.config.members[*at]))
-        {
-            let id = self.config.members[at];
-            let heard = self.heard(scope, &id).filter(|_| !self.is_down(&id))?;
-            staying.push((heard, self.peers[at].regions.iter().count() == 1, id));
+        if staying().next().is_none() {
+            let is_current = is_whole && self.is_eligible(scope);
+            return is_current.then(|| Exit::Primary(self.newest_term(scope)));
         }
-        if staying.is_empty() {
-            return (is_whole && self.is_eligible(scope))
-                .then(|| Exit::Primary(self.newest_term(scope)));
+        if staying().any(|at| self.copy_of(scope, &members[at]).is_none()) {
+            return None;
         }
-        let own = (copy.complete, state.record.data.is_some(), self.config.own);
-        let is_begun = staying.len() < self.others().count();
-        let may_leave = staying.iter().any(
-            |(
-                Heard {
-                    word, copy: theirs, ..
-                },
-                is_merged,
-                id,
-            )| {
-                let is_better = *is_merged
-                    && !theirs.is_loading
-                    && self.is_current(scope, theirs.complete)
-                    && (theirs.complete, word.data.is_some(), *id) > own;
-                // Without a majority nobody serves again, and this member cannot sync any more.
-                is_better
-                    && if theirs.is_serving {
-                        is_whole && copy.is_received
-                    } else {
-                        is_begun
-                    }
-            },
-        );
+        let has_begun = members.iter().any(&has_left);
+        let mut better = staying().filter_map(|at| self.better_copy(scope, at));
+        // Once some have left, there may be no majority to open the scope again.
+        let may_leave = better.any(|of| {
+            if of.copy.is_serving {
+                is_whole && copy.is_received
+            } else {
+                has_begun
+            }
+        });
         may_leave.then_some(Exit::Replica)
+    }
+
+    /// What a member has said, if it has all keys and ranks above this one.
+    fn better_copy(&self, scope: ScopeIndex, member: usize) -> Option<&Heard> {
+        let (state, id) = (self.state(scope), self.config.members[member]);
+        let own = (
+            state.copy.state.complete,
+            state.record.data.is_some(),
+            self.config.own,
+        );
+        self.heard(scope, &id).filter(|Heard { word, copy, .. }| {
+            self.peers[member]
+                .regions
+                .iter()
+                .all(|of| of.is_scope && !of.is_loading)
+                && self.is_current(scope, copy.complete)
+                && (copy.complete, word.data.is_some(), id) > own
+        })
     }
 }
