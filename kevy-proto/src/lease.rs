@@ -199,11 +199,10 @@ impl Heartbeats {
         now: Instant,
     ) -> bool {
         let intact = witnesses.clone().filter(|(_, has_state)| *has_state);
-        let is_silent = |peer: &usize| {
-            *peer != quorum.own && witnesses.clone().all(|(other, _)| other != *peer)
-        };
-        let voters = (0..self.acks.0.len()).filter(|peer| quorum.is_voter(*peer));
-        let has_heard_all = voters.filter(|peer| !is_silent(peer)).count() == quorum.members();
+        let members = self.acks.0.len();
+        // One that is being added may have the only copy that is left.
+        let has_heard_all = witnesses.count() + 1 >= members
+            && (0..members).filter(|at| quorum.is_voter(*at)).count() == quorum.members();
         !self.is_starting(now) && (has_heard_all || quorum.intersects(intact.map(|(at, _)| at)))
     }
 }

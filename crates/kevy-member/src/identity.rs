@@ -14,6 +14,8 @@ use std::time::Duration;
 
 /// How often a stranger, an ignored member and a change that does not complete are logged.
 const REPORT_INTERVAL: Duration = Duration::from_mins(1);
+/// How often the host looks whether a change of members can go on.
+const DRIVE_INTERVAL: Duration = Duration::from_millis(100);
 /// For how long after its last message it is shown in `INFO`.
 const SHOWN_FOR: Duration = Duration::from_secs(5);
 
@@ -44,6 +46,7 @@ pub struct Identity {
     writing: Option<MemberList>,
     /// The last member of another group that was heard, and when.
     stranger: Option<(NodeId, Instant)>,
+    drive_at: Instant,
     report_at: Instant,
     report_ignored_at: Instant,
     report_change_at: Instant,
@@ -96,6 +99,7 @@ impl Identity {
             rng,
             file,
             stranger: None,
+            drive_at: Instant::default(),
             report_at: Instant::default(),
         }
     }
@@ -228,6 +232,7 @@ impl Identity {
         self.members = Reconfiguration::new(self.membership.clone(), list, self.down_after, now);
         self.members.set_mutation(self.mutation);
         (self.state, self.saved, self.writing) = (state, None, None);
+        self.drive_at = Instant::default();
     }
 
     /// Writes the file if the list has changed.
@@ -248,7 +253,7 @@ impl Identity {
             );
             self.report_change_at = Instant::default();
         }
-        self.saved = Some(list.clone());
+        (self.saved, self.drive_at) = (Some(list.clone()), Instant::default());
         self.file.replace(GROUP_FILE, file.encode());
     }
 
@@ -262,8 +267,14 @@ impl Identity {
         Some(GroupFile::new(group, list.clone(), peers.join(",")))
     }
 
+    /// Whether [`Identity::drive`] is due: now and then, and when the list has changed.
+    pub fn is_due(&self, now: Instant) -> bool {
+        self.drive_at <= now
+    }
+
     /// Goes on with a change of members. `is_ready`: see [`Reconfiguration::set_ready`].
     pub fn drive(&mut self, is_ready: bool, now: Instant) {
+        self.drive_at = now + DRIVE_INTERVAL;
         self.members.set_ready(is_ready, now);
         self.save();
         if now < self.report_change_at || self.group().is_none() {

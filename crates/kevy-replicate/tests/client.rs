@@ -2,6 +2,7 @@
 
 use crate::world::{config, effects};
 use bytes::Bytes;
+use kevy_proto::group::Addressee;
 use kevy_proto::replication::{Epoch, History, HistoryId};
 use kevy_proto::time::Instant;
 use kevy_replicate::{
@@ -175,4 +176,28 @@ fn refusals_and_silence_are_told() {
     let wait = Duration::from_millis(50);
     let answer = ReplicaClient::connect_with_timeout(addr, "r1", 0, wait);
     assert!(matches!(answer, Err(ReplicaError::Silent)), "{answer:?}");
+}
+
+#[test]
+fn a_client_keeps_to_the_group_that_it_has_learned() {
+    let connect = |digit: &str, expected| {
+        let mut source = crate::conversations::source(1 << 20, 3);
+        source.set_identity(Addressee::parse(
+            format!("{}/a", digit.repeat(32)).as_bytes(),
+        ));
+        let (server, options) = (serve(source, Bytes::new()), ConnectOptions::new("r", 0));
+        let group = ReplicaClient::connect_to_group(server.addr, &options, expected)
+            .map(|client| client.group());
+        server.serving.join().expect("it ends with the connection");
+        group
+    };
+    let group = connect("1", None).expect("any server");
+    assert!(group.is_some());
+    assert_eq!(connect("1", group).expect("the same group"), group);
+    let refusal = connect("2", group).expect_err("another group");
+    assert!(
+        refusal
+            .to_string()
+            .contains("but this replica follows the group 111")
+    );
 }

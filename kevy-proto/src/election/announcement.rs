@@ -194,6 +194,7 @@ mod tests {
                 configured: 9,
                 is_ready: true,
             }),
+            regions: Vec::new(),
             failover: Some(Epoch(3)),
         };
         for announcement in [full, Announcement::default()] {

@@ -120,6 +120,9 @@ impl Member {
     /// Goes on with a change of members. A primary that is to be removed is asked to hand over.
     pub(super) fn drive_members(&mut self) {
         let now = self.cx.now;
+        if !self.cx.identity.as_ref().is_some_and(|of| of.is_due(now)) {
+            return;
+        }
         let primary = self.serving_primary(now);
         let Some(identity) = &mut self.cx.identity else {
             return;

@@ -45,7 +45,9 @@ impl Elector {
         let id = best.filter(|_| self.election.may_acknowledge(cx.env.clock()));
         let id = id.ok_or(NO_REPLICA)?;
         let (host, port) = self.client_address(id).ok_or(NO_REPLICA)?;
-        tracing::info!("Handing the primary role to {id} for SENTINEL FAILOVER");
+        tracing::info!(
+            "Handing the primary role to {id}, for SENTINEL FAILOVER or a change of members"
+        );
         let address = format!("{host}:{port}");
         cx.replication
             .begin_to_give(cx.env, None, id, address, FAILOVER_TIMEOUT);

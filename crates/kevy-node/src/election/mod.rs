@@ -119,7 +119,9 @@ impl Elector {
     /// Goes on with the election: once a turn.
     fn drive(&mut self, cx: &mut Context<'_>, now: Instant, random: u64) -> Option<Event> {
         cx.env.note_group_id(self.identity.group());
-        self.drive_members(cx, now);
+        if self.identity.is_due(now) {
+            self.drive_members(cx, now);
+        }
         self.drive_bootstrap(now);
         if self.election.deadline() <= now {
             self.election.handle_timeout(random, now);

@@ -274,3 +274,12 @@ proptest! {
         prop_assert_eq!((whole.offset(), whole.seen), (cut.offset(), cut.seen));
     }
 }
+
+#[test]
+fn a_replica_of_a_group_does_not_follow_a_redis_at_its_address() {
+    let mut replica = Replica::new(false, &LOGIN);
+    replica.psync.set_group(Addressee::parse(&[b'7'; 32]));
+    replica.receive("-NOAUTH Authentication required.\r\n", 64);
+    let error = replica.psync.error.clone().expect("it has failed");
+    assert!(error.contains("is in no group") && !replica.psync.is_identified());
+}

@@ -2,8 +2,12 @@
 
 use crate::conversations::{A, NOW, ack, at, greet, said, seconds, source, streaming};
 use bytes::BytesMut;
+use kevy_proto::election::NodeId;
+use kevy_proto::group::Addressee;
 use kevy_proto::replication::{Address, Capabilities, Epoch, MEMBERS_REQUEST, Members};
+use kevy_proto::rng::Rng;
 use kevy_proto::time::Instant;
+use kevy_replicate::SinkConfig;
 use kevy_replicate::{Finder, FinderEffect, LinkId, Sink};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -256,4 +260,43 @@ fn members_are_stored_once_for_each_change() {
             .handle_bytes(LinkId(1), &encoded(&members), NOW);
         replica.advance(NOW);
     }
+}
+
+#[test]
+fn a_member_that_is_being_added_counts_as_an_outside_replica() {
+    let names = ["a", "b", "c", "d"].map(|name| NodeId::new(name).expect("a name"));
+    let mut source = source(1 << 20, 3);
+    source.set_voters(names[..3].to_vec());
+    for (link, member, offset) in [(1, names[3], 3), (2, names[1], 2)] {
+        let (mut request, mut capabilities) = (BytesMut::new(), Capabilities::default());
+        capabilities.member = Some(member);
+        let mut handshake = at(A, 1, 3);
+        handshake.id = member.to_string();
+        handshake.encode_with(capabilities, &mut request);
+        source.handle_open(LinkId(link), "127.0.0.1:9", NOW);
+        source.handle_bytes(LinkId(link), &request, NOW);
+        ack(&mut source, link, offset, NOW);
+    }
+    assert_eq!(source.acknowledged_offset(1, false), 2);
+    source.set_voters(names.to_vec());
+    assert_eq!(source.acknowledged_offset(1, false), 3);
+}
+
+#[test]
+fn a_replica_of_a_group_refuses_an_earlier_release_that_accepts_any_handshake() {
+    let mut sink = Sink::new(SinkConfig::new("r", None), None, Rng::from_seed(1), NOW);
+    let mut capabilities = Capabilities::default();
+    capabilities.group = true;
+    capabilities.addressee = Addressee::parse(&[b'7'; 32]);
+    sink.set_capabilities(capabilities);
+    sink.handle_timeout(NOW);
+    sink.handle_connected(LinkId(1), NOW);
+    sink.handle_bytes(LinkId(1), b"+FULLSYNC 0 0\r\n", NOW);
+    let reports = super::reports(&super::effects_of(&mut sink));
+    assert!(
+        reports[0]
+            .to_string()
+            .contains("is in no group, but this replica follows the group 777")
+    );
+    assert!(!sink.status(NOW).syncing);
 }
