@@ -34,6 +34,10 @@ pub(super) struct Server {
     pub(super) lag: Option<u64>,
     pub(super) keys: Option<u64>,
     pub(super) unreplicated_files: Option<String>,
+    /// Where the last full sync has left data that the primary lacked.
+    pub(super) copy_set_aside: Option<String>,
+    /// How many the scrub has found since the start.
+    pub(super) damaged_files: Option<u64>,
     pub(super) state: String,
 }
 
@@ -236,6 +240,12 @@ impl Report {
                 "Start their last writers with the new scopes setting. If one is gone, run SCOPE TAKEOVER for its prefix on a follower",
             );
         }
+        if info.text("scrub_status") == Some("err") {
+            self.add(
+                format!("{name} has a damaged file that no snapshot has replaced yet"),
+                "Do not restart it. Check its disk and its log; the snapshot needs free space",
+            );
+        }
         if info.is_set("election_needs_resync") && info.number("election_epoch") > Some(0.0) {
             self.add(
                 format!("{name} has lost its copy, and does not vote"),
@@ -279,6 +289,10 @@ impl Server {
             unreplicated_files: info
                 .and_then(|info| filled(info, "scope_unreplicated_files"))
                 .map(String::from),
+            copy_set_aside: info
+                .and_then(|info| filled(info, "sync_last_copy_set_aside"))
+                .map(String::from),
+            damaged_files: whole(info.and_then(|info| info.number("scrub_damaged_files"))),
             state: match &sample.info {
                 Ok(info) => trouble(info).map_or("ok", |(words, _)| words).into(),
                 Err(reason) => reason.clone(),

@@ -109,6 +109,19 @@ fn text(report: &Report) -> String {
             "A resync has replaced keys of {name}, which saved them in {files}"
         ))
     }));
+    for server in &report.servers {
+        let name = server.name.as_ref().unwrap_or(&server.address);
+        if let Some(copy) = &server.copy_set_aside {
+            lines.push(format!(
+                "A full sync has replaced data of {name}, which kept it in {copy}"
+            ));
+        }
+        if let Some(count) = server.damaged_files.filter(|count| *count > 0) {
+            lines.push(format!(
+                "Files of {name} that the scrub has found damaged: {count}. Check its disk"
+            ));
+        }
+    }
     for problem in &report.problems {
         lines.push(format!("Problem: {}.", problem.what));
         lines.push(format!("  {}.", problem.remedy));

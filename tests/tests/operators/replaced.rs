@@ -57,6 +57,12 @@ fn a_replica_keeps_what_its_primary_never_had() {
         "{info}"
     );
     replica.await_log(&name, 1);
+    super::await_status(
+        replica.port(),
+        &[],
+        0,
+        &[&format!("which kept it in {name}")],
+    );
 
     // Only one shard diverges; the other continues its stream.
     for round in 0..4 {

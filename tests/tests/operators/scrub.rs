@@ -56,6 +56,7 @@ fn bit_rot_in_any_file_is_found_and_replaced() {
         );
     }
     assert_eq!(field("scrub_damaged_files"), "4");
+    super::await_status(server.port(), &[], 0, &["the scrub has found damaged: 4"]);
     let server = spec().start_in(server.stop(Signal::KILL).1);
     let mut client = server.connect();
     assert_eq!(client.run("STRLEN a"), Reply::Integer(600_001));
