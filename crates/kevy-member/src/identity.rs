@@ -305,7 +305,7 @@ impl Identity {
             Change::Pending(_) => tracing::warn!(
                 "The members change from {old} to {new} when all of these run with the new [cluster] peers and have caught up"
             ),
-            _ => {}
+            Change::None | _ => {}
         }
     }
 
@@ -398,7 +398,7 @@ impl Identity {
             Change::Pending(names) => ("pending", names),
             Change::Conflict(names) => ("conflict", names),
             Change::Refused => ("refused", Vec::new()),
-            _ => ("none", Vec::new()),
+            Change::None | _ => ("none", Vec::new()),
         };
         [
             ("group_members", members.unwrap_or_default()),

@@ -55,7 +55,7 @@ impl Push {
 pub fn push_group(out: &mut BytesMut, group: Addressee) {
     let text = group.to_string();
     push_frame(out, GROUP, text.len(), |out| {
-        out.extend_from_slice(text.as_bytes())
+        out.extend_from_slice(text.as_bytes());
     });
 }
 
