@@ -5,7 +5,7 @@ use kevy_tests::members::Members;
 use kevy_tests::process::{Signal, poll};
 use kevy_tests::replicas::{Node, await_same};
 use kevy_tests::reply::Reply;
-use kevy_tests::server::Spec;
+use kevy_tests::server::{Redis, Spec};
 use std::fs;
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
@@ -146,4 +146,30 @@ fn a_damaged_replica_resyncs_by_itself() {
     await_same(&primary, &replica);
     assert_eq!(replica.connect().run("MGET a b"), values(&["1", "1"]));
     assert!(copies(&directory)[0].join("kevy.damaged").exists());
+}
+
+#[test]
+fn following_a_redis_sets_aside_only_what_no_redis_has_sent() {
+    let mut node = Node::primary(2, "");
+    let directory = node.server().directory().to_owned();
+    write(&node, "MSET a own b own");
+    for value in ["first", "second"] {
+        let redis = Redis::start();
+        assert_eq!(
+            redis.connect().run("CONFIG SET repl-diskless-sync-delay 0"),
+            Reply::ok()
+        );
+        assert_eq!(redis.connect().ask(&["SET", "a", value]), Reply::ok());
+        write(&node, &format!("REPLICAOF 127.0.0.1 {}", redis.port()));
+        poll(|| (node.connect().run("GET a") == Reply::bulk(value)).then_some(())).expect(value);
+        node.stop();
+        node.start_again();
+    }
+    let [aside] = &copies(&directory)[..] else {
+        panic!("{:?}", copies(&directory));
+    };
+    assert_eq!(
+        ask_copy(aside, "kevy.unrelated", "MGET a b"),
+        values(&["own", "own"])
+    );
 }
