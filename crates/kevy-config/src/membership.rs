@@ -346,7 +346,7 @@ mod tests {
                 "[cluster] scopes without peers",
             ),
             (
-                format!("node_id = 'a'\n{TABLE}\nscopes = 'p:=a|d'"),
+                format!("node_id = 'a'\n{TABLE}\nscopes = 'p:=a|a'"),
                 "[cluster] scopes: ",
             ),
             (

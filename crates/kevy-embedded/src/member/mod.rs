@@ -117,13 +117,7 @@ impl Member {
             has_disk: directory.is_some(),
             mutation: Mutation::None,
         };
-        let policy = Policy {
-            min_replicas: config.min_replicas_to_write,
-            outside_replicas: 0,
-            max_lag: MAX_LAG,
-            max_staleness: None,
-            backlog_bytes: config.embed_writer_backlog,
-        };
+        let policy = policy(config);
         let feeds = Arc::new(Feeds::new(router.table().clone()));
         let shared = (Arc::clone(&router), Arc::clone(&feeds));
         let mut machine =
@@ -301,5 +295,15 @@ impl Member {
             .changed
             .wait_timeout_while(lock(&self.requests), timeout, goes_on);
         waited.unwrap_or_else(PoisonError::into_inner).0
+    }
+}
+
+fn policy(config: &Config) -> Policy {
+    Policy {
+        min_replicas: config.min_replicas_to_write,
+        outside_replicas: 0,
+        max_lag: MAX_LAG,
+        max_staleness: None,
+        backlog_bytes: config.embed_writer_backlog,
     }
 }

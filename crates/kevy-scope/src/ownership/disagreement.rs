@@ -122,8 +122,8 @@ impl Ownership {
         let (table, theirs) = (&self.config.table, regions.prefixes());
         let is_same = regions.is_of(table) || self.mutated(Mutation::IgnorePrefixes);
         let ours = table.prefixes();
-        let agrees = |prefix: &&Prefix| is_same || has_same_keys(prefix, &ours, &theirs);
-        let agreed: Vec<_> = ours.iter().map(agrees).collect();
+        let counts = |prefix: &&Prefix| is_same || has_same_keys(prefix, &ours, &theirs);
+        let agreed: Vec<_> = ours.iter().map(counts).collect();
         let has_only_words = is_same && regions.0.iter().all(|of| of.term.is_some());
         for (at, is_agreed) in agreed.iter().enumerate() {
             if !is_agreed {

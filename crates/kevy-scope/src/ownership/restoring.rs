@@ -11,7 +11,7 @@ use kevy_proto::time::Instant;
 
 impl Ownership {
     /// The file for an [`Effect::Persist`](crate::Effect::Persist) of a machine that replicates.
-    pub fn stored(&self, version: u64, memory: ScopeMemory) -> ScopeState {
+    pub fn stored(&self, version: u64, mut memory: ScopeMemory) -> ScopeState {
         let saving = self.saving.iter().filter(|(of, _)| *of == version);
         // It has every known record, because the next table may name other writers.
         let (mut scopes, mut copies) = (Vec::new(), Vec::new());
@@ -23,8 +23,9 @@ impl Ownership {
                 scopes.extend(is_known.then_some(record));
             }
         }
+        memory.scopes = scopes;
         ScopeState {
-            memory: ScopeMemory { scopes, ..memory },
+            memory,
             prefixes: self.config.table.prefixes_checksum(),
             copies,
         }
