@@ -6,6 +6,7 @@ use kevy_tests::connection::Connection;
 use kevy_tests::members::{Members, assert_kept};
 use kevy_tests::process::poll;
 use kevy_tests::reply::Reply;
+use kevy_tests::server::run_kevy;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
@@ -167,6 +168,16 @@ fn a_writer_that_is_not_in_peers_is_named_in_a_warning_and_in_refusals() {
                 .contains("embed-auth-1, is not in peers")
         );
     }
+    members.await_reply(0, "GET app:auth:1", |reply| *reply == Reply::Null);
+    let (port, file) = (
+        members.port(0).to_string(),
+        members.directory(0).join("backup.rdb"),
+    );
+    let backup = run_kevy(
+        &["backup", "--port", &port, "--rdb", &file.to_string_lossy()],
+        &[],
+    );
+    assert_eq!(backup.code, Some(0), "{backup:?}");
     let sample =
         std::fs::read(repository().join("tests/data/writers-1/writers.meta")).expect("a sample");
     assert_eq!(

@@ -89,6 +89,17 @@ impl Ownership {
         copy.is_loading |= may_write && has_keys;
     }
 
+    /// Whether a scope has never opened because its writer is no member, and no other member has keys of it.
+    pub(super) fn is_known_empty(&self, scope: ScopeIndex) -> bool {
+        let writer = self.config.table.scope(scope).writer;
+        self.copy(scope).newest == Generation::default()
+            && self.member(&writer).is_none()
+            && !(self.is_unscoped(scope) || self.state(scope).blank)
+            && self
+                .reports(scope)
+                .all(|of| of.is_some_and(|of| !of.is_loading))
+    }
+
     /// Whether this member gathers the keys of a scope.
     pub fn is_gathering(&self, scope: ScopeIndex) -> bool {
         let copy = &self.state(scope).copy;

@@ -157,6 +157,9 @@ impl Ownership {
         if self.has_removed_prefixes(scope) {
             return false;
         }
+        if self.is_known_empty(scope) {
+            return true;
+        }
         // A former writer's keys may have writes that the scope has lost.
         let is_copy = copy.is_received || copy.newest == Generation::default();
         copy.complete.is_some() && is_copy && self.wants_copy(scope) && !state.copy.is_stale
