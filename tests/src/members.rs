@@ -134,6 +134,12 @@ impl Members {
         self.host = host;
     }
 
+    /// Gives a member that is down other ports.
+    pub fn set_new_ports(&mut self, index: usize) {
+        assert!(self.all[index].process.is_none(), "it is running");
+        self.all[index].ports = ports::free_ports(STREAMS + 2 * self.shards + 1);
+    }
+
     /// Sets a member's `threads` for its next start.
     pub fn set_threads(&mut self, index: usize, threads: u16) {
         assert!(threads <= self.shards, "it has too few ports");

@@ -103,6 +103,22 @@ fn text(report: &Report) -> String {
             .collect();
         lines.push(format!("{setting} differs: {}", values.join(", ")));
     }
+    lines.extend(notes(report));
+    for problem in &report.problems {
+        lines.push(format!("Problem: {}.", problem.what));
+        lines.push(format!("  {}.", problem.remedy));
+    }
+    lines.extend(report.problems.is_empty().then(|| "No problems.".into()));
+    let lines: Vec<_> = lines
+        .iter()
+        .map(|text| line(text, Style::Plain).text)
+        .collect();
+    lines.join("\n")
+}
+
+/// What has happened to the servers' files, and needs no remedy.
+fn notes(report: &Report) -> Vec<String> {
+    let mut lines = Vec::new();
     lines.extend(report.servers.iter().filter_map(|of| {
         let (name, files) = of.name.as_ref().zip(of.unreplicated_files.as_ref())?;
         Some(format!(
@@ -122,14 +138,5 @@ fn text(report: &Report) -> String {
             ));
         }
     }
-    for problem in &report.problems {
-        lines.push(format!("Problem: {}.", problem.what));
-        lines.push(format!("  {}.", problem.remedy));
-    }
-    lines.extend(report.problems.is_empty().then(|| "No problems.".into()));
-    let lines: Vec<_> = lines
-        .iter()
-        .map(|text| line(text, Style::Plain).text)
-        .collect();
-    lines.join("\n")
+    lines
 }

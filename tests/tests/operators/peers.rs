@@ -138,6 +138,35 @@ fn unsafe_changes_are_refused_and_a_dead_member_is_removed() {
 }
 
 #[test]
+fn two_members_get_a_third_which_then_changes_its_address() {
+    let mut members = Members::new(3, 1, REPLICATED);
+    start(&mut members, "ab");
+    members.primary();
+    let writers = Writers::start(&members, 1);
+    await_members(&members, "ab");
+    members.set_peers("abc");
+    members.start_again(C);
+    for index in [B, A] {
+        restart(&mut members, index);
+        writers.await_more(20);
+    }
+    await_members(&members, "abc");
+    let written = writers.end();
+
+    stop(&mut members, C);
+    members.set_new_ports(C);
+    for index in [A, B] {
+        restart(&mut members, index);
+        members.primary();
+    }
+    members.start_again(C);
+    members.await_following(C);
+    stop(&mut members, A);
+    members.write(members.primary(), "SET with c");
+    assert_kept(&mut members.connect(members.primary()), &written);
+}
+
+#[test]
 fn a_group_with_scopes_adds_a_member_and_removes_its_primary() {
     let mut members = Members::new(4, 2, REPLICATED);
     members.set_scopes("bill:=b|c", "follow = \"*\"");

@@ -67,6 +67,13 @@ struct Requests {
 #[derive(Debug, Default)]
 pub(crate) struct Writes(Vec<(ScopeIndex, u64)>);
 
+/// The addresses with which the store last ran.
+fn former_peers(directory: &std::path::Path) -> String {
+    kevy_log::at_once(kevy_member::read_former_peers(&mut FileDisk::new(
+        directory,
+    )))
+}
+
 impl Member {
     /// Reads `scopes.meta`, and listens for the other members.
     pub(crate) fn open(
@@ -81,12 +88,7 @@ impl Member {
             let resolved = members.with_election_ports(base);
             members = resolved.map_err(|fault| KevyError::InvalidInput(fault.to_string()))?;
         }
-        if let Some(directory) = directory {
-            let former = kevy_log::at_once(kevy_member::read_former_peers(&mut FileDisk::new(
-                directory,
-            )));
-            members = members.including(&former);
-        }
+        let members = members.including(&directory.map(former_peers).unwrap_or_default());
         let own = members.own().clone();
         let router = Arc::new(Router::new(members, table));
         let duties =
