@@ -28,7 +28,7 @@ use crate::Position;
 use crate::refusals::stranger;
 use crate::wire::DecodedFrame;
 use bytes::{Bytes, BytesMut};
-use error::is_end;
+use error::{is_end, is_pause};
 use kevy_proto::group::Addressee;
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::{
@@ -491,13 +491,4 @@ fn open(addr: impl ToSocketAddrs, timeout: Duration) -> io::Result<TcpStream> {
         }
     }
     Err(last)
-}
-
-fn is_pause(error: &io::Error) -> bool {
-    [
-        ErrorKind::WouldBlock,
-        ErrorKind::TimedOut,
-        ErrorKind::Interrupted,
-    ]
-    .contains(&error.kind())
 }

@@ -53,6 +53,16 @@ pub(super) fn is_end(error: &io::Error) -> bool {
     .contains(&error.kind())
 }
 
+/// Whether a read has only found nothing yet.
+pub(super) fn is_pause(error: &io::Error) -> bool {
+    [
+        ErrorKind::WouldBlock,
+        ErrorKind::TimedOut,
+        ErrorKind::Interrupted,
+    ]
+    .contains(&error.kind())
+}
+
 impl From<io::Error> for ReplicaError {
     fn from(error: io::Error) -> Self {
         if is_end(&error) {
