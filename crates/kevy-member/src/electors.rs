@@ -8,6 +8,9 @@ use kevy_proto::replication::Epoch;
 use kevy_proto::time::Instant;
 use std::collections::BTreeMap;
 
+/// The first heartbeat must have come within so many bytes.
+const FIRST_BYTES: usize = 64 * 1024;
+
 #[derive(Debug, Default)]
 pub(crate) struct Electors {
     /// Until when each counts as up, and the epoch that it knows.
@@ -15,10 +18,13 @@ pub(crate) struct Electors {
 }
 
 impl Electors {
-    /// Takes the first bytes of a connection. Returns whether they are an electing member's.
-    pub(crate) fn hear(&mut self, cx: &Context, mut bytes: &[u8]) -> bool {
-        let mut group = None;
-        while let Ok(Some((envelope, length))) = decode_frame(bytes) {
+    /// Takes the first bytes of a connection. Returns whether they are an electing member's; `None` if it takes more to tell.
+    pub(crate) fn hear(&mut self, cx: &Context, mut bytes: &[u8]) -> Option<bool> {
+        let (mut group, may_wait) = (None, bytes.len() < FIRST_BYTES);
+        while let Ok(decoded) = decode_frame(bytes) {
+            let Some((envelope, length)) = decoded else {
+                return (!may_wait).then_some(false);
+            };
             let (frame, rest) = bytes.split_at(length);
             bytes = rest;
             group = group.or_else(|| Announcement::decode(frame)?.hello?.group);
@@ -32,7 +38,7 @@ impl Electors {
             let is_member =
                 envelope.to == cx.own() && cx.router.membership().index_of(&from).is_some();
             if !is_member || group.is_some_and(|theirs| ours.is_some_and(|ours| ours != theirs)) {
-                return false;
+                return Some(false);
             }
             if !self.up(cx.now).any(|id| id == from) {
                 tracing::warn!(
@@ -41,9 +47,9 @@ impl Electors {
             }
             self.heard
                 .insert(from, (cx.now + cx.timing().down_after, heartbeat.epoch));
-            return true;
+            return Some(true);
         }
-        false
+        Some(false)
     }
 
     /// A member is heard with scopes.

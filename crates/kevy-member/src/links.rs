@@ -158,10 +158,10 @@ impl Links {
         link.map(|link| link.is_connected = true).is_some()
     }
 
-    /// Whether it was accepted, and has sent nothing yet.
-    pub(crate) fn is_new(&self, id: LinkId) -> bool {
-        let link = self.by_id.get(&id);
-        link.is_some_and(|link| link.is_new && link.input.is_empty())
+    /// What has come over a connection that has not sent its preamble yet.
+    pub(crate) fn first_bytes(&self, id: LinkId) -> Option<&[u8]> {
+        let link = self.by_id.get(&id).filter(|link| link.is_new)?;
+        Some(&link.input)
     }
 
     pub(crate) fn handle_bytes(&mut self, id: LinkId, bytes: &[u8], now: Instant) {

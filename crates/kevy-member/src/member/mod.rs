@@ -137,10 +137,14 @@ impl Member {
     /// Bytes have come.
     pub fn handle_bytes(&mut self, link: LinkId, bytes: &[u8], now: Instant) {
         self.cx.now = now;
-        if self.cx.links.is_new(link) && self.electors.hear(&self.cx, bytes) {
-            return self.cx.links.remove(link);
-        }
         self.cx.links.handle_bytes(link, bytes, now);
+        if let Some(first) = self.cx.links.first_bytes(link) {
+            match self.electors.hear(&self.cx, first) {
+                Some(true) => return self.cx.links.remove(link),
+                Some(false) => {}
+                None => return,
+            }
+        }
         while let Some((frame, announcement)) = self.cx.links.poll_frame(link) {
             if let LinkFrame::Heartbeat(heartbeat) = &frame {
                 self.take_heartbeat(link, heartbeat, announcement.unwrap_or_default());
