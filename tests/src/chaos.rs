@@ -2,6 +2,7 @@
 
 mod audit;
 mod faults;
+mod operations;
 mod order;
 mod scopes;
 mod workload;

@@ -1,5 +1,6 @@
-//! Three members whose links run through proxies, and the faults that befall them. No fault touches a data directory.
+//! Three members whose links run through proxies, and the faults that befall them. Only one at a time lacks its data.
 
+use super::operations::Operation;
 use crate::members::Members;
 use crate::process::{self, Signal};
 use crate::proxy::Proxy;
@@ -10,6 +11,9 @@ use std::time::{Duration, Instant};
 const MEMBERS: usize = 3;
 const FIRST_THREADS: u16 = 3;
 const MOST_THREADS: u16 = 4;
+const NAMES: [&str; MEMBERS] = ["a", "b", "c"];
+/// The operations on directories, and a change of `peers`.
+const TURNS: usize = Operation::ALL.len() + 1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
@@ -43,6 +47,8 @@ pub struct Cluster {
     states: [State; MEMBERS],
     /// For each port of each ordered pair of members; whether it is muted.
     links: Vec<([usize; 2], Proxy, bool)>,
+    /// Every other round of faults begins with an operation, and these take turns.
+    rounds: usize,
     rng: Rng,
     began: Instant,
 }
@@ -53,7 +59,7 @@ fn host(from: usize, to: usize) -> Ipv4Addr {
 
 impl Cluster {
     /// Starts it. `config` is as for [`Members::start`].
-    pub fn start(config: &str, rng: Rng) -> Self {
+    pub fn start(config: &str, mut rng: Rng) -> Self {
         let mut members = Members::new(MEMBERS, MOST_THREADS, config);
         members.set_hosts(host);
         let mut links = Vec::new();
@@ -71,6 +77,7 @@ impl Cluster {
             members: members.start_all(),
             states: [State::Running; MEMBERS],
             links,
+            rounds: 2 * rng.usize(..TURNS),
             rng,
             began: Instant::now(),
         }
@@ -95,6 +102,15 @@ impl Cluster {
             CutLinks,
         ];
         let primary = self.members.primary();
+        if self.rounds.is_multiple_of(2) {
+            let victim = (primary + self.rng.usize(..MEMBERS)) % MEMBERS;
+            self.await_whole(&[0, 1, 2]);
+            match Operation::ALL.get(self.rounds / 2 % TURNS) {
+                Some(operation) => self.operate(*operation, victim),
+                None => self.remove_and_add(victim),
+            }
+        }
+        self.rounds += 1;
         for _ in 0..self.rng.usize(1..=3) {
             let fault = faults[self.rng.usize(..faults.len())];
             // Counted from the primary, so that a seed hits the same roles in every run.
@@ -110,6 +126,55 @@ impl Cluster {
             std::thread::sleep(Duration::from_millis(self.rng.u64(millis)));
         }
         self.heal();
+    }
+
+    /// Waits until these are the group's members, and each has its data.
+    fn await_whole(&self, listed: &[usize]) {
+        let names: Vec<_> = listed.iter().map(|index| NAMES[*index]).collect();
+        for &index in listed {
+            for (field, wanted) in [
+                ("group_members", &*names.join(",")),
+                ("election_needs_resync", "0"),
+            ] {
+                let found = process::poll(|| {
+                    self.members
+                        .info(index, field)
+                        .filter(|value| value == wanted)
+                });
+                assert!(
+                    found.is_some(),
+                    "member {index} does not reach {field}:{wanted}"
+                );
+            }
+        }
+    }
+
+    /// Takes a member out of `peers`, and begins to add it again. The faults that follow meet that change.
+    fn remove_and_add(&mut self, victim: usize) {
+        let others: Vec<_> = (0..MEMBERS).filter(|index| *index != victim).collect();
+        self.note(&format!("{victim} leaves peers"));
+        self.members
+            .set_peers(&NAMES.concat().replace(NAMES[victim], ""));
+        for &index in &others {
+            self.stop(&[index], Signal::TERM);
+            self.revive(index);
+            self.members.await_following(index);
+        }
+        self.await_whole(&others);
+        self.operate(Operation::Reset, victim);
+        self.members.set_peers(&NAMES.concat());
+        for index in others {
+            self.stop(&[index], Signal::TERM);
+            self.revive(index);
+            self.members.primary();
+        }
+    }
+
+    /// Leaves the member down.
+    fn operate(&mut self, operation: Operation, victim: usize) {
+        self.stop(&[victim], Signal::TERM);
+        let done = operation.perform(&self.members, victim, &mut self.rng);
+        self.note(&done);
     }
 
     fn inject(&mut self, fault: Fault, victim: usize) {

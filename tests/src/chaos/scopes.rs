@@ -4,6 +4,7 @@
 
 use super::OrderAudit;
 use super::audit::{audit, holdings};
+use super::operations::Operation;
 use super::workload::Workload;
 use crate::connection::request;
 use crate::members::Members;
@@ -17,7 +18,9 @@ const ALL: [usize; 4] = [0, 1, 2, 3];
 const READER: usize = 3;
 const MOST_THREADS: u16 = 3;
 /// `b` is a fallback and a reader, `a` a writer and a fallback, and `c` has no copy of `bill:`.
-const TABLE: &str = "bill:=a|b, auth:=c|a";
+/// In the second table, the keys under no scope have one.
+const TABLES: [&str; 2] = ["bill:=a|b, auth:=c|a", "bill:=a|b, auth:=c|a, free:=a|c"];
+const HANDBACK: &str = "handback = \"auto\"\n";
 const SCOPES: [Scope; 2] = [
     Scope {
         prefix: "bill:",
@@ -30,7 +33,7 @@ const SCOPES: [Scope; 2] = [
         fallback: 0,
     },
 ];
-/// Keys under no scope.
+/// Keys under no scope, or under one that all members follow.
 const FREE: &str = "free:";
 const PREFIXES: [&str; 3] = [SCOPES[0].prefix, SCOPES[1].prefix, FREE];
 
@@ -41,18 +44,20 @@ struct Scope {
     fallback: usize,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     /// The writer is down until its fallback has acknowledged writes.
     TakeOver,
     /// As `TakeOver`, and one of the two stops again while the scope is handed back.
     BrokenHandBack,
+    /// One of these two is a shutdown, followed by an [`Operation`].
     RestartWriter,
     RestartReader,
     /// Of the member that writes the keys under no scope.
     RestartPrimary,
     /// The fallback misses writes, and returns while the writer is down.
     StaleFallback,
+    /// With the other table of scopes.
     RestartAll,
     Move,
     /// The source or the target stops during a move.
@@ -63,6 +68,8 @@ enum Fault {
 #[derive(Debug)]
 pub struct ScopedCluster {
     members: Members,
+    /// Which of [`TABLES`] they have.
+    table: usize,
     rng: Rng,
     began: Instant,
 }
@@ -71,12 +78,14 @@ impl ScopedCluster {
     /// Starts it with `handback = "auto"`. `config` is as for [`Members::start`].
     pub fn start(config: &str, mut rng: Rng) -> Self {
         let mut members = Members::new(ALL.len(), MOST_THREADS, config);
-        members.set_scopes(TABLE, "handback = \"auto\"\n");
+        let table = rng.usize(..TABLES.len());
+        members.set_scopes(TABLES[table], HANDBACK);
         for index in ALL {
             members.set_threads(index, rng.u16(1..=MOST_THREADS));
         }
         Self {
             members: members.start_all(),
+            table,
             rng,
             began: Instant::now(),
         }
@@ -112,6 +121,9 @@ impl ScopedCluster {
         self.rng.shuffle(&mut signals);
         self.await_recovery(loads);
         for (fault, signal) in faults.into_iter().zip(signals.into_iter().cycle()) {
+            let pair = [Fault::RestartWriter, Fault::RestartReader];
+            let place = pair.iter().position(|of| *of == fault);
+            let signal = place.map_or(signal, |place| signals[place]);
             let chosen = self.rng.usize(..SCOPES.len());
             let scope = SCOPES[chosen];
             self.note(&format!("{fault:?} of {}", scope.prefix));
@@ -129,8 +141,8 @@ impl ScopedCluster {
                 let victim = self.either(scope.writer, scope.fallback);
                 self.restart(&[victim], Signal::KILL);
             }
-            Fault::RestartWriter => self.restart(&[scope.writer], signal),
-            Fault::RestartReader => self.restart(&[READER], signal),
+            Fault::RestartWriter => self.operate(scope.writer, signal),
+            Fault::RestartReader => self.operate(READER, signal),
             Fault::RestartPrimary => self.restart(&[self.writer_of(FREE)], signal),
             Fault::StaleFallback => {
                 self.stop(&[scope.fallback], signal);
@@ -141,7 +153,12 @@ impl ScopedCluster {
                 std::thread::sleep(Duration::from_millis(6500));
                 self.revive(scope.writer);
             }
-            Fault::RestartAll => self.restart(&ALL, signal),
+            Fault::RestartAll => {
+                self.table = 1 - self.table;
+                self.note(&format!("scopes = {}", TABLES[self.table]));
+                self.members.set_scopes(TABLES[self.table], HANDBACK);
+                self.restart(&ALL, signal);
+            }
             Fault::Move => {
                 let target = self.target_for(scope);
                 self.move_scope(scope, scope.writer, target);
@@ -150,6 +167,17 @@ impl ScopedCluster {
             }
             Fault::BrokenMove => self.break_move(scope, signal, load),
         }
+    }
+
+    fn operate(&mut self, victim: usize, signal: Signal) {
+        self.stop(&[victim], signal);
+        if signal == Signal::TERM {
+            let operation = Operation::ALL[self.rng.usize(..Operation::ALL.len())];
+            let done = operation.perform(&self.members, victim, &mut self.rng);
+            self.note(&done);
+        }
+        self.dawdle(500);
+        self.revive(victim);
     }
 
     fn take_over(&mut self, scope: Scope, signal: Signal, load: &Workload) {
