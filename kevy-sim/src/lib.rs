@@ -7,10 +7,12 @@
 //! * [`trace`] turns a run into a number that must be the same every time; [`marks`] count situations that must be met.
 //! * [`simulation`] puts one run together; [`replication`] one with a primary and its replicas; [`cluster`] one with
 //!   members that elect their primary; [`scopes`] one with members that share out who writes what; [`members`] is the driver of the last two.
+//! * `changes` is a run of members whose `peers` or `scopes` change.
 //! * [`migration`] is a run of a node that follows a Redis.
 
 #![forbid(unsafe_code)]
 
+mod changes;
 pub mod checks;
 pub mod client;
 pub mod cluster;

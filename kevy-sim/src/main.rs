@@ -5,9 +5,9 @@
 use clap::Parser;
 use clap::builder::PossibleValuesParser;
 use kevy_elect::Mutation;
-use kevy_sim::cluster::{Aim, MUTATIONS, mutation_named, name_of_mutation};
-use kevy_sim::marks::{Mark, Marks};
-use kevy_sim::members::Timeline;
+use kevy_sim::cluster::{Aim, MUTATIONS, OPERATOR_MUTATIONS, mutation_named, name_of_mutation};
+use kevy_sim::marks::{Mark, Marks, Operation};
+use kevy_sim::members::{Timeline, has_operator};
 use kevy_sim::mutant::{Mutant, with_mutant};
 use kevy_sim::scopes;
 use kevy_sim::simulation::{Report, Run, simulate};
@@ -83,6 +83,9 @@ struct Arguments {
     /// mid-vote, torn, mid-sync, mid-catch-up, resized or abandoned.
     #[arg(long, requires = "cluster", value_parser = aim)]
     aim: Option<Aim>,
+    /// Of many seeds, only those with an operator. The first thousand have none.
+    #[arg(long)]
+    operator: bool,
     /// Nobody listens to what members of a cluster tell each other: only disks, acknowledgements and clients show what is wrong.
     #[arg(long, requires = "cluster")]
     deaf: bool,
@@ -178,7 +181,7 @@ impl Arguments {
 
     fn is_wanted(&self, options: &Options) -> bool {
         let aim = options.cluster.map(|cluster| cluster.aim);
-        self.aim.is_none() || self.aim == aim
+        (self.aim.is_none() || self.aim == aim) && (!self.operator || has_operator(options))
     }
 
     fn run(&self) -> Run {
@@ -193,7 +196,7 @@ impl Arguments {
 
     /// The situations that many seeds must have met and did not. Only kinds count that had enough seeds of their own.
     fn missing(&self, marks: &Marks) -> Vec<Mark> {
-        if self.workload.is_some() || self.aim.is_some() {
+        if self.workload.is_some() || self.aim.is_some() || self.operator {
             return Vec::new();
         }
         let kinds = Kind::ALL.iter();
@@ -216,7 +219,11 @@ fn workload(name: &str) -> Result<Workload, String> {
 
 fn mutation(name: &str) -> Result<Mutation, String> {
     mutation_named(name).ok_or_else(|| {
-        let names: Vec<_> = MUTATIONS.iter().map(|(_, name)| *name).collect();
+        let names: Vec<_> = MUTATIONS
+            .iter()
+            .chain(&OPERATOR_MUTATIONS)
+            .map(|(_, name)| *name)
+            .collect();
         format!("there is no mutation {name}, but {}", names.join(", "))
     })
 }
@@ -437,6 +444,13 @@ impl Total {
     fn print_marks(&self) {
         for mark in Mark::ALL {
             println!("{:>24} {}", mark.name(), self.marks.count(mark));
+        }
+        for operation in Operation::ALL {
+            println!(
+                "{:>24} {}",
+                operation.name(),
+                self.marks.performed(*operation)
+            );
         }
     }
 }

@@ -176,10 +176,54 @@ impl Mark {
     }
 }
 
+/// What the operator has done. Like a mark, each must occur in a run over many seeds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Operation {
+    /// A bit of a stopped member's log, snapshot or manifest flipped.
+    BitRot,
+    /// The same in a snapshot of a running member.
+    RotWhileRunning,
+    /// A bit flipped in a stopped member's files, followed by `kevy check --repair`.
+    Repair,
+    /// `kevy reset`.
+    Reset,
+    /// A member came back with an empty disk.
+    NewDisk,
+    /// A server with data of its own took a member's place.
+    OwnData,
+    /// A member lost `elect.meta` or `scopes.meta`.
+    LostState,
+    /// A member lost `group.meta`.
+    LostGroupId,
+    /// A new group waited with unrelated data until a member was reset.
+    UnrelatedData,
+    /// A member's name led to a member of another group.
+    ReusedAddress,
+    /// `SCOPE TAKEOVER`.
+    Takeover,
+    /// `scopes` was edited.
+    ScopesEdit,
+    /// A member was added to `peers`, or removed.
+    PeersChange,
+}
+
+impl Operation {
+    /// All of them.
+    pub const ALL: &'static [Self] = Self::VARIANTS;
+
+    /// Its name in reports.
+    pub fn name(self) -> &'static str {
+        self.into()
+    }
+}
+
 /// How often each mark was met.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Marks {
     counts: RefCell<[u64; Mark::ALL.len()]>,
+    operations: RefCell<[u64; Operation::ALL.len()]>,
     /// The names of clients that were refused a request.
     refused: RefCell<std::collections::BTreeSet<Vec<u8>>>,
     /// The first error reply that nothing explains.
@@ -190,6 +234,7 @@ impl Default for Marks {
     fn default() -> Self {
         Self {
             counts: RefCell::new([0; Mark::ALL.len()]),
+            operations: RefCell::default(),
             refused: RefCell::default(),
             unexpected: OnceCell::new(),
         }
@@ -213,6 +258,15 @@ impl Marks {
         self.unexpected.get().cloned()
     }
 
+    pub(crate) fn perform(&self, operation: Operation) {
+        self.operations.borrow_mut()[operation as usize] += 1;
+    }
+
+    /// How often the operator has done this.
+    pub fn performed(&self, operation: Operation) -> u64 {
+        self.operations.borrow()[operation as usize]
+    }
+
     /// Counts one meeting.
     pub fn meet(&self, mark: Mark) {
         self.counts.borrow_mut()[mark as usize] += 1;
@@ -227,6 +281,9 @@ impl Marks {
     pub fn add(&self, other: &Self) {
         for mark in Mark::ALL {
             self.counts.borrow_mut()[mark as usize] += other.count(mark);
+        }
+        for operation in Operation::ALL {
+            self.operations.borrow_mut()[*operation as usize] += other.performed(*operation);
         }
     }
 

@@ -92,6 +92,9 @@ pub struct Run {
 
 /// Runs one simulation of kevy's own shards.
 pub fn simulate(options: Options, run: &Run) -> Report {
+    if crate::changes::is_chosen(&options) {
+        return members::simulate::<crate::changes::Play>(options, run);
+    }
     if options.scopes.is_some() {
         return members::simulate::<scopes::Play>(options, run);
     }

@@ -353,6 +353,9 @@ impl fmt::Display for Options {
         }
         if let Some(cluster) = &self.cluster {
             write!(f, " loss {}/1000 {cluster}", self.faults.loss_permille)?;
+            if crate::members::has_operator(self) {
+                write!(f, " operator")?;
+            }
             return self.scopes.map_or(Ok(()), |scopes| write!(f, " {scopes}"));
         }
         if self.changes_threads() && (self.disk.is_some() || self.replication.is_some()) {

@@ -4,6 +4,7 @@
 mod cluster;
 mod connections;
 mod mutants;
+mod operator;
 mod replication;
 mod scopes;
 mod seeds;

@@ -5,7 +5,7 @@
 use crate::mutants;
 use crate::seeds;
 use kevy_sim::marks::Mark;
-use kevy_sim::scopes::mutations;
+use kevy_sim::scopes::{EDIT_MUTATIONS, mutations};
 use kevy_sim::simulation::{Run, simulate};
 use kevy_sim::swarm::Options;
 use kevy_sim::turmoil_host::Sabotage;
@@ -41,7 +41,8 @@ fn a_seed_gives_the_same_trace_every_time() {
 
 #[test]
 fn scopes_that_do_wrong_are_found() {
-    let mutants = mutations().map(|(scope_mutation, name)| {
+    let mutants = mutations().filter(|mutant| !EDIT_MUTATIONS.contains(mutant));
+    let mutants = mutants.map(|(scope_mutation, name)| {
         let run = Run {
             scope_mutation,
             ..Run::default()

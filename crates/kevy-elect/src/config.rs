@@ -70,6 +70,8 @@ pub enum Mutation {
     QuorumOfSetting,
     /// A change of members takes effect before a majority of the old ones has stored it.
     ChangeWithoutMajority,
+    /// A member whose data was repaired or set aside starts as if it had all of it.
+    IncompleteCopyVotes,
 }
 
 impl Mutation {

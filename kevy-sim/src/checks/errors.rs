@@ -43,6 +43,15 @@ const OF_ADMINISTRATION: &[(&str, &[&str])] = &[
             "ERR the failover failed: the target did not become primary",
         ],
     ),
+    (
+        "SCOPE",
+        &[
+            "ERR this server has not learned the scopes' writers yet; retry later",
+            "ERR '*' is up and has all keys of the scope; *",
+            "ERR this server already writes the scope",
+            "ERR '*' has a more recent copy of the scope, *",
+        ],
+    ),
     ("REPLICAOF", &["ERR the data is not complete: *"]),
     (
         "MOVE-SCOPE",
@@ -85,11 +94,12 @@ pub(crate) fn check(options: &Options, command: &str, error: &str) -> Result<(),
     let cause = error
         .strip_prefix("EXECABORT Transaction discarded because of: ")
         .unwrap_or(error);
+    let changes = crate::changes::is_chosen(options);
     let by_set_up = [
         (has_disk, WITH_DISK),
         (has_members, WITH_MEMBERS),
-        (has_members && !has_scopes, WITH_ELECTIONS),
-        (has_scopes, WITH_SCOPES),
+        (changes || (has_members && !has_scopes), WITH_ELECTIONS),
+        (changes || has_scopes, WITH_SCOPES),
     ];
     let refusals = by_set_up
         .iter()

@@ -29,13 +29,13 @@ mod troubles;
 mod words;
 
 pub use aims::Aim;
-pub use mutants::{MUTATIONS, mutation_named, name_of_mutation};
+pub use mutants::{MUTATIONS, OPERATOR_MUTATIONS, mutation_named, name_of_mutation};
 pub use options::{ClusterOptions, MEMBERS_MAX};
 
 use crate::checks::Violation;
 use crate::checks::durability::{Counter, PowerLoss};
 use crate::history::History;
-use crate::members::{Findings, Role, Scene, Shared, Stage, What, number_of};
+use crate::members::{Findings, Loss, Role, Scene, Shared, Stage, What, number_of};
 use crate::simulation::Run;
 use crate::swarm::Options;
 use crate::turmoil_host::{Hooks, Node, OnElection};
@@ -251,6 +251,14 @@ impl Scene for Play {
         self.observer.primary().is_some()
     }
 
+    fn prefixes(&self) -> Vec<String> {
+        vec![String::new()]
+    }
+
+    fn writer_of(&self, _: usize) -> Option<usize> {
+        self.observer.primary()
+    }
+
     fn recovery_limit(&self) -> Duration {
         PRIMARY_WITHIN
     }
@@ -275,6 +283,14 @@ impl Scene for Play {
 
     fn lost_power(&self, loss: PowerLoss) {
         self.bystanders.borrow_mut().note_loss(loss);
+    }
+
+    fn lost(&self, at: Duration, member: usize, loss: Loss) {
+        if loss != Loss::Data {
+            self.crashed(at, member, true);
+        } else if let Some(words) = &self.words {
+            words.borrow_mut().lose_copy(member);
+        }
     }
 
     fn started(&self, at: Duration, member: usize) {

@@ -2,7 +2,7 @@
 
 use kevy_elect::Mutation;
 
-/// All of them.
+/// Those that the seeds without an operator show.
 pub const MUTATIONS: [(Mutation, &str); 12] = [
     (Mutation::PersistAfterAnswer, "persist-after-answer"),
     (Mutation::CountOldVotes, "count-old-votes"),
@@ -21,16 +21,22 @@ pub const MUTATIONS: [(Mutation, &str); 12] = [
     ),
 ];
 
+/// Those that only an operator shows.
+pub const OPERATOR_MUTATIONS: [(Mutation, &str); 2] = [
+    (Mutation::IncompleteCopyVotes, "incomplete-copy-votes"),
+    (Mutation::QuorumOfSetting, "quorum-of-setting"),
+];
+
 /// The mutation of this name.
 pub fn mutation_named(name: &str) -> Option<Mutation> {
-    let mut all = MUTATIONS.iter();
+    let mut all = MUTATIONS.iter().chain(&OPERATOR_MUTATIONS);
     all.find(|(_, known)| *known == name)
         .map(|(mutation, _)| *mutation)
 }
 
 /// The name of a mutation.
 pub fn name_of_mutation(mutation: Mutation) -> &'static str {
-    let mut all = MUTATIONS.iter();
+    let mut all = MUTATIONS.iter().chain(&OPERATOR_MUTATIONS);
     all.find(|(known, _)| *known == mutation)
         .map_or("none", |(_, name)| *name)
 }

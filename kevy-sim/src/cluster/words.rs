@@ -103,6 +103,11 @@ impl Words {
         };
     }
 
+    /// A member has lost data, and still has its ballot.
+    pub(super) fn lose_copy(&mut self, member: usize) {
+        self.tellers[member].lost = Some(Vec::new());
+    }
+
     /// Looks at what a member says.
     ///
     /// # Errors

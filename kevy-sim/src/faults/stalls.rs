@@ -34,6 +34,10 @@ impl Stalls {
         start.saturating_sub(WINDOW)
     }
 
+    pub(crate) fn is_healthy_since(&self, since: Duration) -> bool {
+        self.0.get().is_none_or(|(_, end)| end <= since)
+    }
+
     fn recent(&self, now: Duration) -> Option<(Duration, Duration)> {
         self.0.get().filter(|(_, end)| now < *end + WINDOW)
     }

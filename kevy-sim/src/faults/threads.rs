@@ -29,13 +29,16 @@ impl Threads {
 
     /// Adds a host that starts `node` with whatever this setting is at each start.
     pub(crate) fn host(&self, sim: &mut World, name: &'static str, node: &Node) {
-        let (threads, node) = (Rc::clone(&self.0), node.clone());
-        sim.host(name, move || {
-            let mut node = node.clone();
-            let options = Rc::make_mut(&mut node.options);
-            options.shards = threads.get();
-            options.accept_shards = options.accept_shards.min(options.shards);
-            node.run()
-        });
+        let (threads, node) = (self.clone(), node.clone());
+        sim.host(name, move || threads.applied(&node).run());
+    }
+
+    /// `node` with this setting.
+    pub(crate) fn applied(&self, node: &Node) -> Node {
+        let mut node = node.clone();
+        let options = Rc::make_mut(&mut node.options);
+        options.shards = self.0.get();
+        options.accept_shards = options.accept_shards.min(options.shards);
+        node
     }
 }

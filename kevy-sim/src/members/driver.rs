@@ -7,6 +7,7 @@
 //! 3   clients end, and the members are audited
 //! ```
 
+use super::operator::{Holdings, Neighbours, has_operator, keep_writing};
 use super::{
     NAMES, OUTSIDER, PROGRESS, Scene, Shared, Timeline, Troubles, name_of, settings,
     unix_offset_millis,
@@ -21,7 +22,7 @@ use crate::simulation::{Report, Run};
 use crate::swarm::Options;
 use crate::trace::Trace;
 use crate::turmoil_host::{Node, NodeClock, Seat};
-use crate::world::{TaskSet, World, WorldConfig, sleep};
+use crate::world::{TaskSet, World, WorldConfig, sleep, spawn};
 use crate::{events, node_log};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -47,7 +48,7 @@ pub(crate) fn simulate<P: Scene>(options: Options, run: &Run) -> Report {
     let _log = run.keep_text.then(|| node_log::capture(&context.trace));
     let mut sim = stage.network(run);
     let outcome = stage.perform(&mut sim);
-    let violation = outcome.and_then(|()| stage.play.check_history()).err();
+    let violation = outcome.and_then(|()| stage.check()).err();
     let simulated = sim.elapsed();
     drop(sim);
     let timeline = (violation.is_some() || run.keep_text).then(|| {
@@ -69,6 +70,7 @@ pub(crate) struct Stage<P> {
     pub(crate) play: Rc<P>,
     pub(crate) nodes: Vec<Node>,
     pub(crate) threads: Vec<Threads>,
+    neighbours: Neighbours,
 }
 
 impl<P: Scene> Stage<P> {
@@ -84,6 +86,8 @@ impl<P: Scene> Stage<P> {
                 node: NAMES[0],
             },
             power_losses: PowerLosses::default(),
+            holdings: Holdings::default(),
+            is_healed: Cell::new(false),
             violations: RefCell::default(),
             over: Cell::new(false),
             finished: Cell::new(0),
@@ -93,7 +97,12 @@ impl<P: Scene> Stage<P> {
         let nodes: Vec<_> = (0..members)
             .map(|number| member(&play, number, run))
             .collect();
+        if has_operator(&play.context().options) {
+            let disks = nodes.iter().filter_map(|node| node.disk.clone());
+            play.shared().holdings.watch(disks.collect());
+        }
         let stage = Self {
+            neighbours: Neighbours::of(&play, &nodes, run),
             threads: nodes.iter().map(Threads::of).collect(),
             play,
             nodes,
@@ -110,20 +119,48 @@ impl<P: Scene> Stage<P> {
             window_segments: 1024,
         };
         let mut sim = World::new(&self.play.context().options, config);
-        for ((node, threads), name) in self.nodes.iter().zip(&self.threads).zip(NAMES) {
-            threads.host(&mut sim, name, node);
+        for (number, (node, threads)) in self.nodes.iter().zip(&self.threads).enumerate() {
+            let (play, node, threads) = (Rc::clone(&self.play), node.clone(), threads.clone());
+            sim.host(name_of(number), move || {
+                let mut node = threads.applied(&node);
+                let is_member = play.reconfigure(number, Rc::make_mut(&mut node.options));
+                async move {
+                    if is_member {
+                        return node.run().await;
+                    }
+                    node.stop.rung().await;
+                    Ok(())
+                }
+            });
         }
         if let Some(node) = self.play.outsider(run) {
             sim.host(name_of(OUTSIDER), move || node.clone().run());
         }
-        sim.client("clients", run_clients(Rc::clone(&self.play)));
+        self.neighbours.host(&mut sim);
+        let clients = run_clients(Rc::clone(&self.play), self.neighbours.clone());
+        sim.client("clients", clients);
         sim
+    }
+
+    /// Checks the history and the disks of a run that had no other violation.
+    fn check(&self) -> Result<(), Violation> {
+        self.play.check_history()?;
+        self.check_scrubbed()?;
+        self.neighbours.check()?;
+        self.play.shared().holdings.check()
     }
 
     /// Goes through all phases, up to the first violation.
     fn perform(&self, sim: &mut World) -> Result<(), Violation> {
         let (play, shared) = (&self.play, self.play.shared());
         let is_writable = |_: &World| play.is_writable();
+        if let Some(member) = self.bring_data() {
+            let until = FIRST_WITHIN / play.options().haste;
+            self.step_until(sim, until * 2, |sim| {
+                sim.elapsed() >= until || play.is_writable()
+            })?;
+            self.choose_data(sim, member)?;
+        }
         self.step_until(sim, FIRST_WITHIN, is_writable)?;
         self.disturb(sim)?;
         match self.step_until(sim, play.recovery_limit(), is_writable) {
@@ -157,11 +194,16 @@ impl<P: Scene> Stage<P> {
             P::react(&mut troubles, sim);
             troubles.reap(sim)?;
             troubles.come_and_go(sim);
+            troubles.operate(sim);
         }
         troubles.heal(sim);
         self.play.healed();
-        while !troubles.exits.is_empty() {
+        self.play.shared().is_healed.set(true);
+        while !troubles.exits.is_empty() || self.play.is_changing() {
             self.step(sim)?;
+            if self.play.is_changing() {
+                P::react(&mut troubles, sim);
+            }
             troubles.reap(sim)?;
             troubles.start_all(sim);
         }
@@ -225,7 +267,11 @@ fn member<P: Scene>(play: &Rc<P>, number: usize, run: &Run) -> Node {
 }
 
 /// The clients, the administrator, and at last the audit.
-async fn run_clients<P: Scene>(play: Rc<P>) {
+async fn run_clients<P: Scene>(play: Rc<P>, neighbours: Neighbours) {
+    if has_operator(&play.context().options) {
+        spawn(keep_writing(Rc::clone(&play)));
+        spawn(neighbours.mislead(Rc::clone(&play)));
+    }
     let mut all = TaskSet::default();
     let clients = play.options().clients;
     for number in 0..=clients {

@@ -3,6 +3,7 @@
 
 mod driver;
 mod findings;
+mod operator;
 mod restarts;
 mod timeline;
 mod troubles;
@@ -10,6 +11,8 @@ mod visitor;
 
 pub(crate) use driver::{Stage, simulate};
 pub(crate) use findings::Findings;
+pub(crate) use operator::Loss;
+pub use operator::{FIRST_OPERATOR_SEED, has_operator};
 pub use timeline::{Moment, Role, Timeline, What};
 pub(crate) use troubles::{Cut, Remedy, Troubles};
 pub(crate) use visitor::{AWAY, Visitor, spawn_witness};
@@ -60,6 +63,9 @@ pub(crate) struct Shared {
     pub(crate) context: Context,
     /// What may have cost acknowledged writes.
     power_losses: PowerLosses,
+    holdings: operator::Holdings,
+    /// No fault is injected any more.
+    pub(crate) is_healed: Cell<bool>,
     /// What clients have found.
     violations: RefCell<Vec<Violation>>,
     /// Clients are to end.
@@ -78,6 +84,11 @@ pub(crate) trait Scene: Sized + 'static {
 
     /// What the scenario's observer has seen.
     fn findings(&self) -> &Findings;
+
+    /// Changes a member's options at each of its starts. False if its host is to run no server.
+    fn reconfigure(&self, _member: usize, _: &mut Options) -> bool {
+        true
+    }
 
     /// Adds to the settings that all members have.
     fn adjust(settings: &mut Settings, options: &Options);
@@ -121,6 +132,12 @@ pub(crate) trait Scene: Sized + 'static {
     /// Whether every key has a member that accepts writes.
     fn is_writable(&self) -> bool;
 
+    /// What clients' keys begin with. Each prefix has one writer.
+    fn prefixes(&self) -> Vec<String>;
+
+    /// Who writes the prefix of this index, as far as the scenario knows.
+    fn writer_of(&self, prefix: usize) -> Option<usize>;
+
     /// Within what time it [`is_writable`](Self::is_writable) again once everything is healed.
     fn recovery_limit(&self) -> Duration;
 
@@ -140,6 +157,9 @@ pub(crate) trait Scene: Sized + 'static {
         self.power_losses().record([loss]);
     }
 
+    /// The operator has taken something from a member that is down.
+    fn lost(&self, at: Duration, member: usize, loss: Loss);
+
     /// It runs again.
     fn started(&self, _at: Duration, _member: usize) {}
 
@@ -151,6 +171,11 @@ pub(crate) trait Scene: Sized + 'static {
 
     /// No fault is to be injected any more.
     fn healed(&self) {}
+
+    /// Whether the operator still restarts members. [`react`](Self::react) is called until it is done.
+    fn is_changing(&self) -> bool {
+        false
+    }
 
     fn context(&self) -> &Context {
         &self.shared().context

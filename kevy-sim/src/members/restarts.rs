@@ -64,7 +64,7 @@ impl<P: Scene> Troubles<P> {
         self.record(sim, "threads", member, &format!(" = {threads}"));
     }
 
-    pub(super) fn terminate(&mut self, sim: &World, member: usize, down_for: Duration) {
+    pub(crate) fn terminate(&mut self, sim: &World, member: usize, down_for: Duration) {
         if self.down.contains(&member) || self.exits.contains_key(&member) {
             return;
         }
@@ -90,6 +90,11 @@ impl<P: Scene> Troubles<P> {
                 .max(self.nodes[member].hooks.stopped_until.get());
             if !sim.is_host_running(name_of(member)) {
                 self.take_down(sim, member, false, exit.down_for);
+                // A failing disk may keep a member from closing its logs.
+                let disk = self.nodes[member].disk.as_ref();
+                if disk.is_some_and(|disk| disk.stalls.is_healthy_since(exit.running_since)) {
+                    self.exited.push(member);
+                }
                 self.meet(Mark::Terminated);
                 self.record_remedy(sim, "exit", member, "");
             } else if sim.elapsed() > exit.running_since + EXIT_WITHIN {

@@ -1,5 +1,6 @@
 //! What goes wrong with members and links, one thing after another and several at once, until everything is healed.
 
+use super::operator::Operator;
 use super::restarts::Exit;
 use super::{Scene, Stage, What, name_of, other_than};
 use crate::checks::durability::PowerLoss;
@@ -72,6 +73,9 @@ pub(crate) struct Troubles<P> {
     pub(crate) remedies: Vec<(Duration, Remedy)>,
     /// Members that do not run.
     pub(super) down: Vec<usize>,
+    /// Those of them that shut down gracefully, with a disk that worked.
+    pub(super) exited: Vec<usize>,
+    pub(super) operator: Option<Operator>,
     pub(crate) wipes_left: u32,
     /// Which shards of which replicas do not reach the primary, and until when.
     pub(crate) closed: Vec<(usize, ShardId)>,
@@ -84,6 +88,7 @@ impl<P: Scene> Troubles<P> {
             play,
             nodes,
             threads,
+            ..
         } = stage;
         let mut troubles = Self {
             play: Rc::clone(play),
@@ -95,6 +100,8 @@ impl<P: Scene> Troubles<P> {
             next_at: now,
             remedies: Vec::new(),
             down: Vec::new(),
+            exited: Vec::new(),
+            operator: Operator::of(&play.context().options, now),
             wipes_left: play.options().wipes_max,
             closed: Vec::new(),
             closed_until: Duration::ZERO,
@@ -231,9 +238,14 @@ impl<P: Scene> Troubles<P> {
         self.take_down(sim, member, is_wiped, down_for);
         let node = &self.nodes[member];
         if let Some(disk) = &node.disk {
-            disk.crash(crash);
+            self.play.shared().holdings.destroy(member, || {
+                disk.crash(crash);
+                if is_wiped {
+                    disk.wipe();
+                }
+            });
             match crash {
-                _ if is_wiped => disk.wipe(),
+                _ if is_wiped => {}
                 Crash::Power => {
                     if let Some(loss) = PowerLoss::of(member, node, sim.elapsed()) {
                         self.play.lost_power(loss);
@@ -279,6 +291,8 @@ impl<P: Scene> Troubles<P> {
     }
 
     fn start(&mut self, sim: &mut World, member: usize) {
+        self.work_on(sim, member);
+        self.exited.retain(|exited| *exited != member);
         self.record_remedy(sim, "start", member, "");
         self.down.retain(|down| *down != member);
         self.play.started(sim.elapsed(), member);

@@ -52,7 +52,13 @@ async fn check_rest(play: &Play, worker: &mut Worker) -> Result<(), Violation> {
     }
     let lost = play.lost.borrow();
     lost.iter()
-        .try_for_each(|(key, ack)| check_saved(play, key, *ack))
+        .filter(|(scope, _, ack)| {
+            !play
+                .observer
+                .takeovers(*scope)
+                .has_lost_a_writer_since(ack.sent)
+        })
+        .try_for_each(|(_, key, ack)| check_saved(play, key, *ack))
 }
 
 /// Each member that is to follow a scope answers reads as its writer does, and so does any other that answers them.

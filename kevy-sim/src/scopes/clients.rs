@@ -312,7 +312,7 @@ impl Round {
                         let key = kind.key(&play.prefixes[self.scope], self.client);
                         play.lost
                             .borrow_mut()
-                            .extend(known.last_ack().map(|ack| (key, ack)));
+                            .extend(known.last_ack().map(|ack| (self.scope, key, ack)));
                     }
                 }
                 if let Some(number) = self.new {

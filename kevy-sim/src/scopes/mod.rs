@@ -16,16 +16,20 @@ mod mutants;
 mod observer;
 mod options;
 mod renames;
+mod rescue;
 mod takeovers;
 mod troubles;
 mod values;
 
-pub use mutants::{COPY_MUTATIONS, MUTATIONS, mutation_named, mutations, name_of_mutation};
+pub use mutants::{
+    COPY_MUTATIONS, EDIT_MUTATIONS, MUTATIONS, mutation_named, mutations, name_of_mutation,
+};
 pub use options::ScopesOptions;
+pub(crate) use options::timing;
 
 use crate::checks::Violation;
 use crate::checks::durability::Ack;
-use crate::members::{self, Findings, Scene, Shared, Stage};
+use crate::members::{self, Findings, Loss, Scene, Shared, Stage};
 use crate::simulation::Run;
 use crate::swarm::Options;
 use crate::turmoil_host::{Hooks, SimulatedDisk};
@@ -62,8 +66,8 @@ pub(crate) struct Play {
     disks: RefCell<Vec<SimulatedDisk>>,
     /// By client and scope: what it was told.
     ledgers: RefCell<BTreeMap<(u32, usize), Ledger>>,
-    /// The keys whose last acknowledged write a take-over has lost.
-    lost: RefCell<Vec<(String, Ack)>>,
+    /// The keys whose last acknowledged write a take-over has lost, with their scopes.
+    lost: RefCell<Vec<(usize, String, Ack)>>,
     values: Cell<u64>,
     /// What the administrator is to move.
     order: Cell<Option<Order>>,
@@ -152,7 +156,7 @@ impl Scene for Play {
         Arc::make_mut(&mut config.settings).cluster.forward =
             forwarding::is_on(&self.context().options);
         if let Some(scopes) = &mut config.scopes {
-            scopes.timing = options::timing(&self.options());
+            scopes.timing = timing(&self.options());
             scopes.mutation = run.scope_mutation;
         }
     }
@@ -202,6 +206,9 @@ impl Scene for Play {
     }
 
     async fn administrate(self: Rc<Self>, number: u32) {
+        if members::has_operator(&self.context().options) {
+            spawn(rescue::rescue(Rc::clone(&self)));
+        }
         administrator::administrate(self, number).await;
     }
 
@@ -216,8 +223,24 @@ impl Scene for Play {
         (0..self.prefixes.len()).all(|scope| self.observer.writer(scope).is_some())
     }
 
+    fn prefixes(&self) -> Vec<String> {
+        self.prefixes.clone()
+    }
+
+    fn writer_of(&self, scope: usize) -> Option<usize> {
+        self.observer.writer(scope)
+    }
+
+    fn lost(&self, at: Duration, member: usize, loss: Loss) {
+        self.observer.lost(at, member, loss, |scope| {
+            let others = (0..self.options().members).filter(|other| *other != member);
+            let mut copies = others.map(|other| self.copy_of(other, scope));
+            !copies.any(|copy| copy.complete.is_some() || copy.is_loading)
+        });
+    }
+
     fn recovery_limit(&self) -> Duration {
-        WRITERS_WITHIN + options::timing(&self.options()).quiesce_limit
+        WRITERS_WITHIN + timing(&self.options()).quiesce_limit
     }
 
     fn state(&self) -> String {

@@ -27,9 +27,18 @@ pub const COPY_MUTATIONS: [(Mutation, &str); 7] = [
     (Mutation::KeepStagingsInSync, "keep-stagings-in-sync"),
 ];
 
+/// Those that only an edit of the table shows.
+pub const EDIT_MUTATIONS: [(Mutation, &str); 2] = [
+    (Mutation::IgnorePrefixes, "ignore-prefixes"),
+    (Mutation::SkipMerge, "skip-merge"),
+];
+
 /// All of them.
 pub fn mutations() -> impl Iterator<Item = (Mutation, &'static str)> {
-    MUTATIONS.into_iter().chain(COPY_MUTATIONS)
+    MUTATIONS
+        .into_iter()
+        .chain(COPY_MUTATIONS)
+        .chain(EDIT_MUTATIONS)
 }
 
 /// The mutation of this name.

@@ -10,7 +10,7 @@
 use super::takeovers::Takeovers;
 use crate::events::is_bug;
 use crate::marks::{Mark, Marks};
-use crate::members::{Findings, What, name_of, number_of};
+use crate::members::{Findings, Loss, What, name_of, number_of};
 use crate::world::simulated_time;
 use kevy_member::Notice;
 use kevy_node::events::NodeEvent;
@@ -361,6 +361,40 @@ impl Observer {
                 "n{member} acknowledges a write to '{prefix}' in term {own:?} although n{other} writes in term {term}"
             );
             self.findings.accuse("one_writer_per_prefix", &what);
+        }
+    }
+
+    /// `SCOPE TAKEOVER` is sent to this member. Returns the one that it was last sent to.
+    pub(super) fn force(&self, scope: usize, member: Option<usize>) -> Option<usize> {
+        self.seen.borrow_mut().takeovers[scope].force(member)
+    }
+
+    /// The operator has taken something from a member. `is_only_copy` says of a scope whether no other member has a copy.
+    pub(super) fn lost(
+        &self,
+        at: Duration,
+        member: usize,
+        loss: Loss,
+        is_only_copy: impl Fn(usize) -> bool,
+    ) {
+        let seen = &mut *self.seen.borrow_mut();
+        for (scope, row) in self.table.iter() {
+            let scope = scope.index();
+            let is_holder = seen.stands.iter().any(|stands| {
+                let record = &stands[scope].record;
+                record
+                    .given
+                    .map_or(record.holder, |given| given.to)
+                    .as_str()
+                    == name_of(member)
+            });
+            let is_gone = loss != Loss::State && is_only_copy(scope);
+            seen.takeovers[scope].lost_copy(member, at, is_holder, is_gone);
+            let record = &mut seen.stands[member][scope].record;
+            record.staged = None;
+            if loss != Loss::Data {
+                *record = unwritten(member, row);
+            }
         }
     }
 

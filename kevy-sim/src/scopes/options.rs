@@ -37,7 +37,7 @@ impl ScopesOptions {
 }
 
 /// The constants: their proportions are those of the service.
-pub(super) fn timing(cluster: &ClusterOptions) -> Timing {
+pub(crate) fn timing(cluster: &ClusterOptions) -> Timing {
     let service = Timing::default();
     Timing {
         beat: cluster.heartbeat,

@@ -2,6 +2,8 @@
 //!
 //! Under `min_replicas_to_write` none. Without it, those that the new writer had not received; the audit then looks for them in
 //! a former writer's file. A power loss of the new writer counts as any other does: it may cost what was not synced.
+//!
+//! `SCOPE TAKEOVER` may lose what its member had not received, whatever the setting. A scope's only copy takes everything with it.
 
 use crate::checks::durability::{Ack, Losses, PowerLosses};
 use kevy_proto::scope::StreamPosition;
@@ -24,6 +26,14 @@ pub(super) struct Takeovers {
     history: Vec<Takeover>,
     /// How often the writer has changed, for whatever reason.
     changes: u64,
+    /// A member that held the scope has lost its copy, and no stream has begun since.
+    is_orphaned: bool,
+    /// To whom `SCOPE TAKEOVER` was sent since.
+    forced: Option<usize>,
+    /// When the only copy was last lost.
+    gone_at: Option<Duration>,
+    /// When a member that had ever written it last lost its copy.
+    writer_lost_at: Option<Duration>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -38,6 +48,7 @@ struct Takeover {
     member: usize,
     at: Duration,
     received: Vec<Received>,
+    is_forced: bool,
 }
 
 impl Takeovers {
@@ -54,13 +65,16 @@ impl Takeovers {
         self.starts.push((now, member));
         let has_changed = self.writer.replace(member).is_some_and(|old| old != member);
         self.changes += u64::from(has_changed);
-        let is_takeover = self.moved_to.take() != Some(member) && has_changed;
+        let is_forced = self.forced.take() == Some(member);
+        let is_takeover = (self.moved_to.take() != Some(member) && has_changed) || is_forced;
+        self.is_orphaned = false;
         if is_takeover {
             let received = self.received.get(&member).cloned().unwrap_or_default();
             self.history.push(Takeover {
                 member,
                 at: now,
                 received,
+                is_forced,
             });
         }
         is_takeover
@@ -68,6 +82,37 @@ impl Takeovers {
 
     pub(super) fn moved(&mut self, member: usize) {
         self.moved_to = Some(member);
+    }
+
+    /// `is_gone`: no member has a copy any more.
+    pub(super) fn lost_copy(
+        &mut self,
+        member: usize,
+        at: Duration,
+        is_holder: bool,
+        is_gone: bool,
+    ) {
+        self.received.remove(&member);
+        self.is_orphaned |= is_holder || self.writer == Some(member);
+        if is_gone {
+            self.gone_at = Some(at);
+        }
+        if self.starts.iter().any(|(_, writer)| *writer == member) {
+            self.writer_lost_at = Some(at);
+        }
+    }
+
+    pub(super) fn is_orphaned(&self) -> bool {
+        self.is_orphaned
+    }
+
+    pub(super) fn force(&mut self, member: Option<usize>) -> Option<usize> {
+        std::mem::replace(&mut self.forced, member)
+    }
+
+    /// Whether a former writer may be unable to show an unreplicated write of that time in a file.
+    pub(super) fn has_lost_a_writer_since(&self, at: Duration) -> bool {
+        self.writer_lost_at >= Some(at)
     }
 
     pub(super) fn began_full_sync(&mut self, member: usize) {
@@ -97,13 +142,19 @@ impl Takeovers {
 
     /// Whether a take-over may have lost a write. Nothing is excused for a member that never synchronised.
     pub(super) fn may_lose(&self, ack: Ack, is_synchronous: bool, power: &PowerLosses) -> bool {
+        if self.gone_at >= Some(ack.sent) {
+            return true;
+        }
         let mut later = self
             .history
             .iter()
             .filter(|takeover| ack.sent <= takeover.at);
         later.any(
             |Takeover {
-                 member, received, ..
+                 member,
+                 received,
+                 is_forced,
+                 ..
              }| {
                 let is_unsynced = |received: &Received| {
                     power.may_lose(Ack {
@@ -121,8 +172,8 @@ impl Takeovers {
                 let has_lost_power = kept + 1 < received.len();
                 let lacks = received
                     .get(kept)
-                    .is_some_and(|last| last.up_to < ack.received);
-                lacks && (!is_synchronous || has_lost_power)
+                    .map_or(*is_forced, |last| last.up_to < ack.received);
+                lacks && (!is_synchronous || has_lost_power || *is_forced)
             },
         )
     }

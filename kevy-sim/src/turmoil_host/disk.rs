@@ -11,7 +11,7 @@ use crate::faults::{Stalls, Tripwire};
 use crate::world::{simulated_time, sleep};
 use bytes::{Bytes, BytesMut};
 use kevy_node::host::Disk;
-use kevy_node::log::memory_disk::listing;
+use kevy_node::log::memory_disk::{MemoryDisk, listing};
 use kevy_node::log::{DiskAction, DiskFault, DiskResult};
 use kevy_proto::rng::Rng;
 use std::cell::{Cell, RefCell};
@@ -57,6 +57,10 @@ pub struct SimulatedDisk {
     faults: Rc<Cell<DiskFaults>>,
     pub(crate) stalls: Rc<Stalls>,
     pub(crate) tripwire: Rc<Tripwire>,
+    /// A bit was flipped since the node last set its files aside. Damage without that is a bug, which healing must not hide.
+    pub(crate) has_rotted: Rc<Cell<bool>>,
+    /// Its node scrubs it about twice a second.
+    pub(crate) is_scrubbed: Rc<Cell<bool>>,
 }
 
 #[derive(Debug)]
@@ -79,6 +83,8 @@ struct File {
     unsynced: Vec<Unsynced>,
     /// Its name is durable.
     is_named: bool,
+    /// The byte and the bits that flipped while the node ran.
+    flipped: Option<(usize, u8)>,
 }
 
 #[derive(Clone, Debug)]
@@ -111,6 +117,7 @@ impl File {
             undropped: None,
             unsynced: Vec::new(),
             is_named: true,
+            flipped: None,
         }
     }
 
@@ -174,6 +181,8 @@ impl SimulatedDisk {
             faults: Rc::new(Cell::new(faults)),
             stalls: Rc::default(),
             tripwire: Rc::default(),
+            has_rotted: Rc::default(),
+            is_scrubbed: Rc::default(),
         }
     }
 
@@ -199,6 +208,42 @@ impl SimulatedDisk {
 
     pub(crate) fn names(&self) -> Vec<String> {
         self.inner.borrow().files.keys().cloned().collect()
+    }
+
+    /// All files, as a reader would see them, or with `is_restored` as they were before [`rot`](Self::rot).
+    pub(crate) fn copy(&self, is_restored: bool) -> MemoryDisk {
+        let mut copy = MemoryDisk::default();
+        for (name, file) in &self.inner.borrow().files {
+            let mut content = file.content.to_vec();
+            if let Some((at, bits)) = file.flipped.filter(|_| is_restored) {
+                content[at] ^= bits;
+            }
+            copy.files.insert(name.clone(), content);
+        }
+        copy
+    }
+
+    /// As [`flip`](Self::flip), in a file that never changes again.
+    pub(crate) fn rot(&self, name: &str, at: usize, bits: u8) {
+        self.flip(name, at, bits);
+        if let Some(file) = self.inner.borrow_mut().files.get_mut(name) {
+            file.flipped = Some((at, bits));
+        }
+    }
+
+    pub(crate) fn remove_where(&self, is_chosen: impl Fn(&str) -> bool) {
+        let mut inner = self.inner.borrow_mut();
+        inner.files.retain(|name, _| !is_chosen(name));
+        inner.removed.retain(|name, _| !is_chosen(name));
+    }
+
+    /// Flips `bits` of a byte of a file, which has been written back by then.
+    pub(crate) fn flip(&self, name: &str, at: usize, bits: u8) {
+        if let Some(file) = self.inner.borrow_mut().files.get_mut(name) {
+            file.content[at] ^= bits;
+            *file = File::whole(&file.content);
+            self.has_rotted.set(true);
+        }
     }
 
     /// It is a new one: nothing is on it.

@@ -10,6 +10,7 @@ mod disk;
 mod listen;
 mod mesh;
 mod shard_host;
+mod starting;
 
 pub use clock::{NodeClock, SeededEntropy, UNIX_START_MILLIS};
 pub(crate) use connection::segment_bytes;
@@ -31,15 +32,15 @@ use kevy_node::log::{JournalConfig, Opener, open_directory};
 use kevy_node::replication::ReplicationConfig;
 use kevy_node::restart::{Restart, keep_shard_count};
 use kevy_node::scopes::{ScopesConfig, read_scopes};
-use kevy_node::settings::{ReplicationRole, Settings};
-use kevy_node::shard::GroupMemory;
-use kevy_node::shard::{Shard, ShardConfig};
+use kevy_node::settings::{ReplicationRole, Settings, Startup};
+use kevy_node::shard::{GroupMemory, Shard, ShardConfig};
 use kevy_proto::election::Envelope;
 use kevy_proto::ids::ShardId;
 use kevy_proto::rng::Rng;
 use kevy_proto::time::Now;
 use mesh::Queues;
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::io;
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
@@ -48,6 +49,9 @@ use std::time::Duration;
 
 /// Unless it is empty, opening the directory rolls back to it.
 const CHECKPOINT_FILE: &str = "kevy.checkpoint";
+
+/// In bytes per second: the pause between two passes of the scrub is then about half a second.
+const FAST_SCRUB_RATE: u64 = 128 << 20;
 
 /// What a shard gets to run with.
 pub struct Seat {
@@ -91,11 +95,13 @@ impl Seat {
             scopes: self.scopes.map(ScopesConfig::new),
         };
         configure(&mut config);
-        Box::pin(kevy_node::drive::drive(
-            Shard::with_memory(config, self.host.group_memory()),
-            self.host,
-            || {},
-        ))
+        let mut shard = Shard::with_memory(config, self.host.group_memory());
+        if self.host.is_scrubbed() {
+            let mut startup = Startup::default();
+            startup.scrub_rate = FAST_SCRUB_RATE;
+            shard.set_startup(startup);
+        }
+        Box::pin(kevy_node::drive::drive(shard, self.host, || {}))
     }
 }
 
@@ -107,7 +113,11 @@ pub type MakeShard = Rc<dyn Fn(Seat) -> Running>;
 
 /// A node's connections to others that it made.
 #[derive(Clone, Default)]
-pub struct Upstream(Rc<RefCell<Vec<Line>>>);
+pub struct Upstream {
+    lines: Rc<RefCell<Vec<Line>>>,
+    /// The names that lead this node to another host than the one of that name.
+    hosts: Rc<RefCell<BTreeMap<&'static str, &'static str>>>,
+}
 
 /// One of them.
 struct Line {
@@ -119,11 +129,23 @@ struct Line {
 
 impl Upstream {
     fn add(&self, shard: ShardId, number: u64, connection: &Rc<Connection>) {
-        self.0.borrow_mut().push(Line {
+        self.lines.borrow_mut().push(Line {
             shard,
             is_of_election: is_of_election(number),
             connection: Rc::downgrade(connection),
         });
+    }
+
+    /// From now on `name` leads to `host`. All connections are made anew.
+    pub(crate) fn resolve(&self, name: &'static str, host: &'static str) {
+        self.hosts.borrow_mut().insert(name, host);
+        self.sever(|| true);
+    }
+
+    fn resolved(&self, address: &str) -> String {
+        let (name, port) = address.split_once(':').unwrap_or_default();
+        let host = self.hosts.borrow().get(name).copied();
+        host.map_or_else(|| address.to_owned(), |host| format!("{host}:{port}"))
     }
 
     /// Ends those that are there and for which `choose` says so.
@@ -137,7 +159,7 @@ impl Upstream {
     }
 
     fn sever_lines(&self, mut choose: impl FnMut(&Line) -> bool) {
-        self.0.borrow_mut().retain(|line| {
+        self.lines.borrow_mut().retain(|line| {
             let Some(connection) = line.connection.upgrade() else {
                 return false;
             };
@@ -254,6 +276,7 @@ impl Node {
         } else if current_host().is_some_and(crate::replication::is_replica) {
             settings.replication.role = ReplicationRole::Replica;
         }
+        self.resume_scopes(&mut settings).await?;
         if let Some(disk) = &self.disk {
             keep_shard_count(&mut disk.reliable(), &mut settings)
                 .await
@@ -263,9 +286,10 @@ impl Node {
             let options = Rc::make_mut(&mut self.options);
             (options.shards, options.accept_shards) =
                 (settings.server.threads, settings.accepting_shards());
-            match self.run_shards().await? {
-                Some(restart) => settings = restart.settings().clone(),
-                None => return Ok(()),
+            match self.run_shards().await {
+                Ok(Some(restart)) => settings = self.prepare_restart(&restart).await?,
+                Ok(None) => return Ok(()),
+                Err(error) => self.heal(error).await?,
             }
             if settings.server.threads != self.options.shards {
                 self.marks.meet(Mark::ShardsAdopted);
@@ -309,15 +333,21 @@ impl Node {
             Rc::clone(&process),
             Rc::clone(&is_stopped),
         ));
-        let mut restart = None;
-        while let Some(ended) = shards.join_next().await {
+        let mut restart = Ok(None);
+        while restart.is_ok()
+            && let Some(ended) = shards.join_next().await
+        {
             if let Err(error) = ended {
-                restart = Some(Restart::of(&error).cloned().ok_or(error)?);
+                restart = Restart::of(&error).cloned().map(Some).ok_or(error);
             }
         }
         stopper.abort();
         process.stop_accepting();
-        Ok(restart.filter(|_| !is_stopped.get()))
+        if restart.is_err() && is_stopped.get() {
+            // The request still holds if the node starts again.
+            self.stop.ring();
+        }
+        Ok(restart?.filter(|_| !is_stopped.get()))
     }
 
     /// Makes the node's files ready for its shards.

@@ -155,6 +155,13 @@ impl ShardHost {
         inbox.collect(events);
     }
 
+    pub(super) fn is_scrubbed(&self) -> bool {
+        self.process
+            .disk
+            .as_ref()
+            .is_some_and(|disk| disk.is_scrubbed.get())
+    }
+
     /// Shows what was said about elections, message by message.
     fn overhear(&mut self, slot: Slot, bytes: &[u8]) {
         let Some(listen) = &self.process.hooks.on_election else {
@@ -386,7 +393,8 @@ impl Transport for ShardHost {
 
     fn connect(&mut self, number: u64, address: &str) {
         let inbox = &self.process.inboxes[self.shard.index()];
-        connecting::connect(inbox, &self.connecting, number, address);
+        let address = self.process.upstream.resolved(address);
+        connecting::connect(inbox, &self.connecting, number, &address);
     }
 
     fn stop_accepting(&mut self) {

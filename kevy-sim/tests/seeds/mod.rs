@@ -27,16 +27,18 @@ fn run(kind: impl Fn(u64) -> Options, seed: u64) -> Report {
 }
 
 /// Runs so many seeds, or `KEVY_SIM_SEEDS`, on all cores. All of `marks` are met, but if there were fewer seeds than that.
-pub(crate) fn hold(kind: Kind, enough: u64, marks: &[Mark]) {
+/// Returns what enough seeds have met.
+pub(crate) fn hold(kind: Kind, enough: u64, marks: &[Mark]) -> Option<Marks> {
     let asked = std::env::var("KEVY_SIM_SEEDS");
     let seeds = asked.map_or(enough, |text| {
         text.parse().expect("KEVY_SIM_SEEDS is a number")
     });
-    sweep(kind, seeds, if seeds < enough { &[] } else { marks });
+    let met = sweep(kind, seeds, if seeds < enough { &[] } else { marks });
+    (seeds >= enough).then_some(met)
 }
 
 /// Runs exactly so many seeds, which together meet all of `marks`.
-pub(crate) fn sweep(kind: impl Fn(u64) -> Options + Sync, seeds: u64, marks: &[Mark]) {
+pub(crate) fn sweep(kind: impl Fn(u64) -> Options + Sync, seeds: u64, marks: &[Mark]) -> Marks {
     let (next, totals) = (AtomicU64::new(0), Mutex::<(Marks, Duration)>::default());
     let work = || {
         let taken = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
@@ -56,6 +58,7 @@ pub(crate) fn sweep(kind: impl Fn(u64) -> Options + Sync, seeds: u64, marks: &[M
     println!("{:.2} simulated hours", simulated.as_secs_f64() / 3600.0);
     let never = met.missing(marks);
     assert!(never.is_empty(), "never met: {never:?}");
+    met
 }
 
 /// A seed gives the same trace every time.

@@ -105,7 +105,10 @@ impl Election {
         now: Instant,
     ) -> Self {
         let ballot = match memory {
-            Memory::Ballot(ballot) => Some(ballot),
+            Memory::Ballot(ballot) => Some(Ballot {
+                hollow: ballot.hollow && !config.mutation.is(Mutation::IncompleteCopyVotes),
+                ..ballot
+            }),
             Memory::Lost if config.mutation.is(Mutation::BlankVotes) => Some(Ballot::default()),
             Memory::Lost => None,
         };

@@ -1,0 +1,113 @@
+//! Clients that stay with a member for as long as it acknowledges their writes to a prefix, and otherwise try the others.
+
+use super::{PREFIXES, Play, WRITERS_WITHIN};
+use crate::checks::Violation;
+use crate::members::{AWAY, PROGRESS, Scene, Visitor, number_of};
+use crate::reply::{Reply, Request, request};
+use crate::world::{simulated_time, sleep};
+use std::rc::Rc;
+use std::time::Duration;
+
+const PROBER: u32 = 703;
+
+struct Worker {
+    visitor: Visitor<Play>,
+    /// By prefix.
+    guesses: [usize; PREFIXES.len()],
+}
+
+impl Worker {
+    fn new(play: &Rc<Play>, number: u32) -> Self {
+        let visitor = Visitor::new(play, number);
+        Self {
+            guesses: [visitor.node; PREFIXES.len()],
+            visitor,
+        }
+    }
+
+    /// The reply, if the write was acknowledged.
+    async fn write(&mut self, prefix: usize, write: Request) -> Option<Reply> {
+        self.visitor.go_to(self.guesses[prefix]);
+        let named = match self
+            .visitor
+            .ask(vec![write])
+            .await
+            .and_then(|mut all| all.pop())
+        {
+            Some(Reply::Error(text)) => str::from_utf8(&text).ok().and_then(|text| {
+                number_of(
+                    text.strip_prefix("MISDIRECTED writer is ")?
+                        .split(':')
+                        .next()?,
+                )
+            }),
+            None => None,
+            acknowledged => return acknowledged,
+        };
+        // Members with different tables may name each other.
+        self.visitor.go_elsewhere();
+        let is_followed = self.visitor.rng.below(4) > 0;
+        self.guesses[prefix] = named.filter(|_| is_followed).unwrap_or(self.visitor.node);
+        None
+    }
+
+    /// Increments a client's counter under a prefix; whether that was acknowledged.
+    async fn count(&mut self, client: u32, prefix: usize) -> bool {
+        let key = format!("{}own{client}", PREFIXES[prefix]);
+        let Some(Reply::Integer(count)) = self.write(prefix, request(["INCR", &key])).await else {
+            return false;
+        };
+        let (play, node) = (&self.visitor.play, self.visitor.node);
+        let mut counters = play.counters.borrow_mut();
+        let counter = counters.entry((client, prefix)).or_default();
+        if let Err(violation) = counter.count(count, self.visitor.ack, play.power_losses())
+            && play.keeps_what_it_acknowledged()
+        {
+            let what = format!("{key} on n{node}: {}", violation.what);
+            play.findings.accuse(violation.check, &what);
+        }
+        true
+    }
+}
+
+pub(super) async fn work(play: Rc<Play>, number: u32) {
+    let mut worker = Worker::new(&play, number);
+    while !play.is_over() {
+        let (longest, rng) = (play.options().pause_max / 4, &mut worker.visitor.rng);
+        sleep(Duration::from_millis(rng.below(longest.as_millis() as u64))).await;
+        let prefix = rng.below(PREFIXES.len() as u64) as usize;
+        worker.count(number, prefix).await;
+    }
+}
+
+/// Finds out who writes each prefix.
+pub(super) async fn probe(play: Rc<Play>) {
+    let mut worker = Worker::new(&play, PROBER);
+    for prefix in (0..PREFIXES.len()).cycle().take_while(|_| !play.is_over()) {
+        let write = request(["SET", &format!("{}probe", PREFIXES[prefix]), "1"]);
+        for _ in 0..play.options().members {
+            if worker.write(prefix, write.clone()).await.is_some() {
+                play.writers[prefix].set(Some(worker.visitor.node));
+                break;
+            }
+        }
+        sleep(AWAY).await;
+    }
+}
+
+/// Each counter goes on from its last acknowledged value.
+pub(super) async fn audit(play: &Rc<Play>) -> Result<(), Violation> {
+    let mut worker = Worker::new(play, PROBER + 1);
+    let until = simulated_time() + WRITERS_WITHIN;
+    for (prefix, name) in PREFIXES.iter().enumerate() {
+        for client in 0..play.options().clients {
+            while !worker.count(client, prefix).await {
+                if simulated_time() > until {
+                    return Err(Violation::new(PROGRESS, format!("nobody writes '{name}'")));
+                }
+                sleep(AWAY).await;
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,158 @@
+//! What the operator, the tools and time do to the directory of a stopped member.
+
+use crate::checks::Violation;
+use crate::swarm::pick;
+use crate::turmoil_host::SimulatedDisk;
+use kevy_engine::keyspace::Expiry;
+use kevy_engine::{Effects, Keyspace};
+use kevy_node::healing;
+use kevy_node::log::memory_disk::MemoryDisk;
+use kevy_node::log::{
+    DirectoryWriter, FileState, Opener, at_once, check_rollback, cut_log, inspect_directory,
+    is_shard_file, load_directory, plan_repair,
+};
+use kevy_proto::election::{BALLOT_FILE, Ballot};
+use kevy_proto::rng::Rng;
+use kevy_proto::scope::{SCOPE_MEMORY_FILE, ScopeState};
+use kevy_proto::time::Now;
+use std::time::Duration;
+
+/// The keys that a server would start with. `None` if the directory is damaged or has no data.
+pub(super) fn load(mut directory: MemoryDisk) -> Option<Vec<Keyspace>> {
+    let opener = Opener {
+        shards: 1,
+        run: 0,
+        seed: 0,
+        now: Now::default(),
+    };
+    at_once(load_directory(&mut directory, &opener)).ok()
+}
+
+/// The files of `directory`, which is empty or ends in a slash.
+pub(super) fn within(disk: &MemoryDisk, directory: &str) -> MemoryDisk {
+    let files = disk.files.iter().filter_map(|(name, bytes)| {
+        let name = name
+            .strip_prefix(directory)
+            .filter(|name| !name.contains('/'))?;
+        Some((name.to_owned(), bytes.clone()))
+    });
+    MemoryDisk {
+        files: files.collect(),
+        changes_left: None,
+    }
+}
+
+/// Whether the member's files say that it has taken part in its group, and awaits no resync.
+pub(super) fn is_whole(disk: &SimulatedDisk) -> bool {
+    let ballot = disk.look(BALLOT_FILE, |bytes| Ballot::decode(bytes?).ok());
+    let scopes = disk.look(SCOPE_MEMORY_FILE, |bytes| ScopeState::decode(bytes?).ok());
+    ballot.is_some_and(|ballot| !ballot.hollow)
+        || scopes.is_some_and(|state| {
+            let mut copies = state.copies.iter();
+            copies.all(|(_, copy)| !copy.is_loading && !copy.wants_back)
+        })
+}
+
+pub(super) fn import(disk: &SimulatedDisk, shards: u16, keys: &[String], run: u64) {
+    let (mut writer, mut disk) = (DirectoryWriter::new(shards, run), disk.reliable());
+    let mut keyspace = Keyspace::new(run);
+    for key in keys.iter().map(String::as_bytes) {
+        keyspace.set_string(
+            key,
+            b"1",
+            Expiry::Never,
+            Now::default(),
+            &mut Effects::off(),
+        );
+        let entry = keyspace.take(key).expect("it was just set");
+        at_once(writer.put(&mut disk, &entry)).expect("the disk is reliable");
+    }
+    at_once(writer.finish(&mut disk)).expect("the disk is reliable");
+}
+
+/// Flips a bit in a log, a snapshot or a manifest, and returns where. `None` if the bit is of no use, or if it is in the last
+/// frame of a member that crashed, where nobody can tell it from a torn write; the file then stays as it was.
+pub(super) fn rot(
+    disk: &SimulatedDisk,
+    has_exited: bool,
+    rng: &mut Rng,
+) -> Result<Option<String>, Violation> {
+    let mut directory = within(&disk.copy(false), "");
+    let files = directory.files.iter();
+    let files = files.filter(|(name, bytes)| is_shard_file(name) && !bytes.is_empty());
+    let files: Vec<_> = files.map(|(name, bytes)| (name, bytes.len())).collect();
+    if files.is_empty() {
+        return Ok(None);
+    }
+    let (name, length) = pick(rng, &files);
+    // The end of a log is where damage looks most like a torn write.
+    let span = pick(rng, &[length, length, length.min(120)]);
+    let (name, at) = (name.clone(), length - 1 - rng.below(span as u64) as usize);
+    let (bit, was_torn) = (1 << rng.below(8), is_torn(&mut directory));
+    directory.files.get_mut(&name).expect("it was listed")[at] ^= bit;
+    let place = format!("{name} at byte {at} of {length}");
+    if load(directory.clone()).is_none() {
+        disk.flip(&name, at, bit);
+        return Ok(Some(place));
+    }
+    if has_exited && !was_torn && is_torn(&mut directory) {
+        let what = format!("damage in {place} after a clean shutdown is taken for a torn tail");
+        return Err(Violation::new("damage_is_found", what));
+    }
+    Ok(None)
+}
+
+/// Flips a bit in a snapshot that a running member would start from, and returns where.
+pub(super) fn rot_snapshot(disk: &SimulatedDisk, rng: &mut Rng) -> Option<String> {
+    let mut directory = within(&disk.copy(false), "");
+    let mut files = directory.files.iter_mut();
+    let (name, bytes) = files.find(|(name, bytes)| {
+        name.ends_with(".snapshot") && !bytes.is_empty() && rng.below(2) == 0
+    })?;
+    let (name, at, bit) = (
+        name.clone(),
+        rng.below(bytes.len() as u64) as usize,
+        1 << rng.below(8),
+    );
+    bytes[at] ^= bit;
+    load(directory).is_none().then(|| {
+        disk.rot(&name, at, bit);
+        format!(" {name} at byte {at}")
+    })
+}
+
+pub(super) fn is_intact(disk: &SimulatedDisk) -> bool {
+    load(within(&disk.copy(false), "")).is_some()
+}
+
+fn is_torn(directory: &mut MemoryDisk) -> bool {
+    let inspection = at_once(inspect_directory(directory, &mut |_| {}));
+    let shards = inspection.iter().flat_map(|found| &found.shards);
+    let mut files = shards.flat_map(|shard| &shard.files);
+    files.any(|file| matches!(file.state, FileState::Torn { .. }))
+}
+
+/// `kevy check --repair`. What it cannot repair stays damaged.
+pub(super) fn repair(disk: &SimulatedDisk, now: Duration, run: u64) {
+    let disk = &mut disk.reliable();
+    at_once(async {
+        check_rollback(disk, true).await.ok()?;
+        let inspection = inspect_directory(disk, &mut |_| {}).await.ok()?;
+        let plan = plan_repair(disk, &inspection, now.as_millis() as i64)
+            .await
+            .ok()?;
+        if !plan.cuts.is_empty() {
+            healing::mark_incomplete(disk).await.ok()?;
+        }
+        for cut in &plan.cuts {
+            cut_log(disk, &inspection, cut, run).await.ok()?;
+        }
+        Some(())
+    });
+}
+
+/// `kevy reset`.
+pub(super) fn reset(disk: &SimulatedDisk, now: Duration) {
+    let unix_ms = now.as_millis() as i64;
+    at_once(healing::reset(&mut disk.reliable(), unix_ms)).expect("the disk is reliable");
+}
