@@ -1,4 +1,4 @@
-//! Clients that stay with a member for as long as it acknowledges their writes to a prefix, and otherwise try the others.
+//! Clients that stay with a member for as long as it acknowledges their writes to a prefix, and otherwise try the others in turn.
 
 use super::{PREFIXES, Play, WRITERS_WITHIN};
 use crate::checks::Violation;
@@ -45,9 +45,9 @@ impl Worker {
             acknowledged => return acknowledged,
         };
         // Members with different tables may name each other.
-        self.visitor.go_elsewhere();
+        let next = (self.visitor.node + 1) % self.visitor.play.options().members;
         let is_followed = self.visitor.rng.below(4) > 0;
-        self.guesses[prefix] = named.filter(|_| is_followed).unwrap_or(self.visitor.node);
+        self.guesses[prefix] = named.filter(|_| is_followed).unwrap_or(next);
         None
     }
 

@@ -10,7 +10,7 @@ const HINTS: &[(&str, u64)] = &[
     ("blank-votes", 29),
     ("counted-outsider", 109),
     ("discard-tail", 55),
-    ("discarded-copy", 6),
+    ("discarded-copy", 20),
     ("forget-down-after", 82),
     ("forget-first-write", 14),
     ("forgotten-members", 25),
