@@ -34,7 +34,10 @@ fn a_group_grows_from_one_member_and_shrinks_to_another() {
     members.set_peers("ab");
     restart(&mut members, A);
     members.write(members.primary(), "SET alone yes");
-    assert_eq!(await_field(&members, A, "group_change_awaits"), "b");
+    // It names itself too, until it has caught up.
+    members.await_reply(A, "INFO replication", |reply| {
+        reply.text().contains("group_change_awaits:b\r\n")
+    });
     members.start_again(B);
     await_members(&members, "ab");
 
