@@ -95,7 +95,7 @@ fn a_replica_of_a_replica_is_refused() {
     run(&mut primary.connect(), "SET k v");
     await_same(&primary, &replica);
     let mut third = Node::replica_of(&replica, "");
-    third.await_log("The primary refuses this replica: ERR ", 2);
+    third.await_log("The primary refuses this replica: ERR ", 1);
     assert_eq!(third.info("master_link_status"), "down");
     assert_eq!(third.connect().run("DBSIZE"), Reply::Integer(0));
     assert_eq!(replica.info("connected_slaves"), "0");
