@@ -12,6 +12,8 @@ const NOT_COMPARED: &str = "port bind unixsocket dir metrics-listen cluster-node
     replication-upstream replicaof masterauth primaryauth masteruser primaryuser lua-time-limit repl-backlog-size min-replicas-max-lag";
 const PEERS: &str = "cluster-peers";
 const SCOPES: &str = "cluster-scopes";
+const FINISH_EDIT: &str =
+    "Writes resume when all members run with the same scopes. Go on with the restarts";
 
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
@@ -259,9 +261,15 @@ impl Report {
             .scopes
             .iter()
             .filter(|of| ["vacant", "fenced", "down"].contains(&&*of.state));
+        let is_editing = self.differences.contains_key(SCOPES);
+        let remedy = if is_editing {
+            FINISH_EDIT
+        } else {
+            "Start its owner and a majority of the members. If the owner's data is gone or incomplete, run SCOPE TAKEOVER on the member with the best copy"
+        };
         self.problems.extend(closed.map(|scope| Problem {
             what: format!("scope '{}' has no writer", scope.prefix),
-            remedy: "Start its owner and a majority of the members. If the owner's data is gone or incomplete, run SCOPE TAKEOVER on the member with the best copy",
+            remedy,
         }));
         let mut by_trouble: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (name, trouble) in
@@ -270,6 +278,11 @@ impl Report {
             by_trouble.entry(trouble).or_default().push(name);
         }
         for ((words, remedy), names) in by_trouble {
+            let remedy = if is_editing && words == "no primary" {
+                FINISH_EDIT
+            } else {
+                remedy
+            };
             self.add(format!("{words} ({})", names.join(",")), remedy);
         }
     }

@@ -73,6 +73,16 @@ impl Member {
     /// # Errors
     /// The reply, if it is refused.
     pub fn force_takeover(&mut self, prefix: &[u8], now: Instant) -> Result<(), String> {
+        let (table, ownership) = (self.cx.router.table(), &self.cx.ownership);
+        if let Some(scope) = table.find(prefix).or_else(|| table.lookup(prefix))
+            && let Some(id) = self
+                .differing_members(now)
+                .find(|id| ownership.copy_of(scope, id).is_none())
+        {
+            return Err(format!(
+                "ERR '{id}' is up with another [cluster] scopes setting, and may have newer keys; restart it with this one, or stop it first"
+            ));
+        }
         if let Some(result) = self.cx.ownership.force_merge(prefix, now) {
             result.map_err(|refusal| refusal.to_string())?;
             let prefix = prefix.escape_ascii();

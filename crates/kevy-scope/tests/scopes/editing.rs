@@ -107,6 +107,14 @@ fn while_members_disagree_the_other_scopes_go_on_and_clients_are_sent_to_the_wri
         (world.answer(A), world.answer(B)),
         (Answer::Here, misdirected(A))
     );
+    for prefix in ["p:", "p:2"] {
+        let now = world.clock(B);
+        let refusal = world
+            .process(B)
+            .member
+            .force_takeover(prefix.as_bytes(), now);
+        assert!(refusal.is_err_and(|text| text.starts_with("ERR 'a' is up with another")));
+    }
     let other = world.table.find(b"q:").expect("a scope");
     world.crash(C);
     world.pass(8_000);
