@@ -132,21 +132,32 @@ fn a_group_gets_its_first_scopes_and_loses_its_last_ones_by_rolling_restarts() {
 }
 
 #[test]
-fn a_first_scope_that_is_taken_back_halfway_leaves_the_group_as_it_was() {
+fn a_first_scope_that_is_taken_back_waits_for_the_last_primary() {
     let mut members = Members::start(3, 2, "");
     audited(&mut members, |members| {
-        let index = members.primary();
-        for cluster in ["scopes = \"bill:=a\"", ""] {
-            members.set_cluster(cluster);
-            stop(members, index);
+        let last = members.primary();
+        let followers = [(last + 1) % 3, (last + 2) % 3];
+        members.set_scopes("bill:=a", "");
+        followers.into_iter().for_each(|index| stop(members, index));
+        // Its lease lasts a little longer, and only it has what it accepts meanwhile.
+        members.await_reply(last, "SET bill:late v", |reply| *reply != Reply::ok());
+        stop(members, last);
+        for index in 0..3 {
             members.start_again(index);
-            let field = if cluster.is_empty() {
-                "election_primary"
-            } else {
-                "scopes_differing_members"
-            };
-            await_field(members, index, field);
+            poll(|| files(members, index, "writers.meta").pop()).expect("it runs with scopes");
+            stop(members, index);
         }
+        members.start_again(last);
+        members.set_cluster("");
+        followers
+            .into_iter()
+            .for_each(|index| members.start_again(index));
+        for index in followers {
+            assert!(await_field(members, index, "election_down").contains(Members::name(last)));
+        }
+        stop(members, last);
+        members.start_again(last);
+        assert_eq!(members.primary(), last);
     });
     members.await_same();
 }

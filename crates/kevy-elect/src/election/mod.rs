@@ -418,11 +418,15 @@ impl Election {
 
     /// Whether its copy has no entry, not even the one with which each primary begins, and another voter's may have some.
     pub fn may_lack_first_entries(&self) -> bool {
-        let is_empty = |positions: &Positions| positions.rank().offsets == 0;
+        self.positions.rank().offsets == 0 && self.may_be_behind()
+    }
+
+    /// Whether another voter is ahead of it, or is not heard.
+    pub fn may_be_behind(&self) -> bool {
+        let is_ahead = |positions: &Positions| positions.rank() > self.positions.rank();
         let voters = self.others().filter(|index| self.quorum.is_voter(*index));
         let mut peers = voters.map(|index| &self.peers[index]);
-        is_empty(&self.positions)
-            && peers.any(|peer| peer.is_down() || !peer.positions.as_ref().is_some_and(is_empty))
+        peers.any(|peer| peer.is_down() || peer.positions.as_ref().is_none_or(is_ahead))
     }
 
     /// The members of the group that have not been heard for `down_after`.

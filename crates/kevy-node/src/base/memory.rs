@@ -4,6 +4,7 @@ use kevy_log::{Disk, DiskAction};
 use kevy_proto::election::NodeId;
 use kevy_proto::group::{Addressee, GroupId};
 use kevy_proto::replication::{KnownMembers, MAX_UPSTREAM_FILE_BYTES, UPSTREAM_FILE};
+use kevy_proto::scope::WRITERS_FILE;
 use kevy_replicate::RateLimit;
 use parking_lot::Mutex;
 use std::sync::OnceLock;
@@ -15,6 +16,8 @@ pub struct GroupMemory {
     pub(super) former_peers: String,
     /// On an outside replica: the group that it follows.
     followed: Option<Addressee>,
+    /// On a member: its last run had scopes.
+    pub(super) had_scopes: bool,
 }
 
 impl GroupMemory {
@@ -23,7 +26,9 @@ impl GroupMemory {
         let (offset, length) = (0, MAX_UPSTREAM_FILE_BYTES + 1);
         let read = disk.perform(UPSTREAM_FILE, DiskAction::Read { offset, length });
         let file = read.await.unwrap_or_default();
+        let read = disk.perform(WRITERS_FILE, DiskAction::Read { offset, length: 1 });
         Self {
+            had_scopes: read.await.is_ok(),
             followed: KnownMembers::decode_with_group(&file).and_then(|(_, group)| group),
             former_peers: kevy_member::read_former_peers(disk).await,
         }

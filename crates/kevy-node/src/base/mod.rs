@@ -86,6 +86,7 @@ pub(crate) struct Env {
     injection: Injection,
     /// Why the shard cannot go on.
     failure: Option<String>,
+    had_scopes: bool,
 }
 
 impl Env {
@@ -95,6 +96,7 @@ impl Env {
         Self {
             map: SlotMap::new(settings.server.threads),
             commit: "00000000",
+            had_scopes: memory.had_scopes,
             startup: Arc::default(),
             group: Arc::new(SharedGroup::new(memory)),
             membership: settings
@@ -142,6 +144,11 @@ impl Env {
 
     pub(crate) fn join(&mut self, startup: Arc<Mutex<Startup>>, group: Arc<SharedGroup>) {
         (self.startup, self.group) = (startup, group);
+    }
+
+    /// Whether the last run of this member had scopes.
+    pub(crate) fn had_scopes(&self) -> bool {
+        self.had_scopes
     }
 
     pub(crate) fn shared_group(&self) -> Arc<SharedGroup> {

@@ -3,9 +3,14 @@
 //! primary that has brought data.
 
 use super::Elector;
+use crate::peers::Peers;
 use kevy_proto::election::{NodeId, ShardPosition};
 use kevy_proto::replication::{Epoch, History, HistoryId};
 use kevy_proto::time::Instant;
+
+/// After a first scope was taken back, the last primary may have writes that no other member has: it accepted them until its lease
+/// ended. The others give it so many times `down_after` to come back.
+const TAKE_BACK_PATIENCE: u32 = 12;
 
 #[derive(Debug)]
 pub(super) struct Bootstrap {
@@ -15,10 +20,17 @@ pub(super) struct Bootstrap {
     unrelated: Vec<NodeId>,
     /// False only if this run has seen the group form without data.
     may_have_data: bool,
+    /// A first scope was taken back, and this member knows no primary yet: since when it has not heard a member with scopes.
+    taken_back: Option<Instant>,
 }
 
 impl Bootstrap {
-    pub(super) fn new(history: &History, positions: &[ShardPosition], entropy: u64) -> Self {
+    pub(super) fn new(
+        history: &History,
+        positions: &[ShardPosition],
+        taken_back: Option<Instant>,
+        entropy: u64,
+    ) -> Self {
         let mut branches: Vec<_> = history.branches().iter().map(|branch| branch.id).collect();
         if positions.iter().all(|position| position.offset == 0) {
             branches.clear();
@@ -30,6 +42,7 @@ impl Bootstrap {
             branches,
             unrelated: Vec::new(),
             may_have_data: true,
+            taken_back,
         }
     }
 
@@ -53,12 +66,19 @@ impl Elector {
     }
 
     /// Allows the first election once all members were heard, and their data is of one history.
-    pub(super) fn drive_bootstrap(&mut self, now: Instant) {
+    pub(super) fn drive_bootstrap(&mut self, peers: &Peers, now: Instant) {
         let (election, bootstrap) = (&self.election, &mut self.bootstrap);
         if election.epoch() > Epoch(0) {
             bootstrap.branches.clear();
             bootstrap.unrelated.clear();
-            return self.election.hold_bootstrap(self.awaits_data(), now);
+            let patience = election.config().timing.down_after * TAKE_BACK_PATIENCE;
+            let since = bootstrap.taken_back.map(|at| at.max(peers.unreadable_at()));
+            bootstrap.taken_back =
+                since.filter(|at| now < *at + patience && election.primary().is_none());
+            let awaits_primary = bootstrap.taken_back.is_some() && election.may_be_behind();
+            return self
+                .election
+                .hold_bootstrap(awaits_primary || self.awaits_data(), now);
         }
         let (membership, mut holders, mut are_all_heard) =
             (&election.config().membership, Vec::new(), true);

@@ -122,7 +122,7 @@ impl Elector {
         if self.identity.is_due(now) {
             self.drive_members(cx, now);
         }
-        self.drive_bootstrap(now);
+        self.drive_bootstrap(cx.peers, now);
         if self.election.deadline() <= now {
             self.election.handle_timeout(random, now);
         }
@@ -254,7 +254,12 @@ impl Elector {
         }
         let known = Positions::new(positions.clone()).map_err(|fault| fault.to_string())?;
         Ok(Self {
-            bootstrap: Bootstrap::new(history, &positions, entropy),
+            bootstrap: Bootstrap::new(
+                history,
+                &positions,
+                env.had_scopes().then_some(now),
+                entropy,
+            ),
             identity: Identity::new(config.membership.clone(), config.timing.down_after, entropy)
                 .with_mutation(config.mutation),
             discovery: Discovery::new(

@@ -45,6 +45,8 @@ pub(crate) struct Peers {
     next_incoming: u64,
     next_look: Instant,
     report_at: Instant,
+    /// When the last connection came that could not be read.
+    unreadable_at: Instant,
 }
 
 #[derive(Debug)]
@@ -92,6 +94,7 @@ impl Peers {
         });
         *self = Self {
             report_at: Instant::default(),
+            unreadable_at: Instant::default(),
             outgoing: outgoing.collect(),
             by_slot: BTreeMap::new(),
             incoming_max: membership.members().len() * INCOMING_PER_MEMBER,
@@ -318,6 +321,7 @@ impl Peers {
             }),
             Err(fault) => {
                 let now = env.now().monotonic;
+                self.unreadable_at = now;
                 if self.report_at <= now {
                     self.report_at = now + REPORT_INTERVAL;
                     tracing::warn!(
@@ -328,6 +332,11 @@ impl Peers {
                 None
             }
         }
+    }
+
+    /// When a member with scopes may last have connected.
+    pub(crate) fn unreadable_at(&self) -> Instant {
+        self.unreadable_at
     }
 
     /// A connection between members is gone, or is to go.

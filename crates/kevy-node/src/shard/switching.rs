@@ -25,7 +25,7 @@ pub async fn resume_scopes(
         return Ok(());
     }
     let has_joined = match read_scopes(disk).await? {
-        Memory::Lost => return Ok(()),
+        Memory::Lost => return remove(disk, WRITERS_FILE).await,
         Memory::Known(memory) => !memory.forgotten,
         Memory::Stored(state) => !state.memory.forgotten,
     };
@@ -39,7 +39,8 @@ pub async fn resume_scopes(
         settings.cluster.scopes = Some(String::new());
         return Ok(());
     }
-    remove_scopes(disk).await
+    // The other file stays for one run, and tells the election that the last primary may still run with scopes.
+    remove(disk, SCOPE_MEMORY_FILE).await
 }
 
 /// Before the shards are started again. A crash in here is like one before it.
@@ -89,7 +90,8 @@ async fn keep_data(
         hollow: false,
     };
     replace(disk, BALLOT_FILE, ballot.encode()).await?;
-    remove_scopes(disk).await
+    remove(disk, SCOPE_MEMORY_FILE).await?;
+    remove(disk, WRITERS_FILE).await
 }
 
 async fn epoch(disk: &mut impl Disk) -> Result<Epoch, HealingError> {
@@ -99,11 +101,9 @@ async fn epoch(disk: &mut impl Disk) -> Result<Epoch, HealingError> {
     })
 }
 
-async fn remove_scopes(disk: &mut impl Disk) -> Result<(), HealingError> {
-    for file in [SCOPE_MEMORY_FILE, WRITERS_FILE] {
-        let removed = disk.perform(file, DiskAction::Remove).await;
-        removed.map_err(|fault| DirectoryFault::Disk(file.into(), fault))?;
-    }
+async fn remove(disk: &mut impl Disk, file: &str) -> Result<(), HealingError> {
+    let removed = disk.perform(file, DiskAction::Remove).await;
+    removed.map_err(|fault| DirectoryFault::Disk(file.into(), fault))?;
     Ok(())
 }
 
