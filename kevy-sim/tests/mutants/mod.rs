@@ -23,7 +23,7 @@ const HINTS: &[(&str, u64)] = &[
     ("no-checkpoint", 377),
     ("open-before-catch-up", 158),
     ("quorum-of-setting", 76),
-    ("separate-recovery", 67),
+    ("separate-recovery", 406),
     ("shard-ahead", 91),
     ("shown-abandoned", 308),
     ("skip-lease", 55),
