@@ -14,7 +14,7 @@ const HINTS: &[(&str, u64)] = &[
     ("forget-down-after", 82),
     ("forgotten-members", 25),
     ("ignore-prefixes", 5),
-    ("ignored-ledger", 159),
+    ("ignored-ledger", 288),
     ("incomplete-copy-votes", 36),
     ("keep-stagings-in-sync", 61),
     ("late-sync", 29),
@@ -23,6 +23,7 @@ const HINTS: &[(&str, u64)] = &[
     ("no-checkpoint", 377),
     ("open-before-catch-up", 158),
     ("quorum-of-setting", 76),
+    ("reply-before-write", 38),
     ("separate-recovery", 406),
     ("shard-ahead", 91),
     ("shown-abandoned", 308),
@@ -31,7 +32,7 @@ const HINTS: &[(&str, u64)] = &[
     ("skip-standbys", 166),
     ("take-over-stale", 62),
     ("trust-old-words", 39),
-    ("ungrouped-pipeline", 105),
+    ("ungrouped-pipeline", 122),
     ("vote-for-behind", 70),
 ];
 

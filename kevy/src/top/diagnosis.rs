@@ -117,8 +117,8 @@ impl Report {
             .filter(|_| !self.differences.contains_key(SCOPES))
         {
             self.add(
-                format!("{names} elect a primary, and the others have not left their scopes yet"),
-                "Start all members. If this lasts, stop those whose data you do not want, run `kevy reset` on their directories, and start them",
+                format!("some members have not left their scopes yet, and others have ({names})"),
+                "Start all members, and stop any that was removed from peers. If this lasts, stop those whose data you do not want, run `kevy reset` on their directories, and start them",
             );
         }
         for (name, info) in infos(answers) {
@@ -265,7 +265,7 @@ impl Report {
         let remedy = if is_editing {
             FINISH_EDIT
         } else {
-            "Start its owner and a majority of the members. If the owner's data is gone or incomplete, run SCOPE TAKEOVER on the member with the best copy"
+            "Start its owner and a majority of the members. If the owner's data is gone or incomplete, run SCOPE TAKEOVER on the member with the best copy. If none has one, look for a directory kevy.replaced.* on the owner first"
         };
         self.problems.extend(closed.map(|scope| Problem {
             what: format!("scope '{}' has no writer", scope.prefix),
