@@ -106,6 +106,7 @@ impl<P: Scene> Troubles<P> {
             closed: Vec::new(),
             closed_until: Duration::ZERO,
         };
+        troubles.count_first_reset();
         for node in nodes {
             node.hooks
                 .loss_permille

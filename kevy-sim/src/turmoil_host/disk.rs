@@ -195,6 +195,14 @@ impl SimulatedDisk {
         }
     }
 
+    /// The disk as an operator's tool uses it: a crash that awaits the server does not stop that.
+    pub(crate) fn offline(&self) -> Self {
+        Self {
+            tripwire: Rc::default(),
+            ..self.reliable()
+        }
+    }
+
     /// From now on these things go wrong.
     pub fn set_faults(&self, faults: DiskFaults) {
         self.faults.set(faults);

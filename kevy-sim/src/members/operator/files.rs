@@ -54,7 +54,7 @@ pub(super) fn is_whole(disk: &SimulatedDisk) -> bool {
 }
 
 pub(super) fn import(disk: &SimulatedDisk, shards: u16, keys: &[String], run: u64) {
-    let (mut writer, mut disk) = (DirectoryWriter::new(shards, run), disk.reliable());
+    let (mut writer, mut disk) = (DirectoryWriter::new(shards, run), disk.offline());
     let mut keyspace = Keyspace::new(run);
     for key in keys.iter().map(String::as_bytes) {
         keyspace.set_string(
@@ -134,7 +134,7 @@ fn is_torn(directory: &mut MemoryDisk) -> bool {
 
 /// `kevy check --repair`. What it cannot repair stays damaged.
 pub(super) fn repair(disk: &SimulatedDisk, now: Duration, run: u64) {
-    let disk = &mut disk.reliable();
+    let disk = &mut disk.offline();
     at_once(async {
         check_rollback(disk, true).await.ok()?;
         let inspection = inspect_directory(disk, &mut |_| {}).await.ok()?;
@@ -154,5 +154,5 @@ pub(super) fn repair(disk: &SimulatedDisk, now: Duration, run: u64) {
 /// `kevy reset`.
 pub(super) fn reset(disk: &SimulatedDisk, now: Duration) {
     let unix_ms = now.as_millis() as i64;
-    at_once(healing::reset(&mut disk.reliable(), unix_ms)).expect("the disk is reliable");
+    at_once(healing::reset(&mut disk.offline(), unix_ms)).expect("the disk is reliable");
 }

@@ -150,6 +150,19 @@ fn import(play: &impl Scene, node: &Node, rng: &mut Rng) {
 }
 
 impl<P: Scene> Troubles<P> {
+    /// A member that was reset before the first election may have lost its copy like any other.
+    pub(super) fn count_first_reset(&mut self) {
+        let was_reset = self
+            .play
+            .context()
+            .marks
+            .performed(Operation::UnrelatedData)
+            > 0;
+        if let Some(operator) = self.operator.as_mut().filter(|_| was_reset) {
+            operator.withheld_wipes = std::mem::take(&mut self.wipes_left);
+        }
+    }
+
     /// Stops the next member to work on, once the last one has recovered.
     pub(super) fn operate(&mut self, sim: &mut World) {
         let now = sim.elapsed();
