@@ -35,6 +35,16 @@ fn no_operation_erases_an_acknowledged_write() {
 }
 
 #[test]
+fn a_first_scope_that_only_some_members_have_learned_is_taken_back() {
+    let seeds = [47_000_485, 47_000_575];
+    seeds::sweep(
+        |at| Options::from_seed(seeds[at as usize], None).with_cluster(),
+        2,
+        &[],
+    );
+}
+
+#[test]
 fn a_seed_gives_the_same_trace_every_time() {
     seeds::repeat(operated);
 }

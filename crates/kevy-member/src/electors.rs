@@ -3,7 +3,7 @@
 
 use crate::Identity;
 use crate::context::Context;
-use kevy_proto::election::{Announcement, Message, NodeId, decode_frame};
+use kevy_proto::election::{Announcement, Message, NodeId, Rank, decode_frame};
 use kevy_proto::replication::Epoch;
 use kevy_proto::time::Instant;
 use std::collections::BTreeMap;
@@ -13,8 +13,8 @@ const FIRST_BYTES: usize = 64 * 1024;
 
 #[derive(Debug, Default)]
 pub(crate) struct Electors {
-    /// Until when each counts as up, and the epoch that it knows.
-    heard: BTreeMap<NodeId, (Instant, Epoch)>,
+    /// Until when each counts as up, and the rank of its copy if it has seen an election.
+    heard: BTreeMap<NodeId, (Instant, Option<Rank>)>,
 }
 
 impl Electors {
@@ -45,8 +45,9 @@ impl Electors {
                     "Waiting for member {from}, which has no [cluster] scopes or runs kevy 0.1.0. Give all members the same version and the same scopes"
                 );
             }
+            let rank = (heartbeat.epoch > Epoch(0)).then(|| heartbeat.positions.rank());
             self.heard
-                .insert(from, (cx.now + cx.timing().down_after, heartbeat.epoch));
+                .insert(from, (cx.now + cx.timing().down_after, rank));
             return Some(true);
         }
         Some(false)
@@ -65,9 +66,8 @@ impl Electors {
         up.map(|(id, _)| *id)
     }
 
-    /// Whether a member is up and has seen no election, so that it has no writes.
-    pub(crate) fn is_new(&self, id: &NodeId, now: Instant) -> bool {
-        let heard = self.heard.get(id);
-        heard.is_some_and(|(until, epoch)| now < *until && *epoch == Epoch(0))
+    /// Those that are up, as [`Ownership::exit`](kevy_scope::Ownership::exit) takes them.
+    pub(crate) fn ranks(&self, now: Instant) -> Vec<(NodeId, Option<Rank>)> {
+        self.up(now).map(|id| (id, self.heard[&id].1)).collect()
     }
 }

@@ -59,7 +59,7 @@ impl Member {
 
     /// With a table of no prefixes: whether its host is to restart it without scopes now.
     pub fn exit(&self, now: Instant) -> Option<Exit> {
-        self.cx.ownership.exit(|id| self.electors.is_new(id, now))
+        self.cx.ownership.exit(&self.electors.ranks(now))
     }
 
     /// What the others have announced.

@@ -54,6 +54,7 @@ pub async fn prepare_restart(
 ) -> Result<(), HealingError> {
     match restart.exit {
         Some(Exit::Primary(term)) => keep_data(disk, &restart.settings, term).await,
+        Some(Exit::Unchanged) => remove(disk, SCOPE_MEMORY_FILE).await,
         Some(_) => {
             // The data began with these, and the next start would load them again.
             let mut first = vec![BALLOT_FILE, SCOPE_MEMORY_FILE, WRITERS_FILE];

@@ -10,6 +10,14 @@ use kevy_proto::election::{NodeId, Rank};
 use kevy_proto::scope::{CopyState, Generation, RegionStatus, Term};
 use kevy_proto::time::Instant;
 
+/// What stands for a copy of an electing group.
+pub(super) fn generation_of(rank: Rank) -> Generation {
+    Generation {
+        term: Term(rank.epoch.0),
+        number: u64::try_from(rank.offsets).unwrap_or(u64::MAX).max(1),
+    }
+}
+
 impl Ownership {
     /// Whether the caller should look for keys of a scope at its start. While this member [is blank](Ownership::is_blank), no
     /// heartbeat may leave before it has.
@@ -28,10 +36,7 @@ impl Ownership {
 
     /// The keys are a state of a group without scopes, of this rank. To be said before the first heartbeat.
     pub fn note_elected_copy(&mut self, rank: Rank, now: Instant) {
-        let complete = Some(Generation {
-            term: Term(rank.epoch.0),
-            number: u64::try_from(rank.offsets).unwrap_or(u64::MAX).max(1),
-        });
+        let complete = Some(generation_of(rank));
         let is_new =
             |copy: &CopyState| copy.newest == Generation::default() && !copy.is_copied_directory;
         if self

@@ -2,9 +2,10 @@
 //!
 //! A member leaves only while one with a better copy stays, so the last one has every write.
 
+use super::bootstrap::generation_of;
 use super::{Heard, Ownership};
 use crate::ScopeIndex;
-use kevy_proto::election::NodeId;
+use kevy_proto::election::{NodeId, Rank};
 use kevy_proto::scope::Term;
 
 /// How a member goes back to electing.
@@ -15,15 +16,22 @@ pub enum Exit {
     Replica,
     /// With the group's data, as of this term.
     Primary(Term),
+    /// With the copy that it had before: the first scope was taken back before it could open.
+    Unchanged,
 }
 
 impl Ownership {
-    /// Whether this member is to leave now. `has_left`: that member is heard as a new member of an electing group.
-    pub fn exit(&self, has_left: impl Fn(&NodeId) -> bool) -> Option<Exit> {
+    /// Whether this member is to leave now. `electing` tells of a member that is heard without scopes: with the rank of its copy
+    /// if it has seen an election, and so never had scopes, or with none if it has left them.
+    pub fn exit(&self, electing: &[(NodeId, Option<Rank>)]) -> Option<Exit> {
         let (table, members) = (&self.config.table, &self.config.members);
         let scope = table
             .unscoped()
             .filter(|_| table.len() == 1 && !self.is_blank())?;
+        if self.cannot_open(scope, electing) {
+            return Some(Exit::Unchanged);
+        }
+        let has_left = |id: &NodeId| electing.iter().any(|(of, _)| of == id);
         let counts = |at: &usize| self.quorum.is_voter(*at) || !self.peers[*at].down;
         let staying = || {
             self.others()
@@ -39,7 +47,7 @@ impl Ownership {
         if staying().any(|at| self.copy_of(scope, &members[at]).is_none()) {
             return None;
         }
-        let has_begun = members.iter().any(&has_left);
+        let has_begun = electing.iter().any(|(_, rank)| rank.is_none());
         let mut better = staying().filter_map(|at| self.better_copy(scope, at));
         // Once some have left, there may be no majority to open the scope again.
         let may_leave = better.any(|of| {
@@ -50,6 +58,24 @@ impl Ownership {
             }
         });
         may_leave.then_some(Exit::Replica)
+    }
+
+    /// Whether no scope has ever opened, or can: the members that never had scopes are in every majority, or have the best copy.
+    fn cannot_open(&self, scope: ScopeIndex, electing: &[(NodeId, Option<Rank>)]) -> bool {
+        let ranks = || {
+            electing
+                .iter()
+                .filter_map(|(id, rank)| Some((id, (*rank)?)))
+        };
+        let may_have_scopes = |at: &usize| ranks().all(|(id, _)| *id != self.config.members[*at]);
+        let copy = &self.state(scope).copy;
+        let is_best = |rank| {
+            let mut copies = copy.removed.iter().map(|of| &of.copy).chain([&copy.state]);
+            copies.all(|of| of.newest == generation_of(rank))
+        };
+        ranks().next().is_some()
+            && (!self.quorum.is_met(self.others().filter(may_have_scopes))
+                || ranks().any(|(_, rank)| is_best(rank)))
     }
 
     /// What a member has said, if it has all keys and ranks above this one.

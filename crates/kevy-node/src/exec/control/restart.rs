@@ -4,7 +4,7 @@ use crate::shard::Shard;
 use kevy_config::{ReplicationRole, Settings, Startup};
 use kevy_log::{DirectoryFault, Disk, DiskAction, read_layout};
 use kevy_proto::election::BALLOT_FILE;
-use kevy_proto::scope::SCOPE_MEMORY_FILE;
+use kevy_proto::scope::{MAX_SCOPE_STATE_BYTES, SCOPE_MEMORY_FILE, ScopeState};
 use kevy_scope::Exit;
 use std::{fmt, io};
 
@@ -59,15 +59,8 @@ pub async fn keep_shard_count(
     let follows = settings.replication.role == ReplicationRole::Replica
         && !settings.replication.single_source
         && !settings.has_scopes();
-    let mut has = async |file| {
-        let (offset, length) = (0, 1);
-        disk.perform(file, DiskAction::Read { offset, length })
-            .await
-            .is_ok()
-    };
     // Its position tells the first scopes whose copy is the newest.
-    let has_elected =
-        settings.has_scopes() && has(BALLOT_FILE).await && !has(SCOPE_MEMORY_FILE).await;
+    let has_elected = settings.has_scopes() && is_between_elections_and_scopes(disk).await;
     if (settings.elects() || follows || has_elected)
         && let Some(layout) = read_layout(disk).await?
         && layout.shards != settings.server.threads
@@ -80,6 +73,19 @@ pub async fn keep_shard_count(
         set_shards(settings, layout.shards);
     }
     Ok(())
+}
+
+/// Faults of the files are reported by those that read them again.
+async fn is_between_elections_and_scopes(disk: &mut impl Disk) -> bool {
+    let mut read = async |file, length| {
+        disk.perform(file, DiskAction::Read { offset: 0, length })
+            .await
+    };
+    let scopes = read(SCOPE_MEMORY_FILE, MAX_SCOPE_STATE_BYTES)
+        .await
+        .unwrap_or_default();
+    let has_joined = ScopeState::decode(&scopes).is_ok_and(|state| !state.memory.forgotten);
+    !has_joined && read(BALLOT_FILE, 1).await.is_ok()
 }
 
 pub(crate) fn set_shards(settings: &mut Settings, shards: u16) {
