@@ -35,6 +35,8 @@ pub(super) struct Copy {
     pub(super) has_all_of: Option<Generation>,
     /// The term for which the owner records writes.
     serves_in: Option<Term>,
+    /// After an edit of the table: to whom the scope goes next, and until when clients wait for that.
+    pub(super) in_transit: Option<(NodeId, Instant)>,
     invited: Option<NodeId>,
     pub(super) offset: u64,
     /// It lags too far behind to be read.
@@ -165,7 +167,10 @@ impl Ownership {
 
     /// The owner records the writes of this term for followers, or of none. Until then the scope does not open.
     pub fn set_serving(&mut self, scope: ScopeIndex, term: Option<Term>, now: Instant) {
-        self.state_mut(scope).copy.serves_in = term;
+        let next = term.and_then(|_| self.next_writer(scope));
+        let until = now + self.config.timing.down_after;
+        let copy = &mut self.state_mut(scope).copy;
+        (copy.serves_in, copy.in_transit) = (term, next.map(|id| (id, until)));
         self.say_soon();
         self.finish(now);
     }

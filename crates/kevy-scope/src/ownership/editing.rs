@@ -133,6 +133,18 @@ impl Ownership {
         self.change_copy(scope, now, |copy, _| copy.wants_back = true);
     }
 
+    /// Who is about to write a scope that this member only passes on after an edit. A small scope then has no writer in between.
+    pub(super) fn next_writer(&self, scope: ScopeIndex) -> Option<NodeId> {
+        let (table, own) = (&self.config.table, self.config.own);
+        let is_heard = |id: &NodeId| *id == own || self.copy_of(scope, id).is_some();
+        if table.len() == 1 && self.is_unscoped(scope) {
+            // It restarts as the primary of a group without scopes.
+            return self.config.members.iter().all(is_heard).then_some(own);
+        }
+        let writer = table.scope(scope).writer;
+        (self.copy(scope).wants_back && writer != own && is_heard(&writer)).then_some(writer)
+    }
+
     /// The configured writer asks for a scope as soon as its holder has the same table, and until it writes it.
     pub(super) fn tend_configured_writer(&mut self, scope: ScopeIndex, now: Instant) {
         let (state, writer) = (self.state(scope), self.config.table.scope(scope).writer);

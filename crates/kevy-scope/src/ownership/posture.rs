@@ -75,7 +75,10 @@ impl Ownership {
         }
         let leased = state.lease.is_valid(now);
         match (leased, state.durable.data) {
-            (true, Some(_)) if readiness.is_writable => Posture::Open,
+            (true, Some(_)) if readiness.is_writable => match state.copy.in_transit {
+                Some((to, until)) if now < until => Posture::Moving(to),
+                Some(_) | None => Posture::Open,
+            },
             (true, Some(_)) if state.record.over.is_none() => Posture::Moving(own),
             (true, _) => Posture::FirstWrite,
             // It asks to be upheld: soon it will be, or learn of somebody else.

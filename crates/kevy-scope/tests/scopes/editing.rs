@@ -123,6 +123,18 @@ fn while_members_disagree_the_other_scopes_go_on_and_clients_are_sent_to_the_wri
 }
 
 #[test]
+fn a_new_prefix_first_opens_at_its_own_writer() {
+    let mut world = busy(TABLES[0], servers());
+    world.push_table(TABLES[1]);
+    [A, B, C]
+        .into_iter()
+        .for_each(|member| world.restart(member, 0));
+    let scope = world.table.find(b"p:1").expect("a scope");
+    world.pass_until(|world| !world.writers(scope).is_empty());
+    assert_eq!(world.writers(scope), [C]);
+}
+
+#[test]
 fn a_scope_stays_where_it_was_moved_until_its_own_entry_is_edited() {
     let mut world = busy("p:=a, q:=c", servers());
     let scope = world.table.find(b"p:").expect("a scope");
