@@ -26,8 +26,9 @@ use std::time::Duration;
 
 /// Each is a scope in some table, and part of another scope or of none in another.
 const PREFIXES: [&str; 6] = ["a:", "a:in:", "b:", "b:in:", "c:", "other:"];
-/// Simulated time within which every prefix has a writer after everything was healed: as long as with scopes.
-const WRITERS_WITHIN: Duration = Duration::from_secs(50);
+/// Simulated time within which every prefix has a writer after everything was healed. As with replicas, it outlasts the minute for which
+/// a stream that a partition has silenced stays open.
+const WRITERS_WITHIN: Duration = Duration::from_secs(100);
 
 /// Whether the operator of this seed changes the configuration. In the others it works on members' files.
 pub(crate) fn is_chosen(options: &Options) -> bool {
