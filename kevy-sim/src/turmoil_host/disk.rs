@@ -7,9 +7,10 @@
 //! A failed sync may drop dirty pages, as on Linux: readers still see the data, even after the process has died, but no later
 //! sync makes it durable unless it is written again.
 
+use super::file::{File, Unsynced, WriteState, write_at};
 use crate::faults::{Stalls, Tripwire};
 use crate::world::{simulated_time, sleep};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use kevy_node::host::Disk;
 use kevy_node::log::memory_disk::{MemoryDisk, listing};
 use kevy_node::log::{DiskAction, DiskFault, DiskResult};
@@ -69,103 +70,6 @@ struct Inner {
     files: BTreeMap<String, File>,
     /// Files that were removed since the directory was synced.
     removed: BTreeMap<String, File>,
-}
-
-#[derive(Clone, Debug, Default)]
-struct File {
-    /// What survives a loss of power.
-    durable: BytesMut,
-    /// What readers see.
-    content: BytesMut,
-    /// `content` without what failed syncs have dropped, and of the same length. `None` if they have dropped nothing.
-    undropped: Option<BytesMut>,
-    /// What was written since the last sync, in order.
-    unsynced: Vec<Unsynced>,
-    /// Its name is durable.
-    is_named: bool,
-    /// The byte and the bits that flipped while the node ran.
-    flipped: Option<(usize, u8)>,
-}
-
-#[derive(Clone, Debug)]
-struct Unsynced {
-    offset: u64,
-    bytes: Bytes,
-    state: WriteState,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum WriteState {
-    InFlight,
-    /// The kernel has it.
-    Landed,
-    /// Readers do not see it, so neither does the disk after the next sync.
-    Failed,
-}
-
-impl Unsynced {
-    fn has_ended(&self) -> bool {
-        self.state != WriteState::InFlight
-    }
-}
-
-impl File {
-    fn whole(content: &[u8]) -> Self {
-        Self {
-            durable: content.into(),
-            content: content.into(),
-            undropped: None,
-            unsynced: Vec::new(),
-            is_named: true,
-            flipped: None,
-        }
-    }
-
-    /// What a successful sync makes durable.
-    fn syncable(&self) -> &[u8] {
-        &self.undropped.as_ref().unwrap_or(&self.content)[..]
-    }
-
-    fn land(&mut self, offset: u64, bytes: &[u8]) {
-        write_at(&mut self.content, offset, bytes);
-        if let Some(undropped) = &mut self.undropped {
-            write_at(undropped, offset, bytes);
-        }
-    }
-
-    /// Drops any of the writes that the kernel has.
-    fn drop_dirty_pages(&mut self, rng: &mut Rng) {
-        for write in &mut self.unsynced {
-            if write.state != WriteState::Landed || rng.below(2) == 0 {
-                continue;
-            }
-            let undropped = self.undropped.get_or_insert_with(|| self.content.clone());
-            // The entry stays, empty: a sync under way has counted it.
-            let length = std::mem::take(&mut write.bytes).len();
-            let places = undropped.iter_mut().enumerate();
-            for (at, byte) in places.skip(write.offset as usize).take(length) {
-                *byte = self.durable.get(at).copied().unwrap_or(0);
-            }
-        }
-    }
-
-    /// Truncates and syncs.
-    fn cut(&mut self, length: usize) {
-        let mut cut = Self::whole(&self.syncable()[..length]);
-        if self.undropped.is_some() {
-            cut.undropped = Some(cut.durable.clone());
-            cut.content = BytesMut::from(&self.content[..length]);
-        }
-        *self = cut;
-    }
-}
-
-fn write_at(content: &mut BytesMut, offset: u64, bytes: &[u8]) {
-    let end = offset as usize + bytes.len();
-    if content.len() < end {
-        content.resize(end, 0);
-    }
-    content[offset as usize..end].copy_from_slice(bytes);
 }
 
 impl SimulatedDisk {

@@ -7,6 +7,7 @@ mod clock;
 mod connecting;
 mod connection;
 mod disk;
+mod file;
 mod listen;
 mod mesh;
 mod shard_host;
