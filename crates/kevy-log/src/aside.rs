@@ -14,6 +14,7 @@ use super::directory::{DirectoryFault, files, list, perform, replace};
 use super::manifest::{LAYOUT_FILE, Layout, is_shard_file};
 use super::operation::{ALL_ENTRIES, DiskAction};
 use super::rollback::read_images;
+use super::texts::read_layout;
 use crate::Disk;
 use std::io::ErrorKind;
 
@@ -58,6 +59,12 @@ pub async fn set_aside(
     first: &[&str],
     unix_ms: i64,
 ) -> Result<Option<String>, DirectoryFault> {
+    // A copy that a sync has half moved would be torn apart. A damaged record of it is moved with the rest.
+    if let Ok(Some(layout)) = read_layout(disk).await
+        && let Err(fault @ DirectoryFault::Disk(..)) = finish_interrupted(disk, layout).await
+    {
+        return Err(fault);
+    }
     let names = names_to_move(disk, first).await?;
     if names.is_empty() {
         return Ok(None);
@@ -345,6 +352,34 @@ mod tests {
             if is_done {
                 break;
             }
+        }
+    }
+
+    #[test]
+    fn a_reset_leaves_a_half_moved_copy_whole() {
+        let mut old = MemoryDisk::default();
+        open(&mut old);
+        for changes in 1.. {
+            let mut disk = old.clone();
+            sync(&mut disk);
+            disk.changes_left = Some(changes);
+            if at_once(set_checkpoint_aside(
+                &mut disk,
+                LAYOUT,
+                AsideReason::Diverged,
+                7,
+            ))
+            .is_ok()
+            {
+                break;
+            }
+            disk.changes_left = None;
+            at_once(set_aside(&mut disk, AsideReason::Unwanted, &[], 9)).expect("it is moved");
+            assert_eq!(
+                data(&disk, "kevy.replaced.7/"),
+                data(&old, ""),
+                "after {changes}"
+            );
         }
     }
 
