@@ -84,6 +84,12 @@ fn damaged_member_does_not_vote(is_repaired: bool) {
     members.start_again(behind);
     await_field(&members, behind, "election_down");
     assert_eq!(await_field(&members, victim, "election_needs_resync"), "1");
+    // What is left may hold half of a transaction.
+    members.await_reply(
+        victim,
+        "GET bill:0",
+        |reply| matches!(reply, Reply::Error(text) if text.starts_with("LOADING")),
+    );
     members.start_again(primary);
     (0..3).for_each(|index| await_keys(&members, index));
 }

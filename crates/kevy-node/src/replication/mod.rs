@@ -126,6 +126,8 @@ pub(crate) struct Replication {
     is_partially_synced: bool,
     /// The keys are of no position until they are replaced: the log said so, or an entry could not be applied.
     is_diverged: bool,
+    /// It has started with a copy that was repaired or set aside, and has not caught up since.
+    is_incomplete: bool,
     /// No shard of this node shows anything, and a crash rolls back to the checkpoint.
     is_hidden_everywhere: bool,
     /// Commands that wait for replicas.
@@ -266,6 +268,7 @@ impl Replication {
             is_shown: true,
             is_partially_synced: false,
             is_diverged: false,
+            is_incomplete: false,
             is_hidden_everywhere: false,
             waits: Vec::new(),
             node: is_first.then(|| Box::new(Node::new(shards))),

@@ -28,6 +28,7 @@ impl Replication {
             Role::Replica(_) if writes => Some(READONLY),
             Role::Primary if writes && self.fence.is_some() => self.fence_refusal(),
             Role::Replica(_) if !self.is_shown => Some(LOADING),
+            Role::Replica(_) if self.is_incomplete && self.was_never_current() => Some(LOADING),
             Role::Replica(_) => self.refusal_of_the_stale(env),
             Role::Primary if writes && !lease.covers(env.now().monotonic) => Some(FENCED),
             Role::Primary if writes => self.refusal_without_replicas(env),
@@ -75,7 +76,7 @@ impl Replication {
     }
 
     /// Tells the other shards when this one last had everything.
-    pub(crate) fn publish_staleness(&self, env: &Env) {
+    pub(crate) fn publish_staleness(&mut self, env: &Env) {
         let now = env.now().monotonic;
         let nanos = self.following().map_or(u64::MAX, |following| {
             following.staleness(now).map_or(0, |staleness| {
@@ -85,6 +86,7 @@ impl Replication {
         self.shared.by_shard[env.id().index()]
             .current_at
             .store(nanos, Ordering::Relaxed);
+        self.is_incomplete = self.is_incomplete && self.was_never_current();
     }
 
     /// Why nobody may read this shard's store, if it is no state that the primary had.

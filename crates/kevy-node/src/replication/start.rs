@@ -132,9 +132,12 @@ impl Replication {
         let address = upstream.as_ref().map(Upstream::to_string);
         replica.source.follow(address);
         // A repair can leave shards at places that no stream continues together.
-        let is_incomplete = cx.env.config().election.is_some_and(
-            |of| matches!(of.memory, kevy_elect::Memory::Ballot(ballot) if ballot.hollow),
-        );
+        let ballot = cx.env.config().election.and_then(|of| match of.memory {
+            kevy_elect::Memory::Ballot(ballot) => Some(ballot),
+            kevy_elect::Memory::Lost => None,
+        });
+        let is_incomplete = ballot.is_some_and(|of| of.hollow);
+        replica.is_incomplete = is_incomplete && ballot.is_some_and(|of| of.epoch > Epoch(0));
         let position = position.filter(|position| !is_incomplete || position.offset == 0);
         let mut sink = new_sink(cx.env, position);
         if upstream.is_none() {
