@@ -7,7 +7,7 @@
 //! 2. a majority of the old list has stored it. Then it is the list of the next version, and spreads with every message.
 
 use crate::membership::checksum_of;
-use crate::{Membership, Mutation};
+use crate::{Member, Membership, Mutation};
 use alloc::vec;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -148,6 +148,24 @@ impl Reconfiguration {
         status.configured = self.membership.checksum();
         status.is_ready = self.is_ready && self.is_durable;
         status
+    }
+
+    /// The one member of the group that the setting of the member at place `to` lacks. If that has lost its directory, it has no
+    /// address for it.
+    pub fn missing_from(&self, to: usize) -> Option<&Member> {
+        let configured = self.heard[to].as_ref()?.0.configured;
+        let list = &self.list;
+        let all = [&list.members, &list.next]
+            .into_iter()
+            .max_by_key(|of| of.len())?;
+        if configured == checksum_of(all) {
+            return None;
+        }
+        let missing = all.iter().find(|id| {
+            let others: Vec<_> = all.iter().copied().filter(|of| of != *id).collect();
+            checksum_of(&others) == configured
+        })?;
+        Some(&self.membership.members()[self.membership.index_of(missing)?])
     }
 
     /// Takes the status of the member at place `from`. False if it contradicts this list: then its message must be dropped.

@@ -99,7 +99,12 @@ impl Shared {
         let Some(log) = &self.core.log else {
             return Ok(());
         };
-        log.stop();
+        log.stop(
+            self.core
+                .member
+                .as_ref()
+                .is_some_and(|member| member.may_lack_writes()),
+        );
         join(&self.threads.workers);
         log.check_end()
     }

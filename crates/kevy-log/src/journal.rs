@@ -82,6 +82,7 @@ pub struct Journal {
     /// A segment has begun.
     is_open: bool,
     is_closed: bool,
+    may_lack_writes: bool,
     closing_rolls: u8,
 }
 
@@ -151,6 +152,7 @@ impl Journal {
             base_bytes,
             is_open: false,
             is_closed: false,
+            may_lack_writes: false,
             closing_rolls: 0,
         }
     }

@@ -41,6 +41,11 @@ impl SmallFile {
         self.under_way.is_some()
     }
 
+    /// Whether every operation that was asked for has succeeded.
+    pub fn is_idle(&self) -> bool {
+        self.due.is_none() && !self.is_busy()
+    }
+
     /// The next operation. No other of `task` may be under way.
     pub fn poll(&mut self, task: DiskTask, now: Instant) -> Option<DiskOperation> {
         let is_free = !self.is_busy() && self.not_before <= now;

@@ -44,6 +44,8 @@ pub struct Identity {
     /// The list that the file was last asked to hold, and that of the write under way.
     saved: Option<MemberList>,
     writing: Option<MemberList>,
+    /// The table and a member of the list that it lacks, once another member has told its address.
+    extended: Option<Membership>,
     /// The last member of another group that was heard, and when.
     stranger: Option<(NodeId, Instant)>,
     drive_at: Instant,
@@ -98,6 +100,7 @@ impl Identity {
             nonce: rng.next_u64() | 1,
             rng,
             file,
+            extended: None,
             stranger: None,
             drive_at: Instant::default(),
             report_at: Instant::default(),
@@ -148,6 +151,7 @@ impl Identity {
         let (mut hello, peer) = (Hello::default(), &self.peers[to]);
         (hello.group, hello.nonce, hello.echo) = (self.group(), self.nonce, peer.nonce);
         (own.hello, own.list) = (Some(hello), self.group().map(|_| self.members.status()));
+        own.missing_peer = self.members.missing_from(to).map(ToString::to_string);
         // A removed member is told so while it runs. Its address may be another's afterwards.
         let is_gone = self.members.is_removed(&self.membership.members()[to].id)
             && peer.heard_at.is_none_or(|at| at + self.down_after <= now);
@@ -195,8 +199,34 @@ impl Identity {
             return self.ignore(from, reason, now);
         }
         self.peers[index].heard_at = Some(now);
+        if let Some(entry) = &announcement.missing_peer {
+            self.learn_address(entry);
+        }
         self.save();
         true
+    }
+
+    fn learn_address(&mut self, entry: &str) {
+        let (list, extended) = (
+            self.members.list(),
+            self.membership.clone().including(entry),
+        );
+        let is_new = |id: &&NodeId| {
+            self.membership.index_of(id).is_none() && extended.index_of(id).is_some()
+        };
+        if let Some(id) = list.members.iter().chain(&list.next).find(is_new)
+            && self.extended.is_none()
+        {
+            tracing::warn!(
+                "{id} is still a member of the group, and is not in [cluster] peers. Its address is stored in {GROUP_FILE} for the next start"
+            );
+            (self.extended, self.saved) = (Some(extended), None);
+        }
+    }
+
+    /// Whether it has stored the address of a member that its table lacks. The table changes only with a restart.
+    pub fn needs_restart(&self) -> bool {
+        self.extended.is_some() && self.file.is_idle()
     }
 
     /// Takes a hello. Returns whether its sender is of this group.
@@ -261,7 +291,8 @@ impl Identity {
         let (State::Drawn(group) | State::Known(group)) = self.state else {
             return None;
         };
-        let (list, table) = (self.members.list(), self.membership.members().iter());
+        let table = self.extended.as_ref().unwrap_or(&self.membership);
+        let (list, table) = (self.members.list(), table.members().iter());
         let listed = table.filter(|of| list.members.contains(&of.id) || list.next.contains(&of.id));
         let peers: Vec<_> = listed.map(ToString::to_string).collect();
         Some(GroupFile::new(group, list.clone(), peers.join(",")))

@@ -22,6 +22,7 @@ const CLUSTER_SHARDS: u8 = 36;
 const HELLO: u8 = 37;
 const BRANCH: u8 = 38;
 const LIST: u8 = 39;
+const MISSING_PEER: u8 = 40;
 const REGION: u8 = 48;
 
 /// Where a member's clients connect, beyond what the table of members says.
@@ -42,6 +43,8 @@ pub struct Announcement {
     pub hello: Option<Hello>,
     /// The members of its group, once that has an id.
     pub list: Option<ListStatus>,
+    /// The entry in `peers` of a member of that list, if the receiver's setting lacks it.
+    pub missing_peer: Option<String>,
     /// Before the first election: the branches that led to the sender's data, if it has any.
     pub branches: Vec<HistoryId>,
     /// With scopes: the keys of which the heartbeat has no word.
@@ -86,6 +89,9 @@ impl Announcement {
             ];
             field(out, LIST, &parts.concat());
         }
+        if let Some(entry) = &self.missing_peer {
+            field(out, MISSING_PEER, entry.as_bytes());
+        }
         if let Some(hello) = &self.hello {
             let group = hello.group.as_ref().map_or(&[][..], |id| id.as_bytes());
             field(
@@ -119,6 +125,7 @@ impl Announcement {
                 REGION => found.regions.push(RegionStatus::decode(bytes)?),
                 HELLO => found.hello = Some(hello(bytes)?),
                 LIST => found.list = Some(list(bytes)?),
+                MISSING_PEER => found.missing_peer = Some(core::str::from_utf8(bytes).ok()?.into()),
                 BRANCH => found
                     .branches
                     .push(HistoryId(u128::from_le_bytes(bytes.try_into().ok()?))),
@@ -194,6 +201,7 @@ mod tests {
                 configured: 9,
                 is_ready: true,
             }),
+            missing_peer: Some("c@h:1:2".into()),
             regions: Vec::new(),
             failover: Some(Epoch(3)),
         };

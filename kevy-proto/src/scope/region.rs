@@ -1,7 +1,7 @@
 //! What a heartbeat says of keys that no word covers. It travels in the announcement, and earlier releases skip it.
 //!
 //! ```text
-//! flags:u8  newest:u64,u64  complete:u64,u64  prefix      flags: 1 is a scope, 2 is loading, 4 has a complete copy
+//! flags:u8  newest:u64,u64  complete:u64,u64  prefix      flags: 1 is a scope, 2 is loading, 4 has a complete copy, 8 has all writes
 //! ```
 
 use super::{CopyState, Generation, Prefix, Term};
@@ -11,6 +11,7 @@ use bytes::{Buf, BufMut};
 const IS_SCOPE: u8 = 1;
 const IS_LOADING: u8 = 2;
 const IS_COMPLETE: u8 = 4;
+const HAS_ALL_WRITES: u8 = 8;
 
 /// A member's copy of a *region*: the keys whose longest prefix, of all that the member reports, is this one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,6 +27,8 @@ pub struct RegionStatus {
     pub complete: Option<Generation>,
     /// It has keys that are no complete copy.
     pub is_loading: bool,
+    /// If its copy is current, no follower has a write that it lacks.
+    pub has_all_writes: bool,
 }
 
 impl RegionStatus {
@@ -37,6 +40,7 @@ impl RegionStatus {
             newest: copy.newest,
             complete: copy.complete,
             is_loading: copy.is_loading,
+            has_all_writes: false,
         }
     }
 
@@ -45,6 +49,7 @@ impl RegionStatus {
             (u8::from(self.is_scope) * IS_SCOPE)
                 | (u8::from(self.is_loading) * IS_LOADING)
                 | (u8::from(self.complete.is_some()) * IS_COMPLETE)
+                | (u8::from(self.has_all_writes) * HAS_ALL_WRITES)
         ];
         for generation in [self.newest, self.complete.unwrap_or_default()] {
             out.put_u64_le(generation.term.0);
@@ -69,6 +74,7 @@ impl RegionStatus {
             newest,
             complete: (flags & IS_COMPLETE != 0).then_some(complete),
             is_loading: flags & IS_LOADING != 0,
+            has_all_writes: flags & HAS_ALL_WRITES != 0,
         })
     }
 }
@@ -90,7 +96,9 @@ mod tests {
                 is_loading: complete.is_none(),
                 ..CopyState::default()
             };
-            let region = RegionStatus::new(Prefix::new("p").unwrap(), complete.is_some(), &copy);
+            let mut region =
+                RegionStatus::new(Prefix::new("p").unwrap(), complete.is_some(), &copy);
+            region.has_all_writes = complete == Some(newest);
             let bytes = region.encode();
             assert_eq!(RegionStatus::decode(&bytes), Some(region));
             assert!((0..bytes.len()).all(|end| RegionStatus::decode(&bytes[..end]).is_none()));

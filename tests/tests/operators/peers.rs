@@ -141,6 +141,24 @@ fn unsafe_changes_are_refused_and_a_dead_member_is_removed() {
 }
 
 #[test]
+fn a_member_that_loses_its_directory_during_a_removal_rejoins() {
+    let mut members = Members::new(3, 1, REPLICATED);
+    start(&mut members, "abc");
+    members.write(members.primary(), "SET k v");
+    members.await_same();
+    members.set_peers("ab");
+    restart(&mut members, A);
+    members.await_following(A);
+    stop(&mut members, B);
+    members.wipe(B);
+    members.start_again(B);
+    await_members(&members, "ab");
+    stop(&mut members, C);
+    members.write(members.primary(), "SET last v");
+    await_value(&members, B, "k", "v");
+}
+
+#[test]
 fn two_members_get_a_third_which_then_changes_its_address() {
     let mut members = Members::new(3, 1, REPLICATED);
     start(&mut members, "ab");

@@ -378,7 +378,11 @@ impl Log {
     }
 
     /// Lets the workers make everything durable and end.
-    pub(crate) fn stop(&self) {
+    pub(crate) fn stop(&self, may_lack_writes: bool) {
+        self.shards[0]
+            .lock()
+            .journal
+            .set_may_lack_writes(may_lack_writes);
         self.is_stopping.store(true, Ordering::SeqCst);
         for shard in &self.shards {
             // Under the lock, so that a worker about to sleep has seen it or is woken.

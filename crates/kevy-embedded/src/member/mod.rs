@@ -160,6 +160,10 @@ impl Member {
         self.wake();
     }
 
+    pub(crate) fn may_lack_writes(&self) -> bool {
+        lock(&self.machine).may_lack_writes()
+    }
+
     fn wake(&self) {
         if let Err(error) = self.waker.wake() {
             tracing::error!("Waking the member's thread failed: {error}");

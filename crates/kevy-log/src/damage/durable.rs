@@ -89,14 +89,17 @@ fn scrub_once(scrub: &mut Scrub, journal: &Journal, disk: &mut MemoryDisk) -> Sc
 
 #[test]
 fn after_a_clean_shutdown_no_damage_is_a_torn_tail() {
-    let (mut journal, mut disk) = running();
-    close(&mut journal, &mut disk);
-    assert_eq!(load(&disk).unwrap().len(), 3);
-    assert!(inspect(&disk).is_whole());
-    for_each_damage(&disk, |mut damaged, what| {
-        assert!(load(&damaged).is_err(), "{what}");
-        assert!(at_once(crate::is_damaged(&mut damaged)), "{what}");
-    });
+    for may_lack_writes in [false, true] {
+        let (mut journal, mut disk) = running();
+        journal.set_may_lack_writes(may_lack_writes);
+        close(&mut journal, &mut disk);
+        assert_eq!(load(&disk).unwrap().len(), 3);
+        assert!(inspect(&disk).is_whole());
+        for_each_damage(&disk, |mut damaged, what| {
+            assert!(load(&damaged).is_err(), "{what}");
+            assert!(at_once(crate::is_damaged(&mut damaged)), "{what}");
+        });
+    }
 }
 
 #[test]
@@ -155,4 +158,7 @@ fn a_start_knows_whether_the_last_run_was_shut_down() {
     journal.settle_earlier_runs(NOW, 1);
     drain(&mut journal, &mut disk);
     assert!(!recover(&mut disk, 2).0);
+    journal.set_may_lack_writes(true);
+    close(&mut journal, &mut disk);
+    assert!(!recover(&mut disk, 3).0);
 }

@@ -64,6 +64,12 @@ impl Journal {
         }
     }
 
+    /// Says whether an earlier crash still has consequences. If so, [`Journal::close`] ends with an entry that has no effect, and the
+    /// next start does not find the log [closed](crate::Survey::is_closed).
+    pub fn set_may_lack_writes(&mut self, may_lack_writes: bool) {
+        self.may_lack_writes = may_lack_writes;
+    }
+
     /// Takes the next step of a clean shutdown; returns whether it is complete.
     ///
     /// The log ends with an empty segment. Only the last segment can be torn, so any change to the others is known as damage.
@@ -74,8 +80,12 @@ impl Journal {
             return false;
         }
         if !std::mem::replace(&mut self.is_closed, true) {
-            // Twice, which tells it from the entry that a start writes.
+            let (may_lack_writes, run) = (self.may_lack_writes, self.config.run);
             self.append(now, epoch, |out| {
+                if may_lack_writes {
+                    return push_dropped(out, run, &[]);
+                }
+                // Twice, which tells it from the entry that a start writes.
                 push_earlier_runs_settled(out);
                 push_earlier_runs_settled(out);
             });

@@ -47,6 +47,20 @@ impl Member {
         self
     }
 
+    /// Whether it may lack writes that followers have, and has not told them yet. Then the next start must not find an
+    /// [intact log](Member::with_intact_log), even after a clean shutdown.
+    pub fn may_lack_writes(&self) -> bool {
+        self.cx.ownership.may_lack_writes()
+    }
+
+    /// See [`Identity::needs_restart`].
+    pub fn needs_restart(&self) -> bool {
+        self.cx
+            .identity
+            .as_ref()
+            .is_some_and(Identity::needs_restart)
+    }
+
     /// The id of its group, once it is known.
     pub fn group_id(&self) -> Option<GroupId> {
         self.cx.identity.as_ref()?.group()

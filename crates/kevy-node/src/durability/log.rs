@@ -98,6 +98,14 @@ impl Log {
         opened
     }
 
+    /// `may_lack_writes`: what this shard's member of a group with scopes says, once it runs.
+    pub(crate) fn note_member_at_shutdown(&mut self, env: &Env, may_lack_writes: Option<bool>) {
+        let has_member = env.id() == ShardId(0) && env.settings().has_scopes();
+        let at_start = has_member && !self.follows_clean_shutdown;
+        self.journal
+            .set_may_lack_writes(may_lack_writes.unwrap_or(at_start));
+    }
+
     /// Changes when the log is synced.
     pub(crate) fn set_policy(&mut self, fsync: AppendFsync) {
         self.fsync = fsync;

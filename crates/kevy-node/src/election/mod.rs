@@ -62,6 +62,8 @@ pub(crate) enum Event {
     AdoptShards(u16),
     /// To roll a partial sync back.
     RollBack,
+    /// With a member that the table lacks.
+    ExtendTable,
 }
 
 /// A member's election, on shard 0.
@@ -160,6 +162,7 @@ impl Elector {
         shards
             .map(Event::AdoptShards)
             .or(is_stranded.then_some(Event::RollBack))
+            .or(self.identity.needs_restart().then_some(Event::ExtendTable))
     }
 
     /// Takes what has come over a connection from another member.

@@ -151,6 +151,8 @@ impl Control {
         }
         self.events
             .extend(self.member.exit(cx.env.clock()).map(Event::Exit));
+        self.events
+            .extend(self.member.needs_restart().then_some(Event::ExtendTable));
         (self.deadline, self.may_have_work) = (self.member.deadline(), self.member.has_work(true));
     }
 

@@ -60,6 +60,8 @@ pub(crate) enum Event {
     Superseded,
     /// The group goes on without scopes.
     Exit(Exit),
+    /// The shards are to restart with a member that the table lacks.
+    ExtendTable,
 }
 
 /// A shard's part in scopes.

@@ -233,6 +233,7 @@ impl Shard {
     pub(super) fn take_election_event(&mut self, event: election::Event) {
         match event {
             election::Event::AdoptShards(shards) => self.adopt_shards(shards),
+            election::Event::ExtendTable => self.extend_table(),
             election::Event::RollBack => {
                 if self.restart(self.env.settings().clone()) {
                     tracing::warn!(
@@ -257,6 +258,7 @@ impl Shard {
                 .unblock_writers(&mut self.env, &mut self.metrics),
             Event::Superseded => self.give_up_on_replicas(),
             Event::Exit(exit) => self.leave_scopes(exit),
+            Event::ExtendTable => self.extend_table(),
         }
     }
 }

@@ -41,6 +41,15 @@ impl Shard {
         }
     }
 
+    /// Restarts to reach a member that is being removed.
+    pub(super) fn extend_table(&mut self) {
+        if self.restart(self.env.settings().clone()) {
+            tracing::warn!(
+                "Connecting to all members of the group: the shards restart, and clients must reconnect"
+            );
+        }
+    }
+
     fn restart_with(&mut self, settings: Settings, exit: Option<Exit>) -> bool {
         let startup = self.env.startup().clone();
         let is_first = !self.is_shutting_down()
@@ -124,7 +133,12 @@ impl Shard {
             if self.stores.has_joined() {
                 self.stop_admitting();
             }
-            if self.with_log(|log, env, _, _| log.is_log_settled(env, until)) == Some(false) {
+            let may_lack_writes = self.control().map(|of| of.state().may_lack_writes());
+            let is_settled = self.with_log(|log, env, _, _| {
+                log.note_member_at_shutdown(env, may_lack_writes);
+                log.is_log_settled(env, until)
+            });
+            if is_settled == Some(false) {
                 self.lifecycle.next_cron = self.env.now().monotonic + Duration::from_millis(1);
                 return;
             }

@@ -4,18 +4,15 @@
 //! counts once a majority that upholds the holder remembers it. That majority meets the one of any later claim, and a member
 //! upholds no claim whose copy is of an older generation than the newest that it knows.
 //!
-//! The upper half of a generation's number counts the writers that may have begun without the last writes: after a crash, or by a
-//! take-over. When it changes, a follower may be ahead of the writer, so its next full sync saves what it replaces.
+//! Its number also counts [losses](super::losses).
 
+use super::losses::raise;
 use super::{Heard, Ownership};
 use crate::{Mutation, ScopeIndex};
 use alloc::vec::Vec;
 use kevy_proto::election::NodeId;
 use kevy_proto::scope::{CopyState, CopyStatus, Generation, Prefix, Term};
 use kevy_proto::time::Instant;
-
-/// What one such writer adds to the number.
-const LOSS: u64 = 1 << 32;
 
 /// What is known of this member's keys of one scope.
 #[derive(Clone, Debug, Default)]
@@ -33,6 +30,8 @@ pub(super) struct Copy {
     established: Option<Generation>,
     /// A generation of which this member has every write, replicated or not.
     pub(super) has_all_of: Option<Generation>,
+    /// The same holds for each current copy in `removed`.
+    pub(super) has_all_removed: bool,
     /// The term for which the owner records writes.
     serves_in: Option<Term>,
     /// After an edit of the table: to whom the scope goes next, and until when clients wait for that.
@@ -78,14 +77,6 @@ fn has_keys(copy: &CopyState) -> bool {
 /// Whether a resync has to save the keys that it replaces.
 fn has_own_keys(copy: &CopyState) -> bool {
     has_keys(copy) && !copy.is_received
-}
-
-/// Takes note of a generation.
-pub(super) fn raise(copy: &mut CopyState, newest: Generation) {
-    if newest > copy.newest {
-        copy.is_received &= newest.number / LOSS == copy.newest.number / LOSS;
-        copy.newest = newest;
-    }
 }
 
 /// Makes one incomplete copy of two.
@@ -181,13 +172,6 @@ impl Ownership {
         term.is_some() && term == self.state(scope).copy.serves_in
     }
 
-    /// The log has lost nothing since the last run. To be said at the start.
-    pub fn note_intact_log(&mut self) {
-        for state in self.scopes.iter_mut().filter(|of| of.record.data.is_some()) {
-            state.copy.has_all_of = state.copy.state.complete;
-        }
-    }
-
     /// Asks a member to follow a scope that is to move there; none when the move is over.
     pub fn invite(&mut self, scope: ScopeIndex, target: Option<NodeId>) {
         self.state_mut(scope).copy.invited = target;
@@ -220,15 +204,12 @@ impl Ownership {
         let last = if newest.term == term {
             newest.number
         } else {
-            old.newest.number / LOSS * LOSS
+            0
         };
-        // The copy of a move's target is newer than all generations of the source.
-        let has_all = old.complete > Some(old.newest)
-            || state.copy.has_all_of == Some(old.newest)
-            || old.newest.number == 0;
-        let number = last.saturating_add(if has_all { 1 } else { LOSS + 1 });
+        let number = state.copy.number_after(last);
         let newest = Generation { term, number };
         (state.copy.announced, state.copy.has_all_of) = (Some(newest), Some(newest));
+        state.copy.has_all_removed = true;
         state.copy.state = CopyState {
             newest,
             complete: Some(newest),

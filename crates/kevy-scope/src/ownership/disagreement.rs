@@ -4,8 +4,9 @@
 //! from every member, region by region.
 
 use super::Ownership;
-use super::copies::{Region, fold, raise};
+use super::copies::{Region, fold};
 use super::editing::inherited;
+use super::losses::raise;
 use crate::region::{covering, has_same_keys};
 use crate::{Mutation, ScopeIndex, ScopeTable};
 use alloc::vec::Vec;
@@ -79,13 +80,16 @@ impl Ownership {
     /// What goes with each heartbeat: the scopes whose state is lost, and the removed prefixes.
     pub fn regions(&self) -> Vec<RegionStatus> {
         let mut regions = Vec::new();
-        for state in &self.scopes {
+        for ((scope, _), state) in self.config.table.iter().zip(&self.scopes) {
             if state.blank {
                 let prefix = state.record.prefix.clone();
                 regions.push(RegionStatus::new(prefix, true, &state.copy.state));
             }
-            let removed = state.copy.removed.iter();
-            regions.extend(removed.map(|of| RegionStatus::new(of.prefix.clone(), false, &of.copy)));
+            for region in &state.copy.removed {
+                let mut status = RegionStatus::new(region.prefix.clone(), false, &region.copy);
+                status.has_all_writes = !self.may_lack_writes_of(scope);
+                regions.push(status);
+            }
         }
         regions
     }
@@ -168,7 +172,7 @@ impl Ownership {
             let own = covering(old, |of| &of.prefix, prefix);
             let whole = inherited(state.copy.state, state.blank || state.record.data.is_some());
             let mut region = Region::new(prefix.clone(), own.map_or(whole, |of| of.copy));
-            region.copy.newest = region.copy.newest.max(newest(prefix));
+            raise(&mut region.copy, newest(prefix));
             let complete = theirs.covering(prefix).and_then(|of| of.complete);
             let is_distinct = covering(&new, |of| &of.prefix, prefix).is_some()
                 || region.copy.newest != rest.newest

@@ -21,6 +21,7 @@ pub struct Fetch {
     /// The scopes, and the removed prefixes within this one. Longer ones are fetched on their own.
     pub regions: ScopeTable,
     generation: Generation,
+    has_all_writes: bool,
 }
 
 impl Ownership {
@@ -65,6 +66,8 @@ impl Ownership {
         let (region, source) = missing.find_map(|of| Some((of, self.source_of(scope, of)?)))?;
         let is_due = state.holds(&self.config.own) && state.lease.is_valid(now);
         let removed = state.copy.removed.iter().map(|of| &of.prefix);
+        let theirs = &self.peers[self.member(&source)?].regions;
+        let has_all_writes = theirs.covering(&region.prefix)?.has_all_writes;
         (is_due && self.is_eligible(scope)).then(|| Fetch {
             prefix: region.prefix.clone(),
             source,
@@ -73,6 +76,7 @@ impl Ownership {
                 self.config.table.prefixes().into_iter().chain(removed),
             ),
             generation: region.copy.newest,
+            has_all_writes,
         })
     }
 
@@ -89,6 +93,7 @@ impl Ownership {
 
     /// The fetched keys are durable.
     pub fn finish_fetch(&mut self, scope: ScopeIndex, fetch: &Fetch, now: Instant) {
+        self.state_mut(scope).copy.has_all_removed &= fetch.has_all_writes;
         self.change_regions(scope, now, |prefix, copy| {
             if *prefix == fetch.prefix {
                 *copy = CopyState {
@@ -159,6 +164,7 @@ impl Ownership {
                 Err(TakeoverRefusal::BetterCopy(id))
             }
             Some(_) | None => {
+                self.state_mut(scope).copy.has_all_removed = false;
                 self.change_regions(scope, now, |of, copy| {
                     if of.as_bytes() == prefix {
                         (copy.complete, copy.is_loading) = (Some(copy.newest), false);

@@ -24,6 +24,7 @@ mod editing;
 mod giving;
 mod learning;
 mod leaving;
+mod losses;
 mod members;
 mod merging;
 mod posture;

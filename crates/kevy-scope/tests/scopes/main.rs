@@ -5,6 +5,7 @@ mod cluster;
 mod compat;
 mod editing;
 mod fallbacks;
+mod losses;
 mod moves;
 mod random;
 mod refusals;

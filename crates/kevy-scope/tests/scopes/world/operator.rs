@@ -4,6 +4,15 @@ use super::{World, id, index_of};
 use kevy_scope::ScopeIndex;
 
 impl World {
+    /// Stops a member cleanly, without a hand-over.
+    pub(crate) fn shut_down(&mut self, member: usize) {
+        let process = self.process(member);
+        process.store.synced = process.store.log.len();
+        let is_log_intact = !process.member.may_lack_writes();
+        self.crash(member);
+        self.sites[member].is_log_intact = is_log_intact;
+    }
+
     /// Sends `MOVE-SCOPE` to every member. Only the writer accepts it.
     pub(crate) fn move_scope(&mut self, scope: ScopeIndex, to: usize) {
         let prefix = self.table.scope(scope).prefix.clone();

@@ -26,6 +26,8 @@ pub(crate) struct Site {
     pub(crate) saved: Vec<u8>,
     /// What the keys are, if a group without scopes wrote them.
     pub(crate) elected_copy: Option<Rank>,
+    /// Its next start finds a log that was closed.
+    pub(super) is_log_intact: bool,
     /// The keys on disk, without the log of the running process.
     pub(crate) snapshot: BTreeSet<Key>,
 }
@@ -81,6 +83,9 @@ impl Site {
         let mut member = Member::new(shared, config, memory, entropy, now).with_group_id();
         if let Some(rank) = self.elected_copy {
             member = member.with_elected_copy(rank);
+        }
+        if std::mem::take(&mut self.is_log_intact) {
+            member = member.with_intact_log();
         }
         self.process = Some(Process {
             view: member.ownership().view(now),
