@@ -12,6 +12,7 @@ const NOT_COMPARED: &str = "port bind unixsocket dir metrics-listen cluster-node
     replication-upstream replicaof masterauth primaryauth masteruser primaryuser lua-time-limit repl-backlog-size min-replicas-max-lag";
 const PEERS: &str = "cluster-peers";
 const SCOPES: &str = "cluster-scopes";
+const UNSCOPED: &str = "*";
 const FINISH_EDIT: &str =
     "Writes resume when all members run with the same scopes. Go on with the restarts";
 
@@ -178,13 +179,37 @@ impl Report {
                     format!("{name} is not one of the members {old}, and does not vote"),
                     "To add it, restart the others in turn with it in peers. If it was removed, stop it",
                 ),
+                "pending" if self.examine_leaving(&new) => {}
                 "pending" => self.add(
                     format!("the change of members from {old} to {new} waits for {others}"),
-                    "Start or restart those in turn with the new peers setting, and let them catch up. Move scopes away from a member that leaves",
+                    "Start or restart those in turn with the new peers setting, and let them catch up",
                 ),
                 _ => {}
             }
         }
+    }
+
+    /// Returns whether a member that is not in the list `new` writes a scope.
+    fn examine_leaving(&mut self, new: &str) -> bool {
+        let held: Vec<_> = (self.scopes.iter())
+            .filter(|of| of.prefix != UNSCOPED && !new.split(',').any(|name| name == of.owner))
+            .filter(|of| {
+                self.servers
+                    .iter()
+                    .any(|server| server.name.as_ref() == Some(&of.owner))
+            })
+            .map(|of| {
+                format!(
+                    "{} cannot leave the group while it writes scope '{}'",
+                    of.owner, of.prefix
+                )
+            })
+            .collect();
+        let is_blocked = !held.is_empty();
+        for what in held {
+            self.add(what, "Run MOVE-SCOPE on it, or name another writer in scopes. If it is gone, run SCOPE TAKEOVER on a follower");
+        }
+        is_blocked
     }
 
     fn examine_links(&mut self, answers: &Answers) {
@@ -203,9 +228,18 @@ impl Report {
                         .values()
                         .filter(|of| !of.is_set("up"))
                         .filter_map(|of| of.text("id"));
-                    for other in
-                        unheard.filter(|other| infos(answers).any(|(name, _)| name == *other))
-                    {
+                    // A member that is still learning the epoch is heard, but does not count as up.
+                    let is_down = |other: &str| {
+                        let mut down = info.text("election_down").unwrap_or_default().split(',');
+                        down.any(|name| name == other)
+                    };
+                    let is_silent = |other: &&str| {
+                        infos(answers).any(|(name, of)| {
+                            name == *other
+                                && (of.text("election_role") != Some("starting") || is_down(name))
+                        })
+                    };
+                    for other in unheard.filter(is_silent) {
                         self.add(
                             format!("{name} does not hear {other}"),
                             "Check the election ports between them, and their logs",
