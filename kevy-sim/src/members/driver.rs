@@ -88,6 +88,7 @@ impl<P: Scene> Stage<P> {
             power_losses: PowerLosses::default(),
             holdings: Holdings::default(),
             is_healed: Cell::new(false),
+            is_misled: Cell::new(false),
             violations: RefCell::default(),
             over: Cell::new(false),
             finished: Cell::new(0),
@@ -225,9 +226,14 @@ impl<P: Scene> Stage<P> {
         within: Duration,
         is_done: impl Fn(&World) -> bool,
     ) -> Result<(), Violation> {
-        let until = sim.elapsed() + within;
+        let mut until = sim.elapsed() + within;
         while !is_done(sim) {
+            let before = sim.elapsed();
             self.step(sim)?;
+            // A new group needs all of its members, and so their right addresses.
+            if self.play.shared().is_misled.get() {
+                until += sim.elapsed().saturating_sub(before);
+            }
             if sim.elapsed() > until {
                 let (state, clients) = (self.play.state(), self.play.shared().finished.get());
                 let what = format!("after {within:?}: {state}, {clients} clients ended");

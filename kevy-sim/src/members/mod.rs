@@ -66,6 +66,8 @@ pub(crate) struct Shared {
     holdings: operator::Holdings,
     /// No fault is injected any more.
     pub(crate) is_healed: Cell<bool>,
+    /// An address of a member leads to another group.
+    is_misled: Cell<bool>,
     /// What clients have found.
     violations: RefCell<Vec<Violation>>,
     /// Clients are to end.

@@ -75,6 +75,9 @@ impl Neighbours {
                 play.findings().note(count, what);
             };
             resolve(wrong);
+            play.shared()
+                .is_misled
+                .set(std::ptr::eq(misled, &raw const self.ours));
             play.context().marks.perform(Operation::ReusedAddress);
             for _ in 0..rng.below(150 / haste) {
                 if !play.shared().is_healed.get() {
@@ -82,6 +85,7 @@ impl Neighbours {
                 }
             }
             resolve(right);
+            play.shared().is_misled.set(false);
         }
     }
 
