@@ -80,10 +80,13 @@ pub(super) async fn work(play: Rc<Play>, number: u32) {
     }
 }
 
-/// Finds out who writes each prefix.
+/// Finds out who writes each prefix, first of those without a known writer: a failing disk accepts few writes.
 pub(super) async fn probe(play: Rc<Play>) {
     let mut worker = Worker::new(&play, PROBER);
     for prefix in (0..PREFIXES.len()).cycle().take_while(|_| !play.is_over()) {
+        if play.writer_of(prefix).is_some() && !play.is_writable() {
+            continue;
+        }
         let write = request(["SET", &format!("{}probe", PREFIXES[prefix]), "1"]);
         for _ in 0..play.options().members {
             if worker.write(prefix, write.clone()).await.is_some() {
