@@ -207,6 +207,8 @@ pub enum Operation {
     ScopesEdit,
     /// A member was added to `peers`, or removed.
     PeersChange,
+    /// A backup was restored into new directories.
+    Restore,
 }
 
 impl Operation {

@@ -10,14 +10,14 @@ use std::time::Duration;
 
 const PROBER: u32 = 703;
 
-struct Worker {
+pub(super) struct Worker {
     visitor: Visitor<Play>,
     /// By prefix.
     guesses: [usize; PREFIXES.len()],
 }
 
 impl Worker {
-    fn new(play: &Rc<Play>, number: u32) -> Self {
+    pub(super) fn new(play: &Rc<Play>, number: u32) -> Self {
         let visitor = Visitor::new(play, number);
         Self {
             guesses: [visitor.node; PREFIXES.len()],
@@ -51,6 +51,22 @@ impl Worker {
         None
     }
 
+    /// Repeats a write until it is acknowledged.
+    pub(super) async fn insist(
+        &mut self,
+        prefix: usize,
+        write: Request,
+    ) -> Result<Reply, Violation> {
+        let until = simulated_time() + WRITERS_WITHIN;
+        while simulated_time() <= until {
+            if let Some(reply) = self.write(prefix, write.clone()).await {
+                return Ok(reply);
+            }
+            sleep(AWAY).await;
+        }
+        Err(no_writer(prefix))
+    }
+
     /// Increments a client's counter under a prefix; whether that was acknowledged.
     async fn count(&mut self, client: u32, prefix: usize) -> bool {
         let key = format!("{}own{client}", PREFIXES[prefix]);
@@ -58,6 +74,9 @@ impl Worker {
             return false;
         };
         let (play, node) = (&self.visitor.play, self.visitor.node);
+        if self.visitor.ack.sent < play.incidents.restored_at() {
+            return false;
+        }
         let mut counters = play.counters.borrow_mut();
         let counter = counters.entry((client, prefix)).or_default();
         if let Err(violation) = counter.count(count, self.visitor.ack, play.power_losses())
@@ -68,6 +87,10 @@ impl Worker {
         }
         true
     }
+}
+
+fn no_writer(prefix: usize) -> Violation {
+    Violation::new(PROGRESS, format!("nobody writes '{}'", PREFIXES[prefix]))
 }
 
 pub(super) async fn work(play: Rc<Play>, number: u32) {
@@ -102,11 +125,11 @@ pub(super) async fn probe(play: Rc<Play>) {
 pub(super) async fn audit(play: &Rc<Play>) -> Result<(), Violation> {
     let mut worker = Worker::new(play, PROBER + 1);
     let until = simulated_time() + WRITERS_WITHIN;
-    for (prefix, name) in PREFIXES.iter().enumerate() {
+    for prefix in 0..PREFIXES.len() {
         for client in 0..play.options().clients {
             while !worker.count(client, prefix).await {
                 if simulated_time() > until {
-                    return Err(Violation::new(PROGRESS, format!("nobody writes '{name}'")));
+                    return Err(no_writer(prefix));
                 }
                 sleep(AWAY).await;
             }

@@ -2,6 +2,7 @@
 //! its first scope or lose its last, so the checks know nothing of tables: they look at what clients are told, and at the disks.
 
 mod clients;
+mod incidents;
 mod rollout;
 
 use crate::checks::Violation;
@@ -13,6 +14,7 @@ use crate::simulation::Run;
 use crate::swarm::Options;
 use crate::turmoil_host::Hooks;
 use crate::world::{World, spawn};
+use incidents::Incidents;
 use kevy_elect::{Effect, Report};
 use kevy_node::events::NodeEvent;
 use kevy_node::settings::{HandbackChoice, Settings};
@@ -40,6 +42,7 @@ pub(crate) struct Play {
     shared: Shared,
     findings: Findings,
     rollout: Rollout,
+    incidents: Incidents,
     /// By prefix: who last acknowledged a probe, unless that has crashed since.
     writers: [Cell<Option<usize>>; PREFIXES.len()],
     /// By client and prefix.
@@ -53,7 +56,15 @@ pub(crate) struct Play {
 impl Play {
     /// Whether only a power loss may cost an acknowledged write. Graceful restarts alone cost none.
     fn keeps_what_it_acknowledged(&self) -> bool {
-        self.options().min_replicas > 0 || self.options().troubles == 0
+        let is_calm = self.options().troubles == 0 && !self.incidents.has_lost_disk();
+        (self.options().min_replicas > 0 || is_calm) && !self.incidents.has_forced()
+    }
+
+    /// A backup was restored: this is another group.
+    fn begin_anew(&self) {
+        self.counters.take();
+        self.votes.take();
+        self.primaries.take();
     }
 }
 
@@ -61,6 +72,7 @@ impl Scene for Play {
     fn new(shared: Shared, members: usize, _: &Run) -> Self {
         Self {
             rollout: Rollout::new(&shared.context.options, members),
+            incidents: Incidents::new(&shared.context.options),
             findings: Findings::default(),
             writers: Default::default(),
             counters: RefCell::default(),
@@ -158,12 +170,14 @@ impl Scene for Play {
 
     async fn administrate(self: Rc<Self>, number: u32) {
         spawn(clients::probe(Rc::clone(&self)));
+        spawn(incidents::take_over(Rc::clone(&self)));
         members::spawn_witness(&self, false, |play| Some((play.writer_of(1)?, PREFIXES[1])));
         rollout::change(self, number).await;
     }
 
     async fn audit(self: &Rc<Self>) -> Result<(), Violation> {
-        clients::audit(self).await
+        clients::audit(self).await?;
+        incidents::audit(self).await
     }
 
     fn is_writable(&self) -> bool {
@@ -217,6 +231,7 @@ impl Scene for Play {
         for (member, down_for) in troubles.play.rollout.orders.take() {
             troubles.terminate(sim, member, down_for);
         }
+        incidents::react(troubles, sim);
     }
 
     fn is_changing(&self) -> bool {

@@ -1,6 +1,6 @@
 //! The operator pushes a configuration to all members, and restarts them at once or in turn. One that crashes meanwhile gets it early.
 
-use super::Play;
+use super::{Play, incidents};
 use crate::cluster::MEMBERS_MAX;
 use crate::marks::Operation;
 use crate::members::{AWAY, PROGRESS, Scene, Visitor, What};
@@ -83,6 +83,16 @@ impl Rollout {
         configuration
     }
 
+    /// Whether a host has not started with what it was given.
+    pub(super) fn is_outdated(&self, host: usize) -> bool {
+        self.running.borrow()[host] != self.pushed.borrow()[host]
+    }
+
+    pub(super) fn is_restarting(&self) -> bool {
+        (0..MEMBERS_MAX)
+            .any(|host| self.is_outdated(host) && host < self.pushed.borrow()[host].members)
+    }
+
     /// The hosts that run with what the first one was last given, one bit each.
     pub(super) fn changed(&self) -> u32 {
         let (newest, running) = (self.pushed.borrow()[0], self.running.borrow());
@@ -103,6 +113,9 @@ pub(super) async fn change(play: Rc<Play>, number: u32) {
         let rng = &mut visitor.rng;
         sleep(Duration::from_millis(rng.below(3000))).await;
         let old = play.rollout.pushed.borrow()[0];
+        if incidents::restore(&play, old.members, rng).await {
+            await_restored(&play).await;
+        }
         let mut new = old;
         if play.rollout.edits_scopes {
             while new == old {
@@ -120,8 +133,12 @@ pub(super) async fn change(play: Rc<Play>, number: u32) {
         } else {
             new.members -= 1;
         }
+        if new != old {
+            play.incidents.begin_change(old.members, new.members, rng);
+        }
         roll_out(&play, rng, new, new.members).await;
         await_in_force(&mut visitor, new).await;
+        play.incidents.end_change();
         if new.members < old.members {
             play.rollout.pushed.borrow_mut().fill(new);
             restart(&play, &[new.members], Duration::ZERO).await;
@@ -161,17 +178,30 @@ async fn roll_out(play: &Play, rng: &mut Rng, new: Configuration, count: usize) 
 async fn restart(play: &Play, hosts: &[usize], down_for: Duration) {
     let rollout = &play.rollout;
     loop {
-        let is_old =
-            |host: &&usize| rollout.running.borrow()[**host] != rollout.pushed.borrow()[**host];
         let orders: Vec<_> = hosts
             .iter()
-            .filter(is_old)
+            .filter(|host| rollout.is_outdated(**host))
             .map(|host| (*host, down_for))
             .collect();
         if orders.is_empty() {
             return;
         }
         rollout.orders.replace(orders);
+        sleep(AWAY).await;
+    }
+}
+
+/// Waits until a restored group has opened. The faults go on meanwhile.
+async fn await_restored(play: &Play) {
+    let mut until = simulated_time() + IN_FORCE_WITHIN;
+    while !play.is_writable() {
+        if !play.shared.is_healed.get() {
+            until = simulated_time() + IN_FORCE_WITHIN;
+        } else if simulated_time() > until {
+            return play
+                .findings
+                .accuse(PROGRESS, &format!("after a restore: {}", play.state()));
+        }
         sleep(AWAY).await;
     }
 }

@@ -11,8 +11,8 @@ mod visitor;
 
 pub(crate) use driver::{Stage, simulate};
 pub(crate) use findings::Findings;
-pub(crate) use operator::Loss;
 pub use operator::{FIRST_OPERATOR_SEED, has_operator};
+pub(crate) use operator::{KEPT, Loss};
 pub use timeline::{Moment, Role, Timeline, What};
 pub(crate) use troubles::{Cut, Remedy, Troubles};
 pub(crate) use visitor::{AWAY, Visitor, spawn_witness};

@@ -35,7 +35,7 @@ pub(super) async fn back_up(play: Rc<Play>, client: u32) -> Result<(), Failure> 
 }
 
 /// The file, if its mark has come.
-async fn fetch(node: &str) -> Option<Vec<u8>> {
+pub(crate) async fn fetch(node: &str) -> Option<Vec<u8>> {
     let mut stream = TcpStream::connect((node, MAIN_PORT)).await.ok()?;
     // The last request ends the connection after a refusal.
     let requests = b"REPLCONF capa eof rdb-only 1\r\nSYNC\r\nQUIT\r\n";
@@ -71,7 +71,7 @@ fn check(file: &[u8], play: &Play) -> Result<(), String> {
 /// The values of each key of a database; those of collections are left empty.
 type Keys = BTreeMap<String, Vec<String>>;
 
-fn read(file: &[u8]) -> Result<BTreeMap<u64, Keys>, Fault> {
+pub(crate) fn read(file: &[u8]) -> Result<BTreeMap<u64, Keys>, Fault> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let (mut reader, mut database) = (FileReader::new(EncodingLimits::default()), 0);
     let mut databases = BTreeMap::<_, Keys>::new();

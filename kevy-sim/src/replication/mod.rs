@@ -7,7 +7,7 @@
 //! ```
 
 mod actors;
-mod backups;
+pub(crate) mod backups;
 mod convergence;
 mod databases;
 mod flaps;

@@ -53,9 +53,15 @@ pub(super) fn is_whole(disk: &SimulatedDisk) -> bool {
         })
 }
 
-pub(super) fn import(disk: &SimulatedDisk, shards: u16, keys: &[String], run: u64) {
+pub(super) fn import(
+    disk: &SimulatedDisk,
+    shards: u16,
+    (database, keys): (u32, &[String]),
+    run: u64,
+) {
     let (mut writer, mut disk) = (DirectoryWriter::new(shards, run), disk.offline());
     let mut keyspace = Keyspace::new(run);
+    keyspace.select(database);
     for key in keys.iter().map(String::as_bytes) {
         keyspace.set_string(
             key,

@@ -16,7 +16,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// Part of each such key.
-pub(super) const KEPT: &str = "kept#";
+pub(crate) const KEPT: &str = "kept#";
 const CLIENT: u32 = 700;
 
 /// Does nothing until it is given disks to watch.
@@ -161,7 +161,7 @@ mod tests {
             let holdings = Holdings::default();
             let disks = [0, 1].map(|seed| SimulatedDisk::new(seed, DiskFaults::default()));
             let keys = [holdings.new_key("a:")];
-            disks.iter().for_each(|disk| import(disk, 2, &keys, 1));
+            disks.iter().for_each(|disk| import(disk, 2, (0, &keys), 1));
             holdings.watch(disks.to_vec());
             holdings.owe(keys[0].clone());
             holdings.destroy(0, || disks[0].wipe());

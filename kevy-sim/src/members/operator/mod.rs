@@ -3,9 +3,10 @@
 mod files;
 mod holdings;
 mod neighbours;
+mod replacing;
 
-pub(crate) use holdings::Holdings;
 pub(super) use holdings::keep_writing;
+pub(crate) use holdings::{Holdings, KEPT};
 pub(super) use neighbours::Neighbours;
 
 use super::{Remedy, Scene, Stage, Troubles, What, name_of};
@@ -146,7 +147,7 @@ fn import(play: &impl Scene, node: &Node, shards: u16, rng: &mut Rng) {
         .take(prefixes.len() * (1 + rng.below(4) as usize))
         .map(|prefix| holdings.new_key(prefix))
         .collect();
-    files::import(disk_of(node), shards, &keys, rng.next_u64());
+    files::import(disk_of(node), shards, (0, &keys), rng.next_u64());
     keys.into_iter().for_each(|key| holdings.owe(key));
 }
 
@@ -312,6 +313,7 @@ impl<P: Scene> Troubles<P> {
             | Operation::ReusedAddress
             | Operation::Takeover
             | Operation::ScopesEdit
+            | Operation::Restore
             | Operation::PeersChange => return None,
         };
         self.play.lost(now, member, loss);
