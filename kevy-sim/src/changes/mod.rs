@@ -8,6 +8,7 @@ mod rollout;
 use crate::checks::Violation;
 use crate::checks::durability::Counter;
 use crate::events::is_bug;
+use crate::marks::Operation;
 use crate::members::{self, Cut, Findings, Loss, Scene, Shared, Stage, Troubles, What, number_of};
 use crate::scopes::{self, ScopesOptions};
 use crate::simulation::Run;
@@ -56,7 +57,9 @@ pub(crate) struct Play {
 impl Play {
     /// Whether only a power loss may cost an acknowledged write. Graceful restarts alone cost none.
     fn keeps_what_it_acknowledged(&self) -> bool {
-        let is_calm = self.options().troubles == 0 && !self.incidents.has_lost_disk();
+        let is_calm = self.options().troubles == 0
+            && self.context().marks.performed(Operation::ReusedAddress) == 0
+            && !self.incidents.has_lost_disk();
         (self.options().min_replicas > 0 || is_calm) && !self.incidents.has_forced()
     }
 
