@@ -74,9 +74,11 @@ impl Member {
     /// The reply, if it is refused.
     pub fn force_takeover(&mut self, prefix: &[u8], now: Instant) -> Result<(), String> {
         let (table, ownership) = (self.cx.router.table(), &self.cx.ownership);
+        // A member without scopes that has seen no election has left them, or lost its disk.
+        let electing = self.electors.ranks(now).into_iter();
+        let electing = electing.filter_map(|(id, rank)| rank.map(|_| id));
         if let Some(scope) = table.find(prefix).or_else(|| table.lookup(prefix))
-            && let Some(id) = self
-                .differing_members(now)
+            && let Some(id) = (ownership.disagreeing().chain(electing))
                 .find(|id| ownership.copy_of(scope, id).is_none())
         {
             return Err(format!(
