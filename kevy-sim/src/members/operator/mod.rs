@@ -89,6 +89,10 @@ fn disk_of(node: &Node) -> &SimulatedDisk {
     node.disk.as_ref().expect("members have disks")
 }
 
+fn is_rotten(node: &Node) -> bool {
+    disk_of(node).has_rotted.get() && !files::is_intact(disk_of(node))
+}
+
 impl<P: Scene> Stage<P> {
     /// Before the first start, gives up to two members data of their own. Returns one that must be reset before the group forms.
     pub(super) fn bring_data(&self) -> Option<usize> {
@@ -113,8 +117,6 @@ impl<P: Scene> Stage<P> {
 
     /// In the end no member runs on damaged files.
     pub(super) fn check_scrubbed(&self) -> Result<(), Violation> {
-        let is_rotten =
-            |node: &Node| disk_of(node).has_rotted.get() && !files::is_intact(disk_of(node));
         self.nodes
             .iter()
             .position(is_rotten)
@@ -217,6 +219,8 @@ impl<P: Scene> Troubles<P> {
         self.play.is_writable()
             && !self.remedies.iter().any(is_wipe)
             && self.nodes.iter().all(|node| files::is_whole(disk_of(node)))
+            // One that was paused at its start has not found its damage yet.
+            && !self.nodes.iter().any(is_rotten)
     }
 
     fn stop_for_work(&mut self, sim: &mut World, operator: &mut Operator) {
