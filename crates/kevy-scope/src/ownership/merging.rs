@@ -80,7 +80,8 @@ impl Ownership {
         })
     }
 
-    /// The keys here are about to be replaced, but not before [`Ownership::is_copy_saved`]. Returns whether they came from a writer.
+    /// The keys here are about to be replaced, but not before [`Ownership::is_copy_saved`]. Returns whether the source has all of
+    /// their writes.
     pub fn begin_fetch(&mut self, scope: ScopeIndex, fetch: &Fetch, now: Instant) -> bool {
         let mut is_received = false;
         self.change_regions(scope, now, |prefix, copy| {
@@ -88,7 +89,7 @@ impl Ownership {
                 (copy.complete, copy.is_loading, is_received) = (None, true, copy.is_received);
             }
         });
-        is_received
+        is_received && fetch.has_all_writes
     }
 
     /// The fetched keys are durable.
