@@ -188,6 +188,27 @@ fn two_members_get_a_third_which_then_changes_its_address() {
 }
 
 #[test]
+fn a_single_member_gets_two_more_and_its_first_scope_at_once() {
+    let mut members = Members::new(3, 1, "");
+    start(&mut members, "a");
+    for key in ["bill:old", "old"] {
+        members.write(members.primary(), &format!("SET {key} v"));
+    }
+    await_field(&members, A, "group_id");
+    members.set_peers("abc");
+    members.set_scopes("bill:=b", "");
+    restart(&mut members, A);
+    members.write(A, "SET alone v");
+    [B, C]
+        .into_iter()
+        .for_each(|index| members.start_again(index));
+    await_members(&members, "abc");
+    members.write(B, "SET bill:new v");
+    await_value(&members, B, "bill:old", "v");
+    await_value(&members, C, "old", "v");
+}
+
+#[test]
 fn a_group_with_scopes_adds_a_member_and_removes_its_primary() {
     let mut members = Members::new(4, 2, REPLICATED);
     members.set_scopes("bill:=b|c", "follow = \"*\"");

@@ -62,7 +62,9 @@ impl Ownership {
     pub(super) fn rank_elected_copies(&mut self, scope: ScopeIndex) {
         let own = self.copy(scope).complete.filter(|of| of.number > 0);
         let others = || self.reports(scope).filter_map(|of| of?.complete);
-        let is_first = self.others().all(|at| self.peers[at].witness == Some(true));
+        // A member that is still being added need not have answered.
+        let is_blank = |at: usize| self.peers[at].witness.unwrap_or(!self.quorum.is_voter(at));
+        let is_first = self.others().all(is_blank);
         let best = others().chain(own).max().filter(|_| is_first);
         let has_twin = others().any(|of| Some(of) == own);
         let state = self.state_mut(scope);
