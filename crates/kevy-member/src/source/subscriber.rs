@@ -47,7 +47,7 @@ pub(crate) struct Subscriber {
     has_cancelled_stagings: bool,
     /// The last send has left no record behind.
     is_caught_up: bool,
-    /// From the start of a full sync until the follower is within the backlog again.
+    /// From the start of a full sync until the follower has caught up. At the edge of the backlog, the next write would drop it.
     has_reserve: bool,
     large: LargeKeys,
 }
@@ -155,7 +155,7 @@ impl Subscriber {
 
     /// Behind which offset it needs records beyond the backlog's limit, and how many bytes of them it may have.
     pub(super) fn reserve(&mut self, is_in_use: bool) -> Option<(u64, usize)> {
-        self.has_reserve &= is_in_use || self.ack.is_none();
+        self.has_reserve &= is_in_use || self.ack.is_none() || !self.is_caught_up;
         let offset = self.resumes_at().filter(|_| self.has_reserve)?;
         Some((offset, SYNC_RESERVE_BYTES + self.bytes as usize))
     }
