@@ -46,7 +46,7 @@ pub(super) fn within(disk: &MemoryDisk, directory: &str) -> MemoryDisk {
 pub(super) fn is_whole(disk: &SimulatedDisk) -> bool {
     let ballot = disk.look(BALLOT_FILE, |bytes| Ballot::decode(bytes?).ok());
     let scopes = disk.look(SCOPE_MEMORY_FILE, |bytes| ScopeState::decode(bytes?).ok());
-    ballot.is_some_and(|ballot| !ballot.hollow)
+    ballot.is_some_and(|ballot| !ballot.hollow && ballot.epoch.0 > 0)
         || scopes.is_some_and(|state| {
             let mut copies = state.copies.iter();
             copies.all(|(_, copy)| !copy.is_loading && !copy.wants_back)
