@@ -50,7 +50,7 @@ impl Subscriber for Listener {
     }
 
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        let is_said_by_a_node = ["kevy_node", "kevy_log"]
+        let is_said_by_a_node = ["kevy_node", "kevy_log", "kevy_member"]
             .iter()
             .any(|name| metadata.target().starts_with(name));
         *metadata.level() <= Level::INFO && metadata.is_event() && is_said_by_a_node

@@ -48,7 +48,7 @@ impl Node {
 
     /// After a failed start, sets the files aside that the simulator has damaged.
     pub(super) async fn heal(&self, error: io::Error) -> io::Result<()> {
-        let Some(disk) = self.disk.as_ref().filter(|disk| disk.has_rotted.take()) else {
+        let Some(disk) = self.disk.as_ref().filter(|disk| disk.has_rotted.get()) else {
             return Err(error);
         };
         let source = if self.elects() {
@@ -58,6 +58,9 @@ impl Node {
         };
         let (startup, unix_ms) = (Startup::default(), simulated_time().as_millis() as i64);
         let aside = set_damage_aside(&mut disk.reliable(), source, &startup, unix_ms).await;
-        aside.map_err(io::Error::other)?.map(drop).ok_or(error)
+        aside.map_err(io::Error::other)?.ok_or(error)?;
+        // Only now: a crash may come in between.
+        disk.has_rotted.set(false);
+        Ok(())
     }
 }
