@@ -187,6 +187,11 @@ impl Scene for Play {
         self.writers.iter().all(|writer| writer.get().is_some())
     }
 
+    /// Writers are known here by their acknowledgements, which a failing disk withholds. All prefixes are demanded after healing.
+    fn has_opened(&self) -> bool {
+        self.writers.iter().any(|writer| writer.get().is_some())
+    }
+
     fn prefixes(&self) -> Vec<String> {
         PREFIXES.map(String::from).into()
     }

@@ -162,7 +162,7 @@ impl<P: Scene> Stage<P> {
             })?;
             self.choose_data(sim, member)?;
         }
-        self.step_until(sim, FIRST_WITHIN, is_writable)?;
+        self.step_until(sim, FIRST_WITHIN, |_| play.has_opened())?;
         self.disturb(sim)?;
         match self.step_until(sim, play.recovery_limit(), is_writable) {
             Err(violation) if violation.check == PROGRESS && play.needs_operator() => {

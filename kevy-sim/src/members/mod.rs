@@ -134,6 +134,11 @@ pub(crate) trait Scene: Sized + 'static {
     /// Whether every key has a member that accepts writes.
     fn is_writable(&self) -> bool;
 
+    /// Whether the first election is over.
+    fn has_opened(&self) -> bool {
+        self.is_writable()
+    }
+
     /// What clients' keys begin with. Each prefix has one writer.
     fn prefixes(&self) -> Vec<String>;
 
