@@ -20,6 +20,8 @@ mod cuts;
 mod finder;
 mod freshness;
 #[doc(hidden)]
+pub mod names;
+#[doc(hidden)]
 pub mod psync;
 mod refusals;
 mod release;

@@ -1,12 +1,14 @@
 //! Connections that a shard asks for ([`Transport::connect`](kevy_node::host::Transport::connect)), until they are made.
 //!
-//! The system's lookup of names blocks, so each has a thread of its own for as long as it lasts. Addresses are tried one
+//! The system's lookup of names blocks, so each has a thread of its own for as long as it lasts. If it fails or is slow, the
+//! name's [last good addresses](kevy_replicate::names) stand in. Addresses are tried one
 //! after the other, without blocking; the shard's poller says when one has an end. One that is silent makes way for the others, and
 //! is tried again after them with twice the patience.
 
 use super::listener::set_tcp_options;
 use super::mesh::Bell;
 use kevy_node::host::{CONNECT_TIMEOUT, MAX_CONNECTS, Slot};
+use kevy_replicate::names;
 use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
 use rustix::fd::AsRawFd;
@@ -14,7 +16,7 @@ use rustix::io::Errno;
 use socket2::{Domain, Protocol, Socket, Type};
 use std::collections::VecDeque;
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
@@ -57,6 +59,15 @@ impl Attempt {
             untried: VecDeque::new(),
             reason: format!("{address}: the DNS lookup timed out"),
         }
+    }
+
+    /// These addresses are tried if the lookup is slow.
+    fn stand_by(&mut self, addresses: Vec<SocketAddr>) {
+        self.untried = addresses
+            .into_iter()
+            .map(|at| (at, FIRST_PATIENCE))
+            .collect();
+        self.due = Instant::now() + names::LOOKUP_PATIENCE;
     }
 }
 
@@ -142,11 +153,14 @@ impl Connecting {
             attempt.untried.push_back((address, FIRST_PATIENCE));
             return self.try_next(attempt, registry);
         }
+        if let Some(known) = split(address).and_then(|(host, port)| names::last_good(host, port)) {
+            attempt.stand_by(known);
+        }
         match self.look_up(address, slot, number) {
             Ok(()) => self.attempts.push(attempt),
             Err(reason) => {
                 attempt.reason = format!("{address}: {reason}");
-                self.give_up(attempt);
+                self.try_next(attempt, registry);
             }
         }
     }
@@ -167,6 +181,7 @@ impl Connecting {
                     attempt.untried.push_back((address, attempt.patience * 2));
                     self.try_next(attempt, registry);
                 }
+                None if now < attempt.until => self.try_next(attempt, registry),
                 Some(_) | None => self.give_up(attempt),
             }
         }
@@ -211,7 +226,16 @@ impl Connecting {
         registry: &Registry,
     ) {
         match found {
+            Ok(addresses)
+                if attempt
+                    .trying
+                    .as_ref()
+                    .is_some_and(|(at, _)| addresses.contains(at)) =>
+            {
+                self.attempts.push(attempt);
+            }
             Ok(addresses) => {
+                attempt.trying = None;
                 let addresses = addresses.into_iter();
                 attempt.untried = addresses.map(|at| (at, FIRST_PATIENCE)).collect();
                 "the name has no address".clone_into(&mut attempt.reason);
@@ -261,9 +285,7 @@ impl Connecting {
         let (host, counted) = (host.to_owned(), Arc::clone(&self.lookups));
         let (found, bell) = (self.found.0.clone(), self.bell.clone());
         let look_up = move || {
-            let addresses = (host.as_str(), port)
-                .to_socket_addrs()
-                .map(Iterator::collect);
+            let addresses = names::look_up(&host, port);
             let addresses = addresses.map_err(|error| io::Error::other(format!("{host}: {error}")));
             drop(counted);
             // Nobody listens if the shard is gone, and then nobody wants to know.
@@ -349,12 +371,20 @@ mod tests {
 
     /// Connects to a name that has these addresses; gives the peer, or the reason.
     fn connect(addresses: Vec<SocketAddr>) -> Result<SocketAddr, String> {
+        connect_after(|connecting, attempt, registry| {
+            connecting.take_addresses(attempt, Ok(addresses), registry);
+        })
+    }
+
+    fn connect_after(
+        begin: impl FnOnce(&mut Connecting, Attempt, &Registry),
+    ) -> Result<SocketAddr, String> {
         let (mut poll, mut events) = (Poll::new().unwrap(), Events::with_capacity(4));
         let waker = Waker::new(poll.registry(), DOORBELL).unwrap();
         let doorbells: Arc<[Doorbell]> = Arc::new([Doorbell::new(waker)]);
         let mut connecting = Connecting::new(mesh::<()>(&doorbells)[0].bell(), 0);
         let attempt = Attempt::new(1, "name:1", Slot(0));
-        connecting.take_addresses(attempt, Ok(addresses), poll.registry());
+        begin(&mut connecting, attempt, poll.registry());
         for _ in 0..100 {
             if let Some(failed) = connecting.advance(poll.registry()).next() {
                 return Err(failed.reason);
@@ -382,6 +412,17 @@ mod tests {
         let ((silent, _kept), (refusing, _bound)) = (silent(), refusing());
         let reason = format!("{silent}: connection timed out");
         assert_eq!(connect(vec![silent, refusing]), Err(reason));
+    }
+
+    #[test]
+    fn the_last_good_address_is_used_while_a_lookup_hangs() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let known = listener.local_addr().unwrap();
+        let peer = connect_after(|connecting, mut attempt, _| {
+            attempt.stand_by(vec![known]);
+            connecting.attempts.push(attempt);
+        });
+        assert_eq!(peer, Ok(known));
     }
 
     #[test]

@@ -15,7 +15,6 @@ use mio::net::TcpStream;
 use mio::{Events, Poll, Token};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Write};
-use std::net::ToSocketAddrs;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -261,7 +260,11 @@ fn work(machine: &mut Machine, core: &Core, may_write: bool) -> bool {
 
 /// Each attempt draws one of the addresses of the name, in case one of them never answers.
 fn connect(address: &str) -> io::Result<TcpStream> {
-    let addresses: Vec<_> = address.to_socket_addrs()?.collect();
+    let parts = address
+        .rsplit_once(':')
+        .and_then(|(host, port)| Some((host, port.parse().ok()?)));
+    let (host, port) = parts.ok_or(ErrorKind::InvalidInput)?;
+    let addresses = kevy_replicate::names::resolve(host, port)?;
     let at = crate::core::random().checked_rem(addresses.len() as u64);
     TcpStream::connect(addresses[at.ok_or(ErrorKind::AddrNotAvailable)? as usize])
 }

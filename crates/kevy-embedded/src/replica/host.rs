@@ -160,8 +160,7 @@ impl Host<'_> {
             (None, Some(id)) => {
                 let upstream = self.finder.upstream();
                 let port = upstream.port.saturating_add(index as u16);
-                let addresses = (&*upstream.host, port).to_socket_addrs()?;
-                let mut addresses: Vec<_> = addresses.collect();
+                let mut addresses = kevy_replicate::names::resolve(&upstream.host, port)?;
                 // Each attempt starts at another address, in case one of them never answers.
                 let first = (id.0 as usize - 1).checked_rem(addresses.len());
                 addresses.rotate_left(first.unwrap_or(0));

@@ -9,7 +9,7 @@ use mio::net::TcpStream;
 use mio::{Poll, Token};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 
 /// Tokens of probes begin here, above those of streams.
 const FIRST_TOKEN: usize = 1 << 20;
@@ -67,7 +67,7 @@ impl Probes {
 
 impl Probe {
     fn open(link: LinkId, address: &Address, poll: &Poll) -> io::Result<Self> {
-        let mut untried: Vec<_> = (&*address.host, address.port).to_socket_addrs()?.collect();
+        let mut untried = kevy_replicate::names::resolve(&address.host, address.port)?;
         untried.reverse();
         Self::connect(link, untried, poll)
     }
