@@ -1,18 +1,30 @@
 //! The two clocks, as the engine wants them.
 
 use kevy_proto::time::{Instant, Now, UnixMillis};
-use std::time::{SystemTime, UNIX_EPOCH};
+use rustix::time::{ClockId, clock_gettime};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+/// It counts while the machine is suspended, so a member that wakes up finds its lease expired.
+#[cfg(target_os = "linux")]
+const MONOTONIC: ClockId = ClockId::Boottime;
+#[cfg(not(target_os = "linux"))]
+const MONOTONIC: ClockId = ClockId::Monotonic;
+
+fn since_boot() -> Duration {
+    let time = clock_gettime(MONOTONIC);
+    Duration::new(time.tv_sec.unsigned_abs(), time.tv_nsec as u32)
+}
 
 /// Reads the clocks; monotonic time counts from its making.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
-    start: std::time::Instant,
+    start: Duration,
 }
 
 impl Clock {
     pub(crate) fn start() -> Self {
         Self {
-            start: std::time::Instant::now(),
+            start: since_boot(),
         }
     }
 
@@ -25,6 +37,6 @@ impl Clock {
     }
 
     pub(crate) fn monotonic(self) -> Instant {
-        Instant::from_nanos(self.start.elapsed().as_nanos() as u64)
+        Instant::from_nanos(since_boot().saturating_sub(self.start).as_nanos() as u64)
     }
 }
