@@ -198,9 +198,7 @@ fn publish(partial: &Path, path: &Path) -> Result<(), TransferError> {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         Some(_) | None => Path::new("."),
     };
-    File::open(parent)
-        .and_then(|directory| directory.sync_all())
-        .map_err(fault)
+    kevy_log::fs::sync_directory(parent).map_err(fault)
 }
 
 fn write_keys(

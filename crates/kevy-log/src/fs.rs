@@ -144,7 +144,7 @@ impl FileDisk {
     }
 
     fn sync_directory(&self) -> io::Result<()> {
-        File::open(&self.directory)?.sync_all()
+        sync_directory(&self.directory)
     }
 
     fn create_parent(&self, name: &str) -> io::Result<()> {
@@ -156,7 +156,7 @@ impl FileDisk {
 
     fn sync_parent(&self, name: &str) -> io::Result<()> {
         let parent = name.rsplit_once('/').map_or("", |(parent, _)| parent);
-        File::open(self.directory.join(parent))?.sync_all()
+        sync_directory(&self.directory.join(parent))
     }
 
     fn names(&self) -> io::Result<Vec<String>> {
@@ -264,7 +264,26 @@ fn create_durably(directory: &Path) -> io::Result<()> {
         .count();
     fs::create_dir_all(&directory)?;
     let mut parents = directory.ancestors().skip(1).take(missing);
-    parents.try_for_each(|parent| File::open(parent)?.sync_all())
+    parents.try_for_each(sync_directory)
+}
+
+/// Makes the names in a directory durable.
+///
+/// # Errors
+/// As the file system says, unless it [cannot do that](unless_unsupported).
+pub fn sync_directory(directory: &Path) -> io::Result<()> {
+    unless_unsupported(File::open(directory)?.sync_all())
+}
+
+/// The outcome of a directory's sync. Some network and FUSE file systems have none, and answer `EINVAL`.
+///
+/// # Errors
+/// Any other error.
+pub fn unless_unsupported(synced: io::Result<()>) -> io::Result<()> {
+    match synced {
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
+        synced => synced,
+    }
 }
 
 fn owner(file: &File) -> String {

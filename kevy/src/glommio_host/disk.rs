@@ -237,7 +237,7 @@ impl Shared {
 
     async fn sync_directory(&self) -> io::Result<()> {
         let directory = Directory::open(&self.directory).await?;
-        directory.sync().await?;
+        kevy_log::fs::unless_unsupported(directory.sync().await.map_err(io::Error::from))?;
         directory.close().await?;
         Ok(())
     }

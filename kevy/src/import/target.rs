@@ -95,7 +95,7 @@ fn remove_data(directory: &Path) -> io::Result<()> {
             fs::remove_file(directory.join(name))?;
         }
     }
-    File::open(directory)?.sync_all()
+    kevy_log::fs::sync_directory(directory)
 }
 
 /// What is in `directory`, which need not exist.

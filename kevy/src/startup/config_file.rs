@@ -28,7 +28,7 @@ fn replace(path: &Path, temporary: &Path, text: &str) -> io::Result<()> {
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     fs::rename(temporary, path)?;
-    File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()
+    kevy_log::fs::sync_directory(path.parent().unwrap_or(Path::new(".")))
 }
 
 #[cfg(test)]
