@@ -257,7 +257,7 @@ fn run_shards(
 ) -> Result<Option<Restart>, StartError> {
     let addresses_for_replicas = addresses(&listeners, |door| door == Door::Replication);
     let addresses = addresses(&listeners, Door::is_for_clients);
-    let plan = Plan::new(settings.server.threads, settings.server.port);
+    let plan = Plan::new(settings);
     if !plan.is_pinned() {
         tracing::info!(
             "Shards are not pinned: there are more of them than usable cores, or a CPU quota"

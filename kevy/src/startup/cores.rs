@@ -1,5 +1,6 @@
 //! Which core each shard runs on.
 
+use kevy_node::settings::Settings;
 use rustix::thread::{CpuSet, sched_getaffinity};
 use std::path::Path;
 
@@ -16,10 +17,8 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// Gives each of `shards` a core of its own among those this process may use, if there are enough.
-    ///
-    /// `offset` turns the choice, so that small servers beside each other do not all use the first core.
-    pub(crate) fn new(shards: u16, offset: u16) -> Self {
+    /// Gives each shard a core of its own among those this process may use, if there are enough.
+    pub(crate) fn new(settings: &Settings) -> Self {
         let usable = if Path::new(ONLINE_CORES).exists() {
             usable_cores()
         } else {
@@ -30,8 +29,8 @@ impl Plan {
         Self::among(
             &usable,
             parallelism,
-            usize::from(shards),
-            usize::from(offset),
+            usize::from(settings.server.threads),
+            offset(settings),
         )
     }
 
@@ -64,6 +63,18 @@ impl Plan {
     }
 }
 
+/// Where the choice of cores begins, so that servers on one machine use different ones. Members in containers have the same
+/// port, so they go by their places in `peers`.
+fn offset(settings: &Settings) -> usize {
+    match settings.membership() {
+        Ok(Some(table)) => {
+            let first = usize::from(table.members()[0].client_port);
+            first + table.own_index() * usize::from(settings.server.threads)
+        }
+        Ok(None) | Err(_) => usize::from(settings.server.port),
+    }
+}
+
 /// The cores that the affinity of this process allows.
 fn usable_cores() -> Vec<usize> {
     let Ok(allowed) = sched_getaffinity(None) else {
@@ -89,6 +100,21 @@ mod tests {
             !Plan::among(&[0, 1], 1, 2, 0).may_spin(),
             "a quota of one core"
         );
+    }
+
+    #[test]
+    fn members_with_one_port_get_different_cores() {
+        let mut settings = Settings::default();
+        settings.server.threads = 2;
+        settings.cluster.peers = Some("a@a:6204:6004,b@b:6204:6004,c@c:6204:6004".into());
+        let mut cores = Vec::new();
+        for name in ["a", "b", "c"] {
+            settings.cluster.node_id = Some(name.into());
+            let plan = Plan::among(&[0, 1, 2, 3, 4, 5], 6, 2, offset(&settings));
+            cores.extend([plan.core(0), plan.core(1)].into_iter().flatten());
+        }
+        cores.sort_unstable();
+        assert_eq!(cores, [0, 1, 2, 3, 4, 5]);
     }
 
     #[test]

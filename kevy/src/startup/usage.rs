@@ -3,8 +3,7 @@
 use kevy_node::process::Usage;
 use std::fs;
 
-/// Bytes of a page and ticks of a second, as Linux on the machines that kevy runs on has them.
-const PAGE_BYTES: u64 = 4096;
+/// Linux shows 100 ticks a second in `/proc`.
 const MICROS_PER_TICK: u64 = 10_000;
 
 /// What is counted now; zero where it cannot be read.
@@ -20,13 +19,18 @@ pub(crate) fn usage() -> Usage {
 
 /// Resident memory, in bytes; zero if it cannot be read.
 fn resident_bytes() -> u64 {
-    field(&read("/proc/self/statm"), 1) * PAGE_BYTES
+    size(&read("/proc/self/status"), "VmRSS:")
 }
 
 /// The part of it that no file backs: the heap and the stacks, without the code.
 pub(crate) fn anonymous_bytes() -> u64 {
-    let sizes = read("/proc/self/statm");
-    field(&sizes, 1).saturating_sub(field(&sizes, 2)) * PAGE_BYTES
+    size(&read("/proc/self/status"), "RssAnon:")
+}
+
+/// A line of `/proc/self/status`, in bytes. It counts KiB, whatever the size of a page.
+fn size(status: &str, name: &str) -> u64 {
+    let line = status.lines().find_map(|line| line.strip_prefix(name));
+    field(line.unwrap_or_default(), 0) * 1024
 }
 
 fn read(path: &str) -> String {
@@ -53,6 +57,15 @@ mod tests {
     fn a_running_process_has_memory() {
         let usage = usage();
         assert!(usage.resident_bytes > 1 << 16 && usage.machine_bytes > usage.resident_bytes);
+    }
+
+    #[test]
+    fn sizes_are_read_in_kibibytes() {
+        let status = "VmHWM:\t 9 kB\nVmRSS:\t    64 kB\n";
+        assert_eq!(
+            (size(status, "VmRSS:"), size(status, "RssAnon:")),
+            (65536, 0)
+        );
     }
 
     #[test]
