@@ -122,6 +122,19 @@ fn set_repl(stack: &mut Stack<'_>, _: &mut Context<'_>) -> Result<i32, Raised> {
     Ok(0)
 }
 
+/// Escapes control characters, with which a script could forge lines of the log or steer a terminal.
+fn printable(text: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    for character in text.chars() {
+        if character.is_control() {
+            out.extend(character.escape_default());
+        } else {
+            out.push(character);
+        }
+    }
+    out
+}
+
 fn log(stack: &mut Stack<'_>, context: &mut Context<'_>) -> Result<i32, Raised> {
     if stack.arguments() < 2 {
         return Err(Raised::reply(
@@ -137,7 +150,7 @@ fn log(stack: &mut Stack<'_>, context: &mut Context<'_>) -> Result<i32, Raised> 
     let pieces: Vec<_> = pieces.collect();
     check_size(pieces.iter().map(|piece| piece.len()).sum())?;
     let text = pieces.join(&b' ');
-    let text = String::from_utf8_lossy(&text);
+    let text = printable(&String::from_utf8_lossy(&text));
     match level as i64 {
         0..=3 if context.host.as_ref().is_some_and(|host| host.is_dry_run()) => {}
         0 => tracing::debug!(target: "script", "{text}"),

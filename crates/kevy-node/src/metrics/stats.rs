@@ -191,8 +191,12 @@ impl Stats {
         let code = error.code();
         if let Some(count) = self.errors.get_mut(code) {
             *count += 1;
-        } else if self.errors.len() < MAX_ERROR_CODES {
-            self.errors.insert(code.to_owned(), 1);
+            return;
+        }
+        // A script chooses its own code, which becomes part of a field's name in `INFO`.
+        let code = code.replace(|of: char| of.is_control() || "#:".contains(of), "_");
+        if self.errors.len() < MAX_ERROR_CODES || self.errors.contains_key(&code) {
+            *self.errors.entry(code).or_default() += 1;
         }
     }
 
