@@ -45,6 +45,8 @@ impl Active<'_, '_> {
         signals.report(shard.env.id(), script.clone());
         shard.refuse_parts(&busy_error(script.is_function));
         shard.attend();
+        // As in Redis, `TIME` stands still only until a script is slow.
+        shard.exec.unit.unix_micros = None;
         signals.report(shard.env.id(), script)
     }
 }
