@@ -58,6 +58,8 @@ pub struct Startup {
     pub stop_writes_on_bgsave_error: bool,
     /// `scrub-rate`, in bytes per second over all shards.
     pub scrub_rate: u64,
+    /// `[cluster] node_local`.
+    pub node_local: bool,
     /// Where metrics and probes are served over HTTP, if anywhere.
     pub metrics_listen: Option<SocketAddr>,
     /// The host says that `threads` is not the number of its cores, so a rewritten file must state it.
@@ -75,6 +77,7 @@ impl Default for Startup {
             dbfilename: "dump.rdb".into(),
             stop_writes_on_bgsave_error: true,
             scrub_rate: 1024 * 1024,
+            node_local: false,
             metrics_listen: None,
             overrides_threads: false,
         }

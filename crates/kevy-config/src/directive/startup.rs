@@ -87,6 +87,18 @@ pub(super) static ROWS: &[Directive<Startup>] = &[
         ..blank()
     },
     Directive {
+        section: "cluster",
+        key: "node_local",
+        env: Some("KEVY_CLUSTER_NODE_LOCAL"),
+        name: "cluster-node-local",
+        kind: Kind::Switch(Field {
+            read: |startup| Some(startup.node_local),
+            write: |startup, is_local| startup.node_local = is_local,
+        }),
+        about: "Each shard's port acts as a node of Redis Cluster, so that what clients ask of every master adds up. It includes local_scan.",
+        ..blank()
+    },
+    Directive {
         section: "metrics",
         key: "listen",
         name: metrics::NAME,

@@ -5,6 +5,7 @@ use super::Clients;
 use crate::base::Env;
 use kevy_config::Settings;
 use kevy_engine::{Event, EventClasses};
+use kevy_proto::ids::ShardId;
 
 /// The classes that the settings want.
 fn wanted(settings: &Settings) -> EventClasses {
@@ -24,23 +25,28 @@ impl Clients {
         let classes = wanted(env.settings());
         for (database, event) in events {
             let (key, name) = (&event.key, event.name.as_bytes());
+            let origin = env
+                .startup()
+                .node_local
+                .then(|| env.map().owner_of_key(key));
             if classes.any(EventClasses::KEYSPACE) {
-                self.gather_notification((b"__keyspace@", database), key, name);
+                self.gather_notification(origin, (b"__keyspace@", database), key, name);
             }
             if classes.any(EventClasses::KEYEVENT) {
-                self.gather_notification((b"__keyevent@", database), name, key);
+                self.gather_notification(origin, (b"__keyevent@", database), name, key);
             }
         }
     }
 
     fn gather_notification(
         &mut self,
+        origin: Option<ShardId>,
         (prefix, database): (&'static [u8], u32),
         topic: &[u8],
         message: &[u8],
     ) {
         let mut digits = itoa::Buffer::new();
         let channel = [prefix, digits.format(database).as_bytes(), b"__:", topic].concat();
-        self.publish(&channel, message, false);
+        self.publish_from(origin, &channel, message, false);
     }
 }

@@ -34,6 +34,7 @@ impl Clients {
     pub(crate) fn relay(&mut self, channel: &[u8], message: &[u8], sharded: bool) {
         if self.shared.is_relaying.load(Ordering::Acquire) {
             let publication = Publication {
+                origin: None,
                 channel: Bytes::copy_from_slice(channel),
                 message: Bytes::copy_from_slice(message),
                 sharded,

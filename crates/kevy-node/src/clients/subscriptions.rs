@@ -6,9 +6,10 @@
 use super::Clients;
 use super::mail::Mail;
 use super::session::{Session, State};
-use crate::base::{Env, Slot};
+use crate::base::{Door, Env, Slot};
 use bytes::{Bytes, BytesMut};
 use kevy_engine::glob;
+use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Encoder, RespVersion};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,6 +38,15 @@ pub struct Publication {
     pub message: Bytes,
     /// Whether `SPUBLISH` did it: it reaches subscribers of shard channels instead of the others.
     pub sharded: bool,
+    /// Of the shards' ports, only this one's subscribers get it: it is an event of a key under `[cluster] node_local`.
+    pub(crate) origin: Option<ShardId>,
+}
+
+impl Publication {
+    fn reaches(&self, session: &Session) -> bool {
+        self.origin
+            .is_none_or(|origin| !matches!(session.peer.door, Door::Shard(id) if id != origin))
+    }
 }
 
 /// Names of one session's subscriptions, per topic.
@@ -138,6 +148,7 @@ impl Subscriptions {
             channel,
             message,
             sharded,
+            ..
         } = publication;
         let (topic, kind): (_, &[u8]) = if *sharded {
             (Topic::ShardChannel, b"smessage")
@@ -165,7 +176,7 @@ impl Subscriptions {
         out: &mut BytesMut,
     ) {
         self.for_each_match(publication, |frame, subscribers| {
-            if subscribers.contains(&session.slot) {
+            if subscribers.contains(&session.slot) && publication.reaches(session) {
                 out.extend_from_slice(frame.encoded(session.client.version));
             }
         });
@@ -183,6 +194,11 @@ impl Subscriptions {
 }
 
 impl Clients {
+    /// The subscriptions of this shard's sessions.
+    pub(crate) fn own_subscriptions(&self) -> &Subscriptions {
+        &self.subscriptions
+    }
+
     /// Subscribes `session` to `name`, which it may be already.
     pub(crate) fn subscribe(
         &mut self,
@@ -229,6 +245,16 @@ impl Clients {
 
     /// Mails a message to the shards of its subscribers. Returns how many deliveries that makes.
     pub(crate) fn publish(&mut self, channel: &[u8], message: &[u8], sharded: bool) -> usize {
+        self.publish_from(None, channel, message, sharded)
+    }
+
+    pub(super) fn publish_from(
+        &mut self,
+        origin: Option<ShardId>,
+        channel: &[u8],
+        message: &[u8],
+        sharded: bool,
+    ) -> usize {
         let (count, shards) = self.shared.directory.receivers(channel, sharded);
         if count > 0 {
             let (channel, message) = (
@@ -239,6 +265,7 @@ impl Clients {
                 channel,
                 message,
                 sharded,
+                origin,
             };
             for shard in shards {
                 self.mail(shard, Mail::Publication(publication.clone(), None));
@@ -261,6 +288,7 @@ impl Clients {
                     if let Some(Some(session)) = self.sessions.get_mut(slot.index())
                         && session.state != State::Draining
                         && Some(slot) != except
+                        && publication.reaches(session)
                     {
                         session
                             .replies

@@ -104,6 +104,8 @@ pub(crate) struct GroupView {
     primary: Option<usize>,
     /// The last primary that this run has known.
     last_primary: Option<usize>,
+    /// This member has been the primary in this run.
+    has_led: bool,
     is_editing: bool,
 }
 
@@ -124,6 +126,16 @@ impl GroupView {
     /// The member that accepts writes, if one is known.
     pub(crate) fn primary(&self) -> Option<&MemberView> {
         self.primary.map(|index| &self.members[index])
+    }
+
+    /// The primary, or during an election the last one that this run has known.
+    pub(crate) fn last_primary(&self) -> Option<&MemberView> {
+        self.last_primary.map(|index| &self.members[index])
+    }
+
+    /// Whether cluster clients may still take this member for the primary.
+    pub(crate) fn has_led(&self) -> bool {
+        self.has_led
     }
 
     /// The member that replies show as the master, which they must have. As in Redis, a failed one stays until it is replaced.
@@ -179,6 +191,7 @@ impl Group {
             epoch: 0,
             primary: None,
             last_primary: None,
+            has_led: false,
             is_editing: false,
         };
         let group = Self {
@@ -234,6 +247,7 @@ impl Group {
             epoch: status.primary.map_or(before.epoch, |_| status.epoch),
             primary: status.primary,
             last_primary: status.primary.or(before.last_primary),
+            has_led: before.has_led || status.primary == Some(before.own),
             is_editing: status.is_editing,
         }
     }

@@ -9,9 +9,10 @@ use kevy_proto::resp::{Args, Encoder, ErrorReply, RequestBuffer, RespVersion};
 
 impl Scripts {
     /// Carries out the subcommand `name`, and lets the other shards know. Appends what has to be logged in every store.
+    /// `may_repeat`: the client sends it to every shard's port, so it is no error if it has been done already.
     pub(crate) fn change_libraries(
         &mut self,
-        name: &str,
+        (name, may_repeat): (&str, bool),
         args: Args<'_>,
         version: RespVersion,
         out: &mut BytesMut,
@@ -21,10 +22,21 @@ impl Scripts {
         let before = self.libraries.clone();
         let mut reply = Encoder::new(out, version);
         match name {
-            "load" => reply.bulk(self.load_library(args, logged)?.as_bytes()),
+            "load" => reply.bulk(self.load_library(args, may_repeat, logged)?.as_bytes()),
+            "delete"
+                if may_repeat
+                    && self
+                        .libraries
+                        .get(&String::from_utf8_lossy(args.at(2)))
+                        .is_none() =>
+            {
+                reply.ok()
+            }
             "delete" => self.delete_library(args, logged).map(|()| reply.ok())?,
             "flush" => self.flush_libraries(args, logged).map(|()| reply.ok())?,
-            _ => self.restore_libraries(args, logged).map(|()| reply.ok())?,
+            _ => self
+                .restore_libraries(args, may_repeat, logged)
+                .map(|()| reply.ok())?,
         }
         // A library that was loaded again begins anew, even if its text is the same.
         let text_of = |libraries: &Libraries, name: &str| {
@@ -77,10 +89,17 @@ impl Scripts {
             .collect()
     }
 
+    fn has_library(&self, name: &str, code: &[u8]) -> bool {
+        self.libraries
+            .get(name)
+            .is_some_and(|library| library.code[..] == *code)
+    }
+
     /// Returns the library's name.
     fn load_library(
         &mut self,
         args: Args<'_>,
+        may_repeat: bool,
         logged: &mut Vec<RequestBuffer>,
     ) -> Result<String, ErrorReply> {
         let mut replace = false;
@@ -99,7 +118,8 @@ impl Scripts {
         let loaded = vm.load_library(code);
         self.vm = Some(vm);
         let (name, library) = loaded?;
-        self.libraries.add(&name, library, replace)?;
+        let is_repeated = may_repeat && self.has_library(&name, code);
+        self.libraries.add(&name, library, replace || is_repeated)?;
 
         logged.push(loading_effect(code));
         Ok(name)
@@ -148,6 +168,7 @@ impl Scripts {
     fn restore_libraries(
         &mut self,
         args: Args<'_>,
+        may_repeat: bool,
         logged: &mut Vec<RequestBuffer>,
     ) -> Result<(), ErrorReply> {
         if args.len() > 4 {
@@ -174,9 +195,10 @@ impl Scripts {
         let mut vm = self.take_vm()?;
         let mut restored = Ok(());
         for code in &codes {
-            restored = vm
-                .load_library(code)
-                .and_then(|(name, library)| self.libraries.add(&name, library, replace));
+            restored = vm.load_library(code).and_then(|(name, library)| {
+                let is_repeated = may_repeat && self.has_library(&name, code);
+                self.libraries.add(&name, library, replace || is_repeated)
+            });
             if restored.is_err() {
                 break;
             }

@@ -51,6 +51,12 @@ impl Scripts {
             })
             .ok_or(ErrorReply::Syntax)?;
         let (mut reply, mut logged) = (BytesMut::new(), Vec::new());
-        self.change_libraries(name, request, RespVersion::V2, &mut reply, &mut logged)
+        self.change_libraries(
+            (name, false),
+            request,
+            RespVersion::V2,
+            &mut reply,
+            &mut logged,
+        )
     }
 }

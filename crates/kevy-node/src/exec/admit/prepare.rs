@@ -86,6 +86,7 @@ impl Shard {
             self.exec.asker = session.asker();
             self.exec.unit.no_touch = session.client.no_touch;
             self.exec.unit.scanned_store = self.scanned_store(session);
+            self.exec.unit.is_node_local = self.is_node_local(session);
         }
         // What earlier units have sent precedes this reply, and must not reach a subscription that begins now.
         let may_subscribe = next == Next::Unit && matches!(found.handler, Handler::Node(_));

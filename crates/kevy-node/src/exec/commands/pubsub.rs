@@ -300,7 +300,7 @@ fn channels(
             "'. Try PUBSUB HELP.",
         ));
     }
-    let mut names = shard.clients.directory().names(topic);
+    let mut names = subscribed_names(shard, session, topic);
     names.retain(|name| {
         args.get(2)
             .is_none_or(|pattern| glob::matches(pattern, name))
@@ -311,6 +311,18 @@ fn channels(
     Ok(Outcome::Replied)
 }
 
+fn subscribed_names(shard: &Shard, session: &Session, topic: Topic) -> Vec<Bytes> {
+    if shard.is_node_local(session) {
+        return shard
+            .clients
+            .own_subscriptions()
+            .names(topic)
+            .cloned()
+            .collect();
+    }
+    shard.clients.directory().names(topic)
+}
+
 /// `PUBSUB NUMPAT`: a pattern that many listen to counts once, as in Redis.
 fn count_patterns(
     shard: &mut Shard,
@@ -318,7 +330,7 @@ fn count_patterns(
     _: Args<'_>,
     reply: &mut BytesMut,
 ) -> Answered {
-    let patterns = shard.clients.directory().names(Topic::Pattern);
+    let patterns = subscribed_names(shard, session, Topic::Pattern);
     Encoder::new(reply, session.client.version).length(patterns.len());
     Ok(Outcome::Replied)
 }
@@ -335,7 +347,11 @@ fn count_subscribers(
     reply.array(2 * (args.len() - 2));
     for name in args.skip(2).iter() {
         reply.bulk(name);
-        reply.length(shard.clients.directory().subscribers(topic, name));
+        reply.length(if shard.is_node_local(session) {
+            shard.clients.own_subscriptions().subscribers(topic, name)
+        } else {
+            shard.clients.directory().subscribers(topic, name)
+        });
     }
     Ok(Outcome::Replied)
 }

@@ -15,11 +15,25 @@ use std::sync::Arc;
 
 const CLUSTER_DOWN: ErrorReply = ErrorReply::text("CLUSTERDOWN The cluster is down");
 
+/// Which commands with keys a follower runs itself.
+#[derive(Clone, Copy)]
+enum Takes {
+    Nothing,
+    Reads,
+    ReadsAndScripts,
+}
+
 impl Shard {
     /// The group, if cluster clients can get all keys from its primary. Otherwise this server is a cluster of its own.
     pub(in crate::exec) fn cluster_view(&self) -> Option<Arc<GroupView>> {
         let view = self.shared.group.as_ref()?.view();
         view.master().is_in_cluster.then_some(view)
+    }
+
+    /// Whether the session's port acts as a node of its own (`[cluster] node_local`).
+    #[inline]
+    pub(in crate::exec) fn is_node_local(&self, session: &Session) -> bool {
+        matches!(session.peer.door, Door::Shard(_)) && self.env.startup().node_local
     }
 
     /// `-MOVED` to the port of the shard that owns `key`.
@@ -62,10 +76,12 @@ impl Shard {
         if !self.is_follower_port(session) {
             return None;
         }
-        self.redirect_key(
-            session,
-            key_for_primary(found.handler, args, session.client.readonly)?,
-        )
+        let takes = match session.client.readonly {
+            true => Takes::ReadsAndScripts,
+            false if self.redirects_reads() => Takes::Nothing,
+            false => Takes::Reads,
+        };
+        self.redirect_key(session, key_for_primary(found.handler, args, takes)?)
     }
 
     /// Runs a script of a `READONLY` connection. On a follower, one that turns out to write is sent to the primary.
@@ -77,7 +93,7 @@ impl Shard {
         let mut reply = BytesMut::new();
         self.run_planned(call, &mut reply);
         let is_refused = self.is_follower_port(session) && reply.starts_with(b"-READONLY ");
-        let key = key_for_primary(Handler::Engine(call.command), call.args, false);
+        let key = key_for_primary(Handler::Engine(call.command), call.args, Takes::Reads);
         match key
             .filter(|_| is_refused)
             .and_then(|key| self.redirect_key(session, key))
@@ -85,6 +101,11 @@ impl Shard {
             Some(error) => self.reply_error(session, &error),
             None => session.finish_reply(reply),
         }
+    }
+
+    /// A client that only reads would stay with a former primary, and miss writes.
+    fn redirects_reads(&self) -> bool {
+        self.env.startup().node_local || self.cluster_view().is_some_and(|view| view.has_led())
     }
 
     fn is_follower_port(&self, session: &Session) -> bool {
@@ -101,14 +122,19 @@ impl Shard {
 }
 
 /// The key by which a command is routed, unless a follower may run it.
-fn key_for_primary(handler: Handler, args: Args<'_>, is_read_only: bool) -> Option<&[u8]> {
+fn key_for_primary(handler: Handler, args: Args<'_>, takes: Takes) -> Option<&[u8]> {
     match handler {
         // Only the primary reaches the subscribers of all members.
         Handler::Node(row) if row.kind().publishes() => args.get(1),
         Handler::Node(_) => None,
         Handler::Engine(row) => {
             let mut keys = Vec::new();
-            if row.is_write() || (may_write(row) && !is_read_only) {
+            let is_taken = match takes {
+                Takes::Nothing => false,
+                Takes::Reads => !may_write(row),
+                Takes::ReadsAndScripts => true,
+            };
+            if row.is_write() || !is_taken {
                 push_keys(row, args, &mut keys);
             }
             keys.first().copied()

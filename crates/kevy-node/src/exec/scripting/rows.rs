@@ -183,9 +183,13 @@ impl Shard {
             Kind::Function => self.call_function(command, args, version, out),
             _ => {
                 let mut logged = Vec::new();
-                let changed =
-                    self.scripts
-                        .change_libraries(command.name, args, version, out, &mut logged);
+                let changed = self.scripts.change_libraries(
+                    (command.name, self.exec.unit.is_node_local),
+                    args,
+                    version,
+                    out,
+                    &mut logged,
+                );
                 for id in self.env.all_shards().filter(|_| self.durability.has_log()) {
                     logged
                         .iter()
