@@ -5,9 +5,13 @@ use crate::swarm::Options;
 use crate::workloads::Workload;
 
 const WITH_DISK: &[&str] = &["LOADING", "MISCONF", "ERR The server is shutting down"];
-const WITH_MEMBERS: &[&str] = &["NOREPLICAS", "QUIESCED"];
+const WITH_MEMBERS: &[&str] = &["NOREPLICAS"];
 const WITH_ELECTIONS: &[&str] = &["READONLY"];
-const WITH_SCOPES: &[&str] = &["MISDIRECTED", "ERR the connection to the writer at"];
+const WITH_SCOPES: &[&str] = &[
+    "MISDIRECTED",
+    "QUIESCED",
+    "ERR the connection to the writer at",
+];
 
 /// What a command answers because of its arguments, or of a race with other clients.
 const OF_COMMANDS: &[(&str, &str)] = &[
@@ -134,7 +138,8 @@ mod tests {
             Options::from_seed(1, None).with_cluster(),
             Options::from_seed(1, None).with_replication(),
         );
-        assert!(check(&cluster, "SET", "QUIESCED migrating").is_ok());
+        assert!(check(&cluster, "SET", "NOREPLICAS").is_ok());
+        assert!(check(&cluster, "SET", "QUIESCED migrating").is_err());
         assert!(check(&replicated, "SET", "QUIESCED migrating").is_err());
         for command in ["SET", "SAVE", "FAILOVER", "MOVE-SCOPE"] {
             assert!(check(&cluster, command, "ERR syntax error").is_err());

@@ -27,10 +27,9 @@ pub(super) type Visitor = crate::members::Visitor<Play>;
 
 /// Whether a reply says that nothing was done.
 pub(super) fn is_refusal(reply: &Reply) -> bool {
-    const CERTAIN: [&[u8]; 5] = [
+    const CERTAIN: [&[u8]; 4] = [
         b"READONLY",
         b"LOADING",
-        b"QUIESCED",
         b"NOREPLICAS Not enough good replicas",
         b"MISCONF",
     ];

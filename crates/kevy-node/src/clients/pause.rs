@@ -31,13 +31,15 @@ pub(crate) struct Pausing {
     pause: Option<Pause>,
     /// Writes wait for a shutdown, whatever `CLIENT UNPAUSE` says.
     is_for_shutdown: bool,
+    /// The same for a change of primary.
+    is_for_failover: bool,
     waiting: Vec<Slot>,
 }
 
 impl Clients {
     #[inline]
     pub(crate) fn has_pause(&self) -> bool {
-        self.pausing.pause.is_some() || self.pausing.is_for_shutdown
+        self.pausing.pause.is_some() || self.pausing.is_for_shutdown || self.pausing.is_for_failover
     }
 
     /// What waits, if a pause is on.
@@ -45,7 +47,7 @@ impl Clients {
         self.pausing
             .pause
             .map(|pause| pause.mode)
-            .or(self.pausing.is_for_shutdown.then_some(PauseMode::Write))
+            .or(self.has_pause().then_some(PauseMode::Write))
     }
 
     pub(crate) fn pause_deadline(&self) -> Option<Instant> {
@@ -68,6 +70,14 @@ impl Clients {
     /// Begins or ends the pause of writes before a shutdown. Returns whether that is a change.
     pub(crate) fn set_shutdown_pause(&mut self, is_on: bool) -> bool {
         std::mem::replace(&mut self.pausing.is_for_shutdown, is_on) != is_on
+    }
+
+    pub(crate) fn has_failover_pause(&self) -> bool {
+        self.pausing.is_for_failover
+    }
+
+    pub(crate) fn set_failover_pause(&mut self, is_on: bool) {
+        self.pausing.is_for_failover = is_on;
     }
 
     pub(crate) fn hold_for_pause(&mut self, session: &mut Session) {

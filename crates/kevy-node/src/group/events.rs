@@ -1,4 +1,4 @@
-//! What follows from a change of the view: Sentinel's events, and the end of a deposed primary's connections.
+//! What follows from a change of the view: Sentinel's events, and the end of connections to a member whose role has changed.
 
 use super::{GroupView, MemberView};
 use std::sync::Arc;
@@ -22,6 +22,11 @@ impl Change {
     /// Whether this member was the primary, and now knows its successor.
     pub(crate) fn is_deposition(&self) -> bool {
         self.has_new_primary() && self.before.last_primary == Some(self.before.own)
+    }
+
+    /// Whether this member was not the last primary, and now is.
+    pub(crate) fn is_promotion(&self) -> bool {
+        self.has_new_primary() && self.after.last_primary == Some(self.after.own)
     }
 
     /// The channels and messages that a Sentinel publishes for it.

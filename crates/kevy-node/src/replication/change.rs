@@ -7,7 +7,7 @@
 //! fail over ask the target -> fence writes -> the target has everything -> it leads -> follow it
 //! ```
 //!
-//! Fenced writes are refused, nothing of them is done. Whatever fails puts things back as they were.
+//! Fenced writes are refused, or in a failover [wait](super::holding). Whatever fails puts things back as they were.
 
 use super::events::Notice;
 use super::node::{NodeMessage, ShardMessage};

@@ -21,6 +21,7 @@ mod discarding;
 mod discovery;
 mod events;
 mod full_sync;
+mod holding;
 mod install;
 mod links;
 mod logging;
@@ -140,6 +141,8 @@ pub(crate) struct Replication {
     settling_at: Option<u64>,
     /// Writes are refused for a while.
     fence: Option<Fence>,
+    /// They wait instead.
+    hold: Option<holding::Hold>,
     /// The replica that is to have everything.
     hands_over_to: Option<Target>,
     /// No more is taken from the primary; what was taken is being applied.
@@ -275,6 +278,7 @@ impl Replication {
             is_position_unknown: false,
             settling_at: None,
             fence: None,
+            hold: None,
             hands_over_to: None,
             is_stopping: false,
             question: None,

@@ -3,6 +3,7 @@
 use super::change::Fence;
 use super::config::new_sink;
 use super::events::{Event, Notice};
+use super::holding::Hold;
 use super::node::NodeMessage;
 use super::requests::RoleWish;
 use super::target::Target;
@@ -20,6 +21,9 @@ use kevy_replicate::psync::Psync;
 impl Replication {
     /// Refuses writes from now on, and says when none is under way.
     pub(super) fn fence(&mut self, fence: Fence) {
+        if matches!(fence, Fence::Migration(_)) {
+            self.hold = Some(Hold::Handover);
+        }
         self.fence = Some(fence);
         self.events.push(Event::AdmissionChanged);
         self.events.push(Event::Claim(Waiting::Quiesce));
@@ -33,7 +37,7 @@ impl Replication {
 
     /// Writes go on.
     pub(super) fn unfence(&mut self) {
-        self.fence = None;
+        (self.fence, self.hold) = (None, None);
         self.hands_over_to = None;
         self.events.push(Event::AdmissionChanged);
     }
@@ -91,7 +95,7 @@ impl Replication {
     fn become_replica_of(&mut self, env: &mut Env, upstream: Upstream, anew: bool, aim: Aim) {
         let now = env.now().monotonic;
         self.leave_redis(env);
-        self.fence = None;
+        (self.fence, self.hold) = (None, None);
         self.source.follow(Some(upstream.to_string()));
         if let Role::Replica(following) = &mut self.role {
             if anew {
@@ -190,6 +194,7 @@ impl Replication {
         self.tell_election(Notice::CatchingUp(false));
         self.role = Role::Primary;
         self.fence = None;
+        self.hold_for_replicas(cx.env);
         self.open = OpenParts::default();
         self.is_shown = true;
         self.is_partially_synced = false;
@@ -209,11 +214,6 @@ impl Replication {
 
     /// Why writes are refused for a while.
     pub(super) fn fence_refusal(&self) -> Option<ErrorReply> {
-        Some(match self.fence.as_ref()? {
-            Fence::Demotion | Fence::Deposed => super::refusal::READONLY,
-            Fence::Migration(target) => {
-                ErrorReply::Other(format!("QUIESCED migrating to {target}").into())
-            }
-        })
+        self.fence.as_ref().map(|_| super::refusal::READONLY)
     }
 }

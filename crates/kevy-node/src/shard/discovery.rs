@@ -39,11 +39,17 @@ impl Shard {
         if change.is_deposition() {
             tracing::info!("Closing client connections, so that clients look for the new primary");
             self.broadcast_control(ControlMessage::DisconnectClients);
+        } else if change.is_promotion() && self.env.elects() {
+            tracing::info!("Closing client connections, so that clients see the new role");
+            self.broadcast_control(ControlMessage::DisconnectClients);
         }
     }
 
     /// Ends this shard's sessions once they have the replies to what has run. Those that may be used to find the primary stay.
     pub(super) fn disconnect_clients(&mut self) {
+        // A refusal tells more than a closed connection: that nothing was done.
+        self.with_replication(|replication, _| replication.end_hold_for_successor());
+        self.review_hold();
         for slot in self.clients.slots() {
             let is_spared = |session: &Session| {
                 let last = self

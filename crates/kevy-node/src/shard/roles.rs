@@ -5,7 +5,7 @@ use crate::base::{Caller, Lease};
 use crate::durability::Authority;
 use crate::election::ElectionState;
 use crate::group::NOT_PRIMARY;
-use crate::replication::{NodeMessage, Replication, RoleWish, ShardMessage};
+use crate::replication::{Fence, NodeMessage, Replication, RoleWish, ShardMessage};
 use crate::scopes::{ScopeMessage, Scoping};
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::Position;
@@ -76,8 +76,16 @@ impl Shard {
         self.with_replication(|replication, cx| replication.drive_finder(cx.env));
         self.with_replication(|replication, cx| replication.publish_staleness(cx.env));
         self.with_replication(Replication::drive_publications);
+        self.review_hold();
         self.handle_local();
         self.with_replication(|replication, cx| replication.announce_links(cx.env));
+    }
+
+    pub(super) fn review_hold(&mut self) {
+        if let Some(replication) = &mut self.replication {
+            let is_held = replication.poll_hold(&self.env);
+            self.pause_for_failover(is_held);
+        }
     }
 
     fn follow_redis(&mut self) {
@@ -105,6 +113,7 @@ impl Shard {
         let replication = self.replication.as_ref()?;
         Instant::earliest(&[
             replication.deadline(&self.env),
+            replication.hold_deadline(),
             self.durability
                 .log()
                 .and_then(|log| log.replicated_deadline(&self.env)),
@@ -188,11 +197,19 @@ impl Shard {
         if message.needs_store() || self.follows_redis() {
             self.own_store();
         }
+        if matches!(message, ShardMessage::Fence(Fence::Migration(_))) {
+            // Before the fence, which would refuse what is queued.
+            self.pause_for_failover(true);
+        }
+        let leads = matches!(message, ShardMessage::Lead { .. });
         let stops = matches!(message, ShardMessage::StopFollowing);
         self.with_replication(|replication, cx| replication.take_shard_message(cx, message));
         if stops {
             self.take_sink_effects();
             self.with_replication(|replication, _| replication.tell_stopped());
+        }
+        if leads {
+            self.review_hold();
         }
     }
 
@@ -207,6 +224,7 @@ impl Shard {
         self.clients
             .unblock_writers(&mut self.env, &mut self.metrics);
         if for_good {
+            self.with_replication(|replication, cx| replication.hold_for_successor(cx.env));
             self.take_lease(None);
             self.give_up_on_replicas();
             for slot in self.durability.unacknowledged_clients(&self.clients) {

@@ -30,6 +30,16 @@ impl Shard {
         }
     }
 
+    /// Begins or ends the pause of writes during a change of primary.
+    #[inline]
+    pub(crate) fn pause_for_failover(&mut self, is_on: bool) {
+        if self.clients.has_failover_pause() != is_on {
+            self.finish_batches();
+            self.clients.set_failover_pause(is_on);
+            self.review_paused();
+        }
+    }
+
     /// Lets paused sessions try again.
     fn review_paused(&mut self) {
         self.publish_state();

@@ -212,7 +212,10 @@ fn master_address(
         shard.group_view()?,
         Encoder::new(reply, session.client.version),
     );
-    match view.primary().filter(|_| shard.named_group(args).is_ok()) {
+    match view
+        .last_primary()
+        .filter(|_| shard.named_group(args).is_ok())
+    {
         Some(primary) => {
             reply.array(2);
             reply.bulk(primary.host.as_bytes());

@@ -1,0 +1,65 @@
+//! Writes wait during a change of primary, as in Redis: stock clients do not retry the errors of that moment.
+
+use super::Replication;
+use crate::base::Env;
+use kevy_proto::time::Instant;
+use std::time::Duration;
+
+/// How long a primary that has stepped down waits to learn its successor, and a new one for its replicas.
+const HOLD_LIMIT: Duration = Duration::from_secs(3);
+
+/// What writes wait for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Hold {
+    /// The outcome of a handover, which has a timeout of its own.
+    Handover,
+    Successor {
+        until: Instant,
+    },
+    /// As many as `min_replicas_to_write`.
+    Replicas {
+        until: Instant,
+    },
+}
+
+impl Replication {
+    /// The primary of a handover has given up its role.
+    pub(crate) fn hold_for_successor(&mut self, env: &Env) {
+        if self.hold == Some(Hold::Handover) {
+            let until = env.now().monotonic + HOLD_LIMIT;
+            self.hold = Some(Hold::Successor { until });
+        }
+    }
+
+    pub(super) fn hold_for_replicas(&mut self, env: &Env) {
+        let until = env.now().monotonic + HOLD_LIMIT;
+        self.hold = Some(Hold::Replicas { until });
+    }
+
+    /// The successor is known.
+    pub(crate) fn end_hold_for_successor(&mut self) {
+        self.hold
+            .take_if(|hold| matches!(hold, Hold::Successor { .. }));
+    }
+
+    pub(crate) fn hold_deadline(&self) -> Option<Instant> {
+        match self.hold? {
+            Hold::Handover => None,
+            Hold::Successor { until } | Hold::Replicas { until } => Some(until),
+        }
+    }
+
+    /// Whether writes are to wait now.
+    #[inline]
+    pub(crate) fn poll_hold(&mut self, env: &Env) -> bool {
+        let Some(hold) = self.hold else { return false };
+        let wanted = env.settings().replication.min_replicas_to_write as usize;
+        let is_overdue = self
+            .hold_deadline()
+            .is_some_and(|until| until <= env.now().monotonic);
+        let is_met = matches!(hold, Hold::Replicas { .. })
+            && (self.is_replica() || self.good_replicas(env) >= wanted);
+        self.hold.take_if(|_| is_overdue || is_met);
+        self.hold.is_some()
+    }
+}
