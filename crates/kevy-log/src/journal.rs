@@ -10,6 +10,7 @@
 
 mod backoff;
 mod endings;
+mod health;
 mod long_entries;
 mod pinning;
 mod recovery;
@@ -77,6 +78,7 @@ pub struct Journal {
     pin: pinning::Pin,
     /// What went wrong last, until something succeeds.
     fault: Option<DiskFault>,
+    health: health::Health,
     /// Size of the snapshot that the log builds on, in bytes.
     base_bytes: u64,
     /// A segment has begun.
@@ -149,6 +151,7 @@ impl Journal {
             is_removing: false,
             pin: pinning::Pin::default(),
             fault: None,
+            health: health::Health::default(),
             base_bytes,
             is_open: false,
             is_closed: false,

@@ -98,6 +98,8 @@ pub struct LogWriter {
     sync_up_to: u64,
     /// An operation failed; nothing is tried before.
     retry_at: Option<Instant>,
+    /// No sync has succeeded since one failed. A write to the page cache does not show that the disk works.
+    has_failed_sync: bool,
 }
 
 impl LogWriter {
@@ -123,6 +125,7 @@ impl LogWriter {
 
             sync_up_to: position,
             retry_at: None,
+            has_failed_sync: false,
         }
     }
 
@@ -144,7 +147,11 @@ impl LogWriter {
 
     /// Whether the last operation failed: writes are better refused than collected.
     pub fn is_failing(&self) -> bool {
-        self.retry_at.is_some()
+        self.retry_at.is_some() || self.has_failed_sync
+    }
+
+    pub(super) fn is_syncing(&self) -> bool {
+        self.syncing.is_some()
     }
 
     /// Bytes that are held because they are not written, or not known to be durable.
@@ -389,7 +396,9 @@ impl LogWriter {
         let Some(end) = self.syncing.take() else {
             return;
         };
+        self.has_failed_sync = !well;
         if !well {
+            self.sync_up_to = self.sync_up_to.max(end);
             // The kernel may have dropped the pages it could not write: what was written since is written again.
             self.written = self.synced;
             return self.fail(now);

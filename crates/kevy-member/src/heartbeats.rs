@@ -102,6 +102,7 @@ impl Heartbeats {
             let link = index.and_then(|index| self.peers[index].as_ref()?.link);
             let mut own = own.clone();
             own.regions = cx.ownership.regions();
+            own.is_sick = cx.ownership.is_sick();
             let table = match cx.identity.as_ref().zip(index) {
                 Some((identity, index)) => identity.announce(index, &mut own, cx.now),
                 None => Some(heartbeat.envelope.table),

@@ -23,6 +23,7 @@ const HELLO: u8 = 37;
 const BRANCH: u8 = 38;
 const LIST: u8 = 39;
 const MISSING_PEER: u8 = 40;
+const SICK: u8 = 41;
 const REGION: u8 = 48;
 
 /// Where a member's clients connect, beyond what the table of members says.
@@ -39,6 +40,8 @@ pub struct Announcement {
     pub failover: Option<Epoch>,
     /// The number of its shard ports, if it has scopes and answers there for all of them.
     pub cluster_shards: Option<u16>,
+    /// The sender's disk is full, failing or hung.
+    pub is_sick: bool,
     /// The sender's group. Releases before 0.1.1 send none.
     pub hello: Option<Hello>,
     /// The members of its group, once that has an id.
@@ -73,6 +76,9 @@ impl Announcement {
         }
         if let Some(count) = self.cluster_shards {
             field(out, CLUSTER_SHARDS, &count.to_le_bytes());
+        }
+        if self.is_sick {
+            field(out, SICK, &[]);
         }
         for region in &self.regions {
             field(out, REGION, &region.encode());
@@ -123,6 +129,7 @@ impl Announcement {
                 SENTINEL_PORT => found.sentinel_port = Some(port()?),
                 CLUSTER_SHARDS => found.cluster_shards = Some(port()?),
                 REGION => found.regions.push(RegionStatus::decode(bytes)?),
+                SICK => found.is_sick = true,
                 HELLO => found.hello = Some(hello(bytes)?),
                 LIST => found.list = Some(list(bytes)?),
                 MISSING_PEER => found.missing_peer = Some(core::str::from_utf8(bytes).ok()?.into()),
@@ -202,6 +209,7 @@ mod tests {
                 is_ready: true,
             }),
             missing_peer: Some("c@h:1:2".into()),
+            is_sick: true,
             regions: Vec::new(),
             failover: Some(Epoch(3)),
         };

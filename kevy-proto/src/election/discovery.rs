@@ -61,6 +61,11 @@ impl Discovery {
         &self.heard
     }
 
+    /// Whether the member at this place has last said that its disk is sick.
+    pub fn is_sick(&self, member: usize) -> bool {
+        self.heard[member].as_ref().is_some_and(|of| of.is_sick)
+    }
+
     /// Counts the changes of that.
     pub fn changes(&self) -> u64 {
         self.changes

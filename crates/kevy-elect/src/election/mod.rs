@@ -429,6 +429,12 @@ impl Election {
         peers.any(|peer| peer.is_down() || peer.positions.as_ref().is_none_or(is_ahead))
     }
 
+    /// Whether another member has last said that it is ahead.
+    pub fn is_anyone_ahead(&self) -> bool {
+        let mut all = self.peers.iter().filter_map(|peer| peer.positions.as_ref());
+        all.any(|positions| positions.rank() > self.positions.rank())
+    }
+
     /// The members of the group that have not been heard for `down_after`.
     pub fn down(&self) -> impl Iterator<Item = NodeId> {
         let voters = self.others().filter(|index| self.quorum.is_voter(*index));

@@ -19,7 +19,7 @@ impl Election {
         may && !self.role.leads() && !bound
     }
 
-    /// While held, this member does not stand: its group is forming, or it has not got the group's first data yet.
+    /// While held, this member does not stand: its group is forming, it has not got the group's first data yet, or its disk is sick.
     pub fn hold_bootstrap(&mut self, is_held: bool, now: Instant) {
         if core::mem::replace(&mut self.is_bootstrap_held, is_held) != is_held {
             self.watch_support(now);

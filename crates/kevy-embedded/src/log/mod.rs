@@ -391,6 +391,18 @@ impl Log {
         }
     }
 
+    /// Whether the disk is full, failing or hung. A shard whose log is in use does not hold the caller up.
+    pub(crate) fn poll_sickness(&self) -> bool {
+        let now = self.clock.monotonic();
+        let states = self
+            .shards
+            .iter()
+            .filter_map(|shard| shard.state.try_lock().ok());
+        states.fold(false, |is_sick, mut state| {
+            is_sick | state.journal.poll_sickness(now)
+        })
+    }
+
     /// What did not become durable before the end, if anything.
     ///
     /// # Errors

@@ -111,6 +111,7 @@ impl Host {
             .into_iter()
             .for_each(|scope| machine.handle_first_write(scope, now()));
         let may_write = core.log.as_ref().is_none_or(|log| log.takes_more());
+        machine.set_sick(core.log.as_ref().is_some_and(|log| log.poll_sickness()));
         let mut can_work = core.check_open().is_ok();
         if can_work && machine.has_work(may_write) {
             can_work = work(machine, core, may_write);

@@ -45,6 +45,8 @@ pub struct Member {
     pub(crate) last_move: Option<MoveReport>,
     /// Before it, no scope is handed back by itself.
     handback_from: Instant,
+    /// It sends no heartbeats, so that members with healthy disks take over.
+    is_yielding: bool,
 }
 
 #[derive(Debug)]
@@ -110,6 +112,7 @@ impl Member {
             moving: None,
             last_move: None,
             handback_from: now,
+            is_yielding: false,
             electors: Electors::default(),
             survey: Survey::begin(&mut cx),
             writers: Writers::default(),
@@ -263,8 +266,7 @@ impl Member {
         }
         // The others would take it for a member without keys.
         if !(self.cx.ownership.is_blank() && self.survey.is_running(&self.cx)) {
-            self.heartbeats
-                .send(&mut self.cx, self.discovery.announcement(now));
+            self.send_heartbeats(now);
         }
         let cx = &mut self.cx;
         cx.links.drive(&cx.timing(), now);
@@ -422,7 +424,7 @@ impl Member {
             let writer = cx
                 .ownership
                 .handback_target(scope)
-                .filter(|_| cx.ownership.is_serving(scope))?;
+                .filter(|writer| cx.ownership.is_serving(scope) && !self.is_sick(writer))?;
             Some((row.prefix.clone(), writer))
         });
         if let Some((prefix, writer)) = due {

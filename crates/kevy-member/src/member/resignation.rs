@@ -1,6 +1,7 @@
-//! The hand-over before a shutdown.
+//! The hand-over before a shutdown, and from a sick disk.
 
 use super::Member;
+use kevy_proto::election::NodeId;
 use kevy_proto::time::Instant;
 
 impl Member {
@@ -31,6 +32,34 @@ impl Member {
                 let has_candidate = row.fallback.is_some() || row.writer != own;
                 has_peers && has_candidate && ownership.is_serving(scope)
             })
+    }
+
+    /// Says whether the host's disk is full, failing or hung. A sick member leaves its scopes to their standbys, and takes none.
+    pub fn set_sick(&mut self, is_sick: bool) {
+        self.cx.ownership.set_sick(is_sick);
+    }
+
+    /// Whether another member has said that.
+    pub(super) fn is_sick(&self, id: &NodeId) -> bool {
+        let index = self.cx.router.membership().index_of(id);
+        index.is_some_and(|at| self.discovery.is_sick(at))
+    }
+
+    pub(super) fn send_heartbeats(&mut self, now: Instant) {
+        let is_yielding = self
+            .cx
+            .ownership
+            .should_yield(|at| !self.discovery.is_sick(at));
+        if is_yielding && !self.is_yielding {
+            tracing::error!(
+                "The disk is full, failing or hung: unless it recovers, standbys take this member's scopes over. Check the disk"
+            );
+        }
+        self.is_yielding = is_yielding;
+        if !is_yielding {
+            self.heartbeats
+                .send(&mut self.cx, self.discovery.announcement(now));
+        }
     }
 
     /// The shutdown is off.

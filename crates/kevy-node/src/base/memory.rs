@@ -8,6 +8,7 @@ use kevy_proto::scope::WRITERS_FILE;
 use kevy_replicate::RateLimit;
 use parking_lot::Mutex;
 use std::sync::OnceLock;
+use std::sync::atomic::AtomicU16;
 
 /// What every shard has to know of groups before it makes a connection. The default is that of an empty directory.
 #[derive(Clone, Debug, Default)]
@@ -42,6 +43,8 @@ pub(crate) struct SharedGroup {
     pub(super) voters: Mutex<Vec<NodeId>>,
     pub(super) followed: Mutex<Followed>,
     pub(super) refusals: Mutex<RateLimit>,
+    /// How many shards cannot write their logs. Each counts itself.
+    pub(super) sick_disks: AtomicU16,
 }
 
 /// Whom an outside replica follows.
@@ -63,6 +66,7 @@ impl SharedGroup {
                 addressee: memory.followed,
             }),
             refusals: Mutex::default(),
+            sick_disks: AtomicU16::new(0),
         }
     }
 }

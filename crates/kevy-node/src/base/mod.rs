@@ -176,6 +176,22 @@ impl Env {
         self.group.voters.lock()
     }
 
+    /// This shard's disk has fallen sick, or recovered.
+    pub(crate) fn count_sick_disk(&self, is_sick: bool) {
+        let change = if is_sick { 1 } else { u16::MAX };
+        self.group
+            .sick_disks
+            .fetch_add(change, std::sync::atomic::Ordering::Relaxed);
+    }
+
+    /// Whether some shard's disk is full, failing or hung.
+    pub(crate) fn is_sick(&self) -> bool {
+        self.group
+            .sick_disks
+            .load(std::sync::atomic::Ordering::Relaxed)
+            > 0
+    }
+
     pub(crate) fn note_group_id(&self, id: Option<GroupId>) {
         if let Some(id) = id {
             assert_eq!(*self.group.id.get_or_init(|| id), id, "it never changes");

@@ -49,6 +49,8 @@ pub(crate) struct Log {
     pub(crate) follows_clean_shutdown: bool,
     /// When a shutdown stops waiting for a disk that fails.
     pub(super) gives_up_at: Option<Instant>,
+    /// What the other shards were last told of its disk.
+    is_sick: bool,
     /// Its entries are replicated.
     pub(super) is_streamed: bool,
     /// Entries that replication has not taken yet.
@@ -88,6 +90,7 @@ impl Log {
             is_serving: false,
             follows_clean_shutdown: false,
             gives_up_at: None,
+            is_sick: false,
             is_streamed: false,
             appended: VecDeque::new(),
 
@@ -154,6 +157,14 @@ impl Log {
             if self.unsettled.unsynced_parts() > 0 {
                 self.request_sync();
             }
+        }
+    }
+
+    /// Tells the election or the scopes when the disk falls sick, and when it recovers.
+    pub(crate) fn watch_disk(&mut self, env: &Env) {
+        let is_sick = self.journal.poll_sickness(env.now().monotonic);
+        if std::mem::replace(&mut self.is_sick, is_sick) != is_sick {
+            env.count_sick_disk(is_sick);
         }
     }
 

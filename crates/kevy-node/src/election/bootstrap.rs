@@ -65,8 +65,16 @@ impl Elector {
             && self.election.may_lack_first_entries()
     }
 
-    /// Allows the first election once all members were heard, and their data is of one history.
-    pub(super) fn drive_bootstrap(&mut self, peers: &Peers, now: Instant) {
+    /// Whether this member does not stand, because a first scope was taken back and the last primary may have more.
+    pub(super) fn awaits_last_primary(&self) -> bool {
+        self.election.epoch() > Epoch(0)
+            && self.bootstrap.taken_back.is_some()
+            && self.election.may_be_behind()
+    }
+
+    /// Allows the first election once all members were heard, and their data is of one history. Returns whether this member
+    /// must not stand.
+    pub(super) fn drive_bootstrap(&mut self, peers: &Peers, now: Instant) -> bool {
         let (election, bootstrap) = (&self.election, &mut self.bootstrap);
         if election.epoch() > Epoch(0) {
             bootstrap.branches.clear();
@@ -75,10 +83,7 @@ impl Elector {
             let since = bootstrap.taken_back.map(|at| at.max(peers.unreadable_at()));
             bootstrap.taken_back =
                 since.filter(|at| now < *at + patience && election.primary().is_none());
-            let awaits_primary = bootstrap.taken_back.is_some() && election.may_be_behind();
-            return self
-                .election
-                .hold_bootstrap(awaits_primary || self.awaits_data(), now);
+            return self.awaits_last_primary() || self.awaits_data();
         }
         let (membership, mut holders, mut are_all_heard) =
             (&election.config().membership, Vec::new(), true);
@@ -94,7 +99,9 @@ impl Elector {
             }
         }
         holders.retain(|(_, branches)| !branches.is_empty());
-        bootstrap.may_have_data = !are_all_heard || !holders.is_empty();
+        // A candidate announces no branches any more, and that may be read before its epoch.
+        bootstrap.may_have_data =
+            !are_all_heard || !holders.is_empty() || election.is_anyone_ahead();
         let are_related = holders.iter().all(|(_, one)| {
             holders
                 .iter()
@@ -115,7 +122,6 @@ impl Elector {
             );
         }
         let is_behind = bootstrap.may_have_data && bootstrap.branches.is_empty();
-        self.election
-            .hold_bootstrap(!(are_all_heard && are_related) || is_behind, now);
+        !(are_all_heard && are_related) || is_behind
     }
 }

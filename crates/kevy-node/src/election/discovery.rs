@@ -41,7 +41,7 @@ impl Elector {
         }
         let best = self
             .election
-            .best_follower(|id| self.is_reachable(cx.peers, id));
+            .best_follower(|id| self.is_healthy(cx.peers, id));
         let id = best.filter(|_| self.election.may_acknowledge(cx.env.clock()));
         let id = id.ok_or(NO_REPLICA)?;
         let (host, port) = self.client_address(id).ok_or(NO_REPLICA)?;

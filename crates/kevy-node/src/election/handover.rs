@@ -115,7 +115,7 @@ impl Elector {
     /// The address in `peers` of the best target for a `FAILOVER`.
     pub(crate) fn best_member(&self, peers: &Peers) -> Option<(String, u16)> {
         let election = &self.election;
-        self.client_address(election.best_follower(|id| self.is_reachable(peers, id))?)
+        self.client_address(election.best_follower(|id| self.is_healthy(peers, id))?)
     }
 
     /// Whether another member leads, or could be elected with this one's vote.
@@ -126,7 +126,9 @@ impl Elector {
         let (quorum, reachable) = (election.quorum(), || table.others().filter(is_reachable));
         if !election.role().leads() && election.primary().is_some() {
             Succession::Complete
-        } else if reachable().any(|at| quorum.is_voter(at)) && quorum.is_met(reachable()) {
+        } else if reachable().any(|at| quorum.is_voter(at) && !self.discovery.is_sick(at))
+            && quorum.is_met(reachable())
+        {
             Succession::Possible
         } else {
             Succession::Impossible
@@ -143,7 +145,7 @@ impl Elector {
         let ready: Vec<NodeId> = self.election.caught_up_followers(since).collect();
         if !self.is_changing_role(cx.replication)
             && !cx.replication.is_replica()
-            && let Some(id) = ready.into_iter().find(|id| self.is_reachable(cx.peers, id))
+            && let Some(id) = ready.into_iter().find(|id| self.is_healthy(cx.peers, id))
             && let Some((host, port)) = self.client_address(id)
         {
             tracing::info!("Handing the primary role to {id} before the shutdown");

@@ -18,6 +18,7 @@ mod handover;
 mod members;
 mod partial_sync;
 mod report;
+mod sickness;
 mod state;
 mod steps;
 
@@ -92,6 +93,8 @@ pub(crate) struct Elector {
     /// Where the shards were when they were last shown; empty while they are.
     hidden_at: BTreeMap<ShardId, ShardPosition>,
     is_handing_over: bool,
+    /// It sends nothing, so that a member with a healthy disk takes over.
+    is_yielding: bool,
     /// Who waits for a handover.
     caller: Option<Caller>,
     /// What the shards know of the lease.
@@ -124,7 +127,10 @@ impl Elector {
         if self.identity.is_due(now) {
             self.drive_members(cx, now);
         }
-        self.drive_bootstrap(cx.peers, now);
+        self.drive_sickness(cx);
+        let is_waiting = self.drive_bootstrap(cx.peers, now);
+        self.election
+            .hold_bootstrap(is_waiting || cx.env.is_sick(), now);
         if self.election.deadline() <= now {
             self.election.handle_timeout(random, now);
         }
@@ -147,9 +153,11 @@ impl Elector {
         while let Some(mut envelope) = self.election.poll_message(cx.env.clock()) {
             let mut announcement = self.discovery.announcement(now).clone();
             if let Some(index) = self.election.config().membership.index_of(&envelope.to)
+                && !self.is_yielding
                 && let Some(table) = self.identity.announce(index, &mut announcement, now)
             {
                 envelope.table = table;
+                announcement.is_sick = cx.env.is_sick();
                 announcement.branches = self.bootstrap.branches();
                 cx.peers.say(index, |out| {
                     // First, so that the receiver knows the sender's group and address.
@@ -282,6 +290,7 @@ impl Elector {
             is_lost,
             hidden_at: BTreeMap::new(),
             is_handing_over: false,
+            is_yielding: false,
             caller: None,
             told_lease: None,
             told_voters: Vec::new(),

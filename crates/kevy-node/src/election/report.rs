@@ -84,6 +84,10 @@ impl Elector {
             ("election_down", down.join(",")),
             ("election_unrelated", self.bootstrap.unrelated()),
             (
+                "election_awaits_primary",
+                u8::from(self.awaits_last_primary()).to_string(),
+            ),
+            (
                 "election_awaits_data",
                 u8::from(self.awaits_data()).to_string(),
             ),

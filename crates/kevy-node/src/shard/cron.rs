@@ -20,7 +20,10 @@ impl Shard {
         for slot in self.clients.slow_clients(&self.env) {
             self.close_slow(slot);
         }
-        self.with_log(|log, env, _, _| log.settle_if_due(env));
+        self.with_log(|log, env, _, _| {
+            log.settle_if_due(env);
+            log.watch_disk(env);
+        });
         self.durability.pace_scrub(&self.env, self.cron_interval());
         self.release_spare_batch();
         self.release_memory_if_due();

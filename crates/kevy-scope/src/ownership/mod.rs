@@ -88,6 +88,8 @@ pub struct Ownership {
     peers: Vec<Peer>,
     heartbeats: Heartbeats,
     quorum: Quorum,
+    /// Its disk is full, failing or hung, so it is no candidate.
+    is_sick: bool,
     version: u64,
     /// The newest version that is durable.
     persisted: u64,
@@ -207,6 +209,7 @@ impl Ownership {
                 config.members.partition_point(|id| *id < config.own),
                 members,
             ),
+            is_sick: false,
             version: 0,
             persisted: 0,
             saving: VecDeque::new(),

@@ -47,6 +47,33 @@ impl Ownership {
         self.finish(now);
     }
 
+    /// Says whether this member's disk is full, failing or hung.
+    pub fn set_sick(&mut self, is_sick: bool) {
+        if core::mem::replace(&mut self.is_sick, is_sick) != is_sick {
+            self.say_soon();
+        }
+    }
+
+    /// What it was told last.
+    pub fn is_sick(&self) -> bool {
+        self.is_sick
+    }
+
+    /// Whether this member should send no heartbeats, so that standbys take its scopes over: it is sick, and cannot store a
+    /// resignation. The members at the places that `is_healthy` accepts must be a majority without it.
+    pub fn should_yield(&self, is_healthy: impl Fn(usize) -> bool) -> bool {
+        let is_able = |at: &usize| !self.peers[*at].down && is_healthy(*at);
+        let has_successor =
+            |scope| self.is_serving(scope) && self.successors(scope).next().is_some();
+        self.is_sick
+            && self.quorum.is_met_by(self.others().filter(is_able))
+            && self
+                .config
+                .table
+                .iter()
+                .any(|(scope, _)| has_successor(scope))
+    }
+
     /// The members that are up and could take a scope over.
     fn successors(&self, scope: ScopeIndex) -> impl Iterator<Item = NodeId> {
         self.config.members.iter().copied().filter(move |id| {

@@ -68,6 +68,7 @@ impl Ownership {
             && state.copy.state.complete > Some(Generation::default());
         // The source of a move makes no claim until the target has heard of the commit, so nobody may wait for one.
         !state.record.leftover
+            && !self.is_sick
             && state.copy.resigned_in.is_none()
             && (self.is_candidate(scope) || has_held || is_last_writer || is_target || is_forced)
     }

@@ -1,0 +1,63 @@
+//! Tells a disk that is full, failing or hung from one that has a single error or is slow for a moment.
+
+use super::Journal;
+use kevy_proto::time::Instant;
+use std::time::Duration;
+
+/// For how long the log must fail: longer than its first retry.
+const FAILING_FOR: Duration = Duration::from_millis(1500);
+/// For how long a write or a sync must hang.
+const HANGING_FOR: Duration = Duration::from_secs(4);
+
+#[derive(Debug, Default)]
+pub(super) struct Health {
+    failing: Stall,
+    writing: Stall,
+    syncing: Stall,
+}
+
+/// Where something has stood, and since when.
+#[derive(Debug, Default)]
+struct Stall(Option<(u64, Instant)>);
+
+impl Stall {
+    /// `at`: where it is, if it should move.
+    fn lasts(&mut self, at: Option<u64>, limit: Duration, now: Instant) -> bool {
+        let known = self.0.filter(|(known, _)| Some(*known) == at);
+        self.0 = known.or(at.map(|at| (at, now)));
+        self.0.is_some_and(|(_, since)| since + limit <= now)
+    }
+}
+
+impl Journal {
+    /// Whether the disk is sick. To be asked several times a second.
+    pub fn poll_sickness(&mut self, now: Instant) -> bool {
+        let writing = Some(self.written()).filter(|at| *at < self.end());
+        let syncing = Some(self.synced()).filter(|_| self.writer.is_syncing());
+        let health = &mut self.health;
+        health
+            .failing
+            .lasts(self.fault.as_ref().map(|_| 0), FAILING_FOR, now)
+            | health.writing.lasts(writing, HANGING_FOR, now)
+            | health.syncing.lasts(syncing, HANGING_FOR, now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_standing_still_counts() {
+        let mut stall = Stall::default();
+        let places = [Some(1), Some(1), Some(2), Some(2), Some(2), None, Some(2)];
+        let verdicts: Vec<_> = (0..)
+            .zip(places)
+            .map(|(second, at)| {
+                let now = Instant::default() + Duration::from_secs(second);
+                stall.lasts(at, Duration::from_secs(2), now)
+            })
+            .collect();
+        assert_eq!(verdicts, [false, false, false, false, true, false, false]);
+    }
+}
