@@ -330,8 +330,8 @@ impl Identity {
                 join_names(&others)
             ),
             Change::Pending(_) if !members.contains(&self.membership.own().id) => tracing::warn!(
-                "This member does not vote, because the members are {old}. It is added when all run with {new} in [cluster] peers. \
-                 If it was removed, stop it"
+                "This member does not vote, because the members are {old}. It is added when all run with {new} in [cluster] peers \
+                 and it has caught up. If the others' peers no longer name it, stop it"
             ),
             Change::Pending(_) => tracing::warn!(
                 "The members change from {old} to {new} when all of these run with the new [cluster] peers and have caught up"

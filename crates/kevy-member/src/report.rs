@@ -245,6 +245,20 @@ impl Member {
                 self.primary().map(|id| id.to_string()).unwrap_or_default(),
             ),
             ("scopes_primary_copy", copy.unwrap_or_default().into()),
+            (
+                "scopes_starting",
+                u8::from(cx.ownership.is_blank()).to_string(),
+            ),
+            (
+                "scopes_down",
+                joined(
+                    cx.ownership
+                        .config()
+                        .members
+                        .iter()
+                        .filter(|id| cx.ownership.is_down(id)),
+                ),
+            ),
             ("scope_followers", followers.collect::<Vec<_>>().join(",")),
             ("scope_follower_lag", lags.sum::<u64>().to_string()),
             (

@@ -12,7 +12,6 @@ const NOT_COMPARED: &str = "port bind unixsocket dir metrics-listen cluster-node
     replication-upstream replicaof masterauth primaryauth masteruser primaryuser lua-time-limit repl-backlog-size min-replicas-max-lag";
 const PEERS: &str = "cluster-peers";
 const SCOPES: &str = "cluster-scopes";
-const UNSCOPED: &str = "*";
 const FINISH_EDIT: &str =
     "Writes resume when all members run with the same scopes. Go on with the restarts";
 
@@ -48,6 +47,8 @@ pub(super) struct Server {
 pub(super) struct Scope {
     pub(super) prefix: String,
     pub(super) owner: String,
+    /// The one that `scopes` names.
+    pub(super) writer: String,
     pub(super) standbys: Vec<String>,
     pub(super) state: String,
 }
@@ -68,6 +69,10 @@ fn infos(answers: &Answers) -> impl Iterator<Item = (&str, &Info)> + Clone {
 
 fn filled<'a>(info: &'a Info, name: &str) -> Option<&'a str> {
     info.text(name).filter(|text| !text.is_empty())
+}
+
+fn is_starting(info: &Info) -> bool {
+    info.text("election_role") == Some("starting") || info.is_set("scopes_starting")
 }
 
 impl Report {
@@ -175,6 +180,10 @@ impl Report {
                     format!("{name} and {others} ask for different changes of the members {old}"),
                     "Give all the same peers setting, with one member more or less, and restart those that you change",
                 ),
+                "pending" if !self.differences.contains_key(PEERS) && !old.split(',').any(|member| member == name) => self.add(
+                    format!("{name} joins the members {old}, and does not vote yet"),
+                    "Wait until all members are up and have caught up",
+                ),
                 "pending" if !old.split(',').any(|member| member == name) => self.add(
                     format!("{name} is not one of the members {old}, and does not vote"),
                     "To add it, restart the others in turn with it in peers. If it was removed, stop it",
@@ -192,7 +201,7 @@ impl Report {
     /// Returns whether a member that is not in the list `new` writes a scope.
     fn examine_leaving(&mut self, new: &str) -> bool {
         let held: Vec<_> = (self.scopes.iter())
-            .filter(|of| of.prefix != UNSCOPED && !new.split(',').any(|name| name == of.owner))
+            .filter(|of| !new.split(',').any(|name| name == of.owner))
             .filter(|of| {
                 self.servers
                     .iter()
@@ -228,16 +237,16 @@ impl Report {
                         .values()
                         .filter(|of| !of.is_set("up"))
                         .filter_map(|of| of.text("id"));
-                    // A member that is still learning the epoch is heard, but does not count as up.
+                    // A member that is starting is heard, but does not count as up.
+                    let down = info.text("election_down").or(info.text("scopes_down"));
                     let is_down = |other: &str| {
-                        let mut down = info.text("election_down").unwrap_or_default().split(',');
-                        down.any(|name| name == other)
+                        down.unwrap_or_default()
+                            .split(',')
+                            .any(|name| name == other)
                     };
                     let is_silent = |other: &&str| {
-                        infos(answers).any(|(name, of)| {
-                            name == *other
-                                && (of.text("election_role") != Some("starting") || is_down(name))
-                        })
+                        infos(answers)
+                            .any(|(name, of)| name == *other && (!is_starting(of) || is_down(name)))
                     };
                     for other in unheard.filter(is_silent) {
                         self.add(
@@ -258,7 +267,14 @@ impl Report {
                 "Stop each whose data you do not want, run `kevy reset` on its directory, and start it",
             );
         }
-        if info.is_set("election_awaits_data") && filled(info, "election_primary").is_none() {
+        if info.is_set("election_awaits_primary") {
+            self.add(
+                format!("{name} waits for the last primary, because the first scope was taken back"),
+                "Start it without scopes. After a minute another member is elected, and the writes that only it has are set aside",
+            );
+        }
+        let is_new = info.is_set("election_awaits_data") && !info.is_set("election_needs_resync");
+        if is_new && filled(info, "election_primary").is_none() {
             self.add(
                 format!("{name} has not received the group's data yet, and cannot be elected"),
                 "Start the first primary. If its data is gone, restore a backup into a new group",
@@ -291,20 +307,46 @@ impl Report {
     }
 
     fn examine_writers(&mut self, answers: &Answers) {
-        let closed = self
-            .scopes
-            .iter()
-            .filter(|of| ["vacant", "fenced", "down"].contains(&&*of.state));
         let is_editing = self.differences.contains_key(SCOPES);
-        let remedy = if is_editing {
-            FINISH_EDIT
+        // `SCOPE TAKEOVER` may lose writes, so it is advised only when nothing else can help.
+        let patience = if is_editing {
+            Some(FINISH_EDIT)
+        } else if infos(answers).any(|(_, info)| info.is_set("scopes_starting")) {
+            Some(
+                "Start all members. One with a new directory learns the scopes from the others in about 5 s",
+            )
         } else {
-            "Start its owner and a majority of the members. If the owner's data is gone or incomplete, run SCOPE TAKEOVER on the member with the best copy. If none has one, look for a directory kevy.replaced.* on the owner first"
+            None
         };
-        self.problems.extend(closed.map(|scope| Problem {
+        let is_silent =
+            |(of, _): &(Sample, Details)| of.info.as_ref().is_err_and(|reason| reason != EMBEDDED);
+        let remedy = patience.unwrap_or(if answers.iter().any(is_silent) {
+            "Start the members that do not answer: one of them may have the newest keys. Only if its data is gone, run SCOPE TAKEOVER on the member with the best copy"
+        } else {
+            "It needs a majority of the members. If its writer's data is gone or incomplete, run SCOPE TAKEOVER on the member with the best copy. If none has one, look for a directory kevy.replaced.* on the writer first"
+        });
+        let is_member = |name: &str| {
+            self.servers
+                .iter()
+                .any(|of| of.name.as_deref() == Some(name))
+        };
+        let (orphaned, closed): (Vec<&Scope>, Vec<&Scope>) = (self.scopes.iter())
+            .filter(|of| {
+                !is_member(&of.writer) || ["vacant", "fenced", "down"].contains(&&*of.state)
+            })
+            .partition(|of| !is_member(&of.writer));
+        let orphaned = orphaned.into_iter().map(|scope| Problem {
+            what: format!(
+                "the writer of scope '{}', {}, is not in peers",
+                scope.prefix, scope.writer
+            ),
+            remedy: "Add it to peers, or name another writer in scopes",
+        });
+        let closed = closed.into_iter().map(|scope| Problem {
             what: format!("scope '{}' has no writer", scope.prefix),
             remedy,
-        }));
+        });
+        self.problems.extend(orphaned.chain(closed));
         let mut by_trouble: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (name, trouble) in
             infos(answers).filter_map(|(name, info)| Some((name, trouble(info)?)))
@@ -312,11 +354,7 @@ impl Report {
             by_trouble.entry(trouble).or_default().push(name);
         }
         for ((words, remedy), names) in by_trouble {
-            let remedy = if is_editing && words == "no primary" {
-                FINISH_EDIT
-            } else {
-                remedy
-            };
+            let remedy = patience.filter(|_| words == "no primary").unwrap_or(remedy);
             self.add(format!("{words} ({})", names.join(",")), remedy);
         }
     }
@@ -382,6 +420,7 @@ fn scopes(answers: &Answers) -> Vec<Scope> {
         Some(Scope {
             prefix: (*prefix).into(),
             owner: owner.into(),
+            writer: view.text("writer")?.into(),
             standbys: standbys.map(|(name, _)| (*name).into()).collect(),
             state: state.into(),
         })

@@ -45,7 +45,11 @@ pub(super) fn trouble(info: &Info) -> Option<(&'static str, &'static str)> {
         (
             !has_primary,
             "no primary",
-            "An election takes about 6 s. It needs a majority of members with data; the first one needs all members. With scopes, SCOPE TAKEOVER * accepts an incomplete copy",
+            if info.text("scopes").is_some() {
+                "An election takes about 6 s, and needs a majority of the members. If the last primary's data is gone, SCOPE TAKEOVER * accepts an incomplete copy"
+            } else {
+                "An election takes about 6 s. It needs a majority of members with data; the first one needs all members"
+            },
         ),
         (info.is_set("master_sync_in_progress"), "full sync", WAIT),
         (

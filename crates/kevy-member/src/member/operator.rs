@@ -82,7 +82,7 @@ impl Member {
                 .find(|id| ownership.copy_of(scope, id).is_none())
         {
             return Err(format!(
-                "ERR '{id}' is up with another [cluster] scopes setting, and may have newer keys; restart it with this one, or stop it first"
+                "ERR '{id}' is up with another [cluster] scopes setting, and may have newer keys; restart it with this one"
             ));
         }
         if let Some(result) = self.cx.ownership.force_merge(prefix, now) {
