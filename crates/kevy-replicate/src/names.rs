@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
-use std::sync::{Mutex, MutexGuard, PoisonError, mpsc};
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::Duration;
 
 /// How long a connection waits for a fresh answer if there is an earlier one.
@@ -13,25 +13,52 @@ pub const LOOKUP_PATIENCE: Duration = Duration::from_millis(300);
 /// How many names a process remembers.
 const MAX_NAMES: usize = 4096;
 
-struct Names {
+/// The last good answers. A process has one, behind the functions of this module.
+#[derive(Debug, Default)]
+pub struct Names {
     known: BTreeMap<String, Vec<SocketAddr>>,
     /// Those that [`resolve`] is looking up.
     pending: BTreeSet<String>,
 }
 
+impl Names {
+    fn last_good(&self, host: &str, port: u16) -> Option<Vec<SocketAddr>> {
+        let mut addresses = self.known.get(host)?.clone();
+        addresses.iter_mut().for_each(|of| of.set_port(port));
+        Some(addresses)
+    }
+
+    /// Remembers what a lookup has `found`, or replaces its failure by the last good answer.
+    ///
+    /// # Errors
+    /// That failure, if the name was never found.
+    pub fn settle(
+        &mut self,
+        host: &str,
+        port: u16,
+        found: io::Result<Vec<SocketAddr>>,
+    ) -> io::Result<Vec<SocketAddr>> {
+        match found {
+            Ok(addresses) if !addresses.is_empty() => {
+                if self.known.len() >= MAX_NAMES && !self.known.contains_key(host) {
+                    self.known.pop_first();
+                }
+                self.known.insert(host.into(), addresses.clone());
+                Ok(addresses)
+            }
+            failed => self.last_good(host, port).map_or(failed, Ok),
+        }
+    }
+}
+
 fn names() -> MutexGuard<'static, Names> {
-    static NAMES: Mutex<Names> = Mutex::new(Names {
-        known: BTreeMap::new(),
-        pending: BTreeSet::new(),
-    });
+    static NAMES: LazyLock<Mutex<Names>> = LazyLock::new(Mutex::default);
     NAMES.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The addresses that `host` had when it was last found.
 pub fn last_good(host: &str, port: u16) -> Option<Vec<SocketAddr>> {
-    let mut addresses = names().known.get(host)?.clone();
-    addresses.iter_mut().for_each(|of| of.set_port(port));
-    Some(addresses)
+    names().last_good(host, port)
 }
 
 /// Asks the system, which may block for long.
@@ -40,25 +67,7 @@ pub fn last_good(host: &str, port: u16) -> Option<Vec<SocketAddr>> {
 /// If that fails, and the name was never found.
 pub fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     let found = (host, port).to_socket_addrs().map(Iterator::collect);
-    settle(host, port, found)
-}
-
-fn settle(
-    host: &str,
-    port: u16,
-    found: io::Result<Vec<SocketAddr>>,
-) -> io::Result<Vec<SocketAddr>> {
-    match found {
-        Ok(addresses) if !addresses.is_empty() => {
-            let known = &mut names().known;
-            if known.len() >= MAX_NAMES && !known.contains_key(host) {
-                known.pop_first();
-            }
-            known.insert(host.into(), addresses.clone());
-            Ok(addresses)
-        }
-        failed => last_good(host, port).map_or(failed, Ok),
-    }
+    names().settle(host, port, found)
 }
 
 /// As [`look_up`], but blocks for [`LOOKUP_PATIENCE`] at most. A slower lookup goes on in the background, for the next call.
@@ -103,6 +112,8 @@ mod tests {
     fn the_last_good_answer_stands_in_for_a_failed_lookup_on_any_port() {
         let at = |last: u8, port| vec![SocketAddr::from(([127, 0, 0, last], port))];
         let failure = || Err(io::Error::other("no name server"));
+        let mut names = Names::default();
+        let mut settle = |host, port, found| names.settle(host, port, found);
         assert!(settle("member", 1, failure()).is_err());
         for last in [1, 2] {
             assert_eq!(settle("member", 1, Ok(at(last, 1))).unwrap(), at(last, 1));

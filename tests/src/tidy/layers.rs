@@ -254,6 +254,7 @@ const IMPURE: &[&str] = &[
 /// The files of pure crates that may do I/O: blocking hosts for other programs, and a build script.
 const IMPURE_FILES: &[&str] = &[
     "crates/kevy-replicate/src/client.rs",
+    "crates/kevy-replicate/src/names.rs",
     "crates/kevy-log/src/fs.rs",
     "crates/kevy-lua/build/main.rs",
 ];
