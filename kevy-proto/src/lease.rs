@@ -6,6 +6,7 @@
 //!
 //! Members are identified by their index in the member table.
 
+pub use crate::contact::Contact;
 use crate::rounds::Rounds;
 use crate::time::Instant;
 use alloc::vec;
@@ -219,6 +220,13 @@ impl Promise {
         now < self.until
     }
 
+    /// Renews it by the holder's keep-alives, if they began while it was active.
+    pub fn extend(&mut self, holder: &Contact, down_after: Duration) {
+        if let Some((_, last)) = holder.heard.filter(|(first, _)| self.is_active(*first)) {
+            self.until = self.until.max(last + down_after);
+        }
+    }
+
     /// When it expires.
     pub fn end(self) -> Instant {
         self.until
@@ -244,6 +252,17 @@ impl Lease {
     /// Records that `peer` answered the round sent at `sent_at` with a promise. It counts from the next [`Lease::renew`].
     pub fn grant(&mut self, peer: usize, sent_at: Instant) {
         self.grants.record(peer, sent_at);
+    }
+
+    /// Renews the grant of `peer` by the keep-alives that it has echoed, if the first echo came while the grant lasted: then
+    /// it has [extended](Promise::extend) its promise.
+    pub fn extend(&mut self, peer: usize, contact: &Contact, length: Duration) {
+        if let Some((granted, echoes)) = self.granted_at(peer).zip(contact.echoed)
+            && echoes.run <= granted
+            && echoes.first_received < granted + length
+        {
+            self.grant(peer, echoes.last_sent);
+        }
     }
 
     /// When the newest round was sent that `peer` answered with a promise.
@@ -297,6 +316,11 @@ impl Liveness {
     /// Records a message from the peer. Returns whether it was down.
     pub fn hear(&mut self, now: Instant) -> bool {
         core::mem::replace(self, Self::new(now)).is_down
+    }
+
+    /// Counts the peer's keep-alives. One that is down stays so until its next message.
+    pub fn extend(&mut self, contact: &Contact) {
+        self.heard_at = self.heard_at.max(contact.heard_at().unwrap_or_default());
     }
 
     /// Marks the peer as down if it has been silent for `down_after`. Returns whether that is a change.
@@ -393,6 +417,27 @@ mod tests {
         lease.reset();
         lease.renew(Quorum::of_table(0, 5), LEASE);
         assert_eq!(lease.end(), None);
+    }
+
+    #[test]
+    fn keep_alives_extend_only_what_has_not_expired() {
+        let extended = |run, times: &[u64]| {
+            let (mut contact, mut lease) = (Contact::default(), Lease::new(2));
+            for now in times {
+                contact.hear(DOWN_AFTER, at(*now));
+                contact.echo(at(run), at(now - 1), LEASE, at(*now));
+            }
+            let mut promise = heartbeats(2).promise(at(10));
+            promise.extend(&contact, DOWN_AFTER);
+            lease.grant(1, at(10));
+            lease.extend(1, &contact, LEASE);
+            (lease.granted_at(1).unwrap().nanos, promise.end().nanos)
+        };
+        assert_eq!(extended(0, &[49, 87]), (86, 137));
+        assert_eq!(extended(0, &[50, 87]), (10, 137));
+        assert_eq!(extended(0, &[49, 88]), (10, 138));
+        assert_eq!(extended(0, &[49, 99]), (10, 60));
+        assert_eq!(extended(11, &[49]), (10, 99));
     }
 
     #[test]

@@ -21,6 +21,7 @@ extern crate alloc;
 #[doc(hidden)]
 pub mod block_queue;
 pub mod command;
+mod contact;
 pub mod election;
 pub mod group;
 pub mod ids;

@@ -697,6 +697,10 @@ mod tests {
             Some(write),
             "written again, not only synced again"
         );
+        log.handle_written(true, at(3000));
+        assert!(log.is_failing() && log.poll_operation(at(3000)).is_some());
+        log.handle_synced(true, at(3001));
+        assert!(!log.is_failing());
     }
 
     #[test]

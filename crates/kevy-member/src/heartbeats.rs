@@ -1,12 +1,13 @@
 //! Heartbeats: each member connects to each other one to send its own, and takes a member for down when it has not heard it.
 
-use crate::LinkId;
 use crate::context::Context;
 use crate::links::Role;
+use crate::{KeepAlives, LinkId};
 use kevy_proto::election::Announcement;
 use kevy_proto::lease::Liveness;
 use kevy_proto::scope::{Heartbeat, RegionStatus};
 use kevy_proto::time::Instant;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a member is left alone after a connection to it could not be made, or ended.
@@ -18,6 +19,8 @@ const RENEW_AFTER: Duration = Duration::from_secs(2);
 pub(crate) struct Heartbeats {
     /// By member; none for this one.
     peers: Vec<Option<Peer>>,
+    /// If the host has them; and how many of their changes were taken.
+    keep_alives: Option<(Arc<KeepAlives>, u64)>,
 }
 
 #[derive(Debug)]
@@ -37,6 +40,30 @@ impl Heartbeats {
         };
         Self {
             peers: (0..members).map(|at| (at != own).then(peer)).collect(),
+            keep_alives: None,
+        }
+    }
+
+    pub(crate) fn set_keep_alives(&mut self, shared: Arc<KeepAlives>) {
+        self.keep_alives = Some((shared, 0));
+    }
+
+    pub(crate) fn keep_alives(&self) -> Option<&KeepAlives> {
+        self.keep_alives.as_ref().map(|(shared, _)| &**shared)
+    }
+
+    /// Comes before anything that acts on a new reading of the clock.
+    pub(crate) fn take_contacts(&mut self, cx: &mut Context) {
+        let Some((shared, seen)) = &mut self.keep_alives else {
+            return;
+        };
+        for (member, contact) in shared.poll_contacts(seen) {
+            cx.ownership.handle_contact(member, &contact);
+            cx.links
+                .excuse_silence(contact.heard_at().unwrap_or_default());
+            if let Some(peer) = &mut self.peers[member] {
+                peer.liveness.extend(&contact);
+            }
         }
     }
 

@@ -18,6 +18,8 @@ const REPORT_INTERVAL: Duration = Duration::from_mins(1);
 const DRIVE_INTERVAL: Duration = Duration::from_millis(100);
 /// For how long after its last message it is shown in `INFO`.
 const SHOWN_FOR: Duration = Duration::from_secs(5);
+/// For how long the test write may fail or hang. It is well below the lease, so that a sick primary can still keep its role.
+const PROBE_PATIENCE: Duration = Duration::from_millis(1500);
 
 /// The addresses with which a member last ran, for [`Membership::including`]. Faults of the file are left to [`Identity`].
 pub async fn read_former_peers(disk: &mut impl Disk) -> String {
@@ -48,6 +50,8 @@ pub struct Identity {
     extended: Option<Membership>,
     /// The last member of another group that was heard, and when.
     stranger: Option<(NodeId, Instant)>,
+    /// When the file was last rewritten to test the disk, until that has succeeded.
+    probed_at: Option<Instant>,
     drive_at: Instant,
     report_at: Instant,
     report_ignored_at: Instant,
@@ -68,6 +72,7 @@ struct Peer {
     nonce: u64,
     said: Said,
     heard_at: Option<Instant>,
+    is_sick: bool,
 }
 
 /// The last that a member has said of its group.
@@ -102,6 +107,7 @@ impl Identity {
             file,
             extended: None,
             stranger: None,
+            probed_at: None,
             drive_at: Instant::default(),
             report_at: Instant::default(),
         }
@@ -202,8 +208,19 @@ impl Identity {
         if let Some(entry) = &announcement.missing_peer {
             self.learn_address(entry);
         }
+        let was_sick = std::mem::replace(&mut self.peers[index].is_sick, announcement.is_sick);
+        if announcement.is_sick && !was_sick && self.file.is_idle() {
+            (self.saved, self.probed_at) = (None, Some(now));
+        }
         self.save();
+        self.probed_at.take_if(|_| self.file.is_idle());
         true
+    }
+
+    /// Whether the disk has failed a test write. One is made when another member falls sick: the cause may be shared, and this
+    /// member's log gets nothing from a sick writer.
+    pub fn is_sick(&self, now: Instant) -> bool {
+        !self.file.is_idle() && self.probed_at.is_some_and(|at| at + PROBE_PATIENCE <= now)
     }
 
     fn learn_address(&mut self, entry: &str) {

@@ -21,6 +21,7 @@ mod feeds;
 mod follower;
 mod heartbeats;
 mod identity;
+mod keep_alive;
 mod keys;
 mod links;
 mod log;
@@ -39,6 +40,7 @@ pub use context::{MemberConfig, Policy};
 pub use feeds::{Feeds, Recorder, Written};
 #[doc(hidden)]
 pub use identity::{Identity, read_former_peers};
+pub use keep_alive::{KEEP_ALIVE_MAGIC, KeepAlive, KeepAlives};
 pub use keys::Stores;
 pub use links::LinkId;
 pub use member::Member;

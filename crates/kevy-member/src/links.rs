@@ -73,6 +73,8 @@ pub(crate) struct Links {
     last_id: u64,
     /// How many accepted connections may be without a role.
     unknown_max: usize,
+    /// Silence before this time does not count.
+    excused_until: Instant,
     actions: VecDeque<Action>,
 }
 
@@ -87,6 +89,7 @@ impl Links {
             by_id: BTreeMap::new(),
             last_id: 0,
             unknown_max,
+            excused_until: Instant::default(),
             actions: VecDeque::new(),
         }
     }
@@ -293,6 +296,11 @@ impl Links {
         self.pop(id)
     }
 
+    /// This member or another was busy with a slow command at `at`.
+    pub(crate) fn excuse_silence(&mut self, at: Instant) {
+        self.excused_until = self.excused_until.max(at);
+    }
+
     /// Gives up silent connections, sends credit, and announces output. Last in a turn.
     pub(crate) fn drive(&mut self, timing: &Timing, now: Instant) {
         let mut silent = Vec::new();
@@ -302,7 +310,7 @@ impl Links {
             .filter(|(_, link)| link.fault.is_none())
         {
             let is_one_way = link.role == Role::To && link.is_connected;
-            if !is_one_way && link.heard_at + timing.down_after <= now {
+            if !is_one_way && link.heard_at.max(self.excused_until) + timing.down_after <= now {
                 silent.push(*id);
                 continue;
             }

@@ -138,6 +138,14 @@ impl View {
         self.stances[scope.index()].until
     }
 
+    /// Replaces the end of each lease by what `extend` makes of it.
+    #[inline]
+    pub fn extend_leases(&mut self, mut extend: impl FnMut(Instant) -> Instant) {
+        for stance in &mut self.stances {
+            stance.until = stance.until.map(&mut extend);
+        }
+    }
+
     /// Whether this member has, or had, a lease on a scope that it has not given up.
     pub fn is_leased(&self, scope: ScopeIndex) -> bool {
         self.stances[scope.index()].until.is_some()

@@ -24,6 +24,7 @@ const BRANCH: u8 = 38;
 const LIST: u8 = 39;
 const MISSING_PEER: u8 = 40;
 const SICK: u8 = 41;
+const KEEP_ALIVE: u8 = 42;
 const REGION: u8 = 48;
 
 /// Where a member's clients connect, beyond what the table of members says.
@@ -40,8 +41,10 @@ pub struct Announcement {
     pub failover: Option<Epoch>,
     /// The number of its shard ports, if it has scopes and answers there for all of them.
     pub cluster_shards: Option<u16>,
-    /// The sender's disk is full, failing or hung.
+    /// The sender's disk is full, failing or hung, or a shard is stuck.
     pub is_sick: bool,
+    /// It accepts keep-alive connections that name this token, which is new in each run.
+    pub keep_alive: Option<u64>,
     /// The sender's group. Releases before 0.1.1 send none.
     pub hello: Option<Hello>,
     /// The members of its group, once that has an id.
@@ -79,6 +82,9 @@ impl Announcement {
         }
         if self.is_sick {
             field(out, SICK, &[]);
+        }
+        if let Some(token) = self.keep_alive {
+            field(out, KEEP_ALIVE, &token.to_le_bytes());
         }
         for region in &self.regions {
             field(out, REGION, &region.encode());
@@ -129,6 +135,7 @@ impl Announcement {
                 SENTINEL_PORT => found.sentinel_port = Some(port()?),
                 CLUSTER_SHARDS => found.cluster_shards = Some(port()?),
                 REGION => found.regions.push(RegionStatus::decode(bytes)?),
+                KEEP_ALIVE => found.keep_alive = Some(u64::from_le_bytes(bytes.try_into().ok()?)),
                 SICK => found.is_sick = true,
                 HELLO => found.hello = Some(hello(bytes)?),
                 LIST => found.list = Some(list(bytes)?),
@@ -210,6 +217,7 @@ mod tests {
             }),
             missing_peer: Some("c@h:1:2".into()),
             is_sick: true,
+            keep_alive: Some(9),
             regions: Vec::new(),
             failover: Some(Epoch(3)),
         };

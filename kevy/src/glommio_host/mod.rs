@@ -18,6 +18,7 @@ pub(crate) mod disk;
 mod disk_thread;
 pub(crate) mod entropy;
 pub(crate) mod executor;
+mod keep_alive;
 pub(crate) mod listener;
 pub(crate) mod mesh;
 pub(crate) mod moderation;
@@ -365,6 +366,12 @@ impl Transport for GlommioHost {
 
     fn close(&mut self, slot: Slot) {
         self.network.close(slot);
+    }
+
+    fn keep_alive(&mut self, slot: Slot, link: kevy_node::host::KeepAlive) {
+        if let Some((socket, unread)) = self.network.detach(slot) {
+            keep_alive::spawn(socket, link, unread);
+        }
     }
 
     fn close_at_exit(&mut self, slot: Slot) {

@@ -272,6 +272,16 @@ impl Network {
         }
     }
 
+    /// Gives a connection up without ending it. Returns its socket, and what was read ahead.
+    pub(crate) fn detach(&mut self, slot: Slot) -> Option<(OwnedFd, Vec<u8>)> {
+        let unread = self.peek(slot).to_vec();
+        let socket = self.connections.get_mut(slot.index())?.take()?.socket;
+        self.closed.push(slot);
+        let source = &mut SourceFd(&socket.as_raw_fd());
+        self.poll.registry().deregister(source).ok()?;
+        Some((socket, unread))
+    }
+
     /// Forgets a connection and leaves its socket to the kernel. The slot is not used again.
     pub(crate) fn close_at_exit(&mut self, slot: Slot) {
         let connection = self.connections.get_mut(slot.index());

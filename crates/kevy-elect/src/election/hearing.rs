@@ -4,6 +4,7 @@ use super::Election;
 use crate::peer::Witness;
 use crate::{Effect, Leader, Mutation, Report, Role};
 use kevy_proto::election::{Ballot, Echo, Heartbeat, NodeId, Standing, Vote};
+use kevy_proto::lease::{Contact, Lease};
 use kevy_proto::replication::Epoch;
 use kevy_proto::time::Instant;
 
@@ -14,6 +15,25 @@ impl Election {
             let id = self.id_of(from);
             self.effects.push_back(Effect::Up(id));
         }
+    }
+
+    /// Takes what keep-alives have shown of the member at this place. An owner that echoes them must hand in all from before
+    /// `now` ahead of any call with that time.
+    pub fn handle_contact(&mut self, from: usize, contact: &Contact) {
+        let timing = self.timing();
+        self.peers[from].liveness.extend(contact);
+        if let Some((_, promise)) = self.promise.as_mut().filter(|_| self.promised_to == from) {
+            promise.extend(contact, timing.down_after);
+        }
+        if self.role.leads() {
+            self.lease.extend(from, contact, timing.lease);
+            self.renew_lease();
+        }
+    }
+
+    /// The lease behind [`Election::lease_end`].
+    pub fn lease(&self) -> Option<&Lease> {
+        self.lease_end().map(|_| &self.lease)
     }
 
     /// Finds out who is down.
@@ -116,6 +136,7 @@ impl Election {
             "a lease holder makes no promise"
         );
         self.promise = Some((epoch, self.heartbeats.promise(now)));
+        self.promised_to = from;
         let peer = &mut self.peers[from];
         if let Some(echo) = &mut peer.echo {
             echo.promise = Some(epoch);

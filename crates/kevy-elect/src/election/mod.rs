@@ -60,6 +60,8 @@ pub struct Election {
     role: Role,
     /// The last promise, and the epoch to whose winner it was made.
     promise: Option<(Epoch, Promise)>,
+    /// That winner's place.
+    promised_to: usize,
     /// The newest epoch whose primary has given it up for good.
     resigned: Epoch,
     /// This member has given its epoch to another.
@@ -126,6 +128,7 @@ impl Election {
             durable: ballot,
             role: Role::Starting,
             promise: None,
+            promised_to: 0,
             resigned: Epoch(0),
             handed: None,
             positions,

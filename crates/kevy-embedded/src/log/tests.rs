@@ -62,7 +62,7 @@ impl Failing {
 
 impl Drop for Failing {
     fn drop(&mut self) {
-        self.core.log.as_ref().unwrap().stop();
+        self.core.log.as_ref().unwrap().stop(false);
         for worker in self.workers.drain(..) {
             worker.join().unwrap();
         }

@@ -12,7 +12,7 @@ use kevy_replicate::{Finder, LinkId, Sink};
 use mio::net::TcpStream;
 use mio::{Events, Poll, Token};
 use std::io::{self, ErrorKind};
-use std::net::{Shutdown, SocketAddr, ToSocketAddrs};
+use std::net::{Shutdown, SocketAddr};
 use std::time::Duration;
 
 /// Connections have the index of their stream as their token.

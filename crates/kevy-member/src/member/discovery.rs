@@ -1,13 +1,14 @@
 //! What members tell each other beside their scopes: their group, their addresses, and requests for a failover.
 
 use super::Member;
-use crate::{Identity, LinkId};
+use crate::{Identity, KeepAlives, LinkId};
 use kevy_proto::election::{Announcement, Discovery, NodeId, Rank};
 use kevy_proto::group::GroupId;
 use kevy_proto::replication::Epoch;
 use kevy_proto::scope::{BeatEnvelope, Heartbeat, Term};
 use kevy_proto::time::Instant;
 use kevy_scope::{Exit, UNSCOPED};
+use std::sync::Arc;
 use std::time::Duration;
 
 impl Member {
@@ -15,6 +16,13 @@ impl Member {
     #[must_use]
     pub fn announcing(mut self, own: Announcement) -> Self {
         self.discovery = Discovery::new(own, self.discovery.heard().len());
+        self
+    }
+
+    /// Lets keep-alives renew its promises and leases. The host has started them, and announces their token.
+    #[must_use]
+    pub fn with_keep_alives(mut self, shared: Arc<KeepAlives>) -> Self {
+        self.heartbeats.set_keep_alives(shared);
         self
     }
 
@@ -162,8 +170,13 @@ impl Member {
     fn take_announcement(&mut self, envelope: &BeatEnvelope, announcement: Announcement) {
         let (own, membership) = (self.cx.own(), self.cx.router.membership());
         let is_ours = envelope.to == own && envelope.table == membership.checksum();
-        if let Some(from) = membership.index_of(&envelope.from).filter(|_| is_ours)
-            && let Some(epoch) = self.discovery.hear(from, announcement)
+        let Some(from) = membership.index_of(&envelope.from).filter(|_| is_ours) else {
+            return;
+        };
+        if let Some(shared) = self.heartbeats.keep_alives() {
+            shared.hear(from, announcement.keep_alive, self.cx.now);
+        }
+        if let Some(epoch) = self.discovery.hear(from, announcement)
             && self.serving_primary(self.cx.now) == Some((own, Term(epoch.0)))
             && let Some(to) = self
                 .cx

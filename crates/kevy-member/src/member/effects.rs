@@ -27,7 +27,17 @@ impl Member {
                 cx.storage
                     .persist(version, &cx.ownership.stored(version, memory));
             }
-            Effect::Publish(view) => cx.actions.push_back(Action::Publish(view)),
+            Effect::Publish(view) => {
+                if let Some(shared) = self.heartbeats.keep_alives() {
+                    let (leases, quorum) = cx.ownership.leases();
+                    let scopes = cx.router.table().iter();
+                    let told = scopes.filter_map(|(scope, _)| view.lease_end(scope)).max();
+                    // A view that a later one is about to replace may have other leases than the machine.
+                    let is_current = cx.ownership.is_latest(&view);
+                    shared.hold(leases.filter(|_| is_current), quorum, told);
+                }
+                cx.actions.push_back(Action::Publish(view));
+            }
             Effect::Transmit { scope, frame, .. } => {
                 if let Some(moving) = &self.moving {
                     moving.transmit(cx, self.scopes[scope.index()].source.as_mut(), frame);

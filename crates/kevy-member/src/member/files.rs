@@ -20,6 +20,7 @@ impl Member {
 
     /// It has ended.
     pub fn handle_disk(&mut self, result: &DiskResult, now: Instant) {
+        self.set_now(now);
         if let Some(identity) = self.cx.identity.as_mut().filter(|of| of.is_busy()) {
             identity.handle_disk(result, now);
             self.cx.apply_quorum();

@@ -47,6 +47,7 @@ pub struct Member {
     handback_from: Instant,
     /// It sends no heartbeats, so that members with healthy disks take over.
     is_yielding: bool,
+    was_sick: bool,
 }
 
 #[derive(Debug)]
@@ -113,6 +114,7 @@ impl Member {
             last_move: None,
             handback_from: now,
             is_yielding: false,
+            was_sick: false,
             electors: Electors::default(),
             survey: Survey::begin(&mut cx),
             writers: Writers::default(),
@@ -139,7 +141,7 @@ impl Member {
 
     /// Bytes have come.
     pub fn handle_bytes(&mut self, link: LinkId, bytes: &[u8], now: Instant) {
-        self.cx.now = now;
+        self.set_now(now);
         self.cx.links.handle_bytes(link, bytes, now);
         if let Some(first) = self.cx.links.first_bytes(link) {
             match self.electors.hear(&self.cx, first) {
@@ -232,14 +234,21 @@ impl Member {
 
     /// See [`Refusal::FirstWrite`](crate::Refusal::FirstWrite).
     pub fn handle_first_write(&mut self, scope: ScopeIndex, now: Instant) {
+        self.set_now(now);
         self.cx.ownership.handle_first_write(scope, now);
     }
 
     // ---- turns ---------------------------------------------------------------------------------------------------------
 
+    fn set_now(&mut self, now: Instant) {
+        self.cx.now = now;
+        self.heartbeats.take_contacts(&mut self.cx);
+    }
+
     /// Does everything that is due and needs no keys.
     pub fn drive(&mut self, policy: Policy, now: Instant) {
-        (self.cx.policy, self.cx.now) = (policy, now);
+        self.cx.policy = policy;
+        self.set_now(now);
         self.drive_members();
         self.heartbeats.drive(&mut self.cx);
         self.carry_out_effects();

@@ -18,7 +18,7 @@ impl Member {
         to: &NodeId,
         now: Instant,
     ) -> Result<(), String> {
-        self.cx.now = now;
+        self.set_now(now);
         self.start_move(prefix, from, to, true)
     }
 
@@ -54,7 +54,7 @@ impl Member {
 
     /// `MOVE-SCOPE <prefix> ABORT`. Returns whether there was a move that could still be called off.
     pub fn abort_move(&mut self, prefix: &[u8], now: Instant) -> bool {
-        self.cx.now = now;
+        self.set_now(now);
         let scope = self.cx.router.table().find(prefix);
         let moving = self
             .moving
@@ -73,6 +73,7 @@ impl Member {
     /// # Errors
     /// The reply, if it is refused.
     pub fn force_takeover(&mut self, prefix: &[u8], now: Instant) -> Result<(), String> {
+        self.set_now(now);
         let (table, ownership) = (self.cx.router.table(), &self.cx.ownership);
         // A member without scopes that has seen no election has left them, or lost its disk.
         let electing = self.electors.ranks(now).into_iter();

@@ -8,6 +8,7 @@ impl Member {
     /// Leaves each scope to its standbys, if they have synced all of its writes. The host must have stopped writes.
     /// Returns whether it has left any.
     pub fn resign(&mut self, now: Instant) -> bool {
+        self.set_now(now);
         let (cx, mut has_resigned) = (&mut self.cx, false);
         for scope in &self.scopes {
             let Some(standbys) = scope.source.as_ref().and_then(|of| of.synced_standbys(cx)) else {
@@ -36,7 +37,9 @@ impl Member {
 
     /// Says whether the host's disk is full, failing or hung. A sick member leaves its scopes to their standbys, and takes none.
     pub fn set_sick(&mut self, is_sick: bool) {
-        self.cx.ownership.set_sick(is_sick);
+        let identity = self.cx.identity.as_ref();
+        let has_failed_test = identity.is_some_and(|of| of.is_sick(self.cx.now));
+        self.cx.ownership.set_sick(is_sick || has_failed_test);
     }
 
     /// Whether another member has said that.
@@ -46,13 +49,18 @@ impl Member {
     }
 
     pub(super) fn send_heartbeats(&mut self, now: Instant) {
-        let is_yielding = self
-            .cx
-            .ownership
-            .should_yield(|at| !self.discovery.is_sick(at));
+        // One round tells the others, who then test their disks.
+        let ownership = &self.cx.ownership;
+        let is_yielding = std::mem::replace(&mut self.was_sick, ownership.is_sick())
+            && ownership.should_yield(|at| !self.discovery.is_sick(at));
+        if let Some(shared) = self.heartbeats.keep_alives()
+            && is_yielding != self.is_yielding
+        {
+            shared.set_yielding(is_yielding);
+        }
         if is_yielding && !self.is_yielding {
             tracing::error!(
-                "The disk is full, failing or hung: unless it recovers, standbys take this member's scopes over. Check the disk"
+                "The disk is full, failing or hung, or a command is stuck: unless that ends, standbys take this member's scopes over"
             );
         }
         self.is_yielding = is_yielding;
@@ -64,6 +72,7 @@ impl Member {
 
     /// The shutdown is off.
     pub fn withdraw_resignations(&mut self, now: Instant) {
+        self.set_now(now);
         self.cx.ownership.withdraw_resignations(now);
     }
 }

@@ -72,6 +72,8 @@ pub enum Mutation {
     AdmittedStranger,
     /// A full sync deletes writes that its source never had.
     DiscardedCopy,
+    /// A member keeps its role with a sick disk or a stuck shard.
+    IgnoredSickness,
 }
 
 type IsContended = dyn FnMut(&[ShardId]) -> bool;

@@ -1,14 +1,15 @@
 //! What a node knows of its group, or of the one that it follows, on all shards.
 
 use kevy_log::{Disk, DiskAction};
+use kevy_member::KeepAlives;
 use kevy_proto::election::NodeId;
 use kevy_proto::group::{Addressee, GroupId};
 use kevy_proto::replication::{KnownMembers, MAX_UPSTREAM_FILE_BYTES, UPSTREAM_FILE};
 use kevy_proto::scope::WRITERS_FILE;
 use kevy_replicate::RateLimit;
 use parking_lot::Mutex;
-use std::sync::OnceLock;
 use std::sync::atomic::AtomicU16;
+use std::sync::{Arc, OnceLock};
 
 /// What every shard has to know of groups before it makes a connection. The default is that of an empty directory.
 #[derive(Clone, Debug, Default)]
@@ -45,6 +46,7 @@ pub(crate) struct SharedGroup {
     pub(super) refusals: Mutex<RateLimit>,
     /// How many shards cannot write their logs. Each counts itself.
     pub(super) sick_disks: AtomicU16,
+    pub(super) keep_alives: Arc<KeepAlives>,
 }
 
 /// Whom an outside replica follows.
@@ -57,7 +59,7 @@ pub(crate) struct Followed {
 }
 
 impl SharedGroup {
-    pub(super) fn new(memory: &GroupMemory) -> Self {
+    pub(super) fn new(memory: &GroupMemory, shards: u16) -> Self {
         Self {
             id: OnceLock::new(),
             voters: Mutex::default(),
@@ -67,6 +69,7 @@ impl SharedGroup {
             }),
             refusals: Mutex::default(),
             sick_disks: AtomicU16::new(0),
+            keep_alives: Arc::new(KeepAlives::new(shards)),
         }
     }
 }

@@ -35,7 +35,6 @@ use kevy_proto::slot::SlotMap;
 use kevy_proto::time::Now;
 use parking_lot::{Mutex, MutexGuard};
 use std::sync::Arc;
-use std::time::Duration;
 use time::Time;
 
 /// The shard and the question of a client that waits for an answer.
@@ -72,6 +71,8 @@ pub(crate) struct Env {
     map: SlotMap,
     /// How many databases clients may name.
     databases: u32,
+    /// `[cluster] node_local`.
+    is_node_local: bool,
     /// Set if several members write, by prefixes.
     router: Option<Arc<Router>>,
     /// The moment of this turn.
@@ -87,6 +88,8 @@ pub(crate) struct Env {
     /// Why the shard cannot go on.
     failure: Option<String>,
     had_scopes: bool,
+    /// On shard 0: some shard has had no turn for too long.
+    is_stuck: bool,
 }
 
 impl Env {
@@ -97,14 +100,16 @@ impl Env {
             map: SlotMap::new(settings.server.threads),
             commit: "00000000",
             had_scopes: memory.had_scopes,
+            is_stuck: false,
             startup: Arc::default(),
-            group: Arc::new(SharedGroup::new(memory)),
+            group: Arc::new(SharedGroup::new(memory, settings.server.threads)),
             membership: settings
                 .membership()
                 .ok()
                 .flatten()
                 .map(|of| of.including(former_peers)),
             databases: kevy_config::DEFAULT_DATABASES,
+            is_node_local: false,
             router: config.router(former_peers).map(Arc::new),
             now: config.now,
             time: Time::default(),
@@ -125,6 +130,11 @@ impl Env {
         self.databases
     }
 
+    #[inline]
+    pub(crate) fn is_node_local(&self) -> bool {
+        self.is_node_local
+    }
+
     pub(crate) fn commit(&self) -> &'static str {
         self.commit
     }
@@ -139,6 +149,7 @@ impl Env {
 
     pub(crate) fn set_startup(&mut self, startup: Startup) {
         self.databases = startup.databases.max(1);
+        self.is_node_local = startup.node_local;
         *self.startup() = startup;
     }
 
@@ -184,12 +195,20 @@ impl Env {
             .fetch_add(change, std::sync::atomic::Ordering::Relaxed);
     }
 
-    /// Whether some shard's disk is full, failing or hung.
+    pub(crate) fn set_stuck(&mut self, is_stuck: bool) {
+        self.is_stuck = is_stuck;
+    }
+
+    /// Whether some shard's disk is full, failing or hung, or a shard is stuck.
     pub(crate) fn is_sick(&self) -> bool {
-        self.group
-            .sick_disks
-            .load(std::sync::atomic::Ordering::Relaxed)
-            > 0
+        let disks = &self.group.sick_disks;
+        (self.is_stuck || disks.load(std::sync::atomic::Ordering::Relaxed) > 0)
+            && !self.is_mutant(Mutation::IgnoredSickness)
+    }
+
+    #[inline]
+    pub(crate) fn keep_alives(&self) -> &Arc<kevy_member::KeepAlives> {
+        &self.group.keep_alives
     }
 
     pub(crate) fn note_group_id(&self, id: Option<GroupId>) {
@@ -277,10 +296,6 @@ impl Env {
     pub(crate) fn starts_as_replica(&self) -> bool {
         let is_replica = self.settings.replication.role == ReplicationRole::Replica;
         self.elects() || (is_replica && !self.has_scopes())
-    }
-
-    pub(crate) fn max_lag(&self) -> Duration {
-        Duration::from_millis(self.settings.replication.min_replicas_max_lag_ms)
     }
 
     pub(crate) fn rng(&mut self) -> &mut Rng {

@@ -5,6 +5,10 @@ use kevy_proto::time::{Instant, Now, UnixMillis};
 use std::cell::RefCell;
 use std::fmt;
 use std::rc::Rc;
+use std::time::Duration;
+
+/// A longer time between two readings of the clock is a stall: even an idle shard takes a turn every second.
+const STALL: Duration = Duration::from_millis(1500);
 
 /// Reads the clocks.
 pub trait Clock {
@@ -51,6 +55,8 @@ impl Lease {
 pub(super) struct Time {
     clock: Option<Rc<RefCell<dyn Clock>>>,
     last_unix: UnixMillis,
+    /// When the last stall ended, and how long it was.
+    stall: (Instant, Duration),
 }
 
 impl fmt::Debug for Time {
@@ -81,8 +87,32 @@ impl Env {
 
     /// Takes a reading of the clocks. Returns the wall clock of the reading before.
     pub(crate) fn set_now(&mut self, now: Now) -> UnixMillis {
-        self.now = now;
+        let before = std::mem::replace(&mut self.now, now).monotonic;
+        if before + STALL < now.monotonic {
+            self.time.stall = (now.monotonic, now.monotonic.saturating_since(before));
+        }
         std::mem::replace(&mut self.time.last_unix, now.unix)
+    }
+
+    /// `min_replicas_max_lag_ms`, plus a recent stall: a slow command here is no lag of the replicas.
+    pub(crate) fn max_lag(&self) -> Duration {
+        let lag = Duration::from_millis(self.settings.replication.min_replicas_max_lag_ms);
+        let (end, length) = self.time.stall;
+        if self.now.monotonic < end + lag {
+            lag + length
+        } else {
+            lag
+        }
+    }
+
+    /// When a lease ends of which this shard was last told `end`. Shard 0 may be too busy to tell more.
+    #[inline]
+    pub(crate) fn lease_end(&self, end: Instant) -> Instant {
+        if self.now.monotonic < end {
+            end
+        } else {
+            self.keep_alives().lease_end(end)
+        }
     }
 
     /// Sets the wall clock at which the next unit runs.

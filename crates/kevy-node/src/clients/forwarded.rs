@@ -19,9 +19,14 @@ pub(crate) enum WrittenAt {
 
 /// All requests of a session that await a reply are on one link, which keeps their order.
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Forwarded {
-    /// Nothing is forwarded for this session. It may be another member's link, so this is what limits hops to one.
+    /// It has sent `SCOPE NOFORWARD`.
     pub(crate) is_off: bool,
+    /// It has done so as another member's link. Its requests are passed on only after a move from here.
+    pub(crate) is_link: bool,
+    /// Some request of it was forwarded.
+    pub(crate) has_sent: bool,
     /// The link with requests under way, and how many.
     pub(crate) pending: Option<(Hop, usize)>,
     /// The one request under way may wait for long.

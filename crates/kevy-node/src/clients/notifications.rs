@@ -25,10 +25,7 @@ impl Clients {
         let classes = wanted(env.settings());
         for (database, event) in events {
             let (key, name) = (&event.key, event.name.as_bytes());
-            let origin = env
-                .startup()
-                .node_local
-                .then(|| env.map().owner_of_key(key));
+            let origin = env.is_node_local().then(|| env.map().owner_of_key(key));
             if classes.any(EventClasses::KEYSPACE) {
                 self.gather_notification(origin, (b"__keyspace@", database), key, name);
             }

@@ -1,4 +1,4 @@
-//! Publications on their way to replicas. They go to shard 0 as mail, and so reach it in the order of their units, after these
+//! Publications on their way to replicas and other members. They go to shard 0 as mail, and so reach it in the order of their units, after these
 //! have committed their writes.
 
 use super::Clients;
@@ -29,12 +29,19 @@ impl Relay {
 }
 
 impl Clients {
-    /// Mails a message for the replicas, if there are any that want it.
+    /// Mails a message for the replicas, if there are any that want it, and for the other members unless it is from one.
     #[inline]
-    pub(crate) fn relay(&mut self, channel: &[u8], message: &[u8], sharded: bool) {
+    pub(crate) fn relay(
+        &mut self,
+        channel: &[u8],
+        message: &[u8],
+        sharded: bool,
+        is_from_member: bool,
+    ) {
         if self.shared.is_relaying.load(Ordering::Acquire) {
             let publication = Publication {
                 origin: None,
+                is_from_member,
                 channel: Bytes::copy_from_slice(channel),
                 message: Bytes::copy_from_slice(message),
                 sharded,
@@ -56,6 +63,12 @@ impl Clients {
     /// On shard 0: whether publications wait for replication.
     pub(crate) fn has_relayed(&self) -> bool {
         !self.relay.publications.is_empty()
+    }
+
+    /// On shard 0: those of them that were published here.
+    pub(crate) fn own_relayed(&self) -> impl Iterator<Item = &Publication> {
+        let all = self.relay.publications.iter();
+        all.filter(|publication| !publication.is_from_member)
     }
 
     /// On shard 0: hands them over.

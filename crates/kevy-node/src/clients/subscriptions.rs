@@ -40,6 +40,8 @@ pub struct Publication {
     pub sharded: bool,
     /// Of the shards' ports, only this one's subscribers get it: it is an event of a key under `[cluster] node_local`.
     pub(crate) origin: Option<ShardId>,
+    /// Another member with scopes has relayed it.
+    pub(crate) is_from_member: bool,
 }
 
 impl Publication {
@@ -266,6 +268,7 @@ impl Clients {
                 message,
                 sharded,
                 origin,
+                is_from_member: false,
             };
             for shard in shards {
                 self.mail(shard, Mail::Publication(publication.clone(), None));

@@ -27,7 +27,7 @@ const SETTLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What an open shard keeps for its log.
 #[derive(Debug)]
-
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Log {
     pub(super) journal: Journal,
     pub(super) owner: ShardId,

@@ -92,7 +92,7 @@ impl Elector {
 
     /// It has ended.
     pub(crate) fn handle_ballot(&mut self, env: &Env, result: &DiskResult) {
-        let now = env.clock();
+        let now = self.now(env);
         if self.identity.is_busy() {
             self.identity.handle_disk(result, now);
         } else if let Writing::UnderWay(ballot) = self.ballot {

@@ -18,6 +18,8 @@ impl Elector {
         let Some(from) = membership.index_of(&envelope.from).filter(|_| is_ours) else {
             return;
         };
+        let (token, now) = (announcement.keep_alive, cx.env.clock());
+        cx.env.keep_alives().hear(from, token, now);
         if self.discovery.hear(from, announcement) == Some(self.election.epoch()) && self.leads() {
             // The client was answered by the member that it asked.
             _ = self.hand_over_to_best(cx);

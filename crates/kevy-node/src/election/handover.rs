@@ -137,7 +137,7 @@ impl Elector {
 
     /// For a shutdown that began at `since`: hands over to a follower that is alive and has everything, if there is one.
     pub(crate) fn seek_successor(&mut self, cx: &mut Context<'_>, since: Instant) {
-        let now = cx.env.clock();
+        let now = self.now(cx.env);
         if !self.election.may_acknowledge(now) {
             return;
         }
@@ -167,7 +167,7 @@ impl Elector {
         member: NodeId,
         timeout: Duration,
     ) {
-        let now = cx.env.clock();
+        let now = self.now(cx.env);
         match self.election.hand_over(&member, timeout, now) {
             Ok(()) => (self.caller, self.is_handing_over) = (caller, true),
             Err(refused) => {

@@ -69,6 +69,7 @@ pub(crate) enum Event {
 
 /// A member's election, on shard 0.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Elector {
     election: Election,
     /// How far each shard is.
@@ -93,13 +94,17 @@ pub(crate) struct Elector {
     /// Where the shards were when they were last shown; empty while they are.
     hidden_at: BTreeMap<ShardId, ShardPosition>,
     is_handing_over: bool,
-    /// It sends nothing, so that a member with a healthy disk takes over.
+    /// It sends only announcements, so that a member with a healthy disk takes over.
     is_yielding: bool,
+    /// Its last turn has left messages unsent, because it was opening.
+    is_withholding: bool,
     /// Who waits for a handover.
     caller: Option<Caller>,
     /// What the shards know of the lease.
     told_lease: Option<Instant>,
     told_voters: Vec<NodeId>,
+    /// How many changes of the keep-alives' contacts were taken.
+    contacts_seen: u64,
     discovery: Discovery,
     identity: Identity,
     bootstrap: Bootstrap,
@@ -121,16 +126,25 @@ impl Elector {
         Positions::new(self.positions.clone()).unwrap_or_else(|_| Positions::empty(1))
     }
 
+    /// Reads the clock for the machine, which first learns what keep-alives have promised until then.
+    fn now(&mut self, env: &Env) -> Instant {
+        let now = env.clock();
+        for (member, contact) in env.keep_alives().poll_contacts(&mut self.contacts_seen) {
+            self.election.handle_contact(member, &contact);
+        }
+        now
+    }
+
     /// Goes on with the election: once a turn.
     fn drive(&mut self, cx: &mut Context<'_>, now: Instant, random: u64) -> Option<Event> {
         cx.env.note_group_id(self.identity.group());
         if self.identity.is_due(now) {
             self.drive_members(cx, now);
         }
-        self.drive_sickness(cx);
+        let is_sick = cx.env.is_sick() || self.identity.is_sick(now);
+        self.drive_sickness(cx, is_sick);
         let is_waiting = self.drive_bootstrap(cx.peers, now);
-        self.election
-            .hold_bootstrap(is_waiting || cx.env.is_sick(), now);
+        self.election.hold_bootstrap(is_waiting || is_sick, now);
         if self.election.deadline() <= now {
             self.election.handle_timeout(random, now);
         }
@@ -149,28 +163,42 @@ impl Elector {
                 None => break,
             }
         }
-        self.tell_lease(cx.replication);
-        while let Some(mut envelope) = self.election.poll_message(cx.env.clock()) {
-            let mut announcement = self.discovery.announcement(now).clone();
-            if let Some(index) = self.election.config().membership.index_of(&envelope.to)
-                && !self.is_yielding
-                && let Some(table) = self.identity.announce(index, &mut announcement, now)
-            {
-                envelope.table = table;
-                announcement.is_sick = cx.env.is_sick();
-                announcement.branches = self.bootstrap.branches();
-                cx.peers.say(index, |out| {
-                    // First, so that the receiver knows the sender's group and address.
-                    announcement.encode(&envelope, out);
-                    encode_frame(&envelope, out);
-                });
-            }
+        self.tell_lease(cx);
+        self.is_withholding = self.is_opening();
+        if !self.is_withholding {
+            self.send_messages(cx, is_sick, now);
         }
         cx.peers.announce_member_links(cx.env);
         shards
             .map(Event::AdoptShards)
             .or(is_stranded.then_some(Event::RollBack))
             .or(self.identity.needs_restart().then_some(Event::ExtendTable))
+    }
+
+    /// Whether its shards are about to lead. Until they do, it tells nobody, because followers and clients would come too early.
+    fn is_opening(&self) -> bool {
+        let mut steps = self.doing.iter().chain(&self.steps);
+        steps.any(|step| matches!(step, Step::Lead(_)))
+    }
+
+    fn send_messages(&mut self, cx: &mut Context<'_>, is_sick: bool, now: Instant) {
+        while let Some(mut envelope) = self.election.poll_message(cx.env.clock()) {
+            let mut announcement = self.discovery.announcement(now).clone();
+            if let Some(index) = self.election.config().membership.index_of(&envelope.to)
+                && let Some(table) = self.identity.announce(index, &mut announcement, now)
+            {
+                envelope.table = table;
+                announcement.is_sick = is_sick;
+                announcement.branches = self.bootstrap.branches();
+                cx.peers.say(index, |out| {
+                    // First, so that the receiver knows the sender's group and address.
+                    announcement.encode(&envelope, out);
+                    if !self.is_yielding {
+                        encode_frame(&envelope, out);
+                    }
+                });
+            }
+        }
     }
 
     /// Takes what has come over a connection from another member.
@@ -181,7 +209,7 @@ impl Elector {
         };
         while let Some((mut envelope, announcement)) = cx.peers.poll_frame(cx.env, slot, decode) {
             let parties = (envelope.from, envelope.to, envelope.table);
-            let now = cx.env.clock();
+            let now = self.now(cx.env);
             let is_admitted = match (&announcement, cx.peers.is_admitted(slot)) {
                 (Some(announcement), _) => self.identity.admit(parties, announcement, now),
                 (None, None) => self.identity.admit(parties, &Announcement::default(), now),
@@ -223,7 +251,8 @@ impl Elector {
             Writing::Due(_, at) => Some(*at).filter(|_| !self.identity.is_busy()),
             Writing::Nothing | Writing::UnderWay(_) => None,
         };
-        Instant::earliest(&[Some(self.election.deadline()), ballot])
+        let at_once = (self.is_withholding && !self.is_opening()).then(Instant::default);
+        Instant::earliest(&[Some(self.election.deadline()), ballot, at_once])
     }
 
     fn check(&self, env: &Env) {
@@ -264,6 +293,10 @@ impl Elector {
             tracing::warn!("[cluster] {warning}");
         }
         let known = Positions::new(positions.clone()).map_err(|fault| fault.to_string())?;
+        let members = config.membership.members().len();
+        let mut own = own_announcement(env.settings(), env.shards());
+        own.keep_alive = Some(entropy);
+        env.keep_alives().start(entropy, members, config.timing);
         Ok(Self {
             bootstrap: Bootstrap::new(
                 history,
@@ -273,10 +306,7 @@ impl Elector {
             ),
             identity: Identity::new(config.membership.clone(), config.timing.down_after, entropy)
                 .with_mutation(config.mutation),
-            discovery: Discovery::new(
-                own_announcement(env.settings(), env.shards()),
-                config.membership.members().len(),
-            ),
+            discovery: Discovery::new(own, members),
             election: Election::new(config, memory, known, entropy, now),
             positions,
             steps: VecDeque::new(),
@@ -291,15 +321,17 @@ impl Elector {
             hidden_at: BTreeMap::new(),
             is_handing_over: false,
             is_yielding: false,
+            is_withholding: false,
             caller: None,
             told_lease: None,
             told_voters: Vec::new(),
+            contacts_seen: 0,
         })
     }
 
     /// A shard has come further.
     pub(crate) fn note_reached(&mut self, env: &Env, from: ShardId, position: ShardPosition) {
-        let now = env.clock();
+        let now = self.now(env);
         if let Some(known) = self.positions.get_mut(from.index()) {
             *known = position;
         }
@@ -307,11 +339,14 @@ impl Elector {
         self.election.handle_positions(positions, now);
     }
 
-    fn tell_lease(&mut self, replication: &mut Replication) {
+    fn tell_lease(&mut self, cx: &mut Context<'_>) {
         let end = self.election.lease_end();
         if end != self.told_lease {
             self.told_lease = end;
-            replication.tell_shards(ShardMessage::Lease(end));
+            let (election, name) = (&self.election, (0, self.election.epoch().0));
+            let leases = election.lease().map(|lease| (name, lease)).into_iter();
+            cx.env.keep_alives().hold(leases, election.quorum(), end);
+            cx.replication.tell_shards(ShardMessage::Lease(end));
         }
     }
 }

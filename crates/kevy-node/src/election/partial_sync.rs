@@ -15,7 +15,7 @@ use kevy_proto::time::Instant;
 impl Elector {
     /// A shard shows nothing, and has just told how far it is.
     pub(super) fn note_hidden(&mut self, env: &Env, from: ShardId) {
-        let now = env.clock();
+        let now = self.now(env);
         // A partial sync that was found at the start counts as a lost copy, unless an operator has begun the cluster anew on it.
         if !self.has_fetched {
             return;
@@ -36,7 +36,7 @@ impl Elector {
 
     /// The state is whole, and about to be shown.
     pub(super) fn note_consistent(&mut self, env: &Env) {
-        let now = env.clock();
+        let now = self.now(env);
         if self.election.is_mixed() {
             tracing::info!("The sync is complete; this member can be elected again");
             self.hidden_at.clear();

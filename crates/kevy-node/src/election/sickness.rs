@@ -1,4 +1,4 @@
-//! A primary whose disk is sick stops sending heartbeats, if the healthy members can elect another without it. The usual failover
+//! A primary whose disk is sick, or that has a stuck shard, stops sending heartbeats, if the healthy members can elect another without it. The usual failover
 //! follows, and needs nothing of that disk. If the disk recovers before the lease ends, nobody notices.
 
 use super::{Context, Elector};
@@ -13,17 +13,24 @@ impl Elector {
     }
 
     /// Decides whether this member is to be silent.
-    pub(super) fn drive_sickness(&mut self, cx: &Context<'_>) {
+    pub(super) fn drive_sickness(&mut self, cx: &Context<'_>, is_sick: bool) {
         let (election, table) = (&self.election, &self.election.config().membership);
-        let is_healthy = |at: &usize| self.is_healthy(cx.peers, &table.members()[*at].id);
-        let is_yielding = cx.env.is_sick()
+        // Once silent, it also waits for members that restart: a single heartbeat would bind them to it again.
+        let is_healthy = |at: &usize| {
+            let is_down = election.is_down(&table.members()[*at].id);
+            !self.discovery.is_sick(*at) && (self.is_yielding || !is_down)
+        };
+        let is_yielding = is_sick
             && election.role().leads()
             && election
                 .quorum()
                 .is_met_by(table.others().filter(is_healthy));
+        if is_yielding != self.is_yielding {
+            cx.env.keep_alives().set_yielding(is_yielding);
+        }
         if is_yielding && !self.is_yielding {
             tracing::error!(
-                "The disk is full, failing or hung: unless it recovers, the other members elect a new primary. Check the disk"
+                "The disk is full, failing or hung, or a command is stuck: unless that ends, the other members elect a new primary"
             );
         }
         self.is_yielding = is_yielding;

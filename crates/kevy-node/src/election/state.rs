@@ -71,8 +71,9 @@ impl ElectionState {
     /// Goes on with the election: once a turn, on every shard.
     pub(crate) fn drive(&mut self, cx: &mut Context<'_>) -> Option<Event> {
         self.tell_position_now_and_then(cx);
-        let (now, random) = (cx.env.clock(), cx.env.rng().next_u64());
+        let random = cx.env.rng().next_u64();
         let elector = self.elector.as_mut()?;
+        let now = elector.now(cx.env);
         elector.drive(cx, now, random)
     }
 
@@ -120,7 +121,8 @@ impl ElectionState {
             (Notice::ShardHidden(shard), Some(elector)) => elector.note_hidden(cx.env, shard),
             (Notice::Consistent, Some(elector)) => elector.note_consistent(cx.env),
             (Notice::CannotLead(epoch), Some(elector)) => {
-                elector.election.resign(epoch, cx.env.clock());
+                let now = elector.now(cx.env);
+                elector.election.resign(epoch, now);
             }
             (Notice::DecidedChangeEnded, Some(elector)) => elector.decided_change_ended(cx),
             (Notice::ReadyToHandOver(caller, member, timeout), Some(elector)) => {
@@ -153,6 +155,10 @@ impl ElectionState {
     /// The lease is longer, or over.
     pub(crate) fn take_lease(&mut self, end: Option<Instant>) {
         self.lease_end = end;
+    }
+
+    pub(crate) fn extend_lease(&mut self, extend: impl FnOnce(Instant) -> Instant) {
+        self.lease_end = self.lease_end.map(extend);
     }
 
     /// This shard is loaded. `is_lost`: what it had is not known any more.

@@ -218,7 +218,7 @@ impl Elector {
             cx.replication
                 .tell_shard(shard, ShardMessage::CatchUp { upstream, epoch });
         }
-        let now = cx.env.clock();
+        let now = self.now(cx.env);
         self.check_caught_up(cx.replication, now);
     }
 

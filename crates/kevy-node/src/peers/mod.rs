@@ -5,6 +5,10 @@
 //! was not heard for long, or does not answer, the connection is made anew, since the network may have forgotten it: each way is a
 //! connection of its own, and the other one may be fine.
 
+mod keep_alive;
+
+pub(crate) use keep_alive::{KeepAliveLinks, Opening, is_of_keep_alive};
+
 use crate::base::{Env, Slot};
 use bytes::{Buf, BytesMut};
 use kevy_elect::Membership;

@@ -2,6 +2,7 @@
 
 use super::Replication;
 use crate::base::Env;
+use crate::store::Stores;
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
@@ -36,10 +37,10 @@ impl Replication {
         self.hold = Some(Hold::Replicas { until });
     }
 
-    /// The successor is known.
-    pub(crate) fn end_hold_for_successor(&mut self) {
-        self.hold
-            .take_if(|hold| matches!(hold, Hold::Successor { .. }));
+    /// The successor is known. Returns whether writes have waited for that.
+    pub(crate) fn end_hold_for_successor(&mut self) -> bool {
+        let is_it = |hold: &mut Hold| matches!(hold, Hold::Successor { .. });
+        self.hold.take_if(is_it).is_some()
     }
 
     pub(crate) fn hold_deadline(&self) -> Option<Instant> {
@@ -51,14 +52,16 @@ impl Replication {
 
     /// Whether writes are to wait now.
     #[inline]
-    pub(crate) fn poll_hold(&mut self, env: &Env) -> bool {
+    pub(crate) fn poll_hold(&mut self, env: &Env, stores: &Stores) -> bool {
         let Some(hold) = self.hold else { return false };
         let wanted = env.settings().replication.min_replicas_to_write as usize;
         let is_overdue = self
             .hold_deadline()
             .is_some_and(|until| until <= env.now().monotonic);
-        let is_met = matches!(hold, Hold::Replicas { .. })
-            && (self.is_replica() || self.good_replicas(env) >= wanted);
+        // Any shard that refuses writes does so for all.
+        let is_open =
+            self.good_replicas(env) >= wanted && stores.admission_elsewhere().writes.is_none();
+        let is_met = matches!(hold, Hold::Replicas { .. }) && (self.is_replica() || is_open);
         self.hold.take_if(|_| is_overdue || is_met);
         self.hold.is_some()
     }

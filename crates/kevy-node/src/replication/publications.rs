@@ -56,7 +56,8 @@ impl Replication {
         if cx.env.id() != ShardId(0) {
             return;
         }
-        cx.clients.set_relaying(self.source.relays_publications());
+        let is_wanted = cx.env.has_scopes() || self.source.relays_publications();
+        cx.clients.set_relaying(is_wanted);
         if self.has_publications_to_send(cx.clients) {
             self.relaying.rounds += 1;
             let mut publications = cx.clients.take_relayed(cx.stores);

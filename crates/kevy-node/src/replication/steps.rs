@@ -95,7 +95,8 @@ impl Replication {
     fn become_replica_of(&mut self, env: &mut Env, upstream: Upstream, anew: bool, aim: Aim) {
         let now = env.now().monotonic;
         self.leave_redis(env);
-        (self.fence, self.hold) = (None, None);
+        self.fence = None;
+        self.hold.take_if(|hold| *hold == Hold::Handover);
         self.source.follow(Some(upstream.to_string()));
         if let Role::Replica(following) = &mut self.role {
             if anew {

@@ -66,6 +66,16 @@ impl Control {
         };
         let shared = (Arc::clone(router), Arc::clone(cx.stores.feeds()?));
         let memory = scopes.memory.clone();
+        let timing = kevy_elect::Timing {
+            heartbeat: scopes.timing.beat,
+            down_after: scopes.timing.down_after,
+            lease: scopes.timing.lease,
+            ..kevy_elect::Timing::default()
+        };
+        let (keep_alives, members) = (cx.env.keep_alives(), router.membership().members());
+        keep_alives.start(entropy, members.len(), timing);
+        let mut announcement = own_announcement(settings, cx.env.shards());
+        announcement.keep_alive = Some(entropy);
         let mut member = Member::new(
             shared,
             (config, policy(cx)),
@@ -74,7 +84,8 @@ impl Control {
             cx.env.clock(),
         )
         .with_group_id()
-        .announcing(own_announcement(settings, cx.env.shards()));
+        .with_keep_alives(Arc::clone(keep_alives))
+        .announcing(announcement);
         let rank = Positions::new(elected).map(|positions| positions.rank());
         if let Some(rank) = rank.ok().filter(|rank| rank.epoch > Epoch(0)) {
             member = member.with_elected_copy(rank);

@@ -12,6 +12,7 @@ mod control;
 mod forwarding;
 mod messages;
 mod requests;
+mod waiting;
 
 pub use crate::base::ScopesConfig;
 pub(crate) use control::{Control, is_of_member};
@@ -88,6 +89,7 @@ pub(crate) struct Scoping {
     /// Where their keys stand among the copies of an electing group; with epoch 0 if they are none.
     elected: Vec<ShardPosition>,
     forwarding: Forwarding,
+    waits: waiting::Waits,
     events: Vec<Event>,
 }
 
@@ -97,6 +99,7 @@ impl Scoping {
         let router = Arc::clone(env.router()?);
         Some(Box::new(Self {
             held: vec![false; router.table().len()],
+            waits: waiting::Waits::new(router.table().len()),
             closed_in: vec![0; router.table().len()],
             router,
             view: None,
@@ -190,6 +193,13 @@ impl Scoping {
         ends.min().map_or(Lease::Unlimited, Lease::until)
     }
 
+    #[inline]
+    pub(crate) fn extend_leases(&mut self, extend: impl FnMut(Instant) -> Instant) {
+        if let Some(view) = &mut self.view {
+            view.extend_leases(extend);
+        }
+    }
+
     pub(crate) fn control(&self) -> Option<&Control> {
         self.control.as_deref()
     }
@@ -260,7 +270,10 @@ impl Scoping {
             (ScopeMessage::Stepped(result), Some(control)) => {
                 control.count(cx.env.shards(), &result);
             }
-            (ScopeMessage::View(view), _) => self.take_view(view),
+            (ScopeMessage::View(mut view), _) => {
+                view.extend_leases(|end| cx.env.lease_end(end));
+                self.take_view(view, cx.env.now().monotonic);
+            }
             (ScopeMessage::Mark(number), _) => {
                 self.tell_scopes(ScopeMessage::Stepped(StepResult::Barrier(number)));
             }
@@ -304,8 +317,9 @@ impl Scoping {
     }
 
     /// Takes over who answers what from now on.
-    fn take_view(&mut self, view: View) {
+    fn take_view(&mut self, view: View, now: Instant) {
         let own = self.router.membership().own().id;
+        self.note_changes(&view, own, now);
         self.view_number += 1;
         let mut has_closed = false;
         let mut was_superseded = false;

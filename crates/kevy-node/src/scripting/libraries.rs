@@ -6,13 +6,15 @@ use super::payload;
 use bytes::BytesMut;
 use kevy_lua::Libraries;
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RequestBuffer, RespVersion};
+use std::collections::BTreeSet;
 
 impl Scripts {
     /// Carries out the subcommand `name`, and lets the other shards know. Appends what has to be logged in every store.
-    /// `may_repeat`: the client sends it to every shard's port, so it is no error if it has been done already.
+    /// `may_repeat`: the client sends it to every shard's port or to every member, so it is no error if it has been done already.
+    /// `at`: the time of the change, if other members are to learn of it.
     pub(crate) fn change_libraries(
         &mut self,
-        (name, may_repeat): (&str, bool),
+        (name, may_repeat, at): (&str, bool, Option<u64>),
         args: Args<'_>,
         version: RespVersion,
         out: &mut BytesMut,
@@ -30,7 +32,7 @@ impl Scripts {
                         .get(&String::from_utf8_lossy(args.at(2)))
                         .is_none() =>
             {
-                reply.ok()
+                reply.ok();
             }
             "delete" => self.delete_library(args, logged).map(|()| reply.ok())?,
             "flush" => self.flush_libraries(args, logged).map(|()| reply.ok())?,
@@ -49,17 +51,27 @@ impl Scripts {
         let libraries = self.libraries.iter();
         let texts = libraries.map(|(name, library)| (name.to_owned(), library.code.clone()));
         self.libraries_version += 1;
-        *self.shared.libraries.lock() = (self.libraries_version, texts.collect());
+        let mut shared = self.shared.libraries.lock();
+        (shared.version, shared.texts) = (self.libraries_version, texts.collect());
+        if let Some(at) = at {
+            let names = before.iter().chain(self.libraries.iter());
+            let names: BTreeSet<_> = names.map(|(name, _)| name).collect();
+            for name in names {
+                if text_of(&before, name) != text_of(&self.libraries, name) {
+                    shared.note_change(name, at);
+                }
+            }
+        }
         Ok(())
     }
 
     /// Loads what clients of other shards have changed.
     pub(crate) fn sync_libraries(&mut self) {
         let shared = self.shared.libraries.lock();
-        if shared.0 == self.libraries_version || self.is_running {
+        if shared.version == self.libraries_version || self.is_running {
             return;
         }
-        let (version, mut texts) = shared.clone();
+        let (version, mut texts) = (shared.version, shared.texts.clone());
         drop(shared);
         self.libraries_version = version;
         let mut outdated = Vec::new();

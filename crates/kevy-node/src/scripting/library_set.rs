@@ -52,7 +52,7 @@ impl Scripts {
             .ok_or(ErrorReply::Syntax)?;
         let (mut reply, mut logged) = (BytesMut::new(), Vec::new());
         self.change_libraries(
-            (name, false),
+            (name, false, None),
             request,
             RespVersion::V2,
             &mut reply,

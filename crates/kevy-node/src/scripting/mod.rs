@@ -11,6 +11,7 @@ mod libraries;
 mod library_set;
 mod lookup;
 mod payload;
+mod sharing;
 
 pub use crate::base::{ScriptSignals, SlowScript};
 pub(crate) use cache::digest_of;
@@ -18,6 +19,7 @@ pub(crate) use confinement::Confinement;
 pub(crate) use dry_run_vm::DryRunVm;
 pub use library_set::LibrarySet;
 pub(crate) use lookup::{NO_SCRIPT, check_keys};
+pub(crate) use sharing::LibraryChange;
 
 use crate::base::ShardConfig;
 use bytes::Bytes;
@@ -83,8 +85,17 @@ pub(crate) struct SharedScripts {
     /// That of `cache`.
     version: CachePadded<AtomicU64>,
     functions: Arc<Mutex<FunctionVm>>,
-    /// How often a client has changed the libraries, and their texts by name after the last change.
-    libraries: Mutex<(u64, BTreeMap<String, Bytes>)>,
+    libraries: Mutex<SharedLibraries>,
+}
+
+#[derive(Debug, Default)]
+struct SharedLibraries {
+    /// How often they were changed.
+    version: u64,
+    /// By name.
+    texts: BTreeMap<String, Bytes>,
+    /// With scopes: when each was last loaded or deleted on any member, in Unix milliseconds. It is not stored.
+    changed_at: BTreeMap<String, u64>,
 }
 
 impl Scripts {
@@ -172,7 +183,7 @@ impl Scripts {
     /// Panics if an invariant is broken.
     pub(crate) fn check(&self) {
         assert!(!self.is_running, "a script runs within one turn");
-        assert!(self.libraries_version <= self.shared.libraries.lock().0);
+        assert!(self.libraries_version <= self.shared.libraries.lock().version);
         assert!(self.flushes <= self.shared.cache.read().flushes());
     }
 }

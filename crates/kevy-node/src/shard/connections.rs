@@ -3,7 +3,7 @@
 use super::{BLOCKED_INPUT_BYTES, Shard};
 use crate::base::{Door, Env, Peer, Slot};
 use crate::clients::{Session, State};
-use crate::peers::is_of_election;
+use crate::peers::{Opening, is_of_election, is_of_keep_alive};
 use crate::replication::Replication;
 use crate::scopes::{Forwarding, is_of_forwarding, is_of_member};
 
@@ -70,6 +70,7 @@ impl Shard {
         self.peers
             .poll_member_connect()
             .or_else(|| self.scopes.as_mut()?.control_mut()?.poll_connect())
+            .or_else(|| self.lifecycle.keep_alive_links.as_mut()?.poll_connect())
             .or_else(|| self.replication.as_mut()?.poll_connect())
             .or_else(|| self.scopes.as_mut()?.forwarding_mut().poll_connect())
     }
@@ -77,6 +78,8 @@ impl Shard {
     /// A connection that was asked for could not be made.
     pub fn handle_not_connected(&mut self, number: u64, reason: &str) {
         match Owner::of_number(number) {
+            // It is asked for again.
+            _ if is_of_keep_alive(number) => {}
             Owner::Peers => self.peers.member_not_connected(&self.env, number),
             Owner::Scopes => {
                 self.with_control(|control, _| control.not_connected(number, reason));
@@ -94,6 +97,13 @@ impl Shard {
 
     /// A connection was accepted, or made.
     pub fn handle_connected(&mut self, slot: Slot, peer: Peer) {
+        match (&mut self.lifecycle.keep_alive_links, peer.door) {
+            (Some(links), Door::Election) => links.accepted(slot),
+            (Some(links), Door::Upstream(number)) if is_of_keep_alive(number) => {
+                return links.connected(&mut self.env, slot, number);
+            }
+            _ => {}
+        }
         let taken = match peer.door {
             Door::Main | Door::Shard(_) | Door::Unix => {
                 return self
@@ -141,17 +151,32 @@ impl Shard {
                 });
                 self.take_sink_effects();
             }
-            Owner::Peers => {
-                self.peers.member_bytes(slot, bytes);
-                self.with_elector(|elector, cx| elector.take_frames(cx, slot));
-            }
-            Owner::Scopes => {
-                self.with_control(|control, env| control.take_bytes(env, slot, bytes));
-            }
+            Owner::Peers | Owner::Scopes => self.take_member_bytes(slot, bytes),
             Owner::Forwarding => {
                 self.with_forwarding(|links, env| links.take_bytes(env, slot, bytes));
                 self.handle_local();
             }
+        }
+    }
+
+    #[inline(never)]
+    fn take_member_bytes(&mut self, slot: Slot, bytes: &[u8]) {
+        let links = self.lifecycle.keep_alive_links.as_mut();
+        let opening = links.and_then(|links| links.take_opening(&self.env, slot, bytes));
+        let bytes = match &opening {
+            None => bytes,
+            Some(Opening::Other(first)) => first,
+            Some(Opening::Undecided) => return,
+            Some(Opening::KeepAlive) => {
+                self.close_link(slot);
+                return;
+            }
+        };
+        if self.scopes.is_some() {
+            self.with_control(|control, env| control.take_bytes(env, slot, bytes));
+        } else {
+            self.peers.member_bytes(slot, bytes);
+            self.with_elector(|elector, cx| elector.take_frames(cx, slot));
         }
     }
 

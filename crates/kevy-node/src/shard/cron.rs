@@ -28,6 +28,12 @@ impl Shard {
         self.release_spare_batch();
         self.release_memory_if_due();
 
+        if let Some(links) = &mut self.lifecycle.keep_alive_links {
+            links.drive(&mut self.env);
+        }
+        if self.control().is_some() {
+            self.send_libraries_to_members();
+        }
         self.abandon_silent_writers();
         self.drive_departure();
         self.advance_shutdown();

@@ -1,7 +1,7 @@
 //! Keeps the view of the group up to date, and tells clients when the primary changes.
 
 use super::Shard;
-use crate::base::{Caller, Mutation};
+use crate::base::{Caller, Door, Mutation};
 use crate::clients::Session;
 use crate::election::Elector;
 use crate::exec::{Answer, ControlMessage};
@@ -47,9 +47,14 @@ impl Shard {
 
     /// Ends this shard's sessions once they have the replies to what has run. Those that may be used to find the primary stay.
     pub(super) fn disconnect_clients(&mut self) {
-        // A refusal tells more than a closed connection: that nothing was done.
-        self.with_replication(|replication, _| replication.end_hold_for_successor());
-        self.review_hold();
+        if self.with_replication(|replication, _| replication.end_hold_for_successor())
+            == Some(true)
+        {
+            self.disconnect_waiting_libraries();
+            // The other writes are refused, which tells that nothing was done.
+            self.review_hold();
+        }
+        self.with_scopes(|scoping, _| scoping.note_disconnect());
         for slot in self.clients.slots() {
             let is_spared = |session: &Session| {
                 let last = self
@@ -62,6 +67,23 @@ impl Shard {
                 self.end_session(slot);
             }
         }
+    }
+
+    /// A hand-over has ended. Client libraries, which name themselves by `CLIENT SETINFO`, resend a write after a closed connection,
+    /// but report `-READONLY` to the application. On shard ports they follow `-MOVED`.
+    fn disconnect_waiting_libraries(&mut self) {
+        let is_meant = |session: &&Session| {
+            session.is_paused()
+                && !session.client.library_name.is_empty()
+                && !matches!(session.peer.door, Door::Shard(_))
+        };
+        let slots: Vec<_> = self
+            .clients
+            .sessions()
+            .filter(is_meant)
+            .map(|of| of.slot)
+            .collect();
+        slots.into_iter().for_each(|slot| self.end_session(slot));
     }
 
     /// `SENTINEL FAILOVER`, on shard 0.

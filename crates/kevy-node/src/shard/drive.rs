@@ -10,6 +10,7 @@ use super::host::{Event, Host, Patience, Received, Sent};
 use super::shutdown::SHUTDOWN_GRACE;
 use crate::base::Slot;
 use crate::exec::BATCH_KEYS;
+use kevy_log::DiskOperation;
 use smallvec::SmallVec;
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -64,7 +65,7 @@ pub async fn drive<H: Host + 'static>(
         host.borrow_mut().wait(patience, &mut driver.events).await?;
         if is_lent && let Some(operation) = shard.durability.reclaim_log(&shard.env) {
             driver.operations += 1;
-            host.borrow_mut().start(operation);
+            start_operation(&shard, &host, operation);
         }
         driver.turn(&mut shard, &host);
         while let Some(request) = shard.durability.poll_proxy_sync() {
@@ -90,6 +91,7 @@ pub async fn drive<H: Host + 'static>(
         }
         if shard.is_shutting_down() {
             host.borrow_mut().stop_accepting();
+            shard.env.keep_alives().stop();
         }
     }
     let Some(restart) = shard.shared.restart.get() else {
@@ -211,12 +213,7 @@ impl Driver {
         if has_ended {
             shard.advance_stable();
         }
-        let has_borrowed = !shard.stores.due_logs().is_empty()
-            && shard.durability.write_lent_logs(
-                &mut shard.env,
-                &mut shard.stores,
-                |owner, operation| host.borrow_mut().write_for(owner, operation),
-            );
+        let has_borrowed = !shard.stores.due_logs().is_empty() && write_lent_logs(shard, host);
         if has_ended || has_borrowed {
             shard.replicate();
             self.start_operations(shard, host);
@@ -245,7 +242,7 @@ impl Driver {
     fn start_operations<H: Host>(&mut self, shard: &mut Shard, host: &RefCell<H>) {
         while let Some(operation) = shard.poll_disk() {
             self.operations += 1;
-            host.borrow_mut().start(operation);
+            start_operation(shard, host, operation);
         }
     }
 
@@ -330,6 +327,27 @@ impl Driver {
     }
 }
 
+fn write_lent_logs<H: Host>(shard: &mut Shard, host: &RefCell<H>) -> bool {
+    let id = shard.id().index();
+    shard.env.keep_alives().note_disk_call(id, true);
+    let has_written = (shard.durability).write_lent_logs(
+        &mut shard.env,
+        &mut shard.stores,
+        |owner, operation| host.borrow_mut().write_for(owner, operation),
+    );
+    shard.env.keep_alives().note_disk_call(id, false);
+    has_written
+}
+
+/// A host may write at once, and so block on a hung disk.
+#[inline]
+fn start_operation<H: Host>(shard: &Shard, host: &RefCell<H>, operation: DiskOperation) {
+    let (keep_alives, id) = (shard.env.keep_alives(), shard.id().index());
+    keep_alives.note_disk_call(id, true);
+    host.borrow_mut().start(operation);
+    keep_alives.note_disk_call(id, false);
+}
+
 /// Between two reads: tells other shards of their parts, and runs this one's meanwhile.
 #[inline(never)]
 fn exchange_parts<H: Host>(shard: &mut Shard, host: &RefCell<H>) {
@@ -378,8 +396,11 @@ fn send_replies<H: Host>(shard: &mut Shard, host: &RefCell<H>) {
         send(shard, host, slot);
     }
     while let Some(slot) = shard.poll_close() {
-        // Whoever has sent `SHUTDOWN` takes the end of the connection for the end of the server, and may use its files next.
-        if shard.env.sockets().take_stopper(slot) && shard.is_shutting_down() {
+        let links = shard.lifecycle.keep_alive_links.as_mut();
+        if let Some(link) = links.and_then(|links| links.release(slot)) {
+            host.borrow_mut().keep_alive(slot, link);
+        } else if shard.env.sockets().take_stopper(slot) && shard.is_shutting_down() {
+            // Whoever has sent `SHUTDOWN` takes the end of the connection for the end of the server, and may use its files next.
             host.borrow_mut().close_at_exit(slot);
         } else {
             host.borrow_mut().close(slot);

@@ -252,7 +252,10 @@ impl Shard {
                 self.broadcast(|| Message::Scope(Box::new(message.clone())));
             }
             Event::Reply(caller, reply) => self.reply(caller, reply),
-            Event::ViewChanged => self.durability.look_again(),
+            Event::ViewChanged => {
+                self.durability.look_again();
+                self.retry_stalled_soon();
+            }
             Event::Closed => self
                 .clients
                 .unblock_writers(&mut self.env, &mut self.metrics),

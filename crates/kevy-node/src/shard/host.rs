@@ -10,6 +10,7 @@ use crate::exec::Message;
 pub use crate::store::{Garbage, Reclaimer};
 pub use kevy_log::Disk;
 use kevy_log::{DiskOperation, DiskResult, DiskTask};
+pub use kevy_member::KeepAlive;
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::Instant;
 use std::io::{self, IoSlice};
@@ -141,6 +142,12 @@ pub trait Transport {
 
     /// As [`Transport::close`], but the peer sees the end of the stream only when the process has ended.
     fn close_at_exit(&mut self, slot: Slot) {
+        self.close(slot);
+    }
+
+    /// Takes the connection from the shard, and serves `link` over it even while shards are busy. The slot is free from the next
+    /// turn on. On a host that closes it instead, a slow command deposes the primary.
+    fn keep_alive(&mut self, slot: Slot, _link: KeepAlive) {
         self.close(slot);
     }
 

@@ -8,6 +8,7 @@
 //! shard latches the store before it calls a part that uses it.
 
 mod answer;
+mod broadcast;
 mod claims;
 mod connections;
 mod cron;
@@ -34,7 +35,7 @@ use crate::election::ElectionState;
 use crate::exec::{CommandTable, Exec, Message, Outbox, Shared};
 use crate::group::Status;
 use crate::metrics::Metrics;
-use crate::peers::Peers;
+use crate::peers::{KeepAliveLinks, Peers};
 use crate::replication::Replication;
 use crate::scopes::{Forwarding, Scoping};
 use crate::scripting::Scripts;
@@ -89,6 +90,8 @@ struct Lifecycle {
     early: Vec<(ShardId, Message)>,
     /// Connections of replicas and members that wait until this shard serves.
     early_peers: Vec<(host::Slot, host::Peer)>,
+    /// On shard 0 of a member.
+    keep_alive_links: Option<Box<KeepAliveLinks>>,
     next_cron: Instant,
     /// A database has keys that clients cannot select, and the log has said so.
     has_hidden_database: bool,
@@ -135,6 +138,8 @@ impl Shard {
         };
         if is_first {
             shard.share_with_parts();
+            shard.lifecycle.keep_alive_links =
+                (shard.env.membership()).map(|_| Box::new(KeepAliveLinks::new(&shard.env)));
             for other in shard.env.other_shards() {
                 shard.send(other, Message::Join(Arc::clone(&shard.shared)));
             }
@@ -176,6 +181,8 @@ impl Shard {
         if let Some(replication) = &mut self.replication {
             replication.begin_turn();
             self.begin_turn_for_member();
+            let id = self.env.id().index();
+            self.env.keep_alives().note_turn(id, now.monotonic);
         }
         self.set_time(now);
         self.clients.make_room_for_mail(&mut self.env, &self.stores);

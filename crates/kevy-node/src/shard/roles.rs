@@ -24,6 +24,8 @@ impl Shard {
             *replication = Replication::start(&mut cx, streams, recovered).map(Box::new);
         }
         self.dispatch_events();
+        let (id, now) = (self.env.id().index(), self.env.clock());
+        self.env.keep_alives().note_turn(id, now);
         self.with_election(|election, cx| election.tell_started(cx.replication, is_lost));
         if self.scopes.is_some() {
             self.with_replication(|replication, _| replication.tell_elected_position());
@@ -75,6 +77,9 @@ impl Shard {
         });
         self.with_replication(|replication, cx| replication.drive_finder(cx.env));
         self.with_replication(|replication, cx| replication.publish_staleness(cx.env));
+        if self.control().is_some() {
+            self.send_publications_to_members();
+        }
         self.with_replication(Replication::drive_publications);
         self.review_hold();
         self.handle_local();
@@ -83,7 +88,7 @@ impl Shard {
 
     pub(super) fn review_hold(&mut self) {
         if let Some(replication) = &mut self.replication {
-            let is_held = replication.poll_hold(&self.env);
+            let is_held = replication.poll_hold(&self.env, &self.stores);
             self.pause_for_failover(is_held);
         }
     }
@@ -214,7 +219,7 @@ impl Shard {
     }
 
     fn take_lease(&mut self, end: Option<Instant>) {
-        self.with_election(|election, _| election.take_lease(end));
+        self.with_election(|election, cx| election.take_lease(end.map(|of| cx.env.lease_end(of))));
         self.durability.look_again();
     }
 

@@ -83,8 +83,10 @@ impl Stores {
     /// Publishes what this shard allows. It holds the permit.
     pub(crate) fn set_admission(&mut self, env: &mut Env, admission: Admission) {
         let own = &self.admission.own;
-        if (own.is_congested, own.has_log_fault)
-            != (admission.is_congested, admission.has_log_fault)
+        let opens = own.writes.is_some() && admission.writes.is_none();
+        if opens
+            || (own.is_congested, own.has_log_fault)
+                != (admission.is_congested, admission.has_log_fault)
         {
             env.other_shards().for_each(|shard| env.wake(shard));
         }

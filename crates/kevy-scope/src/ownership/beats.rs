@@ -5,6 +5,7 @@ use super::{Heard, MAX_QUEUED_EFFECTS, Ownership};
 use crate::moving::MoveSource;
 use crate::{Mutation, Report, ScopeIndex};
 use kevy_proto::election::NodeId;
+use kevy_proto::lease::{Contact, Lease, Quorum};
 use kevy_proto::scope::{
     Beat, BeatEnvelope, CopyStatus, Heartbeat, RegionStatus, Standing, Term, Word,
 };
@@ -77,6 +78,29 @@ impl Ownership {
         now: Instant,
     ) {
         self.take_beat(&heartbeat.envelope, (&heartbeat.copies, regions), now);
+    }
+
+    /// Takes what keep-alives have shown of the member at this place. A host that echoes them must hand in all from before
+    /// `now` ahead of any call with that time.
+    pub fn handle_contact(&mut self, from: usize, contact: &Contact) {
+        let (id, timing) = (self.config.members[from], self.config.timing);
+        let renews = !self.mutated(Mutation::SkipLease);
+        for state in &mut self.scopes {
+            if state.record.holder == id {
+                state.promise.extend(contact, timing.down_after);
+            }
+            state.lease.extend(from, contact, timing.lease);
+            if state.lease.end().is_some() && renews {
+                state.lease.renew(self.quorum, timing.lease);
+            }
+        }
+    }
+
+    /// The leases that this member has not given up, each with its scope's index and term, and who renews them.
+    pub fn leases(&self) -> (impl Iterator<Item = ((usize, u64), &Lease)>, Quorum) {
+        let all = self.scopes.iter().enumerate();
+        let all = all.map(|(at, state)| ((at, state.record.term.0), &state.lease));
+        (all.filter(|(_, lease)| lease.end().is_some()), self.quorum)
     }
 
     pub(super) fn take_beat(

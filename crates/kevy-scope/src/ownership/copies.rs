@@ -16,6 +16,7 @@ use kevy_proto::time::Instant;
 
 /// What is known of this member's keys of one scope.
 #[derive(Clone, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(super) struct Copy {
     pub(super) state: CopyState,
     pub(super) durable: CopyState,

@@ -32,9 +32,14 @@ impl Ownership {
         }
     }
 
+    /// Whether no other view was published after this one.
+    pub fn is_latest(&self, view: &View) -> bool {
+        self.published.as_ref() == Some(view)
+    }
+
     pub(super) fn publish(&mut self, now: Instant) {
         let view = self.view(now);
-        if self.published.as_ref() == Some(&view) {
+        if self.is_latest(&view) {
             return;
         }
         for (at, stance) in view.stances.iter().enumerate() {

@@ -1,20 +1,24 @@
 //! Sessions that meet a store which a claim has closed *park*. Their shard then queues a shared claim on every store, in the order of
 //! their numbers as all claimants do, and runs them once it has all. So neither side starves.
 //!
-//! Sessions that meet a store which a slow command holds try again after a moment.
+//! Sessions that meet a store which a slow command holds, or a scope that changes its writer, try again after a moment.
 
 use crate::base::Slot;
 use crate::clients::{Asker, Session, State};
 use crate::exec::control::message::{Lock, Message};
+use crate::exec::parse::command_table::Found;
+use crate::scopes::ScopeMessage;
 use crate::shard::Shard;
 use crate::store::{Access, Claim};
 use kevy_proto::ids::{ShardId, TransactionId};
-use kevy_proto::resp::RequestBuffer;
+use kevy_proto::resp::{Args, RequestBuffer};
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
 /// How often sessions try a stalled store.
 const RETRY_INTERVAL: Duration = Duration::from_millis(1);
+/// How often they try such a scope, beside each change of the view.
+const SCOPE_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The sessions of one shard that wait for any store to open.
 #[derive(Debug, Default)]
@@ -95,12 +99,46 @@ impl Shard {
     }
 
     pub(super) fn park_stalled(&mut self, session: &mut Session) {
+        self.park_for(session, RETRY_INTERVAL);
+    }
+
+    fn park_for(&mut self, session: &mut Session, interval: Duration) {
         session.state = State::Parked;
-        let parking = &mut self.exec.parking;
+        let (parking, at) = (&mut self.exec.parking, self.env.clock() + interval);
         parking.stalled.push(session.slot);
-        parking
-            .retry_at
-            .get_or_insert(self.env.clock() + RETRY_INTERVAL);
+        parking.retry_at = Instant::earliest(&[parking.retry_at, Some(at)]);
+    }
+
+    /// Lets the session wait if a scope of the request changes its writer, and returns true.
+    #[inline(never)]
+    pub(super) fn wait_for_scope(
+        &mut self,
+        session: &mut Session,
+        found: Found,
+        args: Args<'_>,
+    ) -> bool {
+        let now = self.env.now().monotonic;
+        let Some(scoping) = self.scopes.as_ref().filter(|of| of.has_waits(now)) else {
+            return false;
+        };
+        let (keys, writes) = self.keys_of_request(session, found, args);
+        let is_forwarding = session.forwarded.is_link || self.may_forward(session);
+        let Some((scope, is_first)) = scoping.awaited_scope(&keys, (writes, is_forwarding), now)
+        else {
+            return false;
+        };
+        if is_first {
+            let message = ScopeMessage::FirstWrite(scope);
+            self.send(ShardId(0), Message::Scope(Box::new(message)));
+        }
+        self.park_for(session, SCOPE_RETRY_INTERVAL);
+        true
+    }
+
+    pub(crate) fn retry_stalled_soon(&mut self) {
+        if let Some(at) = &mut self.exec.parking.retry_at {
+            *at = self.env.now().monotonic;
+        }
     }
 
     /// When [`Shard::retry_stalled`] is due.

@@ -50,6 +50,9 @@ impl Shard {
         {
             return next;
         }
+        if self.scopes.is_some() && self.wait_for_scope(session, found, args) {
+            return Next::Wait;
+        }
         if matches!(found.handler, Handler::Node(_)) && self.wait_for_barrier(session, found, args)
         {
             return Next::Wait;

@@ -271,7 +271,7 @@ fn confirmed(session: &mut Session, reply: &mut BytesMut) -> Outcome {
 }
 
 /// `PUBLISH channel message`, `SPUBLISH channel message`: replies how many got it, in the whole process. Subscribers of
-/// replicas get it too, and are not counted.
+/// replicas and of other members get it too, and are not counted.
 fn publish(
     shard: &mut Shard,
     session: &mut Session,
@@ -280,7 +280,7 @@ fn publish(
     sharded: bool,
 ) -> Answered {
     let count = shard.clients.publish(args.at(1), args.at(2), sharded);
-    shard.clients.relay(args.at(1), args.at(2), sharded);
+    shard.clients.relay(args.at(1), args.at(2), sharded, false);
     Encoder::new(reply, session.client.version).length(count);
     Ok(Outcome::Replied)
 }

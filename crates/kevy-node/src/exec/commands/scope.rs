@@ -4,8 +4,10 @@ use super::{ADMIN, ALWAYS, Answered, HELP, NodeCommand, Outcome, ROW, help, is};
 use crate::clients::{Session, State};
 use crate::exec::control::query::{Answer, Finish, Query};
 use crate::scopes::ScopeRequest;
+use crate::scripting::LibraryChange;
 use crate::shard::Shard;
 use bytes::{Bytes, BytesMut};
+use kevy_engine::number::parse_i64;
 use kevy_proto::command::{Flags, Kind};
 use kevy_proto::election::NodeId;
 use kevy_proto::group::Addressee;
@@ -41,6 +43,15 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         name: "scope",
         subcommands: &[
             NodeCommand {
+                name: "library",
+                arity: -4,
+                flags: CHANGES.with(Flags::NO_MULTI),
+                summary: "An internal command with which a member passes a function library on.",
+                run: library,
+                ..SCOPES
+            }
+            .of(Kind::Exclusive),
+            NodeCommand {
                 name: "list",
                 arity: 2,
                 flags: ALWAYS,
@@ -58,6 +69,14 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
                     .with(Flags::NO_MULTI),
                 summary: "Turns forwarding off for this connection: it gets MISDIRECTED.",
                 run: no_forward,
+                ..SCOPES
+            },
+            NodeCommand {
+                name: "publish",
+                arity: 5,
+                flags: ALWAYS.with(Flags::NOSCRIPT).with(Flags::NO_MULTI),
+                summary: "An internal command with which a member passes a published message on.",
+                run: publish,
                 ..SCOPES
             },
             NodeCommand {
@@ -126,6 +145,45 @@ fn takeover(_: &mut Shard, session: &mut Session, args: Args<'_>, _: &mut BytesM
     ))))
 }
 
+const NOT_A_LINK: ErrorReply =
+    ErrorReply::text("ERR only members with [cluster] scopes send this command to each other");
+
+/// `SCOPE PUBLISH channel message 0|1`, where 1 stands for a shard channel.
+fn publish(
+    shard: &mut Shard,
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
+    if !session.forwarded.is_link {
+        return Err(NOT_A_LINK);
+    }
+    let (channel, message, sharded) = (args.at(2), args.at(3), args.at(4) == b"1");
+    shard.clients.publish(channel, message, sharded);
+    shard.clients.relay(channel, message, sharded, true);
+    super::ok(session, reply)
+}
+
+/// `SCOPE LIBRARY name changed-at [code]`. Without code it was deleted.
+fn library(
+    shard: &mut Shard,
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut BytesMut,
+) -> Answered {
+    if !session.forwarded.is_link {
+        return Err(NOT_A_LINK);
+    }
+    let changed_at = parse_i64(args.at(3)).and_then(|of| u64::try_from(of).ok());
+    let change = LibraryChange {
+        name: String::from_utf8_lossy(args.at(2)).into(),
+        at: changed_at.ok_or(ErrorReply::NotInteger)?,
+        code: args.get(4).map(Bytes::copy_from_slice),
+    };
+    shard.adopt_library(&change)?;
+    super::ok(session, reply)
+}
+
 const SCOPE_HELP: &[&str] = &[
     "SCOPE <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "LIST",
@@ -150,7 +208,7 @@ fn no_forward(
         let checked = to.ok_or(ErrorReply::Syntax)?.check(shard.env.identity());
         checked.map_err(|text| ErrorReply::Other(text.into()))?;
     }
-    session.forwarded.is_off = true;
+    (session.forwarded.is_off, session.forwarded.is_link) = (true, args.len() == 3);
     session.has_failed_watch |= session.forwarded.watch.take().is_some();
     super::ok(session, reply)
 }

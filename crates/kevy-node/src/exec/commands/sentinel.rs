@@ -201,7 +201,8 @@ fn write_list(session: &Session, reply: &mut BytesMut, instances: &[Fields]) -> 
     Ok(Outcome::Replied)
 }
 
-/// While no primary is known the reply is null, so that the client asks another member.
+/// During an election it names the last primary, because some clients take null for an unknown name. A fenced primary replies null
+/// in place of its own address, so that the client asks another member.
 fn master_address(
     shard: &mut Shard,
     session: &mut Session,
@@ -212,10 +213,12 @@ fn master_address(
         shard.group_view()?,
         Encoder::new(reply, session.client.version),
     );
-    match view
-        .last_primary()
-        .filter(|_| shard.named_group(args).is_ok())
-    {
+    let now = shard.env.now().monotonic;
+    let is_handing_over = shard.clients.has_failover_pause()
+        || shard.scopes.as_ref().is_some_and(|of| of.has_waits(now));
+    let last = (view.last_primary()).filter(|of| is_handing_over || !std::ptr::eq(*of, view.own()));
+    let named = view.primary().or(last);
+    match named.filter(|_| shard.named_group(args).is_ok()) {
         Some(primary) => {
             reply.array(2);
             reply.bulk(primary.host.as_bytes());

@@ -86,7 +86,33 @@ impl Shard {
 
     #[inline]
     pub(in crate::exec) fn may_forward(&self, session: &Session) -> bool {
+        if session.forwarded.is_link {
+            let now = self.env.now().monotonic;
+            return session.forwarded.has_sent
+                || self.scopes.as_ref().is_some_and(|of| of.may_pass_on(now));
+        }
         self.env.settings().cluster.forward && !session.forwarded.is_off && !session.is_sentinel
+    }
+
+    /// The keys of a command, or of the transaction that it runs, and whether it may write.
+    pub(in crate::exec) fn keys_of_request<'a>(
+        &self,
+        session: &'a Session,
+        found: Found,
+        args: Args<'a>,
+    ) -> (Vec<&'a [u8]>, bool) {
+        match (found.handler, &session.queue) {
+            (Handler::Engine(command), _) => {
+                let mut keys = Vec::new();
+                push_keys(command, args, &mut keys);
+                (keys, may_write(command))
+            }
+            (Handler::Node(row), Some(queue)) if row.kind() == command::Kind::Exec => (
+                self.keys_of_queue(session, queue).0,
+                self.kind_of(session, found, args).writes(),
+            ),
+            (Handler::Node(_), _) => (Vec::new(), false),
+        }
     }
 
     fn is_alive(&self, hop: Hop) -> bool {
@@ -96,7 +122,7 @@ impl Shard {
     /// Whether keys that the session watches at another member may have changed unnoticed.
     fn is_watch_lost(&self, session: &Session) -> bool {
         session.forwarded.watch.is_some_and(|hop| {
-            let writer = self.reachable_writer(&[&session.forwarded.watched_key]);
+            let writer = self.reachable_writer(session, &[&session.forwarded.watched_key]);
             !self.is_alive(hop) || writer != Some(hop.member)
         })
     }
@@ -177,7 +203,7 @@ impl Shard {
             (_, Handler::Node(_), Some(queue)) => return self.destination_of_exec(session, queue),
             (_, Handler::Node(_), None) => keys.extend(args.skip(1).iter()),
         }
-        let member = self.reachable_writer(&keys)?;
+        let member = self.reachable_writer(session, &keys)?;
         let is_split = kind == Kind::Watch && watch.is_some_and(|hop| hop.member != member);
         (!is_split).then_some(member)
     }
@@ -193,7 +219,7 @@ impl Shard {
         let member = if keys.is_empty() {
             watched_at
         } else {
-            self.reachable_writer(&keys)
+            self.reachable_writer(session, &keys)
         };
         member.filter(|member| !is_tied_here && watched_at.is_none_or(|of| of == *member))
     }
@@ -224,9 +250,14 @@ impl Shard {
         })
     }
 
-    /// The other member that writes all of `keys`, if it is up and has a client port.
-    fn reachable_writer(&self, keys: &[&[u8]]) -> Option<usize> {
-        let writer = self.scopes.as_ref()?.foreign_writer(keys)?;
+    /// The other member that writes all of `keys`, if it is up and has a client port. Another member's request only follows a move
+    /// from here, so it cannot go round in circles.
+    fn reachable_writer(&self, session: &Session, keys: &[&[u8]]) -> Option<usize> {
+        let scoping = self.scopes.as_ref()?;
+        if session.forwarded.is_link && !scoping.passes_on(keys, self.env.now().monotonic) {
+            return None;
+        }
+        let writer = scoping.foreign_writer(keys)?;
         let view = self.shared.group.as_ref()?.view();
         let member = &view.members()[writer];
         (member.is_up && !member.is_embedded).then_some(writer)
@@ -301,11 +332,17 @@ impl Shard {
             .chain([args])
             .filter_map(|of| self.script_of(of))
             .collect();
+        let calls_function = (queued().chain([args]))
+            .any(|of| self.commands.kind_of(of.at(0)) == command::Kind::Function);
+        let (libraries, now) = (&self.scripts, self.env.now().monotonic);
         let (number, version) = (session.begin_reply(), session.client.version);
         let database = session.selection.database;
         let write = |link: &mut Link| {
             link.use_version(version);
             link.use_database(database);
+            if calls_function {
+                link.share_libraries(libraries, now);
+            }
             for (digest, source) in &scripts {
                 // A script that fails for want of it would leave half of a transaction.
                 link.load_script(*digest, source, queue.is_some());
@@ -321,14 +358,12 @@ impl Shard {
             }
             link.send(&args.iter().collect::<Vec<_>>(), Some(number));
         };
-        let (Some(router), Some(scoping)) = (self.env.router().cloned(), &mut self.scopes) else {
+        let Some(scoping) = &mut self.scopes else {
             unreachable!("only a member with scopes finds a destination");
         };
-        let address = || router.address(&router.membership().members()[member].id);
-        let link =
-            scoping
-                .forwarding_mut()
-                .send(&mut self.env, (session.id, member), address, write);
+        let link = scoping
+            .forwarding_mut()
+            .send(&mut self.env, (session.id, member), write);
         note_forwarded(session, kind, args, Hop { member, link });
     }
 
@@ -393,6 +428,7 @@ impl Shard {
 
 fn note_forwarded(session: &mut Session, kind: Kind, args: Args<'_>, hop: Hop) {
     let forwarded = &mut session.forwarded;
+    forwarded.has_sent = true;
     let count = forwarded.pending.map_or(0, |(_, count)| count);
     (forwarded.pending, forwarded.is_blocking) = (Some((hop, count + 1)), kind.blocks());
     match kind {

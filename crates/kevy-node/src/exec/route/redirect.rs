@@ -33,7 +33,7 @@ impl Shard {
     /// Whether the session's port acts as a node of its own (`[cluster] node_local`).
     #[inline]
     pub(in crate::exec) fn is_node_local(&self, session: &Session) -> bool {
-        matches!(session.peer.door, Door::Shard(_)) && self.env.startup().node_local
+        matches!(session.peer.door, Door::Shard(_)) && self.env.is_node_local()
     }
 
     /// `-MOVED` to the port of the shard that owns `key`.
@@ -78,7 +78,7 @@ impl Shard {
         }
         let takes = match session.client.readonly {
             true => Takes::ReadsAndScripts,
-            false if self.redirects_reads() => Takes::Nothing,
+            false if self.redirects_reads(session) => Takes::Nothing,
             false => Takes::Reads,
         };
         self.redirect_key(session, key_for_primary(found.handler, args, takes)?)
@@ -104,8 +104,11 @@ impl Shard {
     }
 
     /// A client that only reads would stay with a former primary, and miss writes.
-    fn redirects_reads(&self) -> bool {
-        self.env.startup().node_local || self.cluster_view().is_some_and(|view| view.has_led())
+    #[inline]
+    pub(in crate::exec) fn redirects_reads(&self, session: &Session) -> bool {
+        self.is_follower_port(session)
+            && !session.client.readonly
+            && (self.env.is_node_local() || self.cluster_view().is_some_and(|view| view.has_led()))
     }
 
     fn is_follower_port(&self, session: &Session) -> bool {

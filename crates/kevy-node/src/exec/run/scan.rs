@@ -19,7 +19,7 @@ impl Shard {
         let Door::Shard(id) = session.peer.door else {
             return None;
         };
-        (self.env.settings().cluster.local_scan || self.env.startup().node_local).then_some(id)
+        (self.env.settings().cluster.local_scan || self.env.is_node_local()).then_some(id)
     }
 
     /// A step in one store, after whose last key the scan is over.

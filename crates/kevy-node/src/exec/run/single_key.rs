@@ -69,6 +69,7 @@ impl Shard {
     #[inline]
     pub(in crate::exec) fn is_usual(&self, session: &Session) -> bool {
         let is_plain_session = session.queue.is_none()
+            && !self.redirects_reads(session)
             && session.replies_at_once()
             && !(session.is_sentinel || session.is_listening() || self.may_forward(session));
         is_plain_session

@@ -48,6 +48,27 @@ impl Shard {
     pub(crate) fn set_time(&mut self, now: Now) {
         let before = self.env.set_now(now);
         self.stores.note_time(before, now.unix);
+        if self.replication.is_some() {
+            self.extend_leases();
+        }
+    }
+
+    /// Takes what keep-alives have added to leases that have run out.
+    fn extend_leases(&mut self) {
+        let mut is_extended = false;
+        let extend = |end| {
+            let later = self.env.lease_end(end);
+            is_extended |= later != end;
+            later
+        };
+        if let Some(scoping) = &mut self.scopes {
+            scoping.extend_leases(extend);
+        } else if let Some(election) = &mut self.election {
+            election.extend_lease(extend);
+        }
+        if is_extended {
+            self.durability.look_again();
+        }
     }
 
     /// Between units: reads the clocks again, after a wait that may have been long.

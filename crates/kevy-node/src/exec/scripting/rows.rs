@@ -3,13 +3,13 @@
 //! Their rows are those of commands on keys, so that they are routed and locked as such; but it is the shard that carries
 //! them out ([`Shard::run_script_command`](crate::shard::Shard)).
 
-use crate::scripting::{NO_SCRIPT, check_keys, digest_of};
+use crate::scripting::{LibraryChange, NO_SCRIPT, check_keys, digest_of};
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::{Command, Context};
 use kevy_lua::Code;
 use kevy_proto::command::{Flags, Join, Keys, Kind, Placement, Row};
-use kevy_proto::resp::{Args, ErrorReply, RespVersion};
+use kevy_proto::resp::{Args, ErrorReply, RequestBuffer, RespVersion};
 
 const SCRIPT_FLAGS: Flags = Flags::NOSCRIPT
     .with(Flags::STALE)
@@ -183,19 +183,43 @@ impl Shard {
             Kind::Function => self.call_function(command, args, version, out),
             _ => {
                 let mut logged = Vec::new();
+                let at = (self.env.has_scopes()).then(|| self.env.now().unix.0.unsigned_abs());
+                let may_repeat = self.exec.unit.is_node_local || at.is_some();
                 let changed = self.scripts.change_libraries(
-                    (command.name, self.exec.unit.is_node_local),
+                    (command.name, may_repeat, at),
                     args,
                     version,
                     out,
                     &mut logged,
                 );
-                for id in self.env.all_shards().filter(|_| self.durability.has_log()) {
-                    logged
-                        .iter()
-                        .for_each(|effect| self.stores.get(id).log.stage(effect.args()));
-                }
+                self.stage_everywhere(&logged);
                 changed
+            }
+        }
+    }
+
+    /// Takes another member's change of a library. All stores are latched.
+    pub(in crate::exec) fn adopt_library(
+        &mut self,
+        change: &LibraryChange,
+    ) -> Result<(), ErrorReply> {
+        self.write_refusal().map_or(Ok(()), Err)?;
+        let mut logged = Vec::new();
+        let adopted = self.scripts.adopt_library(change, &mut logged);
+        self.stage_everywhere(&logged);
+        if !adopted? && self.env.logs_refusal(&change.name) {
+            tracing::warn!(
+                "Another member has different code for the function library {:?}. Load the right one with FUNCTION LOAD REPLACE",
+                change.name
+            );
+        }
+        Ok(())
+    }
+
+    fn stage_everywhere(&mut self, effects: &[RequestBuffer]) {
+        for id in self.env.all_shards().filter(|_| self.durability.has_log()) {
+            for effect in effects {
+                self.stores.get(id).log.stage(effect.args());
             }
         }
     }

@@ -1,14 +1,19 @@
 //! One client's connection to one other member: requests go out in order, and replies are matched to them by that order.
 
 use crate::base::Slot;
+use crate::scripting::Scripts;
 use bytes::{Buf, BytesMut};
 use kevy_proto::group::Addressee;
 use kevy_proto::ids::ConnectionId;
 use kevy_proto::resp::{ReplyDecoder, RespVersion, encode_request};
+use kevy_proto::time::Instant;
 use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
 
 /// How many scripts a link remembers having loaded at its member. Beyond that they are loaded again.
 const LOADED_SCRIPTS: usize = 1024;
+/// When libraries are sent again that the member has refused, for example because of its disk.
+const LIBRARIES_AGAIN_AFTER: Duration = Duration::from_secs(5);
 
 /// A reply for a client: the number of its request, and the bytes.
 pub(crate) type Relayed = (ConnectionId, u64, BytesMut);
@@ -18,6 +23,7 @@ enum Expected {
     Greeting,
     /// The reply to a request that the client did not make.
     Discarded,
+    Library,
     Reply(u64),
 }
 
@@ -39,6 +45,9 @@ pub(crate) struct Link {
     version: RespVersion,
     database: u32,
     scripts: BTreeSet<[u8; 40]>,
+    /// The version of the libraries that it was last sent, and when.
+    libraries: Option<(u64, Instant)>,
+    has_refused_library: bool,
     /// The member may still watch keys for this connection.
     is_watching: bool,
 }
@@ -69,6 +78,8 @@ impl Link {
             version: RespVersion::V2,
             database: 0,
             scripts: BTreeSet::new(),
+            libraries: None,
+            has_refused_library: false,
             is_watching: false,
         }
     }
@@ -110,6 +121,30 @@ impl Link {
         }
     }
 
+    /// Sends the function libraries, unless the member has them as they are.
+    pub(crate) fn share_libraries(&mut self, scripts: &Scripts, now: Instant) {
+        let known = self
+            .libraries
+            .filter(|(_, at)| !self.has_refused_library || now < *at + LIBRARIES_AGAIN_AFTER);
+        let Some((version, changes)) = scripts.library_changes(known.map(|(of, _)| of)) else {
+            return;
+        };
+        (self.libraries, self.has_refused_library) = (Some((version, now)), false);
+        for change in changes {
+            let at = change.at.to_string();
+            let words = [
+                &b"SCOPE"[..],
+                b"LIBRARY",
+                change.name.as_bytes(),
+                at.as_bytes(),
+            ];
+            let out = self.held.as_mut().unwrap_or(&mut self.output);
+            let words: Vec<_> = words.into_iter().chain(change.code.as_deref()).collect();
+            encode_request(words, out);
+            self.expected.push_back(Expected::Library);
+        }
+    }
+
     /// Before `WATCH` or `MULTI`: ends watches that the client has given up, unless it `keeps` them. `will_watch`: there are some
     /// after the next request.
     pub(crate) fn settle_watches(&mut self, keeps: bool, will_watch: bool) {
@@ -122,7 +157,7 @@ impl Link {
         &self.output
     }
 
-    pub(super) fn unsent_bytes(&self) -> usize {
+    pub(crate) fn unsent_bytes(&self) -> usize {
         self.output.len() + self.held.as_ref().map_or(0, BytesMut::len)
     }
 
@@ -163,6 +198,7 @@ impl Link {
                     self.output.unsplit(self.held.take().unwrap_or_default());
                 }
                 Some(Expected::Discarded) => {}
+                Some(Expected::Library) => self.has_refused_library |= reply.starts_with(b"-"),
                 Some(Expected::Reply(number)) => {
                     if reply.starts_with(b"-NOSCRIPT") {
                         self.scripts.clear();

@@ -55,7 +55,6 @@ impl Forwarding {
         &mut self,
         env: &mut Env,
         (client, member): (ConnectionId, usize),
-        address: impl FnOnce() -> String,
         write: impl FnOnce(&mut Link),
     ) -> u64 {
         let number = *self.by_client.entry((client, member)).or_insert_with(|| {
@@ -64,10 +63,14 @@ impl Forwarding {
             FORWARDING | self.last_number
         });
         let link = self.links.entry(number).or_insert_with(|| {
-            let name = env
-                .router()
-                .map(|router| router.membership().members()[member].id);
-            Link::new(client, member, address(), env.addressee(name))
+            let router = env.router().expect("only a member with scopes has links");
+            let name = router.membership().members()[member].id;
+            Link::new(
+                client,
+                member,
+                router.address(&name),
+                env.addressee(Some(name)),
+            )
         });
         let was_empty = link.output().is_empty();
         write(link);

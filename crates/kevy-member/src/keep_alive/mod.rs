@@ -1,0 +1,211 @@
+//! Keep-alives renew promises and leases while a slow command holds up the thread that sends heartbeats.
+//!
+//! Each [`KeepAlive`] connection runs on a thread of its own and records a [`Contact`] here. The election or the scopes take the
+//! contacts before they act on a reading of the clock, and other shards extend their leases by them
+//! (docs/decisions/0025-failing-over.md).
+
+mod link;
+
+pub use link::{KEEP_ALIVE_MAGIC, KeepAlive};
+
+use kevy_elect::Timing;
+use kevy_proto::lease::{Contact, Lease, Quorum};
+use kevy_proto::time::Instant;
+use parking_lot::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+/// After so many heartbeats without a turn, shard 0 counts as busy.
+const BUSY_AFTER_HEARTBEATS: u32 = 2;
+/// After so many times `down_after` without a turn, a shard counts as stuck: 30 s.
+const STUCK_AFTER_DOWNS: u32 = 6;
+
+/// What the shards of a member share with its keep-alive connections.
+#[derive(Debug)]
+pub struct KeepAlives {
+    /// By shard.
+    turns: Box<[Turn]>,
+    /// Raised under the lock, before a connection reads the clock to record a contact. So whoever finds it unchanged after reading
+    /// the clock has every contact from before that reading.
+    changes: AtomicU64,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+#[repr(align(128))]
+struct Turn {
+    began: AtomicU64,
+    is_in_disk_call: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    timing: Timing,
+    /// Names this run of the member. None before its start and after its stop.
+    token: Option<u64>,
+    is_yielding: bool,
+    /// In the order of the table; the own place is not used.
+    peers: Vec<Peer>,
+    last_link: u64,
+    accepted_links: usize,
+    held: Option<Held>,
+    /// The latest end of a lease that a shard may know.
+    latest_end: Instant,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Peer {
+    /// Its token, and when that was first heard.
+    run: Option<(u64, Instant)>,
+    /// It was heard since the last attempt to connect.
+    is_heard: bool,
+    connect_at: Instant,
+    link: Option<u64>,
+    /// Until then it wants pings, because it is busy.
+    busy_until: Instant,
+    contact: Contact,
+}
+
+/// The leases that shard 0 has last told the others of.
+#[derive(Debug)]
+struct Held {
+    /// A scope and a term for each, or 0 and an epoch.
+    names: Vec<(usize, u64)>,
+    leases: Vec<Lease>,
+    quorum: Quorum,
+    /// Every lease that is not among them ends by this time.
+    others_end: Instant,
+}
+
+impl KeepAlives {
+    /// For a node with so many shards. Nothing happens before [`KeepAlives::start`].
+    pub fn new(shards: u16) -> Self {
+        Self {
+            turns: (0..shards).map(|_| Turn::default()).collect(),
+            changes: AtomicU64::new(0),
+            state: Mutex::default(),
+        }
+    }
+
+    /// The member has begun to announce `token`.
+    pub fn start(&self, token: u64, members: usize, timing: Timing) {
+        let mut state = self.state.lock();
+        (state.token, state.timing) = (Some(token), timing);
+        state.peers = vec![Peer::default(); members];
+    }
+
+    /// Ends all connections. It must be called before another run starts, which knows nothing of their promises.
+    pub fn stop(&self) {
+        self.state.lock().token = None;
+    }
+
+    /// A shard begins a turn.
+    #[inline]
+    pub fn note_turn(&self, shard: usize, now: Instant) {
+        self.turns[shard].began.store(now.nanos, Ordering::Relaxed);
+    }
+
+    /// A shard enters or leaves a call that blocks on a hung disk. Such a stall gets no keep-alives.
+    #[inline]
+    pub fn note_disk_call(&self, shard: usize, is_inside: bool) {
+        let flag = &self.turns[shard].is_in_disk_call;
+        flag.store(is_inside, Ordering::Relaxed);
+    }
+
+    /// Whether some shard has had no turn for too long.
+    pub fn is_stuck(&self, now: Instant) -> bool {
+        let state = self.state.lock();
+        state.token.is_some() && self.is_stuck_by(&state.timing, now)
+    }
+
+    fn is_stuck_by(&self, timing: &Timing, now: Instant) -> bool {
+        let limit = timing.down_after * STUCK_AFTER_DOWNS;
+        self.turns.iter().any(|turn| turn.began() + limit <= now)
+    }
+
+    /// While the member is silent in order to be replaced, it sends no keep-alives either.
+    pub fn set_yielding(&self, is_yielding: bool) {
+        self.state.lock().is_yielding = is_yielding;
+    }
+
+    /// A member has announced its token, or that it has no keep-alives.
+    pub fn hear(&self, member: usize, token: Option<u64>, now: Instant) {
+        let peer = &mut self.state.lock().peers[member];
+        if peer.run.map(|(known, _)| known) != token {
+            (peer.run, peer.link, peer.connect_at) = (token.map(|new| (new, now)), None, now);
+        }
+        peer.is_heard = token.is_some();
+    }
+
+    /// The next member to connect to.
+    pub fn poll_connect(&self, now: Instant) -> Option<usize> {
+        let state = &mut *self.state.lock();
+        state.token?;
+        let is_due = |peer: &Peer| peer.is_heard && peer.link.is_none() && peer.connect_at <= now;
+        let member = state.peers.iter().position(is_due)?;
+        let peer = &mut state.peers[member];
+        (peer.is_heard, peer.connect_at) = (false, now + state.timing.down_after / 2);
+        Some(member)
+    }
+
+    /// The contacts, unless nothing has changed since the call that set `seen`. To be called after reading the clock.
+    #[inline]
+    pub fn poll_contacts(&self, seen: &mut u64) -> Vec<(usize, Contact)> {
+        let changes = self.changes.load(Ordering::SeqCst);
+        if std::mem::replace(seen, changes) == changes {
+            return Vec::new();
+        }
+        let state = self.state.lock();
+        let contacts = state.peers.iter().map(|peer| peer.contact).enumerate();
+        contacts
+            .filter(|(_, contact)| *contact != Contact::default())
+            .collect()
+    }
+
+    /// These are all leases of the member. To be called before shards are told of leases that end by `told`.
+    pub fn hold<'a>(
+        &self,
+        leases: impl Iterator<Item = ((usize, u64), &'a Lease)>,
+        quorum: Quorum,
+        told: Option<Instant>,
+    ) {
+        let (names, leases): (Vec<_>, _) = leases.map(|(name, of)| (name, of.clone())).unzip();
+        let state = &mut *self.state.lock();
+        let others_end = match &state.held {
+            Some(held) if held.names == names => held.others_end,
+            Some(_) | None => state.latest_end,
+        };
+        state.latest_end = state.latest_end.max(told.unwrap_or_default());
+        state.held = Some(Held {
+            names,
+            leases,
+            quorum,
+            others_end,
+        });
+    }
+
+    /// When a lease ends of which a shard has last heard that it ends at `end`.
+    pub fn lease_end(&self, end: Instant) -> Instant {
+        let state = &mut *self.state.lock();
+        let length = state.timing.lease;
+        let Some(held) = state.held.as_ref().filter(|held| held.others_end < end) else {
+            return end;
+        };
+        let ends = held.leases.iter().map(|lease| {
+            let mut lease = lease.clone();
+            for (member, peer) in state.peers.iter().enumerate() {
+                lease.extend(member, &peer.contact, length);
+            }
+            lease.renew(held.quorum, length);
+            lease.end()
+        });
+        let later = ends.min().flatten().map_or(end, |later| later.max(end));
+        state.latest_end = state.latest_end.max(later);
+        later
+    }
+}
+
+impl Turn {
+    fn began(&self) -> Instant {
+        Instant::from_nanos(self.began.load(Ordering::Relaxed))
+    }
+}

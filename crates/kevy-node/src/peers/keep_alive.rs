@@ -1,0 +1,98 @@
+//! Shard 0 makes and accepts the keep-alive connections, and leaves them to its host.
+
+use crate::base::{Env, Slot};
+use kevy_member::{KEEP_ALIVE_MAGIC, KeepAlive, KeepAlives};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+/// Numbers of these connections have this bit and none above it. The rest is the member's place.
+const KEEP_ALIVE: u64 = 1 << 58;
+
+pub(crate) fn is_of_keep_alive(number: u64) -> bool {
+    number >> 58 == 1
+}
+
+/// What a connection to the election port has turned out to be.
+pub(crate) enum Opening {
+    Undecided,
+    KeepAlive,
+    /// Its owner gets these bytes.
+    Other(Vec<u8>),
+}
+
+#[derive(Debug)]
+pub(crate) struct KeepAliveLinks {
+    shared: Arc<KeepAlives>,
+    /// Accepted connections that have sent no more than a part of the magic. Their owners limit their number.
+    undecided: BTreeMap<Slot, Vec<u8>>,
+    /// Those that go to the host in place of being closed.
+    leaving: BTreeMap<Slot, KeepAlive>,
+    connects: VecDeque<(u64, String)>,
+}
+
+impl KeepAliveLinks {
+    pub(crate) fn new(env: &Env) -> Self {
+        Self {
+            shared: Arc::clone(env.keep_alives()),
+            undecided: BTreeMap::new(),
+            leaving: BTreeMap::new(),
+            connects: VecDeque::new(),
+        }
+    }
+
+    /// Part of the cron.
+    pub(crate) fn drive(&mut self, env: &mut Env) {
+        let now = env.now().monotonic;
+        env.set_stuck(self.shared.is_stuck(now));
+        while let Some(index) = self.shared.poll_connect(now) {
+            let table = env.router().map(|of| of.membership()).or(env.membership());
+            let member = table.map(|table| &table.members()[index]);
+            let address = member.map(|of| format!("{}:{}", of.host, of.elect_port));
+            self.connects
+                .extend(address.map(|address| (KEEP_ALIVE | index as u64, address)));
+        }
+    }
+
+    pub(crate) fn poll_connect(&mut self) -> Option<(u64, String)> {
+        self.connects.pop_front()
+    }
+
+    pub(crate) fn connected(&mut self, env: &mut Env, slot: Slot, number: u64) {
+        let member = (number & !KEEP_ALIVE) as usize;
+        let link = self.shared.connected(member, env.clock());
+        self.leaving.insert(slot, link);
+        env.sockets().close(slot);
+    }
+
+    pub(crate) fn accepted(&mut self, slot: Slot) {
+        self.undecided.insert(slot, Vec::new());
+    }
+
+    /// Takes the first bytes of an accepted connection. None for all others.
+    pub(crate) fn take_opening(&mut self, env: &Env, slot: Slot, bytes: &[u8]) -> Option<Opening> {
+        let mut input = self.undecided.remove(&slot)?;
+        input.extend_from_slice(bytes);
+        Some(if input.starts_with(&KEEP_ALIVE_MAGIC) {
+            let link = self.shared.accepted(input, env.clock());
+            self.leaving.extend(link.map(|link| (slot, link)));
+            Opening::KeepAlive
+        } else if KEEP_ALIVE_MAGIC.starts_with(&input) {
+            self.undecided.insert(slot, input);
+            Opening::Undecided
+        } else {
+            Opening::Other(input)
+        })
+    }
+
+    /// The shard is done with a connection. Returns what the host is to run over it, if anything.
+    pub(crate) fn release(&mut self, slot: Slot) -> Option<KeepAlive> {
+        self.undecided.remove(&slot);
+        self.leaving.remove(&slot)
+    }
+}
+
+impl Drop for KeepAliveLinks {
+    fn drop(&mut self) {
+        self.shared.stop();
+    }
+}

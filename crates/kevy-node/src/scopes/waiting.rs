@@ -1,0 +1,118 @@
+//! Which requests wait while a scope changes its writer, in place of `-QUIESCED`: forwarded ones, and those for keys under no scope.
+//!
+//! A request that was forwarded to the source of a move waits there, which keeps its connection's order, and is then passed on.
+
+use super::Scoping;
+use kevy_proto::election::NodeId;
+use kevy_proto::time::Instant;
+use kevy_scope::{Answer, Posture, ScopeIndex, View};
+use std::time::Duration;
+
+/// How long requests wait for one change of writer.
+const WAIT_LIMIT: Duration = Duration::from_secs(10);
+/// How long the source of a move passes requests on. By then the others have heard of the move, or take it for down.
+const PASS_ON_FOR: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+pub(super) struct Waits {
+    /// By scope.
+    scopes: Vec<Change>,
+    /// The latest of their times.
+    latest: Change,
+    /// The keys under no scope were handed over, and clients are about to be disconnected.
+    awaits_disconnect: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Change {
+    waits_until: Instant,
+    passes_on_until: Instant,
+}
+
+impl Waits {
+    pub(super) fn new(scopes: usize) -> Self {
+        Self {
+            scopes: vec![Change::default(); scopes],
+            latest: Change::default(),
+            awaits_disconnect: false,
+        }
+    }
+}
+
+impl Scoping {
+    /// `view` is about to replace the present one.
+    pub(super) fn note_changes(&mut self, view: &View, own: NodeId, now: Instant) {
+        let (waits, table) = (&mut self.waits, self.router.table());
+        waits.latest = Change::default();
+        for (scope, _) in table.iter() {
+            let change = &mut waits.scopes[scope.index()];
+            let before = self.view.as_ref().map(|view| view.posture(scope));
+            match (before, view.posture(scope)) {
+                (Some(Posture::Moving(_)), Posture::Moving(_)) => {}
+                (_, Posture::Moving(_) | Posture::FirstWrite) => {
+                    change.waits_until = now + WAIT_LIMIT
+                }
+                (Some(Posture::Moving(to)), Posture::Elsewhere(_)) if to != own => {
+                    change.passes_on_until = now + PASS_ON_FOR;
+                    change.waits_until = change.passes_on_until;
+                    waits.awaits_disconnect |= table.unscoped() == Some(scope);
+                }
+                (_, Posture::Elsewhere(_)) => {
+                    change.waits_until = change.waits_until.min(change.passes_on_until);
+                }
+                (_, Posture::Open | Posture::Fenced) => *change = Change::default(),
+            }
+            let latest = &mut waits.latest;
+            latest.waits_until = latest.waits_until.max(change.waits_until);
+            latest.passes_on_until = latest.passes_on_until.max(change.passes_on_until);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn has_waits(&self, now: Instant) -> bool {
+        now < self.waits.latest.waits_until
+    }
+
+    #[inline]
+    pub(crate) fn may_pass_on(&self, now: Instant) -> bool {
+        now < self.waits.latest.passes_on_until
+    }
+
+    /// Whether this member has just moved the scope of one of `keys` away.
+    pub(crate) fn passes_on(&self, keys: &[&[u8]], now: Instant) -> bool {
+        let mut scopes = keys
+            .iter()
+            .filter_map(|key| self.router.table().lookup(key));
+        scopes.any(|scope| now < self.waits.scopes[scope.index()].passes_on_until)
+    }
+
+    /// The scope that a request with these keys waits for, if any, and whether that awaits its first write.
+    pub(crate) fn awaited_scope(
+        &self,
+        keys: &[&[u8]],
+        (writes, is_forwarding): (bool, bool),
+        now: Instant,
+    ) -> Option<(ScopeIndex, bool)> {
+        let (view, table) = (self.view.as_ref()?, self.router.table());
+        let mut scopes = keys.iter().filter_map(|key| table.lookup(key));
+        let scope = scopes.find(|scope| {
+            let is_unscoped = table.unscoped() == Some(*scope);
+            let answer = if writes {
+                view.answer(*scope, now)
+            } else {
+                view.answer_read(*scope)
+            };
+            now < self.waits.scopes[scope.index()].waits_until
+                && match answer {
+                    Answer::Quiesced(_) => is_forwarding || is_unscoped,
+                    Answer::Misdirected(_) => is_unscoped && self.waits.awaits_disconnect,
+                    Answer::Here | Answer::Fenced => false,
+                }
+        })?;
+        Some((scope, view.posture(scope) == Posture::FirstWrite))
+    }
+
+    pub(crate) fn note_disconnect(&mut self) {
+        self.waits.awaits_disconnect = false;
+    }
+}

@@ -1,0 +1,102 @@
+//! Members with scopes share their function libraries. For each name the last change wins.
+
+use super::{Scripts, SharedLibraries};
+use bytes::{Bytes, BytesMut};
+use kevy_proto::resp::{ErrorReply, RequestBuffer, RespVersion};
+use parking_lot::MutexGuard;
+
+/// How many deleted libraries are remembered for members that are down.
+const MAX_DELETED: usize = 4096;
+
+/// The last change of a library.
+#[derive(Debug)]
+pub(crate) struct LibraryChange {
+    pub(crate) name: String,
+    /// In Unix milliseconds; 0 if it was before the start of every member.
+    pub(crate) at: u64,
+    /// None if it was deleted.
+    pub(crate) code: Option<Bytes>,
+}
+
+impl SharedLibraries {
+    /// A change is later than the one before, whatever the clocks say.
+    pub(super) fn note_change(&mut self, name: &str, at: u64) {
+        let after = self.changed_at.get(name).map_or(0, |before| before + 1);
+        self.changed_at.insert(name.into(), at.max(after));
+        if self.changed_at.len() > self.texts.len() + MAX_DELETED {
+            let deleted = (self.changed_at.iter()).filter(|(of, _)| !self.texts.contains_key(*of));
+            let oldest = deleted.min_by_key(|(_, at)| **at).map(|(of, _)| of.clone());
+            self.changed_at.remove(&oldest.unwrap_or_default());
+        }
+    }
+
+    fn last_change(&self, name: &str) -> LibraryChange {
+        LibraryChange {
+            name: name.into(),
+            at: self.changed_at.get(name).copied().unwrap_or(0),
+            code: self.texts.get(name).cloned(),
+        }
+    }
+}
+
+impl Scripts {
+    /// Each shard has loaded the libraries from its own log, so they are not shared before the first change.
+    fn shared_libraries(&self) -> MutexGuard<'_, SharedLibraries> {
+        let mut shared = self.shared.libraries.lock();
+        if shared.version == 0 && shared.texts.is_empty() {
+            let loaded = self.libraries.iter();
+            let texts = loaded.map(|(name, library)| (name.to_owned(), library.code.clone()));
+            shared.texts = texts.collect();
+        }
+        shared
+    }
+
+    pub(crate) fn has_library_changes(&self) -> bool {
+        let shared = self.shared_libraries();
+        !shared.texts.is_empty() || !shared.changed_at.is_empty()
+    }
+
+    /// The version of the libraries and the last change of each, unless that version is `known`.
+    pub(crate) fn library_changes(&self, known: Option<u64>) -> Option<(u64, Vec<LibraryChange>)> {
+        let shared = self.shared_libraries();
+        let deleted = (shared.changed_at.keys()).filter(|of| !shared.texts.contains_key(*of));
+        // Deletions first: another library may have taken over the names of their functions.
+        let changes = deleted.chain(shared.texts.keys());
+        (known != Some(shared.version)).then(|| {
+            (
+                shared.version,
+                changes.map(|of| shared.last_change(of)).collect(),
+            )
+        })
+    }
+
+    /// Takes another member's change if it is the later one, and appends what has to be logged. Returns false if both have the
+    /// library with different code, and neither knows which is later.
+    pub(crate) fn adopt_library(
+        &mut self,
+        theirs: &LibraryChange,
+        logged: &mut Vec<RequestBuffer>,
+    ) -> Result<bool, ErrorReply> {
+        let mut shared = self.shared_libraries();
+        let own = shared.last_change(&theirs.name);
+        if theirs.at == 0 && own.at == 0 && own.code.is_some() {
+            return Ok(own.code == theirs.code);
+        }
+        if (theirs.at, &theirs.code) <= (own.at, &own.code) {
+            return Ok(true);
+        }
+        if theirs.code == own.code {
+            shared.note_change(&theirs.name, theirs.at);
+            return Ok(true);
+        }
+        drop(shared);
+        let (verb, words) = match &theirs.code {
+            Some(code) => ("load", vec![&b"LOAD"[..], b"REPLACE", code]),
+            None => ("delete", vec![&b"DELETE"[..], theirs.name.as_bytes()]),
+        };
+        let request = RequestBuffer::from_slices([&b"FUNCTION"[..]].into_iter().chain(words));
+        let (how, reply) = ((verb, false, Some(theirs.at)), &mut BytesMut::new());
+        self.change_libraries(how, request.args(), RespVersion::V2, reply, logged)
+            .map(|()| true)
+    }
+}

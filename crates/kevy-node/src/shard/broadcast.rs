@@ -1,0 +1,71 @@
+//! With scopes, shard 0 passes published messages and function libraries on to the other servers, over a forwarding link of its own.
+
+use super::Shard;
+use crate::scopes::{Link, Scoping};
+use kevy_proto::ids::ConnectionId;
+use kevy_replicate::PUBLICATION_BYTES;
+
+/// No client has this id.
+const NOBODY: ConnectionId = ConnectionId(0);
+
+impl Shard {
+    /// Right before replication takes the same messages.
+    pub(super) fn send_publications_to_members(&mut self) {
+        let replication = self.replication.as_ref();
+        if !replication.is_some_and(|of| of.has_publications_to_send(&self.clients))
+            || self.clients.own_relayed().next().is_none()
+        {
+            return;
+        }
+        let (members, mut has_dropped) = (self.other_servers(), false);
+        let (clients, env) = (&self.clients, &mut self.env);
+        for member in members {
+            let send = |link: &mut Link| {
+                for one in clients.own_relayed() {
+                    let sharded = if one.sharded { b"1" } else { b"0" };
+                    if link.unsent_bytes() < PUBLICATION_BYTES {
+                        link.send(
+                            &[b"SCOPE", b"PUBLISH", &one.channel, &one.message, sharded],
+                            None,
+                        );
+                    } else {
+                        has_dropped = true;
+                    }
+                }
+            };
+            if let Some(links) = self.scopes.as_deref_mut().map(Scoping::forwarding_mut) {
+                links.send(env, (NOBODY, member), send);
+            }
+        }
+        let warning =
+            "Dropping published messages for another member, which does not take them fast enough";
+        if has_dropped && self.env.logs_refusal(&warning) {
+            tracing::warn!("{warning}");
+        }
+    }
+
+    /// Part of the cron. A new link gets all libraries, so a member that was down catches up.
+    pub(super) fn send_libraries_to_members(&mut self) {
+        if !self.scripts.has_library_changes() {
+            return;
+        }
+        let (members, now) = (self.other_servers(), self.env.now().monotonic);
+        if let Some(links) = self.scopes.as_deref_mut().map(Scoping::forwarding_mut) {
+            for member in members {
+                let send = |link: &mut Link| link.share_libraries(&self.scripts, now);
+                links.send(&mut self.env, (NOBODY, member), send);
+            }
+        }
+    }
+
+    /// The places of the other members that are up and have a client port.
+    fn other_servers(&self) -> Vec<usize> {
+        let Some((group, router)) = self.shared.group.as_ref().zip(self.env.router()) else {
+            return Vec::new();
+        };
+        let (view, others) = (group.view(), router.membership().others());
+        others
+            .filter(|at| view.members()[*at].is_up && !view.members()[*at].is_embedded)
+            .collect()
+    }
+}

@@ -1,0 +1,48 @@
+//! What keep-alives have shown of a peer. They only extend promises and grants that have not expired.
+
+use crate::time::Instant;
+use core::time::Duration;
+
+/// The latest unbroken series of keep-alives in each direction.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Contact {
+    /// When the peer's first ping came, and its last.
+    pub(crate) heard: Option<(Instant, Instant)>,
+    pub(crate) echoed: Option<Echoes>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Echoes {
+    /// The peer's process ran at this time. It knows nothing of what an earlier one promised.
+    pub(crate) run: Instant,
+    pub(crate) first_received: Instant,
+    pub(crate) last_sent: Instant,
+}
+
+impl Contact {
+    /// A ping of the peer has come. It must be recorded before it is echoed.
+    pub fn hear(&mut self, down_after: Duration, now: Instant) {
+        let series = self.heard.filter(|(_, last)| now < *last + down_after);
+        self.heard = Some((series.map_or(now, |(first, _)| first), now));
+    }
+
+    /// The process that was first heard at `run` has echoed the ping of `sent_at`.
+    pub fn echo(&mut self, run: Instant, sent_at: Instant, lease: Duration, now: Instant) {
+        let series = (self.echoed).filter(|of| of.run == run && now < of.last_sent + lease);
+        self.echoed = Some(Echoes {
+            run,
+            first_received: series.map_or(now, |of| of.first_received),
+            last_sent: series.map_or(sent_at, |of| of.last_sent.max(sent_at)),
+        });
+    }
+
+    /// When the peer's last ping came.
+    pub fn heard_at(&self) -> Option<Instant> {
+        self.heard.map(|(_, last)| last)
+    }
+
+    /// When the last ping was sent that the peer has echoed.
+    pub fn echoed_at(&self) -> Option<Instant> {
+        self.echoed.map(|of| of.last_sent)
+    }
+}
