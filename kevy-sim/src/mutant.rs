@@ -28,6 +28,12 @@ pub enum Mutant {
     AdmittedStranger,
     /// A full sync deletes writes that its source never had.
     DiscardedCopy,
+    /// A member keeps its role with a sick disk or a stuck shard.
+    IgnoredSickness,
+    /// A host closes keep-alive connections.
+    NoKeepAlives,
+    /// A host does not keep the last good address of a name.
+    ForgottenAddress,
 }
 
 /// Gives `mutant` to the nodes that `simulate` starts on this thread.
@@ -36,6 +42,10 @@ pub fn with_mutant<T>(mutant: Option<Mutant>, simulate: impl FnOnce() -> T) -> T
     let result = simulate();
     INJECTED.set(before);
     result
+}
+
+pub(crate) fn is_injected(mutant: Mutant) -> bool {
+    INJECTED.get() == Some(mutant)
 }
 
 pub(crate) fn injected() -> Option<Mutation> {
@@ -48,5 +58,7 @@ pub(crate) fn injected() -> Option<Mutation> {
         Mutant::WrongRefusal => Mutation::WrongRefusal,
         Mutant::AdmittedStranger => Mutation::AdmittedStranger,
         Mutant::DiscardedCopy => Mutation::DiscardedCopy,
+        Mutant::IgnoredSickness => Mutation::IgnoredSickness,
+        Mutant::NoKeepAlives | Mutant::ForgottenAddress => return None,
     })
 }

@@ -43,6 +43,9 @@ fn elections_that_do_wrong_are_found() {
 fn members_that_mishandle_their_data_are_found() {
     let mutants = [
         "admitted-stranger",
+        "ignored-sickness",
+        "no-keep-alives",
+        "forgotten-address",
         "no-checkpoint",
         "rehomed-member",
         "shown-abandoned",

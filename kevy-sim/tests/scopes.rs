@@ -53,6 +53,12 @@ fn scopes_that_do_wrong_are_found() {
 }
 
 #[test]
+fn members_that_fail_over_too_late_or_too_soon_are_found() {
+    let mutants = ["ignored-sickness", "no-keep-alives"].map(|name| (name, Run::default()));
+    mutants::catch(scopes, SEEDS, &mutants);
+}
+
+#[test]
 fn forwarding_that_does_wrong_is_found() {
     let mutants = ["refused-unknown", "overtaking-read"].map(|name| {
         let run = Run {

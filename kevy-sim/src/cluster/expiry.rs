@@ -61,16 +61,19 @@ pub(super) async fn read(visitor: &mut Visitor) {
         return;
     };
     let until = simulated_time() + options.tick;
-    let is_ahead = |member| clock_of(&*play, member).at(until).unix.0 < timed.deadline_millis;
+    let steps = *play.shared().clock_steps.borrow();
+    let asked = asked.unix.0 + steps[node].0;
+    let latest = |member: usize| clock_of(&*play, member).at(until).unix.0 + steps[member].1;
+    let is_ahead = |member| latest(member) < timed.deadline_millis;
     let must_be_there = options.keeps_what_it_acknowledged()
         && !play.power_losses().may_lose(timed.ack)
         && was_primary
         && play.observer.is_newest(node)
         && (0..options.members).all(is_ahead);
-    if asked.unix.0 > timed.deadline_millis {
+    if asked > timed.deadline_millis {
         play.context().marks.meet(Mark::ExpiredKeyRead);
     }
-    visitor.judge(timed.check(*told, asked.unix.0, must_be_there));
+    visitor.judge(timed.check(*told, asked, must_be_there));
 }
 
 /// Whether a number in a reply is a deadline, and so acknowledges nothing: no client counts that far.

@@ -7,6 +7,7 @@
 //! 3   clients end, and the members are audited
 //! ```
 
+use super::gray::{GrayFailures, has_drill};
 use super::operator::{Holdings, Neighbours, has_operator, keep_writing};
 use super::{
     NAMES, OUTSIDER, PROGRESS, Scene, Shared, Timeline, Troubles, name_of, settings,
@@ -77,6 +78,8 @@ impl<P: Scene> Stage<P> {
     fn new(options: Options, run: &Run) -> Self {
         let members = options.cluster.map_or(0, |cluster| cluster.members);
         let shared = Shared {
+            is_drilling: Cell::new(has_drill(&options)),
+            clock_steps: RefCell::default(),
             context: Context {
                 clock: NodeClock::new(0, 0),
                 options: Rc::new(options),
@@ -127,7 +130,7 @@ impl<P: Scene> Stage<P> {
                 let is_member = play.reconfigure(number, Rc::make_mut(&mut node.options));
                 async move {
                     if is_member {
-                        return node.run().await;
+                        return node.run_through_sickness().await;
                     }
                     node.stop.rung().await;
                     Ok(())
@@ -163,6 +166,7 @@ impl<P: Scene> Stage<P> {
             self.choose_data(sim, member)?;
         }
         self.step_until(sim, FIRST_WITHIN, |_| play.has_opened())?;
+        self.drill(sim)?;
         self.disturb(sim)?;
         match self.step_until(sim, play.recovery_limit(), is_writable) {
             Err(violation) if violation.check == PROGRESS && play.needs_operator() => {
@@ -190,8 +194,11 @@ impl<P: Scene> Stage<P> {
     fn disturb(&self, sim: &mut World) -> Result<(), Violation> {
         let mut troubles = Troubles::new(self, sim.elapsed());
         let until = sim.elapsed() + self.play.options().lasts;
+        let options = &self.play.context().options;
+        let mut gray = GrayFailures::of(options, sim.elapsed(), self.play.options().lasts);
         while sim.elapsed() < until {
             self.step(sim)?;
+            gray.iter_mut().for_each(|of| of.inject(&troubles, sim));
             P::react(&mut troubles, sim);
             troubles.reap(sim)?;
             troubles.come_and_go(sim);
@@ -212,7 +219,7 @@ impl<P: Scene> Stage<P> {
     }
 
     /// One step of time, after which nothing may be broken; whether everything is over.
-    fn step(&self, sim: &mut World) -> Result<bool, Violation> {
+    pub(super) fn step(&self, sim: &mut World) -> Result<bool, Violation> {
         let stepped = sim.step();
         if let Some(violation) = self.violation() {
             return Err(violation);
@@ -220,7 +227,7 @@ impl<P: Scene> Stage<P> {
         stepped.map_err(|error| Violation::new("node", error.to_string()))
     }
 
-    fn step_until(
+    pub(super) fn step_until(
         &self,
         sim: &mut World,
         within: Duration,

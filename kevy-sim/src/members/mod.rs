@@ -3,6 +3,7 @@
 
 mod driver;
 mod findings;
+mod gray;
 mod operator;
 mod restarts;
 mod timeline;
@@ -68,6 +69,10 @@ pub(crate) struct Shared {
     pub(crate) is_healed: Cell<bool>,
     /// An address of a member leads to another group.
     is_misled: Cell<bool>,
+    /// The [drill](gray) is not over, so nobody is to move a scope.
+    pub(crate) is_drilling: Cell<bool>,
+    /// By member: the least and the most that its wall clock was ever set off, in milliseconds.
+    pub(crate) clock_steps: RefCell<[(i64, i64); MEMBERS_MAX]>,
     /// What clients have found.
     violations: RefCell<Vec<Violation>>,
     /// Clients are to end.

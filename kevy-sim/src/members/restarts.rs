@@ -13,6 +13,8 @@ const EXIT_WITHIN: Duration = Duration::from_secs(20);
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Exit {
     running_since: Duration,
+    /// Until when a slow command or a hung disk has held it up.
+    held_until: Duration,
     down_for: Duration,
 }
 
@@ -76,6 +78,7 @@ impl<P: Scene> Troubles<P> {
             member,
             Exit {
                 running_since,
+                held_until: Duration::ZERO,
                 down_for,
             },
         );
@@ -88,6 +91,8 @@ impl<P: Scene> Troubles<P> {
             exit.running_since = exit
                 .running_since
                 .max(self.nodes[member].hooks.stopped_until.get());
+            let held_until = self.nodes[member].held_up_until().min(sim.elapsed());
+            exit.held_until = exit.held_until.max(held_until);
             if !sim.is_host_running(name_of(member)) {
                 self.take_down(sim, member, false, exit.down_for);
                 // A failing disk may keep a member from closing its logs.
@@ -97,7 +102,7 @@ impl<P: Scene> Troubles<P> {
                 }
                 self.meet(Mark::Terminated);
                 self.record_remedy(sim, "exit", member, "");
-            } else if sim.elapsed() > exit.running_since + EXIT_WITHIN {
+            } else if sim.elapsed() > exit.running_since.max(exit.held_until) + EXIT_WITHIN {
                 let what = format!("n{member} still runs {EXIT_WITHIN:?} after SIGTERM");
                 return Err(Violation::new("shutdown", what));
             } else {

@@ -280,6 +280,7 @@ impl<P: Scene> Troubles<P> {
         self.exits.remove(&member);
         self.nodes[member].stop.silence();
         self.nodes[member].hooks.stopped_until.set(Duration::ZERO);
+        self.nodes[member].gray().slow.take();
         self.play.crashed(sim.elapsed(), member, is_wiped);
         let back_at = sim.elapsed() + down_for;
         self.remedies.push((back_at, Remedy::Start(member)));
@@ -416,6 +417,7 @@ impl<P: Scene> Troubles<P> {
                 disk.tripwire.disarm();
             }
         }
+        self.end_gray_failures(sim);
         self.remedies.clear();
         self.closed_until = Duration::ZERO;
         self.record_remedy(sim, "healed", self.nodes.len(), "");

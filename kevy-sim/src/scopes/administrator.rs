@@ -40,7 +40,7 @@ pub(super) async fn administrate(play: Rc<Play>, number: u32) {
     let mut calling_off = TaskSet::default();
     while !play.is_over() {
         sleep(LOOKS_EVERY).await;
-        let moves_by_itself = visitor.rng.below(60) == 0;
+        let moves_by_itself = visitor.rng.below(60) == 0 && !play.shared().is_drilling.get();
         let order = play.order.take();
         let order = order.or_else(|| moves_by_itself.then(|| Order::draw(&play, &mut visitor.rng)));
         let Some(order) = order else { continue };

@@ -54,7 +54,7 @@ use troubles::Troubles;
 const WRITERS_WITHIN: Duration = Duration::from_secs(20);
 
 /// What clients' keys under no scope begin with.
-const OTHER_KEYS: &str = "other:";
+pub(crate) const OTHER_KEYS: &str = "other:";
 
 /// What all that take part in one simulation share.
 pub(crate) struct Play {

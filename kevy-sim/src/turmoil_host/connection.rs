@@ -81,7 +81,7 @@ impl Inbox {
                 Readiness::Readable => state.readable_queued = false,
                 Readiness::Writable => state.writable_queued = false,
             }
-            if state.closing {
+            if state.closing || state.is_detached {
                 continue;
             }
             events.push(match readiness {
@@ -106,6 +106,8 @@ pub(crate) struct Connection {
     room: Bell,
     /// Rung when there is output where there was none, when it is full, or the connection is closing.
     work: Bell,
+    /// Rung in place of the shard's, once the connection is detached.
+    pub(super) news: Bell,
 }
 
 #[derive(Default)]
@@ -121,6 +123,7 @@ struct State {
     /// Nothing can be sent any more.
     broken: bool,
     closing: bool,
+    is_detached: bool,
     /// Nothing gets through any more, either way.
     severed: bool,
     wants_writable: bool,
@@ -151,6 +154,7 @@ impl Connection {
             state: RefCell::default(),
             room: Bell::default(),
             work: Bell::default(),
+            news: Bell::default(),
         });
         let (read_half, write_half) = stream.into_split();
         let reader = spawn(read(Rc::clone(&connection), read_half));
@@ -238,6 +242,11 @@ impl Connection {
         self.work.ring();
     }
 
+    /// The shard has left it to another task.
+    pub(crate) fn detach(&self) {
+        self.state.borrow_mut().is_detached = true;
+    }
+
     /// Ends it, as a router does that forgets it: what is under way is lost, and both sides are told.
     pub(crate) fn sever(self: &Rc<Self>) {
         let mut state = self.state.borrow_mut();
@@ -252,6 +261,9 @@ impl Connection {
     }
 
     fn queue(self: &Rc<Self>, state: &mut State, readiness: Readiness) {
+        if state.is_detached {
+            return self.news.ring();
+        }
         let queued = match readiness {
             Readiness::Readable => &mut state.readable_queued,
             Readiness::Writable => &mut state.writable_queued,

@@ -8,6 +8,7 @@
 //! sync makes it durable unless it is written again.
 
 use super::file::{File, Unsynced, WriteState, write_at};
+use super::gray::{LOOK_EVERY, Sickness};
 use crate::faults::{Stalls, Tripwire};
 use crate::world::{simulated_time, sleep};
 use bytes::Bytes;
@@ -56,6 +57,8 @@ pub enum Crash {
 pub struct SimulatedDisk {
     inner: Rc<RefCell<Inner>>,
     faults: Rc<Cell<DiskFaults>>,
+    /// What is wrong with it as a whole, and until when.
+    sickness: Rc<Cell<Option<(Sickness, Duration)>>>,
     pub(crate) stalls: Rc<Stalls>,
     pub(crate) tripwire: Rc<Tripwire>,
     /// A bit was flipped since the node last set its files aside. Damage without that is a bug, which healing must not hide.
@@ -83,6 +86,7 @@ impl SimulatedDisk {
         Self {
             inner: Rc::new(RefCell::new(inner)),
             faults: Rc::new(Cell::new(faults)),
+            sickness: Rc::default(),
             stalls: Rc::default(),
             tripwire: Rc::default(),
             has_rotted: Rc::default(),
@@ -95,6 +99,7 @@ impl SimulatedDisk {
     pub fn reliable(&self) -> Self {
         Self {
             faults: Rc::default(),
+            sickness: Rc::default(),
             ..self.clone()
         }
     }
@@ -110,6 +115,32 @@ impl SimulatedDisk {
     /// From now on these things go wrong.
     pub fn set_faults(&self, faults: DiskFaults) {
         self.faults.set(faults);
+    }
+
+    pub(crate) fn sicken(&self, sickness: Sickness, until: Duration) {
+        self.sickness.set(Some((sickness, until)));
+    }
+
+    pub(crate) fn cure(&self, now: Duration) {
+        self.sickness
+            .update(|of| of.map(|(sickness, until)| (sickness, until.min(now))));
+    }
+
+    pub(super) fn was_sick_within(&self, span: Duration) -> bool {
+        (self.sickness.get()).is_some_and(|(_, until)| simulated_time() < until + span)
+    }
+
+    pub(super) fn hung_until(&self) -> Duration {
+        let hung = self.sickness.get().filter(|(of, _)| *of == Sickness::Hung);
+        hung.map_or(Duration::ZERO, |(_, until)| until)
+    }
+
+    fn suffers(&self, sickness: Sickness) -> bool {
+        let now = self
+            .sickness
+            .get()
+            .filter(|(_, until)| simulated_time() < *until);
+        now.is_some_and(|(of, _)| of == sickness)
     }
 
     /// Shows what is in a file, as a reader would see it; nothing if there is none.
@@ -214,11 +245,16 @@ impl SimulatedDisk {
 
     /// Lets an operation take its time and perhaps fail.
     async fn operate(&self) -> io::Result<()> {
+        while self.suffers(Sickness::Hung) {
+            self.stalls.note(simulated_time(), LOOK_EVERY);
+            sleep(LOOK_EVERY).await;
+        }
         let (millis, fails) = {
             let rng = &mut self.inner.borrow_mut().rng;
             let faults = self.faults.get();
             let millis = rng.below(faults.latency_max.as_millis() as u64 + 1);
-            (millis, rng.below(1000) < faults.error_permille)
+            let fails = rng.below(1000) < faults.error_permille;
+            (millis, fails || self.suffers(Sickness::Failing))
         };
         self.stalls
             .note_operation(simulated_time(), Duration::from_millis(millis), fails);
@@ -233,6 +269,10 @@ impl SimulatedDisk {
 
     /// Whether `more` bytes in `name` fit.
     fn check_room(&self, name: &str, length: usize) -> io::Result<()> {
+        if self.suffers(Sickness::Full) {
+            (self.stalls).note_operation(simulated_time(), Duration::ZERO, true);
+            return Err(io::Error::from(io::ErrorKind::StorageFull));
+        }
         if self.faults.get().capacity_bytes == usize::MAX {
             return Ok(());
         }
@@ -247,7 +287,8 @@ impl SimulatedDisk {
 
     /// A write that takes no time. False if there is no such file, or no room.
     pub(crate) fn write_at_once(&self, name: &str, offset: u64, bytes: &Bytes) -> bool {
-        let has_room = self.check_room(name, offset as usize + bytes.len()).is_ok();
+        let is_sick = self.suffers(Sickness::Hung) || self.suffers(Sickness::Failing);
+        let has_room = !is_sick && self.check_room(name, offset as usize + bytes.len()).is_ok();
         let mut inner = self.inner.borrow_mut();
         let Some(file) = inner.files.get_mut(name).filter(|_| has_room) else {
             return false;

@@ -8,6 +8,7 @@ mod connecting;
 mod connection;
 mod disk;
 mod file;
+mod gray;
 mod listen;
 mod mesh;
 mod shard_host;
@@ -16,6 +17,7 @@ mod starting;
 pub use clock::{NodeClock, SeededEntropy, UNIX_START_MILLIS};
 pub(crate) use connection::segment_bytes;
 pub use disk::{Crash, DiskFaults, SimulatedDisk};
+pub(crate) use gray::{Sickness, Slow};
 pub use listen::{ELECTION_PORT, MAIN_PORT, replication_port, shard_port};
 pub use mesh::{Sabotage, kind};
 pub use shard_host::ShardHost;
@@ -118,6 +120,7 @@ pub struct Upstream {
     lines: Rc<RefCell<Vec<Line>>>,
     /// The names that lead this node to another host than the one of that name.
     hosts: Rc<RefCell<BTreeMap<&'static str, &'static str>>>,
+    gray: Rc<gray::Gray>,
 }
 
 /// One of them.
@@ -143,10 +146,8 @@ impl Upstream {
         self.sever(|| true);
     }
 
-    fn resolved(&self, address: &str) -> String {
-        let (name, port) = address.split_once(':').unwrap_or_default();
-        let host = self.hosts.borrow().get(name).copied();
-        host.map_or_else(|| address.to_owned(), |host| format!("{host}:{port}"))
+    fn resolved<'a>(&self, name: &'a str) -> &'a str {
+        self.hosts.borrow().get(name).copied().unwrap_or(name)
     }
 
     /// Ends those that are there and for which `choose` says so.
@@ -210,6 +211,7 @@ pub(crate) struct Process {
     connected: Cell<usize>,
     upstream: Upstream,
     hooks: Hooks,
+    names: RefCell<kevy_replicate::names::Names>,
     acceptors: RefCell<Vec<Task>>,
 }
 
@@ -414,6 +416,7 @@ impl Node {
             connected: Cell::new(0),
             upstream: self.upstream.clone(),
             hooks: self.hooks.clone(),
+            names: RefCell::default(),
             acceptors: RefCell::default(),
         }
     }
@@ -431,7 +434,9 @@ impl Node {
 impl Process {
     /// What the node's own clocks say.
     fn now(&self) -> Now {
-        self.clock.at(simulated_time())
+        let mut now = self.clock.at(simulated_time());
+        now.unix.0 += self.upstream.gray.clock_step_millis.get();
+        now
     }
 
     fn stop_accepting(&self) {

@@ -9,7 +9,7 @@ use crate::world::{simulated_time, sleep, spawn, timeout, yield_now};
 use bytes::{Buf, BytesMut};
 use kevy_node::election::is_of_election;
 use kevy_node::host::{
-    Clock, Disk, Door, Event, Mesh, Patience, Received, Sent, Slot, Storage, Transport,
+    Clock, Disk, Door, Event, KeepAlive, Mesh, Patience, Received, Sent, Slot, Storage, Transport,
 };
 use kevy_node::log::{DiskAction, DiskOperation, DiskTask};
 use kevy_node::message::Message;
@@ -98,20 +98,6 @@ impl ShardHost {
             self.record(trace::Event::Paused { shard, millis });
             self.process.marks.meet(Mark::ShardPaused);
             sleep(Duration::from_millis(millis)).await;
-        }
-    }
-
-    /// Waits as long as the process is stopped; whether it was.
-    async fn stay_stopped(&self) -> bool {
-        let mut was_stopped = false;
-        loop {
-            let until = self.process.hooks.stopped_until.get();
-            let now = simulated_time();
-            if until <= now {
-                return was_stopped;
-            }
-            was_stopped = true;
-            sleep(until.saturating_sub(now)).await;
         }
     }
 
@@ -304,7 +290,7 @@ impl Transport for ShardHost {
             }
             self.sleep(patience).await;
         }
-        if self.stay_stopped().await {
+        if self.process.stand_still(Some(self.shard)).await {
             self.collect(events);
         }
         let shard = self.shard.0;
@@ -391,10 +377,27 @@ impl Transport for ShardHost {
         });
     }
 
+    fn keep_alive(&mut self, slot: Slot, link: KeepAlive) {
+        if let Some((connection, _)) = self.slots.get_mut(slot.index()).and_then(Option::take) {
+            connection.detach();
+            self.leaving.push(slot);
+            let (process, rng) = (
+                Rc::clone(&self.process),
+                Rng::from_seed(self.rng.next_u64()),
+            );
+            spawn(super::gray::keep_alive(process, connection, link, rng));
+        }
+    }
+
     fn connect(&mut self, number: u64, address: &str) {
         let inbox = &self.process.inboxes[self.shard.index()];
-        let address = self.process.upstream.resolved(address);
-        connecting::connect(inbox, &self.connecting, number, &address);
+        match self.process.look_up(address) {
+            Ok(found) => connecting::connect(inbox, &self.connecting, number, &found.to_string()),
+            Err(error) => {
+                let reason = format!("{address}: {error}");
+                inbox.report(Event::NotConnected { number, reason });
+            }
+        }
     }
 
     fn stop_accepting(&mut self) {
