@@ -3,14 +3,26 @@
 use std::fs;
 use std::sync::Arc;
 
-use crate::cores::Cores;
+use crate::cores::{self, Cores};
 use crate::error::{Doing, Error};
 use crate::launch::{self, KEVY_CONFIG, KevyArgs, Launch, Running, START_ATTEMPTS, Target};
+use crate::options::Options;
 
 pub(crate) const NAMES: [&str; 3] = ["a", "b", "c"];
 /// Offsets from a member's client port.
 const ELECTION: u16 = 1;
 const STREAMS: u16 = 2;
+
+/// How the members of the measurement `flag` are started.
+pub(crate) fn kevy_args(options: &Options, flag: &str) -> Result<KevyArgs, Error> {
+    let kevy = options.kevy_args()?;
+    let mut kevy = kevy.ok_or_else(|| Error::Usage(format!("{flag} measures kevy")))?;
+    // The sweep's default, one shard on one core, would put three servers on that core.
+    if options.threads.is_none() && options.server_cores.is_none() {
+        kevy.threads = cores::usable()?.len();
+    }
+    Ok(kevy)
+}
 
 /// Starts all three; again on other ports if another process took one first.
 pub(crate) fn start(

@@ -16,6 +16,7 @@ mod eviction;
 mod expiry;
 pub mod gate;
 mod group;
+mod handover;
 pub mod idle;
 mod instructions;
 pub mod interrupt;

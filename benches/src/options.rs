@@ -11,6 +11,7 @@ use crate::error::{Doing, Error};
 use crate::eviction::EvictionOptions;
 use crate::expiry::ExpiryOptions;
 use crate::gate::{Floor, Metric};
+use crate::handover::HandoverOptions;
 use crate::large_values::LargeValueOptions;
 use crate::launch::{KevyArgs, Launch, Target};
 use crate::measure::{CountAt, Generator, Setup};
@@ -203,6 +204,8 @@ pub(crate) struct CommandLine {
     pub(crate) eviction: EvictionOptions,
     #[command(flatten)]
     pub(crate) scope_move: ScopeMoveOptions,
+    #[command(flatten)]
+    pub(crate) handover: HandoverOptions,
     #[command(flatten)]
     pub(crate) large_values: LargeValueOptions,
     #[command(flatten)]

@@ -9,6 +9,7 @@ use crate::deployed::{self, DeployedOptions};
 use crate::error::{Doing, Error};
 use crate::eviction::{self, EvictionOptions};
 use crate::expiry::{self, ExpiryOptions};
+use crate::handover::{self, HandoverOptions};
 use crate::large_values::{self, LargeValueOptions};
 use crate::measure::{Sample, Setup, measure};
 use crate::options::{CommandLine, Options};
@@ -28,6 +29,9 @@ pub(crate) fn dispatch(mut line: CommandLine) -> Result<Vec<String>, Error> {
     }
     if line.scope_move.is_on {
         return run_scope_move(&line.options, &line.scope_move);
+    }
+    if line.handover.is_on {
+        return run_handover(&line.options, &line.handover);
     }
     if line.large_values.is_on {
         return run_large_values(&line.options, &line.large_values);
@@ -264,6 +268,14 @@ fn run_scope_move(options: &Options, moving: &ScopeMoveOptions) -> Result<Vec<St
     println!("{}", scope_move::table(&result));
     write_json(options.json.as_deref(), &result)?;
     Ok(scope_move::findings(&result, moving))
+}
+
+fn run_handover(options: &Options, limits: &HandoverOptions) -> Result<Vec<String>, Error> {
+    let (_, setup) = prepare(options)?;
+    let result = handover::measure(options, &setup)?;
+    println!("{}", handover::table(&result));
+    write_json(options.json.as_deref(), &result)?;
+    Ok(handover::findings(&result, limits))
 }
 
 fn run_large_values(options: &Options, large: &LargeValueOptions) -> Result<Vec<String>, Error> {

@@ -378,6 +378,7 @@ fn usage_faults_exit_with_two() {
         &["--no-kevy", "--expiry", "--idle"],
         &["--no-kevy", "--max-overdue-keys", "1"],
         &["--no-kevy", "--scope-move"],
+        &["--no-kevy", "--handover"],
         &["--no-kevy", "--scaling"],
         &["--scaling", "--scaling-workloads", "del"],
         &["--scaling", "--svg", "/nowhere/r.svg"],

@@ -18,7 +18,7 @@ use crate::options::Options;
 use crate::reply::Reply;
 use crate::stats::median;
 use crate::table::aligned;
-use crate::{cores, interrupt, loader};
+use crate::{group, interrupt, loader};
 
 /// How long the move, a write, or the reader's catching up may take before the run fails.
 const STEP_TIMEOUT: Duration = Duration::from_mins(10);
@@ -96,13 +96,8 @@ pub(crate) fn measure(
     setup: &Setup,
     moving: &ScopeMoveOptions,
 ) -> Result<ScopeMoveResult, Error> {
-    let kevy = options.kevy_args()?;
-    let mut kevy = kevy.ok_or_else(|| Error::Usage("--scope-move measures kevy".into()))?;
-    // The sweep's default, one shard on one core, would put three servers on that core.
+    let kevy = group::kevy_args(options, "--scope-move")?;
     let cores = options.server_cores.as_ref();
-    if options.threads.is_none() && cores.is_none() {
-        kevy.threads = cores::usable()?.len();
-    }
     let mut rounds = Vec::new();
     for number in 1..=options.rounds() {
         let mut members = Members::start(&kevy, cores)?;
@@ -152,7 +147,7 @@ fn measure_round(
 }
 
 /// Waits for a thread, unless interrupted. One that is left behind ends when the members do.
-fn join<T>(thread: JoinHandle<Result<T, Error>>) -> Result<T, Error> {
+pub(crate) fn join<T>(thread: JoinHandle<Result<T, Error>>) -> Result<T, Error> {
     while !thread.is_finished() {
         interrupt::pause(Duration::from_millis(10))?;
     }
