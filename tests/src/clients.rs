@@ -43,6 +43,24 @@ pub fn node(script: &str) -> Command {
     command
 }
 
+/// Runs a script in `tests/clients/` with an interpreter of the system.
+///
+/// # Panics
+/// When that is not installed.
+pub fn interpreted(interpreter: &str, script: &str) -> Command {
+    let mut command = Command::new(tool(interpreter));
+    command.arg(directory().join(script));
+    command
+}
+
+/// Runs the Go program that `tests/clients/install` has built.
+///
+/// # Panics
+/// When it has not.
+pub fn go_writer() -> Command {
+    Command::new(installed("bin/go-writer", "go-redis"))
+}
+
 /// Runs a client to its end and gives its standard output.
 ///
 /// # Panics

@@ -272,6 +272,15 @@ impl Members {
         self.all[index].directory = TempDir::new().expect("a temporary directory");
     }
 
+    /// The process id of a member.
+    ///
+    /// # Panics
+    /// When it does not run.
+    pub fn pid(&self, index: usize) -> u32 {
+        let process = self.all[index].process.as_ref();
+        process.expect("a running one").pid()
+    }
+
     /// Sends a member a signal.
     pub fn signal(&self, index: usize, signal: Signal) {
         let process = self.all[index].process.as_ref();
@@ -344,9 +353,7 @@ impl Members {
     /// # Panics
     /// When that is not in time.
     pub fn write(&self, index: usize, line: &str) {
-        let mut client = self.connect(index);
-        let written = process::poll(|| (client.run(line) == Reply::ok()).then_some(()));
-        assert!(written.is_some(), "{line}: {}", self.words(index));
+        self.await_reply(index, line, |reply| *reply == Reply::ok());
     }
 
     /// Repeats a write on whichever member is primary, until all others have acknowledged it.

@@ -307,3 +307,13 @@ fn redis_benchmark_cluster() {
         );
     }
 }
+
+#[test]
+fn socket_io_on_the_main_port_and_on_a_node_local_cluster() {
+    let spec = Spec::threads(4).cluster().arg("--cluster-node-local");
+    let server = spec.arg("yes").start();
+    for (mode, port) in [("plain", server.port()), ("cluster", server.shard_port(1))] {
+        let script = node("applications/socket_io.mjs");
+        assert_passed(&run(script, &[mode, &port.to_string()]), None);
+    }
+}

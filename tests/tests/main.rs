@@ -15,6 +15,7 @@ mod election;
 mod embedded;
 mod embedded_member;
 mod embedded_writer;
+mod failover;
 mod handover;
 mod import;
 mod one_server;

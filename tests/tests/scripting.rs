@@ -351,3 +351,24 @@ fn libraries_go_between_servers_by_dump_and_restore() {
         Reply::Integer(8)
     );
 }
+
+#[test]
+fn a_script_that_polls_time_ends() {
+    let server = Spec::threads(1).start();
+    let mut client = server.connect();
+    client.run("CONFIG SET lua-time-limit 10");
+    let script = "local t = redis.call('TIME')[2] while redis.call('TIME')[2] == t do end return 1";
+    assert_eq!(eval(&mut client, script, &[], &[]), Reply::Integer(1));
+}
+
+#[test]
+fn a_script_puts_no_control_characters_into_the_log_or_info() {
+    let mut server = Spec::threads(1).start();
+    let mut client = server.connect();
+    let script = r"redis.log(redis.LOG_WARNING, 'one\nforged\27') return {err = 'A\27#:B text'}";
+    eval(&mut client, script, &[], &[]);
+    let info = client.run("INFO errorstats").text();
+    assert!(info.contains("errorstat_A___B:count=1"), "{info}");
+    let log = server.process().words();
+    assert!(log.contains(r"one\nforged\u{1b}"), "{log}");
+}

@@ -1,6 +1,6 @@
-// BullMQ on Sentinel: jobs are added and processed while the primary is killed, and every job that was accepted runs.
+// BullMQ on Sentinel: jobs are added and processed while the primary is killed or hands over, and every job that was accepted runs.
 // usage: node bullmq.mjs PORT...
-// It prints "running" when the primary may be killed. The file `killed` in the working directory says that it was.
+// It prints "running" when that may begin. The file `failed-over` in the working directory says that it has ended.
 import assert from "node:assert/strict";
 import { existsSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -21,14 +21,15 @@ const stalling = { lockDuration: 2000, stalledInterval: 1000, maxStalledCount: 1
 const work = async (job) => void processed.add(job.data.n);
 new Worker("jobs", work, { connection, concurrency: 4, runRetryDelay: 500, ...stalling }).on("error", report);
 
-let after = 0;
+let [after, refused] = [0, 0];
 for (let n = 0; n < STEPS && after < JOBS_AFTER; n++) {
-  const isAfter = existsSync("killed");
+  const isAfter = existsSync("failed-over");
   try {
     await queue.add("job", { n });
     if (accepted.push(n) === JOBS_BEFORE) console.log("running");
     after += isAfter;
   } catch (error) {
+    refused++;
     report(error);
   }
   await sleep(10);
@@ -38,5 +39,6 @@ assert.equal(after, JOBS_AFTER);
 const missing = () => accepted.filter((n) => !processed.has(n));
 for (let step = 0; step < STEPS && missing().length > 0; step++) await sleep(10);
 assert.deepEqual(missing(), []);
+console.log(`${accepted.length} jobs, ${refused} refused`);
 console.log("passed");
 process.exit(0);

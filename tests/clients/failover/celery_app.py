@@ -2,7 +2,7 @@
 
 usage: celery_app.py PORT...
 
-It prints "running" when the primary may be killed. The file `killed` in the working directory says that it was. The
+It prints "running" when the primary may be killed. The file `failed-over` in the working directory says that it was. The
 worker is in a task at that moment, with more in the queue. It is not between its BRPOP and its next command, where
 Celery holds a task only in memory, with any server.
 """
@@ -21,7 +21,7 @@ TASKS_AFTER = 50
 BUSY_TASK = 10
 STEPS = 3000
 URL = ";".join(f"sentinel://127.0.0.1:{int(port)}" for port in sys.argv[1:])
-KILLED = Path("killed")
+KILLED = Path("failed-over")
 
 app = Celery("tasks", broker=URL, backend=URL)
 # redis-py spends seconds on retries at a dead Sentinel, for each of Celery's connections, before it asks the next.

@@ -113,7 +113,7 @@ impl Writer {
             };
             if reply != b"+OK\r\n" {
                 let text = String::from_utf8_lossy(&reply);
-                let is_known = ["-NOREPLICAS", "-READONLY", "-QUIESCED", "-LOADING"]
+                let is_known = ["-NOREPLICAS", "-READONLY", "-LOADING"]
                     .iter()
                     .any(|known| text.starts_with(known));
                 assert!(is_known, "{text}");

@@ -227,3 +227,45 @@ fn a_member_with_scopes_that_does_not_forward_keeps_its_cluster_clients() {
     let (members, _) = start_with_scopes("");
     (0..3).for_each(|index| await_slots(&members, index, &[index]));
 }
+
+#[test]
+fn with_node_local_what_is_asked_of_every_master_adds_up() {
+    let spec = Spec::threads(2).cluster().arg("--cluster-node-local");
+    let (server, keys) = (
+        spec.arg("yes").start(),
+        kevy_tests::slots::key_on_each_shard("k", 2),
+    );
+    let mut main = server.connect();
+    main.run("CONFIG SET notify-keyspace-events EA");
+    let mut listeners = [0, 1].map(|shard| server.connect_shard(shard));
+    for listener in &mut listeners {
+        listener.run("SUBSCRIBE __keyevent@0__:set");
+    }
+    listeners[0].run("SUBSCRIBE news");
+    for key in &keys {
+        main.ask(&["SET", key, "v"]);
+    }
+    main.run("PUBLISH __keyevent@0__:set end");
+    for (listener, key) in listeners.iter_mut().zip(&keys) {
+        for expected in [key.as_str(), "end"] {
+            assert_eq!(listener.read().unwrap().items()[2].text(), expected);
+        }
+    }
+    let library = "#!lua name=one\nredis.register_function('one', function() return 1 end)";
+    for shard in 0..2 {
+        let mut node = server.connect_shard(shard);
+        assert_eq!(node.run("DBSIZE").integer(), 1);
+        let subscribers = node.run("PUBSUB NUMSUB news").items()[1].integer();
+        assert_eq!(subscribers, i64::from(shard == 0));
+        assert_eq!(node.ask(&["FUNCTION", "LOAD", library]).text(), "one");
+    }
+    assert_eq!(
+        main.run("PUBSUB NUMSUB __keyevent@0__:set").items()[1].integer(),
+        2
+    );
+    assert!(
+        main.ask(&["FUNCTION", "LOAD", library])
+            .error()
+            .contains("already exists")
+    );
+}

@@ -226,3 +226,100 @@ fn a_write_with_an_unknown_outcome_is_not_sent_again() {
         true
     });
 }
+
+#[test]
+fn a_forwarding_member_waits_out_a_move_for_its_client() {
+    let members = start();
+    let is_over = std::sync::atomic::AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        for member in [A, B, C] {
+            let (mut client, is_over) = (members.connect(member), &is_over);
+            scope.spawn(move || {
+                let lines = vec![format!("INCR bill:n{member}"); 20];
+                let mut counts = 1..;
+                while !is_over.load(std::sync::atomic::Ordering::Relaxed) {
+                    for (reply, count) in pipeline(&mut client, &lines).iter().zip(&mut counts) {
+                        assert_eq!(*reply, Reply::Integer(count));
+                    }
+                }
+            });
+        }
+        let moves = [(A, "a b"), (B, "b c"), (C, "c a")].map(|(source, names)| {
+            let (mut client, line) = (members.connect(source), format!("MOVE-SCOPE bill: {names}"));
+            kevy_tests::process::poll(|| (client.run(&line) == Reply::ok()).then_some(()))
+        });
+        is_over.store(true, std::sync::atomic::Ordering::Relaxed);
+        assert_eq!(moves, [Some(()); 3]);
+    });
+}
+
+#[test]
+fn a_message_reaches_the_subscribers_of_all_members_once_and_in_order() {
+    let members = start();
+    let mut subscribers = [A, B, C].map(|member| members.connect(member));
+    for subscriber in &mut subscribers {
+        subscriber.run("SUBSCRIBE news");
+    }
+    for member in [A, B, C] {
+        let texts: Vec<_> = (0..100)
+            .map(|number| format!("{member}.{number}"))
+            .collect();
+        let lines: Vec<_> = texts
+            .iter()
+            .map(|text| format!("PUBLISH news {text}"))
+            .collect();
+        pipeline(&mut members.connect(member), &lines);
+        for subscriber in &mut subscribers {
+            for text in &texts {
+                assert_eq!(
+                    subscriber.read().unwrap().items(),
+                    bulks(&["message", "news", text])
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn function_libraries_reach_all_members_also_one_that_was_down() {
+    let library = |name: &str, result: u32| {
+        format!(
+            "#!lua name={name}\nredis.register_function('{name}', function() return {result} end)"
+        )
+    };
+    let mut members = start();
+    let mut client = members.connect(B);
+    for name in ["kept", "dropped"] {
+        assert_eq!(
+            client.ask(&["FUNCTION", "LOAD", &library(name, 1)]).text(),
+            name
+        );
+    }
+    assert_eq!(client.run("FCALL kept 1 bill:k"), Reply::Integer(1));
+    members.await_reply(C, "FCALL dropped 0", |reply| *reply == Reply::Integer(1));
+    // As a program does that loads its library on every member.
+    assert_eq!(
+        members
+            .connect(C)
+            .ask(&["FUNCTION", "LOAD", &library("kept", 1)])
+            .text(),
+        "kept"
+    );
+
+    members.kill(C);
+    client.ask(&["FUNCTION", "LOAD", "REPLACE", &library("kept", 2)]);
+    assert_eq!(client.run("FUNCTION DELETE dropped"), Reply::ok());
+    members.start_again(C);
+    let assert_current = |members: &Members, member| {
+        members.await_reply(member, "FCALL kept 0", |reply| *reply == Reply::Integer(2));
+        members.await_reply(member, "FUNCTION LIST", |reply| reply.items().len() == 1);
+    };
+    for member in [C, A, B] {
+        assert_current(&members, member);
+    }
+    for member in [A, B, C] {
+        members.kill(member);
+    }
+    members.start_again(C);
+    assert_current(&members, C);
+}

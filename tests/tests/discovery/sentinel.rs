@@ -113,13 +113,21 @@ fn check_sentinel_port(members: &Members, primary: usize) {
 #[test]
 fn a_failover_is_published_and_the_old_primary_closes_its_connections() {
     let (mut members, old) = start("");
-    let mut listeners = [members.sentinel_port(old), members.port(others(old)[0])].map(connect);
+    let mut listeners = [
+        members.sentinel_port(old),
+        members.sentinel_port(others(old)[0]),
+    ]
+    .map(connect);
     for listener in &mut listeners {
         listener.run("SUBSCRIBE +switch-master");
     }
-    let (mut idle, mut follower) = (members.connect(old), members.connect(others(old)[1]));
+    let (mut idle, mut followers) = (
+        members.connect(old),
+        others(old).map(|at| members.connect(at)),
+    );
+    assert_eq!(followers[0].run("PING").text(), "PONG");
     assert_eq!(idle.run("GET first"), Reply::bulk("1"));
-    assert_eq!(follower.run("SENTINEL FAILOVER mymaster"), Reply::ok());
+    assert_eq!(followers[1].run("SENTINEL FAILOVER mymaster"), Reply::ok());
     let new = members.primary_but(old);
     let switch = format!(
         "mymaster 127.0.0.1 {} 127.0.0.1 {}",
@@ -133,7 +141,8 @@ fn a_failover_is_published_and_the_old_primary_closes_its_connections() {
         );
     }
     assert_eq!(idle.read_to_end().unwrap(), b"");
-    assert_eq!(follower.run("PING").text(), "PONG");
+    let staying = &mut followers[usize::from(new == others(old)[0])];
+    assert_eq!(staying.run("PING").text(), "PONG");
     (0..3).for_each(|index| await_master(&members, index, "mymaster", new));
 
     // A primary without a majority names nobody, so that clients ask the others.

@@ -1,7 +1,7 @@
 //! Unchanged clients and job queues go on by themselves after a failover. Their programs are in `tests/clients/failover/`.
 
 use super::{SHARDS, start};
-use kevy_tests::clients::{node, python};
+use kevy_tests::clients::{go_writer, interpreted, node, python};
 use kevy_tests::members::Members;
 use kevy_tests::process::{Process, Signal, poll};
 use kevy_tests::reply::Reply;
@@ -112,12 +112,16 @@ fn start_writers(members: &Members, files: &TempDir) -> Vec<(&'static str, Write
         "ioredis-cluster",
         "node-redis-sentinel",
         "node-redis-cluster",
+        "phpredis-sentinel",
+        "phpredis-cluster",
+        "go-redis-sentinel",
+        "go-redis-cluster",
     ] {
-        let is_python = name.starts_with("redis-py") || name.starts_with("glide");
-        let mut command = if is_python {
-            python("failover/writer.py")
-        } else {
-            node("failover/writer.mjs")
+        let mut command = match name.split('-').next() {
+            Some("redis" | "glide") => python("failover/writer.py"),
+            Some("phpredis") => interpreted("php", "failover/writer.php"),
+            Some("go") => go_writer(),
+            _ => node("failover/writer.mjs"),
         };
         command.arg(name);
         let ports = if name.ends_with("cluster") {
@@ -186,13 +190,52 @@ fn bullmq_and_celery_lose_no_job_when_the_primary_is_killed() {
             &files,
         ),
     ];
+    await_running(&queues);
+    members.kill(members.primary());
+    members.primary();
+    assert_pass(&mut queues, &files);
+}
+
+fn await_running(queues: &[Process]) {
     let is_running = |queue: &Process| queue.stdout().contains("running");
     assert!(poll(|| queues.iter().all(is_running).then_some(())).is_some());
-    members.kill(members.primary());
-    std::fs::write(files.path().join("killed"), "").unwrap();
-    members.primary();
-    for queue in &mut queues {
-        assert!(queue.wait().success());
+}
+
+fn assert_pass(queues: &mut [Process], files: &TempDir) {
+    std::fs::write(files.path().join("failed-over"), "").unwrap();
+    for queue in queues {
+        assert!(queue.wait().success(), "{}", queue.words());
         assert!(queue.stdout().ends_with("passed\n"));
+        println!("{}", queue.stdout());
     }
+}
+
+#[test]
+fn sidekiq_and_bullmq_lose_no_job_in_twenty_hand_overs() {
+    let members = Members::start(3, SHARDS, "");
+    members.write_everywhere("SET first 1");
+    let files = TempDir::new().unwrap();
+    let mut queues = [
+        ("sidekiq", interpreted("ruby", "failover/sidekiq_app.rb")),
+        ("bullmq", node("failover/bullmq.mjs")),
+    ]
+    .map(|(name, command)| spawn(name, command, &members.ports(), &files));
+    await_running(&queues);
+    for _ in 0..20 {
+        let old = members.primary();
+        assert_eq!(members.connect(old).run("FAILOVER"), Reply::ok());
+        members.await_following(old);
+        // Both have found the new primary before it hands over in turn.
+        let mut client = members.connect(members.primary());
+        client.run("CONFIG RESETSTAT");
+        let has_both =
+            |text: String| text.contains("cmdstat_lpush") && text.contains("cmdstat_evalsha");
+        assert!(poll(|| has_both(client.run("INFO commandstats").text()).then_some(())).is_some());
+    }
+    assert_pass(&mut queues, &files);
+    assert!(
+        queues[1].stdout().contains(" 0 refused"),
+        "{}",
+        queues[1].words()
+    );
 }
