@@ -198,7 +198,6 @@ fn a_single_member_gets_two_more_and_its_first_scope_at_once() {
     members.set_peers("abc");
     members.set_scopes("bill:=b", "");
     restart(&mut members, A);
-    members.write(A, "SET alone v");
     [B, C]
         .into_iter()
         .for_each(|index| members.start_again(index));

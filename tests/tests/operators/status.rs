@@ -9,7 +9,7 @@ use kevy_tests::server::run_kevy;
 fn it_shows_scopes_differences_and_a_missing_writer() {
     let mut members = Members::start_with_scopes(3, 1, ("bill:=a|b,auth:=c", ""), "");
     let port = members.port(1);
-    let bill = r#"{"prefix":"bill:","owner":"a","standbys":["b"],"state":"open"}"#;
+    let bill = r#"{"prefix":"bill:","owner":"a","writer":"a","standbys":["b"],"state":"open"}"#;
     await_status(
         port,
         &["--json"],

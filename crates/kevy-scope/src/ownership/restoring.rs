@@ -93,7 +93,9 @@ impl Ownership {
             record.over = (record.holder == own).then_some(record.term);
             let is_near =
                 [own, nobody()].contains(&record.holder) || Some(record.holder) == row.fallback;
-            copy.wants_back |= row.writer == own && is_near;
+            // Whoever takes it over offers it to its writer, which may learn of the scope only afterwards.
+            let is_passed_on = record.holder == nobody() && !is_unscoped;
+            copy.wants_back |= is_passed_on || (row.writer == own && is_near);
         }
     }
 }
