@@ -263,6 +263,7 @@ mod tests {
     fn settings_from_flags_and_from_config_set_are_all_kept() {
         let flags = [
             ("databases", "3"),
+            ("cluster-node-local", "yes"),
             ("dbfilename", "a b.rdb"),
             ("metrics-listen", "[::1]:9121"),
             ("bind", "127.0.0.1 -::1"),

@@ -95,6 +95,7 @@ pub(super) static ROWS: &[Directive<Startup>] = &[
             read: |startup| Some(startup.node_local),
             write: |startup, is_local| startup.node_local = is_local,
         }),
+        live: Live::Immutable,
         about: "Each shard's port acts as a node of Redis Cluster, so that what clients ask of every master adds up. It includes local_scan.",
         ..blank()
     },

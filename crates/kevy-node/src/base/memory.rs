@@ -8,7 +8,7 @@ use kevy_proto::replication::{KnownMembers, MAX_UPSTREAM_FILE_BYTES, UPSTREAM_FI
 use kevy_proto::scope::WRITERS_FILE;
 use kevy_replicate::RateLimit;
 use parking_lot::Mutex;
-use std::sync::atomic::AtomicU16;
+use std::sync::atomic::{AtomicBool, AtomicU16};
 use std::sync::{Arc, OnceLock};
 
 /// What every shard has to know of groups before it makes a connection. The default is that of an empty directory.
@@ -46,6 +46,8 @@ pub(crate) struct SharedGroup {
     pub(super) refusals: Mutex<RateLimit>,
     /// How many shards cannot write their logs. Each counts itself.
     pub(super) sick_disks: AtomicU16,
+    /// This member does not vote yet, because it has lost its copy or may have.
+    pub(super) needs_resync: AtomicBool,
     pub(super) keep_alives: Arc<KeepAlives>,
 }
 
@@ -69,6 +71,7 @@ impl SharedGroup {
             }),
             refusals: Mutex::default(),
             sick_disks: AtomicU16::new(0),
+            needs_resync: AtomicBool::new(true),
             keep_alives: Arc::new(KeepAlives::new(shards)),
         }
     }

@@ -35,6 +35,7 @@ use kevy_proto::slot::SlotMap;
 use kevy_proto::time::Now;
 use parking_lot::{Mutex, MutexGuard};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use time::Time;
 
 /// The shard and the question of a client that waits for an answer.
@@ -190,9 +191,18 @@ impl Env {
     /// This shard's disk has fallen sick, or recovered.
     pub(crate) fn count_sick_disk(&self, is_sick: bool) {
         let change = if is_sick { 1 } else { u16::MAX };
-        self.group
-            .sick_disks
-            .fetch_add(change, std::sync::atomic::Ordering::Relaxed);
+        self.group.sick_disks.fetch_add(change, Ordering::Relaxed);
+    }
+
+    pub(crate) fn needs_resync(&self) -> bool {
+        self.group.needs_resync.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_needs_resync(&self, needs: bool) {
+        // Written only when it changes: every shard reads it in each turn.
+        if self.needs_resync() != needs {
+            self.group.needs_resync.store(needs, Ordering::Relaxed);
+        }
     }
 
     pub(crate) fn set_stuck(&mut self, is_stuck: bool) {
@@ -202,7 +212,7 @@ impl Env {
     /// Whether some shard's disk is full, failing or hung, or a shard is stuck.
     pub(crate) fn is_sick(&self) -> bool {
         let disks = &self.group.sick_disks;
-        (self.is_stuck || disks.load(std::sync::atomic::Ordering::Relaxed) > 0)
+        (self.is_stuck || disks.load(Ordering::Relaxed) > 0)
             && !self.is_mutant(Mutation::IgnoredSickness)
     }
 

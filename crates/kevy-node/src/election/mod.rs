@@ -163,6 +163,8 @@ impl Elector {
                 None => break,
             }
         }
+        let ballot = self.election.ballot();
+        cx.env.set_needs_resync(ballot.is_none_or(|of| of.hollow));
         self.tell_lease(cx);
         self.is_withholding = self.is_opening();
         if !self.is_withholding {

@@ -2,6 +2,7 @@
 
 use super::{Context, Elector, Event};
 use crate::base::{Caller, Env, Lease};
+use crate::durability::Log;
 use crate::group::NOT_PRIMARY;
 use crate::replication::{NodeMessage, Notice, Replication, RoleWish};
 use kevy_proto::election::ShardPosition;
@@ -23,6 +24,9 @@ pub(crate) struct ElectionState {
     /// When it may be told again, if it is to be.
     tell_at: Option<Instant>,
     told_at: Option<Instant>,
+    /// While the member needs a resync: how far its synced log is; and a later position, with the end of the log behind it.
+    synced: ShardPosition,
+    syncing: Option<(ShardPosition, u64)>,
     /// It catches up: every step is told.
     is_pursuing: bool,
     /// On shard 0, until all have started: how far they are, and whether that is less than they were.
@@ -164,13 +168,32 @@ impl ElectionState {
     /// This shard is loaded. `is_lost`: what it had is not known any more.
     pub(crate) fn tell_started(&mut self, replication: &mut Replication, is_lost: bool) {
         let position = replication.shard_position();
-        self.told = position;
+        (self.told, self.synced) = (position, position);
         replication.tell_node(NodeMessage::Started(position, is_lost));
     }
 
     /// Tells how far this shard is, if it takes part in elections.
     pub(crate) fn tell_election_position(&mut self, cx: &mut Context<'_>) {
-        let (position, now) = (cx.replication.shard_position(), cx.env.now().monotonic);
+        self.tell(cx, cx.replication.shard_position());
+    }
+
+    /// A member that needs a resync counts only what it has synced, or a power loss could leave it voting with an empty copy.
+    pub(crate) fn sync_resynced(&mut self, position: ShardPosition, log: &mut Log) {
+        if let Some((synced, _)) = self.syncing.take_if(|(_, end)| *end <= log.stable()) {
+            self.synced = synced;
+        }
+        if self.syncing.is_none() && self.synced != position {
+            log.request_sync();
+            self.syncing = Some((position, log.end()));
+            // Nothing may be left to sync, and then no turn would follow.
+            if log.end() <= log.stable() {
+                (self.synced, self.syncing) = (position, None);
+            }
+        }
+    }
+
+    fn tell(&mut self, cx: &mut Context<'_>, position: ShardPosition) {
+        let now = cx.env.now().monotonic;
         self.told = position;
         (self.told_at, self.tell_at) = (Some(now), None);
         cx.replication.tell_node(NodeMessage::Reached(position));
@@ -178,13 +201,18 @@ impl ElectionState {
 
     /// Tells it when it has changed, and was not told a moment ago.
     fn tell_position_now_and_then(&mut self, cx: &mut Context<'_>) {
-        let (position, now) = (cx.replication.shard_position(), cx.env.now().monotonic);
+        let now = cx.env.now().monotonic;
+        let position = if cx.env.needs_resync() {
+            self.synced
+        } else {
+            cx.replication.shard_position()
+        };
         if position == self.told {
             return;
         }
         let due = self.told_at.map_or(now, |at| at + TELL_EVERY);
         if due <= now || self.is_pursuing {
-            self.tell_election_position(cx);
+            self.tell(cx, position);
         } else {
             self.tell_at = Some(due);
         }

@@ -14,13 +14,10 @@ const HOLD_LIMIT: Duration = Duration::from_secs(3);
 pub(super) enum Hold {
     /// The outcome of a handover, which has a timeout of its own.
     Handover,
-    Successor {
-        until: Instant,
-    },
+    /// That this shard follows the successor: until then a client that comes back would take it for the primary.
+    Successor { until: Instant, is_known: bool },
     /// As many as `min_replicas_to_write`.
-    Replicas {
-        until: Instant,
-    },
+    Replicas { until: Instant },
 }
 
 impl Replication {
@@ -28,7 +25,10 @@ impl Replication {
     pub(crate) fn hold_for_successor(&mut self, env: &Env) {
         if self.hold == Some(Hold::Handover) {
             let until = env.now().monotonic + HOLD_LIMIT;
-            self.hold = Some(Hold::Successor { until });
+            self.hold = Some(Hold::Successor {
+                until,
+                is_known: false,
+            });
         }
     }
 
@@ -37,16 +37,22 @@ impl Replication {
         self.hold = Some(Hold::Replicas { until });
     }
 
-    /// The successor is known. Returns whether writes have waited for that.
-    pub(crate) fn end_hold_for_successor(&mut self) -> bool {
-        let is_it = |hold: &mut Hold| matches!(hold, Hold::Successor { .. });
-        self.hold.take_if(is_it).is_some()
+    /// The successor is known. Returns whether clients are to be disconnected only when the hold ends.
+    pub(crate) fn note_successor(&mut self) -> bool {
+        if let Some(Hold::Successor { is_known, .. }) = &mut self.hold {
+            *is_known = true;
+        }
+        self.owes_disconnect()
+    }
+
+    pub(crate) fn owes_disconnect(&self) -> bool {
+        matches!(self.hold, Some(Hold::Successor { is_known: true, .. }))
     }
 
     pub(crate) fn hold_deadline(&self) -> Option<Instant> {
         match self.hold? {
             Hold::Handover => None,
-            Hold::Successor { until } | Hold::Replicas { until } => Some(until),
+            Hold::Successor { until, .. } | Hold::Replicas { until } => Some(until),
         }
     }
 
@@ -61,7 +67,11 @@ impl Replication {
         // Any shard that refuses writes does so for all.
         let is_open =
             self.good_replicas(env) >= wanted && stores.admission_elsewhere().writes.is_none();
-        let is_met = matches!(hold, Hold::Replicas { .. }) && (self.is_replica() || is_open);
+        let is_met = match hold {
+            Hold::Handover => false,
+            Hold::Successor { is_known, .. } => is_known && self.is_replica(),
+            Hold::Replicas { .. } => self.is_replica() || is_open,
+        };
         self.hold.take_if(|_| is_overdue || is_met);
         self.hold.is_some()
     }

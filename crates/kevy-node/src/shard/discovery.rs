@@ -45,15 +45,17 @@ impl Shard {
         }
     }
 
-    /// Ends this shard's sessions once they have the replies to what has run. Those that may be used to find the primary stay.
+    /// This member's role has changed.
     pub(super) fn disconnect_clients(&mut self) {
-        if self.with_replication(|replication, _| replication.end_hold_for_successor())
-            == Some(true)
-        {
-            self.disconnect_waiting_libraries();
-            // The other writes are refused, which tells that nothing was done.
+        if self.with_replication(|replication, _| replication.note_successor()) == Some(true) {
             self.review_hold();
+        } else {
+            self.end_sessions();
         }
+    }
+
+    /// Ends this shard's sessions once they have the replies to what has run. Those that may be used to find the primary stay.
+    fn end_sessions(&mut self) {
         self.with_scopes(|scoping, _| scoping.note_disconnect());
         for slot in self.clients.slots() {
             let is_spared = |session: &Session| {
@@ -71,7 +73,7 @@ impl Shard {
 
     /// A hand-over has ended. Client libraries, which name themselves by `CLIENT SETINFO`, resend a write after a closed connection,
     /// but report `-READONLY` to the application. On shard ports they follow `-MOVED`.
-    fn disconnect_waiting_libraries(&mut self) {
+    pub(super) fn release_clients(&mut self) {
         let is_meant = |session: &&Session| {
             session.is_paused()
                 && !session.client.library_name.is_empty()
@@ -84,6 +86,9 @@ impl Shard {
             .map(|of| of.slot)
             .collect();
         slots.into_iter().for_each(|slot| self.end_session(slot));
+        // The other writes are refused, which tells that nothing was done.
+        self.pause_for_failover(false);
+        self.end_sessions();
     }
 
     /// `SENTINEL FAILOVER`, on shard 0.

@@ -68,6 +68,12 @@ impl Shard {
         self.drive_scopes();
         self.note_replicated();
         self.with_replication(Replication::finish_waits);
+        if let (Some(election), Some(replication)) = (&mut self.election, &self.replication)
+            && self.env.needs_resync()
+            && let Some(log) = self.durability.log_mut()
+        {
+            election.sync_resynced(replication.shard_position(), log);
+        }
         if let Some(Some(event)) = self.with_election(ElectionState::drive) {
             self.take_election_event(event);
         }
@@ -88,8 +94,13 @@ impl Shard {
 
     pub(super) fn review_hold(&mut self) {
         if let Some(replication) = &mut self.replication {
+            let owes_disconnect = replication.owes_disconnect();
             let is_held = replication.poll_hold(&self.env, &self.stores);
-            self.pause_for_failover(is_held);
+            if owes_disconnect && !is_held {
+                self.release_clients();
+            } else {
+                self.pause_for_failover(is_held);
+            }
         }
     }
 
