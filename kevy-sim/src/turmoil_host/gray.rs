@@ -18,6 +18,7 @@ pub(super) const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// A node that gives up on its log has last tried within this time.
 const LAST_RETRY_WITHIN: Duration = Duration::from_secs(2);
+const SUPERVISOR_DELAY: Duration = Duration::from_secs(1);
 
 /// What is wrong with a disk as a whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,16 +58,21 @@ impl Node {
         &self.upstream.gray
     }
 
-    /// As [`Node::run`], but a shutdown on a full or failing disk may end with the error that says so.
+    /// As [`Node::run`], but shards that stop on a full or failing disk may end with the error that says so. If they were to
+    /// restart, a supervisor starts the node again.
     pub(crate) async fn run_through_sickness(self) -> io::Result<()> {
-        let disk = self.disk.clone();
-        self.run().await.or_else(|error| {
-            let is_told = error
-                .to_string()
-                .starts_with("the end of the log could not be written");
-            let is_sick = disk.is_some_and(|disk| disk.was_sick_within(LAST_RETRY_WITHIN));
-            (is_told && is_sick).then_some(()).ok_or(error)
-        })
+        while let Err(error) = self.clone().run().await {
+            let is_told =
+                (error.to_string()).starts_with("the end of the log could not be written");
+            let disk = self.disk.as_ref();
+            if !(is_told && disk.is_some_and(|disk| disk.was_sick_within(LAST_RETRY_WITHIN))) {
+                return Err(error);
+            }
+            if timeout(SUPERVISOR_DELAY, self.stop.rung()).await.is_ok() {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Until when a slow command or a hung disk keeps it from shutting down.
