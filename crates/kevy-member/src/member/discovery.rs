@@ -139,7 +139,7 @@ impl Member {
         }
     }
 
-    /// Goes on with a change of members. A primary that is to be removed is asked to hand over.
+    /// Goes on with a change of members. A member that is to be removed is asked for the primary role, and for this one's scopes.
     pub(super) fn drive_members(&mut self) {
         let now = self.cx.now;
         if !self.cx.identity.as_ref().is_some_and(|of| of.is_due(now)) {
@@ -155,6 +155,18 @@ impl Member {
             since.is_some_and(|at| ownership.has_caught_up(at, staying)),
             now,
         );
+        let ownership = &mut self.cx.ownership;
+        for (scope, row) in self.cx.router.table().iter() {
+            if row.writer == ownership.config().own
+                && !ownership.copy(scope).wants_back
+                && identity
+                    .members()
+                    .is_leaving(&ownership.record(scope).holder, now)
+                && self.cx.router.table().unscoped() != Some(scope)
+            {
+                ownership.note_writer_changed(scope, now);
+            }
+        }
         if primary.is_some_and(|(id, _)| identity.members().is_leaving(&id, now)) {
             self.request_failover(now);
         }
