@@ -43,6 +43,7 @@ const OF_ADMINISTRATION: &[(&str, &[&str])] = &[
             "ERR another role change is in progress",
             "ERR failover refused: this node is not primary",
             "ERR failover refused: the target is down",
+            "ERR the disk of the FAILOVER target is full, failing or hung, or a command there is stuck",
             "ERR it timed out. Check that the other node is reachable and not lagging, and try again",
             "ERR the failover failed: the target did not become primary",
         ],
@@ -66,6 +67,7 @@ const OF_ADMINISTRATION: &[(&str, &[&str])] = &[
         "MOVE-SCOPE",
         &[
             "ERR source and target are the same",
+            "ERR the disk of '*' is full, failing or hung, or a command there is stuck",
             "ERR the scope's writer is '*'",
             "ERR '*' is down",
             "ERR this server took the scope over as its fallback and has accepted no write: *",

@@ -142,16 +142,21 @@ impl Election {
             echo.promise = Some(epoch);
         }
         peer.due.heartbeat = true;
-        // Not before the epoch is durable: else a crash could make this member follow an older primary again, and discard what it
-        // acknowledged to this one. The next heartbeat comes soon.
-        if open && self.has_durable_epoch() && self.followed != Some((id, epoch)) {
-            self.followed = Some((id, epoch));
-            self.effects
-                .push_back(Effect::Follow { primary: id, epoch });
-        }
+        self.follow_leader();
         self.conclude_handover(id);
         if open {
             self.make_whole(heartbeat);
+        }
+    }
+
+    /// Not before the epoch is durable: else a crash could make this member follow an older primary again, and discard what it
+    /// acknowledged to this one.
+    pub(super) fn follow_leader(&mut self) {
+        if let (Role::Follower(Some(leader)), Some((epoch, _))) = (&self.role, self.promise)
+            && let (primary, true) = (leader.id, leader.open && self.has_durable_epoch())
+            && self.followed.replace((primary, epoch)) != Some((primary, epoch))
+        {
+            self.effects.push_back(Effect::Follow { primary, epoch });
         }
     }
 

@@ -237,6 +237,7 @@ impl Election {
             self.count_votes(now);
         }
         self.advance(now);
+        self.follow_leader();
     }
 
     /// The shards have come further.

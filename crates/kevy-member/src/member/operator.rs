@@ -29,6 +29,11 @@ impl Member {
         to: &NodeId,
         is_requested: bool,
     ) -> Result<(), String> {
+        if self.is_sick(to) {
+            return Err(format!(
+                "ERR the disk of '{to}' is full, failing or hung, or a command there is stuck"
+            ));
+        }
         let cx = &mut self.cx;
         let checked = cx.ownership.check_move(prefix, from, to, cx.now);
         let scope = checked.map_err(|refusal| refusal.to_string())?;

@@ -13,6 +13,9 @@ use std::time::Duration;
 
 const NO_MEMBER: &str =
     "ERR FAILOVER target HOST and PORT is not another member of [cluster] peers.";
+const PROBE_EVERY: Duration = Duration::from_millis(5);
+const SICK_TARGET: &str =
+    "ERR the disk of the FAILOVER target is full, failing or hung, or a command there is stuck";
 /// How long a shutdown waits for the follower it has chosen before it chooses again.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -40,11 +43,24 @@ impl Elector {
             .map(|member| member.id)
             .find(|id| Some(id.as_str()) == name);
         match id {
-            Some(id) => cx
-                .replication
-                .begin_to_give(cx.env, Some(caller), id, address, timeout),
+            Some(id) => self.give_to(cx, caller, id, address, timeout),
             None => cx.replication.refuse_change(caller, NO_MEMBER),
         }
+    }
+
+    fn give_to(
+        &self,
+        cx: &mut Context<'_>,
+        caller: Caller,
+        id: NodeId,
+        address: String,
+        timeout: Duration,
+    ) {
+        let index = self.election.config().membership.index_of(&id);
+        if index.is_some_and(|at| self.discovery.is_sick(at)) {
+            return cx.replication.refuse_change(caller, SICK_TARGET);
+        }
+        (cx.replication).begin_to_give(cx.env, Some(caller), id, address, timeout);
     }
 
     fn other_members(&self) -> impl Iterator<Item = &Member> {
@@ -79,13 +95,7 @@ impl Elector {
             .other_members()
             .find(|member| bare(&member.host) == bare(host) && member.client_port == port);
         match listed.map(|member| member.id) {
-            Some(id) => cx.replication.begin_to_give(
-                cx.env,
-                Some(caller),
-                id,
-                format!("{host}:{port}"),
-                timeout,
-            ),
+            Some(id) => self.give_to(cx, caller, id, format!("{host}:{port}"), timeout),
             // `ROLE` prints addresses that `peers` need not have.
             None if cx.replication.has_replica_at(cx.env, host, port) => {
                 cx.replication.ask_for_member_name(cx.env, caller, wish);
@@ -169,7 +179,10 @@ impl Elector {
     ) {
         let now = self.now(cx.env);
         match self.election.hand_over(&member, timeout, now) {
-            Ok(()) => (self.caller, self.is_handing_over) = (caller, true),
+            Ok(()) => {
+                (self.caller, self.is_handing_over) = (caller, true);
+                self.probing = Some((now, now));
+            }
             Err(refused) => {
                 let why = match refused {
                     HandoverRefused::NotPrimary => "this node is not primary",
@@ -185,6 +198,20 @@ impl Elector {
                         .reply(caller, Err(ErrorReply::Other(text.into())));
                 }
             }
+        }
+    }
+
+    /// While writes wait for the target of a handover, asks how far it is: often at first, because it is mostly about to be ready.
+    pub(super) fn probe_target(&mut self, now: Instant) {
+        self.probing = self
+            .probing
+            .filter(|_| self.is_handing_over && self.leads());
+        if let Some((since, _)) = self.probing.filter(|(_, at)| *at <= now) {
+            self.election.probe_followers(Instant::default(), now);
+            self.probing = Some((
+                since,
+                now + PROBE_EVERY.max(now.saturating_since(since) / 4),
+            ));
         }
     }
 

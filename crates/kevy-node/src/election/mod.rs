@@ -94,6 +94,8 @@ pub(crate) struct Elector {
     /// Where the shards were when they were last shown; empty while they are.
     hidden_at: BTreeMap<ShardId, ShardPosition>,
     is_handing_over: bool,
+    /// Since when it asks the target of a handover how far it is, and when next.
+    probing: Option<(Instant, Instant)>,
     /// It sends only announcements, so that a member with a healthy disk takes over.
     is_yielding: bool,
     /// Its last turn has left messages unsent, because it was opening.
@@ -156,6 +158,7 @@ impl Elector {
         cx.peers
             .tend_member_links(cx.env, now, |index| self.is_silent(index, now));
         self.check_caught_up(cx.replication, now);
+        self.probe_target(now);
         loop {
             match self.election.poll_effect() {
                 Some(effect) => self.take_election_effect(cx, effect),
@@ -254,7 +257,12 @@ impl Elector {
             Writing::Nothing | Writing::UnderWay(_) => None,
         };
         let at_once = (self.is_withholding && !self.is_opening()).then(Instant::default);
-        Instant::earliest(&[Some(self.election.deadline()), ballot, at_once])
+        Instant::earliest(&[
+            Some(self.election.deadline()),
+            ballot,
+            at_once,
+            self.probing.map(|(_, at)| at),
+        ])
     }
 
     fn check(&self, env: &Env) {
@@ -322,6 +330,7 @@ impl Elector {
             is_lost,
             hidden_at: BTreeMap::new(),
             is_handing_over: false,
+            probing: None,
             is_yielding: false,
             is_withholding: false,
             caller: None,

@@ -11,8 +11,8 @@ use kevy_proto::time::Instant;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How often a shard tells how far it is, at most, while nobody waits for it.
-const TELL_EVERY: Duration = Duration::from_millis(100);
+/// How often a shard tells how far it is, at most, unless it catches up. A handover to this member waits for that.
+const TELL_EVERY: Duration = Duration::from_millis(25);
 
 /// A shard's part in elections.
 #[derive(Debug, Default)]
