@@ -28,7 +28,10 @@ const SLOW: [Slow; 3] = [Slow::First, Slow::Last, Slow::All];
 
 fn dice(options: &Options, purpose: u64) -> Option<Rng> {
     let is_faulty = options.cluster.is_some_and(|cluster| cluster.troubles > 0);
-    is_faulty.then(|| Rng::from_seed(options.seed ^ 0x64a7 << 32 ^ purpose << 48))
+    // Seeds that differ only in their high bits begin with similar numbers.
+    let mut seeds = Rng::from_seed(options.seed ^ 0x64a7);
+    let seed = (0..=purpose).fold(0, |_, _| seeds.next_u64());
+    is_faulty.then(|| Rng::from_seed(seed))
 }
 
 /// Whether this seed begins with a drill.
