@@ -56,6 +56,21 @@ fn a_primary_with_a_full_disk_is_replaced_and_can_lead_again_when_it_has_room() 
 }
 
 #[test]
+fn a_member_with_a_full_disk_is_no_target_of_a_failover() {
+    let (members, primary) = electing();
+    let sick = (primary + 1) % 3;
+    set_disk_full(&members, sick, true);
+    members.write(primary, "SET k v");
+    let failover = format!("FAILOVER TO 127.0.0.1 {} TIMEOUT 1", members.port(sick));
+    // Longer than it takes to count as sick.
+    members
+        .connect(primary)
+        .run("XREAD BLOCK 4000 STREAMS nothing $");
+    let refusal = members.connect(primary).run(&failover);
+    assert!(refusal.error().contains("is full"), "{refusal:?}");
+}
+
+#[test]
 fn if_all_disks_are_full_the_primary_stays_and_answers_reads() {
     let (members, primary) = electing();
     let epoch = members.info(primary, "election_epoch");

@@ -229,7 +229,7 @@ impl Report {
             match &sample.info {
                 Err(reason) if reason != EMBEDDED => self.add(
                     format!("{name} does not answer: {reason}"),
-                    "Start it, or check its address",
+                    "Start it, or check its address. If it runs a slow command, wait",
                 ),
                 Ok(info) if are_links_suspect => {
                     let members = info.rows("member");
@@ -248,7 +248,13 @@ impl Report {
                         infos(answers)
                             .any(|(name, of)| name == *other && (!is_starting(of) || is_down(name)))
                     };
-                    for other in unheard.filter(is_silent) {
+                    // It falls silent in order to be replaced.
+                    let is_sick = |other: &&str| {
+                        infos(answers).any(|(name, of)| {
+                            name == *other && of.text("aof_last_write_status") == Some("err")
+                        })
+                    };
+                    for other in unheard.filter(|of| is_silent(of) && !is_sick(of)) {
                         self.add(
                             format!("{name} does not hear {other}"),
                             "Check the election ports between them, and their logs",

@@ -306,6 +306,10 @@ fn function_libraries_reach_all_members_also_one_that_was_down() {
         "kept"
     );
 
+    // It is deleted on a member that may not have it yet.
+    client.ask(&["FUNCTION", "LOAD", &library("brief", 1)]);
+    assert_eq!(members.connect(A).run("FUNCTION DELETE brief"), Reply::ok());
+
     members.kill(C);
     client.ask(&["FUNCTION", "LOAD", "REPLACE", &library("kept", 2)]);
     assert_eq!(client.run("FUNCTION DELETE dropped"), Reply::ok());
@@ -322,4 +326,36 @@ fn function_libraries_reach_all_members_also_one_that_was_down() {
     }
     members.start_again(C);
     assert_current(&members, C);
+}
+
+#[test]
+fn libraries_that_have_swapped_function_names_reach_a_member_that_was_down() {
+    let mut members = start();
+    let load = |members: &Members, library: &str, function: &str| {
+        let code = format!(
+            "#!lua name={library}\nredis.register_function('{function}', function() return '{library}' end)"
+        );
+        assert_eq!(
+            members
+                .connect(A)
+                .ask(&["FUNCTION", "LOAD", "REPLACE", &code])
+                .text(),
+            library
+        );
+    };
+    let await_call = |members: &Members, function: &str, library: &str| {
+        members.await_reply(C, &format!("FCALL {function} 0"), |reply| {
+            *reply == Reply::bulk(library)
+        });
+    };
+    load(&members, "a", "f");
+    load(&members, "b", "g");
+    await_call(&members, "g", "b");
+    members.kill(C);
+    for (library, function) in [("a", "t"), ("b", "f"), ("a", "g")] {
+        load(&members, library, function);
+    }
+    members.start_again(C);
+    await_call(&members, "f", "b");
+    await_call(&members, "g", "a");
 }

@@ -141,8 +141,11 @@ fn a_failover_is_published_and_the_old_primary_closes_its_connections() {
         );
     }
     assert_eq!(idle.read_to_end().unwrap(), b"");
-    let staying = &mut followers[usize::from(new == others(old)[0])];
-    assert_eq!(staying.run("PING").text(), "PONG");
+    assert_eq!(
+        followers[0].try_ask(&["PING"]).is_err(),
+        new == others(old)[0]
+    );
+    assert_eq!(followers[1].run("PING").text(), "PONG");
     (0..3).for_each(|index| await_master(&members, index, "mymaster", new));
 
     // A primary without a majority names nobody, so that clients ask the others.

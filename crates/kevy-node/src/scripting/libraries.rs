@@ -55,11 +55,13 @@ impl Scripts {
         (shared.version, shared.texts) = (self.libraries_version, texts.collect());
         if let Some(at) = at {
             let names = before.iter().chain(self.libraries.iter());
-            let names: BTreeSet<_> = names.map(|(name, _)| name).collect();
-            for name in names {
-                if text_of(&before, name) != text_of(&self.libraries, name) {
-                    shared.note_change(name, at);
-                }
+            let mut changed: BTreeSet<_> = names.map(|(name, _)| name).collect();
+            changed.retain(|name| text_of(&before, name) != text_of(&self.libraries, name));
+            // It may be on its way from another member.
+            let deleted = (name == "delete").then(|| String::from_utf8_lossy(args.at(2)));
+            changed.extend(deleted.as_deref());
+            for name in changed {
+                shared.note_change(name, at);
             }
         }
         Ok(())

@@ -90,13 +90,20 @@ impl Scripts {
             return Ok(true);
         }
         drop(shared);
-        let (verb, words) = match &theirs.code {
-            Some(code) => ("load", vec![&b"LOAD"[..], b"REPLACE", code]),
-            None => ("delete", vec![&b"DELETE"[..], theirs.name.as_bytes()]),
+        let mut change = |verb: &str, words: &[&[u8]], at| {
+            let request = RequestBuffer::from_slices([&[&b"FUNCTION"[..]], words].concat());
+            let (how, reply) = ((verb, true, at), &mut BytesMut::new());
+            self.change_libraries(how, request.args(), RespVersion::V2, reply, logged)
         };
-        let request = RequestBuffer::from_slices([&b"FUNCTION"[..]].into_iter().chain(words));
-        let (how, reply) = ((verb, false, Some(theirs.at)), &mut BytesMut::new());
-        self.change_libraries(how, request.args(), RespVersion::V2, reply, logged)
-            .map(|()| true)
+        let delete: [&[u8]; 2] = [b"DELETE", theirs.name.as_bytes()];
+        let Some(code) = &theirs.code else {
+            return change("delete", &delete, Some(theirs.at)).map(|()| true);
+        };
+        let loaded = change("load", &[b"LOAD", b"REPLACE", code], Some(theirs.at));
+        if loaded.is_err() && own.code.is_some() {
+            // Two libraries may have swapped the name of a function. Without the outdated one, both load when they are sent again.
+            change("delete", &delete, None)?;
+        }
+        loaded.map(|()| true)
     }
 }

@@ -44,7 +44,7 @@ impl Shard {
         }
     }
 
-    /// Part of the cron. A new link gets all libraries, so a member that was down catches up.
+    /// After a change, and in the cron. A new link gets all libraries, so a member that was down catches up.
     pub(super) fn send_libraries_to_members(&mut self) {
         if !self.scripts.has_library_changes() {
             return;

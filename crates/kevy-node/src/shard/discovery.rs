@@ -63,7 +63,10 @@ impl Shard {
                     .commands
                     .kind_of(session.client.last_command.as_bytes());
                 // Members that forward choose their writers themselves.
-                session.is_sentinel || session.forwarded.is_off || last == Kind::StepDown
+                session.is_sentinel
+                    || session.client.last_command.starts_with("sentinel")
+                    || session.forwarded.is_off
+                    || last == Kind::StepDown
             };
             if self.clients.session(slot).is_some_and(|of| !is_spared(of)) {
                 self.end_session(slot);

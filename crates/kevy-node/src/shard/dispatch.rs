@@ -31,6 +31,7 @@ impl Shard {
             }
             ControlMessage::ShutdownAborted => self.pause_for_shutdown(false),
             ControlMessage::DisconnectClients => self.disconnect_clients(),
+            ControlMessage::LibrariesChanged => self.send_libraries_to_members(),
             ControlMessage::Barrier => self.take_barrier(from),
             ControlMessage::BarrierPassed => self.count_barrier_passed(),
             ControlMessage::Redis(step) => {

@@ -35,8 +35,12 @@ impl Shard {
             self.admit_while_loading(found.handler.flags())?;
         }
         if !session.is_sentinel && self.replication.is_some() {
-            self.redirection_to_primary(session, found, args)
-                .map_or(Ok(()), Err)?;
+            if let Some(redirection) = self.redirection_to_primary(session, found, args) {
+                if found.handler.kind() == Kind::Exec {
+                    self.discard(session);
+                }
+                return Err(redirection);
+            }
             self.admit_by_role(found.handler)?;
         }
         if session.is_sentinel || session.is_restricted() || session.is_monitor {

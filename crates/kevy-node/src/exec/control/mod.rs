@@ -29,8 +29,10 @@ pub(crate) enum ControlMessage {
     ShutdownPrepared(TransactionId, bool),
     /// End that pause.
     ShutdownAborted,
-    /// Another member has become the primary in this one's place.
+    /// Another member has become the primary in this one's place, or this one has.
     DisconnectClients,
+    /// The other members are to get the function libraries.
+    LibrariesChanged,
     /// Read your connections once more; `BarrierPassed` answers.
     Barrier,
     BarrierPassed,

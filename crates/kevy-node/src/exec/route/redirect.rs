@@ -8,6 +8,7 @@ use crate::exec::run::keys::Call;
 use crate::group::GroupView;
 use crate::shard::Shard;
 use bytes::BytesMut;
+use kevy_proto::command::Kind;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::slot::slot_of;
@@ -81,7 +82,22 @@ impl Shard {
             false if self.redirects_reads(session) => Takes::Nothing,
             false => Takes::Reads,
         };
-        self.redirect_key(session, key_for_primary(found.handler, args, takes)?)
+        // The role may have changed since the commands of a transaction were queued.
+        let queue = session
+            .queue
+            .iter()
+            .filter(|_| found.handler.kind() == Kind::Exec);
+        let mut queued = queue.flat_map(|queue| queue.iter());
+        let key = key_for_primary(found.handler, args, takes).or_else(|| {
+            queued.find_map(|of| {
+                key_for_primary(
+                    self.commands.found(of.index).handler,
+                    of.request.args(),
+                    takes,
+                )
+            })
+        });
+        self.redirect_key(session, key?)
     }
 
     /// Runs a script of a `READONLY` connection. On a follower, one that turns out to write is sent to the primary.

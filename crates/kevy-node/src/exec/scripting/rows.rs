@@ -3,12 +3,14 @@
 //! Their rows are those of commands on keys, so that they are routed and locked as such; but it is the shard that carries
 //! them out ([`Shard::run_script_command`](crate::shard::Shard)).
 
+use crate::exec::ControlMessage;
 use crate::scripting::{LibraryChange, NO_SCRIPT, check_keys, digest_of};
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::{Command, Context};
 use kevy_lua::Code;
 use kevy_proto::command::{Flags, Join, Keys, Kind, Placement, Row};
+use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, ErrorReply, RequestBuffer, RespVersion};
 
 const SCRIPT_FLAGS: Flags = Flags::NOSCRIPT
@@ -193,6 +195,9 @@ impl Shard {
                     &mut logged,
                 );
                 self.stage_everywhere(&logged);
+                if at.is_some() {
+                    self.send_control(ShardId(0), ControlMessage::LibrariesChanged);
+                }
                 changed
             }
         }
@@ -207,13 +212,17 @@ impl Shard {
         let mut logged = Vec::new();
         let adopted = self.scripts.adopt_library(change, &mut logged);
         self.stage_everywhere(&logged);
-        if !adopted? && self.env.logs_refusal(&change.name) {
+        if adopted != Ok(true) && self.env.logs_refusal(&change.name) {
+            let reason = adopted.as_ref().err().map(ToString::to_string);
             tracing::warn!(
-                "Another member has different code for the function library {:?}. Load the right one with FUNCTION LOAD REPLACE",
-                change.name
+                "Cannot take another member's function library {:?}: {:?}. If this repeats, load the right code with FUNCTION LOAD REPLACE",
+                change.name,
+                reason
+                    .as_deref()
+                    .unwrap_or("it is not known whose is newer")
             );
         }
-        Ok(())
+        adopted.map(drop)
     }
 
     fn stage_everywhere(&mut self, effects: &[RequestBuffer]) {

@@ -13,7 +13,7 @@ use std::time::Duration;
 /// How many scripts a link remembers having loaded at its member. Beyond that they are loaded again.
 const LOADED_SCRIPTS: usize = 1024;
 /// When libraries are sent again that the member has refused, for example because of its disk.
-const LIBRARIES_AGAIN_AFTER: Duration = Duration::from_secs(5);
+const LIBRARIES_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 /// A reply for a client: the number of its request, and the bytes.
 pub(crate) type Relayed = (ConnectionId, u64, BytesMut);
