@@ -5,6 +5,7 @@
 
 use super::claims::has_keys_of;
 use super::{Heard, Ownership, TakeoverRefusal};
+use crate::table::nobody;
 use crate::{Mutation, ScopeIndex};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
@@ -262,7 +263,10 @@ impl Ownership {
         };
         let successor = given.map_or(holder, |given| given.to);
         let has_resigned = given.is_some() && successor == holder;
-        let is_absent = self.is_absent(scope, &successor, now) || has_resigned;
+        // An edit of its table has left it without the term, for which this member may still uphold it.
+        let has_vacated = (self.heard(scope, &successor).filter(|_| given.is_none()))
+            .is_some_and(|of| of.word.term == newest && of.word.holder == nobody());
+        let is_absent = self.is_absent(scope, &successor, now) || has_resigned || has_vacated;
         if has_resigned && holder != own {
             // It has waited for its standbys.
             let copy = &mut self.state_mut(scope).copy;

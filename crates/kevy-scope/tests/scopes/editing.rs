@@ -123,6 +123,27 @@ fn while_members_disagree_the_other_scopes_go_on_and_clients_are_sent_to_the_wri
 }
 
 #[test]
+fn a_member_takes_over_from_a_holder_whose_term_an_edit_has_ended() {
+    let mut world = busy("p:=c", servers());
+    let rest = world.table.unscoped().expect("a scope");
+    assert_eq!(world.writers(rest), [A]);
+    world.writes = 0;
+    world.restart(A, 10_000);
+    world.pass_until(|world| world.ownership(A).record(rest).holder == id(B));
+    world.push_table("p:=c, q:=c");
+    world.restart(B, 0);
+    world.pass(1_000);
+    [A, B, C].into_iter().for_each(|member| world.crash(member));
+    world.start(A);
+    world.pass(1_000);
+    let now = world.clock(A);
+    assert_eq!(world.process(A).member.force_takeover(b"*", now), Ok(()));
+    world.heal();
+    world.pass(25_000);
+    assert_eq!(world.writers(world.table.unscoped().expect("a scope")), [A]);
+}
+
+#[test]
 fn a_new_prefix_first_opens_at_its_own_writer() {
     let mut world = busy(TABLES[0], servers());
     world.push_table(TABLES[1]);
