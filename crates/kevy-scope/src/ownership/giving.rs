@@ -331,7 +331,12 @@ impl Ownership {
             .heard(scope, &given.to)
             .filter(|heard| record.over.is_some_and(|term| heard.word.term > term));
         let received = (fresh.or(newer)).is_some_and(|heard| heard.word.moving != given.by_move);
-        if received && !state.busy {
+        // The target may be gone for good, and another member has taken over.
+        let is_succeeded = self.others().any(|at| {
+            let heard = self.heard(scope, &self.config.members[at]);
+            heard.is_some_and(|of| of.copy.is_serving && Some(of.word.term) > record.over)
+        });
+        if (received || is_succeeded) && !state.busy {
             self.state_mut(scope).busy = true;
             self.effects.push_back(Effect::DropSlice { scope });
         }

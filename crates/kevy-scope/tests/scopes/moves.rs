@@ -54,6 +54,27 @@ fn other_members_follow_their_table_while_it_leads_anywhere() {
 }
 
 #[test]
+fn a_source_takes_a_scope_back_although_the_target_of_its_move_is_gone() {
+    let mut world = filled(settled(Handback::Manual));
+    world.move_scope(world.scope(), C);
+    world
+        .pass_until(|world| world.answer(C) != misdirected(A) && world.answer(A) == misdirected(C));
+    world.cut.insert((C, A));
+    world.pass(500);
+    world.crash(A);
+    world.pass(3_000);
+    world.crash(C);
+    assert!(world.sites[A].recorded("p:").expect("a record").leftover);
+    world.start(A);
+    world.pass(15_000);
+    assert!(world.put(B));
+    world.move_scope(world.scope(), A);
+    world.pass(3_000);
+    assert_eq!((world.answer(A), world.copy_of(A)), (Answer::Here, 13));
+    world.is_clean();
+}
+
+#[test]
 fn a_move_survives_restarts_of_everybody() {
     let mut world = filled(settled(Handback::Manual));
     let scope = world.scope();
