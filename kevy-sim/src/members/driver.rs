@@ -175,6 +175,7 @@ impl<P: Scene> Stage<P> {
             }
             recovered => recovered?,
         }
+        self.await_scrub(sim)?;
         let until = sim.elapsed() + WORK_ON_FOR;
         self.step_until(sim, WORK_ON_FOR * 2, |sim| sim.elapsed() >= until)?;
         shared.over.set(true);

@@ -36,6 +36,9 @@ fn works_on_files(options: &Options) -> bool {
 /// Until a member has started, its files may still look whole.
 const SETTLES_WITHIN: Duration = Duration::from_secs(1);
 
+/// The first delay after a failed snapshot.
+const SNAPSHOT_RETRY: Duration = Duration::from_secs(5);
+
 /// What is done to the directory of a stopped member.
 const ON_DIRECTORIES: [Operation; 10] = [
     Operation::BitRot,
@@ -113,6 +116,15 @@ impl<P: Scene> Stage<P> {
         members
             .next_back()
             .filter(|_| count > 1 && options.scopes.is_none())
+    }
+
+    /// A snapshot that has failed is tried again after a delay, which doubles for as long as the faults last.
+    pub(super) fn await_scrub(&self, sim: &mut World) -> Result<(), Violation> {
+        let until = sim.elapsed() + self.play.options().lasts + SNAPSHOT_RETRY;
+        while sim.elapsed() < until && self.nodes.iter().any(is_rotten) {
+            self.step(sim)?;
+        }
+        Ok(())
     }
 
     /// In the end no member runs on damaged files.
