@@ -8,8 +8,8 @@ use kevy_engine::{Effects, Keyspace};
 use kevy_node::healing;
 use kevy_node::log::memory_disk::MemoryDisk;
 use kevy_node::log::{
-    DirectoryWriter, FileState, LAYOUT_FILE, Layout, Opener, at_once, check_rollback, cut_log,
-    inspect_directory, is_shard_file, load_directory, plan_repair,
+    CHECKPOINT_FILE, DirectoryWriter, FileState, LAYOUT_FILE, Layout, Opener, at_once,
+    check_rollback, cut_log, inspect_directory, is_shard_file, load_directory, plan_repair,
 };
 use kevy_proto::election::{BALLOT_FILE, Ballot};
 use kevy_proto::rng::Rng;
@@ -46,10 +46,11 @@ pub(super) fn within(disk: &MemoryDisk, directory: &str) -> MemoryDisk {
 pub(super) fn is_whole(disk: &SimulatedDisk) -> bool {
     let ballot = disk.look(BALLOT_FILE, |bytes| Ballot::decode(bytes?).ok());
     let scopes = disk.look(SCOPE_MEMORY_FILE, |bytes| ScopeState::decode(bytes?).ok());
-    ballot.is_some_and(|ballot| !ballot.hollow && ballot.epoch.0 > 0)
+    let is_resyncing = disk.look(CHECKPOINT_FILE, |bytes| bytes.is_some());
+    ballot.is_some_and(|ballot| !ballot.hollow && ballot.epoch.0 > 0 && !is_resyncing)
         || scopes.is_some_and(|state| {
             let mut copies = state.copies.iter();
-            copies.all(|(_, copy)| !copy.is_loading && !copy.wants_back)
+            !state.memory.forgotten && copies.all(|(_, copy)| !copy.is_loading && !copy.wants_back)
         })
 }
 
