@@ -158,6 +158,11 @@ pub(crate) trait Scene: Sized + 'static {
         false
     }
 
+    /// Whether a member other than `writer` has all keys of a prefix on its disk. Otherwise none may take over.
+    fn has_standby(&self, _prefix: usize, _writer: usize) -> bool {
+        true
+    }
+
     /// Who writes, for the report of a wait that timed out.
     fn state(&self) -> String;
 
