@@ -150,24 +150,19 @@ impl<P: Scene> Stage<P> {
             .position(|of| of == crate::scopes::OTHER_KEYS);
         let writer_now = || play.writer_of(prefix.unwrap_or(0));
         self.step_until(sim, play.recovery_limit(), |_| writer_now().is_some())?;
-        let (writer, members) = (writer_now().unwrap_or(0), 0..self.nodes.len());
+        let (mut writer, members) = (writer_now().unwrap_or(0), 0..self.nodes.len());
         let mut limit = play.recovery_limit();
-        let has_standby = |writer| play.has_standby(prefix.unwrap_or(0), writer);
         match rng.below(8) {
             0..=2 => troubles.sicken(sim, writer, pick(&mut rng, &SICKNESSES), FOR_GOOD),
             3 => {
                 troubles.slow_down(sim, writer, pick(&mut rng, &SLOW), FOR_GOOD);
-                self.step_for(sim, down_after / 5, || Ok(()))?;
-                limit = (limit + down_after * STUCK_AFTER_DOWNS) * u32::from(has_standby(writer));
+                limit += down_after * STUCK_AFTER_DOWNS;
             }
             4 => {
                 members.for_each(|member| troubles.break_dns(sim, member, FOR_GOOD));
                 self.step_for(sim, down_after / 2, || Ok(()))?;
-                let writer = writer_now().unwrap_or(writer);
+                writer = writer_now().unwrap_or(writer);
                 troubles.crash_for(sim, writer, Crash::Process, false, FOR_GOOD);
-                // The writer may have been in the middle of a full sync of all others.
-                self.step_for(sim, down_after / 5, || Ok(()))?;
-                limit *= u32::from(has_standby(writer));
             }
             who => {
                 let span = down_after.mul_f64(1.2 + 3.0 * rng.unit_f64());
@@ -186,7 +181,9 @@ impl<P: Scene> Stage<P> {
                 limit = Duration::ZERO;
             }
         }
-        if !limit.is_zero() {
+        // The writer may have been in the middle of a full sync of all others.
+        self.step_for(sim, down_after / 5, || Ok(()))?;
+        if !limit.is_zero() && play.has_standby(prefix.unwrap_or(0), writer) {
             self.await_successor(sim, limit, || writer_now().filter(|of| *of != writer))?;
         }
         troubles.end_gray_failures(sim);

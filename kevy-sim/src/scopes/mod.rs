@@ -242,7 +242,7 @@ impl Scene for Play {
     fn has_standby(&self, scope: usize, writer: usize) -> bool {
         let others = (0..self.options().members).filter(|other| *other != writer);
         let mut copies = others.map(|other| self.copy_of(other, scope));
-        copies.any(|copy| copy.complete.is_some() && !copy.is_loading)
+        copies.any(|copy| copy.complete >= Some(copy.newest) && !copy.is_loading)
     }
 
     fn recovery_limit(&self) -> Duration {
