@@ -295,8 +295,11 @@ fn a_target_that_lost_its_term_to_the_fallback_does_not_take_over_with_stale_key
         assert_ne!(world.answer(C), Answer::Here);
         world.start(B);
         world.pass(8_000);
-        let writer = if hears_the_fallback { B } else { A };
-        assert_eq!((world.answer(writer), world.copy_of(writer)), (Answer::Here, 2));
+        let writer = if hears_the_fallback { A } else { B };
+        assert_eq!(
+            (world.answer(writer), world.copy_of(writer)),
+            (Answer::Here, 2)
+        );
         assert_eq!(world.answer(C), misdirected(writer));
         world.is_clean();
     }
