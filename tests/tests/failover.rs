@@ -231,6 +231,48 @@ fn writes_wait_for_a_hand_over_and_then_get_what_their_clients_act_on() {
     assert!(matches!(reader.ask(&["GET", key]), Reply::Bulk(_)));
 }
 
+/// `FAILOVER` under the writes of client libraries, which are to see only a closed connection.
+fn hand_over_under_libraries(members: &Members, old: usize) {
+    let keys = key_on_each_shard("k", 2);
+    let writers = keys.iter().cycle().take(16).map(|key| {
+        let mut client = members.connect(old);
+        client.run("CLIENT SETINFO LIB-NAME stock");
+        (client, key)
+    });
+    let writers: Vec<_> = writers.collect();
+    std::thread::scope(|scope| {
+        for (client, key) in writers {
+            scope.spawn(move || assert_eq!(count_until_refused(client, key).1, None));
+        }
+        assert_eq!(members.connect(old).run("FAILOVER"), Reply::ok());
+    });
+}
+
+#[test]
+fn a_hand_over_refuses_no_write_of_a_library_whichever_shard_has_its_key() {
+    let members = Members::start(3, 2, "");
+    for _ in 0..20 {
+        members.write_everywhere("SET first 1");
+        let old = members.primary();
+        hand_over_under_libraries(&members, old);
+        members.await_following(old);
+    }
+}
+
+#[test]
+fn with_scopes_a_hand_over_refuses_no_write_of_a_library() {
+    let members = scoped("");
+    for _ in 0..10 {
+        let old = members.writer_of("first");
+        for other in [1, 2] {
+            members.await_reply((old + other) % 3, "INFO replication", |reply| {
+                reply.text().contains("scopes_primary_copy:standby")
+            });
+        }
+        hand_over_under_libraries(&members, old);
+    }
+}
+
 #[test]
 fn with_scopes_writes_wait_for_a_failover_and_then_the_connection_ends() {
     let members = scoped("");

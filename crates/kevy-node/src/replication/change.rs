@@ -4,7 +4,7 @@
 //! ```text
 //! follow    ask the other node for its port base -> fence writes -> no transaction is under way -> follow
 //! lead      take no more from the primary -> everything taken is applied -> the state is sound -> lead, a new branch
-//! fail over ask the target -> fence writes -> the target has everything -> it leads -> follow it
+//! fail over ask the target -> hold writes -> fence them -> the target has everything -> it leads -> follow it
 //! ```
 //!
 //! Fenced writes are refused, or in a failover [wait](super::holding). Whatever fails puts things back as they were.
@@ -52,6 +52,8 @@ pub(super) struct Change {
 pub(super) enum Step {
     /// The other node is asked for its port base.
     Asking,
+    /// So many shards do not hold their clients' writes yet, which a fence on another shard would refuse.
+    Holding { left: u16, next: Next, to: String },
     /// So many shards have not stopped writing.
     Fencing { left: u16, next: Next },
     /// The target has not everything yet: so many shards have not said that it has.
@@ -134,21 +136,19 @@ impl Replication {
         env: &Env,
         caller: Option<Caller>,
         member: NodeId,
-        address: String,
+        to: String,
         timeout: Duration,
     ) {
+        let next = Next::GiveTo(member);
         let (left, until) = (env.shards(), env.now().monotonic + timeout);
         if let Some(node) = self.node.as_deref_mut() {
             node.change = Some(Change {
                 wish: RoleWish::Decided,
                 caller,
-                step: Step::Fencing {
-                    left,
-                    next: Next::GiveTo(member),
-                },
+                step: Step::Holding { left, next, to },
                 until: Some(until),
             });
-            self.tell_shards(ShardMessage::Fence(Fence::Migration(address)));
+            self.tell_shards(ShardMessage::Hold);
         }
     }
 
@@ -160,17 +160,13 @@ impl Replication {
     pub(crate) fn failover_state(&self) -> Option<FailoverState> {
         let change = self.change()?;
         let is_failover = matches!(change.wish, RoleWish::FailOver { .. })
-            || matches!(
-                change.step,
-                Step::Fencing {
-                    next: Next::GiveTo(_),
-                    ..
-                }
-            );
+            || matches!(&change.step, Step::Holding { next, .. } | Step::Fencing { next, .. }
+                if matches!(next, Next::GiveTo(_)));
         is_failover.then_some(match change.step {
-            Step::Asking | Step::Fencing { .. } | Step::HandingOver { .. } => {
-                FailoverState::WaitingForSync
-            }
+            Step::Asking
+            | Step::Holding { .. }
+            | Step::Fencing { .. }
+            | Step::HandingOver { .. } => FailoverState::WaitingForSync,
             Step::Promoting(_) | Step::Stopping { .. } | Step::Beginning { .. } => {
                 FailoverState::InProgress
             }
@@ -180,12 +176,10 @@ impl Replication {
     /// The change cannot be completed: things go back to what they were.
     pub(super) fn fail_change(&mut self, why: &str) {
         tracing::warn!("The role change failed: {why}");
-        let step = self.change();
-        let was_fenced = match step.map(|change| &change.step) {
-            Some(Step::Fencing { .. } | Step::HandingOver { .. } | Step::Promoting(_)) => true,
-            Some(Step::Asking | Step::Stopping { .. } | Step::Beginning { .. }) | None => false,
-        };
-        if was_fenced {
+        if !matches!(
+            self.change().map(|change| &change.step),
+            Some(Step::Asking | Step::Stopping { .. } | Step::Beginning { .. }) | None
+        ) {
             self.tell_shards(ShardMessage::Unfence);
         }
         self.end_change(Err(ErrorReply::Other(format!("ERR {why}").into())));
@@ -245,7 +239,8 @@ impl Replication {
                 }
             }
             (
-                Step::Fencing { .. }
+                Step::Holding { .. }
+                | Step::Fencing { .. }
                 | Step::HandingOver { .. }
                 | Step::Stopping { .. }
                 | Step::Beginning { .. },
@@ -289,16 +284,20 @@ impl Replication {
             }
             return self.stop_following_if_still(env);
         }
-        let fence = if is_target {
-            Fence::Migration(address(host, *port))
+        let (left, to) = (shards, address(host, *port));
+        let (step, message) = if is_target {
+            (Step::Holding { left, next, to }, ShardMessage::Hold)
         } else {
-            Fence::Demotion
+            (
+                Step::Fencing { left, next },
+                ShardMessage::Fence(Fence::Demotion),
+            )
         };
         if let Some(change) = self.change_mut() {
-            change.step = Step::Fencing { left: shards, next };
+            change.step = step;
             change.until = change.until.filter(|_| is_target);
         }
-        self.tell_shards(ShardMessage::Fence(fence));
+        self.tell_shards(message);
     }
 
     /// A shard has taken a step.
@@ -308,6 +307,14 @@ impl Replication {
             return;
         };
         match (&mut change.step, message) {
+            (Step::Holding { left, next, to }, NodeMessage::Held) => {
+                *left -= 1;
+                if *left == 0 {
+                    let (next, fence) = (next.clone(), Fence::Migration(to.clone()));
+                    change.step = Step::Fencing { left: shards, next };
+                    self.tell_shards(ShardMessage::Fence(fence));
+                }
+            }
             (Step::Fencing { left, next }, NodeMessage::Quiesced) => {
                 *left -= 1;
                 if *left > 0 {

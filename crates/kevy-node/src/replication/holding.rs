@@ -1,6 +1,7 @@
 //! Writes wait during a change of primary, as in Redis: stock clients do not retry the errors of that moment.
 
 use super::Replication;
+use super::node::NodeMessage;
 use crate::base::Env;
 use crate::store::Stores;
 use kevy_proto::time::Instant;
@@ -21,6 +22,11 @@ pub(super) enum Hold {
 }
 
 impl Replication {
+    pub(super) fn hold_for_handover(&mut self) {
+        self.hold = Some(Hold::Handover);
+        self.tell_node(NodeMessage::Held);
+    }
+
     /// The primary of a handover has given up its role.
     pub(crate) fn hold_for_successor(&mut self, env: &Env) {
         if self.hold == Some(Hold::Handover) {

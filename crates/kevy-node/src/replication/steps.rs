@@ -21,9 +21,6 @@ use kevy_replicate::psync::Psync;
 impl Replication {
     /// Refuses writes from now on, and says when none is under way.
     pub(super) fn fence(&mut self, fence: Fence) {
-        if matches!(fence, Fence::Migration(_)) {
-            self.hold = Some(Hold::Handover);
-        }
         self.fence = Some(fence);
         self.events.push(Event::AdmissionChanged);
         self.events.push(Event::Claim(Waiting::Quiesce));

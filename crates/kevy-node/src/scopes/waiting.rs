@@ -50,7 +50,7 @@ impl Scoping {
             match (before, view.posture(scope)) {
                 (Some(Posture::Moving(_)), Posture::Moving(_)) => {}
                 (_, Posture::Moving(_) | Posture::FirstWrite) => {
-                    change.waits_until = now + WAIT_LIMIT
+                    change.waits_until = now + WAIT_LIMIT;
                 }
                 (Some(Posture::Moving(to)), Posture::Elsewhere(_)) if to != own => {
                     change.passes_on_until = now + PASS_ON_FOR;

@@ -5,7 +5,7 @@ use crate::base::{Caller, Lease};
 use crate::durability::Authority;
 use crate::election::ElectionState;
 use crate::group::NOT_PRIMARY;
-use crate::replication::{Fence, NodeMessage, Replication, RoleWish, ShardMessage};
+use crate::replication::{NodeMessage, Replication, RoleWish, ShardMessage};
 use crate::scopes::{ScopeMessage, Scoping};
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::Position;
@@ -205,7 +205,7 @@ impl Shard {
         }
         if matches!(
             message,
-            ShardMessage::Fence(_) | ShardMessage::Follow { .. }
+            ShardMessage::Hold | ShardMessage::Fence(_) | ShardMessage::Follow { .. }
         ) {
             self.ensure_replication();
         }
@@ -213,8 +213,7 @@ impl Shard {
         if message.needs_store() || self.follows_redis() {
             self.own_store();
         }
-        if matches!(message, ShardMessage::Fence(Fence::Migration(_))) {
-            // Before the fence, which would refuse what is queued.
+        if matches!(message, ShardMessage::Hold) {
             self.pause_for_failover(true);
         }
         let leads = matches!(message, ShardMessage::Lead { .. });
