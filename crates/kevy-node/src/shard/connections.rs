@@ -145,6 +145,7 @@ impl Shard {
                 self.take_input(slot, bytes);
                 self.handle_local();
             }
+            Owner::Replication if self.lifecycle.is_closing_log => {}
             Owner::Replication => {
                 self.with_replication(|replication, cx| {
                     replication.link_bytes(cx.env, slot, bytes);

@@ -97,6 +97,8 @@ struct Lifecycle {
     has_hidden_database: bool,
     memory: memory::Memory,
     shutdown: Shutdown,
+    /// The shutdown ends the log. What a primary still sends would follow the entry that says so.
+    is_closing_log: bool,
     departure: Option<Departure>,
     /// At work only on shard 0.
     keeper: keeper::Keeper,

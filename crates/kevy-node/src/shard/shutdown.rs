@@ -133,6 +133,7 @@ impl Shard {
             if self.stores.has_joined() {
                 self.stop_admitting();
             }
+            self.lifecycle.is_closing_log = true;
             let may_lack_writes = self.control().map(|of| of.state().may_lack_writes());
             let is_settled = self.with_log(|log, env, _, _| {
                 log.note_member_at_shutdown(env, may_lack_writes);
