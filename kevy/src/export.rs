@@ -210,13 +210,16 @@ fn write_keys(
     let keyspaces = &contents.keyspaces;
     let databases: BTreeSet<u32> = keyspaces.iter().flat_map(Keyspace::databases).collect();
     let entries = |&database: &u32| {
-        let all = keyspaces.iter().flat_map(move |of| of.entries_of(database));
-        all.filter(move |entry| entry.deadline().is_none_or(|at| at > now))
+        let all = keyspaces.iter().flat_map(move |of| {
+            let access = of.access_reader(now);
+            of.entries_of(database).map(move |entry| (entry, access))
+        });
+        all.filter(move |(entry, _)| entry.deadline().is_none_or(|at| at > now))
     };
     let version = databases
         .iter()
         .flat_map(entries)
-        .map(FileVersion::needed_by)
+        .map(|(entry, _)| FileVersion::needed_by(entry))
         .max();
     let version = match (version, contents.target) {
         (Some(FileVersion::Redis7_4), Target::Valkey) => FileVersion::Valkey9,
@@ -232,11 +235,11 @@ fn write_keys(
     let mut progress = Progress::new("export: writing", bytes as u64);
     let mut keys = 0;
     for database in &databases {
-        let expiring = entries(database).filter(|entry| entry.deadline().is_some());
+        let expiring = entries(database).filter(|(entry, _)| entry.deadline().is_some());
         let sizes = [entries(database).count(), expiring.count()];
         writer.numbered_database(*database, sizes[0] as u64, sizes[1] as u64);
-        for entry in entries(database) {
-            keys += u64::from(writer.key(entry, now.0)?);
+        for (entry, access) in entries(database) {
+            keys += u64::from(writer.key_with_access(entry, access, now.0)?);
             progress.advance(Entry::memory_bytes(entry) as u64, keys as usize);
             if writer.waiting_bytes() >= PIECE_BYTES {
                 file.write_all(&writer.take())

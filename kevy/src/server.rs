@@ -453,7 +453,7 @@ impl Seat {
                     // The receiver is gone only if another shard could not start.
                     let _ = ready.send(());
                 };
-                drive(shard, host, say_ready).await
+                Box::pin(drive(shard, host, say_ready)).await
             }
             Err(error) => Err(error),
         };

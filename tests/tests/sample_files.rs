@@ -136,6 +136,24 @@ fn files_of_format_3_are_read() {
     read(3);
 }
 
+/// Written under `allkeys-lfu`, after 20 reads of one key with `lfu-log-factor 0`.
+#[test]
+fn access_counters_of_format_3_are_read() {
+    let directory = TempDir::new().expect("a temporary directory");
+    copy(
+        &samples(3).with_file_name("format-3-access"),
+        directory.path(),
+        |_| true,
+    );
+    let spec = Spec::threads(1)
+        .durable()
+        .arg("--maxmemory-policy")
+        .arg("allkeys-lfu");
+    let server = spec.arg("--lfu-decay-time").arg("0").start_in(directory);
+    let counter = |key| server.connect().ask(&["OBJECT", "FREQ", key]).as_integer();
+    assert_eq!(["busy", "new"].map(counter), [Some(25), Some(5)]);
+}
+
 fn read(format: u32) {
     let expected = fs::read_to_string(samples(format).join(CONTENTS)).expect("the sample");
     assert!(expected.lines().count() > 20, "a sample of every type");

@@ -3,6 +3,7 @@
 use super::Settings;
 use super::credentials::{self, Credentials};
 use super::directive::{rows, sections};
+use super::eviction::Eviction;
 use super::fault::{Fault, Origin};
 use super::kind::toml_string;
 use super::redis::is_redis_conf;
@@ -58,6 +59,8 @@ pub struct Startup {
     pub stop_writes_on_bgsave_error: bool,
     /// `scrub-rate`, in bytes per second over all shards.
     pub scrub_rate: u64,
+    /// Of keys and of clients.
+    pub eviction: Eviction,
     /// `[cluster] node_local`.
     pub node_local: bool,
     /// Where metrics and probes are served over HTTP, if anywhere.
@@ -77,6 +80,7 @@ impl Default for Startup {
             dbfilename: "dump.rdb".into(),
             stop_writes_on_bgsave_error: true,
             scrub_rate: 1024 * 1024,
+            eviction: Eviction::default(),
             node_local: false,
             metrics_listen: None,
             overrides_threads: false,

@@ -22,21 +22,21 @@ pub const CONSTANTS: [Constant; 12] = [
         name: "lfu-log-factor",
         value: "10",
         live: Live::Fixed("kevy supports only the default factor"),
-        about: "How slowly the access counters of keys rise.",
+        about: "The default. In a server, the row of this name takes its place.",
         ..CONSTANT
     },
     Constant {
         name: "lfu-decay-time",
         value: "1",
         live: Live::Fixed("kevy supports only the default decay time"),
-        about: "After how many minutes without access the counters fall by one.",
+        about: "The default. In a server, the row of this name takes its place.",
         ..CONSTANT
     },
     Constant {
         name: "maxmemory-clients",
         value: "0",
         live: Live::Fixed("kevy does not evict clients"),
-        about: "Clients are not closed to save memory.",
+        about: "The default. In a server, the row of this name takes its place.",
         is_percentage: true,
         ..CONSTANT
     },

@@ -234,7 +234,7 @@ fn parse_integer(text: &str, min: i64, max: i64) -> Result<i64, Invalid> {
 }
 
 /// Units as in redis.conf: `k` is 1000 bytes and `kb` is 1024, in either case.
-fn parse_memory(text: &str) -> Result<u64, Invalid> {
+pub(super) fn parse_memory(text: &str) -> Result<u64, Invalid> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let (number, unit) = text.split_at(digits);
     let factor: u64 = match unit.to_ascii_lowercase().as_str() {

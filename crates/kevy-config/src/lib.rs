@@ -53,6 +53,7 @@ pub mod credentials;
 pub mod directive;
 mod discovery;
 pub mod document;
+pub mod eviction;
 pub mod fault;
 mod file;
 pub mod kind;

@@ -275,7 +275,7 @@ impl Core {
         grows
             && held
                 .shards()
-                .any(|(_, shard)| shard.keyspace.used_bytes() as u64 > limit_bytes)
+                .any(|(_, shard)| shard.keyspace.own_usage().bytes as u64 > limit_bytes)
     }
 
     // ---- who may use it ------------------------------------------------------------------------------------------

@@ -5,7 +5,7 @@ use crate::core::random;
 use crate::log::Pending;
 use crate::{KevyError, KevyResult};
 use bytes::BytesMut;
-use kevy_engine::keyspace::{ExpiryMode, Partition};
+use kevy_engine::keyspace::{EvictionPolicy, ExpiryMode, Partition};
 use kevy_engine::{Command, Context, Effects, Keyspace, Wait, executor};
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 use kevy_proto::time::Now;
@@ -60,8 +60,7 @@ impl Shard {
         let seed = random();
         let shard = |index| {
             let mut shard = Self::new(seed, Partition { index, count }, mode, wants_effects);
-            let tracking = config.eviction.tracking();
-            shard.keyspace.set_access_tracking(tracking);
+            shard.keyspace.track_access_for(config.eviction);
             shard
         };
         (0..count).map(shard).collect()
@@ -115,19 +114,21 @@ impl Shard {
     }
 
     /// Evicts keys until `limit_bytes` is kept; says whether it is.
-    pub(crate) fn make_room(
-        &mut self,
-        limit_bytes: u64,
-        policy: kevy_engine::keyspace::EvictionPolicy,
-        now: Now,
-    ) -> bool {
-        for _ in 0..EVICTIONS_PER_COMMAND {
-            if self.keyspace.used_bytes() as u64 <= limit_bytes {
+    pub(crate) fn make_room(&mut self, limit_bytes: u64, policy: EvictionPolicy, now: Now) -> bool {
+        let mut evicted = 0;
+        while evicted < EVICTIONS_PER_COMMAND {
+            let own_bytes = self.keyspace.own_usage().bytes as u64;
+            if own_bytes <= limit_bytes {
                 return true;
             }
-            if !self.keyspace.evict(policy, now, &mut self.effects) {
+            let Some(victims) = self.keyspace.choose_victims(policy, now) else {
                 return false;
-            }
+            };
+            let bytes = own_bytes - limit_bytes + EvictionPolicy::headroom_bytes(limit_bytes);
+            evicted += (self
+                .keyspace
+                .evict_victims(&victims, bytes, &mut self.effects))
+            .max(1);
         }
         true
     }

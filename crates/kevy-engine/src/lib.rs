@@ -39,7 +39,7 @@ pub use context::Context;
 pub use effects::Effects;
 pub use events::{Event, EventClasses};
 pub use keyspace::Keyspace;
-pub use wait::{Awaited, Wait, may_block};
+pub use wait::{Awaited, Wait, WaiterKind, may_block};
 
 use kevy_proto::command::Row;
 use kevy_proto::resp::{Args, ErrorReply};

@@ -10,6 +10,7 @@
 //! (a copy of small numbers). So an insertion never moves more entries than one segment holds, memory grows smoothly,
 //! and segments in directory order hold entries in hash order: `SCAN` walks the hash, whatever splits and merges.
 
+mod sampling;
 mod scan;
 mod segment;
 

@@ -5,7 +5,7 @@
 //! request of the [`Wait`] again whenever one of its keys may have become of use ([`Awaited::suits`]), until a run leaves no
 //! `Wait` any more.
 
-use crate::commands::group_has_news;
+use crate::commands::{awaited_group, group_has_news};
 use crate::double;
 use crate::keyspace::Entry;
 use crate::long_double::LongDouble;
@@ -52,11 +52,48 @@ pub enum Awaited {
 impl Awaited {
     /// Whether the waiter with the request `args` is to run again, now that `entry` is at the key.
     pub fn suits(self, entry: Option<&Entry>, args: Args<'_>) -> bool {
-        match self {
-            Self::List => entry.is_some_and(|entry| entry.type_name() == "list"),
-            Self::SortedSet => entry.is_some_and(|entry| entry.type_name() == "zset"),
-            Self::Stream => entry.is_some_and(|entry| entry.type_name() == "stream"),
-            Self::Group => group_has_news(entry, args),
+        self.kind(args).has_news(entry, i64::MAX)
+    }
+
+    /// All that decides whether the waiter with the request `args` is to run again.
+    pub fn kind(self, args: Args<'_>) -> WaiterKind {
+        WaiterKind(match self {
+            Self::List => Need::Type("list"),
+            Self::SortedSet => Need::Type("zset"),
+            Self::Stream => Need::Type("stream"),
+            Self::Group => {
+                let (name, min_idle_ms) = awaited_group(args).unwrap_or_default();
+                Need::Group(name.into(), min_idle_ms)
+            }
+        })
+    }
+}
+
+/// What waiters have in common for which the same values are of use.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct WaiterKind(Need);
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Need {
+    Type(&'static str),
+    /// With the idle time from which they claim entries.
+    Group(Box<[u8]>, Option<i64>),
+}
+
+impl WaiterKind {
+    /// As [`Awaited::suits`], at `now`.
+    pub fn suits(&self, entry: Option<&Entry>, now: Now) -> bool {
+        self.has_news(entry, now.unix.0)
+    }
+
+    fn has_news(&self, entry: Option<&Entry>, now_ms: i64) -> bool {
+        match &self.0 {
+            Need::Type(name) => entry.is_some_and(|entry| entry.type_name() == *name),
+            Need::Group(name, min_idle_ms) => group_has_news(
+                entry,
+                name,
+                min_idle_ms.map(|idle| now_ms.saturating_sub(idle)),
+            ),
         }
     }
 }

@@ -374,7 +374,7 @@ async fn rehome(
     for mut keyspace in loaded.keyspaces {
         for (database, key) in keyspace.keys_where(|_, _| true) {
             keyspace.select(database);
-            if let Some(entry) = keyspace.take(&key) {
+            if let Some(entry) = keyspace.take_with_access(&key, opener.now.unix) {
                 writer.put(disk, &entry).await?;
                 written += 1;
                 if written % KEYS_PER_REPORT == 0 {

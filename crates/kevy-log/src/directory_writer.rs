@@ -102,6 +102,7 @@ impl DirectoryWriter {
         let shard = &mut self.shards[owner.index()];
         self.effects.clear();
         entry.emit_effects(&mut self.effects);
+        entry.emit_access(&mut self.effects);
         shard.keys += 1;
         shard.writer.push(self.effects.iter());
         shard.write(disk).await

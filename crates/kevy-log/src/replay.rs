@@ -2,6 +2,7 @@
 
 use bytes::BytesMut;
 use kevy_engine::commands::CommandIndex;
+use kevy_engine::keyspace::Access;
 use kevy_engine::{Command, Context, Effects, Keyspace};
 use kevy_proto::log::{Requests, is_label, split_effect};
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
@@ -95,9 +96,14 @@ pub(super) fn replay_selected(
         if is_label(args) || !selects(args) {
             return;
         }
+        let (database, request) = split_effect(args);
+        if let Some((key, access)) = Access::parse(request) {
+            keyspace.select(database);
+            return keyspace.restore_access(key, access, now.unix);
+        }
         let apply = |effect| replayer.apply_effect(keyspace, &mut effects, effect, now);
         if Effect::parse(args).and_then(apply).is_err() && failed.is_none() {
-            failed = Some(describe(split_effect(args).1));
+            failed = Some(describe(request));
         }
     });
     keyspace.select(selected);

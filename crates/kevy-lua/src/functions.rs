@@ -48,9 +48,16 @@ pub struct Libraries {
     by_name: BTreeMap<String, Library>,
     /// Which library has which function, by its name in lower case.
     owners: BTreeMap<String, String>,
+    bytes: usize,
 }
 
 impl Library {
+    fn len_bytes(&self, name: &str) -> usize {
+        let functions = self.functions.iter();
+        let functions = functions.map(|function| function.name.len() + FUNCTION_OVERHEAD_BYTES);
+        name.len() + self.code.len() + functions.sum::<usize>()
+    }
+
     /// Its function of this name, in any case.
     pub fn function(&self, name: &[u8]) -> Option<&Registered> {
         self.functions
@@ -102,16 +109,7 @@ impl Libraries {
 
     /// What they need, in bytes, by estimate.
     pub fn len_bytes(&self) -> usize {
-        let of_functions = |library: &Library| {
-            let names = library.functions.iter().map(|function| function.name.len());
-            names
-                .map(|bytes| bytes + FUNCTION_OVERHEAD_BYTES)
-                .sum::<usize>()
-        };
-        let libraries = self.by_name.iter();
-        libraries
-            .map(|(name, library)| name.len() + library.code.len() + of_functions(library))
-            .sum()
+        self.bytes
     }
 
     /// Adds a library; an old one of its name goes.
@@ -141,14 +139,21 @@ impl Libraries {
             let lower = function.name.to_lowercase();
             self.owners.insert(lower, name.to_owned());
         }
+        self.bytes += library.len_bytes(name);
         self.by_name.insert(name.to_owned(), library);
         Ok(())
     }
 
     /// Removes a library; whether there was one.
     pub fn remove(&mut self, name: &str) -> bool {
-        self.owners.retain(|_, owner| owner != name);
-        self.by_name.remove(name).is_some()
+        let Some(library) = self.by_name.remove(name) else {
+            return false;
+        };
+        self.bytes -= library.len_bytes(name);
+        for function in &library.functions {
+            self.owners.remove(&function.name.to_lowercase());
+        }
+        true
     }
 
     /// Removes all.

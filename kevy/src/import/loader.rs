@@ -8,7 +8,7 @@ use super::placing::Placing;
 use super::report::Report;
 use crate::transfer::{Pieces, Progress, STANDARD_STREAM, TransferError};
 use kevy_engine::commands::copy_database;
-use kevy_engine::keyspace::{Expiry, ExpiryMode};
+use kevy_engine::keyspace::{Access, Expiry, ExpiryMode};
 use kevy_engine::number::parse_i64;
 use kevy_engine::rdb::Decoded;
 use kevy_engine::rdb::file::{FileReader, Item, KeyItem, Step};
@@ -252,7 +252,9 @@ impl Loader {
             }
             Decoded::Collection(value) => access.set_value(value, item.deadline),
         }
-        access.set_access(item.idle_seconds, item.frequency);
+        let access = Access::of(item.idle_seconds, item.frequency);
+        self.keyspace
+            .restore_access(&item.key, access, self.now.unix);
     }
 
     /// Carries out the requests of an append-only file, of which `first` was read already.

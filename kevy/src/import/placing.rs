@@ -12,8 +12,10 @@ use kevy_log::fs::FileDisk;
 use kevy_node::log::{DirectoryWriter, Opener};
 use kevy_proto::replication::Position;
 use kevy_proto::resp::RequestBuffer;
+use kevy_proto::time::UnixMillis;
 use std::hash::BuildHasher;
 use std::path::{Path, PathBuf};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 /// How many keys are placed at a time.
 const KEYS_PER_STEP: usize = 1024;
@@ -74,6 +76,8 @@ pub(super) fn drain<E>(
     keyspace: &mut Keyspace,
     mut take: impl FnMut(Detached) -> Result<(), E>,
 ) -> Result<(), E> {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH);
+    let now = UnixMillis(since.map_or(0, |since| since.as_millis() as i64));
     let (start, selected) = (Cursor::from_external(0), keyspace.database());
     for database in keyspace.databases() {
         keyspace.select(database);
@@ -83,7 +87,7 @@ pub(super) fn drain<E>(
             cursor = Some(step.next).filter(|next| *next != start);
             let keys: Vec<Vec<u8>> = step.entries.iter().map(|e| e.key().to_vec()).collect();
             keys.iter()
-                .filter_map(|key| keyspace.take(key))
+                .filter_map(|key| keyspace.take_with_access(key, now))
                 .try_for_each(&mut take)?;
         }
     }

@@ -30,6 +30,7 @@ pub(super) const PROCESS: &[Field] = &[
     Field("keyspace_misses", "keyspace_misses_total", 1.0, "Lookups that did not find their key."),
     Field("expired_keys", "expired_keys_total", 1.0, "Keys removed because they expired."),
     Field("evicted_keys", "evicted_keys_total", 1.0, "Keys removed because of maxmemory."),
+    Field("evicted_clients", "evicted_clients_total", 1.0, "Connections closed because of maxmemory-clients."),
     Field("aof_enabled", "log_enabled", 1.0, "Whether writes are logged."),
     Field("rdb_last_bgsave_status", "save_ok", 1.0, "Whether the last save succeeded."),
     Field("rdb_last_save_time", "last_save_timestamp_seconds", 1.0, "When the last save was complete."),

@@ -1,17 +1,20 @@
 //! What the operating system counts of the process, of `/proc`.
 
 use kevy_node::process::Usage;
-use std::fs;
+use std::fs::File;
+use std::io::Read;
+use std::sync::LazyLock;
 
 /// Linux shows 100 ticks a second in `/proc`.
 const MICROS_PER_TICK: u64 = 10_000;
 
 /// What is counted now; zero where it cannot be read.
 pub(crate) fn usage() -> Usage {
+    static MACHINE_BYTES: LazyLock<u64> = LazyLock::new(|| field(&read("/proc/meminfo"), 1) * 1024);
     let (user_ticks, system_ticks) = ticks(&read("/proc/self/stat"));
     Usage {
         resident_bytes: resident_bytes(),
-        machine_bytes: field(&read("/proc/meminfo"), 1) * 1024,
+        machine_bytes: *MACHINE_BYTES,
         user_micros: user_ticks * MICROS_PER_TICK,
         system_micros: system_ticks * MICROS_PER_TICK,
     }
@@ -19,7 +22,7 @@ pub(crate) fn usage() -> Usage {
 
 /// Resident memory, in bytes; zero if it cannot be read.
 fn resident_bytes() -> u64 {
-    size(&read("/proc/self/status"), "VmRSS:")
+    field(&read("/proc/self/statm"), 1) * rustix::param::page_size() as u64
 }
 
 /// The part of it that no file backs: the heap and the stacks, without the code.
@@ -33,8 +36,11 @@ fn size(status: &str, name: &str) -> u64 {
     field(line.unwrap_or_default(), 0) * 1024
 }
 
+/// These files tell no size, so without room they would be read a few bytes at a time.
 fn read(path: &str) -> String {
-    fs::read_to_string(path).unwrap_or_default()
+    let mut text = String::with_capacity(4096);
+    _ = File::open(path).and_then(|file| file.take(u64::MAX).read_to_string(&mut text));
+    text
 }
 
 /// The number that is the field `index` of the text, counted from zero.

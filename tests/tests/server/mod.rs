@@ -6,6 +6,7 @@ mod cluster;
 mod connections;
 mod databases;
 mod dump;
+mod eviction;
 mod monitor;
 mod notifications;
 mod pipelines;

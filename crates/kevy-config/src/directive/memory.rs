@@ -29,6 +29,9 @@ pub(super) static ROWS: [Directive; 10] = [
         env: Some("KEVY_MAXMEMORY_POLICY"),
         name: "maxmemory-policy",
         kind: choice!(server.maxmemory_policy: MaxmemoryPolicy),
+        expects: Some(
+            "one of volatile-lru, volatile-lfu, volatile-random, volatile-ttl, allkeys-lru, allkeys-lfu, allkeys-random, noeviction, allkeys-tinylfu",
+        ),
         live: Live::Yes,
         about: "Which keys are evicted at maxmemory.",
         ..ROW
@@ -43,7 +46,7 @@ pub(super) static ROWS: [Directive; 10] = [
             unit: "",
             field: number!(memory.maxmemory_samples: u32),
         },
-        about: "How many keys are sampled for each eviction. More samples are slower, and closer to true LRU or LFU.",
+        about: "Three times this many keys are compared for each one that is evicted, and at most 192. More are slower, and more exact.",
         ..ROW
     },
     Directive {
@@ -56,7 +59,7 @@ pub(super) static ROWS: [Directive; 10] = [
             unit: "",
             field: number!(memory.maxmemory_eviction_tenacity: u32),
         },
-        about: "How many keys one command may evict: 10 is 1000, each step below it 100 fewer, each above 15 % more, 100 as many as it takes.",
+        about: "After how many evictions a command runs although memory is short: 10 is 1000, each step below it 100 fewer, each above 15 % more, 100 is no limit.",
         ..ROW
     },
     Directive {

@@ -1,9 +1,10 @@
 //! A row of the table, whichever part of the [`Configuration`] holds its value.
 
 use super::{Directive, Live, directives, startup};
+use crate::eviction::TINY_LFU;
 use crate::file::toml_value_text;
-use crate::kind::{Invalid, Kind, optional_addresses};
-use crate::{Configuration, Settings, Startup};
+use crate::kind::{Invalid, Kind, optional_addresses, toml_string};
+use crate::{Configuration, MaxmemoryPolicy, Settings, Startup};
 use std::borrow::Cow;
 use toml::de::DeValue;
 
@@ -82,6 +83,11 @@ impl Row {
         of_directive!(self, |row| matches!(row.kind, Kind::Addresses(_)))
     }
 
+    /// Its enum cannot grow, so one of its values is kept in [`Startup`].
+    fn is_policy(self) -> bool {
+        self.name() == "maxmemory-policy"
+    }
+
     pub(crate) fn in_own_units<'a>(self, value: &'a str, name: &str) -> Cow<'a, str> {
         of_directive!(self, |row| row.in_own_units(value, name))
     }
@@ -97,12 +103,16 @@ impl Row {
         startup: &mut Startup,
         text: &str,
     ) -> Result<(), Invalid> {
+        let is_tiny_lfu = self.is_policy() && text.eq_ignore_ascii_case(TINY_LFU);
         match self.0 {
+            _ if is_tiny_lfu => settings.server.maxmemory_policy = MaxmemoryPolicy::AllkeysLfu,
             Part::Settings(row) => row.kind.set(settings, text)?,
             Part::Startup(row) => row.kind.set(startup, text)?,
         }
         if self.is_addresses() {
             startup.optional_addresses = optional_addresses(text);
+        } else if self.is_policy() {
+            startup.eviction.is_tiny_lfu = is_tiny_lfu;
         }
         Ok(())
     }
@@ -110,6 +120,7 @@ impl Row {
     /// The value as `CONFIG GET` shows it under one of the row's names.
     pub(crate) fn redis_text(self, of: &Configuration, name: &str) -> String {
         let text = match self.0 {
+            _ if self.is_policy() && of.startup.eviction.is_tiny_lfu => TINY_LFU.into(),
             Part::Settings(row) => row.redis_text(&of.settings, name),
             Part::Startup(row) => row.redis_text(&of.startup, name),
         };
@@ -124,6 +135,7 @@ impl Row {
     /// The value as a TOML literal; `None` if it is not set.
     pub(crate) fn toml_text(self, of: &Configuration) -> Option<String> {
         let text = match self.0 {
+            _ if self.is_policy() && of.startup.eviction.is_tiny_lfu => Some(toml_string(TINY_LFU)),
             Part::Settings(row) => row.kind.toml_text(&of.settings),
             Part::Startup(row) => row.kind.toml_text(&of.startup),
         };

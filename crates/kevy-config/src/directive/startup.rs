@@ -2,6 +2,7 @@
 
 use super::{Directive, I32_MAX, Live, blank};
 use crate::configuration::is_file_name;
+use crate::eviction::ClientMemory;
 use crate::kind::{Field, Invalid, Kind};
 use crate::{Startup, metrics};
 use kevy_proto::log::MAX_DATABASES;
@@ -39,6 +40,53 @@ pub(super) static ROWS: &[Directive<Startup>] = &[
             },
         },
         about: "How long a primary that is stopped waits for its replicas. 0: not at all.",
+        ..blank()
+    },
+    Directive {
+        section: "server",
+        key: "lfu_log_factor",
+        name: "lfu-log-factor",
+        kind: Kind::Integer {
+            min: 0,
+            max: I32_MAX,
+            unit: "",
+            field: Field {
+                read: |startup| Some(startup.eviction.lfu_log_factor.into()),
+                write: |startup, factor| startup.eviction.lfu_log_factor = factor as u32,
+            },
+        },
+        about: "How slowly the counters of allkeys-lfu and volatile-lfu rise. 0: by one with each access.",
+        ..blank()
+    },
+    Directive {
+        section: "server",
+        key: "lfu_decay_time",
+        name: "lfu-decay-time",
+        kind: Kind::Integer {
+            min: 0,
+            max: I32_MAX,
+            unit: "minutes",
+            field: Field {
+                read: |startup| Some(startup.eviction.lfu_decay_time.into()),
+                write: |startup, minutes| startup.eviction.lfu_decay_time = minutes as u32,
+            },
+        },
+        about: "After how long without an access such a counter falls by one. 0: never.",
+        ..blank()
+    },
+    Directive {
+        section: "server",
+        key: "maxmemory_clients",
+        name: "maxmemory-clients",
+        kind: Kind::Notation {
+            parse: |startup, text| {
+                startup.eviction.clients = ClientMemory::parse(text)?;
+                Ok(())
+            },
+            show: |startup| startup.eviction.clients.to_string(),
+            expects: "a size such as \"64mb\", or a part of maxmemory such as \"5%\"",
+        },
+        about: "Memory limit for all clients together. Above it, those that hold the most are closed. 0: no limit.",
         ..blank()
     },
     Directive {

@@ -160,7 +160,7 @@ impl Worker<'_> {
             && state.journal.may_begin_snapshot();
         if may_begin {
             self.begin(&mut state);
-            keys.keyspace.begin_snapshot();
+            keys.keyspace.begin_file_snapshot(self.log.clock.now().unix);
             keys.walk = Walk::File;
             drop((state, keys));
             // Transactions that it waits for become durable on all shards.

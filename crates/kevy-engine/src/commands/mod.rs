@@ -32,8 +32,8 @@ pub use generic::copy_database;
 pub use index::CommandIndex;
 pub use keys::scan_count;
 pub use sort::{sort_follows_patterns, sort_prefixes, sort_reach};
+pub(crate) use stream::{awaited_group, group_has_news, stream_blocks};
 pub use stream::{claims_idle_entries, has_idle_entries, request_for_stream};
-pub(crate) use stream::{group_has_news, stream_blocks};
 
 use crate::Command;
 use kevy_proto::resp::{Args, Encoder};

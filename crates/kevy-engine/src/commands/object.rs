@@ -79,19 +79,18 @@ fn encoding(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
 }
 
 fn freq(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
-    let tracking = cx.keyspace.access_tracking();
-    let Some(entry) = cx.keyspace.inspect(args.at(2), cx.now, cx.effects) else {
+    if cx
+        .keyspace
+        .inspect(args.at(2), cx.now, cx.effects)
+        .is_none()
+    {
         cx.reply.null();
         return Ok(());
-    };
-    match tracking {
-        AccessTracking::Lfu => cx.reply.integer(i64::from(entry.frequency(cx.now))),
-        AccessTracking::Lru => {
-            return Err(ErrorReply::text(
-                "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when switching between policies at runtime LRU and LFU data will take some time to adjust.",
-            ));
-        }
     }
+    let count = cx.keyspace.frequency_of(args.at(2), cx.now.unix).ok_or(ErrorReply::text(
+        "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when switching between policies at runtime LRU and LFU data will take some time to adjust.",
+    ))?;
+    cx.reply.integer(count.into());
     Ok(())
 }
 

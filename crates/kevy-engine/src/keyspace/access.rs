@@ -2,19 +2,25 @@
 //!
 //! Under an LRU policy they are the Unix second of the last access; under an LFU policy the minute of the last decay (16
 //! bits) and a logarithmic counter (8 bits), as Redis documents them
-//! (<https://redis.io/docs/latest/develop/reference/eviction/>).
+//! (<https://redis.io/docs/latest/develop/reference/eviction/>). [`TinyLfu`] gives them a third meaning.
 
+use super::tiny_lfu::{self, TinyLfu};
+use super::{Entry, EvictionPolicy, Keyspace};
+use crate::Effects;
+use crate::number::parse_i64;
+use alloc::boxed::Box;
+use kevy_proto::resp::Args;
 use kevy_proto::rng::Rng;
-use kevy_proto::time::Now;
+use kevy_proto::time::{Now, UnixMillis};
 
 /// The bits of an access clock.
-const CLOCK_MASK: u32 = 0x00ff_ffff;
-/// The counter of a new key under LFU, so that it is not evicted at once (Redis: `LFU_INIT_VAL`).
-const FIRST_COUNT: u8 = 5;
-/// Redis's default `lfu-log-factor`.
-const LOG_FACTOR: f64 = 10.0;
-/// Redis's default `lfu-decay-time`, in minutes.
-const DECAY_MINUTES: u32 = 1;
+pub(super) const CLOCK_MASK: u32 = 0x00ff_ffff;
+/// The counter of a new key under LFU, so that it is not evicted at once.
+pub(super) const FIRST_COUNT: u8 = 5;
+/// For so many minutes after a reading began, later accesses are not taken for very old ones.
+const READING_MINUTES: u32 = 24 * 60;
+/// The first word of `ACCESS key idle|freq number`, which follows a key's effects in a snapshot file.
+const ACCESS: &[u8] = b"ACCESS";
 
 /// What the access clock of a key means.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -26,59 +32,286 @@ pub enum AccessTracking {
     Lfu,
 }
 
-impl AccessTracking {
+/// What files keep of a key's use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Access {
+    /// Seconds since the last access.
+    Idle(u32),
+    /// The logarithmic counter.
+    Frequency(u8),
+}
+
+/// Reads the access clocks of one keyspace as of one moment.
+#[derive(Clone, Copy, Debug)]
+pub struct AccessReader {
+    meaning: Meaning,
+    now: UnixMillis,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Meaning {
+    Lru,
+    Lfu { decay_minutes: u32 },
+    TinyLfu { age: u32 },
+}
+
+/// Keeps the access clocks of a keyspace.
+#[derive(Clone, Debug)]
+pub(super) struct Tracker {
+    tracking: AccessTracking,
+    log_factor: u32,
+    decay_minutes: u32,
+    /// Invariant: set only under [`AccessTracking::Lfu`].
+    pub(super) tiny: Option<Box<TinyLfu>>,
+    /// Without a choice the keyspace only carries keys from one file to another, and tracks what the file has.
+    is_chosen: bool,
+    /// Files get the clocks.
+    is_saved: bool,
+}
+
+impl Default for Tracker {
+    fn default() -> Self {
+        Self {
+            tracking: AccessTracking::Lru,
+            log_factor: 10,
+            decay_minutes: 1,
+            tiny: None,
+            is_chosen: false,
+            is_saved: false,
+        }
+    }
+}
+
+impl Tracker {
     /// The clock of a new key.
     #[inline]
-    pub(super) fn fresh(self, now: Now) -> u32 {
-        match self {
-            Self::Lru => seconds(now),
-            Self::Lfu => pack(minutes(now), FIRST_COUNT),
+    pub(super) fn fresh(&mut self, hash: u64, bytes: Option<usize>, now: Now) -> u32 {
+        match (self.tracking, &mut self.tiny) {
+            (AccessTracking::Lru, _) => seconds(now.unix),
+            (AccessTracking::Lfu, None) => pack(minutes(now.unix), FIRST_COUNT),
+            (AccessTracking::Lfu, Some(tiny)) => tiny.fresh(hash, bytes),
         }
     }
 
     /// The clock of a key that is accessed now.
     #[inline]
-    pub(super) fn touched(self, clock: u32, now: Now, rng: &mut Rng) -> u32 {
-        match self {
-            Self::Lru => seconds(now),
-            Self::Lfu => pack(minutes(now), incremented(frequency(clock, now), rng)),
+    pub(super) fn touched(&mut self, entry: &Entry, now: Now, rng: &mut Rng) -> u32 {
+        match self.tracking {
+            AccessTracking::Lru => seconds(now.unix),
+            AccessTracking::Lfu => self.counted(entry, now.unix, rng),
         }
     }
 
-    /// The clock of a key whose last access was `idle_seconds` ago, or whose counter is `count`, whichever applies.
-    pub(super) fn restored(self, idle_seconds: u32, count: Option<u8>, now: Now) -> u32 {
-        match self {
-            Self::Lru => seconds(now).wrapping_sub(idle_seconds.min(CLOCK_MASK)) & CLOCK_MASK,
-            Self::Lfu => pack(minutes(now), count.unwrap_or(FIRST_COUNT)),
+    /// Counts one access, under LFU with a probability that falls as the counter rises.
+    #[inline(never)]
+    fn counted(&mut self, entry: &Entry, now: UnixMillis, rng: &mut Rng) -> u32 {
+        let clock = entry.clock();
+        if let Some(tiny) = &mut self.tiny {
+            return tiny.touched(clock, entry.memory_bytes());
+        }
+        let count = decayed(clock, idle_minutes(clock, now), self.decay_minutes);
+        let odds = u64::from(count.saturating_sub(FIRST_COUNT)) * u64::from(self.log_factor);
+        let is_counted = rng.below(odds + 1) == 0;
+        pack(minutes(now), count.saturating_add(is_counted.into()))
+    }
+
+    /// The clock of a key that was used so. What is not tracked here counts as a new key's.
+    pub(super) fn restored(&self, access: Access, now: UnixMillis) -> u32 {
+        let (idle_seconds, count) = match access {
+            Access::Idle(seconds) => (seconds.min(CLOCK_MASK), FIRST_COUNT),
+            Access::Frequency(count) => (0, count),
+        };
+        match self.meaning() {
+            Meaning::Lru => seconds(now).wrapping_sub(idle_seconds) & CLOCK_MASK,
+            Meaning::Lfu { .. } => pack(minutes(now), count),
+            Meaning::TinyLfu { age } => tiny_lfu::restored(count, age),
+        }
+    }
+
+    pub(super) fn reader(&self, now: UnixMillis) -> AccessReader {
+        let meaning = self.meaning();
+        AccessReader { meaning, now }
+    }
+
+    fn meaning(&self) -> Meaning {
+        let decay_minutes = self.decay_minutes;
+        match (self.tracking, &self.tiny) {
+            (AccessTracking::Lru, _) => Meaning::Lru,
+            (AccessTracking::Lfu, None) => Meaning::Lfu { decay_minutes },
+            (AccessTracking::Lfu, Some(tiny)) => Meaning::TinyLfu { age: tiny.age() },
+        }
+    }
+}
+
+impl AccessReader {
+    /// How `entry` was used. An access since the reader's moment counts as one at that moment.
+    pub fn read(&self, entry: &Entry) -> Access {
+        let clock = entry.clock();
+        match self.meaning {
+            Meaning::Lru => {
+                let idle = idle_seconds(clock, self.now);
+                let is_later = idle > CLOCK_MASK - READING_MINUTES * 60;
+                Access::Idle(if is_later { 0 } else { idle })
+            }
+            Meaning::Lfu { decay_minutes } => {
+                let idle = idle_minutes(clock, self.now);
+                Access::Frequency(decayed(clock, idle, decay_minutes))
+            }
+            Meaning::TinyLfu { age } => Access::Frequency(tiny_lfu::frequency(clock, age)),
+        }
+    }
+
+    /// The larger, the sooner `entry` goes. Scores of other moments and keyspaces compare with it.
+    #[inline]
+    pub(super) fn score(&self, entry: &Entry) -> i64 {
+        let clock = entry.clock();
+        match self.meaning {
+            Meaning::Lru => i64::from(idle_seconds(clock, self.now)) - self.now.0 / 1000,
+            Meaning::Lfu { decay_minutes } => {
+                let idle = idle_minutes(clock, self.now);
+                let count = i64::from(decayed(clock, idle, decay_minutes));
+                i64::from(idle) - self.now.0 / 60_000 - (count << 32)
+            }
+            Meaning::TinyLfu { age } => -i64::from(tiny_lfu::weight(clock, age)) - i64::from(age),
+        }
+    }
+}
+
+impl Access {
+    /// What an RDB record or `RESTORE` says.
+    pub fn of(idle_seconds: u32, frequency: Option<u8>) -> Self {
+        frequency.map_or(Self::Idle(idle_seconds), Self::Frequency)
+    }
+
+    /// Whether a key that is loaded without it gets the same.
+    fn is_that_of_new_key(self) -> bool {
+        matches!(self, Self::Idle(0) | Self::Frequency(FIRST_COUNT))
+    }
+
+    pub(super) fn emit(self, key: &[u8], effects: &mut Effects) {
+        let (kind, number) = match self {
+            _ if self.is_that_of_new_key() => return,
+            Self::Idle(seconds) => (b"idle", seconds),
+            Self::Frequency(count) => (b"freq", count.into()),
+        };
+        let mut digits = itoa::Buffer::new();
+        effects.emit(&[ACCESS, key, kind, digits.format(number).as_bytes()]);
+    }
+
+    /// The key and its use, if that is what a request of a snapshot says.
+    #[inline]
+    pub fn parse(request: Args<'_>) -> Option<(&[u8], Self)> {
+        if request.len() != 4 || request.at(0) != ACCESS {
+            return None;
+        }
+        let access = match (request.at(2), parse_i64(request.at(3))?) {
+            (b"idle", seconds) => Self::Idle(seconds.try_into().ok()?),
+            (b"freq", count) => Self::Frequency(count.try_into().ok()?),
+            _ => return None,
+        };
+        Some((request.at(1), access))
+    }
+}
+
+impl Keyspace {
+    /// What the access clocks mean.
+    pub fn access_tracking(&self) -> AccessTracking {
+        self.tracker.tracking
+    }
+
+    /// Chooses what the access clocks mean from now on (by the `maxmemory-policy`).
+    pub fn set_access_tracking(&mut self, tracking: AccessTracking) {
+        (self.tracker.tracking, self.tracker.is_chosen) = (tracking, true);
+        self.set_tiny_lfu(self.tracker.tiny.is_some());
+    }
+
+    /// Tracks what `policy` needs, and lets files keep that.
+    pub fn track_access_for(&mut self, policy: EvictionPolicy) {
+        self.set_access_tracking(policy.tracking());
+        self.tracker.is_saved = policy.ranks_by_use();
+    }
+
+    /// Sets `lfu-log-factor` and `lfu-decay-time`. With 0 minutes, counters never fall.
+    pub fn set_lfu_rates(&mut self, log_factor: u32, decay_minutes: u32) {
+        (self.tracker.log_factor, self.tracker.decay_minutes) = (log_factor, decay_minutes);
+    }
+
+    /// Under [`AccessTracking::Lfu`]: counts as `allkeys-tinylfu` does. The host then calls [`Keyspace::take_ageing`].
+    pub fn set_tiny_lfu(&mut self, is_on: bool) {
+        let is_on = is_on && self.tracker.tracking == AccessTracking::Lfu;
+        self.tracker.tiny = is_on.then(|| self.tracker.tiny.take().unwrap_or_default());
+    }
+
+    /// None if files do not keep the clocks.
+    pub fn access_reader(&self, now: UnixMillis) -> Option<AccessReader> {
+        self.tracker.is_saved.then(|| self.tracker.reader(now))
+    }
+
+    /// The counter of a key. None unless frequency is tracked.
+    pub(crate) fn frequency_of(&self, key: &[u8], now: UnixMillis) -> Option<u8> {
+        match self.tracker.reader(now).read(self.held(key)?) {
+            Access::Frequency(count) => Some(count),
+            Access::Idle(_) => None,
+        }
+    }
+
+    /// Takes what a file says of the use of a key that is here.
+    pub fn restore_access(&mut self, key: &[u8], access: Access, now: UnixMillis) {
+        if !self.tracker.is_chosen && matches!(access, Access::Frequency(_)) {
+            self.begin_counting(now);
+        }
+        self.tracker.is_saved |= !self.tracker.is_chosen && access != Access::Idle(0);
+        let clock = self.tracker.restored(access, now);
+        if let Some(entry) = self.held_mut(key) {
+            entry.set_clock(clock);
+        }
+    }
+
+    /// The file has counters, so the keys that came without one are new keys.
+    fn begin_counting(&mut self, now: UnixMillis) {
+        self.set_access_tracking(AccessTracking::Lfu);
+        self.tracker.is_saved = true;
+        for (database, key) in self.keys_where(|_, _| true) {
+            let access = Access::Frequency(FIRST_COUNT);
+            self.in_database(database, |of| of.restore_access(&key, access, now));
         }
     }
 }
 
 /// Seconds since the last access, by a clock kept under LRU.
-pub(super) fn idle_seconds(clock: u32, now: Now) -> u32 {
+#[inline]
+pub(super) fn idle_seconds(clock: u32, now: UnixMillis) -> u32 {
     seconds(now).wrapping_sub(clock) & CLOCK_MASK
 }
 
-/// The counter of a clock kept under LFU, less one for each decay period since.
-pub(super) fn frequency(clock: u32, now: Now) -> u8 {
-    let [count, ..] = clock.to_le_bytes();
-    let elapsed = minutes(now).wrapping_sub((clock >> 8) as u16);
-    count.saturating_sub((u32::from(elapsed) / DECAY_MINUTES).min(255) as u8)
+/// The counter of a clock kept under LFU, with the default decay.
+pub(super) fn frequency(clock: u32, now: UnixMillis) -> u8 {
+    decayed(clock, idle_minutes(clock, now), 1)
 }
 
-/// Counts one access with a probability that falls as the counter rises.
-fn incremented(count: u8, rng: &mut Rng) -> u8 {
-    let above = f64::from(count.saturating_sub(FIRST_COUNT));
-    let chance = 1.0 / (above * LOG_FACTOR + 1.0);
-    count.saturating_add(u8::from(rng.unit_f64() < chance))
+#[inline]
+fn idle_minutes(clock: u32, now: UnixMillis) -> u32 {
+    let elapsed = u32::from(minutes(now).wrapping_sub((clock >> 8) as u16));
+    let is_later = elapsed > u32::from(u16::MAX) - READING_MINUTES;
+    if is_later { 0 } else { elapsed }
 }
 
-fn seconds(now: Now) -> u32 {
-    (now.unix.0 / 1000) as u32 & CLOCK_MASK
+/// The counter, less one for each decay period without an access.
+#[inline]
+fn decayed(clock: u32, idle_minutes: u32, decay_minutes: u32) -> u8 {
+    let periods = idle_minutes.checked_div(decay_minutes).unwrap_or(0);
+    (clock as u8).saturating_sub(periods.min(255) as u8)
 }
 
-fn minutes(now: Now) -> u16 {
-    (now.unix.0 / 60_000) as u16
+#[inline]
+fn seconds(now: UnixMillis) -> u32 {
+    (now.0 / 1000) as u32 & CLOCK_MASK
+}
+
+#[inline]
+fn minutes(now: UnixMillis) -> u16 {
+    (now.0 / 60_000) as u16
 }
 
 fn pack(minutes: u16, count: u8) -> u32 {
@@ -88,38 +321,72 @@ fn pack(minutes: u16, count: u8) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kevy_proto::time::{Instant, UnixMillis};
+    use crate::keyspace::Expiry;
+    use Access::{Frequency, Idle};
 
-    fn at(unix_ms: i64) -> Now {
+    fn at(seconds: i64) -> Now {
+        let unix = UnixMillis(1_700_000_040_000 + seconds * 1000);
         Now {
-            monotonic: Instant::default(),
-            unix: UnixMillis(unix_ms),
+            unix,
+            ..Now::default()
         }
+    }
+
+    /// A keyspace whose key `k` was set and then read so often, at second 0.
+    fn used(policy: EvictionPolicy, (log_factor, decay): (u32, u32), reads: usize) -> Keyspace {
+        let (mut keyspace, effects) = (Keyspace::new(1), &mut Effects::off());
+        keyspace.track_access_for(policy);
+        keyspace.set_lfu_rates(log_factor, decay);
+        keyspace.set_string(b"k", b"v", Expiry::Never, at(0), effects);
+        (0..reads).for_each(|_| _ = keyspace.lookup(b"k", at(0), effects));
+        keyspace
+    }
+
+    fn read(keyspace: &Keyspace, key: &[u8], seconds: i64) -> Access {
+        let reader = keyspace.access_reader(at(seconds).unix).unwrap();
+        reader.read(keyspace.held(key).unwrap())
     }
 
     #[test]
     fn idle_time_counts_from_the_last_access() {
-        let clock = AccessTracking::Lru.fresh(at(1_700_000_000_000));
-        assert_eq!(idle_seconds(clock, at(1_700_000_012_345)), 12);
-        let restored = AccessTracking::Lru.restored(100, None, at(1_700_000_000_000));
-        assert_eq!(idle_seconds(restored, at(1_700_000_001_000)), 101);
+        let mut keyspace = used(EvictionPolicy::AllKeysLru, (10, 1), 0);
+        assert_eq!(read(&keyspace, b"k", 12), Idle(12));
+        assert_eq!(read(&keyspace, b"k", -60), Idle(0));
+        keyspace.restore_access(b"k", Idle(100), at(0).unix);
+        assert_eq!(read(&keyspace, b"k", 1), Idle(101));
     }
 
     #[test]
-    fn frequency_rises_slowly_and_decays() {
-        let mut rng = Rng::from_seed(1);
-        let now = at(1_700_000_000_000);
-        let mut clock = AccessTracking::Lfu.fresh(now);
-        assert_eq!(frequency(clock, now), 5);
-        for _ in 0..1000 {
-            clock = AccessTracking::Lfu.touched(clock, now, &mut rng);
+    fn the_log_factor_slows_the_counter() {
+        let count =
+            |factor| match read(&used(EvictionPolicy::AllKeysLfu, (factor, 1), 200), b"k", 0) {
+                Frequency(count) => count,
+                Idle(_) => panic!("it counts"),
+            };
+        assert_eq!(count(0), 205);
+        assert!((20..32).contains(&count(1)), "{}", count(1));
+        assert!((9..15).contains(&count(10)), "{}", count(10));
+    }
+
+    #[test]
+    fn the_counter_falls_by_one_for_each_decay_time() {
+        for (decay, left) in [(0, 25), (1, 19), (3, 23), (7, 25)] {
+            let keyspace = used(EvictionPolicy::AllKeysLfu, (0, decay), 20);
+            assert_eq!(read(&keyspace, b"k", 360), Frequency(left));
+            assert_eq!(read(&keyspace, b"k", -360), Frequency(25));
         }
-        let count = frequency(clock, now);
-        assert!((8..40).contains(&count), "{count}");
-        assert_eq!(
-            frequency(clock, at(1_700_000_000_000 + 3 * 60_000)),
-            count - 3
-        );
-        assert_eq!(frequency(clock, at(1_700_000_000_000 + 600 * 60_000)), 0);
+    }
+
+    #[test]
+    fn a_keyspace_without_a_policy_carries_what_a_file_has() {
+        let mut keyspace = Keyspace::new(1);
+        for key in [b"a", b"b"] {
+            keyspace.set_string(key, b"v", Expiry::Never, at(0), &mut Effects::off());
+        }
+        keyspace.restore_access(b"a", Idle(0), at(0).unix);
+        assert!(keyspace.access_reader(at(0).unix).is_none());
+        keyspace.restore_access(b"b", Frequency(40), at(0).unix);
+        let both = [b"a", b"b"].map(|key| read(&keyspace, key, 0));
+        assert_eq!(both, [Frequency(5), Frequency(40)]);
     }
 }

@@ -1,10 +1,11 @@
 //! A snapshot of all databases: one [`Snapshot`](super::snapshot::Snapshot) each, all begun at the same moment and walked in turn.
 
 use super::databases::Database;
-use super::{Keyspace, SnapshotProgress};
+use super::{AccessReader, Keyspace, SnapshotProgress};
 use crate::Effects;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use kevy_proto::time::UnixMillis;
 
 /// What a snapshot keeps beside those of the databases.
 #[derive(Debug)]
@@ -20,11 +21,20 @@ pub(super) struct Capture {
 impl Keyspace {
     /// Begins a snapshot of all keys as they are now, in the place of one that is under way.
     pub fn begin_snapshot(&mut self) {
+        self.begin_snapshot_with(None);
+    }
+
+    /// The same for a file, which also keeps how the keys were [used](super::Access::parse) if eviction depends on that.
+    pub fn begin_file_snapshot(&mut self, now: UnixMillis) {
+        self.begin_snapshot_with(self.access_reader(now));
+    }
+
+    fn begin_snapshot_with(&mut self, access: Option<AccessReader>) {
         self.abandon_snapshot();
         let mut head = Effects::on();
         let entries = self.cancel_incoming_stagings(&mut head);
         for database in self.databases() {
-            self.in_database(database, Self::begin_database_snapshot);
+            self.in_database(database, |of| of.begin_database_snapshot(access));
         }
         self.capture = Some(Box::new(Capture {
             entries,
@@ -132,6 +142,7 @@ impl Keyspace {
             Some(capture) if database.snapshot.is_some() => capture.flushed.push(*database),
             Some(_) | None => self.throw_away_database(database),
         }
+        self.count_shares();
     }
 
     /// Removes all keys, and gives up a snapshot of them.
@@ -145,5 +156,7 @@ impl Keyspace {
             self.throw_away_database(database);
         }
         self.abandon_snapshot();
+        self.count_shares();
+        self.tracker.tiny.iter_mut().for_each(|of| of.forget());
     }
 }

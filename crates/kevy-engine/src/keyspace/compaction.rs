@@ -35,6 +35,7 @@ impl Keyspace {
             .filter_map(|entry| self.table.place_of(entry.key()).1)
             .collect();
         for place in places {
+            self.attribute_to_entry(place);
             if let Some(entry) = self.table.get_mut(place) {
                 self.used_bytes -= entry.memory_bytes();
                 *entry = entry.clone();

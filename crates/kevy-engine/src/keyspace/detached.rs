@@ -1,6 +1,6 @@
 //! Entries on their way from one keyspace, or one key, to another.
 
-use super::{Entry, Keyspace};
+use super::{Access, Entry, Keyspace};
 use crate::Effects;
 use kevy_proto::time::UnixMillis;
 
@@ -9,6 +9,8 @@ use kevy_proto::time::UnixMillis;
 pub struct Detached {
     database: u32,
     entry: Entry,
+    /// Takes the place of its clock, in a keyspace that may track otherwise.
+    access: Option<(Access, UnixMillis)>,
 }
 
 impl Detached {
@@ -42,8 +44,8 @@ impl Detached {
     #[must_use]
     pub fn with_key(self, key: &[u8]) -> Self {
         Self {
-            database: self.database,
             entry: self.entry.with_key(key),
+            ..self
         }
     }
 
@@ -53,9 +55,24 @@ impl Detached {
             effects.in_database(self.database, |effects| self.entry.emit_effects(effects));
         }
     }
+
+    /// Emits what a snapshot file has behind these effects, after [`Keyspace::take_with_access`].
+    pub fn emit_access(&self, effects: &mut Effects) {
+        if let Some((access, _)) = self.access {
+            effects.in_database(self.database, |effects| access.emit(self.key(), effects));
+        }
+    }
 }
 
 impl Keyspace {
+    /// As [`Keyspace::take`], for a file or for a keyspace with another policy.
+    pub fn take_with_access(&mut self, key: &[u8], now: UnixMillis) -> Option<Detached> {
+        let (mut taken, reader) = (self.take(key)?, self.access_reader(now));
+        let access = reader.map_or(Access::Idle(0), |reader| reader.read(&taken.entry));
+        taken.access = Some((access, now));
+        Some(taken)
+    }
+
     /// Takes an entry out as it is, even if its time has come. Snapshots and dumps write all that they still need of it first.
     pub fn take(&mut self, key: &[u8]) -> Option<Detached> {
         let hash = self.table.hash(key);
@@ -65,8 +82,11 @@ impl Keyspace {
             snapshot.finish(&mut entry);
         }
         self.finish_for_dumps(&mut entry);
-        let database = self.database;
-        Some(Detached { database, entry })
+        Some(Detached {
+            database: self.database,
+            entry,
+            access: None,
+        })
     }
 
     /// Removes an entry, even if its time has come; says whether there was one.
@@ -77,8 +97,12 @@ impl Keyspace {
     }
 
     /// Puts an entry in its database as it is, in the place of what its key held.
-    pub fn put(&mut self, Detached { database, entry }: Detached) {
-        self.in_database(database, |keyspace| {
+    pub fn put(&mut self, detached: Detached) {
+        let mut entry = detached.entry;
+        if let Some((access, now)) = detached.access {
+            entry.set_clock(self.tracker.restored(access, now));
+        }
+        self.in_database(detached.database, |keyspace| {
             let hash = keyspace.table.hash(entry.key());
             if let Some(place) = keyspace.find(hash, entry.key()) {
                 keyspace.discard_at(hash, place);
@@ -94,6 +118,7 @@ impl Keyspace {
         Some(Detached {
             database: self.database,
             entry: entry.with_key(to),
+            access: None,
         })
     }
 }

@@ -7,7 +7,7 @@ mod large;
 
 use super::databases::Database;
 use super::frontier::Frontier;
-use super::{Entry, Keyspace};
+use super::{AccessReader, Entry, Keyspace};
 use crate::rdb::file::{FileVersion, Records};
 use crate::segmented::{Place, SegmentedTable};
 use alloc::boxed::Box;
@@ -98,6 +98,7 @@ pub(super) struct Flushed {
 #[derive(Debug)]
 struct Backlog {
     terms: Terms,
+    access: Option<AccessReader>,
     piece_bytes: usize,
     records: Vec<Records>,
     bytes: usize,
@@ -124,6 +125,7 @@ impl Keyspace {
             walks: walks.collect(),
             backlog: Backlog {
                 terms: *reader.0,
+                access: self.access_reader(reader.0.now),
                 piece_bytes: self.piece_bytes(),
                 records: Vec::new(),
                 bytes: 0,
@@ -330,7 +332,7 @@ impl Backlog {
             self.records.push(Records::new(database));
             self.records.len() - 1
         });
-        let bytes = self.records[at].push(version, entry, now.0);
+        let bytes = self.records[at].push(version, (entry, self.access), now.0);
         self.bytes += bytes;
         self.largest_bytes = self.largest_bytes.max(bytes);
     }

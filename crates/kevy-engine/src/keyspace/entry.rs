@@ -205,12 +205,12 @@ impl Entry {
 
     /// Seconds since the last access; means something under [`AccessTracking::Lru`](super::AccessTracking::Lru).
     pub fn idle_seconds(&self, now: Now) -> u32 {
-        access::idle_seconds(self.clock(), now)
+        access::idle_seconds(self.clock(), now.unix)
     }
 
-    /// The logarithmic access counter; means something under [`AccessTracking::Lfu`](super::AccessTracking::Lfu).
+    /// The logarithmic access counter with the default decay; means something under [`AccessTracking::Lfu`](super::AccessTracking::Lfu).
     pub fn frequency(&self, now: Now) -> u8 {
-        access::frequency(self.clock(), now)
+        access::frequency(self.clock(), now.unix)
     }
 
     /// An estimate of the memory that the key takes, its share of the table included.

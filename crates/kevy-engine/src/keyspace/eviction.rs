@@ -1,17 +1,16 @@
-//! Which key goes when memory is short: Redis's eight policies, approximated by samples as in Redis
+//! Which keys go when memory is short: Redis's eight policies
 //! (<https://redis.io/docs/latest/develop/reference/eviction/>).
 
-use super::{AccessTracking, Entry, Keyspace};
+use super::{AccessTracking, Entry, Keyspace, Victims};
+use crate::segmented::Place;
 use crate::{Effects, EventClasses};
 use alloc::vec::Vec;
 use kevy_proto::time::Now;
 
-/// How many keys are compared to find one that goes unless it is set otherwise (Redis's default `maxmemory-samples`).
+/// Redis's default `maxmemory-samples`.
 pub(super) const DEFAULT_SAMPLES: u32 = 5;
-/// Most keys that are compared, whatever is set: further ones hardly change the choice, and take their time.
-const MAX_SAMPLES: u32 = 1000;
-/// How many random keys are looked at for one that has an expiry, before the deadlines themselves are asked.
-const VOLATILE_TRIES: usize = 16;
+/// Eviction frees this part of a limit more than it must, and at most so many bytes, so that it works in batches.
+const HEADROOM: (u64, u64) = (1024, 64 * 1024);
 
 /// Which keys may go, and which of them goes first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -59,139 +58,93 @@ impl EvictionPolicy {
         }
     }
 
-    /// The larger, the sooner `entry` goes.
-    fn score(self, entry: &Entry, now: Now) -> u32 {
-        match self {
-            Self::AllKeysLru | Self::VolatileLru => entry.idle_seconds(now),
-            Self::AllKeysLfu | Self::VolatileLfu => u32::from(u8::MAX - entry.frequency(now)),
-            Self::NoEviction | Self::AllKeysRandom | Self::VolatileRandom | Self::VolatileTtl => 0,
-        }
+    /// Whether it reads the access clocks.
+    #[inline]
+    pub(super) fn ranks_by_use(self) -> bool {
+        matches!(
+            self,
+            Self::AllKeysLru | Self::AllKeysLfu | Self::VolatileLru | Self::VolatileLfu
+        )
+    }
+
+    /// How far below a limit of so many bytes eviction goes, once it has to.
+    pub fn headroom_bytes(limit_bytes: u64) -> u64 {
+        (limit_bytes / HEADROOM.0).min(HEADROOM.1)
     }
 }
 
 impl Keyspace {
     /// Removes the key that `policy` would miss least, with its `DEL` effect. Says whether there was one to remove.
     pub fn evict(&mut self, policy: EvictionPolicy, now: Now, effects: &mut Effects) -> bool {
-        let samples = match policy {
-            EvictionPolicy::NoEviction => 0,
-            EvictionPolicy::AllKeysRandom | EvictionPolicy::VolatileRandom => 1,
-            EvictionPolicy::VolatileTtl if self.others.is_empty() => 1,
-            EvictionPolicy::AllKeysLru
-            | EvictionPolicy::AllKeysLfu
-            | EvictionPolicy::VolatileLru
-            | EvictionPolicy::VolatileLfu
-            | EvictionPolicy::VolatileTtl => self.eviction_samples.min(MAX_SAMPLES),
-        };
-        self.in_database(self.database, |keyspace| {
-            let samples = (0..samples).map_while(|_| {
-                let (score, key) = keyspace.eviction_candidate(policy, now)?;
-                Some((score, keyspace.database, key))
-            });
-            let worst = samples.min_by_key(|(score, ..)| core::cmp::Reverse(*score));
-            worst.is_some_and(|(_, database, key)| {
-                keyspace.select(database);
-                keyspace.evict_key(policy, &key, effects)
-            })
-        })
+        let victims = self.choose_victims(policy, now);
+        victims.is_some_and(|victims| self.evict_victims(&victims, 1, effects) > 0)
     }
 
-    /// One sample of the keys that may go, with a score: the larger, the sooner. For choosing among several keyspaces. Selects the
-    /// key's database.
+    /// Removes victims, each with its `DEL` effect, until they have freed so many bytes. Returns how many.
+    pub fn evict_victims(&mut self, victims: &Victims, bytes: u64, effects: &mut Effects) -> usize {
+        let keys = self.len();
+        if let Some(tiny) = &mut self.tracker.tiny {
+            tiny.fit_history(keys);
+        }
+        let goal = (self.used_bytes() as u64).saturating_sub(bytes);
+        let selected = victims.keys.iter().filter(|of| of.0 == self.database);
+        self.table.prefetch_removals(selected.map(|of| of.1));
+        self.in_database(self.database, |keyspace| {
+            for &(database, hash) in &victims.keys {
+                keyspace.select(database);
+                let is_it = |entry: &Entry| keyspace.table.hash(entry.key()) == hash;
+                if let Some(place) = keyspace.table.find(hash, is_it) {
+                    keyspace.evict_at(victims.policy, (hash, place), effects);
+                }
+                if keyspace.used_bytes() as u64 <= goal {
+                    break;
+                }
+            }
+        });
+        keys - self.len()
+    }
+
+    /// A key that may go, with a score: the larger, the sooner. For choosing among several keyspaces. Selects the key's database.
     pub fn eviction_candidate(
         &mut self,
         policy: EvictionPolicy,
         now: Now,
     ) -> Option<(i64, Vec<u8>)> {
-        if self.others.is_empty() {
-            return self.candidate_of_selected(policy, now);
-        }
-        let drawn = self.draw_database(policy)?;
-        self.select(drawn);
-        // It may hold foreign keys only.
-        self.candidate_of_selected(policy, now).or_else(|| {
-            self.databases().into_iter().find_map(|database| {
-                self.select(database);
-                self.candidate_of_selected(policy, now)
-            })
-        })
-    }
-
-    /// Each has a chance in proportion to its keys that may go.
-    fn draw_database(&mut self, policy: EvictionPolicy) -> Option<u32> {
-        let wants_expiry = policy.wants_expiry();
-        let total = if wants_expiry {
-            self.expires_len()
-        } else {
-            self.len()
-        };
-        let mut ticket = self.rng.below(total as u64) as usize;
-        self.tables().find_map(|(database, table, deadlines)| {
-            let keys = if wants_expiry {
-                deadlines.len()
-            } else {
-                table.len()
-            };
-            let is_drawn = ticket < keys;
-            ticket = ticket.saturating_sub(keys);
-            is_drawn.then_some(database)
-        })
-    }
-
-    fn candidate_of_selected(
-        &mut self,
-        policy: EvictionPolicy,
-        now: Now,
-    ) -> Option<(i64, Vec<u8>)> {
-        if policy == EvictionPolicy::VolatileTtl {
-            let key = self.sample_by_deadline()?;
-            return Some((self.held(&key)?.deadline_ms()?.saturating_neg(), key));
-        }
-        let key = self.sample(policy)?;
-        Some((i64::from(policy.score(self.held(&key)?, now)), key))
+        let victims = self.choose_victims(policy, now)?;
+        let (database, hash) = *victims.keys.last()?;
+        self.select(database);
+        let table = &self.table;
+        let place = table.find(hash, |entry| table.hash(entry.key()) == hash)?;
+        Some((victims.cut(), table.get(place)?.key().to_vec()))
     }
 
     /// Evicts `key`, with its `DEL` effect, if it is there and `policy` lets it go. Says whether it did.
     pub fn evict_key(&mut self, policy: EvictionPolicy, key: &[u8], effects: &mut Effects) -> bool {
-        let hash = self.table.hash(key);
-        let may_go = |entry: &Entry| !policy.wants_expiry() || entry.deadline().is_some();
-        let Some(place) = self
-            .table
-            .find(hash, |entry| entry.key() == key && may_go(entry))
-            .filter(|_| !self.is_foreign(key))
-        else {
+        let (hash, place) = self.table.place_of(key);
+        place.is_some_and(|place| self.evict_at(policy, (hash, place), effects))
+    }
+
+    fn evict_at(
+        &mut self,
+        policy: EvictionPolicy,
+        (hash, place): (u64, Place),
+        effects: &mut Effects,
+    ) -> bool {
+        let may_go = self.table.get(place).is_some_and(|entry| {
+            (!policy.wants_expiry() || entry.deadline_ms().is_some())
+                && !self.is_foreign(entry.key())
+        });
+        let Some(entry) = may_go.then(|| self.unlink(hash, place)).flatten() else {
             return false;
         };
-        self.discard_at(hash, place);
+        if let Some(tiny) = &mut self.tracker.tiny {
+            tiny.remember(hash, entry.clock());
+        }
         self.stats.evicted += 1;
-        effects.in_database(self.database, |of| of.emit(&[b"DEL", key]));
-        self.note_event(EventClasses::EVICTED, "evicted", key);
+        effects.in_database(self.database, |of| of.emit(&[b"DEL", entry.key()]));
+        self.note_event(EventClasses::EVICTED, "evicted", entry.key());
+        self.discard(entry);
         true
-    }
-
-    /// A random key of those that may go.
-    fn sample(&mut self, policy: EvictionPolicy) -> Option<Vec<u8>> {
-        if policy.wants_expiry() && self.deadlines.len() == 0 {
-            return None;
-        }
-        for _ in 0..VOLATILE_TRIES {
-            let place = self.table.random(&mut self.rng)?;
-            let entry = self.table.get(place)?;
-            let suits = !policy.wants_expiry() || entry.deadline().is_some();
-            if suits && !self.is_foreign(entry.key()) {
-                return Some(entry.key().to_vec());
-            }
-        }
-        self.next_to_expire()
-    }
-
-    fn sample_by_deadline(&mut self) -> Option<Vec<u8>> {
-        self.next_to_expire()
-            .or_else(|| self.sample(EvictionPolicy::VolatileTtl))
-    }
-
-    fn next_to_expire(&self) -> Option<Vec<u8>> {
-        let place = self.first_with_deadline()?;
-        self.table.get(place).map(|entry| entry.key().to_vec())
     }
 }
 
@@ -256,12 +209,90 @@ mod tests {
             let gone = evict(&mut keyspace, policy, 15);
             assert_eq!(gone.len(), 15);
             let unused = gone.iter().filter(|n| **n < 50).count();
-            assert!(
-                unused >= 12,
-                "{policy:?}: only {unused} of the unused went: {gone:?}"
-            );
+            assert_eq!(unused, 15, "{policy:?}: {gone:?}");
             assert_eq!(keyspace.stats().evicted, 15);
         }
+    }
+
+    /// Sets keys `{prefix}{n}` at a second.
+    fn fill(keyspace: &mut Keyspace, prefix: &str, count: usize, expiry: Expiry, seconds: i64) {
+        for n in 0..count {
+            let key = alloc::format!("{prefix}{n}");
+            keyspace.set_string(
+                key.as_bytes(),
+                b"v",
+                expiry,
+                at(seconds),
+                &mut Effects::off(),
+            );
+        }
+    }
+
+    /// Evicts in batches, and counts the keys with a prefix that are left.
+    fn left_after(
+        keyspace: &mut Keyspace,
+        policy: EvictionPolicy,
+        count: usize,
+        prefix: &str,
+    ) -> usize {
+        let goal = keyspace.len() - count;
+        while keyspace.len() > goal {
+            let victims = keyspace.choose_victims(policy, at(9)).unwrap();
+            assert!(keyspace.evict_victims(&victims, u64::MAX, &mut Effects::off()) > 0);
+        }
+        let left = keyspace.keys_where(|_, entry| entry.key().starts_with(prefix.as_bytes()));
+        left.len()
+    }
+
+    #[test]
+    fn busy_keys_stay_however_few_keys_have_a_deadline() {
+        let until = |seconds: i64| Expiry::At(UnixMillis(seconds * 1000));
+        for (lasting, scale) in [(0, 1), (3_000, 1), (60_000, 1), (60_000, 10)] {
+            let mut keyspace = Keyspace::new(7);
+            fill(&mut keyspace, "kept", lasting, Expiry::Never, 1);
+            fill(&mut keyspace, "unused", 300 * scale, until(9000), 2);
+            fill(&mut keyspace, "busy", 100 * scale, until(600), 8);
+            let left = left_after(
+                &mut keyspace,
+                EvictionPolicy::VolatileLru,
+                250 * scale,
+                "busy",
+            );
+            assert_eq!(left, 100 * scale, "{lasting} {scale}");
+        }
+    }
+
+    #[test]
+    fn a_small_database_of_unused_keys_goes_before_a_large_busy_one() {
+        let mut keyspace = Keyspace::new(7);
+        keyspace.in_database(3, |of| fill(of, "unused", 4_000, Expiry::Never, 1));
+        fill(&mut keyspace, "busy", 10_000, Expiry::Never, 8);
+        let left = left_after(&mut keyspace, EvictionPolicy::AllKeysLru, 2_000, "busy");
+        assert_eq!(left, 10_000);
+    }
+
+    #[test]
+    fn a_scan_leaves_keys_that_were_used_twice_under_tiny_lfu() {
+        let (mut keyspace, policy, mut age) = (Keyspace::new(7), EvictionPolicy::AllKeysLfu, 0);
+        keyspace.track_access_for(policy);
+        keyspace.set_tiny_lfu(true);
+        (0..2).for_each(|_| fill(&mut keyspace, "busy", 2_000, Expiry::Never, 1));
+        keyspace.take_ageing(4_000);
+        fill(&mut keyspace, "once", 2_000, Expiry::Never, 1);
+        for round in 0..100 {
+            fill(
+                &mut keyspace,
+                &alloc::format!("scan{round}:"),
+                100,
+                Expiry::Never,
+                2,
+            );
+            let excess = keyspace.len() - 4_000;
+            assert_eq!(left_after(&mut keyspace, policy, excess, "busy"), 2_000);
+            age += keyspace.take_ageing(4_000);
+            keyspace.set_age(age);
+        }
+        assert!(age > 0);
     }
 
     #[test]

@@ -8,7 +8,7 @@ impl Keyspace {
     pub fn empty_twin(&self) -> Self {
         let mut twin = Self::with_partition(self.seed, self.partition);
         twin.encoding_limits = self.encoding_limits;
-        twin.tracking = self.tracking;
+        twin.tracker = self.tracker.clone();
         twin.longest_string_bytes = self.longest_string_bytes;
         twin.large_value_bytes = self.large_value_bytes;
         twin
@@ -24,5 +24,6 @@ impl Keyspace {
         while let Some((number, database)) = twin.others.pop() {
             self.others.put(number, database);
         }
+        self.count_shares();
     }
 }

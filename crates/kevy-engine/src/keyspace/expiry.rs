@@ -1,14 +1,11 @@
 //! Absolute deadlines, in their order: which keys go next, and when.
 
-use super::{HIDDEN_AT, Keyspace, is_due};
-use crate::segmented::Place;
+use super::{Entry, HIDDEN_AT, Keyspace, is_due};
+use crate::segmented::{Place, SegmentedTable};
 use crate::{Effects, EventClasses};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use kevy_proto::time::{Now, UnixMillis};
-
-/// How many deadlines eviction looks at to find one of a key that is not foreign.
-const FOREIGN_DEADLINES_SKIPPED: usize = 256;
 
 /// What a change does to the expiry of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,6 +84,21 @@ impl Deadlines {
 
     pub(super) fn hidden(&self) -> usize {
         self.hidden
+    }
+
+    /// The earliest first, without the parked ones.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (i64, u64)> {
+        self.order.iter().copied()
+    }
+
+    /// The entry that has a deadline.
+    pub(super) fn find(
+        table: &SegmentedTable<Entry>,
+        (deadline, hash): (i64, u64),
+    ) -> Option<Place> {
+        table.find(hash, |entry| {
+            entry.deadline_ms() == Some(deadline) && table.hash(entry.key()) == hash
+        })
     }
 
     pub(super) fn first(&self) -> Option<(i64, u64)> {
@@ -189,23 +201,13 @@ impl Keyspace {
         self.active_expire && self.expiry_mode == ExpiryMode::Remove
     }
 
-    /// The entry that goes next by itself, due or not, unless too many foreign ones come before it.
-    pub(super) fn first_with_deadline(&self) -> Option<Place> {
-        let firsts = self.deadlines.order.iter().take(FOREIGN_DEADLINES_SKIPPED);
-        firsts
-            .filter_map(|(deadline, hash)| self.with_deadline(*deadline, *hash))
-            .find(|place| !self.is_foreign_at(*place))
-    }
-
     pub(super) fn is_foreign_at(&self, place: Place) -> bool {
         let entry = self.table.get(place);
         entry.is_some_and(|entry| self.is_foreign(entry.key()))
     }
 
     fn with_deadline(&self, deadline: i64, hash: u64) -> Option<Place> {
-        self.table.find(hash, |entry| {
-            entry.deadline_ms() == Some(deadline) && self.table.hash(entry.key()) == hash
-        })
+        Deadlines::find(&self.table, (deadline, hash))
     }
 
     pub(super) fn expire_at(&mut self, hash: u64, place: Place, effects: &mut Effects) {
@@ -230,7 +232,7 @@ impl Keyspace {
     }
 
     /// Whether a walk should pass over `entry`.
-    pub(crate) fn is_hidden(&self, entry: &super::Entry, now: Now) -> bool {
+    pub(crate) fn is_hidden(&self, entry: &Entry, now: Now) -> bool {
         self.expiry_mode != ExpiryMode::Ignore && is_due(entry, now)
     }
 

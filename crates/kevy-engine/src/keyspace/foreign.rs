@@ -19,17 +19,39 @@ impl ForeignKeys {
         Self { prefixes }
     }
 
+    #[inline]
     fn contains(&self, key: &[u8]) -> bool {
         let mut prefixes = self.prefixes.iter();
         let found = prefixes.find(|(prefix, _)| key.starts_with(prefix));
         found.is_some_and(|(_, is_foreign)| *is_foreign)
+    }
+
+    pub(super) fn prefix_count(&self) -> usize {
+        self.prefixes.len()
+    }
+
+    /// The number of the key's prefix, or the number of prefixes.
+    pub(super) fn position(&self, key: &[u8]) -> usize {
+        let others = self.prefixes.iter();
+        others.take_while(|(of, _)| !key.starts_with(of)).count()
+    }
+
+    pub(super) fn is_foreign_at(&self, position: usize) -> bool {
+        self.prefixes.get(position).is_some_and(|of| of.1)
     }
 }
 
 impl Keyspace {
     /// Chooses the keys that are hidden once they expire but not removed, and that eviction and `FLUSHALL` leave alone.
     pub fn set_foreign_keys(&mut self, foreign: ForeignKeys) {
-        self.foreign = foreign;
+        self.settle_shares(0);
+        let former = core::mem::replace(&mut self.foreign, foreign).prefixes;
+        let prefixes = self.foreign.prefixes.iter().map(|of| &of.0);
+        if prefixes.eq(former.iter().map(|of| &of.0)) {
+            self.add_up_foreign_shares();
+        } else {
+            self.count_shares();
+        }
         self.deadlines.unpark();
         self.part_deadlines.unpark();
         for database in self.others.iter_mut() {

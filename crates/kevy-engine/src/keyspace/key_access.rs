@@ -1,11 +1,14 @@
 //! One key, found once, to be read and then changed.
 
 use super::blob::{Blob, Parts};
-use super::{Encoding, Entry, Expiry, Keyspace, StringMut, Value};
+use super::{Access, AccessTracking, Encoding, Entry, Expiry, Keyspace, StringMut, Value};
 use crate::EventClasses;
 use crate::segmented::Place;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::{Now, UnixMillis};
+
+/// About what a string takes beside its key and value.
+const STRING_OVERHEAD_BYTES: usize = 32;
 
 /// A key of a keyspace, present or not. Emits no effects: that is the command's business.
 #[derive(Debug)]
@@ -81,7 +84,8 @@ impl<'a> KeyAccess<'a> {
             clock: 0,
         };
         let Some(entry) = self.place.and_then(|place| keyspace.table.get_mut(place)) else {
-            parts.clock = keyspace.tracking.fresh(self.now);
+            let bytes = STRING_OVERHEAD_BYTES + self.key.len() + value.len();
+            parts.clock = keyspace.tracker.fresh(self.hash, Some(bytes), self.now);
             let entry = Entry::String(Blob::new(parts, keyspace.large_value_bytes));
             self.place = Some(keyspace.insert(self.hash, entry));
             keyspace.note_event(EventClasses::NEW, "new", self.key);
@@ -115,7 +119,7 @@ impl<'a> KeyAccess<'a> {
     pub fn set_value(&mut self, value: Value, deadline: Option<UnixMillis>) {
         self.remove();
         let keyspace = &mut *self.keyspace;
-        let clock = keyspace.tracking.fresh(self.now);
+        let clock = keyspace.tracker.fresh(self.hash, None, self.now);
         let entry = Entry::of_value(self.key, value, deadline.map(|at| at.0), clock);
         self.place = Some(keyspace.insert(self.hash, entry));
         keyspace.note_event(EventClasses::NEW, "new", self.key);
@@ -155,10 +159,11 @@ impl<'a> KeyAccess<'a> {
 
     /// Notes when and how often the key was used before it came here (`RESTORE .. IDLETIME .. FREQ ..`).
     pub fn set_access(&mut self, idle_seconds: u32, frequency: Option<u8>) {
-        let clock = self
-            .keyspace
-            .tracking
-            .restored(idle_seconds, frequency, self.now);
+        let access = match self.keyspace.access_tracking() {
+            AccessTracking::Lru => Access::Idle(idle_seconds),
+            AccessTracking::Lfu => Access::of(idle_seconds, frequency),
+        };
+        let clock = self.keyspace.tracker.restored(access, self.now.unix);
         let table = &mut self.keyspace.table;
         if let Some(entry) = self.place.and_then(|place| table.get_mut(place)) {
             entry.set_clock(clock);

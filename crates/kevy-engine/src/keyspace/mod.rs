@@ -40,10 +40,13 @@ mod rename;
 mod search;
 mod snapshot;
 mod staging;
+mod tiny_lfu;
 mod transfer;
+mod usage;
+mod victims;
 mod walk;
 
-pub use access::AccessTracking;
+pub use access::{Access, AccessReader, AccessTracking};
 pub use blob::Blob;
 pub use databases::DatabaseSize;
 pub use detached::Detached;
@@ -66,6 +69,8 @@ pub use snapshot::SnapshotProgress;
 pub use staging::{Staging, is_staging_key, key_of_staged_rename};
 pub(crate) use transfer::{HIDDEN, HIDDEN_AT};
 pub use transfer::{Transfer, TransferProgress, is_full_piece, is_hidden_piece};
+pub use usage::Usage;
+pub use victims::Victims;
 pub use walk::{Cursor, Partition, ScanStep};
 
 use crate::Effects;
@@ -129,10 +134,12 @@ pub struct Keyspace {
     rng: Rng,
     seed: u64,
     partition: Partition,
-    tracking: AccessTracking,
+    tracker: access::Tracker,
     touching: bool,
     expiry_mode: ExpiryMode,
     foreign: ForeignKeys,
+    /// Set if `foreign` has prefixes.
+    shares: Option<Box<usage::Shares>>,
     active_expire: bool,
     /// The sum of the entries' [`Entry::memory_bytes`].
     used_bytes: usize,
@@ -174,10 +181,11 @@ impl Keyspace {
             rng: Rng::from_seed(seed),
             seed,
             partition,
-            tracking: AccessTracking::default(),
+            tracker: access::Tracker::default(),
             touching: true,
             expiry_mode: ExpiryMode::default(),
             foreign: ForeignKeys::default(),
+            shares: None,
             active_expire: true,
             used_bytes: 0,
             encoding_limits: EncodingLimits {
@@ -339,22 +347,13 @@ impl Keyspace {
 
     /// An estimate of the memory that the keys take.
     pub fn used_bytes(&self) -> usize {
-        self.used_bytes + self.others.used_bytes()
+        let history = self.tracker.tiny.as_ref();
+        self.used_bytes + self.others.used_bytes() + history.map_or(0, |of| of.memory_bytes())
     }
 
     /// Which part of a larger keyspace this is.
     pub fn partition(&self) -> Partition {
         self.partition
-    }
-
-    /// What the access clocks mean.
-    pub fn access_tracking(&self) -> AccessTracking {
-        self.tracking
-    }
-
-    /// Chooses what the access clocks mean from now on (by the `maxmemory-policy`).
-    pub fn set_access_tracking(&mut self, tracking: AccessTracking) {
-        self.tracking = tracking;
     }
 
     /// Whether accesses are noted (`CLIENT NO-TOUCH`).
@@ -403,6 +402,7 @@ impl Keyspace {
     /// Adds an entry whose key is not there.
     fn insert(&mut self, hash: u64, entry: Entry) -> Place {
         self.leave_out(hash, entry.key());
+        self.attribute_to(entry.key());
         self.used_bytes += entry.memory_bytes();
         if let Some(deadline) = entry.deadline_ms() {
             self.deadlines.add(deadline, hash);
@@ -415,6 +415,7 @@ impl Keyspace {
 
     /// Takes an entry out of the table. A snapshot may still need it: it must be discarded, renamed or finished next.
     fn unlink(&mut self, hash: u64, place: Place) -> Option<Entry> {
+        self.attribute_to_entry(place);
         let mut entry = self.table.remove(hash, place)?;
         if !self.dumps.is_empty() {
             self.unlink_from_dumps(hash, &mut entry);

@@ -95,7 +95,7 @@ impl Keyspace {
             return;
         };
         let before = entry.clock();
-        let after = self.tracking.touched(before, now, &mut self.rng);
+        let after = self.tracker.touched(entry, now, &mut self.rng);
         // Most accesses fall into the same second: spare the write.
         if after != before {
             entry.set_clock(after);

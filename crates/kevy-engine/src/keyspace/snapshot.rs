@@ -7,7 +7,7 @@
 
 use super::frontier::Frontier;
 use super::transfer::PIECE_FACTOR;
-use super::{Entry, Keyspace, Transfer, TransferProgress};
+use super::{AccessReader, Entry, Keyspace, Transfer, TransferProgress};
 use crate::Effects;
 use crate::segmented::Place;
 use alloc::boxed::Box;
@@ -33,6 +33,7 @@ pub(super) struct Snapshot {
     /// Effects that were not taken yet.
     effects: Effects,
     entries: u64,
+    access: Option<AccessReader>,
     large_value_bytes: usize,
     /// A value has lost its capture.
     is_broken: bool,
@@ -59,7 +60,7 @@ pub enum SnapshotProgress {
 }
 
 impl Keyspace {
-    pub(super) fn begin_database_snapshot(&mut self) {
+    pub(super) fn begin_database_snapshot(&mut self, access: Option<AccessReader>) {
         let mut effects = Effects::on();
         effects.set_database(self.database);
         self.snapshot = Some(Box::new(Snapshot {
@@ -68,6 +69,7 @@ impl Keyspace {
             removed: Vec::new(),
             effects,
             entries: 0,
+            access,
             large_value_bytes: self.large_value_bytes,
             is_broken: false,
         }));
@@ -124,7 +126,7 @@ impl Keyspace {
         let (mut large, mut passed, mut bytes) = (Vec::new(), 0, 0);
         let write = |entry: &Entry| {
             if entry.memory_bytes() < snapshot.large_value_bytes {
-                entry.emit_effects(&mut snapshot.effects);
+                write_whole(entry, snapshot.access, &mut snapshot.effects);
                 snapshot.entries += 1;
             } else {
                 large.push(entry.key().to_vec());
@@ -175,6 +177,7 @@ impl Keyspace {
     /// To be called before an entry is changed.
     #[inline]
     pub(super) fn preserve(&mut self, hash: u64, place: Place) {
+        self.attribute_to_entry(place);
         if !self.dumps.is_empty() {
             self.preserve_for_dumps(hash, place);
         }
@@ -213,6 +216,14 @@ impl Keyspace {
         }
         let snapshot = self.snapshot.as_ref();
         snapshot.is_some_and(|snapshot| snapshot.needs(key))
+    }
+}
+
+#[inline]
+fn write_whole(entry: &Entry, access: Option<AccessReader>, effects: &mut Effects) {
+    entry.emit_effects(effects);
+    if let Some(reader) = access {
+        reader.read(entry).emit(entry.key(), effects);
     }
 }
 
@@ -298,7 +309,7 @@ impl Snapshot {
     fn write_small(&mut self, entry: &Entry) -> bool {
         let is_small = entry.memory_bytes() < self.large_value_bytes;
         if is_small {
-            entry.emit_effects(&mut self.effects);
+            write_whole(entry, self.access, &mut self.effects);
             self.entries += 1;
         }
         is_small
@@ -319,15 +330,19 @@ impl Snapshot {
     /// Writes about `bytes` more of a large value; says whether that was all.
     fn write_piece(&mut self, entry: &mut Entry, rest: &mut Rest, bytes: usize) -> bool {
         let Rest::Pieces(transfer) = rest else {
-            entry.emit_effects(&mut self.effects);
+            write_whole(entry, self.access, &mut self.effects);
             return true;
         };
         match transfer.advance(entry, bytes, &mut self.effects) {
             TransferProgress::Running => return false,
-            TransferProgress::Complete if transfer.has_deadline() => {
-                transfer.emit_deadline(&mut self.effects);
+            TransferProgress::Complete => {
+                if transfer.has_deadline() {
+                    transfer.emit_deadline(&mut self.effects);
+                }
+                if let Some(reader) = &self.access {
+                    reader.read(entry).emit(transfer.key(), &mut self.effects);
+                }
             }
-            TransferProgress::Complete => {}
             TransferProgress::Lost => self.note_broken(),
         }
         true

@@ -4,7 +4,7 @@ use super::Env;
 use core::net::IpAddr;
 use kevy_config::Settings;
 use kevy_proto::ids::ShardId;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 /// The place of a connection in its shard's tables. A slot is used again after its connection was closed, but not within
 /// the same turn; [`ConnectionId`](kevy_proto::ids::ConnectionId) tells connections of one slot apart.
@@ -72,6 +72,8 @@ pub(crate) struct Sockets {
     stopper: Option<Slot>,
     to_close: VecDeque<Slot>,
     readable: VecDeque<Slot>,
+    /// The same, to be looked up.
+    is_readable: BTreeSet<u32>,
 }
 
 impl Sockets {
@@ -96,7 +98,7 @@ impl Sockets {
 
     /// The connection was not read for a while, and is to be read again.
     pub(crate) fn read_again(&mut self, slot: Slot) {
-        if !self.readable.contains(&slot) {
+        if self.is_readable.insert(slot.0) {
             self.readable.push_back(slot);
         }
     }
@@ -110,7 +112,7 @@ impl Sockets {
     }
 
     pub(crate) fn poll_readable(&mut self) -> Option<Slot> {
-        self.readable.pop_front()
+        (self.readable.pop_front()).inspect(|slot| _ = self.is_readable.remove(&slot.0))
     }
 }
 

@@ -74,6 +74,18 @@ pub enum Mutation {
     DiscardedCopy,
     /// A member keeps its role with a sick disk or a stuck shard.
     IgnoredSickness,
+    /// No key is evicted.
+    NeverEvicts,
+    /// A `volatile-` policy evicts keys without a deadline.
+    EvictsAnyKey,
+    /// An eviction has no effect for the log and the replicas.
+    UnloggedEviction,
+    /// A client that has read a key is not told of its change.
+    SkippedInvalidation,
+    /// A restart loads only the first version of a function library.
+    StaleLibrary,
+    /// `XADD` wakes no blocked reader.
+    MissedWakeUp,
 }
 
 type IsContended = dyn FnMut(&[ShardId]) -> bool;

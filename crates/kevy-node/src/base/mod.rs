@@ -23,6 +23,7 @@ pub use memory::GroupMemory;
 pub(crate) use memory::{Followed, SharedGroup};
 
 use connection::Sockets;
+use kevy_config::eviction::Eviction;
 use kevy_config::{ReplicationRole, Settings, Startup};
 use kevy_elect::Membership;
 use kevy_member::Router;
@@ -74,6 +75,10 @@ pub(crate) struct Env {
     databases: u32,
     /// `[cluster] node_local`.
     is_node_local: bool,
+    /// Copied from `startup` whenever the settings change.
+    eviction: Eviction,
+    /// `maxmemory-clients`; 0 if there is no limit.
+    client_memory_bytes: u64,
     /// Set if several members write, by prefixes.
     router: Option<Arc<Router>>,
     /// The moment of this turn.
@@ -111,6 +116,8 @@ impl Env {
                 .map(|of| of.including(former_peers)),
             databases: kevy_config::DEFAULT_DATABASES,
             is_node_local: false,
+            eviction: Eviction::default(),
+            client_memory_bytes: 0,
             router: config.router(former_peers).map(Arc::new),
             now: config.now,
             time: Time::default(),
@@ -152,6 +159,22 @@ impl Env {
         self.databases = startup.databases.max(1);
         self.is_node_local = startup.node_local;
         *self.startup() = startup;
+        self.read_eviction();
+    }
+
+    pub(crate) fn read_eviction(&mut self) {
+        let eviction = self.startup().eviction;
+        self.client_memory_bytes = eviction.clients.bytes(self.settings.server.maxmemory);
+        self.eviction = eviction;
+    }
+
+    pub(crate) fn eviction(&self) -> Eviction {
+        self.eviction
+    }
+
+    #[inline]
+    pub(crate) fn client_memory_bytes(&self) -> u64 {
+        self.client_memory_bytes
     }
 
     pub(crate) fn join(&mut self, startup: Arc<Mutex<Startup>>, group: Arc<SharedGroup>) {

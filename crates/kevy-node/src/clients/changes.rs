@@ -3,7 +3,7 @@
 use super::Clients;
 use super::mail::Mail;
 use super::tracking::Invalidation;
-use crate::base::Env;
+use crate::base::{Env, Mutation};
 use crate::store::{KeyRef, Stores, key_of};
 use bytes::Bytes;
 use kevy_engine::Command;
@@ -21,7 +21,7 @@ pub(super) type Broadcasts = BTreeMap<(ConnectionId, Bytes), BTreeMap<Bytes, Opt
 impl Clients {
     /// Puts the settings into force in a store that is latched.
     pub(crate) fn configure_store(&mut self, env: &Env, stores: &mut Stores, id: ShardId) {
-        stores.get(id).configure(env.settings());
+        stores.get(id).configure(env.settings(), env.eviction());
         self.shrink_tracking_table(env, stores, id);
     }
 
@@ -126,14 +126,19 @@ impl Clients {
         cause: Option<ConnectionId>,
     ) {
         let store = stores.get(id);
-        if store.waiters.is_awaited(key) {
+        if store.waiters.awaits(key, effect)
+            && !(env.is_mutant(Mutation::MissedWakeUp) && effect.at(0) == b"XADD")
+        {
             self.blocking.note_ready(id, key);
         }
         if is_beside_entries(effect) {
             return store.watches.hit_beside_entries(key);
         }
         store.watches.hit(key);
-        if store.tracking.is_idle() || is_staging_key(key.key) {
+        if store.tracking.is_idle()
+            || is_staging_key(key.key)
+            || env.is_mutant(Mutation::SkippedInvalidation)
+        {
             return;
         }
 

@@ -94,10 +94,20 @@ fn limit_of(session: &Session, limits: &OutputLimits) -> OutputLimit {
 }
 
 impl Session {
-    /// The hard limit of its class, in bytes; 0 if there is none.
+    /// The hard limit of its class, or `maxmemory-clients` if that is lower, in bytes; 0 if there is none.
     #[inline]
     pub(crate) fn hard_output_limit(&self, env: &Env) -> u64 {
-        limit_of(self, &env.settings().server.client_output_buffer_limit).hard_bytes
+        let bytes = limit_of(self, &env.settings().server.client_output_buffer_limit).hard_bytes;
+        match env.client_memory_bytes() {
+            all @ 1.. if self.is_evictable() && (bytes == 0 || all < bytes) => all,
+            _ => bytes,
+        }
+    }
+
+    /// Whether one reply has outgrown `maxmemory-clients` while it was produced.
+    pub(crate) fn has_outgrown_all(&self, env: &Env) -> bool {
+        let class = limit_of(self, &env.settings().server.client_output_buffer_limit);
+        self.has_overflowed && self.hard_output_limit(env) != class.hard_bytes
     }
 
     /// What the decoder of a session accepts.

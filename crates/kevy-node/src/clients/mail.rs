@@ -266,7 +266,7 @@ impl Clients {
             session.dependencies.merge(&self.post.delivering);
         }
         self.announce_output(env, slot);
-        if self.is_overflowing(env, slot) {
+        if self.count_memory(env, slot) || self.is_overflowing(env, slot) {
             self.post.overflowing.push(slot);
         }
     }

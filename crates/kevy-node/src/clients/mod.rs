@@ -6,6 +6,7 @@ mod changes;
 mod forwarded;
 mod limits;
 mod mail;
+mod memory;
 mod monitor;
 mod notifications;
 mod output;
@@ -30,6 +31,7 @@ use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::{Limits, RespVersion};
 pub(crate) use mail::Mail;
 use mail::{Mailboxes, Post};
+use memory::{Memory, SharedMemory};
 use monitor::Monitors;
 pub(crate) use notifications::notifies;
 pub(crate) use pause::PauseMode;
@@ -73,6 +75,7 @@ pub(crate) enum Leftover {
 #[derive(Debug)]
 pub(crate) struct SharedClients {
     mailboxes: Mailboxes,
+    memory: SharedMemory,
     directory: CachePadded<Directory>,
     redirects: CachePadded<Redirects>,
     /// How many sessions track keys.
@@ -85,6 +88,7 @@ impl SharedClients {
     pub(crate) fn new(shards: u16) -> Self {
         Self {
             mailboxes: Mailboxes::new(shards),
+            memory: SharedMemory::new(shards),
             directory: CachePadded::default(),
             redirects: CachePadded::default(),
             tracking: AtomicUsize::new(0),
@@ -103,6 +107,9 @@ pub(crate) struct Clients {
     next_connection: u64,
     subscriptions: Subscriptions,
     monitors: Monitors,
+    memory: Memory,
+    /// How many sessions track keys.
+    tracking: usize,
     pausing: Pausing,
     blocking: Blocking,
     broadcasts: Broadcasts,
@@ -119,6 +126,7 @@ impl Session {
     /// Ends its watches. Returns the stores that have to forget them.
     pub(crate) fn take_watched_stores(&mut self, env: &Env) -> BTreeSet<ShardId> {
         (self.has_failed_watch, self.forwarded.watch) = (false, None);
+        self.watched_bytes = 0;
         let watched = std::mem::take(&mut self.watched);
         watched
             .iter()
@@ -159,6 +167,8 @@ impl Clients {
             next_connection: 0,
             subscriptions: Subscriptions::default(),
             monitors: Monitors::default(),
+            memory: Memory::default(),
+            tracking: 0,
             pausing: Pausing::default(),
             blocking: Blocking::default(),
             broadcasts: Broadcasts::default(),
@@ -230,11 +240,16 @@ impl Clients {
         self.stop_tracking(env, metrics, session);
         self.remove_monitor(session);
         self.connections.remove(&session.id);
+        self.replace_count(env, session.slot, session.counted, (0, false));
         self.abandon_waiting(session);
     }
 
     pub(crate) fn session(&self, slot: Slot) -> Option<&Session> {
         self.sessions.get(slot.index())?.as_deref()
+    }
+
+    pub(crate) fn find_session(&self, connection: ConnectionId) -> Option<&Session> {
+        self.session(*self.connections.get(&connection)?)
     }
 
     pub(crate) fn session_mut(&mut self, slot: Slot) -> Option<&mut Session> {
@@ -290,7 +305,12 @@ impl Clients {
         }
     }
 
-    pub(crate) fn count_tracking_session(&self) {
+    pub(crate) fn tracking_sessions(&self) -> usize {
+        self.tracking
+    }
+
+    pub(crate) fn count_tracking_session(&mut self) {
+        self.tracking += 1;
         self.shared.tracking.fetch_add(1, Ordering::SeqCst);
     }
 
@@ -312,6 +332,7 @@ impl Clients {
         let Some(tracking) = session.tracking.take() else {
             return;
         };
+        self.tracking -= 1;
         self.shared.tracking.fetch_sub(1, Ordering::SeqCst);
         self.shared.redirects.set(session.id, None);
         metrics.stats().mark_stale();
@@ -373,6 +394,11 @@ impl Clients {
             self.subscriptions.is_empty(),
             !self.sessions().any(|session| session.subscribed.any())
         );
+        assert_eq!(
+            self.sessions().filter(|of| of.tracking.is_some()).count(),
+            self.tracking
+        );
+        self.check_memory();
         self.post.check();
     }
 }

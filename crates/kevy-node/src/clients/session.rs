@@ -73,6 +73,9 @@ pub struct Session {
     pub(crate) sync: SyncWish,
     /// The keys it watches, whoever owns them.
     pub(crate) watched: BTreeSet<DatabaseKey>,
+    pub(crate) watched_bytes: usize,
+    /// With how many bytes it counts towards `maxmemory-clients`, and whether as one that may be evicted.
+    pub(super) counted: (usize, bool),
     /// What it waits for, if its last request blocks it.
     pub(crate) blocked: Option<Box<Blocked>>,
     /// Whether the next request may be executed.
@@ -218,6 +221,8 @@ impl Session {
             is_monitor: false,
             sync: SyncWish::default(),
             watched: BTreeSet::new(),
+            watched_bytes: 0,
+            counted: (0, false),
             blocked: None,
             state: State::Open,
             in_output_list: false,

@@ -15,6 +15,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) mod directory;
 
+/// What a subscription costs beside its name, by estimate.
+const SUBSCRIPTION_BYTES: usize = 128;
+
 /// What is subscribed to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Topic {
@@ -57,6 +60,7 @@ pub struct Subscribed {
     channels: BTreeSet<Bytes>,
     patterns: BTreeSet<Bytes>,
     shard_channels: BTreeSet<Bytes>,
+    memory_bytes: usize,
 }
 
 impl Subscribed {
@@ -85,6 +89,10 @@ impl Subscribed {
             Topic::Pattern => &self.patterns,
             Topic::ShardChannel => &self.shard_channels,
         }
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.memory_bytes
     }
 
     fn names_mut(&mut self, topic: Topic) -> &mut BTreeSet<Bytes> {
@@ -122,6 +130,11 @@ impl Subscriptions {
     /// How many sessions listen to `name`.
     pub fn subscribers(&self, topic: Topic, name: &[u8]) -> usize {
         self.of(topic).get(name).map_or(0, BTreeSet::len)
+    }
+
+    /// How many names have subscribers.
+    pub(crate) fn count(&self, topic: Topic) -> usize {
+        self.of(topic).len()
     }
 
     fn of(&self, topic: Topic) -> &Subscribers {
@@ -218,6 +231,7 @@ impl Clients {
             .entry(name.clone())
             .or_default()
             .insert(session.slot);
+        session.subscribed.memory_bytes += SUBSCRIPTION_BYTES + name.len();
         session.subscribed.names_mut(topic).insert(name);
     }
 
@@ -230,6 +244,7 @@ impl Clients {
         name: &[u8],
     ) {
         if session.subscribed.names_mut(topic).remove(name) {
+            session.subscribed.memory_bytes -= SUBSCRIPTION_BYTES + name.len();
             self.subscriptions
                 .remove_subscriber(session.slot, topic, name);
             self.shared.directory.remove(topic, name, env.id());

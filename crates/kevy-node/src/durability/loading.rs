@@ -11,7 +11,7 @@
 
 use super::log::Log;
 use super::{Durability, Event};
-use crate::base::{Env, NodeEvent, ShardConfig};
+use crate::base::{Env, Mutation, NodeEvent, ShardConfig};
 use crate::scripting::Scripts;
 use crate::store::Stores;
 use bytes::Bytes;
@@ -172,7 +172,13 @@ impl Loading {
                 applied = kevy_log::replay(keyspace, env.now(), &requests);
             }
             requests.for_each(|args| {
-                if applied.is_ok() && changes_libraries(args) && !scripts.replay_libraries(args) {
+                let is_skipped = env.is_mutant(Mutation::StaleLibrary)
+                    && scripts.scripting_report().libraries > 0;
+                if applied.is_ok()
+                    && changes_libraries(args)
+                    && !is_skipped
+                    && !scripts.replay_libraries(args)
+                {
                     applied = Err("FUNCTION LOAD".to_owned());
                 }
             });
@@ -213,7 +219,7 @@ impl Loading {
         let judgement = judge(&surveys);
         self.was_closed = surveys.iter().all(Survey::is_closed);
         self.surveys = Vec::new();
-        if env.is_mutant(crate::base::Mutation::SeparateRecovery) {
+        if env.is_mutant(Mutation::SeparateRecovery) {
             self.loader.begin_load(&judgement);
         } else {
             self.loader.recover(&surveys);

@@ -253,7 +253,7 @@ impl Log {
         journal.begin_snapshot(position);
 
         journal.push_entries(libraries.iter().map(RequestBuffer::args));
-        stores.own().keyspace.begin_snapshot();
+        stores.own().keyspace.begin_file_snapshot(env.now().unix);
         snapshots.used_bytes_before = stores.own().keyspace.used_bytes();
         snapshots.running = Some((kind, now));
         snapshots.changes_before = changes;

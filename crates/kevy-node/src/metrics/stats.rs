@@ -88,6 +88,8 @@ pub struct Stats {
     pub lock_waits: u64,
     /// Blocked sessions of other shards that were served here.
     pub offers: u64,
+    /// Connections closed for `maxmemory-clients`.
+    pub(crate) evicted_clients: u64,
     /// Batches that were submitted.
     pub(crate) batches: u64,
     /// Parts of other shards' batches that ran here.
@@ -143,6 +145,7 @@ impl Stats {
             locks_refused: 0,
             lock_waits: 0,
             offers: 0,
+            evicted_clients: 0,
             batches: 0,
             foreign_parts: 0,
             commands: Vec::new(),

@@ -43,9 +43,9 @@ impl Replication {
             count: env.shards(),
         };
         let seed = env.rng().next_u64();
-        self.install = Some(Box::new(Install::Loading(IncomingSnapshot::new(
-            Keyspace::with_partition(seed, partition),
-        ))));
+        let mut keyspace = Keyspace::with_partition(seed, partition);
+        crate::store::track_access(&mut keyspace, env.settings(), env.eviction());
+        self.install = Some(Box::new(Install::Loading(IncomingSnapshot::new(keyspace))));
         self.tell_node(NodeMessage::Syncing);
     }
 

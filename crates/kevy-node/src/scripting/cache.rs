@@ -5,11 +5,11 @@ use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use kevy_lua::{ScriptFlags, sha1_digits};
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
 
-/// How many scripts are kept; then the oldest are forgotten.
+/// How many scripts of `SCRIPT LOAD` are kept, and as many of `EVAL`; then the oldest of that kind are forgotten.
 pub(crate) const CACHED_SCRIPTS: usize = 65_536;
-/// How many bytes of scripts are kept; then the oldest are forgotten.
+/// The same in bytes.
 pub(crate) const CACHED_SCRIPT_BYTES: usize = 64 * 1024 * 1024;
 /// What a script costs beside its text, in bytes, by estimate.
 const SCRIPT_OVERHEAD_BYTES: usize = 128;
@@ -29,18 +29,27 @@ pub(crate) struct Script {
     /// What its first line says, if it has one that says something.
     pub(crate) flags: Option<ScriptFlags>,
     pub(crate) analysis: Analysis,
+    /// It came by `SCRIPT LOAD`, so its clients may have no text to send again.
+    is_loaded: bool,
+    arrival: u64,
 }
 
 /// All scripts.
 #[derive(Debug, Default)]
 pub(crate) struct ScriptCache {
     scripts: HashMap<Digest, Script, FixedState>,
-    /// In the order of arrival.
-    order: VecDeque<Digest>,
-    source_bytes: usize,
+    /// Those of `EVAL`, and those of `SCRIPT LOAD`.
+    kinds: [Arrivals; 2],
+    arrivals: u64,
     flushes: u64,
     /// Grows whenever a script is forgotten.
     version: u64,
+}
+
+#[derive(Debug, Default)]
+struct Arrivals {
+    order: BTreeMap<u64, Digest>,
+    source_bytes: usize,
 }
 
 impl ScriptCache {
@@ -54,31 +63,55 @@ impl ScriptCache {
         if self.scripts.contains_key(&digest) {
             return;
         }
-        self.source_bytes += source.len();
-        self.order.push_back(digest);
-        let analysis = Analysis::of(&source);
-        self.scripts.insert(
-            digest,
-            Script {
-                source,
-                flags,
-                analysis,
-            },
-        );
-        while self.order.len() > 1
-            && (self.order.len() > CACHED_SCRIPTS || self.source_bytes > CACHED_SCRIPT_BYTES)
-        {
-            self.forget_oldest();
+        let script = Script {
+            analysis: Analysis::of(&source),
+            source,
+            flags,
+            is_loaded: false,
+            arrival: 0,
+        };
+        self.insert(digest, script);
+    }
+
+    /// From now on only other loaded scripts can take the place of this one.
+    pub(crate) fn keep(&mut self, digest: Digest) {
+        if let Some(script) = self.remove(&digest) {
+            let is_loaded = true;
+            self.insert(
+                digest,
+                Script {
+                    is_loaded,
+                    ..script
+                },
+            );
         }
     }
 
-    fn forget_oldest(&mut self) {
-        self.version += 1;
-        if let Some(digest) = self.order.pop_front()
-            && let Some(script) = self.scripts.remove(&digest)
+    fn insert(&mut self, digest: Digest, mut script: Script) {
+        self.arrivals += 1;
+        script.arrival = self.arrivals;
+        let kind = usize::from(script.is_loaded);
+        self.kinds[kind].source_bytes += script.source.len();
+        self.kinds[kind].order.insert(script.arrival, digest);
+        self.scripts.insert(digest, script);
+        while let Arrivals {
+            order,
+            source_bytes,
+        } = &self.kinds[kind]
+            && (order.len() > CACHED_SCRIPTS || *source_bytes > CACHED_SCRIPT_BYTES)
+            && let Some(&oldest) = order.values().next().filter(|of| **of != digest)
         {
-            self.source_bytes -= script.source.len();
+            self.version += 1;
+            self.remove(&oldest);
         }
+    }
+
+    fn remove(&mut self, digest: &Digest) -> Option<Script> {
+        let script = self.scripts.remove(digest)?;
+        let kind = &mut self.kinds[usize::from(script.is_loaded)];
+        kind.source_bytes -= script.source.len();
+        kind.order.remove(&script.arrival);
+        Some(script)
     }
 
     /// Forgets all.
@@ -106,7 +139,7 @@ impl ScriptCache {
 
     /// What they need, in bytes, by estimate.
     pub(crate) fn len_bytes(&self) -> usize {
-        self.source_bytes + self.len() * SCRIPT_OVERHEAD_BYTES
+        self.kinds[0].source_bytes + self.kinds[1].source_bytes + self.len() * SCRIPT_OVERHEAD_BYTES
     }
 }
 
@@ -137,6 +170,24 @@ pub(crate) fn digest_of(text: &[u8]) -> Option<Digest> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn scripts_of_eval_push_no_loaded_script_out() {
+        let (mut cache, source) = (
+            ScriptCache::default(),
+            Bytes::from(vec![b' '; CACHED_SCRIPT_BYTES / 4]),
+        );
+        for digit in b'0'..=b'9' {
+            cache.add([digit; 40], source.clone(), None);
+            if digit == b'1' {
+                cache.keep([b'0'; 40]);
+            }
+        }
+        let kept: Vec<_> = (b'0'..=b'9')
+            .filter(|digit| cache.get(&[*digit; 40]).is_some())
+            .collect();
+        assert_eq!(kept, b"06789");
+    }
 
     #[test]
     fn texts_of_one_length_have_digests_of_their_own() {

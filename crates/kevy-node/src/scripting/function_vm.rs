@@ -37,7 +37,9 @@ impl FunctionVm {
             .is_none_or(|known| known.code != library.code)
         {
             // On a replica nothing else removes what the primary has deleted.
-            loaded.retain(|name, _| libraries.get(name).is_some());
+            if loaded.len() > libraries.len() {
+                loaded.retain(|name, _| libraries.get(name).is_some());
+            }
             loaded.insert(name.to_owned(), vm.load_library(&library.code)?.1);
         }
         let function = loaded[name].function(args.at(1)).ok_or(NOT_FOUND)?;
@@ -45,8 +47,8 @@ impl FunctionVm {
         Ok((vm, code))
     }
 
-    /// Forgets the variables of the libraries for which `is_kept` says no.
-    pub(super) fn retain(&mut self, is_kept: impl Fn(&str) -> bool) {
-        self.loaded.retain(|name, _| is_kept(name));
+    /// Forgets the variables of some libraries.
+    pub(super) fn forget(&mut self, names: &[String]) {
+        names.iter().for_each(|name| _ = self.loaded.remove(name));
     }
 }

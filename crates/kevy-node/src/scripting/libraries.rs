@@ -8,6 +8,9 @@ use kevy_lua::Libraries;
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RequestBuffer, RespVersion};
 use std::collections::BTreeSet;
 
+/// A shard that is behind by more changes compares all libraries.
+const RECENT_CHANGES: usize = 256;
+
 impl Scripts {
     /// Carries out the subcommand `name`, and lets the other shards know. Appends what has to be logged in every store.
     /// `may_repeat`: the client sends it to every shard's port or to every member, so it is no error if it has been done already.
@@ -21,50 +24,64 @@ impl Scripts {
         logged: &mut Vec<RequestBuffer>,
     ) -> Result<(), ErrorReply> {
         self.sync_libraries();
-        let before = self.libraries.clone();
         let mut reply = Encoder::new(out, version);
-        match name {
-            "load" => reply.bulk(self.load_library(args, may_repeat, logged)?.as_bytes()),
-            "delete"
-                if may_repeat
-                    && self
-                        .libraries
-                        .get(&String::from_utf8_lossy(args.at(2)))
-                        .is_none() =>
-            {
-                reply.ok();
-            }
-            "delete" => self.delete_library(args, logged).map(|()| reply.ok())?,
-            "flush" => self.flush_libraries(args, logged).map(|()| reply.ok())?,
-            _ => self
-                .restore_libraries(args, may_repeat, logged)
-                .map(|()| reply.ok())?,
-        }
         // A library that was loaded again begins anew, even if its text is the same.
-        let text_of = |libraries: &Libraries, name: &str| {
-            libraries.get(name).map(|library| library.code.as_ptr())
+        let changed = match name {
+            "load" => {
+                let library = self.load_library(args, may_repeat, logged)?;
+                reply.bulk(library.as_bytes());
+                vec![library]
+            }
+            "delete" => {
+                let library = String::from_utf8_lossy(args.at(2)).into_owned();
+                // If it is not here, it may be on its way from another member.
+                if !may_repeat || self.libraries.get(&library).is_some() {
+                    self.delete_library(args, logged)?;
+                }
+                reply.ok();
+                vec![library]
+            }
+            _ => {
+                let before = self.libraries.clone();
+                match name {
+                    "flush" => self.flush_libraries(args, logged)?,
+                    _ => self.restore_libraries(args, may_repeat, logged)?,
+                }
+                reply.ok();
+                differing_names(&before, &self.libraries)
+            }
         };
-        self.shared
-            .functions
-            .lock()
-            .retain(|name| text_of(&before, name) == text_of(&self.libraries, name));
-        let libraries = self.libraries.iter();
-        let texts = libraries.map(|(name, library)| (name.to_owned(), library.code.clone()));
+        self.publish_libraries(changed, at);
+        Ok(())
+    }
+
+    fn publish_libraries(&mut self, changed: Vec<String>, at: Option<u64>) {
+        self.shared.functions.lock().forget(&changed);
         self.libraries_version += 1;
         let mut shared = self.shared.libraries.lock();
-        (shared.version, shared.texts) = (self.libraries_version, texts.collect());
-        if let Some(at) = at {
-            let names = before.iter().chain(self.libraries.iter());
-            let mut changed: BTreeSet<_> = names.map(|(name, _)| name).collect();
-            changed.retain(|name| text_of(&before, name) != text_of(&self.libraries, name));
-            // It may be on its way from another member.
-            let deleted = (name == "delete").then(|| String::from_utf8_lossy(args.at(2)));
-            changed.extend(deleted.as_deref());
-            for name in changed {
-                shared.note_change(name, at);
-            }
+        shared.version = self.libraries_version;
+        if let ([name], true) = (
+            &changed[..],
+            std::mem::replace(&mut self.mirrors_libraries, true),
+        ) {
+            match self.libraries.get(name) {
+                Some(library) => shared.texts.insert(name.clone(), library.code.clone()),
+                None => shared.texts.remove(name),
+            };
+            shared.recent.truncate(RECENT_CHANGES - 1);
+            shared.recent.push_front(name.clone());
+        } else {
+            let all = self.libraries.iter();
+            shared.texts = all
+                .map(|(name, of)| (name.to_owned(), of.code.clone()))
+                .collect();
+            shared.recent.clear();
         }
-        Ok(())
+        if let Some(at) = at {
+            changed
+                .into_iter()
+                .for_each(|name| shared.note_change(&name, at));
+        }
     }
 
     /// Loads what clients of other shards have changed.
@@ -73,25 +90,32 @@ impl Scripts {
         if shared.version == self.libraries_version || self.is_running {
             return;
         }
-        let (version, mut texts) = (shared.version, shared.texts.clone());
+        let behind = (shared.version - self.libraries_version) as usize;
+        let names: BTreeSet<&str> = if self.mirrors_libraries && behind <= shared.recent.len() {
+            shared.recent.range(..behind).map(String::as_str).collect()
+        } else {
+            let own = self.libraries.iter().map(|(name, _)| name);
+            own.chain(shared.texts.keys().map(String::as_str)).collect()
+        };
+        let is_outdated =
+            |name: &&str| shared.texts.get(*name) != self.libraries.get(name).map(|of| &of.code);
+        let outdated = names.into_iter().filter(is_outdated);
+        let outdated: Vec<_> = outdated
+            .map(|name| (name.to_owned(), shared.texts.get(name).cloned()))
+            .collect();
+        self.libraries_version = shared.version;
         drop(shared);
-        self.libraries_version = version;
-        let mut outdated = Vec::new();
-        for (name, library) in self.libraries.iter() {
-            if texts.get(name) == Some(&library.code) {
-                texts.remove(name);
-            } else {
-                outdated.push(name.to_owned());
-            }
+        for (name, _) in &outdated {
+            self.libraries.remove(name);
         }
-        for name in outdated {
-            self.libraries.remove(&name);
-        }
-        for (name, text) in texts {
-            if !self.replay_libraries(loading_effect(&text).args()) {
+        let mut is_whole = true;
+        for (name, text) in outdated {
+            if text.is_some_and(|text| !self.replay_on_libraries(loading_effect(&text).args())) {
                 tracing::error!(shard = self.shard.0, "the library {name} cannot be loaded");
+                is_whole = false;
             }
         }
+        self.mirrors_libraries = is_whole;
     }
 
     /// What rebuilds all libraries, for a snapshot. The store's latch is held, so they match its log.
@@ -238,6 +262,7 @@ impl Scripts {
     pub(crate) fn replace_libraries(&mut self, effects: &[RequestBuffer]) {
         self.sync_libraries();
         self.libraries.clear();
+        self.mirrors_libraries = false;
         for effect in effects {
             if !self.replay_libraries(effect.args()) {
                 tracing::error!(
@@ -251,6 +276,11 @@ impl Scripts {
     /// Carries out a change of the libraries that the log tells of; whether it is one and could be.
     pub(crate) fn replay_libraries(&mut self, effect: Args<'_>) -> bool {
         self.sync_libraries();
+        self.mirrors_libraries = false;
+        self.replay_on_libraries(effect)
+    }
+
+    fn replay_on_libraries(&mut self, effect: Args<'_>) -> bool {
         match effect.get(1) {
             Some(b"LOAD") => {
                 let vm = self.take_vm();
@@ -273,6 +303,19 @@ impl Scripts {
             Some(_) | None => false,
         }
     }
+}
+
+fn differing_names(before: &Libraries, after: &Libraries) -> Vec<String> {
+    let text_of = |all: &Libraries, name: &str| all.get(name).map(|library| library.code.as_ptr());
+    let names: BTreeSet<_> = before
+        .iter()
+        .chain(after.iter())
+        .map(|(name, _)| name)
+        .collect();
+    let differing = names
+        .into_iter()
+        .filter(|name| text_of(before, name) != text_of(after, name));
+    differing.map(String::from).collect()
 }
 
 fn loading_effect(code: &[u8]) -> RequestBuffer {

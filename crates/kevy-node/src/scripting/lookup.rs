@@ -26,7 +26,13 @@ impl Scripts {
 
     /// `SCRIPT LOAD`, on the shard of the connection: the digest.
     pub(crate) fn load_script(&mut self, source: &[u8]) -> Result<String, ErrorReply> {
-        Ok(self.learn_script(source)?.name().to_owned())
+        let (code, digest) = (self.learn_script(source)?, self.recent.digest(source));
+        self.change_cache(|cache| {
+            // Another shard may have made it forget the script meanwhile.
+            cache.add(digest, Bytes::copy_from_slice(source), code.flags());
+            cache.keep(digest);
+        });
+        Ok(code.name().to_owned())
     }
 
     /// Keeps a script that may be new, if it compiles.

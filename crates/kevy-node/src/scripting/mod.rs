@@ -34,7 +34,7 @@ use kevy_proto::ids::ShardId;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
 use parking_lot::{ArcMutexGuard, Mutex, RawMutex, RwLock};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
@@ -56,6 +56,8 @@ pub(crate) struct Scripts {
     libraries: Libraries,
     /// The change of the shared libraries that `libraries` has.
     libraries_version: u64,
+    /// The libraries are the shared texts of that version. A log or a primary changes them for one shard alone.
+    mirrors_libraries: bool,
     /// How often the cache had been flushed when `vm` last ran a script.
     flushes: u64,
     is_running: bool,
@@ -94,6 +96,8 @@ struct SharedLibraries {
     version: u64,
     /// By name.
     texts: BTreeMap<String, Bytes>,
+    /// For each of the last versions, the one library in which it differs from that before it.
+    recent: VecDeque<String>,
     /// With scopes: when each was last loaded or deleted on any member, in Unix milliseconds. It is not stored.
     changed_at: BTreeMap<String, u64>,
 }
@@ -116,6 +120,7 @@ impl Scripts {
             last_known: None,
             libraries: Libraries::default(),
             libraries_version: 0,
+            mirrors_libraries: false,
             flushes: 0,
             is_running: false,
         }

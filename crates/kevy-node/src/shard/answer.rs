@@ -13,6 +13,7 @@ use kevy_member::Written;
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
+use std::collections::BTreeSet;
 
 impl Shard {
     /// Answers a question about this shard, or does what was asked.
@@ -168,7 +169,7 @@ impl Shard {
     fn summary_with(&self, histograms: bool) -> Box<Summary> {
         Box::new(Summary {
             histograms: histograms.then(|| self.metrics.histograms().clone()),
-            ..self.summary()
+            ..self.counters()
         })
     }
 
@@ -193,21 +194,28 @@ impl Shard {
     }
 
     fn client_lines(&self, filter: &ClientFilter) -> Vec<(u64, String)> {
-        let sessions = self
-            .clients
-            .sessions()
-            .filter(|session| filter.suits(session, self.env.now().monotonic));
-        sessions
+        (self.sessions_of(filter))
             .map(|session| (session.id.0, self.client_line(session)))
             .collect()
+    }
+
+    fn sessions_of(&self, filter: &ClientFilter) -> impl Iterator<Item = &Session> {
+        let ids: BTreeSet<_> = filter.ids.iter().copied().map(ConnectionId).collect();
+        let named = ids
+            .into_iter()
+            .filter_map(|id| self.clients.find_session(id));
+        let all = self
+            .clients
+            .sessions()
+            .take_while(|_| filter.ids.is_empty());
+        all.chain(named)
+            .filter(|session| filter.suits(session, self.env.now().monotonic))
     }
 
     /// Closes the sessions that suit, the asking one (which waits for the answer) only after its reply.
     fn kill(&mut self, filter: &ClientFilter) -> usize {
         let victims: Vec<Slot> = self
-            .clients
-            .sessions()
-            .filter(|session| filter.suits(session, self.env.now().monotonic))
+            .sessions_of(filter)
             .map(|session| session.slot)
             .collect();
         for &slot in &victims {

@@ -227,6 +227,7 @@ impl Shard {
         if session.is_drained() {
             self.close(slot);
         }
+        self.clients.count_memory(&self.env, slot);
     }
 
     /// The client has closed its side: what it sent still runs, and is answered. Said again, it means that the client is gone.

@@ -14,6 +14,7 @@ impl Shard {
             self.durability.sync_for_others(&self.env, &self.stores);
         }
         self.durability.look_again();
+        self.clients.sample_buffers();
         for slot in self.clients.idle_clients(&self.env) {
             self.close(slot);
         }
@@ -50,6 +51,7 @@ impl Shard {
         let keyspace = &self.own_store().keyspace;
         let (keys, used_bytes) = (keyspace.len(), keyspace.used_bytes());
         self.plan_compaction();
+        self.stores.refresh_rank(self.env.now());
         self.note_key_count(keys);
         self.metrics.stats().sample(self.env.now(), used_bytes);
         self.with_log(|log, env, stores, _| log.want_snapshot_if_due(env, stores));

@@ -72,7 +72,8 @@ impl Shard {
         let limit = self.env.settings().server.maxmemory;
         let reclaimer = self.stores.reclaimer().inspect(|of| of.note_limit(limit));
         let resident = reclaimer.map_or(0, Reclaimer::resident_bytes);
-        let grown = resident.saturating_sub(self.env.config().process.startup_bytes);
+        let uncounted = self.env.config().process.startup_bytes + self.stores.foreign_bytes();
+        let grown = resident.saturating_sub(uncounted);
         let is_fragmented = limit > 0 && grown.saturating_sub(limit) > limit / FRAGMENTED_PART;
         let keyspace = &self.stores.own().keyspace;
         let (keys, evicted) = (keyspace.len() as u64, keyspace.stats().evicted);

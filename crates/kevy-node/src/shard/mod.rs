@@ -152,6 +152,14 @@ impl Shard {
     /// Takes the settings that [`ShardConfig`] has no field for. To be called on every shard before its first turn.
     pub fn set_startup(&mut self, startup: kevy_config::Startup) {
         self.env.set_startup(startup);
+        if self.stores.has_joined() {
+            for id in self.env.all_shards() {
+                self.latch_alone(id);
+                self.clients
+                    .configure_store(&self.env, &mut self.stores, id);
+                self.stores.release();
+            }
+        }
     }
 
     /// Names the commit that the program was built from, for `INFO`.
@@ -188,6 +196,7 @@ impl Shard {
         }
         self.set_time(now);
         self.clients.make_room_for_mail(&mut self.env, &self.stores);
+        self.evict_clients();
         self.end_pause_if_due();
         self.clients
             .end_overdue_waits(&mut self.env, &mut self.metrics, &self.stores);

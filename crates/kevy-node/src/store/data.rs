@@ -7,6 +7,7 @@ use super::readers::TrackingTable;
 use super::waiters::Waiters;
 use super::watches::Watches;
 use crate::base::Env;
+use kevy_config::eviction::Eviction;
 use kevy_config::{MaxmemoryPolicy, Settings};
 use kevy_engine::Effects;
 use kevy_engine::keyspace::{EvictionPolicy, ExpiryMode, Keyspace, RenameByName};
@@ -36,6 +37,9 @@ pub(crate) struct Store {
     pub(super) is_limited: bool,
     /// This store's part of the process-wide count of memory.
     pub(super) reported_bytes: usize,
+    pub(super) policy: EvictionPolicy,
+    /// How many keys could go when it was last sampled, unless what it published then is void.
+    pub(super) ranked_keys: Option<usize>,
 }
 
 impl Store {
@@ -55,16 +59,19 @@ impl Store {
             changes: 0,
             is_limited: false,
             reported_bytes: 0,
+            policy: EvictionPolicy::NoEviction,
+            ranked_keys: None,
         };
-        store.configure(settings);
+        store.configure(settings, Eviction::default());
         store
     }
 
     /// Takes the settings that concern keys.
-    pub(crate) fn configure(&mut self, settings: &Settings) {
+    pub(crate) fn configure(&mut self, settings: &Settings, eviction: Eviction) {
         self.is_limited = settings.server.maxmemory > 0;
+        (self.policy, self.ranked_keys) = (eviction_policy(settings), None);
         let keyspace = &mut self.keyspace;
-        keyspace.set_access_tracking(eviction_policy(settings).tracking());
+        track_access(keyspace, settings, eviction);
         keyspace.set_encoding_limits(settings.encoding.limits);
         keyspace.set_longest_string(settings.server.proto_max_bulk_len as usize);
         keyspace.want_events(settings.monitoring.notify_keyspace_events);
@@ -124,6 +131,14 @@ fn rename_by_name(settings: &Settings) -> RenameByName {
     } else {
         RenameByName::WithinPartition
     }
+}
+
+/// Lets a keyspace note what eviction needs.
+pub(crate) fn track_access(keyspace: &mut Keyspace, settings: &Settings, eviction: Eviction) {
+    keyspace.track_access_for(eviction_policy(settings));
+    keyspace.set_tiny_lfu(eviction.is_tiny_lfu);
+    keyspace.set_lfu_rates(eviction.lfu_log_factor, eviction.lfu_decay_time);
+    keyspace.set_eviction_samples(settings.memory.maxmemory_samples);
 }
 
 /// The engine's name for `maxmemory-policy`.

@@ -15,8 +15,8 @@ use kevy_proto::time::UnixMillis;
 use parking_lot::{ArcMutexGuard, Mutex, RawMutex};
 use smallvec::SmallVec;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU8;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicU8, AtomicUsize};
 use std::time::Duration;
 
 /// How often a taken latch is looked at before the attempt fails: a few microseconds, longer than most commands hold it.
@@ -34,15 +34,6 @@ pub(super) struct Table {
     permit: Arc<Mutex<CachePadded<()>>>,
     /// By store: how often the present holder of its latch was found there, up to [`STALLED`].
     stalled: Box<[AtomicU8]>,
-    /// Memory of all keys and values. Kept up only under `maxmemory`, as are `sizes`.
-    used_bytes: CachePadded<AtomicUsize>,
-    sizes: Box<[CachePadded<Size>]>,
-}
-
-#[derive(Debug, Default)]
-struct Size {
-    keys: AtomicUsize,
-    expiring: AtomicUsize,
 }
 
 /// One shard's hold on a store.
@@ -57,53 +48,14 @@ impl Table {
     pub(crate) fn new(stores: impl Iterator<Item = Store>) -> Self {
         let stores: Box<[_]> = stores.map(|store| Arc::new(Mutex::new(store))).collect();
         Self {
-            sizes: stores.iter().map(|_| CachePadded::default()).collect(),
             stalled: stores.iter().map(|_| AtomicU8::new(0)).collect(),
             by_shard: stores,
             permit: Arc::default(),
-
-            used_bytes: CachePadded::default(),
         }
-    }
-
-    fn report(&self, id: ShardId, store: &mut Store) {
-        let used = store.keyspace.used_bytes();
-        let before = std::mem::replace(&mut store.reported_bytes, used);
-        if used != before {
-            self.used_bytes
-                .fetch_add(used.wrapping_sub(before), Relaxed);
-        }
-        let size = &self.sizes[id.index()];
-        size.keys.store(store.keyspace.len(), Relaxed);
-        size.expiring.store(store.keyspace.expires_len(), Relaxed);
     }
 }
 
 impl Stores {
-    /// Memory of all keys and values, while `maxmemory` is set.
-    pub(crate) fn used_bytes(&self) -> u64 {
-        self.shared.table.used_bytes.load(Relaxed) as u64
-    }
-
-    /// The same, with what a latched store has not reported yet.
-    pub(crate) fn used_bytes_with(&self, id: ShardId) -> u64 {
-        let store = self.latched(id);
-        (self.used_bytes() + store.keyspace.used_bytes() as u64)
-            .saturating_sub(store.reported_bytes as u64)
-    }
-
-    /// For each store the number of its keys, or of those that expire.
-    pub(crate) fn key_counts(&self, only_expiring: bool) -> impl Iterator<Item = u64> {
-        self.shared.table.sizes.iter().map(move |size| {
-            let count = if only_expiring {
-                &size.expiring
-            } else {
-                &size.keys
-            };
-            count.load(Relaxed) as u64
-        })
-    }
-
     /// The stores of the unit at work, in the order in which it came to them.
     #[inline]
     pub(crate) fn held(&self) -> &[ShardId] {
@@ -321,7 +273,7 @@ impl Stores {
                 "effects are committed under their latch"
             );
             if store.is_limited {
-                self.shared.table.report(id, store);
+                self.shared.ranking.report(id, store);
             }
             if store.keyspace.has_garbage() {
                 let reclaimer = self.reclaimer.as_deref();

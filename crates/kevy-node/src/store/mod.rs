@@ -14,6 +14,7 @@ pub mod lock_table;
 mod log_buffer;
 mod log_positions;
 mod ordered_slots;
+mod ranking;
 mod readers;
 mod reclaiming;
 mod shared;
@@ -26,7 +27,7 @@ pub(crate) use admission::Admission;
 use admission::AdmissionView;
 use claims::Claims;
 pub(crate) use claims::Waiting;
-pub(crate) use data::{Store, eviction_policy, key_of};
+pub(crate) use data::{Store, eviction_policy, key_of, track_access};
 pub(crate) use database_key::{DatabaseKey, KeyRef};
 use feeding::Feeding;
 pub(crate) use feeding::ScopeSet;
@@ -50,7 +51,6 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 pub(crate) use waiters::BlockedRequest;
-pub(crate) use watches::WATCHED_KEYS_PER_CONNECTION;
 use watermark::Watermark;
 pub(crate) use watermark::{Dependencies, StreamProgress};
 
@@ -78,6 +78,8 @@ pub(crate) struct Stores {
     due_logs: Vec<ShardId>,
     /// A commit has filled a log buffer to [`EARLY_LOG_BYTES`].
     has_large_commits: bool,
+    /// How far eviction had come in all stores at the last cron.
+    evicted_before: u64,
     reclaimer: Option<Box<dyn Reclaimer>>,
 }
 
@@ -98,6 +100,7 @@ impl Stores {
             claims: Claims::default(),
             due_logs: Vec::new(),
             has_large_commits: false,
+            evicted_before: 0,
             reclaimer: None,
         }
     }

@@ -6,6 +6,9 @@ use hashbrown::HashMap;
 use kevy_proto::ids::ConnectionId;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// This part of the keys is chosen to go at a time.
+const VICTIMS_PART: usize = 64;
+
 /// What one store knows for client-side caches.
 #[derive(Debug, Default)]
 pub(crate) struct TrackingTable {
@@ -16,6 +19,9 @@ pub(crate) struct TrackingTable {
     /// The same in every store.
     listeners: BTreeMap<Bytes, BTreeSet<ConnectionId>>,
     longest_prefix: usize,
+    prefixes_of: BTreeMap<ConnectionId, Vec<Bytes>>,
+    /// The keys that go next. Finding the first of a hash table gets slower with each that is removed.
+    victims: Vec<Bytes>,
 }
 
 impl TrackingTable {
@@ -52,32 +58,54 @@ impl TrackingTable {
 
     pub(crate) fn forget_readers(&mut self) {
         self.readers = HashMap::default();
-        self.items = 0;
+        (self.items, self.victims) = (0, Vec::new());
     }
 
     /// A key to give up, if there are more than `limit`.
-    pub(crate) fn victim_above(&self, limit: usize) -> Option<Bytes> {
-        (self.keys() > limit)
-            .then(|| self.readers.keys().next().cloned())
-            .flatten()
+    pub(crate) fn victim_above(&mut self, limit: usize) -> Option<Bytes> {
+        while self.keys() > limit {
+            match self.victims.pop() {
+                Some(key) if self.readers.contains_key(&key) => return Some(key),
+                Some(_) => {}
+                None => {
+                    let count = self.readers.capacity().div_ceil(VICTIMS_PART);
+                    self.victims
+                        .extend(self.readers.keys().take(count).cloned());
+                }
+            }
+        }
+        None
     }
 
     pub(crate) fn add_listener(&mut self, listener: ConnectionId, prefixes: &[Bytes]) {
         for prefix in prefixes {
             self.longest_prefix = self.longest_prefix.max(prefix.len());
-            self.listeners
+            if self
+                .listeners
                 .entry(prefix.clone())
                 .or_default()
-                .insert(listener);
+                .insert(listener)
+            {
+                self.prefixes_of
+                    .entry(listener)
+                    .or_default()
+                    .push(prefix.clone());
+            }
         }
     }
 
     pub(crate) fn remove_listener(&mut self, listener: ConnectionId) {
-        self.listeners.retain(|_, listeners| {
-            listeners.remove(&listener);
-            !listeners.is_empty()
-        });
-        self.longest_prefix = self.listeners.keys().map(Bytes::len).max().unwrap_or(0);
+        for prefix in self.prefixes_of.remove(&listener).unwrap_or_default() {
+            if let Some(listeners) = self.listeners.get_mut(&prefix) {
+                listeners.remove(&listener);
+                if listeners.is_empty() {
+                    self.listeners.remove(&prefix);
+                }
+            }
+        }
+        if self.listeners.is_empty() {
+            self.longest_prefix = 0;
+        }
     }
 
     /// Who listens for a prefix of `key`, and for which.

@@ -6,6 +6,7 @@ use super::latches::Table;
 use super::ledger::Ledger;
 use super::log_positions::LogPositions;
 use super::ordered_slots::OrderedSlots;
+use super::ranking::Ranking;
 use super::reclaiming::LazyFree;
 use super::watermark::Watermark;
 use crate::base::ShardConfig;
@@ -26,6 +27,7 @@ pub(crate) const BACKLOG_BYTES: usize = 64 * 1024 * 1024;
 #[derive(Debug)]
 pub(crate) struct SharedStores {
     pub(super) table: Table,
+    pub(super) ranking: Ranking,
     pub(super) admissions: Admissions,
     pub(super) ledger: CachePadded<Ledger>,
     pub(super) log_positions: LogPositions,
@@ -64,6 +66,7 @@ impl SharedStores {
 
         Self {
             table: Table::new(stores),
+            ranking: Ranking::new(shards),
             admissions: Admissions::new(shards, &Admission::initial(config)),
             ledger: CachePadded::default(),
             log_positions: LogPositions::new(shards),

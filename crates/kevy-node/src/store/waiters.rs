@@ -6,9 +6,9 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use kevy_engine::commands::{claims_idle_entries, has_idle_entries};
 use kevy_engine::keyspace::Entry;
-use kevy_engine::{Awaited, Command, Keyspace};
+use kevy_engine::{Awaited, Command, Keyspace, WaiterKind};
 use kevy_proto::ids::{ConnectionId, ShardId};
-use kevy_proto::resp::{RequestBuffer, RespVersion};
+use kevy_proto::resp::{Args, RequestBuffer, RespVersion};
 use kevy_proto::time::Now;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,19 +37,28 @@ pub(crate) struct BlockedRequest {
 pub(crate) struct Waiters {
     next_place: u64,
     /// Invariant: no queue is empty.
-    queues: HashMap<DatabaseKey, BTreeMap<u64, Arc<BlockedRequest>>, FixedState>,
+    queues: HashMap<DatabaseKey, Queue, FixedState>,
     by_connection: HashMap<ConnectionId, Registered, FixedState>,
     /// How many are [`BlockedRequest::is_ordered`].
     ordered: usize,
     ordered_slots: Arc<OrderedSlots>,
-    /// How many read for a consumer group, and so must hear that their key is gone.
-    consumers: usize,
-    /// Those that also claim idle entries.
+    /// How many keys are awaited for a consumer group, whose readers must hear that the key is gone.
+    keys_of_consumers: usize,
+    /// The readers that claim idle entries.
     claimers: BTreeSet<ConnectionId>,
+}
+
+/// The waiters of one key by their places, for each kind of them. What is of no use to the first of a kind is to none.
+#[derive(Debug, Default)]
+struct Queue {
+    /// Invariant: none is empty.
+    by_kind: BTreeMap<WaiterKind, BTreeMap<u64, Arc<BlockedRequest>>>,
+    consumers: usize,
 }
 
 #[derive(Debug)]
 struct Registered {
+    kind: WaiterKind,
     place: u64,
     keys: Vec<DatabaseKey>,
     waiter: Arc<BlockedRequest>,
@@ -63,7 +72,7 @@ impl Waiters {
             by_connection: HashMap::default(),
             ordered: 0,
             ordered_slots,
-            consumers: 0,
+            keys_of_consumers: 0,
             claimers: BTreeSet::new(),
         }
     }
@@ -83,22 +92,24 @@ impl Waiters {
         self.queues.contains_key(&key)
     }
 
+    /// Whether an effect on a key may be of use to a waiter.
+    pub(crate) fn awaits(&self, key: KeyRef<'_>, effect: Args<'_>) -> bool {
+        self.queues
+            .get(&key)
+            .is_some_and(|queue| match effect.at(0) {
+                b"XACK" | b"XDEL" | b"XTRIM" => false,
+                b"XGROUP" | b"XCLAIM" => queue.consumers > 0,
+                _ => true,
+            })
+    }
+
     pub(crate) fn keys(&self) -> impl Iterator<Item = &DatabaseKey> {
         self.queues.keys()
     }
 
     /// How many keys are waited for, and how many of them by somebody who must hear that the key is gone.
     pub(crate) fn key_counts(&self) -> (usize, usize) {
-        let has_consumer = |queue: &&BTreeMap<u64, Arc<BlockedRequest>>| {
-            queue
-                .values()
-                .any(|waiter| waiter.awaited == Awaited::Group)
-        };
-        let by_consumers = match self.consumers {
-            0 => 0,
-            _ => self.queues.values().filter(has_consumer).count(),
-        };
-        (self.queues.len(), by_consumers)
+        (self.queues.len(), self.keys_of_consumers)
     }
 
     /// The keys at which an entry may have become idle enough for a waiting `XREADGROUP .. CLAIM`.
@@ -133,11 +144,11 @@ impl Waiters {
             .or_insert_with(|| {
                 self.next_place += 1;
                 self.ordered += usize::from(waiter.is_ordered);
-                self.consumers += usize::from(waiter.awaited == Awaited::Group);
                 if waiter.awaited == Awaited::Group && claims_idle_entries(waiter.request.args()) {
                     self.claimers.insert(waiter.connection);
                 }
                 Registered {
+                    kind: waiter.awaited.kind(waiter.request.args()),
                     place: self.next_place,
                     keys: Vec::new(),
                     waiter: Arc::clone(waiter),
@@ -153,11 +164,18 @@ impl Waiters {
         let key = KeyRef::new(waiter.database, key);
         registered.keys.push(key.owned());
         let queue = self.queues.entry(key.owned()).or_default();
-        queue.insert(registered.place, Arc::clone(waiter));
+        let alike = queue.by_kind.entry(registered.kind.clone()).or_default();
+        if alike.insert(registered.place, Arc::clone(waiter)).is_none()
+            && waiter.awaited == Awaited::Group
+        {
+            self.keys_of_consumers += usize::from(queue.consumers == 0);
+            queue.consumers += 1;
+        }
     }
 
     pub(crate) fn remove(&mut self, connection: ConnectionId) {
         let Some(Registered {
+            kind,
             place,
             keys,
             waiter,
@@ -166,15 +184,23 @@ impl Waiters {
             return;
         };
         self.ordered -= usize::from(waiter.is_ordered);
-        self.consumers -= usize::from(waiter.awaited == Awaited::Group);
         self.claimers.remove(&connection);
         for key in keys {
             if waiter.is_ordered {
                 self.ordered_slots.remove(&key.key);
             }
-            if let Some(queue) = self.queues.get_mut(&key) {
-                queue.remove(&place);
-                if queue.is_empty() {
+            if let Some(queue) = self.queues.get_mut(&key)
+                && let Some(alike) = queue.by_kind.get_mut(&kind)
+                && alike.remove(&place).is_some()
+            {
+                if alike.is_empty() {
+                    queue.by_kind.remove(&kind);
+                }
+                if waiter.awaited == Awaited::Group {
+                    queue.consumers -= 1;
+                    self.keys_of_consumers -= usize::from(queue.consumers == 0);
+                }
+                if queue.by_kind.is_empty() {
                     self.queues.remove(&key);
                 }
             }
@@ -186,14 +212,12 @@ impl Waiters {
         &self,
         key: KeyRef<'_>,
         entry: Option<&Entry>,
-        place: u64,
+        (place, now): (u64, Now),
     ) -> Option<(u64, Arc<BlockedRequest>)> {
-        if entry.is_none() && self.consumers == 0 {
-            return None;
-        }
-        let mut behind = self.queues.get(&key)?.range(place + 1..);
-        let (place, waiter) =
-            behind.find(|(_, waiter)| waiter.awaited.suits(entry, waiter.request.args()))?;
+        let kinds = self.queues.get(&key)?.by_kind.iter();
+        let suited = kinds.filter(|(kind, _)| kind.suits(entry, now));
+        let firsts = suited.filter_map(|(_, alike)| alike.range(place + 1..).next());
+        let (place, waiter) = firsts.min_by_key(|(place, _)| **place)?;
         Some((*place, Arc::clone(waiter)))
     }
 }

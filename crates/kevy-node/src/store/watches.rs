@@ -8,9 +8,7 @@ use foldhash::quality::FixedState;
 use hashbrown::HashMap;
 use kevy_proto::ids::ConnectionId;
 use kevy_proto::time::Now;
-
-/// How many keys one connection may watch.
-pub(crate) const WATCHED_KEYS_PER_CONNECTION: usize = 4096;
+use std::collections::BTreeSet;
 
 /// The watched keys of one shard.
 #[derive(Debug, Default)]
@@ -23,8 +21,8 @@ pub(crate) struct Watches {
 struct WatchedKey {
     /// Whether it was there before the command at work; only kept up to date for commands that empty the key space.
     existed: bool,
-    /// Invariant: not empty.
-    watchers: Vec<ConnectionId>,
+    /// Those that it has not hit yet, each behind whether it was there when the watch began. Invariant: not empty.
+    watchers: BTreeSet<(bool, ConnectionId)>,
 }
 
 #[derive(Debug, Default)]
@@ -40,22 +38,21 @@ impl Watches {
         self.by_connection.is_empty()
     }
 
+    /// The connection does not watch the key yet.
     pub(crate) fn add(&mut self, connection: ConnectionId, key: KeyRef<'_>, exists: bool) {
         let watchers = &mut self.by_key.entry(key.owned()).or_default().watchers;
-        if !watchers.contains(&connection) {
-            watchers.push(connection);
-            let watcher = self.by_connection.entry(connection).or_default();
-            watcher.keys.push((key.owned(), exists));
-        }
+        watchers.insert((exists, connection));
+        let watcher = self.by_connection.entry(connection).or_default();
+        watcher.keys.push((key.owned(), exists));
     }
 
     pub(crate) fn remove(&mut self, connection: ConnectionId) {
         let Some(watcher) = self.by_connection.remove(&connection) else {
             return;
         };
-        for (key, _) in watcher.keys {
+        for (key, existed) in watcher.keys {
             if let Some(watched) = self.by_key.get_mut(&key) {
-                watched.watchers.retain(|other| *other != connection);
+                watched.watchers.remove(&(existed, connection));
                 if watched.watchers.is_empty() {
                     self.by_key.remove(&key);
                 }
@@ -63,27 +60,30 @@ impl Watches {
         }
     }
 
-    /// A key has changed.
+    /// A key has changed. Further changes are no news to its watchers, and so cost nothing.
     pub(crate) fn hit(&mut self, key: KeyRef<'_>) {
-        let Some(watched) = self.by_key.get(&key) else {
-            return;
-        };
-        for connection in &watched.watchers {
-            if let Some(watcher) = self.by_connection.get_mut(connection) {
-                watcher.hit = true;
-            }
+        if let Some(watched) = self.by_key.remove(&key) {
+            self.mark(watched.watchers);
         }
     }
 
     /// What a stream knows beside its entries was changed: that is news only of a stream that was not there.
     pub(crate) fn hit_beside_entries(&mut self, key: KeyRef<'_>) {
-        let Some(watched) = self.by_key.get(&key) else {
+        let Some(watched) = self.by_key.get_mut(&key) else {
             return;
         };
-        for connection in &watched.watchers {
-            if let Some(watcher) = self.by_connection.get_mut(connection) {
-                let mut keys = watcher.keys.iter();
-                watcher.hit |= keys.any(|(own, existed)| own.borrowed() == key && !existed);
+        let others = watched.watchers.split_off(&(true, ConnectionId(0)));
+        let hit = std::mem::replace(&mut watched.watchers, others);
+        if watched.watchers.is_empty() {
+            self.by_key.remove(&key);
+        }
+        self.mark(hit);
+    }
+
+    fn mark(&mut self, watchers: BTreeSet<(bool, ConnectionId)>) {
+        for (_, connection) in watchers {
+            if let Some(watcher) = self.by_connection.get_mut(&connection) {
+                watcher.hit = true;
             }
         }
     }
@@ -117,7 +117,7 @@ impl Store {
             if is_replaced(key.database)
                 && (watched.existed || exists(&mut self.keyspace, key.borrowed(), now))
             {
-                for connection in &watched.watchers {
+                for (_, connection) in &watched.watchers {
                     if let Some(watcher) = self.watches.by_connection.get_mut(connection) {
                         watcher.hit = true;
                     }

@@ -85,7 +85,7 @@ impl Removal {
             let awaits = references == References::Await;
             let read = stream
                 .groups()
-                .filter(|_| awaits)
+                .take_while(|_| awaits)
                 .map(|(_, group)| group.last_id);
             let (entries, last) = (stream.entries(), read.min().unwrap_or(StreamId::MAX));
             let mut ids = entries.trimmable(trim, last, |id| awaits && stream.is_needed(id));

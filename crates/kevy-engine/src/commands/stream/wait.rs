@@ -75,22 +75,27 @@ pub fn request_for_stream(args: Args<'_>, key: &[u8]) -> RequestBuffer {
     request
 }
 
-/// Whether `XREADGROUP` with `args` has anything to say now that `entry` is at one of its keys: entries that its group was
-/// not given or that it may claim, or that there is no such group.
-pub(crate) fn group_has_news(entry: Option<&Entry>, args: Args<'_>) -> bool {
+/// The group of an `XREADGROUP`, and the idle time from which it claims entries.
+pub(crate) fn awaited_group(args: Args<'_>) -> Option<(&[u8], Option<i64>)> {
+    let group = parse(args)?.group?;
+    Some((group.name, group.min_idle_ms))
+}
+
+/// Whether a reader of a group has anything to say now that `entry` is at one of its keys: entries that the group was not given, or
+/// that were delivered by `claims_by_ms`, or that there is no such group.
+pub(crate) fn group_has_news(
+    entry: Option<&Entry>,
+    name: &[u8],
+    claims_by_ms: Option<i64>,
+) -> bool {
     let Some(Entry::Object(object)) = entry else {
         return true;
     };
-    let (Some(stream), Some(group)) = (
-        Stream::view(object.value()),
-        parse(args).and_then(|read| read.group),
-    ) else {
+    let Some(stream) = Stream::view(object.value()) else {
         return true;
     };
-    let claims = group.min_idle_ms.is_some();
-    stream.group(group.name).is_none_or(|group| {
-        // Only a run knows the time.
-        if claims && group.may_have_delivered_by(i64::MAX) {
+    stream.group(name).is_none_or(|group| {
+        if claims_by_ms.is_some_and(|at| group.may_have_delivered_by(at)) {
             return true;
         }
         let start = group.last_id.next();
@@ -163,7 +168,7 @@ mod tests {
 
         fn has_news(&self, key: &str, line: &str) -> bool {
             let keyspace = self.keyspace.as_ref().unwrap();
-            group_has_news(keyspace.held(key.as_bytes()), request(line).args())
+            Awaited::Group.suits(keyspace.held(key.as_bytes()), request(line).args())
         }
     }
 

@@ -42,7 +42,7 @@ impl Large {
         }
         let (Terms { version, now, .. }, mut records) = (backlog.terms, Records::new(database));
         Some(Self {
-            pieces: records.begin_pieces(version, entry, now.0)?,
+            pieces: records.begin_pieces(version, (entry, backlog.access), now.0)?,
             source: Source::Key(entry.key().into()),
             records,
             is_open: false,

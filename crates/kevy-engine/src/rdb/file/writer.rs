@@ -3,7 +3,7 @@
 use super::super::pieces::Pieces;
 use super::super::{Encoded, Kind, payload, put_length, put_string};
 use super::opcode;
-use crate::keyspace::{Entry, Value};
+use crate::keyspace::{Access, AccessReader, Entry, Value};
 use crate::value::Collection;
 use alloc::vec::Vec;
 use core::mem;
@@ -122,7 +122,20 @@ impl FileWriter {
     /// # Errors
     /// The key cannot be written in the file's version; nothing of it was.
     pub fn key(&mut self, entry: &Entry, fields_now_ms: i64) -> Result<bool, NeedsNewer> {
-        put_key(&mut self.out, self.version, entry, fields_now_ms)
+        self.key_with_access(entry, None, fields_now_ms)
+    }
+
+    /// The same, with its idle time or its counter.
+    ///
+    /// # Errors
+    /// As [`FileWriter::key`].
+    pub fn key_with_access(
+        &mut self,
+        entry: &Entry,
+        access: Option<AccessReader>,
+        fields_now_ms: i64,
+    ) -> Result<bool, NeedsNewer> {
+        put_key(&mut self.out, self.version, (entry, access), fields_now_ms)
     }
 
     /// Writes keys that were encoded for this file's version. `sizes` are those of their database, if they are its first.
@@ -193,12 +206,12 @@ impl Records {
     pub(crate) fn begin_pieces(
         &mut self,
         version: FileVersion,
-        entry: &mut Entry,
+        (entry, access): (&mut Entry, Option<AccessReader>),
         now_ms: i64,
     ) -> Option<Pieces> {
         let mut head = Vec::new();
         let pieces = Pieces::begin(entry, version, now_ms, &mut head)?;
-        put_record(&mut self.bytes, entry, pieces.kind(), &head);
+        put_record(&mut self.bytes, (entry, access), pieces.kind(), &head);
         Some(pieces)
     }
 
@@ -208,7 +221,12 @@ impl Records {
     }
 
     /// Adds a key that `version` can hold. Returns the size of its record.
-    pub(crate) fn push(&mut self, version: FileVersion, entry: &Entry, now_ms: i64) -> usize {
+    pub(crate) fn push(
+        &mut self,
+        version: FileVersion,
+        entry: (&Entry, Option<AccessReader>),
+        now_ms: i64,
+    ) -> usize {
         let before = self.bytes.len();
         put_key(&mut self.bytes, version, entry, now_ms).expect("the version suits the keys");
         self.bytes.len() - before
@@ -218,7 +236,7 @@ impl Records {
 fn put_key(
     out: &mut Vec<u8>,
     version: FileVersion,
-    entry: &Entry,
+    (entry, access): (&Entry, Option<AccessReader>),
     fields_now_ms: i64,
 ) -> Result<bool, NeedsNewer> {
     let encoded = match version {
@@ -233,14 +251,27 @@ fn put_key(
             key: entry.key().to_vec(),
         });
     }
-    put_record(out, entry, encoded.kind, &encoded.bytes);
+    put_record(out, (entry, access), encoded.kind, &encoded.bytes);
     Ok(true)
 }
 
-fn put_record(out: &mut Vec<u8>, entry: &Entry, kind: Kind, value: &[u8]) {
+fn put_record(
+    out: &mut Vec<u8>,
+    (entry, access): (&Entry, Option<AccessReader>),
+    kind: Kind,
+    value: &[u8],
+) {
     if let Some(at) = entry.deadline() {
         out.push(opcode::DEADLINE_MS);
         out.extend_from_slice(&at.0.to_le_bytes());
+    }
+    match access.map(|reader| reader.read(entry)) {
+        Some(Access::Idle(seconds)) => {
+            out.push(opcode::IDLE);
+            put_length(out, seconds.into());
+        }
+        Some(Access::Frequency(count)) => out.extend_from_slice(&[opcode::FREQUENCY, count]),
+        None => {}
     }
     out.push(kind.to_byte());
     put_string(out, entry.key());

@@ -1,10 +1,9 @@
 //! Consumer groups: who got which entries and has not acknowledged them.
 
 use super::{Entries, StreamId, tree_bytes};
-use alloc::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::cmp::Reverse;
 
 /// A consumer group.
 #[derive(Clone, Debug, Default)]
@@ -20,8 +19,8 @@ pub struct Group {
     free: Vec<ConsumerNumber>,
     numbers: BTreeMap<Arc<[u8]>, ConsumerNumber>,
     name_bytes: usize,
-    /// No entry that can be claimed was delivered before this; `None` if there is none. It spares most searches for idle ones.
-    earliest_delivery_ms: Option<i64>,
+    /// The pending entries by the time of delivery, without those that a claim has found deleted.
+    by_time: BTreeSet<(i64, StreamId)>,
     /// Set during a change of a stream that is captured: what was pending under each id that has changed, in order.
     pub(super) replaced: Option<Vec<(StreamId, Option<Pending>)>>,
 }
@@ -147,6 +146,7 @@ impl Group {
         self.name_bytes -= name.len();
         for id in &consumer.pending {
             let before = self.pending.remove(id);
+            self.forget_time(*id, before);
             self.note_replaced(*id, before);
         }
         self.free.push(number);
@@ -195,11 +195,9 @@ impl Group {
             return;
         };
         consumer.pending.insert(id);
-        let earliest = self
-            .earliest_delivery_ms
-            .get_or_insert(pending.delivered_ms);
-        *earliest = pending.delivered_ms.min(*earliest);
         let before = self.pending.insert(id, pending);
+        self.forget_time(id, before);
+        self.by_time.insert((pending.delivered_ms, id));
         self.note_replaced(id, before);
         let previous = before.map(|before| before.consumer);
         if let Some(previous) = previous.filter(|previous| *previous != pending.consumer)
@@ -211,7 +209,7 @@ impl Group {
 
     /// Whether [`Group::delivered_by`] may find anything.
     pub(crate) fn may_have_delivered_by(&self, latest_ms: i64) -> bool {
-        self.earliest_delivery_ms.is_some_and(|at| at <= latest_ms)
+        self.by_time.first().is_some_and(|(at, _)| *at <= latest_ms)
     }
 
     /// The pending entries that were delivered at `latest_ms` or before and still exist: at most `limit`, the longest idle
@@ -222,28 +220,15 @@ impl Group {
         latest_ms: i64,
         limit: usize,
     ) -> Vec<(StreamId, Pending)> {
-        if !self.may_have_delivered_by(latest_ms) {
-            return Vec::new();
+        let (mut found, mut deleted) = (Vec::new(), Vec::new());
+        for &(at, id) in self.by_time.range(..=(latest_ms, StreamId::MAX)) {
+            match entries.get(id).and(self.pending(id)) {
+                _ if found.len() == limit => break,
+                Some(pending) => found.push((id, *pending)),
+                None => deleted.push((at, id)),
+            }
         }
-        let all = self
-            .pending
-            .iter()
-            .map(|(id, pending)| Reverse((pending.delivered_ms, *id)));
-        let mut by_time: BinaryHeap<_> = all.collect();
-        let mut found = Vec::new();
-        while found.len() < limit
-            && let Some(&Reverse((delivered_ms, id))) = by_time.peek()
-            && delivered_ms <= latest_ms
-        {
-            by_time.pop();
-            found.extend(
-                entries
-                    .get(id)
-                    .and(self.pending(id))
-                    .map(|pending| (id, *pending)),
-            );
-        }
-        self.earliest_delivery_ms = by_time.peek().map(|Reverse((at, _))| *at);
+        deleted.iter().for_each(|of| _ = self.by_time.remove(of));
         found
     }
 
@@ -264,11 +249,18 @@ impl Group {
         let Some(pending) = self.pending.remove(&id) else {
             return false;
         };
+        self.forget_time(id, Some(pending));
         self.note_replaced(id, Some(pending));
         if let Some(consumer) = self.slot(pending.consumer) {
             consumer.pending.remove(&id);
         }
         true
+    }
+
+    fn forget_time(&mut self, id: StreamId, before: Option<Pending>) {
+        if let Some(before) = before {
+            self.by_time.remove(&(before.delivered_ms, id));
+        }
     }
 
     fn note_replaced(&mut self, id: StreamId, before: Option<Pending>) {
@@ -294,6 +286,7 @@ impl Group {
         // The consumers' sets together are as large as the map, and each consumer's own has at least one node.
         tree_bytes(self.pending.len(), size_of::<(StreamId, Pending)>())
             + tree_bytes(self.pending.len(), size_of::<StreamId>())
+            + tree_bytes(self.pending.len(), size_of::<(i64, StreamId)>())
             + tree_bytes(self.numbers.len(), size_of::<(Arc<[u8]>, ConsumerNumber)>())
             + self.numbers.len() * size_of::<Consumer>()
             + self.name_bytes

@@ -95,6 +95,11 @@ impl Directory {
             .collect()
     }
 
+    /// How many names have subscribers.
+    pub(crate) fn len(&self, topic: Topic) -> usize {
+        self.by_topic.read()[topic as usize].len()
+    }
+
     pub(crate) fn subscribers(&self, topic: Topic, name: &[u8]) -> usize {
         self.by_topic.read()[topic as usize]
             .get(name)

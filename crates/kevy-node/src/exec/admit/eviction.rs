@@ -1,19 +1,20 @@
-//! `maxmemory`: one limit for the process, with victims sampled over all stores. A part of a batch samples only its own.
+//! `maxmemory`: one limit for the process. Keys go in batches, from the store whose turn it is.
 
+use crate::base::Mutation;
 use crate::clients::Asker;
 use crate::shard::Shard;
-use crate::store::{DatabaseKey, Dependencies, Store, eviction_policy};
-use kevy_engine::keyspace::{EvictionPolicy, Keyspace};
+use crate::store::{Dependencies, Store, eviction_policy};
+use kevy_engine::keyspace::EvictionPolicy;
 use kevy_proto::ids::ShardId;
-use kevy_proto::time::Now;
 
-/// Most keys that are compared, whatever `maxmemory-samples` says.
-const MAX_SAMPLES: u32 = 1000;
-/// With fewer candidates in a store, the batches under way could use them up.
+/// With fewer keys that may go for each store, the batches under way could use them up.
 const FEWEST_CANDIDATES: u64 = 4096;
+const SIMULATED_CANDIDATES: u64 = 8;
+/// Batches are admitted until the keys exceed the limit by this part. That happens if their stores' keys are the better ones.
+const OVERSHOOT_PART: u64 = 256;
 
 impl Shard {
-    /// Whether keys and values cost more than `maxmemory`, by estimate.
+    /// Whether the keys that this node writes cost more than `maxmemory`, by estimate.
     #[inline]
     pub(crate) fn exceeds_maxmemory(&self) -> bool {
         !self.has_room_for(0)
@@ -22,42 +23,58 @@ impl Shard {
     /// Whether they could grow by so many bytes.
     #[inline]
     pub(in crate::exec) fn has_room_for(&self, bytes: u64) -> bool {
-        self.fits(|| self.stores.used_bytes() + bytes)
+        self.env.settings().server.maxmemory == 0
+            || self.excess_bytes(self.stores.own_bytes() + bytes) == 0
+    }
+
+    /// Whether they do so with what a latched store has gained.
+    #[inline]
+    pub(in crate::exec) fn exceeds_maxmemory_with(&self, id: ShardId) -> bool {
+        self.excess_bytes(self.stores.own_bytes_with(id)) > 0
     }
 
     #[inline]
-    fn fits(&self, dataset_bytes: impl FnOnce() -> u64) -> bool {
-        let limit = self.env.settings().server.maxmemory;
+    fn excess_bytes(&self, dataset_bytes: u64) -> u64 {
         // Even an empty server is above a limit of a few bytes, as Redis is.
-        let least_bytes = size_of::<Store>() as u64;
-        limit == 0 || least_bytes + self.footprint_bytes(dataset_bytes()) <= limit
+        let bytes = size_of::<Store>() as u64 + self.footprint_bytes(dataset_bytes);
+        bytes.saturating_sub(self.env.settings().server.maxmemory)
     }
 
-    /// Whether the stores have so many candidates, and so equally many, that samples of one stand for all.
-    pub(in crate::exec) fn may_evict_by_store(&self) -> bool {
-        let policy = eviction_policy(self.env.settings());
-        let counts = || self.stores.key_counts(policy.wants_expiry());
-        let (least, most) = (counts().min().unwrap_or(0), counts().max().unwrap_or(0));
-        policy != EvictionPolicy::NoEviction
-            && least >= FEWEST_CANDIDATES
-            && most - least <= least / 8
+    /// What is left to free once eviction has begun.
+    fn wanted_bytes(&self, dataset_bytes: u64) -> u64 {
+        let limit_bytes = self.env.settings().server.maxmemory;
+        self.excess_bytes(dataset_bytes + EvictionPolicy::headroom_bytes(limit_bytes))
     }
 
-    /// Between the units of a part: evicts keys of its store while memory is short.
-    pub(in crate::exec) fn make_room_in(&mut self, id: ShardId) {
-        let (policy, now) = (eviction_policy(self.env.settings()), self.env.now());
-        for _ in 0..self.most_evictions() {
-            if self.fits(|| self.stores.used_bytes_with(id)) {
-                break;
+    /// Whether the parts of a batch can be left to make room.
+    pub(in crate::exec) fn may_evict_in_parts(&self) -> bool {
+        let fewest = if self.env.is_simulated() {
+            SIMULATED_CANDIDATES
+        } else {
+            FEWEST_CANDIDATES
+        };
+        self.stores.evictable_keys() >= fewest * u64::from(self.shards())
+            && self.excess_bytes(self.stores.own_bytes())
+                <= self.env.settings().server.maxmemory / OVERSHOOT_PART
+    }
+
+    /// Between the units of a part: evicts keys of its store. False if it is another store's turn.
+    #[inline(never)]
+    pub(in crate::exec) fn make_room_in(&mut self, id: ShardId) -> bool {
+        let mut evicted = 0;
+        while evicted < self.most_evictions()
+            && self.wanted_bytes(self.stores.own_bytes_with(id)) > 0
+        {
+            match self
+                .stores
+                .may_evict_from(id)
+                .then(|| self.evict_batch(id, false))
+            {
+                Some(count @ 1..) => evicted += count,
+                Some(0) | None => return false,
             }
-            let samples = self.samples(policy);
-            let keyspace = &mut self.stores.get(id).keyspace;
-            let candidates = (0..samples).filter_map(|_| candidate(keyspace, policy, now));
-            let Some((_, key)) = candidates.max_by_key(|(score, _)| *score) else {
-                break;
-            };
-            self.evict_latched(id, &key);
         }
+        true
     }
 
     /// Whether `maxmemory` is set, with a policy that may find nothing to evict.
@@ -71,24 +88,6 @@ impl Shard {
         evictions_per_command(self.env.settings().memory.maxmemory_eviction_tenacity).max(1)
     }
 
-    /// How many keys are compared for one victim.
-    fn samples(&self, policy: EvictionPolicy) -> u32 {
-        match policy {
-            EvictionPolicy::NoEviction => 0,
-            EvictionPolicy::AllKeysRandom | EvictionPolicy::VolatileRandom => 1,
-            EvictionPolicy::AllKeysLru
-            | EvictionPolicy::AllKeysLfu
-            | EvictionPolicy::VolatileLru
-            | EvictionPolicy::VolatileLfu
-            | EvictionPolicy::VolatileTtl => self
-                .env
-                .settings()
-                .memory
-                .maxmemory_samples
-                .clamp(1, MAX_SAMPLES),
-        }
-    }
-
     /// Between units: evicts keys while memory is short. False if it is short and nothing can be evicted.
     #[inline]
     pub(crate) fn make_room(&mut self) -> bool {
@@ -98,97 +97,62 @@ impl Shard {
     /// Evicts a bounded number of keys and returns how many; `None` if memory is short and no key may go.
     #[cold]
     pub(crate) fn evict(&mut self) -> Option<usize> {
-        let policy = eviction_policy(self.env.settings());
-        let mut evicted = 0;
-        for _ in 0..self.most_evictions() {
+        // A sample may show that it is another store's turn. Other shards could keep that up for ever.
+        let (mut evicted, mut passes) = (0, 0);
+        while evicted < self.most_evictions() && passes <= 4 * u32::from(self.shards()) {
             // A replica has what its primary has, and what is being loaded must be met by what the log says next.
-            if !self.exceeds_maxmemory()
+            if self.wanted_bytes(self.stores.own_bytes()) == 0
                 || self.durability.is_starting()
                 || self.clients.has_pause()
                 || self.writes_nothing()
             {
                 break;
             }
-            let victim = self.choose_victim(policy);
-            self.stores.release();
-            let (id, key) = victim?;
-            if !self.evict_key(id, &key) {
+            let Some(id) = self.stores.store_to_evict_from() else {
+                return (!self.exceeds_maxmemory()).then_some(evicted);
+            };
+            self.latch_alone(id);
+            if !self.begin_unit() || self.is_closed() || self.write_refusal().is_some() {
+                self.stores.release();
                 break;
             }
-            evicted += 1;
+            let count = self.evict_batch(id, passes > 2 * u32::from(self.shards()));
+            self.end_unit(&mut Dependencies::default());
+            self.stores.release();
+            evicted += count;
+            passes = if count == 0 { passes + 1 } else { 0 };
         }
         Some(evicted)
     }
 
-    /// The best of some samples. Each is drawn from a store with a chance in proportion to its keys.
-    fn choose_victim(&mut self, policy: EvictionPolicy) -> Option<(ShardId, DatabaseKey)> {
-        let mut left = self.samples(policy);
-        let mut best: Option<(i64, ShardId, DatabaseKey)> = None;
-        // A draw fails only if another shard has just emptied the store.
-        for _ in 0..2 * MAX_SAMPLES {
-            let (Some(id), 1..) = (self.draw_store(policy), left) else {
-                break;
-            };
-            let now = self.env.now();
-            let keyspace = &mut self.latch_alone(id).keyspace;
-            if let Some((score, key)) = candidate(keyspace, policy, now) {
-                left -= 1;
-                if best.as_ref().is_none_or(|(other, ..)| score > *other) {
-                    best = Some((score, id, key));
-                }
-            }
-        }
-        best.map(|(_, id, key)| (id, key))
-    }
-
-    fn draw_store(&mut self, policy: EvictionPolicy) -> Option<ShardId> {
-        let counts = self.stores.key_counts(policy.wants_expiry());
-        let (mut total, mut drawn) = (0, None);
-        for (index, count) in (0..).zip(counts).filter(|(_, count)| *count > 0) {
-            total += count;
-            if self.env.rng().below(total) < count {
-                drawn = Some(ShardId(index));
-            }
-        }
-        drawn
-    }
-
-    /// Evicts a key, as a unit of its own. False if no write is admitted now.
-    fn evict_key(&mut self, id: ShardId, key: &DatabaseKey) -> bool {
-        self.latch_alone(id);
-        if !self.begin_unit() || self.is_closed() || self.write_refusal().is_some() {
-            self.stores.release();
-            return false;
-        }
-        self.evict_latched(id, key);
-        self.end_unit(&mut Dependencies::default());
-        true
-    }
-
-    fn evict_latched(&mut self, id: ShardId, key: &DatabaseKey) {
+    /// Samples a latched store, and evicts what it finds if it is still that store's turn.
+    fn evict_batch(&mut self, id: ShardId, is_forced: bool) -> usize {
+        let policy = if self.env.is_mutant(Mutation::EvictsAnyKey) {
+            EvictionPolicy::AllKeysRandom
+        } else {
+            eviction_policy(self.env.settings())
+        };
+        let victims = self.stores.choose_victims(id, policy, self.env.now());
+        let bytes = self.wanted_bytes(self.stores.own_bytes());
+        let is_due = bytes > 0
+            && !self.env.is_mutant(Mutation::NeverEvicts)
+            && (is_forced || self.stores.may_evict_from(id));
+        let Some(victims) = victims.filter(|_| is_due) else {
+            return 0;
+        };
         self.exec.asker = Asker::default();
-        self.stores.effects().want(true);
-        let policy = eviction_policy(self.env.settings());
         let (store, effects) = self.stores.with_effects(id);
-        store
-            .database(key.database)
-            .evict_key(policy, &key.key, effects);
+        let is_logged =
+            self.durability.has_log() && !self.env.is_mutant(Mutation::UnloggedEviction);
+        effects.want(store.is_observed() || is_logged);
+        let count = store.keyspace.evict_victims(&victims, bytes, effects);
         self.record_effects(id);
+        self.stores.note_evicted(id, count);
+        count
     }
 }
 
-/// A sampled key, with a score that is higher for a better victim.
-fn candidate(
-    keyspace: &mut Keyspace,
-    policy: EvictionPolicy,
-    now: Now,
-) -> Option<(i64, DatabaseKey)> {
-    let (score, key) = keyspace.eviction_candidate(policy, now)?;
-    let database = keyspace.database();
-    Some((score, DatabaseKey { database, key }))
-}
-
-/// How many keys one command may evict to make room for itself; what is missing then is left to the next ones.
+/// After how many evictions a command runs. What is missing then is left to the next ones.
 fn evictions_per_command(tenacity: u32) -> usize {
     const DEFAULT: u32 = 10;
     match tenacity {

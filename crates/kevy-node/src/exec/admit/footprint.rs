@@ -26,7 +26,7 @@ impl Shard {
         dataset_bytes + allowance_bytes(dataset_bytes, logs)
     }
 
-    /// What `used_memory` has beside the keys, and the part of that which `maxmemory` leaves out.
+    /// What `used_memory` has beside the keys, and the part of `used_memory` that `maxmemory` leaves out.
     ///
     /// The allowance includes what the process began with, once it is that large. So a small limit still holds keys.
     pub(in crate::exec) fn overhead_bytes(
@@ -36,7 +36,14 @@ impl Shard {
     ) -> (u64, u64) {
         let allowance_bytes = self.footprint_bytes(dataset_bytes) - dataset_bytes;
         let bytes = allowance_bytes.max(self.env.config().process.startup_bytes) + client_bytes;
-        (bytes, bytes - allowance_bytes)
+        let is_limited = self.env.settings().server.maxmemory > 0;
+        let foreign_bytes = if is_limited {
+            self.stores.foreign_bytes()
+        } else {
+            0
+        };
+        let counted_bytes = self.footprint_bytes(dataset_bytes.saturating_sub(foreign_bytes));
+        (bytes, dataset_bytes + bytes - counted_bytes)
     }
 }
 

@@ -158,7 +158,7 @@ impl Shard {
         replies: &mut Replies,
     ) {
         let (id, input) = (part.store, &part.stamp.input[..]);
-        let is_limited = self.env.settings().server.maxmemory > 0;
+        let mut may_evict = part.writes && self.env.settings().server.maxmemory > 0;
         let mut limit = ReplyLimit {
             bytes: caller
                 .longest_reply_bytes
@@ -174,12 +174,11 @@ impl Shard {
             if replies.is_abandoned {
                 break;
             }
-            if step.begins_unit && (self.clients.has_ready_keys() || (is_limited && part.writes)) {
+            let is_short = step.begins_unit && may_evict && self.exceeds_maxmemory_with(id);
+            if is_short || (step.begins_unit && self.clients.has_ready_keys()) {
                 limit = take(&mut self.exec.reply_limit);
                 self.serve_waiters();
-                if part.writes {
-                    self.make_room_in(id);
-                }
+                may_evict &= !is_short || self.make_room_in(id);
                 self.act_for(caller, limit);
                 self.want_effects(id);
             }

@@ -53,7 +53,7 @@ impl Shard {
         let writers = batch.parts().filter(|part| part.writes).count();
         let has_room = || {
             self.has_room_for(GROWTH_PER_BYTE * batch.input.len() as u64)
-                || (2 * writers > usize::from(self.shards()) && self.may_evict_by_store())
+                || self.may_evict_in_parts()
         };
         self.allowed(batch.stores.iter().copied())
             .includes(writers > 0)

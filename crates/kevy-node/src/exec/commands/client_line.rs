@@ -50,7 +50,7 @@ impl Shard {
             subscribed.len(Topic::Channel),
             subscribed.len(Topic::Pattern),
             subscribed.len(Topic::ShardChannel),
-            input + output + size_of::<Session>(),
+            session.memory_bytes() + asks.request_bytes + size_of::<Session>(),
             client.last_command,
             redirection(session),
             if client.version == RespVersion::V3 {

@@ -1,6 +1,7 @@
 //! `CONFIG ...`: the settings in force, over the same table that reads `kevy.toml`.
 
 use super::{ADMIN, Answered, HELP, NodeCommand, Outcome, ROW, help, ok};
+use crate::base::Env;
 use crate::clients::Session;
 use crate::exec::control::message::Message;
 use crate::exec::control::query::{Answer, Finish, Query};
@@ -189,8 +190,19 @@ impl Shard {
         {
             set(log_level);
         }
+        let limits = |env: &Env| {
+            (
+                env.settings().server.proto_max_bulk_len,
+                env.client_memory_bytes(),
+            )
+        };
+        let before = limits(&self.env);
         *self.env.settings_mut() = settings;
-        self.clients.bound_requests(&self.env);
+        self.env.read_eviction();
+        if limits(&self.env) != before {
+            self.clients.bound_requests(&self.env);
+            self.clients.count_all_memory(&self.env);
+        }
         if let Some(log) = self.durability.log_mut() {
             log.set_policy(self.env.settings().persistence.appendfsync);
         }

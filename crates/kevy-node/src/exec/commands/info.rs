@@ -22,7 +22,6 @@ use persistence::persistence;
 use replication::replication;
 use resources::{cpu, memory};
 use std::collections::BTreeMap;
-use std::collections::BTreeSet;
 use std::fmt::Write;
 
 type Section = fn(&Shard, &Total) -> String;
@@ -155,16 +154,6 @@ impl Total {
         reports.flatten().collect()
     }
 
-    /// How many different names of a topic have subscribers, on whatever shard.
-    fn topics(&self, topic: Topic) -> String {
-        let names = self.summaries.iter().flat_map(|s| match topic {
-            Topic::Channel => &s.channels,
-            Topic::Pattern => &s.patterns,
-            Topic::ShardChannel => &s.shard_channels,
-        });
-        names.collect::<BTreeSet<_>>().len().to_string()
-    }
-
     fn max(&self, number: impl Fn(&Summary) -> usize) -> usize {
         self.summaries.iter().map(number).max().unwrap_or(0)
     }
@@ -275,8 +264,9 @@ fn clients(shard: &Shard, total: &Total) -> String {
     )
 }
 
-fn stats(_: &Shard, total: &Total) -> String {
+fn stats(shard: &Shard, total: &Total) -> String {
     let sum = |number: fn(&Summary) -> u64| total.sum(number).to_string();
+    let topics = |topic| shard.clients.directory().len(topic).to_string();
     let longest_turn = total.max(|s| s.stats.longest_turn.as_micros() as usize);
     section(
         "Stats",
@@ -307,12 +297,12 @@ fn stats(_: &Shard, total: &Total) -> String {
             ),
             ("expired_keys", sum(|s| s.keyspace.expired)),
             ("evicted_keys", sum(|s| s.keyspace.evicted)),
-            ("evicted_clients", "0".to_owned()),
+            ("evicted_clients", sum(|s| s.stats.evicted_clients)),
             ("keyspace_hits", sum(|s| s.keyspace.hits)),
             ("keyspace_misses", sum(|s| s.keyspace.misses)),
-            ("pubsub_channels", total.topics(Topic::Channel)),
-            ("pubsub_patterns", total.topics(Topic::Pattern)),
-            ("pubsubshard_channels", total.topics(Topic::ShardChannel)),
+            ("pubsub_channels", topics(Topic::Channel)),
+            ("pubsub_patterns", topics(Topic::Pattern)),
+            ("pubsubshard_channels", topics(Topic::ShardChannel)),
             ("tracking_total_keys", sum(|s| s.tracked_keys as u64)),
             ("tracking_total_items", sum(|s| s.tracked_items as u64)),
             (

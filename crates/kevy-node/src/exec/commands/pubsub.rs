@@ -330,8 +330,12 @@ fn count_patterns(
     _: Args<'_>,
     reply: &mut BytesMut,
 ) -> Answered {
-    let patterns = subscribed_names(shard, session, Topic::Pattern);
-    Encoder::new(reply, session.client.version).length(patterns.len());
+    let count = if shard.is_node_local(session) {
+        shard.clients.own_subscriptions().count(Topic::Pattern)
+    } else {
+        shard.clients.directory().len(Topic::Pattern)
+    };
+    Encoder::new(reply, session.client.version).length(count);
     Ok(Outcome::Replied)
 }
 

@@ -4,7 +4,6 @@ use super::{ALWAYS, Answered, NodeCommand, ROW, ok};
 use crate::clients::{Queue, Session};
 use crate::exec::admit::queue::EXEC_ABORTED;
 use crate::shard::Shard;
-use crate::store::{KeyRef, WATCHED_KEYS_PER_CONNECTION};
 use bytes::BytesMut;
 use kevy_proto::command::{ALL_KEYS, Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
@@ -110,15 +109,7 @@ fn watch(
     if session.queue.is_some() {
         return Err(ErrorReply::text("ERR WATCH inside MULTI is not allowed"));
     }
-    let new = args
-        .skip(1)
-        .iter()
-        .map(|key| KeyRef::new(session.selection.database, key).owned())
-        .filter(|key| !session.watched.contains(key));
-    if new.count() + session.watched.len() > WATCHED_KEYS_PER_CONNECTION {
-        return Err(ErrorReply::text("ERR too many watched keys"));
-    }
-    shard.watch(session, args.skip(1));
+    shard.watch(session, args.skip(1))?;
     ok(session, reply)
 }
 

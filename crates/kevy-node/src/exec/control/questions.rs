@@ -263,9 +263,6 @@ impl Shard {
         };
         let mut answers: Vec<_> = (0..self.shards()).map(ShardId).map(summary_of).collect();
         overlay(&mut answers, &figures);
-        if let Some(Answer::Summary(first)) = answers.first_mut() {
-            first.set_topics(|topic| self.clients.directory().names(topic));
-        }
         Some(answers)
     }
 

@@ -1,6 +1,6 @@
 //! What one shard tells about itself, for `INFO`.
 
-use crate::clients::{Session, Topic};
+use crate::clients::Topic;
 use crate::durability::{Log, SaveReport};
 use crate::election::ElectionState;
 use crate::group::FailoverState;
@@ -72,7 +72,7 @@ pub struct Summary {
 }
 
 impl Summary {
-    pub(crate) fn set_topics(&mut self, names: impl Fn(Topic) -> Vec<Bytes>) {
+    fn set_topics(&mut self, names: impl Fn(Topic) -> Vec<Bytes>) {
         self.channels = names(Topic::Channel);
         self.patterns = names(Topic::Pattern);
         self.shard_channels = names(Topic::ShardChannel);
@@ -154,8 +154,9 @@ impl Shard {
     }
 
     /// As [`Shard::summary`], without the names of channels, which may be many.
-    pub(in crate::exec) fn counters(&self) -> Summary {
-        let sessions = || self.clients.sessions();
+    pub(crate) fn counters(&self) -> Summary {
+        let paused = (self.clients.sessions()).take_while(|_| self.clients.has_pause());
+        let buffers = self.clients.buffers();
         let figures = self
             .stores
             .inspect(self.env.id(), |store| {
@@ -169,14 +170,10 @@ impl Shard {
             stats,
             keyspace: figures.keyspace,
             clients: self.clients.connected(),
-            blocked_clients: sessions()
-                .filter(|session| session.is_blocked() || session.is_paused())
-                .count(),
-            largest_input_bytes: sessions().map(Session::input_bytes).max().unwrap_or(0),
-            largest_output_bytes: sessions()
-                .map(|session| session.replies.len_bytes())
-                .max()
-                .unwrap_or(0),
+            blocked_clients: self.clients.blocked_sessions()
+                + paused.filter(|of| of.is_paused()).count(),
+            largest_input_bytes: buffers.largest_input,
+            largest_output_bytes: buffers.largest_output,
             keys: figures.keys,
             expires: figures.expires,
             keyspace_bytes: figures.bytes,
@@ -188,9 +185,7 @@ impl Shard {
             claims: self.stores.claims(),
             transactions: self.open_questions(),
             scripting: self.scripts.scripting_report(),
-            tracking_clients: sessions()
-                .filter(|session| session.tracking.is_some())
-                .count(),
+            tracking_clients: self.clients.tracking_sessions(),
             tracked_keys: figures.tracked_keys,
             tracked_items: figures.tracked_items,
             tracked_prefixes: figures.tracked_prefixes,
@@ -198,9 +193,7 @@ impl Shard {
             patterns: Vec::new(),
             shard_channels: Vec::new(),
             peak_bytes: self.metrics.read_stats().peak_bytes.max(figures.bytes),
-            client_bytes: sessions()
-                .map(|session| session.request_bytes() + session.replies.len_bytes())
-                .sum(),
+            client_bytes: buffers.all,
             histograms: None,
         }
     }

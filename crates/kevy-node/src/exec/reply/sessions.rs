@@ -9,10 +9,35 @@ impl Shard {
         if self.clients.is_overflowing(&self.env, slot) {
             self.close_slow(slot);
         }
+        if self.clients.count_memory(&self.env, slot) {
+            self.evict_clients();
+        }
+    }
+
+    /// Closes clients while they hold more than `maxmemory-clients`.
+    #[inline]
+    pub(crate) fn evict_clients(&mut self) {
+        while self.env.client_memory_bytes() > 0
+            && let Some(slot) = self.clients.poll_evicted(&mut self.env)
+        {
+            self.evict_client(slot);
+        }
+    }
+
+    #[cold]
+    fn evict_client(&mut self, slot: Slot) {
+        if let Some(session) = self.clients.session(slot) {
+            let (address, held) = (&session.peer.address, session.memory_bytes());
+            tracing::warn!(client = %session.id, address, held, "closing a client: clients exceed maxmemory-clients");
+            self.metrics.stats().evicted_clients += 1;
+            self.close(slot);
+        }
     }
 
     pub(crate) fn close_slow(&mut self, slot: Slot) {
-        if let Some(session) = self.clients.session(slot) {
+        if (self.clients.session(slot)).is_some_and(|of| of.has_outgrown_all(&self.env)) {
+            self.evict_client(slot);
+        } else if let Some(session) = self.clients.session(slot) {
             let held = session.replies.len_bytes();
             tracing::warn!(client = %session.id, held, "closing a client: its replies exceed client_output_buffer_limit");
             self.metrics.stats().output_buffer_limit_disconnections += 1;

@@ -129,7 +129,10 @@ impl Shard {
         loop {
             let store = self.stores.get(id);
             store.keyspace.select(key.database);
-            let Some((next, waiter)) = store.waiters.next(key, store.keyspace.held(key.key), place)
+            let Some((next, waiter)) =
+                store
+                    .waiters
+                    .next(key, store.keyspace.held(key.key), (place, self.env.now()))
             else {
                 return true;
             };

@@ -105,6 +105,6 @@ impl kevy_member::Stores for Lent<'_> {
     }
 
     fn has_room(&mut self) -> bool {
-        !self.0.exceeds_maxmemory()
+        self.0.has_room_for(self.0.stores.foreign_bytes())
     }
 }

@@ -12,22 +12,42 @@ use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use std::collections::VecDeque;
 
+/// What a watched key costs beside the copies of its name, by estimate.
+const WATCH_BYTES: usize = 128;
+const TOO_MANY_WATCHES: ErrorReply = ErrorReply::text(
+    "ERR too many watched keys for client-query-buffer-limit; the next EXEC will fail",
+);
 const NO_MONITOR: ErrorReply =
     ErrorReply::text("ERR MONITOR isn't allowed for DENY BLOCKING client");
 
 impl Shard {
     /// Lets the session watch `keys`. Beside a slow script, which may be changing them, they count as changed.
-    pub(in crate::exec) fn watch(&mut self, session: &mut Session, keys: Args<'_>) {
+    pub(in crate::exec) fn watch(
+        &mut self,
+        session: &mut Session,
+        keys: Args<'_>,
+    ) -> Result<(), ErrorReply> {
         let is_latched = !self.exec.is_attending && !self.stores.held().is_empty();
         for key in keys.iter() {
             let key = KeyRef::new(session.selection.database, key);
-            if session.watched.insert(key.owned()) && is_latched {
+            if !session.watched.insert(key.owned()) {
+                continue;
+            }
+            session.watched_bytes += WATCH_BYTES + 3 * key.key.len();
+            if session.watched_bytes as u64 > self.env.settings().server.client_query_buffer_limit {
+                // A client may not look at the reply.
+                self.clients.unwatch_all(&self.env, session);
+                session.has_failed_watch = true;
+                return Err(TOO_MANY_WATCHES);
+            }
+            if is_latched {
                 let store = self.stores.get(self.env.map().owner_of_key(key.key));
                 let exists = store.exists(key, self.env.now());
                 store.watches.add(session.id, key, exists);
             }
         }
         session.has_failed_watch |= !is_latched;
+        Ok(())
     }
 
     /// Ends all watches of the session within its `EXEC`; whether a watched key has changed.

@@ -298,7 +298,7 @@ fn batches_go_on_in_a_full_cache() {
             .map(|n| format!("SET key:{round}:{n} value"))
             .collect();
         assert_eq!(process.pipeline(client, &lines), "+OK\r\n".repeat(500));
-        assert!(process.shards[0].stores.used_bytes() <= 1 << 20);
+        assert!(process.shards[0].stores.own_bytes() <= 1 << 20);
     }
     assert_eq!(process.batches(), batches + 1);
     assert!(!process.ask(client, "INFO stats").contains("evicted_keys:0"));

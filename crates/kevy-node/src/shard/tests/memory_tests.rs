@@ -122,8 +122,8 @@ fn eviction_keeps_used_memory_at_the_limit() {
         "used_memory_dataset",
     ]
     .map(|name| field(&mut process, client, name));
-    assert!((497_000..=500_000).contains(&(used - uncounted)), "{used}");
-    assert!((472_000..=476_000).contains(&dataset), "{dataset}");
+    assert!((496_000..=500_000).contains(&(used - uncounted)), "{used}");
+    assert!((471_000..=476_000).contains(&dataset), "{dataset}");
 }
 
 #[test]

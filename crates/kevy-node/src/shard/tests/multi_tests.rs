@@ -337,21 +337,30 @@ fn a_watched_key_that_has_expired_has_changed() {
 }
 
 #[test]
-fn too_many_watched_keys_are_refused() {
-    let mut process = Process::new(1, 27);
-    let client = process.connect(0, 0, Door::Main);
-    for n in 0..crate::store::WATCHED_KEYS_PER_CONNECTION {
-        assert_eq!(
-            process.ask(client, &format!("WATCH k{n}")),
-            "+OK\r\n",
-            "{n}"
-        );
-    }
-    assert_eq!(process.ask(client, "WATCH k0"), "+OK\r\n");
-    assert_eq!(
-        process.ask(client, "WATCH one"),
-        "-ERR too many watched keys\r\n"
+fn exec_sees_a_change_of_any_watched_key_and_fails_after_a_refused_watch() {
+    let mut process = Process::new(2, 27);
+    let [client, other] = [0, 1].map(|slot| process.connect(0, slot, Door::Main));
+    let keys: Vec<_> = (0..9000).map(|n| format!("k{n}")).collect();
+    let watch = format!("WATCH {}", keys.join(" "));
+    let exec = |process: &mut Process| {
+        process.ask(client, "MULTI");
+        process.ask(client, "SET k1 mine");
+        process.ask(client, "EXEC")
+    };
+    assert_eq!(process.ask(client, &watch), "+OK\r\n");
+    assert_eq!(exec(&mut process), "*1\r\n+OK\r\n");
+    assert_eq!(process.ask(client, &watch), "+OK\r\n");
+    process.ask(other, "SET k8999 theirs");
+    assert_eq!(exec(&mut process), "*-1\r\n");
+    process.ask(other, "CONFIG SET client-query-buffer-limit 1mb");
+    assert!(
+        process
+            .ask(client, &watch)
+            .starts_with("-ERR too many watched keys")
     );
+    assert_eq!(process.ask(client, "WATCH k1"), "+OK\r\n");
+    assert_eq!(exec(&mut process), "*-1\r\n");
+    assert_eq!(exec(&mut process), "*1\r\n+OK\r\n");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use super::{Total, section};
 use crate::shard::Shard;
+use kevy_config::eviction::TINY_LFU;
 
 /// Keys and values by estimate, what clients left in buffers, what the process began with, and what the operating system
 /// counts.
@@ -56,11 +57,10 @@ pub(super) fn memory(shard: &Shard, total: &Total) -> String {
         ("maxmemory", plain(server.maxmemory)),
         ("maxmemory_human", human(server.maxmemory)),
     ];
-    let policy = server.maxmemory_policy.name().to_owned();
     let backlog = total.sum(|s| s.replication.backlog.1 as u64);
     let lazy_free = shard.stores.lazy_free();
     let other_fields = [
-        ("maxmemory_policy", policy),
+        ("maxmemory_policy", policy_name(shard).to_owned()),
         ("mem_fragmentation_ratio", ratio(resident, used)),
         (
             "mem_fragmentation_bytes",
@@ -77,6 +77,11 @@ pub(super) fn memory(shard: &Shard, total: &Total) -> String {
         ("lazyfreed_objects", plain(lazy_free.freed())),
     ];
     section("Memory", &[&used_fields[..], &other_fields].concat())
+}
+
+fn policy_name(shard: &Shard) -> &'static str {
+    let tiny_lfu = shard.env.eviction().is_tiny_lfu.then_some(TINY_LFU);
+    tiny_lfu.unwrap_or(shard.env.settings().server.maxmemory_policy.name())
 }
 
 fn human(bytes: u64) -> String {

@@ -1,0 +1,135 @@
+//! Settings of eviction that [`Settings`](crate::Settings) has no room for.
+
+use crate::kind::{Invalid, parse_memory};
+use core::fmt;
+
+/// The further value of `maxmemory-policy`.
+pub const TINY_LFU: &str = "allkeys-tinylfu";
+/// A lower `maxmemory-clients` counts as this, as in Redis, so that a client can still raise it.
+const LEAST_CLIENT_BYTES: u64 = 128 * 1024;
+
+/// How keys are ranked, and when clients are evicted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Eviction {
+    /// `maxmemory-policy` is [`TINY_LFU`]. The settings then say `allkeys-lfu`.
+    pub is_tiny_lfu: bool,
+    /// `lfu-log-factor`.
+    pub lfu_log_factor: u32,
+    /// `lfu-decay-time`, in minutes.
+    pub lfu_decay_time: u32,
+    /// `maxmemory-clients`.
+    pub clients: ClientMemory,
+}
+
+/// How much memory all clients may take. 0 is no limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ClientMemory {
+    /// So many bytes.
+    Bytes(u64),
+    /// So many percent of `maxmemory`.
+    Percent(u64),
+}
+
+impl Default for Eviction {
+    fn default() -> Self {
+        Self {
+            is_tiny_lfu: false,
+            lfu_log_factor: 10,
+            lfu_decay_time: 1,
+            clients: ClientMemory::Bytes(0),
+        }
+    }
+}
+
+impl ClientMemory {
+    /// The limit in force; 0 if there is none.
+    pub fn bytes(self, maxmemory: u64) -> u64 {
+        let bytes = match self {
+            Self::Bytes(bytes) => bytes,
+            Self::Percent(percent) => {
+                (u128::from(maxmemory) * u128::from(percent)).div_ceil(100) as u64
+            }
+        };
+        if bytes == 0 {
+            0
+        } else {
+            bytes.max(LEAST_CLIENT_BYTES)
+        }
+    }
+
+    pub(crate) fn parse(text: &str) -> Result<Self, Invalid> {
+        match text.strip_suffix('%').map(str::parse) {
+            Some(Ok(0)) => Ok(Self::Bytes(0)),
+            Some(Ok(percent @ ..=100)) => Ok(Self::Percent(percent)),
+            Some(Ok(_)) => Err(Invalid::Because(
+                "percentage argument must be less or equal to 100",
+            )),
+            Some(Err(_)) | None => (parse_memory(text).map(Self::Bytes))
+                .map_err(|_| Invalid::Because("argument must be a memory or percent value")),
+        }
+    }
+}
+
+impl fmt::Display for ClientMemory {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Bytes(bytes) => write!(f, "{bytes}"),
+            Self::Percent(percent) => write!(f, "{percent}%"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Configuration, MaxmemoryPolicy, Settings};
+
+    fn set(all: &mut Configuration, name: &str, value: &str) -> String {
+        let set = all.config_set(&[name.as_bytes(), value.as_bytes()]);
+        let shown = all.config_get(&[name.as_bytes()], |pattern, name| pattern == name);
+        set.map_or_else(
+            |error| error.to_string(),
+            |_| String::from_utf8_lossy(&shown[0].1).into(),
+        )
+    }
+
+    #[test]
+    fn tiny_lfu_is_a_policy_like_the_others() {
+        let mut all = Configuration::from(Settings::default());
+        assert_eq!(
+            set(&mut all, "maxmemory-policy", "ALLKEYS-tinylfu"),
+            "allkeys-tinylfu"
+        );
+        assert_eq!(
+            all.settings.server.maxmemory_policy,
+            MaxmemoryPolicy::AllkeysLfu
+        );
+        assert!(
+            all.to_toml()
+                .contains("maxmemory_policy = \"allkeys-tinylfu\"")
+        );
+        assert!(set(&mut all, "maxmemory-policy", "other").starts_with("ERR"));
+        assert!(all.startup.eviction.is_tiny_lfu);
+        assert_eq!(
+            set(&mut all, "maxmemory-policy", "allkeys-lfu"),
+            "allkeys-lfu"
+        );
+    }
+
+    #[test]
+    fn clients_get_bytes_or_a_part_of_maxmemory() {
+        let mut all = Configuration::from(Settings::default());
+        for (value, shown, bytes) in [
+            ("1mb", "1048576", 1 << 20),
+            ("5", "5", 1 << 17),
+            ("5%", "5%", 5_000_000),
+            ("0%", "0", 0),
+        ] {
+            assert_eq!(set(&mut all, "maxmemory-clients", value), shown);
+            assert_eq!(all.startup.eviction.clients.bytes(100_000_000), bytes);
+        }
+        assert!(set(&mut all, "maxmemory-clients", "101%").ends_with("less or equal to 100"));
+        assert!(set(&mut all, "maxmemory-clients", "-1").ends_with("memory or percent value"));
+    }
+}

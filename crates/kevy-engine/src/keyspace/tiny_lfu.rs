@@ -1,0 +1,252 @@
+//! The counters of `allkeys-tinylfu` (decision 0026).
+//!
+//! A key's count rises with each access, by one if it has the usual size, and halves in each half-life. Its clock is the *age* at which the count will be
+//! 1, so no key has to be visited to decay it. The age is no time of day: it advances as keys are evicted, and faster as new ones are used again.
+
+use super::Keyspace;
+use super::access::{CLOCK_MASK, FIRST_COUNT};
+use alloc::vec;
+use alloc::vec::Vec;
+
+/// Units of age in a half-life. It is also the count 1, in fixed point.
+const HALF_LIFE: i32 = 1 << HALF_LIFE_BITS;
+const HALF_LIFE_BITS: u32 = 10;
+/// A count is at most 6, so that keys which were popular leave soon.
+const MOST_WEIGHT: i32 = 5 * HALF_LIFE / 2;
+/// An access counts from 1/16 for the largest keys to 3 for the smallest. So any key that is used enough reaches the highest count.
+const STEP_WEIGHTS: (i32, i32) = (-4 * HALF_LIFE, 3 * HALF_LIFE / 2);
+/// Another keyspace's age may be so far ahead.
+const AHEAD: i32 = 4 * HALF_LIFE;
+/// A half-life passes with so many ticks for each key. An eviction is one.
+const TICKS_PER_KEY: u64 = 16;
+/// A new key is used again. Where that is frequent, recency predicts better than counts, and fast ageing makes the policy LRU.
+const TICKS_PER_REUSE: u64 = 160;
+/// The lowest bit of a clock: the key has had a second access.
+const REUSED: u32 = 1;
+/// The history keeps an eighth of a half-life, which is so many bits of a clock less.
+const STAMP_SHIFT: u32 = HALF_LIFE_BITS - 3;
+/// An evicted key that returns with less weight counts as new.
+const FORGOTTEN_WEIGHT: i32 = -6 * HALF_LIFE;
+/// `OBJECT FREQ` shows a half-life as so many steps.
+const STEPS_PER_HALF_LIFE: i32 = 4;
+
+/// What a keyspace keeps beside the clocks.
+#[derive(Clone, Debug, Default)]
+pub(super) struct TinyLfu {
+    age: u32,
+    /// What has happened since the age last advanced.
+    ticks: u64,
+    /// The logarithm of the mean size of keys, once there are some.
+    usual_size: Option<i32>,
+    /// Counts of evicted keys, by hash. It has at most one slot for each key that is here.
+    history: Vec<[Slot; 2]>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Slot {
+    /// 0 if it is empty.
+    fingerprint: u8,
+    stamp: u8,
+}
+
+impl Slot {
+    fn weight(self, age: u32) -> i32 {
+        let ahead = self.stamp.wrapping_sub((age >> STAMP_SHIFT) as u8) as i8;
+        let weight = i32::from(ahead) << STAMP_SHIFT;
+        if self.fingerprint == 0 || weight > MOST_WEIGHT + HALF_LIFE {
+            i32::MIN
+        } else {
+            weight
+        }
+    }
+}
+
+impl TinyLfu {
+    pub(super) fn age(&self) -> u32 {
+        self.age
+    }
+
+    #[inline]
+    pub(super) fn memory_bytes(&self) -> usize {
+        size_of_val(&self.history[..])
+    }
+
+    /// The clock of a new key, which goes on from its count if it was evicted lately. A collection has no size yet.
+    pub(super) fn fresh(&mut self, hash: u64, bytes: Option<usize>) -> u32 {
+        let (age, wanted) = (self.age, fingerprint(hash));
+        let step = bytes.map_or(0, |bytes| self.step(bytes));
+        let mut slots = self.bucket(hash).into_iter().flatten();
+        let slot = slots.find(|slot| slot.fingerprint == wanted);
+        match slot.map(|slot| core::mem::take(slot).weight(age)) {
+            Some(weight @ FORGOTTEN_WEIGHT..) => clock_of(increased(weight, step), age) | REUSED,
+            Some(_) | None => clock_of(step, age),
+        }
+    }
+
+    pub(super) fn touched(&mut self, clock: u32, bytes: usize) -> u32 {
+        if clock & REUSED == 0 {
+            self.ticks += TICKS_PER_REUSE;
+        }
+        let weight = increased(weight(clock, self.age), self.step(bytes));
+        clock_of(weight, self.age) | REUSED
+    }
+
+    /// The logarithm of what an access counts. A large key takes the room of many, so it counts by its size to the power of -3/4.
+    fn step(&self, bytes: usize) -> i32 {
+        let smaller = self.usual_size.map_or(0, |usual| usual - logarithm(bytes));
+        (smaller * 3 / 4).clamp(STEP_WEIGHTS.0, STEP_WEIGHTS.1)
+    }
+
+    /// Before evictions among so many keys. A history of the wrong size is begun anew.
+    pub(super) fn fit_history(&mut self, keys: usize) {
+        if !(keys / 4..=keys / 2).contains(&self.history.len()) {
+            self.history = vec![[Slot::default(); 2]; keys / 2 - keys / 16];
+        }
+    }
+
+    /// Keeps the count of an evicted key, in the place of a lower one.
+    pub(super) fn remember(&mut self, hash: u64, clock: u32) {
+        self.ticks += 1;
+        let (age, weight) = (self.age, weight(clock, self.age));
+        let slots = self.bucket(hash).into_iter().flatten();
+        if let Some(slot) = slots.min_by_key(|slot| slot.weight(age))
+            && weight >= FORGOTTEN_WEIGHT
+        {
+            *slot = Slot {
+                fingerprint: fingerprint(hash),
+                stamp: (clock >> STAMP_SHIFT) as u8,
+            };
+        }
+    }
+
+    pub(super) fn forget(&mut self) {
+        self.history = Vec::new();
+    }
+
+    fn bucket(&mut self, hash: u64) -> Option<&mut [Slot; 2]> {
+        let at = (u64::from(hash as u32) * self.history.len() as u64) >> 32;
+        self.history.get_mut(at as usize)
+    }
+}
+
+impl Keyspace {
+    /// By how much the accesses and evictions here advance the age that keyspaces with so many `keys` share. It also notes their usual size.
+    pub fn take_ageing(&mut self, keys: u64) -> u32 {
+        let usual_bytes = self.used_bytes().checked_div(self.len());
+        let Some(tiny) = &mut self.tracker.tiny else {
+            return 0;
+        };
+        tiny.usual_size = usual_bytes.map(logarithm);
+        let (per_half_life, unit) = (keys.max(1) * TICKS_PER_KEY, HALF_LIFE as u64);
+        let units = tiny.ticks * unit / per_half_life;
+        tiny.ticks -= (units * per_half_life).div_ceil(unit);
+        units.min(AHEAD as u64) as u32
+    }
+
+    /// Takes that age: the sum of what they have given.
+    pub fn set_age(&mut self, age: u32) {
+        if let Some(tiny) = &mut self.tracker.tiny {
+            tiny.age = age & !REUSED;
+        }
+    }
+}
+
+/// The logarithm of a key's count, in units of age. A clock that another policy has left mostly has the least.
+#[inline]
+pub(super) fn weight(clock: u32, age: u32) -> i32 {
+    let behind = age.wrapping_add(AHEAD as u32 + MOST_WEIGHT as u32);
+    let behind = behind.wrapping_sub(clock & !REUSED) & CLOCK_MASK;
+    (AHEAD + MOST_WEIGHT - behind as i32).min(MOST_WEIGHT)
+}
+
+/// The count on the scale of LFU's counter.
+pub(super) fn frequency(clock: u32, age: u32) -> u8 {
+    let steps = weight(clock, age) * STEPS_PER_HALF_LIFE / HALF_LIFE;
+    (i32::from(FIRST_COUNT) + steps).max(0) as u8
+}
+
+pub(super) fn restored(frequency: u8, age: u32) -> u32 {
+    let steps = i32::from(frequency) - i32::from(FIRST_COUNT);
+    let weight = (steps * HALF_LIFE / STEPS_PER_HALF_LIFE).min(MOST_WEIGHT);
+    clock_of(weight, age) | u32::from(steps > 0)
+}
+
+fn clock_of(weight: i32, age: u32) -> u32 {
+    age.wrapping_add_signed(weight) & CLOCK_MASK & !REUSED
+}
+
+/// The weight of the sum of two counts. Between powers of two, logarithm and power are taken as linear.
+fn increased(weight: i32, step: i32) -> i32 {
+    let ratio = weight - step;
+    let (whole, mantissa) = (
+        ratio >> HALF_LIFE_BITS,
+        HALF_LIFE + (ratio & (HALF_LIFE - 1)),
+    );
+    let steps = match whole {
+        0.. => mantissa << whole,
+        _ => mantissa >> (-whole).min(31),
+    } + HALF_LIFE;
+    (step + logarithm(steps as usize) - logarithm(HALF_LIFE as usize)).min(MOST_WEIGHT)
+}
+
+/// In units of age.
+fn logarithm(number: usize) -> i32 {
+    let scaled = (number.max(1) as u64) << HALF_LIFE_BITS;
+    let whole = scaled.ilog2() - HALF_LIFE_BITS;
+    whole as i32 * HALF_LIFE + (scaled >> whole) as i32 - HALF_LIFE
+}
+
+fn fingerprint(hash: u64) -> u8 {
+    ((hash >> 32) as u8).max(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_count_rises_to_six_and_halves_with_age() {
+        let mut tiny = TinyLfu {
+            age: CLOCK_MASK - 5,
+            ..TinyLfu::default()
+        };
+        let mut clock = tiny.fresh(1, None);
+        for expected in [5, 9, 11, 13, 14, 15, 15] {
+            assert_eq!(frequency(clock, tiny.age), expected);
+            assert_eq!(restored(expected, tiny.age), clock);
+            clock = tiny.touched(clock, 100);
+        }
+        tiny.age += MOST_WEIGHT as u32;
+        assert_eq!(frequency(clock, tiny.age), 5);
+        tiny.age += 100 * HALF_LIFE as u32;
+        assert_eq!(frequency(clock, tiny.age), 0);
+        assert_eq!(frequency(tiny.touched(clock, 100), tiny.age), 5);
+    }
+
+    #[test]
+    fn a_large_key_needs_more_accesses_and_reaches_the_same_count() {
+        let mut tiny = TinyLfu {
+            usual_size: Some(logarithm(500)),
+            ..TinyLfu::default()
+        };
+        for (bytes, expected) in [(1, 2..3), (500, 6..7), (8000, 40..50), (1 << 29, 80..110)] {
+            let (mut clock, mut accesses) = (tiny.fresh(1, Some(bytes)), 1);
+            while weight(clock, 0) < MOST_WEIGHT && accesses < 200 {
+                (clock, accesses) = (tiny.touched(clock, bytes), accesses + 1);
+            }
+            assert!(expected.contains(&accesses), "{bytes}: {accesses}");
+        }
+    }
+
+    #[test]
+    fn an_evicted_key_returns_with_its_count() {
+        let (mut tiny, hash) = (TinyLfu::default(), 0x0123_4567_89ab_cdef);
+        tiny.fit_history(1000);
+        assert_eq!(tiny.memory_bytes(), 1752);
+        let clock = tiny.fresh(hash, None);
+        tiny.remember(hash, clock);
+        assert_eq!(frequency(tiny.fresh(hash ^ 1 << 33, None), 0), 5);
+        assert_eq!(frequency(tiny.fresh(hash, None), 0), 9);
+        assert_eq!(frequency(tiny.fresh(hash, None), 0), 5);
+    }
+}

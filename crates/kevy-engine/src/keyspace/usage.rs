@@ -1,0 +1,214 @@
+//! What the keys under each prefix of the [`ForeignKeys`](super::ForeignKeys) come to.
+//!
+//! Every change of an entry is announced. So whatever the totals gain until the next announcement belongs to that key's prefix.
+
+use super::{Entry, Keyspace};
+use crate::segmented::Place;
+use alloc::boxed::Box;
+use alloc::vec;
+use alloc::vec::Vec;
+
+/// What some keys come to.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Usage {
+    /// Their number.
+    pub keys: usize,
+    /// Those with a deadline.
+    pub expiring: usize,
+    /// As [`Keyspace::used_bytes`].
+    pub bytes: usize,
+}
+
+#[derive(Debug)]
+pub(super) struct Shares {
+    /// As the prefixes, and then for the keys that match none.
+    by_prefix: Vec<Usage>,
+    /// The sum over the foreign ones.
+    foreign: Usage,
+    /// The prefix of the key that was announced last, and the totals at that moment.
+    changing: usize,
+    before: Usage,
+}
+
+impl Usage {
+    fn of(entry: &Entry) -> Self {
+        Self {
+            keys: 1,
+            expiring: entry.deadline_ms().is_some().into(),
+            bytes: entry.memory_bytes(),
+        }
+    }
+
+    #[inline]
+    fn with(self, other: Self, join: fn(usize, usize) -> usize) -> Self {
+        Self {
+            keys: join(self.keys, other.keys),
+            expiring: join(self.expiring, other.expiring),
+            bytes: join(self.bytes, other.bytes),
+        }
+    }
+
+    fn plus(self, other: Self) -> Self {
+        self.with(other, usize::wrapping_add)
+    }
+}
+
+impl Keyspace {
+    /// The keys of all databases that are not foreign.
+    #[inline]
+    pub fn own_usage(&self) -> Usage {
+        let all = Usage {
+            bytes: self.used_bytes(),
+            ..self.total_usage()
+        };
+        let Some(shares) = &self.shares else {
+            return all;
+        };
+        let mut foreign = shares.foreign;
+        if self.foreign.is_foreign_at(shares.changing) {
+            foreign = foreign.plus(self.total_usage().with(shares.before, usize::wrapping_sub));
+        }
+        all.with(foreign, usize::saturating_sub)
+    }
+
+    #[inline]
+    fn total_usage(&self) -> Usage {
+        Usage {
+            keys: self.len(),
+            expiring: self.expires_len(),
+            bytes: self.used_bytes + self.others.used_bytes(),
+        }
+    }
+
+    /// To be called before `key` is added.
+    #[inline]
+    pub(super) fn attribute_to(&mut self, key: &[u8]) {
+        if self.shares.is_some() {
+            self.settle_shares(self.foreign.position(key));
+        }
+    }
+
+    /// To be called before an entry is changed or removed.
+    #[inline]
+    pub(super) fn attribute_to_entry(&mut self, place: Place) {
+        if self.shares.is_some()
+            && let Some(entry) = self.table.get(place)
+        {
+            self.settle_shares(self.foreign.position(entry.key()));
+        }
+    }
+
+    /// Books the changes so far. Those that follow are of the prefix `next`.
+    #[inline(never)]
+    pub(super) fn settle_shares(&mut self, next: usize) {
+        let total = self.total_usage();
+        let Some(shares) = &mut self.shares else {
+            return;
+        };
+        let change = total.with(shares.before, usize::wrapping_sub);
+        shares.by_prefix[shares.changing] = shares.by_prefix[shares.changing].plus(change);
+        if self.foreign.is_foreign_at(shares.changing) {
+            shares.foreign = shares.foreign.plus(change);
+        }
+        (shares.changing, shares.before) = (next, total);
+    }
+
+    /// Other prefixes are foreign now. The shares are settled.
+    pub(super) fn add_up_foreign_shares(&mut self) {
+        if let Some(shares) = &mut self.shares {
+            let all = shares.by_prefix.iter().enumerate();
+            let foreign = all.filter(|(at, _)| self.foreign.is_foreign_at(*at));
+            shares.foreign = foreign.fold(Usage::default(), |sum, (_, of)| sum.plus(*of));
+        }
+    }
+
+    /// Visits all keys: after the prefixes have changed, or a whole database has gone.
+    pub(super) fn count_shares(&mut self) {
+        let count = self.foreign.prefix_count();
+        self.shares = (count > 0).then(|| {
+            let mut by_prefix = vec![Usage::default(); count + 1];
+            for entry in self.tables().flat_map(|(_, table, _)| table.iter()) {
+                let share = &mut by_prefix[self.foreign.position(entry.key())];
+                *share = share.plus(Usage::of(entry));
+            }
+            Box::new(Shares {
+                by_prefix,
+                foreign: Usage::default(),
+                changing: count,
+                before: self.total_usage(),
+            })
+        });
+        self.add_up_foreign_shares();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Context;
+    use crate::commands::CommandIndex;
+    use crate::keyspace::ForeignKeys;
+    use alloc::format;
+    use kevy_proto::resp::{Encoder, RequestBuffer, RespVersion};
+    use kevy_proto::rng::Rng;
+    use kevy_proto::time::{Now, UnixMillis};
+
+    const REQUESTS: [&str; 14] = [
+        "SET K v",
+        "SET K a-much-longer-value-than-the-other-one PX 40",
+        "APPEND K a-much-longer-value-than-the-other-one",
+        "PEXPIRE K 30",
+        "PERSIST K",
+        "DEL K",
+        "RPUSH K a b c d e f g h i j k l m n o p",
+        "LMOVE K L LEFT RIGHT",
+        "HSETEX K PX 20 FIELDS 1 f v",
+        "RENAME K L",
+        "COPY K L REPLACE",
+        "MOVE K 1",
+        "SWAPDB 0 1",
+        "FLUSHDB",
+    ];
+
+    #[test]
+    fn own_keys_are_counted_exactly_through_all_changes() {
+        let (mut keyspace, mut rng) = (Keyspace::new(1), Rng::from_seed(1));
+        let (commands, effects) = (CommandIndex::default(), &mut crate::Effects::off());
+        keyspace.set_database_count(2);
+        for step in 0..4_000 {
+            let mut pick = |bound: usize| rng.below(bound as u64) as usize;
+            if step % 100 == 50 {
+                let prefixes = ["a", "ab", "b"].map(|of| (of.into(), pick(2) == 0));
+                keyspace.set_foreign_keys(ForeignKeys::new(prefixes));
+            }
+            let mut request = RequestBuffer::new();
+            for word in REQUESTS[pick(REQUESTS.len())].split(' ') {
+                let key = format!("{}{}", ["a", "ab", "b", "c"][pick(4)], pick(4));
+                request.push(
+                    if matches!(word, "K" | "L") {
+                        &key
+                    } else {
+                        word
+                    }
+                    .as_bytes(),
+                );
+            }
+            let now = Now {
+                unix: UnixMillis(step),
+                ..Now::default()
+            };
+            keyspace.select(pick(2) as u32);
+            let (mut out, args) = (bytes::BytesMut::new(), request.args());
+            let reply = Encoder::new(&mut out, RespVersion::V2);
+            _ = Context::new(&mut keyspace, reply, effects, now)
+                .run(commands.find(args).unwrap(), args);
+            keyspace.expire_due(now, 1, effects);
+            keyspace.compact(0);
+            let all = keyspace.tables().flat_map(|(_, table, _)| table.iter());
+            let own = all.filter(|entry| !keyspace.is_foreign(entry.key()));
+            let expected = own.map(Usage::of).fold(Usage::default(), Usage::plus);
+            assert_eq!(keyspace.own_usage(), expected, "step {step}: {args:?}");
+        }
+    }
+}

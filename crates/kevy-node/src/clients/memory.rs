@@ -1,0 +1,168 @@
+//! What clients hold in memory, and which of them goes above `maxmemory-clients`: the largest of all shards.
+
+use super::{Clients, Session};
+use crate::base::{Env, Slot};
+use crossbeam_utils::CachePadded;
+use kevy_proto::ids::ShardId;
+use std::collections::BTreeSet;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::SeqCst;
+
+/// Sessions are counted in such steps, so that most requests change nothing.
+const STEP_BYTES: usize = 1024;
+/// A shard evicts its own client unless another's is larger by this part, since the other shard has to be woken.
+const TOLERANCE_PART: usize = 8;
+/// With more clients, `INFO` reports their buffers as of the last cron.
+const CLIENTS_READ_AT_ONCE: usize = 64;
+
+/// The figures of each shard.
+#[derive(Debug)]
+pub(super) struct SharedMemory(Box<[CachePadded<Published>]>);
+
+#[derive(Debug, Default)]
+struct Published {
+    bytes: AtomicUsize,
+    largest_bytes: AtomicUsize,
+}
+
+/// The sessions of one shard. They are counted only under `maxmemory-clients`.
+#[derive(Debug, Default)]
+pub(super) struct Memory {
+    bytes: usize,
+    /// Those that may be evicted.
+    by_size: BTreeSet<(usize, u32)>,
+    sampled: Buffers,
+}
+
+/// What the sessions of a shard hold, for `INFO`.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Buffers {
+    pub(crate) largest_input: usize,
+    pub(crate) largest_output: usize,
+    pub(crate) all: usize,
+}
+
+impl SharedMemory {
+    pub(super) fn new(shards: u16) -> Self {
+        Self((0..shards).map(|_| CachePadded::default()).collect())
+    }
+}
+
+impl Session {
+    /// Its requests, replies, watched keys and subscriptions, by estimate.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.request_bytes()
+            + self.replies.len_bytes()
+            + self.watched_bytes
+            + self.subscribed.memory_bytes()
+    }
+
+    /// A backup is produced only as fast as it is read.
+    pub(super) fn is_evictable(&self) -> bool {
+        !(self.client.no_evict || self.sync.is_sending)
+    }
+}
+
+impl Clients {
+    /// Counts a session anew. Returns whether it has grown.
+    #[inline]
+    pub(crate) fn count_memory(&mut self, env: &Env, slot: Slot) -> bool {
+        env.client_memory_bytes() > 0 && self.recount(env, slot)
+    }
+
+    /// After the settings have changed.
+    pub(crate) fn count_all_memory(&mut self, env: &Env) {
+        if env.client_memory_bytes() > 0 || self.memory.bytes > 0 {
+            self.slots()
+                .into_iter()
+                .for_each(|slot| _ = self.recount(env, slot));
+        }
+    }
+
+    #[inline(never)]
+    fn recount(&mut self, env: &Env, slot: Slot) -> bool {
+        let Some(Some(session)) = self.sessions.get_mut(slot.index()) else {
+            return false;
+        };
+        let bytes = match env.client_memory_bytes() {
+            0 => 0,
+            _ => (size_of::<Session>() + session.memory_bytes()).next_multiple_of(STEP_BYTES),
+        };
+        let counted = (bytes, bytes > 0 && session.is_evictable());
+        let before = std::mem::replace(&mut session.counted, counted);
+        self.replace_count(env, slot, before, counted);
+        counted > before
+    }
+
+    pub(super) fn replace_count(
+        &mut self,
+        env: &Env,
+        slot: Slot,
+        old: (usize, bool),
+        new: (usize, bool),
+    ) {
+        if old == new {
+            return;
+        }
+        let memory = &mut self.memory;
+        memory.bytes = memory.bytes - old.0 + new.0;
+        memory.by_size.remove(&(old.0, slot.0));
+        memory.by_size.extend(new.1.then_some((new.0, slot.0)));
+        if let Some(published) = self.shared.memory.0.get(env.id().index()) {
+            published.bytes.store(memory.bytes, SeqCst);
+            (published.largest_bytes).store(memory.by_size.last().map_or(0, |of| of.0), SeqCst);
+        }
+    }
+
+    /// The session to be closed next, if clients hold too much. If it is another shard's, that shard is woken.
+    pub(crate) fn poll_evicted(&self, env: &mut Env) -> Option<Slot> {
+        let all = || self.shared.memory.0.iter();
+        let bytes: usize = all().map(|of| of.bytes.load(SeqCst)).sum();
+        if bytes as u64 <= env.client_memory_bytes() {
+            return None;
+        }
+        let (largest, shard) = all()
+            .map(|of| of.largest_bytes.load(SeqCst))
+            .zip(0..)
+            .max()?;
+        match self.memory.by_size.last() {
+            Some(&(bytes, slot)) if bytes + bytes / TOLERANCE_PART >= largest => {
+                // One that is at work is counted again when it returns.
+                return self.session(Slot(slot)).map(|session| session.slot);
+            }
+            Some(_) | None if largest > 0 => env.wake(ShardId(shard)),
+            Some(_) | None => {}
+        }
+        None
+    }
+
+    /// Once a cron.
+    pub(crate) fn sample_buffers(&mut self) {
+        self.memory.sampled = self.read_buffers();
+    }
+
+    pub(crate) fn buffers(&self) -> Buffers {
+        if self.sessions.len() <= CLIENTS_READ_AT_ONCE {
+            return self.read_buffers();
+        }
+        self.memory.sampled
+    }
+
+    fn read_buffers(&self) -> Buffers {
+        self.sessions()
+            .fold(Buffers::default(), |sum, session| Buffers {
+                largest_input: sum.largest_input.max(session.input_bytes()),
+                largest_output: sum.largest_output.max(session.replies.len_bytes()),
+                all: sum.all + session.memory_bytes(),
+            })
+    }
+
+    pub(super) fn check_memory(&self) {
+        let counted = || self.sessions().map(|session| session.counted);
+        assert_eq!(counted().map(|of| of.0).sum::<usize>(), self.memory.bytes);
+        assert_eq!(
+            counted().filter(|of| of.1).count(),
+            self.memory.by_size.len()
+        );
+    }
+}

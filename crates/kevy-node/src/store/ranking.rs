@@ -1,0 +1,223 @@
+//! What the stores hold under `maxmemory`, and which of them should evict next (decision 0026).
+//!
+//! Each store publishes the scores of its last sample. It may evict while its victims are about as good as those of every other.
+
+use super::Stores;
+use super::data::Store;
+use crossbeam_utils::CachePadded;
+use kevy_engine::keyspace::{EvictionPolicy, Victims};
+use kevy_proto::ids::ShardId;
+use kevy_proto::time::Now;
+use std::cmp::{Ordering, Reverse};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, AtomicUsize};
+
+/// The score of a store that has to be sampled.
+const UNKNOWN: i64 = i64::MAX;
+/// The progress of a store that has evicted as many keys as it holds.
+const TURNOVER: u64 = 1 << 24;
+/// Among equal scores, a store may be so far ahead of another. It makes up for being behind by at most four times that.
+const LEAD: u64 = TURNOVER / 64;
+/// A store that has grown by this part may have better victims than it says.
+const GROWTH_PART: usize = 32;
+
+/// Kept up only under `maxmemory`.
+#[derive(Debug)]
+pub(super) struct Ranking {
+    /// Memory of the keys that this node writes.
+    own_bytes: CachePadded<AtomicUsize>,
+    /// The age of `allkeys-tinylfu`.
+    age: CachePadded<AtomicU32>,
+    by_store: Box<[CachePadded<Published>]>,
+}
+
+#[derive(Debug, Default)]
+struct Published {
+    foreign_bytes: AtomicUsize,
+    keys: AtomicUsize,
+    cut: AtomicI64,
+    bar: AtomicI64,
+    progress: AtomicU64,
+}
+
+/// Where a store stands.
+#[derive(Clone, Copy, Debug)]
+struct Rank {
+    /// How many of its keys may go.
+    keys: usize,
+    /// As in [`Victims`].
+    cut: i64,
+    bar: i64,
+    /// What it has evicted, in parts of its keys.
+    progress: u64,
+}
+
+impl Rank {
+    fn may_evict_before(self, other: Self) -> bool {
+        match self.cut.cmp(&other.bar) {
+            Ordering::Greater => true,
+            Ordering::Equal => self.cut == UNKNOWN || self.progress <= other.progress + LEAD,
+            Ordering::Less => false,
+        }
+    }
+}
+
+impl Ranking {
+    pub(super) fn new(shards: u16) -> Self {
+        Self {
+            own_bytes: CachePadded::default(),
+            age: CachePadded::default(),
+            by_store: (0..shards).map(|_| CachePadded::default()).collect(),
+        }
+    }
+
+    pub(super) fn report(&self, id: ShardId, store: &mut Store) {
+        let used = store.keyspace.own_usage().bytes;
+        let before = std::mem::replace(&mut store.reported_bytes, used);
+        if used != before {
+            self.own_bytes.fetch_add(used.wrapping_sub(before), Relaxed);
+        }
+        let (published, keys) = (
+            &self.by_store[id.index()],
+            store.keyspace.evictable_len(store.policy),
+        );
+        published.keys.store(keys, Relaxed);
+        (published.foreign_bytes).store(store.keyspace.used_bytes() - used, Relaxed);
+        if store.ranked_keys.is_none() {
+            published.bar.store(UNKNOWN, Relaxed);
+        }
+        if (store.ranked_keys).is_none_or(|ranked| keys > ranked + ranked / GROWTH_PART) {
+            published.cut.store(UNKNOWN, Relaxed);
+        }
+    }
+
+    fn rank(&self, id: ShardId) -> Rank {
+        let published = &self.by_store[id.index()];
+        Rank {
+            keys: published.keys.load(Relaxed),
+            cut: published.cut.load(Relaxed),
+            bar: published.bar.load(Relaxed),
+            progress: published.progress.load(Relaxed),
+        }
+    }
+
+    /// Of the stores with keys that may go.
+    fn ranks(&self) -> impl Iterator<Item = (ShardId, Rank)> {
+        let all = (0..self.by_store.len() as u16).map(ShardId);
+        all.map(|id| (id, self.rank(id)))
+            .filter(|(_, rank)| rank.keys > 0)
+    }
+}
+
+impl Stores {
+    /// Memory of the keys that this node writes, while `maxmemory` is set.
+    #[inline]
+    pub(crate) fn own_bytes(&self) -> u64 {
+        self.shared.ranking.own_bytes.load(Relaxed) as u64
+    }
+
+    /// The same, with what a latched store has not reported yet.
+    #[inline]
+    pub(crate) fn own_bytes_with(&self, id: ShardId) -> u64 {
+        let store = self.latched(id);
+        (self.own_bytes() + store.keyspace.own_usage().bytes as u64)
+            .saturating_sub(store.reported_bytes as u64)
+    }
+
+    /// Memory of the keys of scopes that it follows, while `maxmemory` is set.
+    pub(crate) fn foreign_bytes(&self) -> u64 {
+        let all = self.shared.ranking.by_store.iter();
+        all.map(|of| of.foreign_bytes.load(Relaxed) as u64).sum()
+    }
+
+    /// How many keys of all stores may go.
+    pub(crate) fn evictable_keys(&self) -> u64 {
+        self.shared
+            .ranking
+            .ranks()
+            .map(|(_, of)| of.keys as u64)
+            .sum()
+    }
+
+    /// Whether no other store is known to have clearly better victims, or to have evicted clearly fewer equal ones.
+    pub(crate) fn may_evict_from(&self, id: ShardId) -> bool {
+        let (ranking, own) = (&self.shared.ranking, self.shared.ranking.rank(id));
+        own.keys > 0 && (ranking.ranks()).all(|(of, other)| of == id || own.may_evict_before(other))
+    }
+
+    /// This shard's own store if that will do. None if no key may go.
+    pub(crate) fn store_to_evict_from(&self) -> Option<ShardId> {
+        if self.may_evict_from(self.own) {
+            return Some(self.own);
+        }
+        let ranks = self.shared.ranking.ranks();
+        let best = ranks.max_by_key(|(_, rank)| (rank.cut, Reverse(rank.progress)));
+        best.map(|(id, _)| id)
+    }
+
+    /// Samples a latched store, and publishes the scores.
+    pub(crate) fn choose_victims(
+        &mut self,
+        id: ShardId,
+        policy: EvictionPolicy,
+        now: Now,
+    ) -> Option<Victims> {
+        self.advance_age(id);
+        let store = self.get(id);
+        let victims = store.keyspace.choose_victims(policy, now);
+        store.ranked_keys = Some(store.keyspace.evictable_len(store.policy));
+        let published = &self.shared.ranking.by_store[id.index()];
+        (published.cut).store(victims.as_ref().map_or(i64::MIN, Victims::cut), Relaxed);
+        (published.bar).store(victims.as_ref().map_or(i64::MIN, Victims::bar), Relaxed);
+        self.report(id);
+        victims
+    }
+
+    /// So many keys of a latched store were evicted.
+    pub(crate) fn note_evicted(&mut self, id: ShardId, count: usize) {
+        let (ranking, own) = (&self.shared.ranking, self.shared.ranking.rank(id));
+        let furthest = ranking.ranks().map(|(_, of)| of.progress).max();
+        let progress = own
+            .progress
+            .max(furthest.unwrap_or(0).saturating_sub(4 * LEAD));
+        let step = (count as u64 * TURNOVER).div_ceil(own.keys.max(1) as u64);
+        ranking.by_store[id.index()]
+            .progress
+            .store(progress + step, Relaxed);
+        self.report(id);
+    }
+
+    /// Once a cron, with this shard's store latched: keeps its scores fresh while any store evicts, and voids them otherwise.
+    pub(crate) fn refresh_rank(&mut self, now: Now) {
+        let all = self.shared.ranking.by_store.iter();
+        let evicted = all.fold(0, |sum: u64, of| {
+            sum.wrapping_add(of.progress.load(Relaxed))
+        });
+        if std::mem::replace(&mut self.evicted_before, evicted) != evicted && self.own().is_limited
+        {
+            let policy = self.own().policy;
+            self.choose_victims(self.own, policy, now);
+        } else {
+            self.own().ranked_keys = None;
+            self.advance_age(self.own);
+        }
+    }
+
+    fn advance_age(&mut self, id: ShardId) {
+        let keys = self
+            .evictable_keys()
+            .max(self.get(id).keyspace.len() as u64);
+        let age = match self.get(id).keyspace.take_ageing(keys) {
+            0 => self.shared.ranking.age.load(Relaxed),
+            units => (self.shared.ranking.age.fetch_add(units, Relaxed)).wrapping_add(units),
+        };
+        self.get(id).keyspace.set_age(age);
+    }
+
+    fn report(&mut self, id: ShardId) {
+        let store = self.latches[id.index()].guard.as_mut();
+        self.shared
+            .ranking
+            .report(id, store.expect("it is latched"));
+    }
+}
