@@ -201,6 +201,22 @@ impl Client {
         Ok(())
     }
 
+    /// As [`Client::receive`], for as long as it takes. What is pushed before the reply goes to `pushed`.
+    pub(crate) async fn receive_after_pushes(
+        &mut self,
+        mut pushed: impl FnMut(Reply),
+    ) -> Result<Reply, Failure> {
+        loop {
+            match (self.read_reply().await?, self.pending.front().copied()) {
+                (push @ Reply::Push(_), _) | (push, None) => pushed(push),
+                (reply, Some(operation)) => {
+                    self.complete(operation, reply.clone());
+                    return Ok(reply);
+                }
+            }
+        }
+    }
+
     /// Waits for the next published message, for as long as it takes.
     pub(crate) async fn receive_message(&mut self) -> Result<Reply, Failure> {
         let frame = self.read_reply().await?;

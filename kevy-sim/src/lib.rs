@@ -12,6 +12,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod cache;
 mod changes;
 pub mod checks;
 pub mod client;

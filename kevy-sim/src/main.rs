@@ -86,6 +86,9 @@ struct Arguments {
     /// Of many seeds, only those with an operator. The first thousand have none.
     #[arg(long)]
     operator: bool,
+    /// Of many seeds, only those with a cache: eviction, tracking, functions and consumer groups. The first thousand have none.
+    #[arg(long, requires = "replication")]
+    cache: bool,
     /// Nobody listens to what members of a cluster tell each other: only disks, acknowledgements and clients show what is wrong.
     #[arg(long, requires = "cluster")]
     deaf: bool,
@@ -181,7 +184,9 @@ impl Arguments {
 
     fn is_wanted(&self, options: &Options) -> bool {
         let aim = options.cluster.map(|cluster| cluster.aim);
-        (self.aim.is_none() || self.aim == aim) && (!self.operator || has_operator(options))
+        (self.aim.is_none() || self.aim == aim)
+            && (!self.operator || has_operator(options))
+            && (!self.cache || kevy_sim::cache::is_chosen(options))
     }
 
     fn run(&self) -> Run {
@@ -196,7 +201,7 @@ impl Arguments {
 
     /// The situations that many seeds must have met and did not. Only kinds count that had enough seeds of their own.
     fn missing(&self, marks: &Marks) -> Vec<Mark> {
-        if self.workload.is_some() || self.aim.is_some() || self.operator {
+        if self.workload.is_some() || self.aim.is_some() || self.operator || self.cache {
             return Vec::new();
         }
         let kinds = Kind::ALL.iter();

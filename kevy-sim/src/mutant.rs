@@ -34,6 +34,18 @@ pub enum Mutant {
     NoKeepAlives,
     /// A host does not keep the last good address of a name.
     ForgottenAddress,
+    /// No key is evicted.
+    NeverEvicts,
+    /// A `volatile-` policy evicts keys without a deadline.
+    EvictsAnyKey,
+    /// An eviction has no effect for the log and the replicas.
+    UnloggedEviction,
+    /// A client that has read a key is not told of its change.
+    SkippedInvalidation,
+    /// A restart loads only the first version of a function library.
+    StaleLibrary,
+    /// `XADD` wakes no blocked reader.
+    MissedWakeUp,
 }
 
 /// Gives `mutant` to the nodes that `simulate` starts on this thread.
@@ -59,6 +71,12 @@ pub(crate) fn injected() -> Option<Mutation> {
         Mutant::AdmittedStranger => Mutation::AdmittedStranger,
         Mutant::DiscardedCopy => Mutation::DiscardedCopy,
         Mutant::IgnoredSickness => Mutation::IgnoredSickness,
+        Mutant::NeverEvicts => Mutation::NeverEvicts,
+        Mutant::EvictsAnyKey => Mutation::EvictsAnyKey,
+        Mutant::UnloggedEviction => Mutation::UnloggedEviction,
+        Mutant::SkippedInvalidation => Mutation::SkippedInvalidation,
+        Mutant::StaleLibrary => Mutation::StaleLibrary,
+        Mutant::MissedWakeUp => Mutation::MissedWakeUp,
         Mutant::NoKeepAlives | Mutant::ForgottenAddress => return None,
     })
 }

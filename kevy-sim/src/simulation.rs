@@ -101,6 +101,9 @@ pub fn simulate(options: Options, run: &Run) -> Report {
     if options.cluster.is_some() {
         return members::simulate::<cluster::Play>(options, run);
     }
+    if crate::cache::is_chosen(&options) {
+        return crate::cache::simulate(options, run);
+    }
     if options.replication.is_some() {
         return replication::simulate(options, run);
     }

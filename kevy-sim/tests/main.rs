@@ -1,6 +1,7 @@
 //! Simulated runs and their mutants. One binary links once, and runs the tests of all files side by side.
 #![forbid(unsafe_code)]
 
+mod cache;
 mod cluster;
 mod connections;
 mod mutants;
