@@ -95,6 +95,16 @@ impl Control {
             .get_mut()
             .write_all(&request)
             .doing(|| format!("send {}", words.join(" ")))?;
+        self.receive()
+    }
+
+    /// Sends encoded requests without waiting for their replies.
+    pub(crate) fn send(&mut self, requests: &[u8]) -> Result<(), Error> {
+        (self.stream.get_mut().write_all(requests)).doing(|| "send requests".to_owned())
+    }
+
+    /// The next reply.
+    pub(crate) fn receive(&mut self) -> Result<Value, Error> {
         read_value(&mut self.stream, MAX_DEPTH)
     }
 

@@ -100,7 +100,7 @@ fn churn(target: &Target, setup: &Setup, limit_bytes: u64) -> Result<EvictionRes
     })
 }
 
-fn set(control: &mut Control, name: &str, value: &str) -> Result<(), Error> {
+pub(crate) fn set(control: &mut Control, name: &str, value: &str) -> Result<(), Error> {
     let reply = control.call(&["CONFIG", "SET", name, value])?;
     if matches!(&reply, Value::Text(text) if text == b"OK") {
         return Ok(());

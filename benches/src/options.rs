@@ -11,7 +11,9 @@ use crate::error::{Doing, Error};
 use crate::eviction::EvictionOptions;
 use crate::expiry::ExpiryOptions;
 use crate::gate::{Floor, Metric};
+use crate::growth::GrowthOptions;
 use crate::handover::HandoverOptions;
+use crate::hit_rate::HitRateOptions;
 use crate::large_values::LargeValueOptions;
 use crate::launch::{KevyArgs, Launch, Target};
 use crate::measure::{CountAt, Generator, Setup};
@@ -202,6 +204,10 @@ pub(crate) struct CommandLine {
     pub(crate) expiry: ExpiryOptions,
     #[command(flatten)]
     pub(crate) eviction: EvictionOptions,
+    #[command(flatten)]
+    pub(crate) hit_rate: HitRateOptions,
+    #[command(flatten)]
+    pub(crate) growth: GrowthOptions,
     #[command(flatten)]
     pub(crate) scope_move: ScopeMoveOptions,
     #[command(flatten)]

@@ -36,6 +36,11 @@ const RATIOS: Format = Format {
     decimals: 2,
     has_bars: true,
 };
+const MISSES: Format = Format {
+    y_name: "misses, percent",
+    decimals: 0,
+    ..THROUGHPUT
+};
 /// Characters of labels that fit along a panel of ratios.
 const LABEL_CHARACTERS: usize = 150;
 /// Width of a category's bars together, as a part of its place.
@@ -102,27 +107,48 @@ pub(crate) fn write_ratios(groups: &[(&str, Vec<Ratio>)], path: &Path) -> Result
     let mut panels = Vec::new();
     for (title, ratios) in groups {
         let categories = distinct(ratios.iter().map(|ratio| &ratio.category));
-        let series = distinct(ratios.iter().map(|ratio| &ratio.series));
         let longest = categories.iter().map(String::len).fold(1, usize::max);
         for part in categories.chunks(LABEL_CHARACTERS.div_ceil(longest)) {
-            let point = |ratio: &Ratio| {
-                let at = part.iter().position(|name| *name == ratio.category)?;
-                Some((at, ratio.value))
-            };
-            let line = |name: &String| {
-                let own = ratios.iter().filter(|ratio| ratio.series == *name);
-                (name.clone(), own.filter_map(point).collect())
-            };
             panels.push(Panel {
                 title: (*title).to_owned(),
                 x_name: "",
                 categories: part.to_vec(),
-                lines: series.iter().map(line).collect(),
+                lines: lines_of(ratios, part),
             });
         }
     }
     let text = render(&panels, &RATIOS).doing(|| "draw the plot".to_owned())?;
     fs::write(path, text).doing(|| format!("write {}", path.display()))
+}
+
+/// Writes misses against memory as SVG: a panel for each titled group, and a line for each series.
+pub(crate) fn write_misses(groups: &[(&str, Vec<Ratio>)], path: &Path) -> Result<(), Error> {
+    let panel = |(title, points): &(&str, Vec<Ratio>)| {
+        let categories = distinct(points.iter().map(|point| &point.category));
+        Panel {
+            title: (*title).to_owned(),
+            x_name: "resident MiB",
+            lines: lines_of(points, &categories),
+            categories,
+        }
+    };
+    let panels: Vec<_> = groups.iter().map(panel).collect();
+    let text = render(&panels, &MISSES).doing(|| "draw the plot".to_owned())?;
+    fs::write(path, text).doing(|| format!("write {}", path.display()))
+}
+
+fn lines_of(ratios: &[Ratio], categories: &[String]) -> Vec<(String, Vec<(usize, f64)>)> {
+    let point = |ratio: &Ratio| {
+        let at = categories.iter().position(|name| *name == ratio.category)?;
+        Some((at, ratio.value))
+    };
+    let line = |name: String| {
+        let own = ratios.iter().filter(|ratio| ratio.series == name);
+        let points = own.filter_map(point).collect();
+        (name, points)
+    };
+    let series = distinct(ratios.iter().map(|ratio| &ratio.series));
+    series.into_iter().map(line).collect()
 }
 
 fn distinct<'a>(names: impl Iterator<Item = &'a String>) -> Vec<String> {

@@ -20,6 +20,17 @@ pub fn cpu_seconds(pid: u32) -> Result<f64, Error> {
     Ok(ticks as f64 / clock_ticks_per_second() as f64)
 }
 
+/// The same in nanoseconds, of the threads that are alive. It lags by up to a tick for those that are running.
+pub(crate) fn cpu_nanos(pid: u32) -> Result<u64, Error> {
+    let path = format!("/proc/{pid}/task");
+    let threads = fs::read_dir(&path).doing(|| path.clone())?.flatten();
+    let texts =
+        threads.filter_map(|thread| fs::read_to_string(thread.path().join("schedstat")).ok());
+    Ok(texts
+        .filter_map(|text| text.split(' ').next()?.parse::<u64>().ok())
+        .sum())
+}
+
 /// Resident set of the process, in bytes.
 ///
 /// # Errors

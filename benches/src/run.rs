@@ -9,7 +9,9 @@ use crate::deployed::{self, DeployedOptions};
 use crate::error::{Doing, Error};
 use crate::eviction::{self, EvictionOptions};
 use crate::expiry::{self, ExpiryOptions};
+use crate::growth::{self, GrowthOptions};
 use crate::handover::{self, HandoverOptions};
+use crate::hit_rate::{self, HitRateOptions};
 use crate::large_values::{self, LargeValueOptions};
 use crate::measure::{Sample, Setup, measure};
 use crate::options::{CommandLine, Options};
@@ -26,6 +28,12 @@ pub(crate) fn dispatch(mut line: CommandLine) -> Result<Vec<String>, Error> {
     }
     if line.eviction.is_on {
         return run_eviction(&line.options, &line.eviction);
+    }
+    if line.hit_rate.is_on {
+        return run_hit_rate(&line.options, &line.hit_rate);
+    }
+    if line.growth.is_on {
+        return run_growth(&line.options, &line.growth);
     }
     if line.scope_move.is_on {
         return run_scope_move(&line.options, &line.scope_move);
@@ -260,6 +268,25 @@ fn run_eviction(options: &Options, eviction: &EvictionOptions) -> Result<Vec<Str
     println!("{}", eviction::table(&results));
     write_json(options.json.as_deref(), &results)?;
     Ok(eviction::findings(&results, eviction))
+}
+
+fn run_hit_rate(options: &Options, selected: &HitRateOptions) -> Result<Vec<String>, Error> {
+    let (plan, setup) = prepare(options)?;
+    let rows = hit_rate::measure(&plan.cells[0].targets, &plan.baseline, &setup, selected)?;
+    println!("{}", hit_rate::table(&rows));
+    write_json(options.json.as_deref(), &rows)?;
+    if let Some(path) = &options.svg {
+        hit_rate::write_plot(&rows, path)?;
+    }
+    Ok(hit_rate::findings(&rows, selected))
+}
+
+fn run_growth(options: &Options, selected: &GrowthOptions) -> Result<Vec<String>, Error> {
+    let (plan, setup) = prepare(options)?;
+    let rows = growth::measure(&plan.cells[0].targets, &plan.baseline, &setup, selected)?;
+    println!("{}", growth::table(&rows));
+    write_json(options.json.as_deref(), &rows)?;
+    Ok(growth::findings(&rows, selected))
 }
 
 fn run_scope_move(options: &Options, moving: &ScopeMoveOptions) -> Result<Vec<String>, Error> {

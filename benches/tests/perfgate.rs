@@ -185,6 +185,57 @@ fn eviction_reports_memory_and_keys_with_and_without_the_log() {
 }
 
 #[test]
+fn hit_rate_counts_the_misses_of_a_file_and_plots_them() {
+    let directory = tempfile::tempdir().unwrap();
+    let [trace, plot] = ["trace", "plot.svg"].map(|name| directory.path().join(name));
+    // After the warm-up, every fourth key is new.
+    let lines = (0..4000).map(|at| format!("k{} 10\n", if at % 4 == 0 { at } else { 0 }));
+    fs::write(&trace, lines.collect::<String>()).unwrap();
+    let flags = [
+        "--no-kevy",
+        "--hit-rate",
+        "--cache-mib",
+        "8,16",
+        "--trace-file",
+    ];
+    let output = perfgate(
+        &[
+            &flags[..],
+            &[trace.to_str().unwrap(), "--svg", plot.to_str().unwrap()],
+        ]
+        .concat(),
+    );
+    assert!(output.status.success(), "{}", text(&output.stderr));
+    let table = text(&output.stdout);
+    let rows: Vec<_> = table
+        .lines()
+        .skip(1)
+        .filter(|line| !line.is_empty())
+        .collect();
+    assert_eq!(rows.len(), 4, "{table}");
+    assert!(rows.iter().all(|row| row.contains(" 25.00 ")), "{table}");
+    assert!(
+        fs::read_to_string(plot)
+            .unwrap()
+            .contains("redis allkeys-lfu")
+    );
+}
+
+#[test]
+fn growth_reports_each_probe_of_a_load() {
+    let output = perfgate(&["--no-kevy", "--growth", "--growing", "watched keys,groups"]);
+    assert!(output.status.success(), "{}", text(&output.stderr));
+    let table = text(&output.stdout);
+    let rows: Vec<_> = table
+        .lines()
+        .skip(1)
+        .filter(|line| !line.is_empty())
+        .collect();
+    assert_eq!(rows.len(), 7, "{table}");
+    assert!(rows.iter().all(|row| !row.contains(" -")), "{table}");
+}
+
+#[test]
 fn large_values_reports_each_step_of_each_deployment() {
     let args = "--no-kevy --large-values --large-elements 300 --rounds 1 --window-ms 1 \
                 --large-deployments log,no-log,replica,scopes";
