@@ -7,6 +7,7 @@ mod manual;
 
 use crate::backup::Backup;
 use crate::check::Check;
+use crate::compare::Compare;
 use crate::export::Export;
 use crate::import::Import;
 use crate::reset::Reset;
@@ -31,6 +32,8 @@ pub(crate) enum Task {
     Export(Export),
     /// Make an RDB file of a running server.
     Backup(Backup),
+    /// Compare two running servers.
+    Compare(Compare),
     /// Look through a data directory.
     Check(Check),
     /// Set a member's data aside.
@@ -72,6 +75,8 @@ enum Subtask {
     Export(Export),
     /// Make a Redis RDB file of a running server, as it is at one moment
     Backup(Backup),
+    /// Compare the keys and functions of two running servers: exit code 0 if they are equal, 1 if not, 3 if one fails, 4 if keys kept changing
+    Compare(Compare),
     /// Look through the data directory of a stopped server: exit code 0 if it is whole, 1 if not
     Check(Check),
     /// Set the data of a stopped member aside, so that it joins its peers as a new one
@@ -123,6 +128,7 @@ pub(crate) fn task() -> Task {
         Some(Subtask::Import(import)) => return Task::Import(import),
         Some(Subtask::Export(export)) => return Task::Export(export),
         Some(Subtask::Backup(backup)) => return Task::Backup(backup),
+        Some(Subtask::Compare(compare)) => return Task::Compare(compare),
         Some(Subtask::Check(check)) => return Task::Check(check),
         Some(Subtask::Reset(reset)) => return Task::Reset(reset),
         Some(Subtask::Status(status)) => return Task::Status(status),

@@ -40,6 +40,14 @@ impl Endpoint {
         })
     }
 
+    /// Reads `HOST:PORT`.
+    pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
+        let parts = text.rsplit_once(':');
+        parts
+            .and_then(|(host, port)| Self::tcp(host, port))
+            .ok_or("give a host and a port, such as 10.0.0.1:6004")
+    }
+
     /// The timeouts are those of connecting, and of each read.
     pub(crate) fn connect(
         &self,

@@ -5,6 +5,7 @@
 mod backup;
 mod check;
 mod cli;
+mod compare;
 mod endpoint;
 mod export;
 mod glommio_host;
@@ -30,6 +31,7 @@ fn main() -> ExitCode {
         Task::Import(import) => import.run(),
         Task::Export(export) => export.run(),
         Task::Backup(backup) => backup.run(),
+        Task::Compare(compare) => compare.run(),
         Task::Top(top) => top.run(),
         Task::Check(check) => check.run(),
         Task::Reset(reset) => reset.run(),

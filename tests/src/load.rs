@@ -25,6 +25,15 @@ pub struct Load {
 impl Load {
     /// Starts `writers` clients of `node`.
     pub fn start(node: &Node, writers: u64) -> Self {
+        Self::start_with(node, writers, true)
+    }
+
+    /// The same without deadlines of fields, which Redis 7.0 cannot hold.
+    pub fn without_field_deadlines(node: &Node, writers: u64) -> Self {
+        Self::start_with(node, writers, false)
+    }
+
+    fn start_with(node: &Node, writers: u64, expires_fields: bool) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let written = Arc::new(AtomicU64::new(0));
         let threads = (0..writers).map(|number| {
@@ -32,7 +41,9 @@ impl Load {
             let mut connection = node.connect();
             let mut rng = Rng::with_seed(number);
             thread::spawn(move || {
-                while !stop.load(Ordering::Relaxed) && write(&mut connection, &mut rng).is_some() {
+                while !stop.load(Ordering::Relaxed)
+                    && write(&mut connection, &mut rng, expires_fields).is_some()
+                {
                     written.fetch_add(1, Ordering::Relaxed);
                 }
             })
@@ -71,7 +82,7 @@ impl Drop for Load {
 }
 
 /// Sends one command, or a transaction; nothing once the server is gone.
-fn write(connection: &mut Connection, rng: &mut Rng) -> Option<()> {
+fn write(connection: &mut Connection, rng: &mut Rng, expires_fields: bool) -> Option<()> {
     let (a, b, n) = (rng.usize(..KEYS), rng.usize(..KEYS), rng.u32(..1000));
     let lines = match rng.u32(..22) {
         0 => format!("SET s{a} {n}"),
@@ -84,7 +95,7 @@ fn write(connection: &mut Connection, rng: &mut Rng) -> Option<()> {
         7 => format!("SMOVE u{a} u{b} {n}"),
         8 => format!("SUNIONSTORE v{a} u{a} u{b}"),
         9 => format!("HSET h{a} f{} {n}", n % 50),
-        10 => format!("HPEXPIRE h{a} {n} FIELDS 1 f{}", n % 50),
+        10 if expires_fields => format!("HPEXPIRE h{a} {n} FIELDS 1 f{}", n % 50),
         11 => format!("HINCRBYFLOAT i{a} f 0.25"),
         12 => format!("ZADD z{a} {n} m{}", n % 100),
         13 => format!("ZPOPMIN z{a}"),

@@ -30,6 +30,17 @@ pub use generator::{Generator, Grammar};
 pub use pair::{Difference, Pair};
 pub use shrink::{report, shrink};
 
+/// Empties one server, and runs a sequence on it without looking at the replies: for tests of what follows that server.
+pub fn perform(
+    connect: impl FnMut() -> crate::connection::Connection,
+    commands: &[crate::connection::Args],
+) {
+    let mut side = side::Side::new(connect, 2);
+    for args in commands.iter().filter(|args| args[0] != b"STATE") {
+        side.perform(args);
+    }
+}
+
 /// A word list as the arguments of a command: `args!["SET", key, value]`.
 macro_rules! args {
     ($($word:expr),* $(,)?) => {

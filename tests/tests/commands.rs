@@ -117,17 +117,9 @@ const LACKING: &[(&[&str], &str)] = &[
     ),
     (&["migrate"], "slots do not move between processes"),
     (
-        &[
-            "module",
-            "module|help",
-            "module|list",
-            "module|load",
-            "module|loadex",
-            "module|unload",
-        ],
+        &["module|load", "module|loadex", "module|unload"],
         "no modules",
     ),
-    (&["psync"], "streams of replication have ports of their own"),
 ];
 
 fn lists(table: &[(&'static [&'static str], &'static str)]) -> BTreeSet<String> {

@@ -18,6 +18,7 @@ mod embedded_writer;
 mod failover;
 mod handover;
 mod import;
+mod moving;
 mod one_server;
 mod operations;
 mod operators;

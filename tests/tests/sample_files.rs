@@ -154,6 +154,24 @@ fn access_counters_of_format_3_are_read() {
     assert_eq!(["busy", "new"].map(counter), [Some(25), Some(5)]);
 }
 
+/// Its one consumer was last seen after it had got an entry.
+#[test]
+fn times_of_consumers_in_format_3_are_read() {
+    let directory = TempDir::new().expect("a temporary directory");
+    copy(
+        &samples(3).with_file_name("format-3-consumers"),
+        directory.path(),
+        |_| true,
+    );
+    let server = Spec::threads(1).durable().start_in(directory);
+    let stream = server.connect().run("XINFO STREAM s FULL");
+    let consumer = &stream.at("groups").items()[0].at("consumers").items()[0];
+    assert_eq!(
+        ["seen-time", "active-time"].map(|name| consumer.at(name).integer()),
+        [1_798_561_050_070, 1_798_561_049_048]
+    );
+}
+
 fn read(format: u32) {
     let expected = fs::read_to_string(samples(format).join(CONTENTS)).expect("the sample");
     assert!(expected.lines().count() > 20, "a sample of every type");

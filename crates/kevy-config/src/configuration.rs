@@ -61,12 +61,36 @@ pub struct Startup {
     pub scrub_rate: u64,
     /// Of keys and of clients.
     pub eviction: Eviction,
+    /// `replica-priority`, if it is set.
+    pub replica_priority: Option<u32>,
+    /// `enable-debug-command`.
+    pub debug_command: Permission,
     /// `[cluster] node_local`.
     pub node_local: bool,
     /// Where metrics and probes are served over HTTP, if anywhere.
     pub metrics_listen: Option<SocketAddr>,
     /// The host says that `threads` is not the number of its cores, so a rewritten file must state it.
     pub overrides_threads: bool,
+}
+
+/// Which clients may send a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Permission {
+    /// All.
+    Yes,
+    /// None.
+    No,
+    /// Those that come from a loopback address or over the Unix socket.
+    Local,
+}
+
+impl Startup {
+    /// The priority that Redis Sentinel is told. Unless it is set, a server that follows a Redis is not promoted.
+    pub fn replica_priority(&self, follows_redis: bool) -> u32 {
+        self.replica_priority
+            .unwrap_or(if follows_redis { 0 } else { 100 })
+    }
 }
 
 impl Default for Startup {
@@ -81,6 +105,8 @@ impl Default for Startup {
             stop_writes_on_bgsave_error: true,
             scrub_rate: 1024 * 1024,
             eviction: Eviction::default(),
+            replica_priority: None,
+            debug_command: Permission::Yes,
             node_local: false,
             metrics_listen: None,
             overrides_threads: false,

@@ -85,6 +85,7 @@ A setting comes from the command line, else from the environment, else from the 
 
 * **Command line**: `kevy --help` lists the flags. `--cluster` and `--no-aof` take no value (`--cluster=false` overrides the environment).
   Every setting has a flag and a variable under Redis's name, as in `--appendonly yes --save 60 1000 --bind 127.0.0.1 -::1` or `KEVY_APPENDFSYNC=always`.
+  A flag and its value may be one argument, as in `\"--maxmemory 1gb\"`.
 * **Environment**: an empty variable counts as unset. Switches are `1`, `yes`, `true`, `on` or `0`, `no`, `false`, `off`. A variable that
   starts with `KEVY_` and is not listed here gives a warning, since it may be a typing error. None is given for `KEVY_CONFIG`,
   `KEVY_BLESS`, `KEVY_TEST_*`, and what Kubernetes sets for a service called `kevy` (`KEVY_SERVICE_*`, `*_PORT=tcp://...`, `KEVY_PORT_6004_TCP` and so on).
@@ -112,12 +113,13 @@ hold for flags and variables too.
 | directive | in kevy |
 | --- | --- |
 | `appendonly no` | no log. With save points the data is saved as an RDB file ([PERSISTENCE.md](PERSISTENCE.md#without-the-log)); a server that replicates then keeps its log instead, with a warning |
-| `requirepass`, `user`, `aclfile`, `tls-*`, `rename-command` | refuse the start: kevy cannot give that protection. An empty password, `tls-port 0` and an unrestricted default user are accepted |
+| `save \"\"`, or a bare `--save` | no save points. Outside a `redis.conf` the log stays on, with a warning unless `appendonly` is set |
+| `requirepass`, `user`, `aclfile`, `tls-*`, `rename-command` | refuse the start: kevy cannot give that protection. An empty password, `tls-port 0`, `tls-replication no`, `tls-cluster no` and an unrestricted default user are accepted |
 | `protected-mode` | `yes` refuses the start if `bind` has an address that is not loopback. `no` in a `redis.conf` without `bind` listens on all addresses |
 | `replicaof host port` | follows the kevy, [Redis or Valkey](REPLICATION.md#following-a-redis-or-a-valkey) whose clients connect there. In `kevy.toml` it is `upstream = \"redis://host:port\"` |
 | `masterauth`, `masteruser` | are the password and the user for a Redis or Valkey that is followed; `primaryauth` and `primaryuser` mean the same. In `kevy.toml` they are keys of `[replication]`. `CONFIG SET` changes them for the next connection, and `CONFIG REWRITE` saves them |
 | `dbfilename`, `appenddirname`, `appendfilename` | name the files that the first start loads. With `appendonly no` only `dbfilename` counts. In `kevy.toml` they are the list `[persistence] redis_files` |
-| `include` | reads other files, at most 64; the last part of the path may have wildcards. `CONFIG REWRITE` refuses such a file |
+| `include` | reads other files, at most 64, also as the flag `--include`; the last part of the path may have wildcards. `CONFIG REWRITE` refuses such a file |
 | other directives of Redis and Valkey | are ignored, and listed in one warning. kevy stays in the foreground, logs to standard error, and writes no pid file |
 | an unknown directive, or a value that kevy does not have | is a fault |
 ";

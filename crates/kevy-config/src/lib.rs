@@ -70,7 +70,7 @@ pub mod save_points;
 pub mod sources;
 mod together;
 
-pub use configuration::{Configuration, DEFAULT_DATABASES, Include, Startup};
+pub use configuration::{Configuration, DEFAULT_DATABASES, Include, Permission, Startup};
 pub use directive::{Directive, Live, Row, directives, rows};
 pub use fault::{Fault, Origin};
 pub use live::Change;

@@ -263,6 +263,8 @@ mod tests {
     fn settings_from_flags_and_from_config_set_are_all_kept() {
         let flags = [
             ("databases", "3"),
+            ("enable-debug-command", "local"),
+            ("replica-priority", "7"),
             ("cluster-node-local", "yes"),
             ("dbfilename", "a b.rdb"),
             ("metrics-listen", "[::1]:9121"),

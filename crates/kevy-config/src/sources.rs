@@ -59,11 +59,14 @@ impl Draft {
     /// Reads and judges all inputs.
     pub(super) fn of(inputs: &Inputs, usable_cores: usize, include: Include<'_>) -> Self {
         let mut draft = Self::default();
-        match &inputs.file {
-            Some(file) if redis::is_redis_conf(file) => draft.read_redis_conf(file, include),
-            Some(file) => draft.read_file(file),
-            None => {}
+        if let Some(file) = inputs
+            .file
+            .as_ref()
+            .filter(|file| !redis::is_redis_conf(file))
+        {
+            draft.read_file(file);
         }
+        draft.read_redis_confs(inputs, include);
         draft.read_environment(&inputs.environment);
         draft.read_flags(&inputs.flags);
         draft.settle_redis_names();
@@ -157,7 +160,7 @@ impl Draft {
     }
 
     fn read_flags(&mut self, flags: &[(&'static str, String)]) {
-        for (flag, value) in flags {
+        for (flag, value) in flags.iter().filter(|(flag, _)| *flag != redis::INCLUDE) {
             let origin = Origin::Flag((*flag).into());
             match rows().find(|row| row.flag() == Some(flag)) {
                 Some(row) => self.set(row, value, origin),

@@ -25,6 +25,7 @@ pub struct Effects {
     unnoticed: Vec<usize>,
     /// Changes since the start, also counted when effects are not wanted (`rdb_changes_since_last_save`).
     changes: u64,
+    is_ambiguous: bool,
 }
 
 impl Effects {
@@ -198,6 +199,16 @@ impl Effects {
     /// Takes the count of changes; it begins at zero again.
     pub fn take_changes(&mut self) -> u64 {
         core::mem::take(&mut self.changes)
+    }
+
+    /// The command at work stores one of several results that it could rightly have.
+    pub(crate) fn note_ambiguity(&mut self) {
+        self.is_ambiguous = true;
+    }
+
+    /// Whether a command that was replayed since the last call may have stored another result where it first ran.
+    pub fn take_ambiguity(&mut self) -> bool {
+        core::mem::take(&mut self.is_ambiguous)
     }
 
     /// The effects kept, in order.

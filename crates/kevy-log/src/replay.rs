@@ -97,9 +97,11 @@ pub(super) fn replay_selected(
             return;
         }
         let (database, request) = split_effect(args);
+        keyspace.select(database);
         if let Some((key, access)) = Access::parse(request) {
-            keyspace.select(database);
             return keyspace.restore_access(key, access, now.unix);
+        } else if keyspace.restore_consumer(request, now) {
+            return;
         }
         let apply = |effect| replayer.apply_effect(keyspace, &mut effects, effect, now);
         if Effect::parse(args).and_then(apply).is_err() && failed.is_none() {

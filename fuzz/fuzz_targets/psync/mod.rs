@@ -1,9 +1,10 @@
 //! Bytes as a Redis primary sends them: never a panic, and the same work however they are cut into pieces.
 
+use bytes::BytesMut;
 use kevy_proto::rng::Rng;
 use kevy_proto::time::Instant;
 use kevy_replicate::LinkId;
-use kevy_replicate::psync::{Login, Psync, Work};
+use kevy_replicate::psync::{Applicant, Feed, Lags, Login, Psync, Segment, Work};
 
 const OFFERS_TAKEN: &[u8] = b"+OK\r\n+OK\r\n+OK\r\n";
 const FULL: &[u8] = b"+FULLRESYNC 0123456789012345678901234567890123456789 7\r\n";
@@ -29,6 +30,31 @@ pub fn check(choice: u8, body: &[u8]) {
         follow(&bytes, usize::from(choice % 64) + 1, stage > 0),
         whole
     );
+    serve(body, usize::from(choice % 64) + 1);
+}
+
+/// The same bytes as a replica of a kevy sends them: as its replication ID, and then over its link.
+fn serve(bytes: &[u8], piece: usize) {
+    let now = Instant::default();
+    let mut feed = Feed::new(1, &mut Rng::from_seed(0), now);
+    let next = bytes.first_chunk().copied().map_or(-1, i64::from_le_bytes);
+    let applicant = Applicant::new(1, (String::new(), 0), bytes, next);
+    if feed.continue_for(&applicant, now).is_none() {
+        feed.begin_dump(&applicant, false, now);
+        feed.end_dump(1, now);
+    }
+    let mut input = BytesMut::new();
+    for piece in bytes.chunks(piece) {
+        input.extend_from_slice(piece);
+        feed.publish(&[piece]);
+        feed.begin_cut();
+        assert_eq!(feed.add_segment(0, Segment::default(), now), Ok(true));
+        if feed.handle_input(1, &mut input, now).is_err() || feed.poll_transmit(1, 16, now).is_err() {
+            return;
+        }
+        feed.handle_time(Lags::new(4096, 64), now);
+        assert!(feed.reports(false, now).iter().all(|of| of.offset <= feed.kept().end));
+    }
 }
 
 /// The snapshot if it is whole, the words of all requests, and the offset.

@@ -8,6 +8,8 @@ use std::ffi::OsString;
 
 /// Stands for every `--tls-*`: they are all refused alike.
 const TLS: &str = "tls-*";
+/// Those that may say that TLS is off.
+const TLS_SWITCHES: [&str; 3] = ["tls-port", "tls-replication", "tls-cluster"];
 
 /// The flags that were given, with their values: kevy's own with their dashes, Redis's names without.
 #[derive(Debug)]
@@ -20,7 +22,7 @@ fn redis_names(row: Row) -> impl Iterator<Item = &'static str> {
 }
 
 fn other_names() -> impl Iterator<Item = &'static str> {
-    redis::other_names().chain([TLS, "tls-port"])
+    redis::other_names().chain([TLS]).chain(TLS_SWITCHES)
 }
 
 impl Args for DirectiveFlags {
@@ -37,6 +39,8 @@ impl Args for DirectiveFlags {
                 );
             }
         }
+        let include = argument(redis::INCLUDE).action(ArgAction::Append);
+        command = command.arg(include.value_name("PATH").help("Read a further redis.conf"));
         command.args(other_names().map(|name| {
             match name {
                 "replicaof" => argument(name).help("Follow the kevy, Redis or Valkey at HOST PORT"),
@@ -73,7 +77,16 @@ impl FromArgMatches for DirectiveFlags {
             Some((id, values.join(" ")))
         };
         let ids = rows().flat_map(|row| row.flag().into_iter().chain(redis_names(row)));
-        Ok(Self(ids.chain(other_names()).filter_map(given).collect()))
+        let paths = matches
+            .get_many::<String>(redis::INCLUDE)
+            .into_iter()
+            .flatten();
+        let includes = paths.map(|path| (redis::INCLUDE, path.clone()));
+        Ok(Self(
+            includes
+                .chain(ids.chain(other_names()).filter_map(given))
+                .collect(),
+        ))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
@@ -132,6 +145,21 @@ fn help(row: Row) -> String {
     }
 }
 
+/// `redis-server` also takes a flag with its value as one word: `"--maxmemory 1gb"`.
+fn split_flag(word: OsString) -> Vec<OsString> {
+    let parts = word.to_str().and_then(|text| text.split_once(' '));
+    let Some((flag, value)) =
+        parts.filter(|(flag, _)| flag.starts_with("--") && !flag.contains('='))
+    else {
+        return vec![word];
+    };
+    let value = value.trim();
+    let unquoted = ['"', '\'']
+        .into_iter()
+        .find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote));
+    vec![flag.into(), unquoted.unwrap_or(value).into()]
+}
+
 /// Joins the words of a value as `redis-server` takes them (`--save 60 1`) into one (`--save=60 1`), up to a subcommand.
 pub(super) fn join_values(
     words: impl IntoIterator<Item = OsString>,
@@ -141,7 +169,10 @@ pub(super) fn join_values(
         let is_file = matches!(word.rsplit_once('.'), Some((_, "conf" | "toml")));
         !(is_file || word.starts_with("--") || matches!(word, "-h" | "-V") || is_subcommand(word))
     };
-    let (mut words, mut joined) = (words.into_iter().peekable(), Vec::new());
+    let (mut words, mut joined) = (
+        words.into_iter().flat_map(split_flag).peekable(),
+        Vec::new(),
+    );
     while let Some(word) = words.next() {
         let text = word.to_str().unwrap_or_default();
         let Some(name) = text.strip_prefix("--").filter(|name| !name.contains('=')) else {
@@ -163,7 +194,10 @@ pub(super) fn join_values(
             values.push(value.to_string_lossy().into_owned());
         }
         joined.push(match &values[..] {
-            _ if redis::is_for_tls(name) && name != "tls-port" => format!("--{TLS}").into(),
+            _ if redis::is_for_tls(name) && !TLS_SWITCHES.contains(&name) => {
+                format!("--{TLS}").into()
+            }
+            [] if name == "save" => "--save=".into(),
             [] => word,
             _ => format!("{text}={}", values.join(" ")).into(),
         });

@@ -10,8 +10,8 @@ use crate::transfer::{Pieces, Progress, STANDARD_STREAM, TransferError};
 use kevy_engine::commands::copy_database;
 use kevy_engine::keyspace::{Access, Expiry, ExpiryMode};
 use kevy_engine::number::parse_i64;
-use kevy_engine::rdb::Decoded;
 use kevy_engine::rdb::file::{FileReader, Item, KeyItem, Step};
+use kevy_engine::rdb::{Decoded, is_newer};
 use kevy_engine::redis_aof::{AofReader, AofStep};
 use kevy_engine::{Effects, Keyspace};
 use kevy_node::command_table::{CommandTable, Handler};
@@ -225,6 +225,9 @@ impl Loader {
                 self.report.not_kept(&what);
             }
             Item::End { checked } => self.report.unchecked += u64::from(!checked),
+            Item::Version(version) if is_newer(version) => {
+                self.report.newer_version = Some(version);
+            }
             Item::Version(_) | Item::Aux { .. } | Item::Sizes { .. } | Item::SlotSizes { .. } => {}
         }
         Ok(())
@@ -338,6 +341,9 @@ impl Loader {
             return newer::xnack(&mut self.keyspace, self.now, args, &mut self.effects)
                 .map_err(Refusal::Reply);
         }
+        if newer::is_delivery(args) {
+            newer::count_delivery(&mut self.keyspace, self.now, args, &mut self.effects);
+        }
         match newer::without_producer(args) {
             Some(_) if newer::is_repeated_entry(args) => Ok(()),
             Some(plain) => self.run(plain.args()),
@@ -363,7 +369,21 @@ impl Loader {
         };
         self.replayer
             .apply_effect(&mut self.keyspace, &mut self.effects, effect, self.now)
-            .map_err(Refusal::Reply)
+            .map_err(Refusal::Reply)?;
+        if self.effects.take_ambiguity() {
+            let first = || {
+                (
+                    0,
+                    format!(
+                        "{} \"{}\"",
+                        command.name.to_ascii_uppercase(),
+                        args.at(1).escape_ascii()
+                    ),
+                )
+            };
+            self.report.ambiguous.get_or_insert_with(first).0 += 1;
+        }
+        Ok(())
     }
 
     fn is_wanted(&self) -> bool {

@@ -3,7 +3,7 @@
 use kevy_engine::commands::copy_database;
 use kevy_engine::number::database_below;
 pub(super) use kevy_engine::redis_aof::newer::{
-    is_repeated_entry, unsupported_type, without_producer, xnack,
+    count_delivery, is_delivery, is_repeated_entry, unsupported_type, without_producer, xnack,
 };
 use kevy_engine::{Command, Keyspace};
 use kevy_proto::command::Kind;

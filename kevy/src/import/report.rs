@@ -26,6 +26,10 @@ pub(super) struct Report {
     pub(super) trailing_bytes: u64,
     /// RDB files without a checksum.
     pub(super) unchecked: u64,
+    /// The version of an RDB file that is newer than those that are known.
+    pub(super) newer_version: Option<u16>,
+    /// Requests that may have stored another result than on their server, and the first with its key.
+    pub(super) ambiguous: Option<(u64, String)>,
 }
 
 /// What there is in another database.
@@ -82,6 +86,18 @@ impl Display for Report {
         }
         if !self.elsewhere.is_empty() {
             write!(f, "\nleft out: {}", self.elsewhere())?;
+        }
+        if let Some(version) = self.newer_version {
+            write!(
+                f,
+                "\nwarning: RDB version {version} is newer than this kevy, which knew all of its records"
+            )?;
+        }
+        if let Some((count, first)) = &self.ambiguous {
+            write!(
+                f,
+                "\nwarning: {count} commands may have stored another result than at the source, first {first}. Import a dump to get the source's"
+            )?;
         }
         match self.unchecked {
             0 => Ok(()),

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 /// Settings that are each server's own, and second names of others.
 const NOT_COMPARED: &str = "port bind unixsocket dir metrics-listen cluster-node-id cluster-port-base cluster-announce-host \
     cluster-announce-port-base cluster-elect-port-base cluster-sentinel-port replication-role replication-listen-port-base \
-    replication-upstream replicaof masterauth primaryauth masteruser primaryuser lua-time-limit repl-backlog-size min-replicas-max-lag";
+    replication-upstream replica-priority replicaof masterauth primaryauth masteruser primaryuser lua-time-limit repl-backlog-size min-replicas-max-lag";
 const PEERS: &str = "cluster-peers";
 const SCOPES: &str = "cluster-scopes";
 const FINISH_EDIT: &str =

@@ -122,7 +122,11 @@ impl Group {
         }
         if members.is_empty() {
             self.add(info.text("master_host").zip(info.text("master_port")), None);
-            for replica in info.rows("slave").values() {
+            for replica in info
+                .rows("slave")
+                .values()
+                .filter(|row| row.text("type") != Some("redis"))
+            {
                 self.add(replica.text("ip").zip(replica.text("port")), None);
             }
         }

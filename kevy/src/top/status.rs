@@ -14,18 +14,11 @@ const EXIT_UNREACHABLE: u8 = 3;
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
 pub(crate) struct Status {
     /// The client address of any member, primary or replica
-    #[arg(value_name = "HOST:PORT", default_value = "127.0.0.1:6004", value_parser = address)]
+    #[arg(value_name = "HOST:PORT", default_value = "127.0.0.1:6004", value_parser = Endpoint::parse)]
     server: Endpoint,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
-}
-
-fn address(text: &str) -> Result<Endpoint, &'static str> {
-    let parts = text.rsplit_once(':');
-    parts
-        .and_then(|(host, port)| Endpoint::tcp(host, port))
-        .ok_or("give a host and a port, such as 10.0.0.1:6004")
 }
 
 impl Status {

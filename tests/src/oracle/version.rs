@@ -50,6 +50,12 @@ const REDIS_7_0: &[Rule] = &[
         });
         case.is(&["SCAN", "HSCAN", "SSCAN", "ZSCAN"]) && is_odd
     }),
+    // It takes the one rank that cannot be negated for -1.
+    (Known::Reply, |case| {
+        case.is(&["LPOS"])
+            && has(case.args, "-9223372036854775808")
+            && case.kevy_says("-ERR value is out of range")
+    }),
     // It words two errors differently.
     (Known::Reply, |case| {
         let rest = case
@@ -98,6 +104,12 @@ const REDIS_8: &[Rule] = &[
     // kevy's COMMAND GETKEYS has the arity of Redis 7.0, and so another error for a command without arguments.
     (Known::Reply, |case| {
         case.is(&["COMMAND"]) && case.args.len() == 3 && case.redis.starts_with(b"-ERR")
+    }),
+    // kevy also has Valkey's options.
+    (Known::State, |case| {
+        case.is(&["HSETEX"])
+            && (has(case.args, "NX") || has(case.args, "XX"))
+            && case.redis.starts_with(b"-ERR unknown argument")
     }),
     // kevy takes more than 64 samples, as Redis 7 does.
     (Known::State, |case| {

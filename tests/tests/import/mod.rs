@@ -406,7 +406,10 @@ fn what_cannot_be_read_leaves_no_data_directory() {
     for (bytes, part) in [
         (&whole[..whole.len() / 2], "the file ends in the middle"),
         (&changed[..], "dump.rdb: at byte "),
-        (b"REDIS0015\xff", "RDB version 15: kevy reads 2 to 14"),
+        (
+            b"REDIS0001\xff",
+            "RDB version 1: kevy reads those of Redis from 2",
+        ),
         (b"something else", "this is no RDB file"),
     ] {
         fs::write(&path, bytes).expect("the directory is writable");

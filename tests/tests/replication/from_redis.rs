@@ -263,38 +263,57 @@ fn what_redis_8_propagates_for_streams_is_applied_and_logged() {
 }
 
 #[test]
-fn a_part_of_a_snapshot_is_never_shown_or_kept() {
+fn the_earlier_data_stays_usable_until_a_snapshot_is_whole_and_can_be_loaded() {
     let (mut kevy, mut primary) = (Node::primary(2, ""), Scripted::listen());
-    for end in [Node::kill, Node::stop] {
+    let restart = |end: fn(&mut Node)| move |kevy: &mut Node| (end(kevy), kevy.start_again()).1;
+    let ends: [&dyn Fn(&mut Node); 3] = [&restart(Node::kill), &restart(Node::stop), &|kevy| {
+        run(&mut kevy.connect(), "REPLICAOF NO ONE");
+    }];
+    for end in ends {
         run(&mut kevy.connect(), "SET own 1");
         primary.attach(&kevy);
         primary.send_snapshot(17);
-        kevy.await_info("master_sync_loaded_keys", "1");
-        assert_eq!(kevy.info("master_sync_read_bytes"), "17");
+        kevy.await_info("master_sync_read_bytes", "17");
         assert_eq!(kevy.info("master_sync_total_bytes"), "30");
-        let mut client = kevy.connect();
-        assert!(client.run("GET x").error().starts_with("LOADING"));
-        assert!(
-            client
-                .run("REPLICAOF NO ONE")
-                .error()
-                .contains("not complete")
-        );
-        end(&mut kevy);
-        kevy.start_again();
         assert_eq!(kevy.connect().run("KEYS *").items(), [Reply::bulk("own")]);
+        end(&mut kevy);
+        assert_eq!(kevy.connect().run("KEYS *").items(), [Reply::bulk("own")]);
+        let spool = kevy.server().directory().join("kevy.syncing");
+        process::poll(|| (!spool.exists()).then_some(())).unwrap();
         primary = Scripted::listen();
     }
+    primary.attach(&kevy);
+    primary.write(&[&b"$30\r\n"[..], &SNAPSHOT[..10], b"\x10", &SNAPSHOT[11..]].concat());
+    kevy.await_log("it uses database 16", 1);
+    assert_eq!(kevy.connect().run("KEYS *").items(), [Reply::bulk("own")]);
     // A transfer that breaks off is repeated.
     primary.attach(&kevy);
     primary.send_snapshot(17);
-    kevy.await_info("master_sync_loaded_keys", "1");
+    kevy.await_info("master_sync_read_bytes", "17");
     primary.link = None;
     primary.greet();
     primary.send_snapshot(SNAPSHOT.len());
     kevy.await_info("master_link_status", "up");
+    assert_eq!(kevy.info("master_sync_loaded_keys"), "2");
     run(&mut kevy.connect(), "REPLICAOF NO ONE");
     assert_eq!(kevy.connect().run("DBSIZE"), Reply::Integer(2));
+}
+
+#[test]
+fn forms_that_only_a_primary_sends_are_applied_from_a_newer_snapshot_on() {
+    let (mut kevy, mut primary) = (Node::primary(2, ""), Scripted::listen());
+    primary.attach(&kevy);
+    primary.write(&[&b"$30\r\nREDIS0015"[..], &SNAPSHOT[9..]].concat());
+    primary.send(
+        "XADD s 1 f v; XADD s 2 f v; XADD s 3 f v; XADD s MAXLEN = 2 LIMIT 1 4 f v; XTRIM s MINID = 4 LIMIT 1; HSET h f 1 g 2; \
+         HPEXPIREAT h 9223372036854775807 FIELDS 1 f; HPEXPIREAT h 4000000000000 XX LT FIELDS 2 f g; SET done 1",
+    );
+    let mut client = kevy.connect();
+    process::poll(|| (client.run("GET done") == Reply::bulk("1")).then_some(())).unwrap();
+    assert_eq!(client.run("XLEN s"), Reply::Integer(1));
+    let deadlines = [4_000_000_000_000, -1].map(Reply::Integer);
+    assert_eq!(client.run("HPEXPIRETIME h FIELDS 2 f g").items(), deadlines);
+    kevy.await_log("RDB version 15", 1);
 }
 
 /// An RDB file with the keys `x` and `y`.

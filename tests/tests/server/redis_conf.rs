@@ -116,3 +116,66 @@ fn check_config_takes_settings_behind_it() {
         assert!(lines.any(|found| found == line), "{line}: {converted:?}");
     }
 }
+
+#[test]
+fn flags_are_taken_in_the_forms_that_deployments_use() {
+    let files = [("a.conf", "hz 30\nmaxclients 9"), ("b c.conf", "hz 40")];
+    for (flags, lines) in [
+        (
+            &["--include", "a.conf", "--include", "b c.conf"][..],
+            &["hz = 40", "maxclients = 9", "port = 6379"][..],
+        ),
+        (
+            &["--maxmemory 1gb", "--save 60 1", "--unixsocket \"\""],
+            &["maxmemory = \"1gb\"", "save = \"60 1\""],
+        ),
+        (
+            &["a.conf", "--save", "--appendonly", "no"],
+            &["save = \"\"", "aof = false"],
+        ),
+        (
+            &["--loglevel", "nothing", "--tls-replication", "no"],
+            &["loglevel = \"warning\""],
+        ),
+    ] {
+        let converted = run_kevy(&[&["check-config"], flags].concat(), &files);
+        for line in lines {
+            assert!(
+                converted.stdout.lines().any(|found| found == *line),
+                "{line}: {converted:?}"
+            );
+        }
+    }
+    let warns = |flags: &[&str]| {
+        run_kevy(&[&["check-config", "--save", ""], flags].concat(), &[])
+            .stderr
+            .contains("log is on")
+    };
+    assert_eq!(
+        [&[][..], &["--appendonly", "yes"], &["--no-aof"]].map(warns),
+        [true, false, false]
+    );
+}
+
+#[test]
+fn debug_is_refused_if_the_configuration_says_so() {
+    for (permission, is_allowed) in [("no", false), ("local", true)] {
+        let server = Spec::threads(2)
+            .arg("--enable-debug-command")
+            .arg(permission)
+            .start();
+        let mut client = server.connect();
+        client.run("SET k v");
+        for line in [
+            "DEBUG SLEEP 0",
+            "DEBUG OBJECT k",
+            "DEBUG DIGEST",
+            "DEBUG DIGEST-VALUE k",
+            "DEBUG SDSLEN k",
+        ] {
+            let is_refused =
+                matches!(client.run(line), Reply::Error(text) if text.contains("not allowed"));
+            assert_eq!(is_refused, !is_allowed, "{line}");
+        }
+    }
+}

@@ -106,6 +106,15 @@ impl Row {
         let is_tiny_lfu = self.is_policy() && text.eq_ignore_ascii_case(TINY_LFU);
         match self.0 {
             _ if is_tiny_lfu => settings.server.maxmemory_policy = MaxmemoryPolicy::AllkeysLfu,
+            // kevy always logs what needs attention.
+            Part::Settings(row)
+                if row.name == "loglevel" && text.eq_ignore_ascii_case("nothing") =>
+            {
+                row.kind.set(settings, "warning")?;
+            }
+            Part::Settings(row) if row.name == "unixsocket" && text.is_empty() => {
+                settings.server.unixsocket = None;
+            }
             Part::Settings(row) => row.kind.set(settings, text)?,
             Part::Startup(row) => row.kind.set(startup, text)?,
         }

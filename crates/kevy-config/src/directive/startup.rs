@@ -4,7 +4,7 @@ use super::{Directive, I32_MAX, Live, blank};
 use crate::configuration::is_file_name;
 use crate::eviction::ClientMemory;
 use crate::kind::{Field, Invalid, Kind};
-use crate::{Startup, metrics};
+use crate::{Permission, Startup, metrics};
 use kevy_proto::log::MAX_DATABASES;
 
 /// The rows.
@@ -87,6 +87,41 @@ pub(super) static ROWS: &[Directive<Startup>] = &[
             expects: "a size such as \"64mb\", or a part of maxmemory such as \"5%\"",
         },
         about: "Memory limit for all clients together. Above it, those that hold the most are closed. 0: no limit.",
+        ..blank()
+    },
+    Directive {
+        section: "server",
+        key: "enable_debug_command",
+        name: "enable-debug-command",
+        kind: Kind::Choice {
+            names: &["yes", "no", "local"],
+            field: Field {
+                read: |startup| Some(startup.debug_command as usize),
+                write: |startup, at| {
+                    startup.debug_command =
+                        [Permission::Yes, Permission::No, Permission::Local][at];
+                },
+            },
+        },
+        live: Live::Immutable,
+        about: "Who may send DEBUG: all clients, none, or those of this machine.",
+        ..blank()
+    },
+    Directive {
+        section: "replication",
+        key: "replica_priority",
+        name: "replica-priority",
+        alias: Some("slave-priority"),
+        kind: Kind::Integer {
+            min: 0,
+            max: I32_MAX,
+            unit: "",
+            field: Field {
+                read: |startup| startup.replica_priority.map(i64::from),
+                write: |startup, priority| startup.replica_priority = Some(priority as u32),
+            },
+        },
+        about: "Redis Sentinel promotes the replica with the lowest priority, and none with 0. Unset: 0 while following a Redis, otherwise 100. Elections ignore it.",
         ..blank()
     },
     Directive {

@@ -1,9 +1,9 @@
 //! `redis.conf`: a directive and its arguments on each line, quoted as in an inline request.
 
-use super::takes_several_words;
+use super::{INCLUDE, takes_several_words};
 use crate::configuration::Include;
 use crate::fault::{Origin, plain, quoted};
-use crate::sources::{ConfigFile, Draft};
+use crate::sources::{ConfigFile, Draft, Inputs};
 use kevy_proto::resp::{Decoded, Decoder};
 
 /// How many files may be included in all. It also ends a file that includes itself.
@@ -23,7 +23,7 @@ const REDIS_DEFAULTS: [(&str, &str); 5] = [
 /// Whether the file is a `redis.conf`. Its first setting decides, since a TOML file may have any name.
 pub(crate) fn is_redis_conf(file: &ConfigFile) -> bool {
     let name = file.name.rsplit('/').next().unwrap_or_default();
-    let mut lines = file.text.lines().map(str::trim);
+    let mut lines = lines(&file.text).map(str::trim);
     match lines.find(|line| is_setting(line)) {
         _ if name.rsplit('.').next() == Some("toml") => false,
         None => matches!(name, "redis.conf" | "valkey.conf"),
@@ -33,6 +33,11 @@ pub(crate) fn is_redis_conf(file: &ConfigFile) -> bool {
                 || word == "dir" && !rest.trim_start().starts_with('=')
         }),
     }
+}
+
+/// A line may also end with a carriage return alone.
+pub(super) fn lines(text: &str) -> impl DoubleEndedIterator<Item = &str> {
+    text.lines().flat_map(|line| line.split('\r'))
 }
 
 fn is_setting(trimmed: &str) -> bool {
@@ -68,22 +73,31 @@ struct Reading<'a> {
 }
 
 impl Draft {
-    /// Takes over Redis's defaults, and then what the file says.
-    pub(crate) fn read_redis_conf(&mut self, file: &ConfigFile, include: Include<'_>) {
-        self.said.has_redis_defaults = true;
-        for (name, value) in REDIS_DEFAULTS {
-            self.set_by_name(name, value, Origin::Default);
+    /// Takes over Redis's defaults, and then what its file and the files of `--include` say. A `kevy.toml` keeps kevy's defaults.
+    pub(crate) fn read_redis_confs(&mut self, inputs: &Inputs, include: Include<'_>) {
+        let file = inputs.file.as_ref().filter(|file| is_redis_conf(file));
+        let flags = || inputs.flags.iter().filter(|(flag, _)| *flag == INCLUDE);
+        if file.is_some() || inputs.file.is_none() && flags().next().is_some() {
+            self.said.has_redis_defaults = true;
+            for (name, value) in REDIS_DEFAULTS {
+                self.set_by_name(name, value, Origin::Default);
+            }
         }
         let mut reading = Reading {
             include,
             included: 0,
             save: String::new(),
         };
-        self.read_lines(file, &mut reading);
+        if let Some(file) = file {
+            self.read_lines(file, &mut reading);
+        }
+        for (_, path) in flags() {
+            self.include(path, Origin::Flag(format!("--{INCLUDE}")), &mut reading);
+        }
     }
 
     fn read_lines(&mut self, file: &ConfigFile, reading: &mut Reading<'_>) {
-        for (line, text) in (1..).zip(file.text.lines()) {
+        for (line, text) in (1..).zip(lines(&file.text)) {
             let name = file.name.clone();
             let origin = Origin::File { name, line };
             if self.faults.len() == MAX_FAULTS {
@@ -112,7 +126,7 @@ impl Draft {
         origin: Origin,
         reading: &mut Reading<'_>,
     ) {
-        let is_known = name == "include" || super::is_known(name);
+        let is_known = name == INCLUDE || super::is_known(name);
         if is_known && (words.is_empty() || words.len() > 1 && !takes_several_words(name)) {
             let problem = format!("wrong number of arguments for {}", plain(name));
             return self.fault(
@@ -123,7 +137,7 @@ impl Draft {
         }
         let value = words.join(" ");
         match name {
-            "include" => self.include(&value, origin, reading),
+            INCLUDE => self.include(&value, origin, reading),
             "save" => {
                 let earlier = if value.is_empty() { "" } else { &reading.save };
                 let all = format!("{earlier} {value}");

@@ -20,13 +20,16 @@ pub(super) use rewrite::{has_includes, rewritten, with_text};
 
 /// Directives of Redis 7 and 8 and Valkey 9 that have no meaning in kevy.
 const IGNORED: &str = include_str!("ignored.txt");
+/// The directive, and the flag, that names further files.
+pub const INCLUDE: &str = "include";
 /// Directives that promise protection. So does every `tls-*`.
 const PROTECTIONS: [&str; 3] = ["user", "aclfile", "rename-command"];
 /// The names of the files that a first start loads, in the order of [`Said::files`].
 const FILE_NAMES: [&str; 3] = ["appenddirname", "appendfilename", "dbfilename"];
 /// The rules of the default user when nothing is restricted. Redis's `CONFIG REWRITE` writes such a line.
-const OPEN_RULES: [&str; 9] = [
+const OPEN_RULES: [&str; 10] = [
     "on",
+    "alldbs",
     "nopass",
     "~*",
     "&*",
@@ -98,9 +101,6 @@ pub(super) fn is_known(name: &str) -> bool {
 impl Draft {
     /// Takes over one directive; `name` is in lower case, and the words of `value` are separated by spaces.
     pub(super) fn set_by_name(&mut self, name: &str, value: &str, origin: Origin) {
-        // kevy always logs what needs attention.
-        let is_silent = name == "loglevel" && value.eq_ignore_ascii_case("nothing");
-        let value = if is_silent { "warning" } else { value };
         if let Some(at) = FILE_NAMES.iter().position(|known| *known == name) {
             return self.name_file(at, value, origin);
         }
@@ -127,6 +127,7 @@ impl Draft {
             "supervised" if is("systemd") || is("auto") => {}
             "requirepass" | "aclfile" if value.is_empty() => {}
             "tls-port" if is("0") => {}
+            "tls-replication" | "tls-cluster" if is("no") => {}
             "user" if is_open_default_user(value) => {}
             "requirepass" | "aclfile" | "user" => {
                 self.refuse_protection(name, "authentication", origin);
@@ -214,6 +215,18 @@ impl Draft {
                 origin,
                 "replication needs the log, so it stays on in place of the snapshots that the save points ask for".into(),
                 "set appendonly yes to silence this warning",
+            );
+        }
+        let (persistence, origin) = (&self.settings.persistence, self.origin_of(&["save"]));
+        if persistence.aof
+            && persistence.save.is_empty()
+            && origin != Origin::Default
+            && self.origin_of(&["appendonly"]) == Origin::Default
+        {
+            self.warn(
+                origin,
+                "there are no save points, but kevy's log is on by default, so data is still written to disk".into(),
+                "set appendonly no to keep it in memory only, or appendonly yes to silence this warning",
             );
         }
         match said.protected_mode {

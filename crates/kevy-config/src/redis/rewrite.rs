@@ -1,6 +1,6 @@
 //! `CONFIG REWRITE` of a `redis.conf`: a setting that differs takes the place of its first line, or is appended.
 
-use super::file::split_line;
+use super::file::{lines, split_line};
 use super::takes_several_words;
 use crate::Configuration;
 use crate::directive::{Row, rows};
@@ -27,14 +27,13 @@ pub(crate) fn rewritten(text: &str, wanted: &Configuration) -> Result<String, St
 /// `text` with the directive of these names set to any `value`. An empty one is the default.
 pub(crate) fn with_text(text: &str, names: &[&str], value: &str) -> String {
     let is_it = |line: &&str| names.contains(&&*name_of(line));
-    let old = text
-        .lines()
+    let old = lines(text)
         .rfind(is_it)
         .and_then(|line| split_line(line).ok()?);
     if old.map(|(_, words)| words.join(" ")).unwrap_or_default() == value {
         return text.to_owned();
     }
-    let kept: Vec<&str> = text.lines().filter(|line| !is_it(line)).collect();
+    let kept: Vec<&str> = lines(text).filter(|line| !is_it(line)).collect();
     let mut text = format!("{}\n{} \"", kept.join("\n"), names[0]);
     for byte in value.bytes() {
         if byte.is_ascii_graphic() && !b"\"\\".contains(&byte) {
@@ -47,7 +46,7 @@ pub(crate) fn with_text(text: &str, names: &[&str], value: &str) -> String {
 }
 
 pub(crate) fn has_includes(text: &str) -> bool {
-    text.lines().any(|line| name_of(line) == "include")
+    lines(text).any(|line| name_of(line) == "include")
 }
 
 fn name_of(line: &str) -> String {
@@ -57,8 +56,8 @@ fn name_of(line: &str) -> String {
 fn with_row(text: &str, row: Row, wanted: &Configuration) -> String {
     let is_role = matches!(row.name(), "replication-role" | "replication-upstream");
     let mut new = row.toml_text(wanted).map(|_| line_of(row, wanted));
-    let mut lines = Vec::new();
-    for line in text.lines() {
+    let (old, mut lines) = (lines(text), Vec::new());
+    for line in old {
         let name = name_of(line);
         if name == row.name() || row.alias() == Some(&name) {
             lines.extend(new.take());

@@ -237,7 +237,13 @@ fn every_setting_has_a_flag_and_a_variable_under_its_name() {
                 flags: vec![(name, value)],
                 file: None,
             };
-            assert_eq!(resolve(&inputs).as_ref(), Ok(&defaults), "{name}");
+            let mut resolved = resolve(&inputs).unwrap();
+            // No save points, and nothing said about the log.
+            assert_eq!(
+                resolved.warnings.drain(..).len(),
+                usize::from(name == "save")
+            );
+            assert_eq!(resolved, defaults, "{name}");
         }
     }
     let inputs = Inputs {
@@ -280,4 +286,19 @@ fn a_rewritten_file_keeps_its_comments_and_gives_the_settings() {
             .unwrap_err()
             .contains("includes others")
     );
+}
+
+#[test]
+fn lines_may_end_with_a_carriage_return_alone() {
+    for name in ["redis.conf", "my.cfg"] {
+        let all = resolve(&named(name, "# old\rhz 30\rport 7\r")).unwrap();
+        assert_eq!((all.settings.server.hz, all.settings.server.port), (30, 7));
+    }
+}
+
+#[test]
+fn directives_that_say_there_is_no_protection_are_taken() {
+    let text = "user default on nopass sanitize-payload ~* &* alldbs +@all\nunixsocket s\nunixsocket \"\"\ntls-replication no\ntls-cluster no";
+    assert_eq!(read(text).settings.server.unixsocket, None);
+    assert_eq!(faults("tls-replication yes").len(), 1);
 }

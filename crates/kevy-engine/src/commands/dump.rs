@@ -4,7 +4,7 @@ use super::columns::in_group;
 use super::is_option;
 use crate::keyspace::{Expiry, ExpiryMode};
 use crate::number::integer;
-use crate::rdb::{Decoded, Encoded, payload};
+use crate::rdb::{Decoded, payload};
 use crate::{Command, Context, EventClasses};
 use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
@@ -50,8 +50,8 @@ const RESTORE: Command = Command {
 fn dump(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let fields_now_ms = cx.keyspace.fields_now_ms(cx.now);
     let entry = cx.keyspace.lookup(args.at(1), cx.now, cx.effects);
-    match entry.and_then(|entry| Encoded::of(entry, fields_now_ms)) {
-        Some(encoded) => cx.reply.bulk(&encoded.into_payload()),
+    match entry.and_then(|entry| payload::of(entry, fields_now_ms)) {
+        Some(payload) => cx.reply.bulk(&payload),
         None => cx.reply.null(),
     }
     Ok(())
@@ -68,10 +68,11 @@ fn restore(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     if ttl_ms < 0 {
         return Err(ErrorReply::text("ERR Invalid TTL value, must be >= 0"));
     }
-    let (value, logged) = payload::restore(args.at(3), &cx.keyspace.encoding_limits())?;
+    let is_replayed = cx.keyspace.expiry_mode() == ExpiryMode::Ignore;
+    let (value, logged) =
+        payload::restore(args.at(3), &cx.keyspace.encoding_limits(), is_replayed)?;
     let deadline = options.deadline(ttl_ms, cx.now.unix);
-    let passed = deadline.is_some_and(|at| at <= cx.now.unix)
-        && cx.keyspace.expiry_mode() != ExpiryMode::Ignore;
+    let passed = deadline.is_some_and(|at| at <= cx.now.unix) && !is_replayed;
     if passed {
         remove(cx, key);
     } else {

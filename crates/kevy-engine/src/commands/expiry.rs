@@ -219,9 +219,9 @@ impl Condition {
         Ok(Self { has_expiry, order })
     }
 
-    /// The condition of one option, or of none.
-    pub(super) fn of(option: Option<&[u8]>) -> Self {
-        let has = |name| option.is_some_and(|option| is(option, name));
+    /// The condition of options that are known to fit together.
+    pub(super) fn of(options: &[&[u8]]) -> Self {
+        let has = |name| options.iter().any(|option| is(option, name));
         let order = [("gt", Ordering::Greater), ("lt", Ordering::Less)];
         Self {
             has_expiry: (has("nx") || has("xx")).then(|| has("xx")),

@@ -2,6 +2,8 @@
 
 mod cell;
 mod cover;
+mod found;
+mod polygon;
 pub(super) mod search;
 mod sphere;
 

@@ -1,7 +1,8 @@
 //! A snapshot of all databases: one [`Snapshot`](super::snapshot::Snapshot) each, all begun at the same moment and walked in turn.
 
 use super::databases::Database;
-use super::{AccessReader, Keyspace, SnapshotProgress};
+use super::snapshot::Extras;
+use super::{Keyspace, SnapshotProgress};
 use crate::Effects;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -21,20 +22,23 @@ pub(super) struct Capture {
 impl Keyspace {
     /// Begins a snapshot of all keys as they are now, in the place of one that is under way.
     pub fn begin_snapshot(&mut self) {
-        self.begin_snapshot_with(None);
+        self.begin_snapshot_with(Extras::default());
     }
 
-    /// The same for a file, which also keeps how the keys were [used](super::Access::parse) if eviction depends on that.
+    /// The same for a file, which also keeps the times of consumers, and how the keys were [used](super::Access::parse) if eviction depends on that.
     pub fn begin_file_snapshot(&mut self, now: UnixMillis) {
-        self.begin_snapshot_with(self.access_reader(now));
+        self.begin_snapshot_with(Extras {
+            access: self.access_reader(now),
+            has_consumer_times: true,
+        });
     }
 
-    fn begin_snapshot_with(&mut self, access: Option<AccessReader>) {
+    fn begin_snapshot_with(&mut self, extras: Extras) {
         self.abandon_snapshot();
         let mut head = Effects::on();
         let entries = self.cancel_incoming_stagings(&mut head);
         for database in self.databases() {
-            self.in_database(database, |of| of.begin_database_snapshot(access));
+            self.in_database(database, |of| of.begin_database_snapshot(extras));
         }
         self.capture = Some(Box::new(Capture {
             entries,

@@ -26,6 +26,8 @@ pub struct DatabaseSize {
     pub expiring: usize,
     /// Their average time to live.
     pub average_ttl_ms: i64,
+    /// Its hashes that have fields with a deadline.
+    pub with_expiring_fields: usize,
 }
 
 /// A database that is not selected.
@@ -199,6 +201,13 @@ impl Keyspace {
                 keys: table.len() - deadlines.hidden(),
                 expiring: deadlines.len() - deadlines.hidden(),
                 average_ttl_ms: Deadlines::average_ttl_ms([deadlines], now),
+                with_expiring_fields: self
+                    .others
+                    .by_number
+                    .get(&database)
+                    .map_or(&self.part_deadlines, |of| &of.part_deadlines)
+                    .len()
+                    .saturating_sub(deadlines.hidden_with_part_deadlines(table)),
             });
         sizes.filter(|size| size.keys > 0).collect()
     }

@@ -2,6 +2,7 @@
 
 use super::{Access, Entry, Keyspace};
 use crate::Effects;
+use crate::value::stream::times;
 use kevy_proto::time::UnixMillis;
 
 /// An entry outside of any keyspace: database, key, value, expiry and access clock as they were.
@@ -58,9 +59,13 @@ impl Detached {
 
     /// Emits what a snapshot file has behind these effects, after [`Keyspace::take_with_access`].
     pub fn emit_access(&self, effects: &mut Effects) {
-        if let Some((access, _)) = self.access {
-            effects.in_database(self.database, |effects| access.emit(self.key(), effects));
-        }
+        let extras = |effects: &mut Effects| {
+            times::emit(&self.entry, self.key(), effects);
+            if let Some((access, _)) = self.access {
+                access.emit(self.key(), effects);
+            }
+        };
+        effects.in_database(self.database, extras);
     }
 }
 

@@ -86,6 +86,17 @@ impl Deadlines {
         self.hidden
     }
 
+    /// How many of the hidden values have parts with a deadline.
+    pub(super) fn hidden_with_part_deadlines(&self, table: &SegmentedTable<Entry>) -> usize {
+        let hidden = (HIDDEN_AT.0, 0)..=(HIDDEN_AT.0, u64::MAX);
+        let all = self
+            .order
+            .range(hidden.clone())
+            .chain(self.parked.range(hidden));
+        all.filter_map(|of| table.get(Self::find(table, *of)?)?.part_deadline_ms())
+            .count()
+    }
+
     /// The earliest first, without the parked ones.
     pub(super) fn iter(&self) -> impl Iterator<Item = (i64, u64)> {
         self.order.iter().copied()

@@ -10,6 +10,7 @@ use super::transfer::PIECE_FACTOR;
 use super::{AccessReader, Entry, Keyspace, Transfer, TransferProgress};
 use crate::Effects;
 use crate::segmented::Place;
+use crate::value::stream::times;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -33,10 +34,29 @@ pub(super) struct Snapshot {
     /// Effects that were not taken yet.
     effects: Effects,
     entries: u64,
-    access: Option<AccessReader>,
+    extras: Extras,
     large_value_bytes: usize,
     /// A value has lost its capture.
     is_broken: bool,
+}
+
+/// What a file keeps of a key beside its value. Replicas get none of it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Extras {
+    pub(super) access: Option<AccessReader>,
+    pub(super) has_consumer_times: bool,
+}
+
+impl Extras {
+    #[inline]
+    fn emit(self, entry: &Entry, key: &[u8], effects: &mut Effects) {
+        if self.has_consumer_times {
+            times::emit(entry, key, effects);
+        }
+        if let Some(reader) = self.access {
+            reader.read(entry).emit(key, effects);
+        }
+    }
 }
 
 /// What is left to write of a large value.
@@ -60,7 +80,7 @@ pub enum SnapshotProgress {
 }
 
 impl Keyspace {
-    pub(super) fn begin_database_snapshot(&mut self, access: Option<AccessReader>) {
+    pub(super) fn begin_database_snapshot(&mut self, extras: Extras) {
         let mut effects = Effects::on();
         effects.set_database(self.database);
         self.snapshot = Some(Box::new(Snapshot {
@@ -69,7 +89,7 @@ impl Keyspace {
             removed: Vec::new(),
             effects,
             entries: 0,
-            access,
+            extras,
             large_value_bytes: self.large_value_bytes,
             is_broken: false,
         }));
@@ -126,7 +146,7 @@ impl Keyspace {
         let (mut large, mut passed, mut bytes) = (Vec::new(), 0, 0);
         let write = |entry: &Entry| {
             if entry.memory_bytes() < snapshot.large_value_bytes {
-                write_whole(entry, snapshot.access, &mut snapshot.effects);
+                write_whole(entry, snapshot.extras, &mut snapshot.effects);
                 snapshot.entries += 1;
             } else {
                 large.push(entry.key().to_vec());
@@ -220,11 +240,9 @@ impl Keyspace {
 }
 
 #[inline]
-fn write_whole(entry: &Entry, access: Option<AccessReader>, effects: &mut Effects) {
+fn write_whole(entry: &Entry, extras: Extras, effects: &mut Effects) {
     entry.emit_effects(effects);
-    if let Some(reader) = access {
-        reader.read(entry).emit(entry.key(), effects);
-    }
+    extras.emit(entry, entry.key(), effects);
 }
 
 impl Snapshot {
@@ -309,7 +327,7 @@ impl Snapshot {
     fn write_small(&mut self, entry: &Entry) -> bool {
         let is_small = entry.memory_bytes() < self.large_value_bytes;
         if is_small {
-            write_whole(entry, self.access, &mut self.effects);
+            write_whole(entry, self.extras, &mut self.effects);
             self.entries += 1;
         }
         is_small
@@ -330,7 +348,7 @@ impl Snapshot {
     /// Writes about `bytes` more of a large value; says whether that was all.
     fn write_piece(&mut self, entry: &mut Entry, rest: &mut Rest, bytes: usize) -> bool {
         let Rest::Pieces(transfer) = rest else {
-            write_whole(entry, self.access, &mut self.effects);
+            write_whole(entry, self.extras, &mut self.effects);
             return true;
         };
         match transfer.advance(entry, bytes, &mut self.effects) {
@@ -339,9 +357,7 @@ impl Snapshot {
                 if transfer.has_deadline() {
                     transfer.emit_deadline(&mut self.effects);
                 }
-                if let Some(reader) = &self.access {
-                    reader.read(entry).emit(transfer.key(), &mut self.effects);
-                }
+                self.extras.emit(entry, transfer.key(), &mut self.effects);
             }
             TransferProgress::Lost => self.note_broken(),
         }

@@ -1,9 +1,14 @@
 //! The kinds of values, as the byte before each says.
 
-/// The newest RDB version of Redis that is read: that of Redis 8.8.
-pub(super) const REDIS_VERSION: u16 = 14;
+/// The newest RDB version of Redis that is known: that of Redis 8.8.
+const REDIS_VERSION: u16 = 14;
 /// The RDB version of Valkey 9. Valkey and Redis number their kinds alike up to [`Kind::Stream3`].
 pub(super) const VALKEY_VERSION: u16 = 80;
+
+/// Whether an RDB version came after those that are known. Formats only add records, so it is read until an unknown one comes.
+pub fn is_newer(version: u16) -> bool {
+    version > REDIS_VERSION && version != VALKEY_VERSION
+}
 
 /// How a value is laid out. The numbers are those of Redis's format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,8 +104,8 @@ impl Kind {
     /// The kind with this number in a file or payload of RDB version `version`.
     pub(crate) fn in_version(byte: u8, version: u16) -> Option<Self> {
         match (version, byte) {
-            (VALKEY_VERSION, 22) => Some(Self::HashDeadlinesValkey),
-            (VALKEY_VERSION, 23..) => None,
+            (VALKEY_VERSION.., 22) => Some(Self::HashDeadlinesValkey),
+            (VALKEY_VERSION.., 23..) => None,
             _ => Self::from_byte(byte),
         }
     }

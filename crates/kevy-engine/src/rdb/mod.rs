@@ -31,6 +31,6 @@ mod zipmap;
 pub use decode::{Decoded, decode};
 pub use element::Element;
 pub use encode::Encoded;
-pub use kind::Kind;
+pub use kind::{Kind, is_newer};
 pub use primitive::{Reader, put_length, put_string};
 pub use unsupported::UnsupportedType;

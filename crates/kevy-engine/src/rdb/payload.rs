@@ -4,9 +4,11 @@
 //! [kind: 1][value][RDB version: 2, little endian][CRC-64 (Jones) of everything before: 8, little endian]
 //! ```
 
-use super::kind::{REDIS_VERSION, VALKEY_VERSION};
+use super::kind::is_newer;
 use super::{Decoded, Encoded, Kind, Reader, decode};
+use crate::keyspace::Entry;
 use crate::value::EncodingLimits;
+use crate::value::stream::times::{ACTIVE_TIMES, active_times, restore_active_times};
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 use crc_fast::CrcAlgorithm;
@@ -35,23 +37,32 @@ pub fn seal(mut value: Vec<u8>, version: u16) -> Vec<u8> {
     value
 }
 
+/// The payload of an entry, as [`Encoded::of`] has its value.
+pub(crate) fn of(entry: &Entry, fields_now_ms: i64) -> Option<Vec<u8>> {
+    let mut encoded = Encoded::of(entry, fields_now_ms)?;
+    if let Some(times) = active_times(entry) {
+        encoded.bytes.extend_from_slice(ACTIVE_TIMES);
+        encoded.bytes.extend(times);
+    }
+    Some(encoded.into_payload())
+}
+
 /// The payload without its footer.
 ///
 /// # Errors
 /// The version is newer than what is known here, or the checksum is wrong.
 pub fn open(payload: &[u8]) -> Result<&[u8], ErrorReply> {
-    open_with_version(payload).map(|(value, _)| value)
+    open_with_version(payload, false).map(|(value, _)| value)
 }
 
-fn open_with_version(payload: &[u8]) -> Result<(&[u8], u16), ErrorReply> {
+fn open_with_version(payload: &[u8], may_be_newer: bool) -> Result<(&[u8], u16), ErrorReply> {
     const BAD: ErrorReply = ErrorReply::text("ERR DUMP payload version or checksum are wrong");
     let (covered, sum) = payload.split_last_chunk::<8>().ok_or(BAD)?;
     let (value, version) = covered.split_last_chunk::<2>().ok_or(BAD)?;
     let version = u16::from_le_bytes(*version);
     let sum = u64::from_le_bytes(*sum);
     // As in Redis 8, zero means that there is no checksum.
-    let whole = (version <= REDIS_VERSION || version == VALKEY_VERSION)
-        && (sum == 0 || sum == checksum(covered));
+    let whole = (may_be_newer || !is_newer(version)) && (sum == 0 || sum == checksum(covered));
     if whole {
         Ok((value, version))
     } else {
@@ -60,18 +71,24 @@ fn open_with_version(payload: &[u8]) -> Result<(&[u8], u16), ErrorReply> {
 }
 
 /// The value in a payload and, if that is a collection, a payload of it that every release of kevy restores alike.
-/// Bytes after the value are ignored, as Redis ignores them.
+/// Bytes after the value are ignored, as Redis ignores them, unless they are those of [`of`].
 pub(crate) fn restore<'a>(
     payload: &'a [u8],
     limits: &EncodingLimits,
+    may_be_newer: bool,
 ) -> Result<(Decoded<'a>, Cow<'a, [u8]>), ErrorReply> {
-    let (bytes, version) = open_with_version(payload)?;
+    let (bytes, version) = open_with_version(payload, may_be_newer)?;
     let mut reader = Reader::new(bytes);
     let kind = reader
         .byte()
         .and_then(|byte| Kind::in_version(byte, version));
     let kind = kind.ok_or(BAD_FORMAT)?;
-    let decoded = decode(kind, &mut reader, limits).ok_or(BAD_FORMAT)?;
+    let mut decoded = decode(kind, &mut reader, limits).ok_or(BAD_FORMAT)?;
+    if let (Decoded::Collection(value), Some(times)) =
+        (&mut decoded, reader.rest().strip_prefix(ACTIVE_TIMES))
+    {
+        restore_active_times(value, times);
+    }
     match &decoded {
         Decoded::Collection(value) if !kind.may_be_logged() => {
             // Read again: writing may reorder fields, and a replay must give the same value.

@@ -13,6 +13,7 @@ mod id;
 mod pending_capture;
 mod radix;
 mod rebuild;
+pub(crate) mod times;
 
 pub use crate::rdb::Element;
 pub(crate) use block::Block;

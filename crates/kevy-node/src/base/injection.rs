@@ -52,6 +52,8 @@ pub enum Mutation {
     UngroupedUpstream,
     /// A backup begins in each store only when its walk comes there.
     StaggeredDump,
+    /// A cut for replicas of Redis sometimes leaves out the last commits of one store.
+    UnevenCut,
     /// The short path runs writes as if nobody watched or waited for keys.
     UnobservedWrite,
     /// A replica counts but skips the entry that exceeds its budget for a turn.

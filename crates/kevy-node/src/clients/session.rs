@@ -140,6 +140,13 @@ pub(crate) struct SyncWish {
     /// It takes the file of a member that lacks scopes, if the file says which.
     pub(crate) selects_scopes: bool,
     pub(crate) is_sending: bool,
+    /// It has sent `PSYNC`, and gets the stream of changes.
+    pub(crate) is_replica: bool,
+    /// Where its own clients connect. Without an address: that of this connection.
+    pub(crate) port: u16,
+    pub(crate) ip: Option<core::net::IpAddr>,
+    /// Whether fields of its hashes can have deadlines, if it has said so.
+    pub(crate) knows_field_deadlines: Option<bool>,
 }
 
 /// A request that waits for other shards.

@@ -1,4 +1,4 @@
-//! Dumps on their way to clients that have sent `SYNC`. A client sets the pace of its own, and holds up nothing else.
+//! Dumps on their way to clients that have sent `SYNC` or `PSYNC`. A client sets the pace of its own, and holds up nothing else.
 
 use super::Durability;
 use super::dump::{Dump, Outrun, WAITING_BYTES};
@@ -36,7 +36,7 @@ impl Durability {
         Arc::strong_count(&self.shared.backup_seats) <= BACKUPS_MAX
     }
 
-    /// From now on the session gets `dump`, as Redis sends a file whose length it does not know, and then it ends.
+    /// From now on the session gets `dump`, as Redis sends a file whose length it does not know. Then it ends, unless it is a replica's.
     pub(crate) fn begin_backup(&mut self, env: &mut Env, session: &mut Session, dump: Dump) {
         let mut random = || env.rng().next_u64();
         let mark = format!("{:016x}{:016x}{:08x}", random(), random(), random() as u32);
@@ -100,6 +100,10 @@ fn has_room(session: &Session) -> bool {
 }
 
 impl Backup {
+    pub(super) fn is_for(&self, connection: ConnectionId) -> bool {
+        self.connection == connection
+    }
+
     fn advance(
         &mut self,
         env: &Env,
@@ -125,7 +129,9 @@ impl Backup {
         if self.dump.is_complete() {
             tracing::info!(client = %session.id, "Backup complete");
             session.replies.push(self.mark.as_bytes().into());
-            session.drain();
+            if !session.sync.is_replica {
+                session.drain();
+            }
         }
         Ok(())
     }

@@ -7,7 +7,7 @@
 //!
 //! `loading` reads it all back at the start, `reloading` while the shard serves, and `snapshots` keeps the log short.
 //! `scrubbing` looks for bit rot.
-//! `switching` begins and ends it. A `dump` is an RDB file of all stores, for `backups` and for `saving` without a log.
+//! `switching` begins and ends it. A `dump` is an RDB file of all stores, for `backups`, for `redis_replicas`, and for `saving` without a log.
 
 mod backlog;
 mod backups;
@@ -19,6 +19,7 @@ mod loading;
 mod log;
 mod prerequisites;
 mod proxy_sync;
+mod redis_replicas;
 mod reloading;
 mod replicated;
 mod saving;
@@ -101,6 +102,7 @@ pub(crate) struct Durability {
     /// The host's limit on the size of a file.
     largest_file_bytes: u64,
     backups: Vec<backups::Backup>,
+    redis_replicas: Vec<redis_replicas::RedisReplica>,
     scrubbing: scrubbing::Scrubbing,
     /// For the host to start.
     proxy_syncs: Vec<ProxySync>,
@@ -118,6 +120,7 @@ impl Durability {
             journal_operations: 0,
             largest_file_bytes: u64::MAX,
             backups: Vec::new(),
+            redis_replicas: Vec::new(),
             scrubbing: scrubbing::Scrubbing::new(shards),
             proxy_syncs: Vec::new(),
             gate: Gate::default(),

@@ -4,9 +4,10 @@ use super::{Context, Elector, Event};
 use crate::base::{Caller, Env, Lease};
 use crate::durability::Log;
 use crate::group::NOT_PRIMARY;
-use crate::replication::{NodeMessage, Notice, Replication, RoleWish};
+use crate::replication::{ELECTED, NodeMessage, Notice, Replication, RoleWish};
 use kevy_proto::election::ShardPosition;
 use kevy_proto::ids::ShardId;
+use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -107,11 +108,22 @@ impl ElectionState {
                     cx.replication.abort_failover(caller);
                 }
             }
+            (RoleWish::Follow { .. } | RoleWish::Lead, Some(elector))
+                if elector.leads()
+                    && !cx.replication.is_replica()
+                    && (*wish != RoleWish::Lead || cx.replication.follows_redis()) =>
+            {
+                if elector.is_changing_role(cx.replication) {
+                    let busy = "ERR another role change is in progress";
+                    cx.replication.refuse_change(caller, busy);
+                } else {
+                    cx.replication.request_role(cx.env, caller, wish);
+                }
+            }
             (RoleWish::Follow { .. } | RoleWish::Lead | RoleWish::Decided, _) => {
-                cx.replication.refuse_change(
-                    caller,
-                    "ERR the members of [cluster] peers elect their primary: use FAILOVER",
-                );
+                let text = format!("ERR {ELECTED}. Only the primary can follow a Redis");
+                cx.replication
+                    .reply(caller, Err(ErrorReply::Other(text.into())));
             }
         }
     }

@@ -9,7 +9,9 @@
 //!
 //! Fenced writes are refused, or in a failover [wait](super::holding). Whatever fails puts things back as they were.
 
-use super::events::Notice;
+mod answer;
+
+use super::events::{Event, Notice};
 use super::node::{NodeMessage, ShardMessage};
 use super::requests::RoleWish;
 use super::upstream::Upstream;
@@ -21,11 +23,13 @@ use kevy_proto::election::NodeId;
 use kevy_proto::replication::Epoch;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
-use kevy_replicate::psync::{Identity, identify};
 use std::time::Duration;
 
 /// Why a replica cannot lead.
 pub(super) const INCOMPLETE: &str = "the data is not complete: wait until master_link_status is up, or restart this replica to roll back to its previous copy, and try again";
+
+/// Why a member is told neither whom to follow nor to lead.
+pub(crate) const ELECTED: &str = "the members of [cluster] peers elect their primary: use FAILOVER";
 
 /// Why a shard's writes are refused for a while.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -148,7 +152,7 @@ impl Replication {
                 step: Step::Holding { left, next, to },
                 until: Some(until),
             });
-            self.tell_shards(ShardMessage::Hold);
+            self.events.push(Event::HoldWrites);
         }
     }
 
@@ -200,104 +204,21 @@ impl Replication {
         self.change()?.until
     }
 
-    /// What the other node has answered.
-    pub(super) fn take_node_answer(&mut self, env: &Env, answer: Result<&[u8], &str>) {
-        let elects = env.elects();
-        let Some(change) = self.change() else {
-            return;
-        };
-        match (change.step.clone(), change.wish.clone(), answer) {
-            (Step::Asking | Step::Promoting(_), _, Err(why)) => {
-                let why = format!("the other node cannot be reached: {why}");
-                self.fail_change(&why);
+    /// A shard holds its clients' writes, and those that it had taken have run.
+    pub(crate) fn count_held(&mut self, env: &Env) {
+        if let Some(change) = self.change_mut()
+            && let Step::Holding { left, next, to } = &mut change.step
+        {
+            *left -= 1;
+            if *left == 0 {
+                let (next, fence) = (next.clone(), Fence::Migration(to.clone()));
+                change.step = Step::Fencing {
+                    left: env.shards(),
+                    next,
+                };
+                self.tell_shards(ShardMessage::Fence(fence));
             }
-            (
-                Step::Asking,
-                RoleWish::FailOver {
-                    host,
-                    port,
-                    timeout,
-                },
-                Ok(text),
-            ) if elects => {
-                self.forget_asked_node();
-                let change = self.take_change();
-                if let Some(caller) = change.and_then(|change| change.caller) {
-                    let name = field(text, "election_node_id").map(str::to_owned);
-                    let address = address(&host, port);
-                    self.tell_election(Notice::TargetNamed(caller, name, address, timeout));
-                }
-            }
-            (Step::Asking, wish, Ok(text)) => self.take_port_base(env, &wish, text),
-            (Step::Promoting(upstream), _, Ok(text)) => {
-                if text.starts_with(b"+OK") {
-                    self.begin_following(env, upstream, Epoch(0));
-                } else {
-                    let text = String::from_utf8_lossy(text);
-                    let why = format!("the target did not become primary: {}", text.trim_end());
-                    self.fail_change(&why);
-                }
-            }
-            (
-                Step::Holding { .. }
-                | Step::Fencing { .. }
-                | Step::HandingOver { .. }
-                | Step::Stopping { .. }
-                | Step::Beginning { .. },
-                ..,
-            ) => {}
         }
-    }
-
-    fn take_port_base(&mut self, env: &Env, wish: &RoleWish, text: &[u8]) {
-        let (RoleWish::Follow { host, port } | RoleWish::FailOver { host, port, .. }) = wish else {
-            return;
-        };
-        let upstream = |port_base| Upstream {
-            host: host.clone(),
-            port_base,
-        };
-        let is_target = matches!(wish, RoleWish::FailOver { .. });
-        let next = match identify(text) {
-            Identity::Kevy(port_base) => Next::Follow(upstream(port_base), Epoch(0)),
-            Identity::Redis if !is_target => Next::FollowRedis(upstream(*port)),
-            Identity::Unknown if let Some(error) = text.strip_prefix(b"-") => {
-                let error = String::from_utf8_lossy(error.trim_ascii_end());
-                return self.fail_change(&format!("{host}:{port} answers {error}"));
-            }
-            Identity::Redis | Identity::StandaloneKevy | Identity::Unknown => {
-                let why = format!(
-                    "{host}:{port} accepts no replicas. Give the client port of a kevy server whose [replication] role is not \"standalone\""
-                );
-                return self.fail_change(&why);
-            }
-        };
-        if is_target && field(text, "role") != Some("slave") {
-            return self.fail_change(&format!("{host}:{port} is not a replica"));
-        }
-        self.forget_group(env);
-        let shards = env.shards();
-        if !is_target && self.is_replica() {
-            if let Some(change) = self.change_mut() {
-                change.until = None;
-                change.step = Step::Stopping { left: 0, next };
-            }
-            return self.stop_following_if_still(env);
-        }
-        let (left, to) = (shards, address(host, *port));
-        let (step, message) = if is_target {
-            (Step::Holding { left, next, to }, ShardMessage::Hold)
-        } else {
-            (
-                Step::Fencing { left, next },
-                ShardMessage::Fence(Fence::Demotion),
-            )
-        };
-        if let Some(change) = self.change_mut() {
-            change.step = step;
-            change.until = change.until.filter(|_| is_target);
-        }
-        self.tell_shards(message);
     }
 
     /// A shard has taken a step.
@@ -307,14 +228,6 @@ impl Replication {
             return;
         };
         match (&mut change.step, message) {
-            (Step::Holding { left, next, to }, NodeMessage::Held) => {
-                *left -= 1;
-                if *left == 0 {
-                    let (next, fence) = (next.clone(), Fence::Migration(to.clone()));
-                    change.step = Step::Fencing { left: shards, next };
-                    self.tell_shards(ShardMessage::Fence(fence));
-                }
-            }
             (Step::Fencing { left, next }, NodeMessage::Quiesced) => {
                 *left -= 1;
                 if *left > 0 {
@@ -363,11 +276,15 @@ impl Replication {
     /// The shards have stopped, to follow if the node `followed`, or else to write.
     fn go_on_stopped(&mut self, cx: &mut Context<'_>, next: Next, followed: bool) {
         match next {
+            Next::Lead(Epoch(0)) if !self.is_replica() => self.cut_group_over(cx.env),
             Next::Lead(epoch) => self.lead_if_sound(cx, epoch),
             Next::Follow(upstream, floor) if followed => {
                 self.follow_another(cx.env, upstream, floor);
             }
             Next::Follow(upstream, floor) => self.begin_following(cx.env, upstream, floor),
+            Next::FollowRedis(_) if let Some(why) = self.refusal_to_follow(cx) => {
+                self.fail_change(why);
+            }
             Next::FollowRedis(upstream) => self.begin_following_redis(cx.env, upstream, followed),
             Next::Rest => self.end_change(Ok(())),
             Next::GiveTo(member) => self.give_to(cx.env, member),
@@ -476,11 +393,4 @@ pub(super) fn address(host: &str, port: u16) -> String {
     } else {
         format!("{host}:{port}")
     }
-}
-
-/// A field of an `INFO` text.
-fn field<'a>(text: &'a [u8], name: &str) -> Option<&'a str> {
-    let text = std::str::from_utf8(text).ok()?;
-    let mut lines = text.lines();
-    lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
 }

@@ -119,20 +119,25 @@ impl Replication {
         }
     }
 
-    /// The next operation that sets the old copy aside. A replica has no scopes and saves no RDB file, so their task is free.
+    /// The next operation on the old copy or on a Redis's snapshot. A node that syncs has no scopes and saves no RDB file, so their task is free.
     #[inline]
-    pub(crate) fn poll_aside(&mut self, env: &Env) -> Option<DiskOperation> {
-        let job = self.aside.as_mut()?;
-        job.poll(DiskTask::Scopes, env.now().monotonic)
+    pub(crate) fn poll_sync_files(&mut self, env: &Env) -> Option<DiskOperation> {
+        match &mut self.aside {
+            Some(job) if !self.spool.is_busy() => job.poll(DiskTask::Scopes, env.now().monotonic),
+            Some(_) | None => self.spool.poll_disk(DiskTask::Scopes),
+        }
     }
 
     /// Whether such an operation is under way.
-    pub(crate) fn is_setting_aside(&self) -> bool {
-        self.aside.as_deref().is_some_and(AsideJob::is_busy)
+    pub(crate) fn uses_sync_files(&self) -> bool {
+        self.spool.is_busy() || self.aside.as_deref().is_some_and(AsideJob::is_busy)
     }
 
     /// It has ended.
-    pub(crate) fn handle_aside(&mut self, cx: &mut Context<'_>, result: DiskResult) {
+    pub(crate) fn handle_sync_files(&mut self, cx: &mut Context<'_>, result: DiskResult) {
+        if self.spool.is_busy() {
+            return self.handle_spool(cx.env, result);
+        }
         let now = cx.env.now().monotonic;
         match self.aside.as_mut().and_then(|job| job.handle(result, now)) {
             None => {}

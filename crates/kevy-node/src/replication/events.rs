@@ -19,6 +19,8 @@ pub(crate) enum Event {
     ToNode(NodeMessage),
     ToShard(ShardId, ShardMessage),
     ToAllShards(ShardMessage),
+    /// Let the writes of all shards' clients wait.
+    HoldWrites,
     /// Ask the other shards how far their streams are, for the snapshot of this number.
     AskForOffsets(u64),
     /// Ask all shards, this one included, for the publications of this round.

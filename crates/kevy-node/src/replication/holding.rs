@@ -1,7 +1,6 @@
 //! Writes wait during a change of primary, as in Redis: stock clients do not retry the errors of that moment.
 
 use super::Replication;
-use super::node::NodeMessage;
 use crate::base::Env;
 use crate::store::Stores;
 use kevy_proto::time::Instant;
@@ -22,9 +21,8 @@ pub(super) enum Hold {
 }
 
 impl Replication {
-    pub(super) fn hold_for_handover(&mut self) {
+    pub(crate) fn hold_for_handover(&mut self) {
         self.hold = Some(Hold::Handover);
-        self.tell_node(NodeMessage::Held);
     }
 
     /// The primary of a handover has given up its role.
@@ -36,6 +34,12 @@ impl Replication {
                 is_known: false,
             });
         }
+    }
+
+    /// A node that is about to lead from its start.
+    pub(super) fn hold_for_promotion(&mut self, env: &Env) {
+        self.hold_for_handover();
+        self.hold_for_successor(env);
     }
 
     pub(super) fn hold_for_replicas(&mut self, env: &Env) {

@@ -3,11 +3,13 @@
 use super::asking::QUESTION;
 use super::config::member_at;
 use super::discovery::is_probe;
+use super::redis::Redis;
 use super::{Replication, Role};
 use crate::base::{Door, Env, Peer, Slot};
 use crate::durability::Log;
 use crate::metrics::Metrics;
 use bytes::{Buf, Bytes};
+use kevy_replicate::psync::Psync;
 use kevy_replicate::{LinkId, Sink, Source};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -76,14 +78,12 @@ impl Links {
 
 impl Link {
     /// Fetches what is to be sent next, if nothing waits for that.
-    fn refill(&mut self, source: &mut Source, role: &mut Role) {
+    fn refill(&mut self, source: &mut Source, role: &mut Role, mut psync: Option<&mut Psync>) {
         while self.output.is_empty() {
             let next = match (self.end, &mut *role) {
                 (End::Replica(id), _) => source.poll_transmit(id, ROOM_BYTES),
-                (End::Primary(_), Role::Replica(following)) => match following.psync_mut() {
-                    Some(psync) => psync.poll_transmit(),
-                    None => following.sink.poll_transmit(),
-                },
+                (End::Primary(_), _) if let Some(psync) = &mut psync => psync.poll_transmit(),
+                (End::Primary(_), Role::Replica(following)) => following.sink.poll_transmit(),
                 (End::Primary(_), Role::Primary) | (End::Question(_) | End::Probe(_), _) => None,
             };
             match next {
@@ -225,10 +225,14 @@ impl Replication {
         };
         match (link.end, &mut self.role) {
             (End::Replica(id), _) => self.source.handle_bytes(id, bytes, now),
-            (End::Primary(id), Role::Replica(following)) => match following.psync_mut() {
-                Some(psync) => psync.handle_bytes(id, bytes, now),
-                None => following.sink.handle_bytes(id, bytes, now),
-            },
+            (End::Primary(id), _)
+                if let Some(psync) = self.redis.as_deref_mut().and_then(Redis::psync_mut) =>
+            {
+                psync.handle_bytes(id, bytes, now);
+            }
+            (End::Primary(id), Role::Replica(following)) => {
+                following.sink.handle_bytes(id, bytes, now);
+            }
             (End::Primary(_), Role::Primary) => {}
             (End::Probe(number), _) => self.discovery.probe_bytes(number, bytes, now),
             (End::Question(number), _) => {
@@ -300,7 +304,11 @@ impl Replication {
         let Some(link) = self.links.by_slot.get_mut(&slot) else {
             return false;
         };
-        link.refill(&mut self.source, &mut self.role);
+        link.refill(
+            &mut self.source,
+            &mut self.role,
+            self.redis.as_deref_mut().and_then(Redis::psync_mut),
+        );
         link.is_announced = false;
         if link.output.is_empty() && link.is_closing {
             self.link_closed(env, slot);
@@ -313,7 +321,11 @@ impl Replication {
     pub(crate) fn announce_links(&mut self, env: &mut Env) {
         let wants_stream = self.wants_stream();
         for (&slot, link) in &mut self.links.by_slot {
-            link.refill(&mut self.source, &mut self.role);
+            link.refill(
+                &mut self.source,
+                &mut self.role,
+                self.redis.as_deref_mut().and_then(Redis::psync_mut),
+            );
             if link.is_unread && wants_stream {
                 link.is_unread = false;
                 env.sockets().read_again(slot);

@@ -112,7 +112,7 @@ impl Replication {
                 let sendable = self.marks.offset_at(log.safe());
                 self.source.set_sendable(sendable);
             }
-            Role::Replica(following) if following.redis.is_some() => {}
+            Role::Replica(_) if self.redis.is_some() => {}
             Role::Replica(following) => {
                 self.source.set_sendable(u64::MAX);
                 following

@@ -16,6 +16,7 @@ mod apply;
 mod asking;
 mod change;
 mod config;
+mod cut_over;
 mod cuts;
 mod discarding;
 mod discovery;
@@ -32,6 +33,7 @@ mod refusal;
 mod release;
 mod report;
 mod requests;
+pub(crate) mod spool;
 mod start;
 mod steps;
 mod target;
@@ -41,7 +43,7 @@ mod waits;
 
 pub use crate::base::ReplicationConfig;
 pub use change::Fence;
-pub(crate) use change::Next;
+pub(crate) use change::{ELECTED, Next};
 pub(crate) use config::backlog_bytes;
 pub(crate) use events::Notice;
 pub(crate) use links::Side;
@@ -50,6 +52,8 @@ pub(crate) use redis::{RedisReport, RedisStep};
 pub(crate) use refusal::{LOADING, NOREPLICAS};
 pub use report::{ReplicationReport, Standing};
 pub use requests::RoleWish;
+#[doc(hidden)]
+pub use spool::SPOOL_FILE;
 pub(crate) use target::address_of;
 pub use upstream::Upstream;
 pub use waits::{Awaited, ReplicaQuestion, ReplicaWait, Token};
@@ -99,6 +103,10 @@ pub(crate) struct Replication {
     shared: Arc<SharedStreams>,
     source: Source,
     role: Role,
+    /// Set while the node follows a Redis or a Valkey: as a replica whose sink is stopped, or as the primary of its group.
+    redis: Option<Box<Redis>>,
+    /// On shard 0: a snapshot on its way from there.
+    spool: spool::Spool,
     links: Links,
     has_had_replica: bool,
     cutting: Cutting,
@@ -222,17 +230,11 @@ struct Following {
     sink: Sink,
     /// Whom it follows; nobody while none is elected.
     upstream: Option<Upstream>,
-    /// Set if that is a Redis or a Valkey. The sink is stopped then.
-    redis: Option<Redis>,
 }
 
 impl Following {
     fn of_kevy(sink: Sink, upstream: Option<Upstream>) -> Box<Self> {
-        Box::new(Self {
-            sink,
-            upstream,
-            redis: None,
-        })
+        Box::new(Self { sink, upstream })
     }
 }
 
@@ -255,6 +257,8 @@ impl Replication {
             events: Vec::new(),
             source: new_source(cx.env, history, offset),
             role: Role::Primary,
+            redis: None,
+            spool: spool::Spool::default(),
             links: Links::default(),
             has_had_replica: false,
             cutting: Cutting::default(),
@@ -327,7 +331,7 @@ impl Replication {
     /// Whether this shard writes nothing by itself: it follows a primary, or is about to.
     #[inline]
     pub(crate) fn writes_nothing(&self) -> bool {
-        self.is_replica() || self.fence.is_some()
+        self.is_replica() || self.fence.is_some() || self.follows_redis()
     }
 
     /// Whom this shard follows.
@@ -370,7 +374,7 @@ impl Replication {
 
     /// Takes over what can be set while the node runs.
     pub(crate) fn apply_settings(&mut self, env: &Env) {
-        if !self.follows_redis() {
+        if !(self.follows_redis() && self.is_replica()) {
             self.source.set_backlog_bytes(if self.has_had_replica {
                 backlog_bytes(env)
             } else {
@@ -423,6 +427,7 @@ impl Replication {
             self.source.deadline(),
             self.sink().and_then(Sink::deadline),
             self.psync().and_then(Psync::deadline),
+            self.has_snapshot_to_spool().then_some(env.now().monotonic),
         ])
     }
 

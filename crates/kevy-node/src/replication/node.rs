@@ -41,8 +41,6 @@ pub enum NodeMessage {
     Hidden,
     /// What was logged before it was asked is durable.
     Settled,
-    /// Its clients' writes wait.
-    Held,
     /// It writes nothing, and no transaction is under way there.
     Quiesced,
     /// The replica that is to lead has everything.
@@ -72,8 +70,6 @@ pub enum ShardMessage {
     Show,
     /// Say how far you are.
     WhereAreYou,
-    /// Let the clients' writes wait; answer when those that were taken have run.
-    Hold,
     /// Refuse writes; answer when none is under way.
     Fence(Fence),
     /// Let writes go on.
@@ -228,8 +224,7 @@ impl Node {
             }
             NodeMessage::SyncEnded => self.syncing[from.index()] = false,
             NodeMessage::Settled | NodeMessage::Hidden => self.visibility.count_answer(),
-            NodeMessage::Held
-            | NodeMessage::Quiesced
+            NodeMessage::Quiesced
             | NodeMessage::HandedOver
             | NodeMessage::Stopped
             | NodeMessage::Begun
@@ -322,7 +317,6 @@ impl Replication {
                 );
             }
             ShardMessage::WhereAreYou => self.tell_position(),
-            ShardMessage::Hold => self.hold_for_handover(),
             ShardMessage::Fence(fence) => self.fence(fence),
             ShardMessage::Unfence => self.unfence(),
             ShardMessage::HandOver(port) => self.hand_over(cx.env, port),

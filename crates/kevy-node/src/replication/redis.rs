@@ -1,11 +1,16 @@
 //! Following a Redis or a Valkey. Shard 0 has the one link, and `exec/upstream` applies what comes over it to all stores.
 //!
 //! The node is a replica whose sinks are stopped. Its shards log what is applied as a primary logs its clients' writes, in a history
-//! of their own that begins with each snapshot. A snapshot is loaded while nothing is shown, so a restart rolls it back (`visibility`).
+//! of their own that begins with each snapshot. A snapshot is loaded once all of it is in the `spool`, and while nothing is shown, so a
+//! restart rolls it back (`visibility`).
+//!
+//! An elected primary stays one: what it applies are its writes, which its group replicates. It only refuses those of clients.
+
+mod work;
 
 use super::change::{Next, Step};
 use super::config::{backlog_bytes, new_sink};
-use super::discarding::redis_branch;
+use super::cut_over;
 use super::events::Event;
 use super::node::NodeMessage;
 use super::upstream::Upstream;
@@ -17,14 +22,11 @@ use kevy_proto::ids::ShardId;
 use kevy_proto::replication::{Epoch, History, HistoryId};
 use kevy_proto::rng::Rng;
 use kevy_proto::time::Instant;
-use kevy_replicate::psync::{Effect, Login, Psync, Status, Work};
+use kevy_replicate::psync::{Login, Psync, Status};
 use kevy_replicate::{LinkId, SinkStatus};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::time::Duration;
-
-/// How many units wait for the logs one by one. Later ones join the last.
-const UNLOGGED_UNITS: usize = 64;
 
 /// What shard 0 tells all shards.
 #[derive(Clone, Copy, Debug)]
@@ -33,6 +35,8 @@ pub(crate) enum RedisStep {
     Follow { anew: bool },
     /// Its snapshot is loaded, and begins this history.
     Loaded(HistoryId),
+    /// An elected primary follows it no longer.
+    Leave,
 }
 
 /// What all shards know of the link.
@@ -49,6 +53,8 @@ pub(crate) struct RedisReport {
     pub(crate) status: Status,
     /// Of the last snapshot.
     pub(crate) loaded_keys: u64,
+    /// Commands since then that may have stored another result than at the source.
+    pub(crate) ambiguous_commands: u64,
 }
 
 impl SharedRedis {
@@ -57,14 +63,30 @@ impl SharedRedis {
     }
 }
 
-/// A shard's part. The port of its [`Upstream`] is that of the primary's clients.
-#[derive(Debug, Default)]
+/// A shard's part.
+#[derive(Debug)]
 pub(super) struct Redis {
+    /// Its port is that of the primary's clients.
+    upstream: Upstream,
     /// On shard 0.
     psync: Option<Box<Psync>>,
     loaded_keys: u64,
+    ambiguous_commands: u64,
     /// Units whose commits are not in all logs, each with the offset behind it.
     unlogged: VecDeque<(Option<u64>, Dependencies)>,
+    /// How far an elected primary is with its last snapshot.
+    load: Load,
+    /// The node has started only to lead again.
+    is_cut_over: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Load {
+    /// Its keys are a state that the Redis had, or those from before.
+    Whole,
+    Partial,
+    /// All is applied, and the stream goes on once the group has it.
+    Replicating,
 }
 
 impl Redis {
@@ -80,35 +102,24 @@ impl Redis {
         }
     }
 
-    fn new(env: &mut Env, is_identified: bool) -> Self {
+    fn new(env: &mut Env, upstream: Upstream, is_identified: bool) -> Self {
         let psync = (env.id() == ShardId(0)).then(|| {
             let rng = Rng::from_seed(env.rng().next_u64());
             Box::new(Psync::new(is_identified, rng, env.now().monotonic))
         });
         Self {
+            upstream,
             psync,
             loaded_keys: 0,
+            ambiguous_commands: 0,
             unlogged: VecDeque::new(),
+            load: Load::Whole,
+            is_cut_over: false,
         }
-    }
-}
-
-impl Following {
-    pub(super) fn psync(&self) -> Option<&Psync> {
-        self.redis.as_ref()?.psync.as_deref()
     }
 
     pub(super) fn psync_mut(&mut self) -> Option<&mut Psync> {
-        self.redis.as_mut()?.psync.as_deref_mut()
-    }
-
-    /// For how long this shard cannot show that it has everything.
-    pub(super) fn staleness(&self, now: Instant) -> Option<Duration> {
-        match (&self.redis, self.psync()) {
-            (None, _) => self.sink.staleness(now),
-            (Some(_), Some(psync)) => psync.staleness(now),
-            (Some(_), None) => Some(Duration::ZERO),
-        }
+        self.psync.as_deref_mut()
     }
 }
 
@@ -125,37 +136,59 @@ impl Replication {
         }
     }
 
-    fn following_mut(&mut self) -> Option<&mut Following> {
-        match &mut self.role {
-            Role::Primary => None,
-            Role::Replica(following) => Some(following),
-        }
-    }
-
     pub(super) fn psync(&self) -> Option<&Psync> {
-        self.following()?.psync()
+        self.redis.as_ref()?.psync.as_deref()
     }
 
     pub(super) fn psync_mut(&mut self) -> Option<&mut Psync> {
-        self.following_mut()?.psync_mut()
+        self.redis.as_mut()?.psync_mut()
+    }
+
+    /// For how long this shard cannot show that it has everything.
+    pub(super) fn staleness(&self, now: Instant) -> Option<Duration> {
+        match (&self.redis, self.psync()) {
+            (None, _) => self.sink()?.staleness(now),
+            (Some(_), Some(psync)) => psync.staleness(now),
+            (Some(_), None) => Some(Duration::ZERO),
+        }
     }
 
     /// Whether this node follows a Redis, or a server that may turn out to be one.
+    #[inline]
     pub(crate) fn follows_redis(&self) -> bool {
-        self.following().is_some_and(|it| it.redis.is_some())
+        self.redis.is_some()
+    }
+
+    pub(super) fn redis_upstream(&self) -> Option<&Upstream> {
+        Some(&self.redis.as_ref()?.upstream)
     }
 
     /// Whether the link to this server is at work, so that `REPLICAOF` has nothing to do.
     pub(super) fn follows_redis_at(&self, host: &str, port: u16) -> bool {
         let is_it = |upstream: &Upstream| upstream.host == host && upstream.port_base == port;
-        self.psync().is_some_and(|psync| !psync.is_halted()) && self.upstream().is_some_and(is_it)
+        self.psync().is_some_and(|psync| !psync.is_halted())
+            && self.redis_upstream().is_some_and(is_it)
     }
 
-    /// On shard 0: whether a snapshot is on its way, or only a part of one is here.
-    pub(super) fn lacks_redis_snapshot(&self, env: &Env) -> bool {
-        let is_syncing = |psync: &Psync| psync.status(env.now().monotonic).state == "sync";
-        self.psync()
-            .is_some_and(|psync| is_syncing(psync) || !self.is_consistent())
+    /// On shard 0: whether a snapshot is replacing the keys, or has replaced only some.
+    pub(super) fn lacks_redis_snapshot(&self) -> bool {
+        self.redis.as_ref().is_some_and(|redis| {
+            self.spool.is_whole() || redis.load != Load::Whole || !self.is_consistent()
+        })
+    }
+
+    /// Why an elected primary may not begin to follow a Redis. A group sets nothing aside, so it must have nothing to lose.
+    pub(crate) fn refusal_to_follow(&self, cx: &mut Context<'_>) -> Option<&'static str> {
+        if !cx.env.elects() || self.is_replica() || self.follows_redis() {
+            return None;
+        }
+        cx.stores.release();
+        let is_empty = |id| cx.stores.inspect(id, |of| of.keyspace.is_empty()) == Some(true);
+        let has_data =
+            !cx.env.all_shards().all(is_empty) || !cx.scripts.library_effects().is_empty();
+        has_data.then_some(
+            "following a Redis would replace the group's keys and functions, so remove them first with FLUSHALL and FUNCTION FLUSH",
+        )
     }
 
     /// The `upstream` setting with which a new process follows the same server.
@@ -173,7 +206,53 @@ impl Replication {
         });
         self.restart_discovery(env, usual.as_ref());
         self.recall_members(env);
+        let is_cut_over = self
+            .history()
+            .tip()
+            .is_some_and(|tip| cut_over::is_after(tip.id, &upstream));
         self.enter_redis(env, upstream, false);
+        if is_cut_over {
+            self.lead_again(env);
+        }
+    }
+
+    /// The configuration still names the server that this node was cut over from.
+    fn lead_again(&mut self, env: &Env) {
+        self.hold_for_promotion(env);
+        if let Some(redis) = &mut self.redis
+            && let Some(psync) = &mut redis.psync
+        {
+            tracing::warn!(
+                "Starting as a primary: this server was cut over from {}, and following it again would discard the later writes. Remove replicaof from the configuration, or send REPLICAOF to follow it all the same",
+                redis.upstream
+            );
+            psync.stop(env.now().monotonic);
+            redis.is_cut_over = true;
+            self.begin_decided_change(env, Next::Lead(Epoch(0)));
+        }
+    }
+
+    /// The id of the branch that this node begins now, if that is a cut-over.
+    pub(super) fn cut_over_branch(&self, env: &Env, random: u64) -> Option<HistoryId> {
+        let followed = self.redis_upstream()?;
+        let configured = env
+            .settings()
+            .replication
+            .upstream
+            .as_deref()
+            .and_then(by_client_port);
+        Some(cut_over::branch_after(
+            [followed, configured.as_ref().unwrap_or(followed)],
+            random,
+        ))
+    }
+
+    /// On shard 0 of an elected primary: all that the Redis has sent is applied.
+    pub(super) fn cut_group_over(&mut self, env: &Env) {
+        if let Some(change) = self.node.as_mut().and_then(|node| node.change.as_mut()) {
+            change.step = Step::Beginning { left: env.shards() };
+        }
+        self.events.push(Event::Redis(RedisStep::Leave));
     }
 
     /// On shard 0: all shards have stopped to write, or to follow if the node `followed`.
@@ -197,6 +276,11 @@ impl Replication {
         match step {
             RedisStep::Follow { anew } => self.follow_redis(cx, anew),
             RedisStep::Loaded(branch) => self.begin_history(cx.env, branch),
+            RedisStep::Leave => {
+                self.leave_redis(cx.env);
+                self.events.push(Event::AdmissionChanged);
+                self.tell_node(NodeMessage::Begun);
+            }
         }
     }
 
@@ -204,8 +288,10 @@ impl Replication {
         let Some(upstream) = self.shared.redis.target.lock().clone() else {
             return;
         };
-        self.abandon_full_sync(cx.stores);
-        self.restart_discovery(cx.env, None);
+        if !cx.env.elects() {
+            self.abandon_full_sync(cx.stores);
+            self.restart_discovery(cx.env, None);
+        }
         // Another Redis may continue the stream of the last one.
         if let Some(psync) = self.psync_mut() {
             psync.restart(anew, cx.env.now().monotonic);
@@ -221,30 +307,38 @@ impl Replication {
 
     fn enter_redis(&mut self, env: &mut Env, upstream: Upstream, is_identified: bool) {
         self.fence = None;
-        self.source.follow(Some(upstream.to_string()));
-        // No replica can ask for entries before the cut-over.
-        self.source.set_backlog_bytes(0);
         if !self.follows_redis() {
             self.drop_upstream_links(env);
-            let position = match self.sink() {
-                Some(sink) => sink.position().cloned(),
-                None => self.position(),
-            };
-            let mut sink = new_sink(env, position);
-            sink.stop();
-            sink.withhold_acks(!self.is_shown);
-            self.role = Role::Replica(Box::new(Following {
-                sink,
-                upstream: None,
-                redis: Some(Redis::new(env, is_identified)),
-            }));
         }
-        if let Some(following) = self.following_mut() {
-            following.upstream = Some(upstream);
+        if !env.elects() {
+            self.stop_streams(env, &upstream);
+        }
+        match &mut self.redis {
+            Some(redis) => redis.upstream = upstream,
+            None => self.redis = Some(Box::new(Redis::new(env, upstream, is_identified))),
         }
         if let Some(psync) = self.psync_mut() {
             psync.set_group(env.followed().group);
         }
+    }
+
+    /// Makes this shard a replica that no kevy follows, and that follows none.
+    fn stop_streams(&mut self, env: &mut Env, upstream: &Upstream) {
+        self.source.follow(Some(upstream.to_string()));
+        // No replica can ask for entries before the cut-over.
+        self.source.set_backlog_bytes(0);
+        if let (Role::Replica(following), Some(_)) = (&mut self.role, &self.redis) {
+            following.upstream = Some(upstream.clone());
+            return;
+        }
+        let position = match self.sink() {
+            Some(sink) => sink.position().cloned(),
+            None => self.position(),
+        };
+        let mut sink = new_sink(env, position);
+        sink.stop();
+        sink.withhold_acks(!self.is_shown);
+        self.role = Role::Replica(Following::of_kevy(sink, Some(upstream.clone())));
     }
 
     /// What is here continues no history of a kevy.
@@ -263,16 +357,29 @@ impl Replication {
 
     /// Ends the link, if there is one: this shard is about to lead, or to follow a kevy.
     pub(super) fn leave_redis(&mut self, env: &mut Env) {
-        let Some(redis) = self.following_mut().and_then(|it| it.redis.take()) else {
+        let Some(redis) = self.redis.take() else {
             return;
         };
         self.drop_upstream_links(env);
         self.source.set_backlog_bytes(backlog_bytes(env));
         if let Some(psync) = redis.psync {
             *self.shared.redis.report.lock() = None;
-            if psync.is_halted() {
+            if !self.spool.is_idle() {
+                self.spool.clear();
+            }
+            if env.elects() && !psync.is_at_rest() {
+                let part = if redis.load == Load::Whole {
+                    ""
+                } else {
+                    ", and has only a part of its snapshot"
+                };
+                tracing::error!(
+                    "This member is primary no longer, so the group does not follow {} any more{part}. To go on, send FLUSHALL, FUNCTION FLUSH and REPLICAOF to the new primary",
+                    redis.upstream
+                );
+            } else if psync.is_halted() {
                 tracing::warn!("The link had stopped: the primary's later writes are not here");
-            } else if psync.status(env.now().monotonic).state != "connected" {
+            } else if psync.status(env.now().monotonic).error.is_some() && !redis.is_cut_over {
                 tracing::warn!("The link was down: the primary may have writes that are not here");
             }
         }
@@ -293,106 +400,9 @@ impl Replication {
         true
     }
 
-    /// Does what the link wants done, but for applying.
-    pub(crate) fn drive_redis(&mut self, cx: &mut Context<'_>) {
-        if let Some(redis) = self.following_mut().and_then(|it| it.redis.as_mut()) {
-            redis.note_logged(cx.stores);
-        }
-        let Some(psync) = self.psync_mut() else {
-            return;
-        };
-        psync.handle_time(cx.env.now().monotonic);
-        if psync.is_loading() && !self.is_partially_synced {
-            self.hide_partial_sync();
-        }
-        while let Some(effect) = self.psync_mut().and_then(Psync::poll_effect) {
-            self.take_redis_effect(cx.env, effect);
-        }
-    }
-
-    fn take_redis_effect(&mut self, env: &mut Env, effect: Effect) {
-        let Some(upstream) = self.upstream().cloned() else {
-            return;
-        };
-        match effect {
-            Effect::Connect(link) => self.connect(link, upstream.to_string()),
-            Effect::Disconnect(link) => self.close_upstream(env, link),
-            Effect::IsKevy(_) if self.is_changing() => self.resume_following(env),
-            Effect::IsKevy(port_base) => {
-                let upstream = Upstream {
-                    port_base,
-                    ..upstream
-                };
-                self.restart_discovery(env, Some(&upstream));
-                self.recall_members(env);
-                self.begin_decided_change(env, Next::Follow(upstream, Epoch(0)));
-            }
-            Effect::FullSync => tracing::info!("Full sync: {upstream} sends a snapshot"),
-            Effect::PartialSync => tracing::info!("Partial resync: {upstream} continues"),
-            Effect::Failed(reason)
-                if env.followed().group.is_some() && !env.logs_refusal(&reason) => {}
-            Effect::Failed(reason) => {
-                tracing::warn!("The link to {upstream} is down, retrying: {reason}");
-            }
-            Effect::Halted(reason) => tracing::error!(
-                "The link to {upstream} has stopped: {reason}. Remove the cause and repeat REPLICAOF"
-            ),
-        }
-    }
-
-    /// Whether something of the primary's can be applied. A snapshot waits until the checkpoint is on disk.
-    pub(crate) fn has_redis_work(&self) -> bool {
-        self.psync().is_some_and(|psync| {
-            psync.has_work() && (!psync.is_loading() || self.is_hidden_everywhere)
-        })
-    }
-
-    /// The next thing to apply. [`Self::end_redis_work`] must follow.
-    pub(crate) fn poll_redis_work(&mut self, env: &Env) -> Option<Work> {
-        let has_work = self.has_redis_work();
-        let psync = self.psync_mut().filter(|_| has_work)?;
-        psync.poll_work(env.now().monotonic)
-    }
-
-    /// The last work is applied, or why it cannot be.
-    pub(crate) fn end_redis_work(&mut self, env: &Env, result: Result<(), String>) {
-        match (self.psync_mut(), result) {
-            (Some(psync), Ok(())) => psync.applied(),
-            (Some(psync), Err(reason)) => psync.halt(reason, env.now().monotonic),
-            (None, _) => {}
-        }
-    }
-
-    /// A unit has ended. Its offset is acknowledged once `commits` are in the logs.
-    pub(crate) fn end_redis_unit(&mut self, mut commits: Dependencies) {
-        let offset = self.psync().and_then(Psync::applied_bytes);
-        let Some(redis) = self.following_mut().and_then(|it| it.redis.as_mut()) else {
-            return;
-        };
-        if redis.unlogged.len() == UNLOGGED_UNITS
-            && let Some((_, earlier)) = redis.unlogged.pop_back()
-        {
-            commits.merge(&earlier);
-        }
-        redis.unlogged.push_back((offset, commits));
-    }
-
-    /// So many keys of the snapshot are loaded; whether those are all.
-    pub(crate) fn note_loaded_keys(&mut self, env: &mut Env, keys: u64, is_whole: bool) {
-        if let Some(redis) = self.following_mut().and_then(|it| it.redis.as_mut()) {
-            redis.loaded_keys = keys;
-        }
-        if is_whole {
-            tracing::info!(keys, "The primary's snapshot is loaded");
-            let high = u128::from(env.rng().next_u64());
-            let branch = redis_branch(high << 64 | u128::from(env.rng().next_u64()));
-            self.events.push(Event::Redis(RedisStep::Loaded(branch)));
-        }
-    }
-
     /// This shard's view of the link. Shard 0 also shares what a [`SinkStatus`] has no field for.
     pub(super) fn redis_status(&self, env: &Env) -> Option<SinkStatus> {
-        let redis = self.following()?.redis.as_ref()?;
+        let redis = self.redis.as_ref()?;
         let status = redis
             .psync
             .as_ref()
@@ -410,10 +420,10 @@ impl Replication {
         if let Some(status) = status {
             link.last_io = status.last_io;
             link.offset = status.position.as_ref().map_or(0, |it| it.bytes);
-            let loaded_keys = redis.loaded_keys;
             *self.shared.redis.report.lock() = Some(RedisReport {
                 status,
-                loaded_keys,
+                loaded_keys: redis.loaded_keys,
+                ambiguous_commands: redis.ambiguous_commands,
             });
         }
         Some(link)

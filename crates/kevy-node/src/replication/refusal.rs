@@ -27,6 +27,7 @@ impl Replication {
         match &self.role {
             Role::Replica(_) if writes => Some(READONLY),
             Role::Primary if writes && self.fence.is_some() => self.fence_refusal(),
+            Role::Primary if writes && self.follows_redis() => Some(READONLY),
             Role::Replica(_) if !self.is_shown => Some(LOADING),
             Role::Replica(_) if self.is_incomplete && self.was_never_current() => Some(LOADING),
             Role::Replica(_) => self.refusal_of_the_stale(env),
@@ -52,7 +53,7 @@ impl Replication {
         let staleness = match elsewhere.min().unwrap_or(u64::MAX) {
             0 => None,
             nanos => {
-                let own = self.following()?.staleness(now);
+                let own = self.staleness(now);
                 own.map(|own| own.max(now.saturating_since(Instant::from_nanos(nanos))))
             }
         };
@@ -78,8 +79,8 @@ impl Replication {
     /// Tells the other shards when this one last had everything.
     pub(crate) fn publish_staleness(&mut self, env: &Env) {
         let now = env.now().monotonic;
-        let nanos = self.following().map_or(u64::MAX, |following| {
-            following.staleness(now).map_or(0, |staleness| {
+        let nanos = self.following().map_or(u64::MAX, |_| {
+            self.staleness(now).map_or(0, |staleness| {
                 now.nanos.saturating_sub(staleness.as_nanos() as u64)
             })
         });

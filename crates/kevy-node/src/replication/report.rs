@@ -83,6 +83,15 @@ impl Replication {
         let branches = source.history().branches();
         let max_lag = Duration::from_millis(env.settings().replication.min_replicas_max_lag_ms);
         let (standing, offset) = match &self.role {
+            Role::Primary if let Some(link) = self.redis_status(env) => {
+                let standing = Standing::Replica {
+                    upstream: self.redis_upstream().cloned(),
+                    link,
+                    staleness: self.staleness(now),
+                    is_shown: true,
+                };
+                (standing, source.last_offset())
+            }
             Role::Primary => (Standing::Primary, source.last_offset()),
             Role::Replica(following) => {
                 let of_redis = self.redis_status(env);
@@ -95,7 +104,7 @@ impl Replication {
                 let standing = Standing::Replica {
                     upstream: following.upstream.clone(),
                     link,
-                    staleness: following.staleness(now),
+                    staleness: self.staleness(now),
                     is_shown: self.is_shown,
                 };
                 (standing, offset)

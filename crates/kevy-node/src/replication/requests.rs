@@ -43,15 +43,15 @@ pub enum RoleWish {
 }
 
 impl Replication {
-    /// A client wants a node without an election to change its role.
+    /// A client wants a node without an election to change its role, or an elected primary to follow a Redis or to stop that.
     pub(crate) fn request_role(&mut self, env: &mut Env, caller: Caller, wish: &RoleWish) {
         if *wish == RoleWish::Abort {
             return self.abort_failover(caller);
         }
         let now = env.now().monotonic;
         let is_replica = self.is_replica();
-        // Stopping would end a snapshot that is under way.
-        let is_incomplete = self.lacks_redis_snapshot(env);
+        // Stopping would leave a part of a snapshot.
+        let (is_incomplete, follows_redis) = (self.lacks_redis_snapshot(), self.follows_redis());
         let is_followed =
             matches!(wish, RoleWish::Follow { host, port } if self.follows_redis_at(host, *port));
         let Some(node) = self.node.as_deref_mut() else {
@@ -72,7 +72,7 @@ impl Replication {
             until,
         };
         match wish {
-            RoleWish::Lead if !is_replica => self.reply(caller, Ok(())),
+            RoleWish::Lead if !is_replica && !follows_redis => self.reply(caller, Ok(())),
             RoleWish::Follow { .. } if is_followed => self.reply(caller, Ok(())),
             RoleWish::Lead if is_incomplete => {
                 let error = ErrorReply::Other(format!("ERR {INCOMPLETE}").into());

@@ -118,6 +118,7 @@ impl Replication {
         self.abandon_full_sync(cx.stores);
         self.tell_election(Notice::CatchingUp(false));
         if matches!(self.role, Role::Primary) {
+            self.leave_redis(cx.env);
             let mut sink = new_sink(cx.env, self.position());
             sink.stop();
             let upstream = None;

@@ -197,8 +197,9 @@ impl Replication {
             .as_deref_mut()
             .filter(|node| node.visibility == Visibility::Shown);
         if let Some(epoch) = node.and_then(|node| node.leads_when_shown.take()) {
-            let high = u128::from(cx.env.rng().next_u64());
-            let branch = HistoryId(high << 64 | u128::from(cx.env.rng().next_u64()));
+            let (high, low) = (cx.env.rng().next_u64(), cx.env.rng().next_u64());
+            let random = HistoryId(u128::from(high) << 64 | u128::from(low));
+            let branch = self.cut_over_branch(cx.env, low).unwrap_or(random);
             // An elected member begins with an empty transaction over all shards.
             let all = cx.env.all_shards().filter(|_| cx.env.elects()).collect();
             let opening = cx.log.commit_of(cx.stores, all);

@@ -11,6 +11,9 @@ impl Shard {
             self.look_after_store();
             self.save_if_due();
             self.stores.watch_neighbour();
+            if self.stores.redis_feed().is_open() {
+                self.stores.redis_feed().handle_time(&mut self.env);
+            }
             self.durability.sync_for_others(&self.env, &self.stores);
         }
         self.durability.look_again();

@@ -56,8 +56,14 @@ impl Shard {
                 self.request_job(KeepRequest::Shutdown { is_forced: false }, None);
                 self.handle_local();
             }
-        } else if self.replication.is_none() || self.lifecycle.stop_flags.must_not_wait {
+        } else if !self.may_have_replicas() || self.lifecycle.stop_flags.must_not_wait {
             self.handle_shutdown();
+            // A first replica has come just now, so other shards leave it to this one.
+            if self.env.id() == ShardId(0) && self.replication.is_none() && self.may_have_replicas()
+            {
+                self.shut_all_down();
+                self.handle_local();
+            }
         } else if self.env.id() == ShardId(0) {
             self.depart(None);
             self.handle_local();
@@ -85,7 +91,7 @@ impl Shard {
             return;
         }
         let leads = !self.is_replica() || self.elector().is_some_and(Elector::leads);
-        if leads && self.replication.is_some() && !timeout.is_zero() && !self.is_shutting_down() {
+        if leads && self.may_have_replicas() && !timeout.is_zero() && !self.is_shutting_down() {
             tracing::info!(
                 "Waiting for replicas before shutting down, for at most {} s",
                 timeout.as_secs()
@@ -136,7 +142,11 @@ impl Shard {
                 .iter()
                 .flat_map(|replication| replication.connected_replicas(&self.env))
                 .any(|replica| replica.state != "online" || replica.lag_entries > 0);
+        let of_redis = self.redis_replicas();
         let is_behind = is_behind
+            || of_redis
+                .iter()
+                .any(|of| of.state != "online" || of.lag_bytes > 0)
             || self
                 .control()
                 .is_some_and(|of| of.state().is_follower_behind());

@@ -26,7 +26,7 @@ impl Shard {
             .or_else(|| self.durability.poll_journal(&self.env))
             .or_else(|| self.lifecycle.keeper.poll_disk())
             .or_else(|| self.replication.as_mut()?.poll_upstream_file(&self.env))
-            .or_else(|| self.replication.as_mut()?.poll_aside(&self.env))
+            .or_else(|| self.replication.as_mut()?.poll_sync_files(&self.env))
     }
 
     /// An operation on a file has ended.
@@ -34,14 +34,14 @@ impl Shard {
         if let Err(fault) = &result {
             self.durability.note_startup_fault(&self.env, fault);
         }
-        let is_setting_aside = self
+        let uses_sync_files = self
             .replication
             .as_deref()
-            .is_some_and(Replication::is_setting_aside);
+            .is_some_and(Replication::uses_sync_files);
         if task == DiskTask::Load && self.durability.is_scrubbing() {
             self.durability.handle_scrub(&self.env, &result);
-        } else if task == DiskTask::Scopes && is_setting_aside {
-            self.with_replication(|of, cx| of.handle_aside(cx, result));
+        } else if task == DiskTask::Scopes && uses_sync_files {
+            self.with_replication(|of, cx| of.handle_sync_files(cx, result));
         } else if task == DiskTask::Load {
             self.handle_read(&result);
         } else if task == DiskTask::Ballot && !self.env.elects() {
@@ -110,6 +110,7 @@ impl Shard {
         for message in self.lifecycle.early.drain(..).rev() {
             self.lifecycle.deferred.push_front(message);
         }
+        self.review_hold();
         self.unpause();
     }
 
@@ -238,6 +239,15 @@ impl Shard {
         }
         if self.lifecycle.keeper.is_busy() {
             self.drive_keeper();
+        }
+    }
+
+    pub(super) fn drive_redis_replicas(&mut self) {
+        for slot in
+            self.durability
+                .drive_redis_replicas(&mut self.env, &self.stores, &mut self.clients)
+        {
+            self.close(slot);
         }
     }
 

@@ -2,7 +2,7 @@
 
 use super::Shard;
 use crate::exec::{Answer, Control, ControlMessage, ControlRequest, Message};
-use crate::replication::Replication;
+use crate::replication::{Replication, Side};
 use crate::scopes::ScopeMessage;
 use kevy_proto::ids::{ShardId, TransactionId};
 
@@ -30,6 +30,10 @@ impl Shard {
                 self.note_shutdown_prepared(id, is_behind);
             }
             ControlMessage::ShutdownAborted => self.pause_for_shutdown(false),
+            ControlMessage::HoldWrites => self.hold_writes(),
+            ControlMessage::WritesHeld => {
+                self.with_replication(|replication, cx| replication.count_held(cx.env));
+            }
             ControlMessage::DisconnectClients => self.disconnect_clients(),
             ControlMessage::LibrariesChanged => self.send_libraries_to_members(),
             ControlMessage::Barrier => self.take_barrier(from),
@@ -39,6 +43,10 @@ impl Shard {
                 self.with_replication(|replication, cx| replication.take_redis_step(cx, step));
             }
             ControlMessage::CutLinks(side) => {
+                if side == Side::Replicas {
+                    let slots = self.durability.redis_replica_slots(&self.clients);
+                    slots.into_iter().for_each(|slot| self.close(slot));
+                }
                 self.with_replication(|replication, cx| replication.cut_links(cx.env, side));
             }
         }

@@ -187,6 +187,7 @@ impl Shard {
             Event::ToAllShards(message) => {
                 self.broadcast(|| Message::FromNode(Box::new(message.clone())));
             }
+            Event::HoldWrites => self.broadcast_control(ControlMessage::HoldWrites),
             Event::AskForOffsets(number) => self.tell_others(|| Message::HowFar(own, number)),
             Event::AskAllForOffsets(number) => self.broadcast(|| Message::HowFar(own, number)),
             Event::Reply(caller, reply) => self.reply(caller, reply),

@@ -227,8 +227,12 @@ impl Shard {
             self.handle_local();
         }
         self.publish_counters();
+        if self.durability.has_redis_replicas() {
+            self.drive_redis_replicas();
+        }
         if !self.durability.has_log() {
-            return;
+            // A cut that was owed when the log ended.
+            return self.take_due_redis_cut();
         }
         self.stores.refresh_admission();
         self.advance_stable();
@@ -239,6 +243,7 @@ impl Shard {
             }
             self.drive_roles();
         }
+        self.take_due_redis_cut();
         self.publish_admission();
         self.advance_watermark();
         self.stores.release();
@@ -316,6 +321,9 @@ impl Shard {
             self.renames_deadline(),
             self.stalled_deadline(),
             self.durability.backups_deadline(&self.clients),
+            self.durability
+                .redis_replicas_deadline(&self.env, &self.stores, &self.clients),
+            self.stores.redis_cut_deadline(),
             self.lifecycle.keeper.deadline(),
         ];
         let cron = self.lifecycle.next_cron;

@@ -4,11 +4,13 @@ use super::Shard;
 use crate::base::{Caller, Lease};
 use crate::durability::Authority;
 use crate::election::ElectionState;
+use crate::exec::{Answer, ControlMessage};
 use crate::group::NOT_PRIMARY;
-use crate::replication::{NodeMessage, Replication, RoleWish, ShardMessage};
+use crate::replication::{ELECTED, NodeMessage, Replication, RoleWish, ShardMessage};
 use crate::scopes::{ScopeMessage, Scoping};
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::Position;
+use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
 use std::sync::Arc;
 use std::time::Duration;
@@ -114,7 +116,9 @@ impl Shard {
     }
 
     fn may_apply_from_redis(&self) -> bool {
-        self.has_work_from_redis() && !self.is_shutting_down()
+        let may_write =
+            || self.authority().lease.covers(self.env.now().monotonic) && !self.clients.has_pause();
+        self.has_work_from_redis() && !self.is_shutting_down() && (self.is_replica() || may_write())
     }
 
     pub(super) fn drive_scopes(&mut self) {
@@ -205,16 +209,13 @@ impl Shard {
         }
         if matches!(
             message,
-            ShardMessage::Hold | ShardMessage::Fence(_) | ShardMessage::Follow { .. }
+            ShardMessage::Fence(_) | ShardMessage::Follow { .. }
         ) {
             self.ensure_replication();
         }
         // What a Redis has sent may still be in the store's log buffer.
         if message.needs_store() || self.follows_redis() {
             self.own_store();
-        }
-        if matches!(message, ShardMessage::Hold) {
-            self.pause_for_failover(true);
         }
         let leads = matches!(message, ShardMessage::Lead { .. });
         let stops = matches!(message, ShardMessage::StopFollowing);
@@ -226,6 +227,13 @@ impl Shard {
         if leads {
             self.review_hold();
         }
+    }
+
+    pub(super) fn hold_writes(&mut self) {
+        self.ensure_replication();
+        self.pause_for_failover(true);
+        self.with_replication(|replication, _| replication.hold_for_handover());
+        self.send_control(ShardId(0), ControlMessage::WritesHeld);
     }
 
     fn take_lease(&mut self, end: Option<Instant>) {
@@ -266,6 +274,14 @@ impl Shard {
             );
         } else if self.env.has_scopes() {
             self.change_role_with_scopes(caller, wish);
+        } else if matches!(wish, RoleWish::Follow { .. })
+            && let Some(Some(why)) = self.with_replication(|of, cx| of.refusal_to_follow(cx))
+        {
+            // Asked again once writes have stopped; this spares a busy group that pause.
+            self.reply(
+                caller,
+                Answer::Failed(ErrorReply::Other(format!("ERR {ELECTED}; {why}").into())),
+            );
         } else if self.env.elects() {
             self.with_election(|election, cx| election.request_role(cx, caller, wish));
         } else {

@@ -4,6 +4,7 @@ use super::KeyRef;
 use super::log_buffer::LogBuffer;
 use super::ordered_slots::OrderedSlots;
 use super::readers::TrackingTable;
+use super::redis_feed::Tap;
 use super::waiters::Waiters;
 use super::watches::Watches;
 use crate::base::Env;
@@ -26,6 +27,8 @@ pub(crate) struct Store {
     pub(crate) log: LogBuffer,
     /// How far the feeds of scopes had come with the commits in `log`.
     pub(crate) written: Written,
+    /// Set while a Redis follows this server.
+    pub(super) tap: Option<Box<Tap>>,
     pub(crate) watches: Watches,
     pub(crate) tracking: TrackingTable,
     pub(crate) waiters: Waiters,
@@ -52,6 +55,7 @@ impl Store {
             keyspace,
             log: LogBuffer::default(),
             written: Written::default(),
+            tap: None,
             watches: Watches::default(),
             tracking: TrackingTable::default(),
             waiters: Waiters::new(ordered_slots),

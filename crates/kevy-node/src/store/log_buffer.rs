@@ -173,6 +173,14 @@ impl LogBuffer {
         self.staged > 0
     }
 
+    /// The effects of the command at work.
+    pub(super) fn staged(&self) -> Requests<'_> {
+        let shared = || Requests::encoded(self.staged, &self.records.bytes[self.records.end()..]);
+        self.staged_long
+            .as_ref()
+            .map_or_else(shared, RequestList::requests)
+    }
+
     pub(crate) fn discard_staged(&mut self) {
         self.records.bytes.truncate(self.records.end());
         (self.staged, self.staged_long) = (0, None);

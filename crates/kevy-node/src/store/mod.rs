@@ -17,6 +17,7 @@ mod ordered_slots;
 mod ranking;
 mod readers;
 mod reclaiming;
+mod redis_feed;
 mod shared;
 mod waiters;
 mod watches;
@@ -35,7 +36,7 @@ use kevy_engine::Effects;
 use kevy_proto::ids::ShardId;
 
 use crossbeam_utils::CachePadded;
-use kevy_proto::time::UnixMillis;
+use kevy_proto::time::{Instant, UnixMillis};
 use latches::Latch;
 use ledger::Ledger;
 pub(crate) use lock_table::{Access, Claim, Ticket};
@@ -80,6 +81,8 @@ pub(crate) struct Stores {
     has_large_commits: bool,
     /// How far eviction had come in all stores at the last cron.
     evicted_before: u64,
+    /// When this shard is to take the next cut for replicas of Redis, if it is its turn.
+    redis_cut_at: Option<Instant>,
     reclaimer: Option<Box<dyn Reclaimer>>,
 }
 
@@ -101,6 +104,7 @@ impl Stores {
             due_logs: Vec::new(),
             has_large_commits: false,
             evicted_before: 0,
+            redis_cut_at: None,
             reclaimer: None,
         }
     }
@@ -171,6 +175,9 @@ impl Stores {
     /// Commits what is staged in a latched store, as part of `group` if there is one.
     #[inline]
     pub(crate) fn commit(&mut self, id: ShardId, group: Option<u64>) {
+        if self.get(id).tap.is_some() {
+            self.tap_staged(id);
+        }
         let buffer = &mut self.get(id).log;
         let (was_empty, before) = (buffer.is_empty(), buffer.len_bytes());
         buffer.commit(group);
@@ -232,6 +239,7 @@ impl Stores {
 
     /// All logs have ended: no reply and no commit group waits for them. All stores are latched.
     pub(crate) fn forget_logs(&mut self, ids: impl Iterator<Item = ShardId>) {
+        self.redis_feed().close("the log was switched off");
         for id in ids {
             let sequence = self.take_commits(id, &mut Records::default());
             self.get(id).log.set_unstable_keys(None);

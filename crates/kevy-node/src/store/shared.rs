@@ -8,6 +8,7 @@ use super::log_positions::LogPositions;
 use super::ordered_slots::OrderedSlots;
 use super::ranking::Ranking;
 use super::reclaiming::LazyFree;
+use super::redis_feed::RedisFeed;
 use super::watermark::Watermark;
 use crate::base::ShardConfig;
 use crossbeam_utils::CachePadded;
@@ -37,6 +38,7 @@ pub(crate) struct SharedStores {
     pub(super) lazy_free: Arc<LazyFree>,
     /// Set on a member with scopes.
     pub(super) feeds: Option<Arc<Feeds>>,
+    pub(super) redis_feed: CachePadded<RedisFeed>,
     pub(super) progress: Box<[CachePadded<Progress>]>,
 }
 
@@ -77,6 +79,7 @@ impl SharedStores {
             feeds: config
                 .router("")
                 .map(|router| Arc::new(Feeds::new(router.table().clone()))),
+            redis_feed: CachePadded::default(),
             progress: (0..shards).map(|_| CachePadded::default()).collect(),
         }
     }

@@ -1,4 +1,4 @@
-//! The replica's side of Redis's replication protocol, for following a Redis or a Valkey.
+//! The replica's side of Redis's replication protocol, for following a Redis or a Valkey. The primary's side is the [`Feed`].
 //!
 //! ```text
 //! resting -> connecting -> greeting --+--> streaming <-------------------------+
@@ -8,14 +8,20 @@
 //!
 //! The owner pulls [`Work`] when it can apply it. Until then the bytes wait here, and beyond [`INPUT_BYTES`] in the socket.
 
+mod feed;
 mod handshake;
+mod output;
+mod segment;
 mod status;
 mod stream;
 #[cfg(test)]
 mod tests;
 mod transfer;
 
+pub use feed::{Applicant, Feed, Lags, MOST_REPLICAS, ReplicaReport};
 pub use handshake::{IDENTIFY, Identity, Login, identify};
+pub use output::{Effect, Work};
+pub use segment::Segment;
 pub use status::{Offset, Progress, Status};
 pub use stream::LONGEST_STEP_BYTES;
 
@@ -25,7 +31,7 @@ use crate::refusals::stranger;
 use bytes::{Bytes, BytesMut};
 use handshake::{Greeting, Outcome};
 use kevy_proto::group::Addressee;
-use kevy_proto::resp::{RequestBuffer, encode_request};
+use kevy_proto::resp::encode_request;
 use kevy_proto::rng::Rng;
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
@@ -40,38 +46,6 @@ pub const TIMEOUT: Duration = Duration::from_mins(1);
 const HEARTBEAT: Duration = Duration::from_secs(1);
 const RECONNECT_MIN: Duration = Duration::from_millis(100);
 const RECONNECT_MAX: Duration = Duration::from_secs(2);
-
-/// What the owner has to do with connections, or to tell its operator.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Effect {
-    /// Make a connection.
-    Connect(LinkId),
-    /// Close it.
-    Disconnect(LinkId),
-    /// The other server is a kevy, whose replicas connect from this port on. This machine has stopped.
-    IsKevy(u16),
-    /// The primary sends all of its keys.
-    FullSync,
-    /// The primary goes on where this replica is.
-    PartialSync,
-    /// The link has failed for another reason than the last time. It is made again.
-    Failed(String),
-    /// The link has stopped for good.
-    Halted(String),
-}
-
-/// What the owner has to apply. It confirms with [`Psync::applied`], or calls [`Psync::halt`].
-#[derive(Clone, Debug)]
-pub enum Work {
-    /// An RDB file begins, which replaces everything.
-    SnapshotBegin,
-    /// More of it.
-    Chunk(Bytes),
-    /// That was all. Nothing follows before [`Psync::installed`].
-    SnapshotEnd,
-    /// One request, or those of a transaction.
-    Requests(Vec<RequestBuffer>),
-}
 
 #[derive(Debug)]
 enum State {
@@ -382,6 +356,22 @@ impl Psync {
         self.leave(State::Halted, now);
         self.effects.push_back(Effect::Halted(reason.clone()));
         self.error = Some(reason);
+    }
+
+    /// The owner has given up the snapshot that it was handed, so it is at no place in any stream.
+    pub fn forget_position(&mut self) {
+        (self.position, self.former) = (None, None);
+    }
+
+    /// The last work has failed for a reason that may pass. The link is made again, for a new snapshot.
+    pub fn retry(&mut self, reason: String, now: Instant) {
+        self.forget_position();
+        self.fail(reason, now);
+    }
+
+    /// Whether a snapshot has been handed out to its end, and waits for [`Self::installed`].
+    pub fn is_installing(&self) -> bool {
+        matches!(self.state, State::Installing(_))
     }
 
     /// Reads no more. Whole requests that were received are still handed out.

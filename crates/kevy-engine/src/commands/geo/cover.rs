@@ -4,7 +4,7 @@
 //! consecutive scores, so the rectangle is tiled with the smallest such squares of which a few suffice.
 
 use super::cell::{LATITUDES, LONGITUDES, MAX_STEP, interleave};
-use super::sphere::Region;
+use super::sphere::{Point, Region};
 use alloc::vec::Vec;
 use core::ops::{Range, RangeInclusive};
 
@@ -15,9 +15,16 @@ const MARGIN: f64 = 1e-5;
 
 /// Ascending, disjoint ranges that include the score of every place in `region`.
 pub(super) fn score_ranges(region: &Region) -> Vec<Range<f64>> {
-    let center = region.center;
-    let height = region.latitude_reach() + MARGIN;
-    let width = (region.longitude_reach() + MARGIN).min(180.0);
+    ranges_around(
+        region.center,
+        region.longitude_reach(),
+        region.latitude_reach(),
+    )
+}
+
+/// The same for what lies within so many degrees of longitude and of latitude from `center`.
+pub(super) fn ranges_around(center: Point, width: f64, height: f64) -> Vec<Range<f64>> {
+    let (width, height) = ((width + MARGIN).min(180.0), height + MARGIN);
     let mut squares = Vec::new();
     for turn in [-360.0, 0.0, 360.0] {
         if let Some(columns) = LONGITUDES.parts_around(center.longitude + turn, width)
@@ -57,7 +64,7 @@ fn tile(columns: &RangeInclusive<u32>, rows: &RangeInclusive<u32>, squares: &mut
 #[cfg(test)]
 mod tests {
     use super::super::cell::Cell;
-    use super::super::sphere::{Point, Shape};
+    use super::super::sphere::Shape;
     use super::*;
     use proptest::prelude::*;
 

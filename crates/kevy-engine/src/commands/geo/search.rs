@@ -1,20 +1,20 @@
 //! Searches around a place: `GEOSEARCH GEOSEARCHSTORE` and the older `GEORADIUS` family.
 
 use super::cover::score_ranges;
+use super::found::{Found, Shown, places_in, reply_found, store_found};
+use super::polygon::Polygon;
 use super::sphere::{Point, Region, Shape};
-use super::{circle, point, put_distance, put_point, rectangle};
+use super::{circle, point, rectangle};
 use crate::commands::columns::in_group;
 use crate::commands::is_option;
-use crate::commands::sorted_set::store;
 use crate::number::integer;
 use crate::value::SortedSet;
-use crate::value::sorted_set::Accumulator;
 use crate::{Command, Context};
 use alloc::format;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 use kevy_proto::command::{Flags, Keys, Kind, TWO_KEYS};
-use kevy_proto::resp::{Args, Encoder, ErrorReply};
+use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
 pub(in crate::commands) const COMMANDS: &[Command] = &[
@@ -24,7 +24,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         flags: Flags::READONLY,
         since: "6.2.0",
         complexity: "O(log N + M) for N members, M of them near the shape; O(M log M) to sort them",
-        summary: "Finds the places in a circle or a box.",
+        summary: "Finds the places in a circle, a box or a polygon.",
         run: geosearch,
         ..in_group("geo")
     },
@@ -92,6 +92,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
     },
 ];
 
+/// Distances that differ by less may be ordered otherwise after another rounding.
+const TIE_METRES: f64 = 1e-6;
+
 /// Which command of the family it is.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Form {
@@ -153,6 +156,8 @@ struct Request<'a> {
     center: Option<Point>,
     /// Shape and metres of its unit.
     shape: Option<(Shape, f64)>,
+    /// In place of both.
+    polygon: Option<Polygon>,
     /// A member of a key that is missing was named for the center.
     has_member: bool,
     shown: Shown,
@@ -164,27 +169,10 @@ struct Request<'a> {
     store_distances: bool,
 }
 
-/// What is replied of each place besides its name.
-#[derive(Clone, Copy, Default)]
-struct Shown {
-    distance: bool,
-    hash: bool,
-    coordinates: bool,
-}
-
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Order {
     NearestFirst,
     FarthestFirst,
-}
-
-/// A place that was found.
-struct Found {
-    member: Vec<u8>,
-    score: f64,
-    point: Point,
-    /// Metres from the center.
-    distance_m: f64,
 }
 
 fn search(cx: &mut Context<'_>, args: Args<'_>, form: Form) -> Result<(), ErrorReply> {
@@ -194,17 +182,31 @@ fn search(cx: &mut Context<'_>, args: Args<'_>, form: Form) -> Result<(), ErrorR
     let first = request.parse_fixed(args, form, set)?;
     request.parse_options(args, first, form, set)?;
     request.check(args, form)?;
-    let (found, unit_metres) = match (set, request.center, request.shape) {
+    // Any so many may be taken as they come; else the nearest are sought among all.
+    let enough = if request.any { request.count + 1 } else { 0 };
+    let (mut found, unit_metres) = match (set, request.center, request.shape) {
+        (Some(set), ..) if let Some(polygon) = &request.polygon => {
+            let within = |point| polygon.distance_within(point);
+            (places_in(set, polygon.score_ranges(), within, enough), 1.0)
+        }
         (Some(set), Some(center), Some((shape, unit_metres))) => {
             let region = Region {
                 center,
                 shape,
                 unit_metres,
             };
-            (request.find(set, &region), unit_metres)
+            let within = |point| region.distance_within(point);
+            (
+                places_in(set, score_ranges(&region), within, enough),
+                unit_metres,
+            )
         }
         (None | Some(_), _, _) => (Vec::new(), 1.0),
     };
+    // The last digits of a distance depend on the library of mathematics.
+    if request.choose(&mut found) || request.store_distances && !found.is_empty() {
+        cx.effects.note_ambiguity();
+    }
     match request.destination {
         Some(key) => store_found(
             cx,
@@ -324,7 +326,16 @@ impl<'a> Request<'a> {
         let is_circle = matches!(self.shape, Some((Shape::Circle { .. }, _)));
         let is_box = matches!(self.shape, Some((Shape::Box { .. }, _)));
         let has_place = self.center.is_some() && !self.has_member;
-        if is("frommember") && left >= 1 && !has_place {
+        let is_free = self.center.is_none() && !self.has_member && self.shape.is_none();
+        if form == Form::SearchStore && is("storedist") {
+            self.store_distances = true;
+            Ok(1)
+        } else if is("bypolygon") && left >= 1 && is_free {
+            let polygon = Polygon::parse(args.skip(at + 1))?;
+            Ok(1 + self.polygon.insert(polygon).arguments())
+        } else if self.polygon.is_some() {
+            Ok(0)
+        } else if is("frommember") && left >= 1 && !has_place {
             if let Some(set) = set {
                 self.center = Some(place_of(set, args.at(at + 1))?);
             }
@@ -339,9 +350,6 @@ impl<'a> Request<'a> {
         } else if is("bybox") && left >= 3 && !is_circle {
             self.shape = Some(rectangle(args, at + 1)?);
             Ok(4)
-        } else if form == Form::SearchStore && is("storedist") {
-            self.store_distances = true;
-            Ok(1)
         } else {
             Ok(0)
         }
@@ -357,7 +365,7 @@ impl<'a> Request<'a> {
                 "ERR STORE option in GEORADIUS is not compatible with WITHDIST, WITHHASH and WITHCOORD options"
             }));
         }
-        let missing = if !form.is_search() {
+        let missing = if !form.is_search() || self.polygon.is_some() {
             None
         } else if self.center.is_none() && !self.has_member {
             Some("exactly one of FROMMEMBER or FROMLONLAT can be specified for")
@@ -378,11 +386,12 @@ impl<'a> Request<'a> {
         Ok(())
     }
 
-    /// The places of `set` in a region, as many and in the order as asked for.
-    fn find(&self, set: &SortedSet, region: &Region) -> Vec<Found> {
-        // Any so many may be taken as they come; else the nearest are sought among all.
-        let enough = if self.any { self.count } else { 0 };
-        let mut found = places_in(set, region, enough);
+    /// Keeps as many places as were asked for, in their order. Returns whether others would have done as well.
+    fn choose(&self, found: &mut Vec<Found>) -> bool {
+        let has_more = self.count > 0 && found.len() > self.count;
+        if self.any {
+            found.truncate(self.count);
+        }
         let order = match self.order {
             None if self.count > 0 && !self.any => Some(Order::NearestFirst),
             order => order,
@@ -392,10 +401,13 @@ impl<'a> Request<'a> {
             Some(Order::FarthestFirst) => found.sort_by(|a, b| by_distance(b, a)),
             None => {}
         }
-        if self.count > 0 {
+        let is_tied =
+            || (found[self.count].distance_m - found[self.count - 1].distance_m).abs() < TIE_METRES;
+        let is_arbitrary = has_more && (self.any || is_tied());
+        if has_more {
             found.truncate(self.count);
         }
-        found
+        is_arbitrary
     }
 }
 
@@ -410,67 +422,4 @@ fn place_of(set: &SortedSet, member: &[u8]) -> Result<Point, ErrorReply> {
         "ERR could not decode requested zset member",
     ))?;
     Ok(Point::of_score(score))
-}
-
-/// The places in a region, in the order of their scores; stops when there are `enough`, if that is not 0.
-fn places_in(set: &SortedSet, region: &Region, enough: usize) -> Vec<Found> {
-    let mut found = Vec::new();
-    for scores in score_ranges(region) {
-        let start = set.position_by_score(|score| score < scores.start);
-        let end = set.position_by_score(|score| score < scores.end);
-        for (member, score) in set.range(start..end, false) {
-            let point = Point::of_score(score);
-            let Some(distance_m) = region.distance_within(point) else {
-                continue;
-            };
-            found.push(Found {
-                member: member.to_vec(),
-                score,
-                point,
-                distance_m,
-            });
-            if found.len() == enough {
-                return found;
-            }
-        }
-    }
-    found
-}
-
-/// Stores the places found; with their distances in units of so many metres for scores, if that is given.
-fn store_found(
-    cx: &mut Context<'_>,
-    (key, event): (&[u8], &'static str),
-    found: &[Found],
-    unit_metres: Option<f64>,
-) {
-    let limits = cx.keyspace.encoding_limits();
-    let mut result = Accumulator::new(&limits);
-    for place in found {
-        let score = unit_metres.map_or(place.score, |metres| place.distance_m / metres);
-        result.add(&place.member, score, |_, new| new);
-    }
-    let count = store(cx, key, result.into_set(), event);
-    cx.reply.length(count);
-}
-
-fn reply_found(reply: &mut Encoder<'_>, found: &[Found], shown: Shown, unit_metres: f64) {
-    let options = [shown.distance, shown.hash, shown.coordinates];
-    let extras = options.into_iter().filter(|&shown| shown).count();
-    reply.array(found.len());
-    for place in found {
-        if extras > 0 {
-            reply.array(1 + extras);
-        }
-        reply.bulk(&place.member);
-        if shown.distance {
-            put_distance(reply, place.distance_m / unit_metres);
-        }
-        if shown.hash {
-            reply.integer(place.score as i64);
-        }
-        if shown.coordinates {
-            put_point(reply, place.point);
-        }
-    }
 }

@@ -163,16 +163,23 @@ fn wish_for(wish: Wish) -> Option<i64> {
 struct Order<'a> {
     /// Whether all of the fields must be there (`FXX`), or none (`FNX`).
     must_exist: Option<bool>,
+    /// The same for the key: Valkey's `XX` and `NX`.
+    key_must_exist: Option<bool>,
     wish: Wish,
     /// Names and values in turn.
     pairs: Args<'a>,
 }
 
 impl<'a> Order<'a> {
-    /// Reads `[FNX|FXX] [EX time|PX time|EXAT time|PXAT time|KEEPTTL] FIELDS count field value ...`
+    /// Reads `[NX|XX] [FNX|FXX] [EX time|PX time|EXAT time|PXAT time|KEEPTTL] FIELDS count field value ...`
     fn read(cx: &Context<'_>, args: Args<'a>) -> Result<Self, ErrorReply> {
-        let (mut must_exist, mut wish) = (None, Wish::Unsaid);
+        let (mut must_exist, mut key_must_exist, mut wish) = (None, None, Wish::Unsaid);
         let option = |rest: Args<'a>| {
+            if is(rest.at(0), "nx") || is(rest.at(0), "xx") {
+                let exist = is(rest.at(0), "xx");
+                let conflicts = key_must_exist.replace(exist) == Some(!exist);
+                return (!conflicts).then_some(1).ok_or(ErrorReply::Syntax);
+            }
             let exist = is(rest.at(0), "fxx");
             if !exist && !is(rest.at(0), "fnx") {
                 return wish.read(cx, (args, rest), ("KEEPTTL", Wish::Keep));
@@ -187,13 +194,20 @@ impl<'a> Order<'a> {
         let pairs = in_any_order(args.skip(2), |rest| counted(rest, 2, BAD_COUNT), option)?;
         Ok(Self {
             must_exist,
+            key_must_exist,
             wish,
             pairs,
         })
     }
 
-    /// Whether the fields are there or not as they must be.
+    /// Whether the key and the fields are there or not as they must be.
     fn permits(&self, hash: &Hash, now_ms: i64) -> bool {
+        if self
+            .key_must_exist
+            .is_some_and(|exist| exist != (hash.len(now_ms) > 0))
+        {
+            return false;
+        }
         let Some(exist) = self.must_exist else {
             return true;
         };
@@ -227,7 +241,7 @@ fn names(pairs: Args<'_>) -> impl Iterator<Item = &[u8]> {
     (0..pairs.len()).step_by(2).map(move |at| pairs.at(at))
 }
 
-/// `HSETEX key [FNX|FXX] [expiry] FIELDS count field value ...`
+/// `HSETEX key [NX|XX] [FNX|FXX] [expiry] FIELDS count field value ...`
 fn hsetex(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let key = args.at(1);
     let order = Order::read(cx, args)?;

@@ -47,7 +47,7 @@ fn hexpire(cx: &mut Context<'_>, args: Args<'_>, given: Given) -> Result<(), Err
     // Redis looks at the key's type before anything else.
     edit(cx, key, |_, _, _| ())?;
     let deadline = deadline_of(cx, args, args.at(2), given)?;
-    let (condition, names) = condition_and_fields(args)?;
+    let (condition, names) = condition_and_fields(args, is_replayed(cx))?;
     // Applied from a log or a primary, a deadline that has passed meanwhile is kept: the field's `HDEL` follows.
     let passed = deadline <= cx.now.unix && cx.keyspace.expiry_mode() != ExpiryMode::Ignore;
     let wish = Wish {
@@ -90,13 +90,22 @@ pub(super) fn deadline_of(
     }
     given
         .to_unix(number, cx.now.unix)
-        .filter(|deadline| deadline.0 <= LATEST_DEADLINE_MS)
+        .filter(|deadline| deadline.0 <= LATEST_DEADLINE_MS || is_replayed(cx))
+        .map(|deadline| deadline.min(UnixMillis(LATEST_DEADLINE_MS)))
         .ok_or_else(|| ErrorReply::InvalidExpire(name_of(args)))
 }
 
+/// Valkey takes later deadlines than Redis, and `XX` beside `GT` or `LT`. Its logs and replicas get them as they are.
+fn is_replayed(cx: &Context<'_>) -> bool {
+    cx.keyspace.expiry_mode() == ExpiryMode::Ignore
+}
+
 /// Reads `[NX|XX|GT|LT]` and `FIELDS count field ...`, in either order.
-fn condition_and_fields<'a>(args: Args<'a>) -> Result<(Condition, Args<'a>), ErrorReply> {
-    let (mut condition, mut conflicts) = (None, false);
+fn condition_and_fields<'a>(
+    args: Args<'a>,
+    is_replayed: bool,
+) -> Result<(Condition, Args<'a>), ErrorReply> {
+    let mut conditions: Vec<&[u8]> = Vec::new();
     let fields = |rest: Args<'a>| match rest.len() {
         ..2 => Err(ErrorReply::text(
             "ERR FIELDS requires at least numfields and one field argument",
@@ -110,17 +119,15 @@ fn condition_and_fields<'a>(args: Args<'a>) -> Result<(Condition, Args<'a>), Err
     let names = in_any_order(args.skip(3), fields, |rest| {
         let word = rest.at(0);
         let is_condition = ["nx", "xx", "gt", "lt"].iter().any(|name| is(word, name));
-        if is_condition {
-            conflicts |= condition
-                .replace(word)
-                .is_some_and(|before| !before.eq_ignore_ascii_case(word));
+        if is_condition && !conditions.iter().any(|of| of.eq_ignore_ascii_case(word)) {
+            conditions.push(word);
         }
         Ok(usize::from(is_condition))
     })?;
-    if conflicts {
+    if conditions.len() > 1 && !is_replayed {
         return Err(ErrorReply::text("ERR Multiple condition flags specified"));
     }
-    Ok((Condition::of(condition), names))
+    Ok((Condition::of(&conditions), names))
 }
 
 /// Reads options and one `FIELDS`. `fields` takes its part of what follows that word; `option` reads the option with which its

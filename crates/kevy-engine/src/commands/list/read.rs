@@ -156,8 +156,10 @@ impl<'a> Search<'a> {
             return Err(ErrorReply::text(RANK_IS_ZERO));
         }
         self.from = if rank < 0 { End::Right } else { End::Left };
-        // The one rank that cannot be negated counts as -1, as in Redis 7.0.
-        self.skipped = rank.checked_abs().map_or(0, |rank| rank as u64 - 1);
+        let rank = rank.checked_abs().ok_or(ErrorReply::text(
+            "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
+        ))?;
+        self.skipped = rank as u64 - 1;
         Ok(())
     }
 

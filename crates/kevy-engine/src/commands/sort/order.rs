@@ -1,7 +1,9 @@
 //! How `SORT` orders elements.
 
 use super::{Options, Order, pattern};
+use crate::keyspace::ExpiryMode;
 use crate::{Context, double};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 use kevy_proto::resp::ErrorReply;
@@ -28,6 +30,9 @@ pub(super) fn ordered(
     for (index, element) in elements.into_iter().enumerate() {
         let weight = weight(cx, &element, options.order)?;
         items.push((weight, element, index));
+    }
+    if cx.keyspace.expiry_mode() == ExpiryMode::Ignore && has_ties(&items) {
+        cx.effects.note_ambiguity();
     }
     let order = |a: &Item, b: &Item| {
         let order = compare(a, b);
@@ -57,6 +62,14 @@ pub(super) fn ordered(
 
 /// A weight, its element, and the element's place before.
 type Item = (Weight, Vec<u8>, usize);
+
+/// Whether different elements have the same text for a weight. Redis leaves their order to its sorting algorithm.
+fn has_ties(items: &[Item]) -> bool {
+    let mut by_text = BTreeMap::new();
+    items.iter().any(|(weight, element, _)| {
+        matches!(weight, Weight::Text(text) if *by_text.entry(text).or_insert(element) != element)
+    })
+}
 
 fn compare(a: &Item, b: &Item) -> Ordering {
     match (&a.0, &b.0) {

@@ -147,9 +147,13 @@ fn xclaim(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         return Err(no_group(key, name, ""));
     }
     let (ids, last_id, claim) = parse_xclaim(cx, args)?;
-    let reply = &mut cx.reply;
+    let (is_replayed, reply) = (is_replayed(cx.keyspace), &mut cx.reply);
     let change = |stream: &mut Stream, _: &EncodingLimits| {
         stream.edit_group(name, |entries, group| {
+            let known = group
+                .find(claim.consumer)
+                .and_then(|number| group.consumer(number));
+            let earlier = known.and_then(|of| Some((of.seen_ms, of.active_ms?)));
             let mut change = GroupChange {
                 advanced: last_id > group.last_id,
                 ..GroupChange::default()
@@ -158,6 +162,16 @@ fn xclaim(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
             claim.consumer(group, &mut change);
             for id in ids {
                 claim.run(entries, group, id, &mut change);
+            }
+            // The consumer was there when the entry was delivered, not when the log is read.
+            if is_replayed && !change.claimed.is_empty() {
+                let ((seen_ms, active_ms), at_ms) =
+                    (earlier.unwrap_or_default(), claim.delivered_ms);
+                group.set_times(
+                    claim.consumer,
+                    seen_ms.max(at_ms),
+                    Some(active_ms.max(at_ms)),
+                );
             }
             claim.reply(reply, entries, &change);
             change.at(group)

@@ -77,7 +77,7 @@ struct Added {
 }
 
 fn xadd(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
-    let options = Options::of_xadd(args)?;
+    let options = Options::of_xadd(args, is_replayed(cx.keyspace))?;
     let (key, pairs) = (args.at(1), args.skip(options.end));
     if pairs.len() < 2 || pairs.len() % 2 == 1 {
         return Err(ErrorReply::WrongArity(String::from("xadd")));
@@ -153,7 +153,7 @@ fn choose_id(entries: &Entries, wanted: NewId, now_ms: u64) -> Result<StreamId, 
 }
 
 fn xtrim(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
-    let trim = Options::of_xtrim(args)?;
+    let trim = Options::of_xtrim(args, is_replayed(cx.keyspace))?;
     let key = args.at(1);
     let trim = |stream: &mut Stream, limits: &EncodingLimits| trim.run(stream, limits);
     let removal = cx
@@ -216,8 +216,8 @@ impl TrimOption {
 }
 
 impl Options {
-    fn of_xadd(args: Args<'_>) -> Result<Self, ErrorReply> {
-        let mut parser = Parser::new(args);
+    fn of_xadd(args: Args<'_>, is_replayed: bool) -> Result<Self, ErrorReply> {
+        let mut parser = Parser::new(args, is_replayed);
         let mut id = None;
         while id.is_none() && parser.at < args.len() {
             if args.at(parser.at) != b"*" && parser.trim_option()? {
@@ -240,8 +240,8 @@ impl Options {
         })
     }
 
-    fn of_xtrim(args: Args<'_>) -> Result<TrimOption, ErrorReply> {
-        let mut parser = Parser::new(args);
+    fn of_xtrim(args: Args<'_>, is_replayed: bool) -> Result<TrimOption, ErrorReply> {
+        let mut parser = Parser::new(args, is_replayed);
         while parser.at < args.len() {
             if !parser.trim_option()? {
                 return Err(ErrorReply::Syntax);
@@ -261,12 +261,14 @@ struct Parser<'a> {
     approximately: bool,
     limit: Option<u64>,
     references: Option<References>,
+    is_replayed: bool,
 }
 
 impl<'a> Parser<'a> {
-    fn new(args: Args<'a>) -> Self {
+    fn new(args: Args<'a>, is_replayed: bool) -> Self {
         Self {
             args,
+            is_replayed,
             at: 2,
             no_mkstream: false,
             keep: None,
@@ -331,7 +333,8 @@ impl<'a> Parser<'a> {
                 "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy",
             ));
         }
-        if self.limit.is_some() && !self.approximately {
+        // Redis propagates `~` as `=` with the resulting length, and leaves the limit in the request.
+        if self.limit.is_some() && !self.approximately && !self.is_replayed {
             return Err(ErrorReply::text(
                 "ERR syntax error, LIMIT cannot be used without the special ~ option",
             ));
@@ -339,7 +342,7 @@ impl<'a> Parser<'a> {
         Ok(self.keep.map(|keep| TrimOption {
             keep,
             approximately: self.approximately,
-            limit: self.limit,
+            limit: self.limit.filter(|_| self.approximately),
             references: self.references.unwrap_or_default(),
         }))
     }

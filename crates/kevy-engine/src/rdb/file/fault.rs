@@ -20,7 +20,7 @@ pub struct Fault {
 pub enum FaultKind {
     /// It does not begin as an RDB file does.
     NotRdb,
-    /// It is of this version: older than 2, or newer than those of Redis 8.8 and Valkey 9.1.
+    /// It is of this version: older than 2, or none that its magic can have.
     Version(u16),
     /// No record begins with this byte.
     UnknownRecord(u8),
@@ -89,7 +89,7 @@ impl fmt::Display for FaultKind {
             Self::Version(version) => {
                 write!(
                     f,
-                    "RDB version {version}: kevy reads 2 to 14 (up to Redis 8.8) and 80 (Valkey 9)"
+                    "RDB version {version}: kevy reads those of Redis from 2 to 79, and those of Valkey from 80 on"
                 )
             }
             Self::UnknownRecord(super::opcode::METADATA) => f.write_str(
@@ -97,7 +97,7 @@ impl fmt::Display for FaultKind {
                  save the file again without it",
             ),
             Self::ArrayValue => f.write_str("an array, which kevy does not have"),
-            Self::UnknownRecord(byte) => write!(f, "no record begins with byte {byte}"),
+            Self::UnknownRecord(byte) => write!(f, "no record begins with byte {byte}: the file is damaged, or has a record of a server newer than Redis 8.8 and Valkey 9.1"),
             Self::ModuleValue(None) => {
                 f.write_str("the value of a module, which kevy does not have")
             }

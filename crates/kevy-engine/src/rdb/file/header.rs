@@ -1,6 +1,6 @@
 //! What a file begins with: `REDIS0014`, `VALKEY080`.
 
-use super::super::kind::{REDIS_VERSION, VALKEY_VERSION};
+use super::super::kind::VALKEY_VERSION;
 use super::FaultKind;
 use core::ops::RangeInclusive;
 
@@ -9,8 +9,8 @@ pub(super) const BYTES: usize = 9;
 
 /// Each magic, and the versions of it that are read.
 const FORMATS: [(&[u8], RangeInclusive<u16>); 2] = [
-    (b"REDIS", 2..=REDIS_VERSION),
-    (b"VALKEY", VALKEY_VERSION..=VALKEY_VERSION),
+    (b"REDIS", 2..=VALKEY_VERSION - 1),
+    (b"VALKEY", VALKEY_VERSION..=999),
 ];
 
 /// The version of the file that begins with `bytes`, if enough of it has arrived.

@@ -8,7 +8,9 @@ use super::extent::{self, Extent, Part};
 use super::fault::{Fault, FaultKind, ModuleId};
 use super::item::{Item, KeyItem, Step, UnsupportedKey};
 use super::{header, opcode};
+use crate::rdb::Decoded;
 use crate::value::EncodingLimits;
+use crate::value::stream::times::{ACTIVE_TIMES, restore_active_times};
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 use core::mem;
@@ -37,6 +39,8 @@ pub struct FileReader {
     /// Of all that is no longer in the buffer.
     digest: crc_fast::Digest,
     attributes: Attributes,
+    /// Of the consumers of the next key.
+    active_times: Vec<u8>,
     version: u16,
     database: u64,
     passes_unsupported: bool,
@@ -108,6 +112,7 @@ impl FileReader {
             stage: Stage::Header,
             digest: crc_fast::Digest::new(payload::CHECKSUM),
             attributes: Attributes::default(),
+            active_times: Vec::new(),
             version: 0,
             database: 0,
             passes_unsupported: false,
@@ -283,10 +288,16 @@ impl FileReader {
             Record::End => return self.last(length),
             Record::Key(kind) => {
                 let attributes = mem::take(&mut self.attributes);
+                let times = mem::take(&mut self.active_times);
                 self.pass(length);
                 let mut reader = self.reader(range.clone());
                 match self.key(kind, reader.clone(), attributes, offset) {
-                    Some(key) => Some(Item::Key(key)),
+                    Some(mut key) => {
+                        if let (Decoded::Collection(value), [_, ..]) = (&mut key.value, &*times) {
+                            restore_active_times(value, &times);
+                        }
+                        Some(Item::Key(key))
+                    }
                     None if kind.stream_format().is_some() => None,
                     None if empty || is_vacant(kind, reader.clone()) => {
                         reader.string().map(Item::EmptyKey)
@@ -298,6 +309,13 @@ impl FileReader {
                 self.pass(length);
                 if let Plain::Database = record {
                     self.database = self.reader(range.clone()).length().unwrap_or_default();
+                }
+                if let Plain::Aux = record
+                    && let Some(Item::Aux { name, value }) =
+                        plain(record, self.reader(range.clone()))
+                    && *name == *ACTIVE_TIMES
+                {
+                    self.active_times = value.into_owned();
                 }
                 plain(record, self.reader(range.clone()))
             }

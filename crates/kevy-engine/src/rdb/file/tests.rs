@@ -278,9 +278,12 @@ fn what_is_not_read_is_named() {
     assert_eq!(kind(b"*3\r\n$3\r\n"), FaultKind::NotRdb);
     assert_eq!(kind(b"REDIS00x1"), FaultKind::NotRdb);
     assert_eq!(kind(&file("0001", &[])), FaultKind::Version(1));
-    assert_eq!(kind(&file("0015", &[])), FaultKind::Version(15));
+    assert_eq!(
+        kind(&file("0015", &[b"\xc8"])),
+        FaultKind::UnknownRecord(200)
+    );
     assert_eq!(kind(&file("0080", &[])), FaultKind::Version(80));
-    assert_eq!(kind(b"VALKEY081"), FaultKind::Version(81));
+    assert_eq!(kind(b"VALKEY079"), FaultKind::Version(79));
     assert_eq!(kind(b"VALKEY080\x18"), FaultKind::UnknownRecord(24));
     assert_eq!(kind(&file("0014", &[b"\x1c\x01a"])), FaultKind::ArrayValue);
     assert_eq!(

@@ -5,6 +5,7 @@ use super::super::{Encoded, Kind, payload, put_length, put_string};
 use super::opcode;
 use crate::keyspace::{Access, AccessReader, Entry, Value};
 use crate::value::Collection;
+use crate::value::stream::times::{ACTIVE_TIMES, active_times};
 use alloc::vec::Vec;
 use core::mem;
 use kevy_proto::time::UnixMillis;
@@ -82,9 +83,7 @@ impl FileWriter {
 
     /// Says something about the file. Redis ignores names that it does not know.
     pub fn aux(&mut self, name: &[u8], value: &[u8]) {
-        self.out.push(opcode::AUX);
-        put_string(&mut self.out, name);
-        put_string(&mut self.out, value);
+        put_aux(&mut self.out, name, value);
     }
 
     /// Says that kevy wrote the file, and when.
@@ -233,6 +232,12 @@ impl Records {
     }
 }
 
+fn put_aux(out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
+    out.push(opcode::AUX);
+    put_string(out, name);
+    put_string(out, value);
+}
+
 fn put_key(
     out: &mut Vec<u8>,
     version: FileVersion,
@@ -261,6 +266,9 @@ fn put_record(
     kind: Kind,
     value: &[u8],
 ) {
+    if let Some(times) = active_times(entry) {
+        put_aux(out, ACTIVE_TIMES, &times);
+    }
     if let Some(at) = entry.deadline() {
         out.push(opcode::DEADLINE_MS);
         out.extend_from_slice(&at.0.to_le_bytes());

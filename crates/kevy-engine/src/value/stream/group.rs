@@ -121,6 +121,13 @@ impl Group {
         (number, true)
     }
 
+    /// Says when a consumer was last seen and last given an entry, if there is one of that name.
+    pub(crate) fn set_times(&mut self, name: &[u8], seen_ms: i64, active_ms: Option<i64>) {
+        if let Some(consumer) = self.find(name).and_then(|number| self.slot(number)) {
+            (consumer.seen_ms, consumer.active_ms) = (seen_ms, active_ms);
+        }
+    }
+
     /// Notes that a consumer is given an entry now.
     pub fn note_active(&mut self, consumer: ConsumerNumber, now_ms: i64) {
         if let Some(consumer) = self.slot(consumer) {

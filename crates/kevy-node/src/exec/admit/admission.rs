@@ -81,6 +81,11 @@ impl Shard {
             .is_some_and(Replication::follows_redis)
     }
 
+    /// The same, or it is still loading and may.
+    pub(in crate::exec) fn may_follow_redis(&self) -> bool {
+        self.follows_redis() || self.durability.is_starting() && self.env.starts_as_replica()
+    }
+
     /// Whether this shard writes nothing by itself: it follows a primary, or is about to.
     #[inline]
     pub(in crate::exec) fn writes_nothing(&self) -> bool {
@@ -144,6 +149,11 @@ impl Shard {
 
     /// As [`Shard::publish_admission`], after a change that may also stop or resume expiry.
     pub(crate) fn publish_state(&mut self) {
+        if self.is_replica() || self.follows_redis() {
+            self.stores
+                .redis_feed()
+                .close("this server is no primary any more");
+        }
         self.restore_expiry_mode();
         self.publish_admission();
     }

@@ -1,6 +1,7 @@
 //! The checks of a request, in order. What the stores allow is in `admission`.
 
 use super::prepare::Next;
+use crate::base::Door;
 use crate::clients::Session;
 use crate::exec::control::message::Message;
 use crate::exec::parse::command_table::{Found, Handler};
@@ -8,6 +9,8 @@ use crate::exec::scripting::busy_error;
 use crate::replication::{LOADING, NOREPLICAS};
 use crate::scopes::ScopeMessage;
 use crate::shard::Shard;
+use core::net::SocketAddr;
+use kevy_config::Permission;
 use kevy_engine::Command;
 use kevy_member::Refusal;
 use kevy_proto::command::{Flags, Kind};
@@ -29,6 +32,9 @@ impl Shard {
         if next == Next::Busy && !found.handler.flags().contains(Flags::ALLOW_BUSY) {
             let script = self.env.config().process.scripts.first();
             return Err(busy_error(script.is_some_and(|script| script.is_function)));
+        }
+        if found.handler.flags().contains(Flags::ADMIN) {
+            self.admit_debugging(session, found)?;
         }
         // A Sentinel answers whatever state the data is in.
         if !session.is_sentinel && self.durability.is_starting() {
@@ -81,6 +87,26 @@ impl Shard {
             return Err(NOREPLICAS);
         }
         Ok(())
+    }
+
+    /// `enable-debug-command`.
+    #[cold]
+    fn admit_debugging(&self, session: &Session, found: Found) -> Admitted {
+        if !self.commands.all()[found.index]
+            .full_name
+            .starts_with("debug")
+        {
+            return Ok(());
+        }
+        let (peer, permission) = (&session.peer, self.env.startup().debug_command);
+        let is_loopback = |address: SocketAddr| address.ip().to_canonical().is_loopback();
+        let is_local = peer.door == Door::Unix || peer.address.parse().is_ok_and(is_loopback);
+        if permission == Permission::Yes || permission == Permission::Local && is_local {
+            return Ok(());
+        }
+        Err(ErrorReply::text(
+            "ERR DEBUG command not allowed. To allow it, set enable-debug-command to yes, or to local for clients of this machine, and restart the server",
+        ))
     }
 
     #[cold]

@@ -1,6 +1,7 @@
 //! Runs the parts that are queued for a latched store, and returns them to their senders.
 
 use super::Pipelines;
+use super::cut::Cut;
 use super::part::{Caller, Part, Replies, Share, Step, fetch};
 use crate::base::Mutation;
 use crate::clients::Asker;
@@ -72,7 +73,10 @@ impl Shard {
                 break;
             };
             if let Some(cut) = part.cut {
-                self.stores.commit_cut(id, cut);
+                match cut {
+                    Cut::Streams(number) => self.stores.commit_cut(id, number),
+                    Cut::RedisFeed => self.stores.cut_for_redis(&mut self.env, id),
+                }
                 continue;
             }
             unix = unix.max(part.stamp.unix);

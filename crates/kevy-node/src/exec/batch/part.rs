@@ -1,5 +1,6 @@
 //! One store's share of a batch: what to run there, and later the replies.
 
+use super::cut::Cut;
 use super::select::LONGEST_REQUEST_BYTES;
 use crate::clients::Selection;
 use crate::store::Dependencies;
@@ -21,7 +22,7 @@ pub(crate) struct Part {
     pub(super) store: ShardId,
     pub(super) stamp: Stamp,
     /// It has no steps and no sender, and only marks this cut.
-    pub(super) cut: Option<u64>,
+    pub(super) cut: Option<Cut>,
     /// The arguments of all steps, in order.
     pub(super) arguments: Vec<Argument>,
     pub(super) steps: Vec<Step>,

@@ -1,6 +1,8 @@
-//! `REPLCONF` and `SYNC`, as far as `redis-cli --rdb` and `kevy backup` use them.
+//! `REPLCONF`, `SYNC` as far as `redis-cli --rdb` and `kevy backup` use it, and `PSYNC` for replicas of Redis.
 
-use super::{Answered, NodeCommand, Outcome, ROW, integer, is, ok};
+mod psync;
+
+use super::{Answered, NodeCommand, Outcome, ROW, integer, is, ok, text};
 use crate::clients::Session;
 use crate::durability::{Dump, DumpOptions};
 use crate::replication::Replication;
@@ -10,7 +12,7 @@ use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 const ONLY_BACKUPS: ErrorReply = ErrorReply::text(
-    "ERR SYNC serves only backups here, after REPLCONF capa eof and REPLCONF rdb-only 1: Redis cannot follow kevy",
+    "ERR SYNC serves only backups here, after REPLCONF capa eof and REPLCONF rdb-only 1: replicas use PSYNC",
 );
 
 const NO_COPY: ErrorReply =
@@ -24,7 +26,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         flags: super::ADMIN.with(Flags::ALLOW_BUSY),
         group: "server",
         since: "3.0.0",
-        summary: "Says what SYNC is to send.",
+        summary: "Says what SYNC or PSYNC is to send.",
         run: configure,
         ..ROW
     },
@@ -42,6 +44,21 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         ..ROW
     }
     .of(Kind::Exclusive),
+    NodeCommand {
+        name: "psync",
+        arity: -3,
+        flags: Flags::ADMIN
+            .with(Flags::NOSCRIPT)
+            .with(Flags::NO_ASYNC_LOADING)
+            .with(Flags::NO_MULTI),
+        group: "server",
+        since: "2.8.0",
+        complexity: "O(N) for a server with N keys",
+        summary: "Lets a Redis or a Valkey follow this server.",
+        run: psync::psync,
+        ..ROW
+    }
+    .of(Kind::Exclusive),
 ];
 
 fn configure(_: &mut Shard, session: &mut Session, args: Args<'_>, out: &mut BytesMut) -> Answered {
@@ -52,12 +69,27 @@ fn configure(_: &mut Shard, session: &mut Session, args: Args<'_>, out: &mut Byt
     for at in (1..args.len()).step_by(2) {
         let (option, value) = (args.at(at), args.at(at + 1));
         match &option.to_ascii_lowercase()[..] {
+            // Redis names no version. This capability came with Redis 8.
+            b"capa" if is(value, "rdb-channel-repl") => wish.knows_field_deadlines = Some(true),
             b"capa" => wish.knows_mark |= is(value, "eof"),
+            b"version" => {
+                let major = text(value)
+                    .split('.')
+                    .next()
+                    .and_then(|major| major.parse::<u32>().ok());
+                wish.knows_field_deadlines = Some(major.ok_or(ErrorReply::Syntax)? >= 9);
+                wish.is_for_valkey = true;
+            }
+            b"listening-port" => {
+                wish.port = u16::try_from(integer(value)?).map_err(|_| ErrorReply::Syntax)?;
+            }
+            b"ip-address" => wish.ip = text(value).parse().ok(),
             b"rdb-only" => {
                 let number = integer(value)?;
                 if !(0..=1).contains(&number) {
-                    let text = "ERR value is out of range, value must between 0 and 1";
-                    return Err(ErrorReply::text(text));
+                    return Err(ErrorReply::text(
+                        "ERR value is out of range, value must between 0 and 1",
+                    ));
                 }
                 wish.is_for_backup = number == 1;
             }
@@ -86,34 +118,41 @@ fn sync(shard: &mut Shard, session: &mut Session, _: Args<'_>, _: &mut BytesMut)
     if !wish.knows_mark || !wish.is_for_backup {
         return Err(ONLY_BACKUPS);
     }
-    if session.is_listening() {
-        let text = "ERR SYNC is not possible on a connection that gets messages";
-        return Err(ErrorReply::text(text));
-    }
-    if let Some(error) = shard.refusal_of_backup(wish.selects_scopes) {
+    if let Some(error) =
+        refusal_of_listener(session).or_else(|| shard.refusal_of_backup(wish.selects_scopes))
+    {
         return Err(error);
     }
-    let limits = shard.env.settings().server.client_output_buffer_limit;
-    let options = DumpOptions {
-        omits_keys: wish.omits_keys,
-        is_for_valkey: wish.is_for_valkey,
-        backlog_bytes: limits.replica.hard_bytes,
-    };
     let scopes = shard.scopes.as_ref().filter(|_| wish.selects_scopes);
     let copies = scopes.map(|of| of.copies_for_backup()).transpose()?;
-    let mut dump = Dump::begin(&shard.env, &mut shard.stores, &mut shard.scripts, options);
+    let mut dump = shard.begin_dump_for(session);
     for (copy, prefix) in copies.into_iter().flatten() {
         dump.note(&format!("kevy-scope-{copy}"), &prefix);
-    }
-    // As any read, it shows nothing that a crash or a failover could still undo.
-    for id in shard.env.all_shards() {
-        shard.depend_on(id);
     }
     shard.durability.begin_backup(&mut shard.env, session, dump);
     Ok(Outcome::Later)
 }
 
+fn refusal_of_listener(session: &Session) -> Option<ErrorReply> {
+    let text = "ERR SYNC is not possible on a connection that gets messages";
+    session.is_listening().then_some(ErrorReply::text(text))
+}
+
 impl Shard {
+    fn begin_dump_for(&mut self, session: &Session) -> Dump {
+        let limits = self.env.settings().server.client_output_buffer_limit;
+        let options = DumpOptions {
+            omits_keys: session.sync.omits_keys,
+            is_for_valkey: session.sync.is_for_valkey,
+            backlog_bytes: limits.replica.hard_bytes,
+        };
+        // As any read, it shows nothing that a crash or a failover could still undo.
+        for id in self.env.all_shards() {
+            self.depend_on(id);
+        }
+        Dump::begin(&self.env, &mut self.stores, &mut self.scripts, options)
+    }
+
     fn refusal_of_backup(&mut self, selects_scopes: bool) -> Option<ErrorReply> {
         let is_full = !self.durability.has_room_for_backup();
         let too_many = ErrorReply::text("ERR too many backups are under way; try again later");

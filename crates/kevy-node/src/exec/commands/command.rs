@@ -1,7 +1,10 @@
 //! `COMMAND ...`: the rows as clients read them.
 
 use super::command_tags::{Uses, categories, uses, uses_of};
-use super::{ALWAYS, Answered, HELP, NodeCommand, Outcome, ROW, help, is, text};
+use super::{
+    ALWAYS, Answered, HELP, NodeCommand, Outcome, ROW, command_arguments, command_tips, help, is,
+    text,
+};
 use crate::clients::Session;
 use crate::exec::parse::command_table::{Handler, Named};
 use crate::shard::Shard;
@@ -198,7 +201,9 @@ fn describe(shard: &Shard, named: &Named, reply: &mut Encoder<'_>) {
     categories
         .iter()
         .for_each(|category| reply.simple(category));
-    reply.array(0);
+    let tips = command_tips::of(named.full_name, &shard.env);
+    reply.set(tips.len());
+    tips.iter().for_each(|tip| reply.bulk(tip.as_bytes()));
     describe_keys(&columns, reply);
     reply.array(named.subcommands.len());
     for &number in &named.subcommands {
@@ -341,10 +346,15 @@ fn document(shard: &Shard, named: &Named, reply: &mut Encoder<'_>) {
     ];
     let container = !named.subcommands.is_empty();
     reply.bulk(named.full_name.as_bytes());
-    reply.map(texts.len() + usize::from(container));
+    let arguments = command_arguments::of(named.full_name);
+    reply.map(texts.len() + usize::from(container) + usize::from(!arguments.is_empty()));
     for (name, value) in texts {
         reply.bulk(name.as_bytes());
         reply.bulk(value.as_bytes());
+    }
+    if !arguments.is_empty() {
+        reply.bulk(b"arguments");
+        command_arguments::describe(&arguments, reply);
     }
     if container {
         reply.bulk(b"subcommands");

@@ -2,7 +2,7 @@
 
 use super::{ADMIN, Answered, HELP, NodeCommand, Outcome, ROW, help, ok};
 use crate::base::Env;
-use crate::clients::Session;
+use crate::clients::{Session, State};
 use crate::exec::control::message::Message;
 use crate::exec::control::query::{Answer, Finish, Query};
 use crate::exec::control::{ControlRequest, KeepRequest};
@@ -73,7 +73,8 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
 
 fn get(shard: &mut Shard, session: &mut Session, args: Args<'_>, reply: &mut BytesMut) -> Answered {
     let patterns: Vec<&[u8]> = args.skip(2).iter().collect();
-    let all = Configuration::new(shard.env.settings().clone(), shard.env.startup().clone());
+    let mut all = Configuration::new(shard.env.settings().clone(), shard.env.startup().clone());
+    all.startup.replica_priority = Some(all.startup.replica_priority(shard.may_follow_redis()));
     let found = all.config_get(&patterns, kevy_engine::glob::matches);
     let mut reply = Encoder::new(reply, session.client.version);
     reply.map(found.len());
@@ -155,6 +156,19 @@ fn rewrite(
     _: Args<'_>,
     reply: &mut BytesMut,
 ) -> Answered {
+    if session.state != State::Blocked {
+        rewrite_file(shard)?;
+        return ok(session, reply);
+    }
+    // In a transaction it waits its turn among the questions, so that it saves the role of a `REPLICAOF` before it.
+    let finish = Finish::new(|shard, _, _, reply| match rewrite_file(shard) {
+        Ok(()) => reply.ok(),
+        Err(error) => reply.error(&error),
+    });
+    Ok(Outcome::Ask(Query::Summary { histograms: false }, finish))
+}
+
+fn rewrite_file(shard: &Shard) -> Result<(), ErrorReply> {
     let process = &shard.env.config().process;
     let (Some(rewrite), false) = (process.rewrite_config, process.config_file.is_empty()) else {
         return Err(ErrorReply::text(
@@ -162,12 +176,10 @@ fn rewrite(
         ));
     };
     let all = Configuration::new(shard.settings_with_role(), shard.env.startup().clone());
-    if let Err(error) = rewrite(&process.config_file, &|text| all.rewritten(text)) {
+    rewrite(&process.config_file, &|text| all.rewritten(text)).map_err(|error| {
         tracing::error!("CONFIG REWRITE failed: {error}");
-        let text = format!("ERR Rewriting config file: {error}");
-        return Err(ErrorReply::Other(text.into()));
-    }
-    ok(session, reply)
+        ErrorReply::Other(format!("ERR Rewriting config file: {error}").into())
+    })
 }
 
 fn reset_stat(shard: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {

@@ -296,6 +296,8 @@ fn stats(shard: &Shard, total: &Total) -> String {
                 sum(|s| s.stats.rejected_connections),
             ),
             ("expired_keys", sum(|s| s.keyspace.expired)),
+            ("expired_subkeys", sum(|s| s.keyspace.expired_fields)),
+            ("expired_fields", sum(|s| s.keyspace.expired_fields)),
             ("evicted_keys", sum(|s| s.keyspace.evicted)),
             ("evicted_clients", sum(|s| s.stats.evicted_clients)),
             ("keyspace_hits", sum(|s| s.keyspace.hits)),
@@ -368,19 +370,20 @@ fn cluster(shard: &Shard, _: &Total) -> String {
 }
 
 fn keyspace(_: &Shard, total: &Total) -> String {
-    let mut sums: BTreeMap<u32, (usize, u128, u128)> = BTreeMap::new();
+    let mut sums: BTreeMap<u32, (usize, u128, u128, usize)> = BTreeMap::new();
     for size in total.summaries.iter().flat_map(|of| &of.stats.databases) {
-        let (keys, expires, ttl) = sums.entry(size.database).or_default();
+        let (keys, expires, ttl, hashes) = sums.entry(size.database).or_default();
         *keys += size.keys;
+        *hashes += size.with_expiring_fields;
         *expires += size.expiring as u128;
         *ttl += size.average_ttl_ms.max(0) as u128 * size.expiring as u128;
     }
     let mut text = section("Keyspace", &[]);
-    for (database, (keys, expires, ttl)) in sums {
+    for (database, (keys, expires, ttl, hashes)) in sums {
         let average = ttl.checked_div(expires).unwrap_or(0);
         let _ = write!(
             text,
-            "db{database}:keys={keys},expires={expires},avg_ttl={average}\r\n"
+            "db{database}:keys={keys},expires={expires},avg_ttl={average},subexpiry={hashes}\r\n"
         );
     }
     text

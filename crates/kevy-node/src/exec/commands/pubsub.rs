@@ -281,6 +281,7 @@ fn publish(
 ) -> Answered {
     let count = shard.clients.publish(args.at(1), args.at(2), sharded);
     shard.clients.relay(args.at(1), args.at(2), sharded, false);
+    shard.stores.publish_to_redis(args);
     Encoder::new(reply, session.client.version).length(count);
     Ok(Outcome::Replied)
 }

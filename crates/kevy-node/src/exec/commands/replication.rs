@@ -13,6 +13,7 @@ use kevy_member::Written;
 use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use kevy_proto::time::Instant;
+use kevy_replicate::psync::ReplicaReport;
 use roles::{fail_over, replica_of};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -154,7 +155,7 @@ pub(super) fn cut_links(side: Side) -> Outcome {
         let reports = reports(answers);
         let is_linked = |report: &ReplicationReport| matches!(&report.standing, Standing::Replica { link, .. } if link.up || link.syncing);
         let count = match side {
-            Side::Replicas => replicas_together(&reports).len(),
+            Side::Replicas => replicas_together(&reports).len() + shard.redis_replicas().len(),
             Side::Primary => reports.iter().any(is_linked).into(),
         };
         if count > 0 {
@@ -176,9 +177,15 @@ fn role(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut Bytes
         reply.bulk(shard.service_name().as_bytes());
         return Ok(Outcome::Replied);
     }
-    let finish = Finish::new(|_, _, answers, reply| {
+    let finish = Finish::new(|shard, _, answers, reply| {
         let reports = reports(answers);
-        let offset: u64 = reports.iter().map(|report| report.offset).sum();
+        let offset_of = |report: &ReplicationReport| match &report.standing {
+            Standing::Replica { link, .. } => link.offset,
+            Standing::Alone | Standing::Primary => report.offset,
+        };
+        let offset = shard
+            .offset_for_redis()
+            .unwrap_or_else(|| reports.iter().map(offset_of).sum());
         match reports.first().map(|report| &report.standing) {
             Some(standing @ Standing::Replica { .. }) => {
                 let (host, port) = standing.primary().unwrap_or_default();
@@ -190,17 +197,23 @@ fn role(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut Bytes
                 reply.integer(offset.cast_signed());
             }
             Some(Standing::Alone | Standing::Primary) | None => {
-                let replicas = replicas_together(&reports);
+                let of_kevy = replicas_together(&reports)
+                    .into_values()
+                    .map(|of| (of.address, of.offset));
+                let of_redis = shard
+                    .redis_replicas()
+                    .into_iter()
+                    .map(|of| (of.address, of.offset));
+                let replicas: Vec<_> = of_kevy.chain(of_redis).collect();
                 reply.array(3);
                 reply.bulk(b"master");
                 reply.integer(offset.cast_signed());
                 reply.array(replicas.len());
-                for replica in replicas.values() {
-                    let (host, port) = &replica.address;
+                for ((host, port), offset) in replicas {
                     reply.array(3);
                     reply.bulk(host.as_bytes());
                     reply.bulk(port.to_string().as_bytes());
-                    reply.bulk(replica.offset.to_string().as_bytes());
+                    reply.bulk(offset.to_string().as_bytes());
                 }
             }
         }
@@ -414,6 +427,23 @@ fn wait_for_token(
 }
 
 impl Shard {
+    /// The Redis and Valkey servers that follow this one.
+    pub(crate) fn redis_replicas(&self) -> Vec<ReplicaReport> {
+        self.stores.redis_feed().replicas(self.env.now().monotonic)
+    }
+
+    /// Whether a shutdown may have somebody to wait for. Once true, it stays so.
+    pub(crate) fn may_have_replicas(&self) -> bool {
+        self.replication.is_some() || self.stores.redis_feed().generation() > 0
+    }
+
+    /// The end of their stream, if this server has no other.
+    pub(super) fn offset_for_redis(&self) -> Option<u64> {
+        let open = self.stores.redis_feed().lock_current();
+        open.filter(|_| self.replication.is_none())
+            .map(|open| open.feed.kept().end)
+    }
+
     /// Where writes go.
     fn misdirected(&self) -> ErrorReply {
         let standing = self.replication_report().standing;

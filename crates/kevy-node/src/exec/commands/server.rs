@@ -15,6 +15,14 @@ const SERVER: NodeCommand = NodeCommand {
     ..ROW
 };
 
+const MODULE_HELP: &[&str] = &[
+    "MODULE <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+    "LIST",
+    "    Returns an empty list: kevy loads no modules.",
+    "HELP",
+    "    Lists the subcommands.",
+];
+
 /// The commands of this family.
 pub(super) const COMMANDS: &[NodeCommand] = &[
     NodeCommand {
@@ -55,6 +63,28 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         ..SERVER
     }
     .of(Kind::StepDown),
+    NodeCommand {
+        name: "module",
+        since: "4.0.0",
+        summary: "A container for commands about modules; kevy loads none.",
+        subcommands: &[
+            NodeCommand {
+                name: "list",
+                arity: 2,
+                flags: Flags::ADMIN.with(Flags::NOSCRIPT),
+                since: "4.0.0",
+                summary: "Returns an empty list.",
+                run: |_, session, _, reply| help(session, reply, &[]),
+                ..SERVER
+            },
+            NodeCommand {
+                group: "server",
+                run: |_, session, _, reply| help(session, reply, MODULE_HELP),
+                ..super::HELP
+            },
+        ],
+        ..SERVER
+    },
     NodeCommand {
         name: "acl",
         since: "6.0.0",
@@ -118,7 +148,7 @@ fn shutdown(
     _: &mut BytesMut,
 ) -> Answered {
     let mut save = None;
-    let mut is_now = shard.replication.is_none();
+    let mut is_now = !shard.may_have_replicas();
     for option in args.skip(1).iter() {
         match (
             is(option, "save"),

@@ -29,6 +29,9 @@ pub(crate) enum ControlMessage {
     ShutdownPrepared(TransactionId, bool),
     /// End that pause.
     ShutdownAborted,
+    /// Let clients' writes wait for a handover; `WritesHeld` answers.
+    HoldWrites,
+    WritesHeld,
     /// Another member has become the primary in this one's place, or this one has.
     DisconnectClients,
     /// The other members are to get the function libraries.

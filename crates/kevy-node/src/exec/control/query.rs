@@ -220,6 +220,7 @@ impl ClientFilter {
     pub(crate) fn suits(&self, session: &Session, now: Instant) -> bool {
         let age = now.saturating_since(session.client.since.monotonic);
         !self.none
+            && (self.subscribed.is_none() || !session.sync.is_replica)
             && self
                 .subscribed
                 .is_none_or(|subscribed| subscribed == session.subscribed.any())

@@ -5,6 +5,7 @@ use crate::base::Mutation;
 use crate::clients::{Asker, Selection};
 use crate::exec::parse::command_table::{Found, Handler};
 use crate::replication::Replication;
+use crate::replication::spool::{known_database, quoted, unreadable, unsupported};
 use crate::shard::Shard;
 use crate::store::Dependencies;
 use bytes::BytesMut;
@@ -22,8 +23,6 @@ use kevy_replicate::psync::Work;
 
 /// After how many bytes a turn applies no more, so that clients are served in between.
 const BYTES_PER_TURN: usize = 128 * 1024;
-/// How much of a name, a key or an error is quoted.
-const QUOTED_BYTES: usize = 128;
 /// Commands that change nothing that kevy has.
 const IGNORED: [&str; 3] = ["SCRIPT", "XCFGSET", "XIDMPRECORD"];
 
@@ -121,7 +120,7 @@ impl Shard {
         let limits = self.stores.own().keyspace.encoding_limits();
         self.exec.upstream.database = 0;
         self.exec.upstream.snapshot = Some(Box::new(Snapshot {
-            reader: FileReader::new(limits).passing_unsupported(),
+            reader: FileReader::new(limits),
             database: 0,
             keys: 0,
         }));
@@ -131,7 +130,6 @@ impl Shard {
 
     /// Takes the next bytes of the snapshot, or its end.
     fn load_snapshot(&mut self, chunk: Option<&[u8]>) -> Result<(), String> {
-        let unreadable = |fault| format!("its snapshot cannot be read: {fault}");
         let snapshot = self.exec.upstream.snapshot.take();
         let mut snapshot = snapshot.ok_or("its snapshot has no beginning")?;
         let Snapshot {
@@ -150,9 +148,6 @@ impl Shard {
                 Step::Item(item) => self.take_item(item)?,
                 Step::NeedsMore | Step::Ended => break,
             }
-        }
-        if reader.end().is_ok() && !reader.rest().is_empty() {
-            return Err("its snapshot goes on behind its end".into());
         }
         let is_whole = chunk.is_none();
         if is_whole {
@@ -177,12 +172,6 @@ impl Shard {
                 let load = RequestBuffer::from_slices([&b"FUNCTION"[..], b"LOAD", &code]);
                 self.apply_requests(&[load])?;
             }
-            Item::Unsupported(found) => {
-                let (key, kind) = (quoted(&found.key), found.kind);
-                return Err(format!(
-                    "the key \"{key}\" has the type {kind}, which kevy does not have"
-                ));
-            }
             Item::Version(_)
             | Item::Aux { .. }
             | Item::Database(_)
@@ -191,15 +180,14 @@ impl Shard {
             | Item::ModuleAux(_)
             | Item::Key(_)
             | Item::EmptyKey(_)
+            | Item::Unsupported(_)
             | Item::End { .. } => {}
         }
         Ok(())
     }
 
     fn database_of(&self, number: u64) -> Result<u32, String> {
-        let count = self.env.databases();
-        let known = u32::try_from(number).ok().filter(|number| *number < count);
-        known.ok_or_else(|| format!("it uses database {number}, and databases is {count} here"))
+        known_database(number, self.env.databases())
     }
 
     fn database_in(&self, word: &[u8]) -> Result<u32, String> {
@@ -254,10 +242,7 @@ impl Shard {
         } else if is("XNACK") && args.len() > 3 {
             return Ok(Action::Nack);
         } else if let Some(kind) = newer::unsupported_type(args) {
-            let (key, kind) = (quoted(args.at(1)), quoted(kind.as_bytes()));
-            return Err(format!(
-                "the key \"{key}\" has the type {kind}, which kevy does not have"
-            ));
+            return Err(unsupported(args.at(1), &kind));
         }
         let found = self.commands.find(args);
         let found = found.map_err(|_| "it has no such command, or not with these arguments")?;
@@ -295,6 +280,7 @@ impl Shard {
             Action::Select(database) => self.exec.upstream.database = *database,
             Action::Publish { sharded } => {
                 _ = self.clients.publish(args.at(1), args.at(2), *sharded);
+                self.clients.relay(args.at(1), args.at(2), *sharded, false);
             }
             Action::Nothing => {}
             Action::Nack => self
@@ -337,16 +323,24 @@ impl Shard {
         self.metrics.set_current_command(found.index);
         self.metrics.stats().count_call(found.index);
         let mut reply = BytesMut::new();
+        self.stores.effects().take_ambiguity();
         self.run_command(command, args, RespVersion::V2, &mut reply);
+        if self.stores.effects().take_ambiguity()
+            && let Some(replication) = &mut self.replication
+            && let count = replication.count_ambiguous_command()
+            && count.is_power_of_two()
+        {
+            tracing::warn!(
+                count,
+                "{} \"{}\" may have stored another result than at the source, which propagates the command and not its result. Check with kevy compare",
+                command.name.to_ascii_uppercase(),
+                quoted(args.at(1))
+            );
+        }
         self.show((self.exec.upstream.database, "primary"), found, args);
         match reply.strip_prefix(b"-") {
             Some(error) => Err(quoted(error.trim_ascii_end())),
             None => Ok(()),
         }
     }
-}
-
-fn quoted(bytes: &[u8]) -> String {
-    let shown = String::from_utf8_lossy(&bytes[..bytes.len().min(QUOTED_BYTES)]);
-    shown.replace(char::is_control, "?")
 }

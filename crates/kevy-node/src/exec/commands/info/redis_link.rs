@@ -30,6 +30,10 @@ pub(super) fn progress(report: &RedisReport) -> Vec<(&'static str, String)> {
     }
     fields.push(("master_sync_loaded_keys", report.loaded_keys.to_string()));
     fields.push((
+        "master_link_ambiguous_commands",
+        report.ambiguous_commands.to_string(),
+    ));
+    fields.push((
         "master_link_stopped",
         u8::from(status.is_halted).to_string(),
     ));
@@ -48,6 +52,7 @@ pub(super) fn value_of(report: &RedisReport, name: &str) -> Option<String> {
         "master_link_down_since_seconds" => status
             .down_for
             .map_or("-1".into(), |time| time.as_secs().to_string()),
+        "master_repl_offset" => position.map_or(0, |it| it.bytes).to_string(),
         "master_replid" => position?.id.clone(),
         "master_replid2" => former.map_or("0".repeat(40), |it| it.id.clone()),
         "second_repl_offset" => former.map_or("-1".into(), |it| (it.bytes + 1).to_string()),

@@ -7,6 +7,7 @@ use crate::replication::{RedisReport, ReplicationReport, Standing};
 use crate::shard::Shard;
 use kevy_proto::replication::HistoryId;
 use std::fmt::Write;
+use std::time::Duration;
 
 /// The section.
 pub(super) fn replication(shard: &Shard, total: &Total) -> String {
@@ -17,36 +18,65 @@ pub(super) fn replication(shard: &Shard, total: &Total) -> String {
         .collect();
     let redis = shard.shared.streams.redis.report();
     let mut text = match reports.first().map(|report| &report.standing) {
-        Some(Standing::Replica { .. }) => of_replica(&reports, redis.as_ref()),
+        Some(Standing::Replica { .. }) => of_replica(shard, &reports, redis.as_ref()),
         Some(Standing::Alone | Standing::Primary) | None => of_primary(shard, &reports),
     };
     for (name, value) in common(shard, &reports) {
-        let value = of_link(redis.as_ref(), name, value);
+        let value = of_feed(shard, name).unwrap_or_else(|| of_link(redis.as_ref(), name, value));
         text += &lines(&[(name, value)]);
     }
     text
 }
 
 fn of_primary(shard: &Shard, reports: &[ReplicationReport]) -> String {
-    let replicas = replicas_together(reports);
-    let mut text = section(
-        "Replication",
-        &[
-            ("role", "master".to_owned()),
-            ("connected_slaves", replicas.len().to_string()),
-        ],
-    );
+    section("Replication", &[("role", "master".to_owned())]) + &replicas(shard, reports)
+}
+
+fn replicas(shard: &Shard, reports: &[ReplicationReport]) -> String {
+    let row = |(host, port): &(String, u16), state, offset, lag: Duration| {
+        format!(
+            "ip={host},port={port},state={state},offset={offset},lag={}",
+            lag.as_secs()
+        )
+    };
+    let of_kevy = replicas_together(reports)
+        .into_values()
+        .map(|of| row(&of.address, of.state, of.offset, of.lag));
+    let of_redis = shard.redis_replicas().into_iter().map(|of| {
+        format!(
+            "{},type=redis,lag_bytes={}",
+            row(&of.address, of.state, of.offset, of.silence),
+            of.lag_bytes
+        )
+    });
+    let rows: Vec<String> = of_kevy.chain(of_redis).collect();
+    let mut text = lines(&[("connected_slaves", rows.len().to_string())]);
     if shard.env.settings().replication.min_replicas_to_write > 0 {
         let good = reports.iter().map(|report| report.good_replicas).min();
         let _ = write!(text, "min_slaves_good_slaves:{}\r\n", good.unwrap_or(0));
     }
-    for (at, replica) in replicas.values().enumerate() {
-        let (host, port) = &replica.address;
-        let (state, offset, lag) = (replica.state, replica.offset, replica.lag.as_secs());
-        let row = format!("ip={host},port={port},state={state},offset={offset},lag={lag}");
+    for (at, row) in rows.into_iter().enumerate() {
         text += &lines(&[(&format!("slave{at}"), row)]);
     }
     text
+}
+
+/// The value of a field on a server whose only stream is that for replicas of Redis.
+fn of_feed(shard: &Shard, name: &str) -> Option<String> {
+    let open = shard
+        .stores
+        .redis_feed()
+        .lock_current()
+        .filter(|_| shard.replication.is_none())?;
+    let kept = open.feed.kept();
+    Some(match name {
+        "master_replid" => open.feed.id(false),
+        "master_repl_offset" => kept.end.to_string(),
+        "repl_backlog_active" => "1".into(),
+        "repl_backlog_first_byte_offset" => (kept.start + 1).to_string(),
+        "repl_backlog_histlen" => (kept.end - kept.start).to_string(),
+        _ => return None,
+    })
 }
 
 /// `value`, unless the link to a Redis has its own.
@@ -56,7 +86,7 @@ fn of_link(redis: Option<&RedisReport>, name: &str, value: String) -> String {
         .unwrap_or(value)
 }
 
-fn of_replica(reports: &[ReplicationReport], redis: Option<&RedisReport>) -> String {
+fn of_replica(shard: &Shard, reports: &[ReplicationReport], redis: Option<&RedisReport>) -> String {
     let mut links = Vec::new();
     for report in reports {
         if let Standing::Replica { link, .. } = &report.standing {
@@ -100,11 +130,22 @@ fn of_replica(reports: &[ReplicationReport], redis: Option<&RedisReport>) -> Str
     for (name, value) in &mut fields {
         *value = of_link(redis, name, std::mem::take(value));
     }
-    let mut text = section("Replication", &fields);
-    text.push_str(
-        "slave_priority:100\r\nslave_read_only:1\r\nreplica_announced:1\r\nconnected_slaves:0\r\n",
-    );
-    text
+    let priority = shard
+        .env
+        .startup()
+        .replica_priority(shard.may_follow_redis());
+    fields.extend([
+        ("slave_priority", priority.to_string()),
+        ("slave_read_only", "1".into()),
+        ("replica_announced", "1".into()),
+    ]);
+    let is_elected = shard.follows_redis() && shard.env.elects();
+    let replicas = if is_elected {
+        replicas(shard, reports)
+    } else {
+        "connected_slaves:0\r\n".into()
+    };
+    section("Replication", &fields) + &replicas
 }
 
 fn common(shard: &Shard, reports: &[ReplicationReport]) -> Vec<(&'static str, String)> {

@@ -12,14 +12,13 @@ use kevy_engine::number::integer;
 use kevy_proto::resp::{Args, ErrorReply};
 use std::time::Duration;
 
-/// `REPLICAOF host port`, `REPLICAOF NO ONE`.
+/// `REPLICAOF host port`, `REPLICAOF NO ONE`. In a transaction, as Redis Sentinel sends it, the role changes after the commands on keys.
 pub(super) fn replica_of(
     shard: &mut Shard,
-    session: &mut Session,
+    _: &mut Session,
     args: Args<'_>,
     _: &mut BytesMut,
 ) -> Answered {
-    refuse_in_transaction(session)?;
     if shard.env.settings().cluster.enabled && shard.replication.is_none() {
         return Err(ErrorReply::text(
             "ERR REPLICAOF not allowed in cluster mode.",

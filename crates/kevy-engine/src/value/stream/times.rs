@@ -1,0 +1,95 @@
+//! When consumers were last seen and last active. The effects that rebuild a stream do not say so, and RDB version 10 has only the first.
+
+use super::{Consumer, Stream};
+use crate::keyspace::{Entry, Value};
+use crate::number::parse_i64;
+use crate::value::{Collection, EncodingLimits};
+use crate::{Effects, Keyspace};
+use alloc::vec::Vec;
+use kevy_proto::resp::Args;
+use kevy_proto::time::Now;
+
+/// The first word of `CONSUMER key group name seen active`, which follows a stream's effects in a snapshot file.
+const CONSUMER: &[u8] = b"CONSUMER";
+/// Stands before [`active_times`]: as the name of an auxiliary field before the key in a file, and behind the value in a payload.
+/// Redis ignores both.
+pub(crate) const ACTIVE_TIMES: &[u8] = b"kevy-active";
+const NEVER: i64 = -1;
+
+fn consumers(entry: &Entry) -> impl Iterator<Item = (&[u8], &Consumer)> {
+    let stream = match entry {
+        Entry::Object(object) => Stream::view(object.value()),
+        Entry::String(_) => None,
+    };
+    let groups = stream.into_iter().flat_map(Stream::groups);
+    groups.flat_map(|(name, group)| group.consumers().map(move |consumer| (name, consumer)))
+}
+
+/// Emits the times of the consumers of `entry`, which the file has under `key`.
+#[inline]
+pub(crate) fn emit(entry: &Entry, key: &[u8], effects: &mut Effects) {
+    for (group, consumer) in consumers(entry) {
+        let [mut seen, mut active] = [itoa::Buffer::new(); 2];
+        let seen = seen.format(consumer.seen_ms).as_bytes();
+        let active = active
+            .format(consumer.active_ms.unwrap_or(NEVER))
+            .as_bytes();
+        effects.emit(&[CONSUMER, key, group, consumer.name(), seen, active]);
+    }
+}
+
+impl Keyspace {
+    /// Takes the times of a consumer, if that is what a request of a snapshot says. Returns whether it is.
+    #[inline]
+    pub fn restore_consumer(&mut self, request: Args<'_>, now: Now) -> bool {
+        if request.len() != 6 || request.at(0) != CONSUMER {
+            return false;
+        }
+        let (Some(seen_ms), Some(active_ms)) = (parse_i64(request.at(4)), parse_i64(request.at(5)))
+        else {
+            return false;
+        };
+        // A large stream is written over some time, so the times may be those of a consumer that came later.
+        let restore = |stream: &mut Stream, _: &EncodingLimits| {
+            stream.edit_group(request.at(2), |_, group| {
+                group.set_times(
+                    request.at(3),
+                    seen_ms,
+                    (active_ms != NEVER).then_some(active_ms),
+                );
+            })
+        };
+        self.edit(request.at(1), now, &mut Effects::off(), restore)
+            .is_ok()
+    }
+}
+
+/// Eight bytes for each consumer, unless a reader would assume the right times anyway.
+#[inline]
+pub(crate) fn active_times(entry: &Entry) -> Option<Vec<u8>> {
+    let is_assumed = |of: &Consumer| of.active_ms == (of.pending_len() > 0).then_some(of.seen_ms);
+    let all = || consumers(entry).map(|(_, consumer)| consumer);
+    let times = || all().flat_map(|of| of.active_ms.unwrap_or(NEVER).to_le_bytes());
+    (!all().all(is_assumed)).then(|| times().collect())
+}
+
+/// Takes [`active_times`], if they fit `value`.
+pub(crate) fn restore_active_times(value: &mut Value, times: &[u8]) {
+    let Some(stream) = Stream::view_mut(value) else {
+        return;
+    };
+    let groups = stream.groups().flat_map(|(name, group)| {
+        let named = move |of: &Consumer| (name.to_vec(), of.name().to_vec(), of.seen_ms);
+        group.consumers().map(named)
+    });
+    let (all, (times, _)) = (groups.collect::<Vec<_>>(), times.as_chunks());
+    if all.len() != times.len() {
+        return;
+    }
+    for ((group, name, seen_ms), time) in all.into_iter().zip(times) {
+        let active_ms = Some(i64::from_le_bytes(*time)).filter(|at_ms| *at_ms >= 0);
+        stream.edit_group(&group, |_, group| {
+            group.set_times(&name, seen_ms, active_ms);
+        });
+    }
+}

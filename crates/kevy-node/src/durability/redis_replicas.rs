@@ -1,0 +1,165 @@
+//! The sessions of Redis and Valkey servers that follow this one. After its dump, which is sent as a backup, each gets the feed as fast as it
+//! reads. They count for no `WAIT` and no quorum.
+
+use super::Durability;
+use super::dump::WAITING_BYTES;
+use crate::base::{Env, Slot};
+use crate::clients::{Clients, Session, State};
+use crate::store::Stores;
+use bytes::BytesMut;
+use kevy_proto::ids::ConnectionId;
+use kevy_proto::time::Instant;
+
+/// One such session.
+#[derive(Debug)]
+pub(super) struct RedisReplica {
+    connection: ConnectionId,
+    slot: Slot,
+    /// Of the feed that it follows.
+    generation: u64,
+}
+
+impl Durability {
+    /// From now on the session gets the feed of `generation`, behind the reply to its `PSYNC`.
+    pub(crate) fn begin_redis_replica(
+        &mut self,
+        session: &mut Session,
+        generation: u64,
+        reply: &str,
+    ) {
+        session.replies.push(BytesMut::from(reply.as_bytes()));
+        session.state = State::Blocked;
+        (session.sync.is_sending, session.sync.is_replica) = (true, true);
+        self.redis_replicas.push(RedisReplica {
+            connection: session.id,
+            slot: session.slot,
+            generation,
+        });
+    }
+
+    #[inline]
+    pub(crate) fn has_redis_replicas(&self) -> bool {
+        !self.redis_replicas.is_empty()
+    }
+
+    pub(crate) fn redis_replica_slots(&self, clients: &Clients) -> Vec<Slot> {
+        let sessions = self
+            .redis_replicas
+            .iter()
+            .filter_map(|of| of.session(clients));
+        sessions.map(|session| session.slot).collect()
+    }
+
+    /// Takes their acknowledgements and sends them more. Once a turn. Returns the sessions that must be closed.
+    pub(crate) fn drive_redis_replicas(
+        &mut self,
+        env: &mut Env,
+        stores: &Stores,
+        clients: &mut Clients,
+    ) -> Vec<Slot> {
+        stores.redis_feed().handle_time(env);
+        let mut failed = Vec::new();
+        self.redis_replicas.retain(|replica| {
+            let session = clients.session_mut(replica.slot).filter(|of| of.id == replica.connection);
+            let is_dumping = self.backups.iter().any(|of| of.is_for(replica.connection));
+            let result = session.map_or(Err(CLOSED), |session| replica.advance(env, stores, session, is_dumping));
+            match result {
+                Ok(false) => {}
+                Ok(true) => clients.announce_output(env, replica.slot),
+                Err(reason) => {
+                    tracing::warn!(client = %replica.connection, "Lost a replica of Redis: {reason}");
+                    failed.extend(replica.session(clients).map(|session| session.slot));
+                    if let Some(mut open) = stores.redis_feed().lock(replica.generation) {
+                        open.feed.handle_closed(replica.connection.0, env.now().monotonic);
+                    }
+                }
+            }
+            result.is_ok()
+        });
+        failed
+    }
+
+    /// When [`Durability::drive_redis_replicas`] is due. A replica that reads wakes the shard, and so does a cut.
+    pub(crate) fn redis_replicas_deadline(
+        &self,
+        env: &Env,
+        stores: &Stores,
+        clients: &Clients,
+    ) -> Option<Instant> {
+        let open = self
+            .has_redis_replicas()
+            .then(|| stores.redis_feed().lock_current())??;
+        let is_due = |of: &RedisReplica| {
+            open.feed.has_output(of.connection.0)
+                && of
+                    .session(clients)
+                    .is_none_or(|session| room_bytes(session) > 0)
+        };
+        let now = self
+            .redis_replicas
+            .iter()
+            .any(is_due)
+            .then_some(env.now().monotonic);
+        now.or(open.feed.deadline())
+    }
+}
+
+const CLOSED: &str = "the connection was closed";
+
+fn room_bytes(session: &Session) -> usize {
+    WAITING_BYTES.saturating_sub(session.replies.len_bytes())
+}
+
+impl RedisReplica {
+    fn session<'a>(&self, clients: &'a Clients) -> Option<&'a Session> {
+        clients
+            .session(self.slot)
+            .filter(|of| of.id == self.connection)
+    }
+
+    /// Returns whether it has got more output.
+    fn advance(
+        &self,
+        env: &mut Env,
+        stores: &Stores,
+        session: &mut Session,
+        is_dumping: bool,
+    ) -> Result<bool, &'static str> {
+        if session.is_output_closed || session.is_input_closed || session.state == State::Draining {
+            return Err(CLOSED);
+        }
+        let (number, now) = (self.connection.0, env.now().monotonic);
+        let mut open = stores
+            .redis_feed()
+            .lock(self.generation)
+            .ok_or("its stream has ended")?;
+        if !is_dumping {
+            open.feed.end_dump(number, now);
+        }
+        open.feed.handle_input(number, &mut session.input, now)?;
+        if std::mem::take(&mut session.is_throttled) {
+            env.sockets().read_again(self.slot);
+        }
+        let (mut pieces, mut room) = (Vec::new(), room_bytes(session));
+        while let piece = open.feed.poll_transmit(number, room, now)?
+            && !piece.is_empty()
+        {
+            room -= piece.len();
+            pieces.push(piece);
+        }
+        if pieces.is_empty() {
+            return Ok(false);
+        }
+        // As any reply, it tells nothing that a crash or a failover could still undo.
+        for (id, commit) in env.all_shards().zip(&open.commits) {
+            if !stores.watermark(id).is_settled(*commit) {
+                session.dependencies.add(id, *commit, None);
+            }
+        }
+        drop(open);
+        pieces
+            .into_iter()
+            .for_each(|piece| session.replies.push(piece.into()));
+        Ok(true)
+    }
+}

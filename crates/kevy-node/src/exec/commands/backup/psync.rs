@@ -1,0 +1,121 @@
+//! `PSYNC id offset`: a Redis or a Valkey begins to follow this server, or goes on.
+
+use super::refusal_of_listener;
+use crate::clients::Session;
+use crate::exec::commands::{Answered, Outcome, integer};
+use crate::shard::Shard;
+use bytes::BytesMut;
+use kevy_proto::resp::{Args, ErrorReply};
+use kevy_replicate::psync::Applicant;
+
+const FIELD_DEADLINES: ErrorReply = ErrorReply::text(
+    "ERR fields of hashes have deadlines, which need Redis 7.4 or Valkey 9. If this replica is a Redis 7.4, send it REPLICAOF NO ONE and then REPLICAOF again",
+);
+
+/// Runs as a unit with the permit and every store, so the dump and the stream meet at one place in the order.
+pub(super) fn psync(
+    shard: &mut Shard,
+    session: &mut Session,
+    args: Args<'_>,
+    _: &mut BytesMut,
+) -> Answered {
+    let next = integer(args.at(2))?;
+    if let Some(error) =
+        refusal_of_listener(session).or_else(|| shard.refusal_of_psync(session, args))
+    {
+        return Err(error);
+    }
+    let peer = session
+        .peer
+        .address
+        .rsplit_once(':')
+        .map_or("", |(host, _)| host);
+    let host = session
+        .sync
+        .ip
+        .map_or_else(|| peer.trim_matches(['[', ']']).into(), |ip| ip.to_string());
+    let applicant = Applicant::new(session.id.0, (host, session.sync.port), args.at(1), next)
+        .knowing_field_deadlines(session.sync.knows_field_deadlines);
+    if !shard.continue_for(session, &applicant) {
+        shard.begin_full_sync_for(session, &applicant)?;
+    }
+    Ok(Outcome::Later)
+}
+
+impl Shard {
+    fn refusal_of_psync(&self, session: &Session, args: Args<'_>) -> Option<ErrorReply> {
+        let is_full = self
+            .stores
+            .redis_feed()
+            .lock_current()
+            .is_some_and(|open| !open.feed.has_room());
+        Some(ErrorReply::text(if args.len() > 3 {
+            "ERR kevy does not take over by PSYNC FAILOVER: send it REPLICAOF NO ONE"
+        } else if !session.sync.knows_mark || session.sync.omits_keys {
+            "ERR PSYNC needs REPLCONF capa eof, and no filter"
+        } else if !self.durability.has_log() || self.durability.saves_dumps() {
+            "ERR replication needs the log ([persistence] aof = true, or CONFIG SET appendonly yes)"
+        } else if self.env.has_scopes() {
+            "ERR no member with [cluster] scopes writes all keys, so Redis cannot follow one: use kevy backup"
+        } else if self.is_replica() || self.follows_redis() {
+            "NOMASTERLINK this kevy is a replica, and Redis can follow only a primary"
+        } else if is_full {
+            "ERR too many replicas of Redis follow this server"
+        } else {
+            return None;
+        }))
+    }
+
+    fn continue_for(&mut self, session: &mut Session, applicant: &Applicant) -> bool {
+        let (generation, id) = (self.stores.redis_feed().generation(), self.env.id());
+        let reply = self
+            .stores
+            .redis_feed()
+            .lock(generation)
+            .and_then(|mut open| {
+                open.add_reader(id);
+                open.feed.continue_for(applicant, self.env.now().monotonic)
+            });
+        if let Some(reply) = &reply {
+            tracing::info!(client = %session.id, address = session.peer.address, "A replica of Redis continues");
+            self.metrics.stats().partial_syncs += 1;
+            self.durability
+                .begin_redis_replica(session, generation, reply);
+        }
+        reply.is_some()
+    }
+
+    fn begin_full_sync_for(
+        &mut self,
+        session: &mut Session,
+        applicant: &Applicant,
+    ) -> Result<(), ErrorReply> {
+        self.refusal_of_backup(false).map_or(Ok(()), Err)?;
+        let has_deadlines = self
+            .env
+            .all_shards()
+            .any(|id| self.stores.get(id).keyspace.has_field_deadlines());
+        if has_deadlines && applicant.may_lack_field_deadlines() {
+            return Err(FIELD_DEADLINES);
+        }
+        let (mut reply, id, now) = (String::new(), self.env.id(), self.env.now().monotonic);
+        let generation = self.stores.open_redis_feed(&mut self.env, |open| {
+            open.add_reader(id);
+            reply = open.feed.begin_dump(applicant, has_deadlines, now);
+        });
+        // The pieces that large renames have staged so far are in no dump.
+        for id in self.env.all_shards() {
+            let (store, effects) = self.stores.with_effects(id);
+            effects.want(true);
+            store.keyspace.cancel_stagings(|_| true, effects);
+            self.record_effects(id);
+        }
+        tracing::info!(client = %session.id, address = session.peer.address, "A replica of Redis gets a full sync");
+        self.metrics.stats().full_syncs += 1;
+        let dump = self.begin_dump_for(session);
+        self.durability
+            .begin_redis_replica(session, generation, &reply);
+        self.durability.begin_backup(&mut self.env, session, dump);
+        Ok(())
+    }
+}

@@ -1,0 +1,130 @@
+//! How a change goes on when the other node has answered.
+
+use super::{ELECTED, Fence, Next, Step, address};
+use crate::base::Env;
+use crate::replication::Replication;
+use crate::replication::events::{Event, Notice};
+use crate::replication::node::ShardMessage;
+use crate::replication::requests::RoleWish;
+use crate::replication::upstream::Upstream;
+use kevy_proto::replication::Epoch;
+use kevy_replicate::psync::{Identity, identify};
+
+impl Replication {
+    /// What the other node has answered.
+    pub(in crate::replication) fn take_node_answer(
+        &mut self,
+        env: &Env,
+        answer: Result<&[u8], &str>,
+    ) {
+        let elects = env.elects();
+        let Some(change) = self.change() else {
+            return;
+        };
+        match (change.step.clone(), change.wish.clone(), answer) {
+            (Step::Asking, RoleWish::Follow { .. }, Err(why)) if elects => {
+                self.fail_change(&format!("no Redis answers there ({why}), and {ELECTED}"));
+            }
+            (Step::Asking | Step::Promoting(_), _, Err(why)) => {
+                let why = format!("the other node cannot be reached: {why}");
+                self.fail_change(&why);
+            }
+            (
+                Step::Asking,
+                RoleWish::FailOver {
+                    host,
+                    port,
+                    timeout,
+                },
+                Ok(text),
+            ) if elects => {
+                self.forget_asked_node();
+                let change = self.take_change();
+                if let Some(caller) = change.and_then(|change| change.caller) {
+                    let name = field(text, "election_node_id").map(str::to_owned);
+                    let address = address(&host, port);
+                    self.tell_election(Notice::TargetNamed(caller, name, address, timeout));
+                }
+            }
+            (Step::Asking, wish, Ok(text)) => self.take_port_base(env, &wish, text),
+            (Step::Promoting(upstream), _, Ok(text)) => {
+                if text.starts_with(b"+OK") {
+                    self.begin_following(env, upstream, Epoch(0));
+                } else {
+                    let text = String::from_utf8_lossy(text);
+                    let why = format!("the target did not become primary: {}", text.trim_end());
+                    self.fail_change(&why);
+                }
+            }
+            (
+                Step::Holding { .. }
+                | Step::Fencing { .. }
+                | Step::HandingOver { .. }
+                | Step::Stopping { .. }
+                | Step::Beginning { .. },
+                ..,
+            ) => {}
+        }
+    }
+
+    fn take_port_base(&mut self, env: &Env, wish: &RoleWish, text: &[u8]) {
+        let (RoleWish::Follow { host, port } | RoleWish::FailOver { host, port, .. }) = wish else {
+            return;
+        };
+        let upstream = |port_base| Upstream {
+            host: host.clone(),
+            port_base,
+        };
+        let is_target = matches!(wish, RoleWish::FailOver { .. });
+        let next = match identify(text) {
+            Identity::Kevy(_) | Identity::StandaloneKevy if env.elects() => {
+                return self.fail_change(&format!("{host}:{port} is a kevy, and {ELECTED}"));
+            }
+            Identity::Kevy(port_base) => Next::Follow(upstream(port_base), Epoch(0)),
+            Identity::Redis if !is_target => Next::FollowRedis(upstream(*port)),
+            Identity::Unknown if let Some(error) = text.strip_prefix(b"-") => {
+                let error = String::from_utf8_lossy(error.trim_ascii_end());
+                return self.fail_change(&format!("{host}:{port} answers {error}"));
+            }
+            Identity::Redis | Identity::StandaloneKevy | Identity::Unknown => {
+                let why = format!(
+                    "{host}:{port} accepts no replicas. Give the client port of a kevy server whose [replication] role is not \"standalone\""
+                );
+                return self.fail_change(&why);
+            }
+        };
+        if is_target && field(text, "role") != Some("slave") {
+            return self.fail_change(&format!("{host}:{port} is not a replica"));
+        }
+        self.forget_group(env);
+        let shards = env.shards();
+        if !is_target && self.is_replica() {
+            if let Some(change) = self.change_mut() {
+                change.until = None;
+                change.step = Step::Stopping { left: 0, next };
+            }
+            return self.stop_following_if_still(env);
+        }
+        let (left, to) = (shards, address(host, *port));
+        let (step, event) = if is_target {
+            (Step::Holding { left, next, to }, Event::HoldWrites)
+        } else {
+            (
+                Step::Fencing { left, next },
+                Event::ToAllShards(ShardMessage::Fence(Fence::Demotion)),
+            )
+        };
+        if let Some(change) = self.change_mut() {
+            change.step = step;
+            change.until = change.until.filter(|_| is_target);
+        }
+        self.events.push(event);
+    }
+}
+
+/// A field of an `INFO` text.
+fn field<'a>(text: &'a [u8], name: &str) -> Option<&'a str> {
+    let text = std::str::from_utf8(text).ok()?;
+    let mut lines = text.lines();
+    lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+}

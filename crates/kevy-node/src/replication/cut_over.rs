@@ -1,0 +1,41 @@
+//! The branch that begins with a cut-over says in its id whom the node followed. A restart finds that in the log, with the writes
+//! that following the same server again would discard.
+
+use super::upstream::Upstream;
+use kevy_proto::replication::HistoryId;
+
+/// FNV-1a, which every release computes alike.
+fn fingerprint(upstream: &Upstream) -> u32 {
+    let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+    upstream.to_string().bytes().fold(0x811c_9dc5, mix)
+}
+
+/// An id that names two servers: the one that was followed last, and the one of the configuration.
+pub(super) fn branch_after(servers: [&Upstream; 2], random: u64) -> HistoryId {
+    let [first, second] = servers.map(|server| u128::from(fingerprint(server)));
+    HistoryId(first << 96 | second << 64 | u128::from(random))
+}
+
+/// Whether `branch` began with a cut-over from `upstream`.
+pub(super) fn is_after(branch: HistoryId, upstream: &Upstream) -> bool {
+    [96, 64]
+        .map(|shift| (branch.0 >> shift) as u32)
+        .contains(&fingerprint(upstream))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_branch_names_its_two_servers_and_no_other() {
+        let servers =
+            ["old:6379", "old:6380", "new:6379"].map(|text| Upstream::parse(text).unwrap());
+        let branch = branch_after([&servers[0], &servers[1]], 7);
+        assert_eq!(branch.0 >> 96, 0xec4b_3393);
+        assert_eq!(
+            servers.map(|server| is_after(branch, &server)),
+            [true, true, false]
+        );
+    }
+}

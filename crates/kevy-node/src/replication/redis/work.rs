@@ -1,0 +1,200 @@
+//! What comes over the link: a snapshot goes to the spool, and from there, like the stream, to whoever applies it.
+
+use super::{Load, Redis, RedisStep};
+use crate::base::Env;
+use crate::replication::change::{Next, Step};
+use crate::replication::discarding::redis_branch;
+use crate::replication::events::Event;
+use crate::replication::upstream::Upstream;
+use crate::replication::{Context, Replication};
+use crate::store::Dependencies;
+use kevy_log::DiskResult;
+use kevy_proto::replication::Epoch;
+use kevy_replicate::psync::{Effect, Psync, Work};
+
+/// How many units wait for the logs one by one. Later ones join the last.
+const UNLOGGED_UNITS: usize = 64;
+/// How much of a snapshot a turn checks or loads.
+const SNAPSHOT_BYTES_PER_TURN: usize = 128 * 1024;
+
+impl Replication {
+    /// Does what the link wants done, but for applying.
+    pub(crate) fn drive_redis(&mut self, cx: &mut Context<'_>) {
+        let now = cx.env.now().monotonic;
+        let Some(redis) = &mut self.redis else {
+            return;
+        };
+        redis.note_logged(cx.stores);
+        let Some(psync) = &mut redis.psync else {
+            return;
+        };
+        if redis.load == Load::Replicating && redis.unlogged.is_empty() {
+            redis.load = Load::Whole;
+            psync.installed(now);
+        }
+        psync.handle_time(now);
+        self.spool_snapshot(cx.env);
+        if self.spool.is_whole() && self.is_replica() && !self.is_partially_synced {
+            self.hide_partial_sync();
+        }
+        while let Some(effect) = self.psync_mut().and_then(Psync::poll_effect) {
+            self.take_redis_effect(cx.env, effect);
+        }
+    }
+
+    pub(in crate::replication) fn has_snapshot_to_spool(&self) -> bool {
+        self.psync()
+            .is_some_and(|psync| psync.is_loading() && psync.has_work())
+            && self.spool.has_room()
+    }
+
+    fn spool_snapshot(&mut self, env: &Env) {
+        let (now, mut spent_bytes) = (env.now().monotonic, 0);
+        while self.has_snapshot_to_spool()
+            && spent_bytes < SNAPSHOT_BYTES_PER_TURN
+            && let Some(psync) = self.redis.as_deref_mut().and_then(Redis::psync_mut)
+            && let Some(work) = psync.poll_work(now)
+        {
+            if let Work::Chunk(chunk) = &work {
+                spent_bytes += chunk.len();
+            }
+            if let Err(reason) = self.spool.receive(&work, env.databases()) {
+                psync.halt(reason, now);
+            }
+        }
+        if let Some(psync) = self.redis.as_deref_mut().and_then(Redis::psync_mut)
+            && !(self.spool.is_idle() || psync.is_loading() || psync.is_installing())
+        {
+            psync.forget_position();
+            self.spool.clear();
+        }
+    }
+
+    pub(in crate::replication) fn handle_spool(&mut self, env: &Env, result: DiskResult) {
+        if let Err(reason) = self.spool.handle_disk(result) {
+            self.spool.clear();
+            if let Some(psync) = self
+                .psync_mut()
+                .filter(|of| of.is_loading() || of.is_installing())
+            {
+                psync.retry(reason, env.now().monotonic);
+            } else if let Some(psync) = self.psync_mut() {
+                psync.forget_position();
+            }
+        }
+    }
+
+    fn take_redis_effect(&mut self, env: &mut Env, effect: Effect) {
+        let Some(upstream) = self.redis_upstream().cloned() else {
+            return;
+        };
+        match effect {
+            Effect::Connect(link) => self.connect(link, upstream.to_string()),
+            Effect::Disconnect(link) => self.close_upstream(env, link),
+            Effect::IsKevy(_) if self.is_changing() => self.resume_following(env),
+            Effect::IsKevy(port_base) => {
+                let upstream = Upstream {
+                    port_base,
+                    ..upstream
+                };
+                self.restart_discovery(env, Some(&upstream));
+                self.recall_members(env);
+                self.begin_decided_change(env, Next::Follow(upstream, Epoch(0)));
+            }
+            Effect::FullSync => tracing::info!("Full sync: {upstream} sends a snapshot"),
+            Effect::PartialSync => tracing::info!("Partial resync: {upstream} continues"),
+            Effect::Failed(reason)
+                if env.followed().group.is_some() && !env.logs_refusal(&reason) => {}
+            Effect::Failed(reason) => {
+                tracing::warn!("The link to {upstream} is down, retrying: {reason}");
+            }
+            Effect::Halted(reason) => tracing::error!(
+                "The link to {upstream} has stopped: {reason}. Remove the cause and repeat REPLICAOF"
+            ),
+        }
+    }
+
+    /// Whether something of the primary's can be applied. A replica's snapshot waits until the checkpoint is on disk.
+    pub(crate) fn has_redis_work(&self) -> bool {
+        let Some(psync) = self.psync() else {
+            return false;
+        };
+        // Shard 0 knows of a fence before any shard has reported where it has stopped.
+        let is_fenced = self.fence.is_some()
+            || self
+                .change()
+                .is_some_and(|of| matches!(of.step, Step::Holding { .. } | Step::Fencing { .. }));
+        let may_load = self.is_hidden_everywhere && self.is_partially_synced || !self.is_replica();
+        !is_fenced
+            && if psync.is_installing() {
+                self.spool.has_work() && may_load
+            } else {
+                psync.has_work() && !psync.is_loading()
+            }
+    }
+
+    /// The next thing to apply. [`Self::end_redis_work`] must follow.
+    pub(crate) fn poll_redis_work(&mut self, env: &Env) -> Option<Work> {
+        let has_work = self.has_redis_work();
+        let redis = self.redis.as_mut().filter(|_| has_work)?;
+        let psync = redis.psync.as_mut()?;
+        if !psync.is_installing() {
+            return psync.poll_work(env.now().monotonic);
+        }
+        if env.elects() {
+            redis.load = Load::Partial;
+        }
+        redis.ambiguous_commands = 0;
+        self.spool
+            .poll_work(env.large_value_bytes().unwrap_or(SNAPSHOT_BYTES_PER_TURN))
+    }
+
+    /// A command may have stored another result than at the source. Returns how many have.
+    pub(crate) fn count_ambiguous_command(&mut self) -> u64 {
+        self.redis.as_mut().map_or(0, |redis| {
+            redis.ambiguous_commands += 1;
+            redis.ambiguous_commands
+        })
+    }
+
+    /// The last work is applied, or why it cannot be.
+    pub(crate) fn end_redis_work(&mut self, env: &Env, result: Result<(), String>) {
+        match (self.psync_mut(), result) {
+            (Some(psync), Ok(())) => psync.applied(),
+            (Some(psync), Err(reason)) => psync.halt(reason, env.now().monotonic),
+            (None, _) => {}
+        }
+    }
+
+    /// A unit has ended. Its offset is acknowledged once `commits` are in the logs.
+    pub(crate) fn end_redis_unit(&mut self, mut commits: Dependencies) {
+        let offset = self.psync().and_then(Psync::applied_bytes);
+        let Some(redis) = &mut self.redis else {
+            return;
+        };
+        if redis.unlogged.len() == UNLOGGED_UNITS
+            && let Some((_, earlier)) = redis.unlogged.pop_back()
+        {
+            commits.merge(&earlier);
+        }
+        redis.unlogged.push_back((offset, commits));
+    }
+
+    /// So many keys of the snapshot are loaded; whether those are all.
+    pub(crate) fn note_loaded_keys(&mut self, env: &mut Env, keys: u64, is_whole: bool) {
+        let Some(redis) = &mut self.redis else {
+            return;
+        };
+        redis.loaded_keys = keys;
+        if is_whole {
+            tracing::info!(keys, "The primary's snapshot is loaded");
+        }
+        if is_whole && env.elects() {
+            redis.load = Load::Replicating;
+        } else if is_whole {
+            let high = u128::from(env.rng().next_u64());
+            let branch = redis_branch(high << 64 | u128::from(env.rng().next_u64()));
+            self.events.push(Event::Redis(RedisStep::Loaded(branch)));
+        }
+    }
+}

@@ -1,0 +1,325 @@
+//! While a Redis or a Valkey follows this server, each store also keeps its commits as commands. A cut joins those of all stores
+//! into one transaction of the [`Feed`] (decision 0027).
+
+use super::Stores;
+use crate::base::{Env, Mutation};
+use kevy_config::Settings;
+use kevy_engine::keyspace::ExpiryMode;
+use kevy_engine::{Effects, Keyspace};
+use kevy_log::{Effect, Replayer};
+use kevy_proto::ids::ShardId;
+use kevy_proto::log::{Requests, is_label, key_of_effect, split_effect};
+use kevy_proto::pacing::Pacer;
+use kevy_proto::resp::Args;
+use kevy_proto::time::{Instant, Now};
+use kevy_replicate::psync::{Feed, Lags, ReplicaReport, Segment};
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+/// How much a store, or the publishers, may add between two cuts. A slow script puts those off.
+const UNCUT_BYTES: usize = 2 << 30;
+const TOO_MUCH: &str = "more than 2 GiB were written at once";
+
+/// The feed of the process, while there is one.
+#[derive(Debug, Default)]
+pub(crate) struct RedisFeed {
+    /// Counts its openings and closings: odd while it is open.
+    generation: AtomicU64,
+    /// Something was written behind the last cut. The shard that sets this takes the next one.
+    has_news: AtomicBool,
+    open: Mutex<Option<OpenFeed>>,
+}
+
+#[derive(Debug)]
+pub(crate) struct OpenFeed {
+    pub(crate) feed: Feed,
+    /// By store: its last commit in the feed.
+    pub(crate) commits: Vec<u64>,
+    /// The shards that have served a replica.
+    readers: Vec<ShardId>,
+    pacer: Pacer,
+}
+
+/// One store's commits since the last cut.
+#[derive(Debug)]
+pub(super) struct Tap {
+    generation: u64,
+    segment: Segment,
+    /// For replaying commands that do not depend on the time.
+    now: Now,
+}
+
+impl RedisFeed {
+    /// Tells one feed from the next.
+    #[inline]
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation.load(SeqCst)
+    }
+
+    #[inline]
+    pub(crate) fn is_open(&self) -> bool {
+        self.generation() % 2 == 1
+    }
+
+    /// The feed, if it is still that of `generation`.
+    pub(crate) fn lock(&self, generation: u64) -> Option<MappedMutexGuard<'_, OpenFeed>> {
+        let guard = self.open.lock();
+        MutexGuard::try_map(guard, |open| {
+            open.as_mut().filter(|_| self.generation() == generation)
+        })
+        .ok()
+    }
+
+    pub(crate) fn lock_current(&self) -> Option<MappedMutexGuard<'_, OpenFeed>> {
+        self.is_open().then(|| self.lock(self.generation()))?
+    }
+
+    /// Ends the stream. Its replicas are disconnected, and need a full sync.
+    pub(crate) fn close(&self, why: &str) {
+        self.close_if(why, |_| true);
+    }
+
+    fn close_if(&self, why: &str, is_over: impl FnOnce(&mut OpenFeed) -> bool) {
+        let mut open = self.open.lock();
+        if open.take_if(is_over).is_some() {
+            self.generation.fetch_add(1, SeqCst);
+            tracing::info!("The stream for replicas of Redis has ended: {why}");
+        }
+    }
+
+    /// The replicas that are connected.
+    pub(crate) fn replicas(&self, now: Instant) -> Vec<ReplicaReport> {
+        let open = self.lock_current();
+        open.map(|open| open.feed.reports(self.has_news.load(SeqCst), now))
+            .unwrap_or_default()
+    }
+
+    /// Lets the feed send and forget what is due, and ends it once no replica could go on with it.
+    pub(crate) fn handle_time(&self, env: &mut Env) {
+        self.close_if("no replica could continue it", |open| {
+            if open
+                .feed
+                .handle_time(lags(env.settings()), env.now().monotonic)
+            {
+                open.wake_readers(env);
+            }
+            open.feed.is_unused()
+        });
+    }
+
+    /// Whether this is the first write behind the last cut.
+    fn note_news(&self) -> bool {
+        !self.has_news.load(Relaxed) && !self.has_news.swap(true, SeqCst)
+    }
+}
+
+fn lags(settings: &Settings) -> Lags {
+    let hard_bytes = settings
+        .server
+        .client_output_buffer_limit
+        .replica
+        .hard_bytes;
+    let connected = if hard_bytes == 0 {
+        u64::MAX
+    } else {
+        hard_bytes
+    };
+    Lags::new(connected, settings.replication.replication_buffer_size)
+}
+
+impl OpenFeed {
+    pub(crate) fn add_reader(&mut self, shard: ShardId) {
+        if !self.readers.contains(&shard) {
+            self.readers.push(shard);
+        }
+    }
+
+    fn wake_readers(&self, env: &mut Env) {
+        let own = env.id();
+        self.readers
+            .iter()
+            .filter(|id| **id != own)
+            .for_each(|id| env.wake(*id));
+    }
+}
+
+impl Tap {
+    fn take(&mut self, effect: Args<'_>) {
+        let (database, command) = split_effect(effect);
+        if key_of_effect(effect).is_none() {
+            self.segment.push_barrier(database, command);
+        } else if command.at(0) == b"RESTORE" {
+            self.take_restored(effect);
+        } else if !is_label(command) {
+            self.segment.push(database, command);
+        }
+    }
+
+    /// The replica may not know the version of the payload, so it gets the commands that build the value.
+    #[cold]
+    fn take_restored(&mut self, effect: Args<'_>) {
+        let (mut scratch, mut effects) = (Keyspace::new(0), Effects::on());
+        scratch.set_expiry_mode(ExpiryMode::Ignore);
+        let restore = |effect| {
+            Replayer::default().apply_effect(&mut scratch, &mut Effects::off(), effect, self.now)
+        };
+        Effect::parse(effect)
+            .and_then(restore)
+            .expect("an effect can be replayed");
+        let (database, command) = split_effect(effect);
+        if let Some(entry) = scratch.held(command.at(1)) {
+            entry.emit_effects(&mut effects);
+        }
+        effects
+            .iter()
+            .for_each(|command| self.segment.push(database, command));
+    }
+}
+
+impl Stores {
+    #[inline]
+    pub(crate) fn redis_feed(&self) -> &RedisFeed {
+        &self.shared.redis_feed
+    }
+
+    /// Makes the feed end at the present state, and opens one if there is none. Returns its generation. All stores are latched, and have
+    /// nothing staged or queued.
+    pub(crate) fn open_redis_feed(
+        &mut self,
+        env: &mut Env,
+        join: impl FnOnce(&mut OpenFeed),
+    ) -> u64 {
+        if self.begin_redis_cut(env) {
+            env.all_shards().for_each(|id| self.cut_for_redis(env, id));
+        }
+        let shared = std::sync::Arc::clone(&self.shared);
+        let (feed, now) = (&shared.redis_feed, env.now());
+        // Held until the replica has joined, or the feed would be closed as unused.
+        let mut open = feed.open.lock();
+        if open.is_none() {
+            let generation = feed.generation.fetch_add(1, SeqCst) + 1;
+            feed.has_news.store(false, SeqCst);
+            for id in env.all_shards() {
+                let segment = Segment::default();
+                self.get(id).tap = Some(Box::new(Tap {
+                    generation,
+                    segment,
+                    now,
+                }));
+            }
+        }
+        join(open.get_or_insert_with(|| OpenFeed {
+            feed: Feed::new(env.shards(), env.rng(), now.monotonic),
+            commits: vec![0; env.shards().into()],
+            readers: Vec::new(),
+            pacer: Pacer::default(),
+        }));
+        feed.generation()
+    }
+
+    /// Keeps what is staged in a latched store with a tap, which is about to be committed.
+    #[inline(never)]
+    pub(super) fn tap_staged(&mut self, id: ShardId) {
+        let generation = self.redis_feed().generation();
+        let store = self.get(id);
+        store.tap.take_if(|tap| tap.generation != generation);
+        let (Some(tap), true) = (&mut store.tap, store.log.has_staged()) else {
+            return;
+        };
+        let effects: Requests<'_> = store.log.staged();
+        effects.for_each(|effect| tap.take(effect));
+        if tap.segment.len_bytes() > UNCUT_BYTES {
+            store.tap = None;
+            self.redis_feed().close(TOO_MUCH);
+        } else {
+            self.note_redis_news();
+        }
+    }
+
+    fn note_redis_news(&mut self) {
+        if self.redis_feed().note_news() {
+            self.redis_cut_at = self
+                .shared
+                .redis_feed
+                .lock_current()
+                .map(|open| open.pacer.ready_at());
+        }
+    }
+
+    /// Passes a `PUBLISH` or an `SPUBLISH` on.
+    #[inline]
+    pub(crate) fn publish_to_redis(&mut self, request: Args<'_>) {
+        let Some(mut open) = self.shared.redis_feed.lock_current() else {
+            return;
+        };
+        let waiting_bytes = open
+            .feed
+            .publish(&[request.at(0), request.at(1), request.at(2)]);
+        drop(open);
+        if waiting_bytes > UNCUT_BYTES {
+            self.redis_feed().close(TOO_MUCH);
+        }
+        self.note_redis_news();
+    }
+
+    /// When this shard has to take a cut for the feed.
+    #[inline]
+    pub(crate) fn redis_cut_deadline(&self) -> Option<Instant> {
+        self.redis_cut_at
+    }
+
+    pub(crate) fn postpone_redis_cut(&mut self, until: Instant) {
+        self.redis_cut_at = self.redis_cut_at.map(|_| until);
+    }
+
+    /// Begins a cut under the permit, unless the feed is closed. [`Stores::cut_for_redis`] must follow in every store.
+    pub(crate) fn begin_redis_cut(&mut self, env: &Env) -> bool {
+        self.redis_cut_at = None;
+        let Some(mut open) = self.shared.redis_feed.lock_current() else {
+            return false;
+        };
+        open.pacer.note_send(env.now().monotonic);
+        open.feed.begin_cut();
+        self.shared.redis_feed.has_news.store(false, SeqCst);
+        true
+    }
+
+    /// A cut lies behind the commits of a latched store.
+    pub(crate) fn cut_for_redis(&mut self, env: &mut Env, id: ShardId) {
+        let store = self.get(id);
+        let (commit, Some(tap)) = (store.log.shown(), &mut store.tap) else {
+            return;
+        };
+        // The mutant's cut of one store lies before its last commits.
+        let is_late = id.0 == 1 && env.is_mutant(Mutation::UnevenCut) && env.rng().below(2) == 0;
+        let (generation, segment) = (
+            tap.generation,
+            if is_late {
+                Segment::default()
+            } else {
+                tap.segment.take()
+            },
+        );
+        let feed = self.redis_feed();
+        let Some(mut open) = feed.lock(generation) else {
+            return;
+        };
+        open.commits[id.index()] = commit;
+        match open
+            .feed
+            .add_segment(id.index(), segment, env.now().monotonic)
+        {
+            Ok(false) => {}
+            Ok(true) => {
+                open.wake_readers(env);
+                drop(open);
+                feed.handle_time(env);
+            }
+            Err(why) => {
+                drop(open);
+                feed.close(why);
+            }
+        }
+    }
+}

@@ -1,0 +1,464 @@
+//! The primary's side of Redis's replication protocol: one stream of commands for all replicas, which is kept as long as one of them
+//! may need it.
+//!
+//! ```text
+//! PSYNC -> sending the dump -> waiting for the first ACK -> streaming <-> away
+//! ```
+
+use super::segment::{Segment, transaction};
+use super::{TIMEOUT, request};
+use bytes::{Buf, Bytes, BytesMut};
+use kevy_proto::number::parse_i64;
+use kevy_proto::resp::{Decoded, Decoder};
+use kevy_proto::rng::Rng;
+use kevy_proto::time::Instant;
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// How many replicas may be connected.
+pub const MOST_REPLICAS: usize = 32;
+/// How long a replica may stay away and still continue: Redis's default `repl-backlog-ttl`.
+const AWAY_MAX: Duration = Duration::from_hours(1);
+/// Redis's default `repl-ping-replica-period`.
+const PING_INTERVAL: Duration = Duration::from_secs(10);
+/// After so long without writes replicas are asked how far they are. By themselves they tell once a second.
+const QUIET: Duration = Duration::from_millis(20);
+/// The longest request of a replica.
+const REQUEST_BYTES: usize = 1024;
+/// What every replication ID of a kevy begins with. The next digit says whether its replica has loaded deadlines of hash fields.
+const ID_PREFIX: &str = "6b657679";
+
+/// How far behind the stream's end a replica may be, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct Lags {
+    connected: u64,
+    away: u64,
+}
+
+impl Lags {
+    /// For a replica that is connected, and for one that is to continue later.
+    pub fn new(connected: u64, away: u64) -> Self {
+        Self { connected, away }
+    }
+}
+
+/// What a replica has said in its handshake.
+#[derive(Clone, Debug)]
+pub struct Applicant {
+    /// Tells its connection from all others.
+    connection: u64,
+    address: (String, u16),
+    id: Vec<u8>,
+    /// How many bytes of the stream of that ID it has.
+    offset: Option<u64>,
+    knows_field_deadlines: Option<bool>,
+}
+
+impl Applicant {
+    /// The sender of `PSYNC id next`. Its clients connect to `address`.
+    pub fn new(connection: u64, address: (String, u16), id: &[u8], next: i64) -> Self {
+        let has_loaded_them = id
+            .strip_prefix(ID_PREFIX.as_bytes())
+            .and_then(<[u8]>::first)
+            .map(|digit| *digit == b'1');
+        Self {
+            connection,
+            address,
+            id: id.to_vec(),
+            offset: u64::try_from(next.saturating_sub(1)).ok(),
+            knows_field_deadlines: has_loaded_them,
+        }
+    }
+
+    /// Takes what its version or its capabilities say of deadlines of hash fields, if anything.
+    #[must_use]
+    pub fn knowing_field_deadlines(mut self, knows: Option<bool>) -> Self {
+        self.knows_field_deadlines = knows.or(self.knows_field_deadlines);
+        self
+    }
+
+    /// Whether it must not get a dump with such deadlines: it would discard its copy, and then perhaps fail to load this one.
+    pub fn may_lack_field_deadlines(&self) -> bool {
+        self.knows_field_deadlines == Some(false)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    Dumping,
+    /// It finds the end of the dump only if nothing follows.
+    Loading,
+    Streaming,
+    Away,
+}
+
+#[derive(Debug)]
+struct Replica {
+    connection: u64,
+    address: (String, u16),
+    state: State,
+    sent: u64,
+    acknowledged: u64,
+    heard_at: Instant,
+    knows_field_deadlines: bool,
+}
+
+/// A connected replica, as `INFO replication` shows it.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ReplicaReport {
+    /// Where its clients connect.
+    pub address: (String, u16),
+    /// `send_bulk` or `online`.
+    pub state: &'static str,
+    /// What it has acknowledged.
+    pub offset: u64,
+    /// How many bytes of writes it lacks. Those that are not in the stream yet count as 1.
+    pub lag_bytes: u64,
+    /// For how long it has said nothing.
+    pub silence: Duration,
+}
+
+/// The stream, and its replicas.
+#[derive(Debug)]
+pub struct Feed {
+    /// The random digits of the replication ID.
+    random: String,
+    /// Each with the offset of its first byte.
+    chunks: VecDeque<(u64, Bytes)>,
+    end: u64,
+    /// Where the last writes end, and the last with deadlines of hash fields.
+    writes_end: u64,
+    field_deadlines_end: u64,
+    /// By store: its segments of cuts that have not reached all stores.
+    segments: Vec<VecDeque<Segment>>,
+    /// For each of those cuts: the messages that were published before it.
+    cuts: VecDeque<BytesMut>,
+    published: BytesMut,
+    replicas: Vec<Replica>,
+    appended_at: Instant,
+    owes_question: bool,
+}
+
+impl Feed {
+    /// An empty stream of so many stores.
+    pub fn new(stores: u16, rng: &mut Rng, now: Instant) -> Self {
+        Self {
+            random: format!("{:016x}{:015x}", rng.next_u64(), rng.next_u64() >> 4),
+            chunks: VecDeque::new(),
+            end: 0,
+            writes_end: 0,
+            field_deadlines_end: 0,
+            segments: (0..stores).map(|_| VecDeque::new()).collect(),
+            cuts: VecDeque::new(),
+            published: BytesMut::new(),
+            replicas: Vec::new(),
+            appended_at: now,
+            owes_question: false,
+        }
+    }
+
+    /// The replication ID, of a replica that has or has not loaded deadlines of hash fields.
+    pub fn id(&self, has_field_deadlines: bool) -> String {
+        format!(
+            "{ID_PREFIX}{}{}",
+            u8::from(has_field_deadlines),
+            self.random
+        )
+    }
+
+    /// The offsets between which bytes are kept.
+    pub fn kept(&self) -> std::ops::Range<u64> {
+        self.chunks.front().map_or(self.end, |(start, _)| *start)..self.end
+    }
+
+    /// Adds a `PUBLISH` or `SPUBLISH` behind the writes of the next cut. Returns how many bytes of them wait.
+    pub fn publish(&mut self, words: &[&[u8]]) -> usize {
+        self.published.extend_from_slice(&request(words));
+        self.published.len()
+    }
+
+    /// Every store is about to [hand in](Self::add_segment) what it has written up to one place in the order.
+    pub fn begin_cut(&mut self) {
+        self.cuts.push_back(std::mem::take(&mut self.published));
+    }
+
+    /// Takes a store's segment of its next cut. Returns whether that was the last one, so that the stream has grown.
+    ///
+    /// # Errors
+    /// The stores disagree about commands that they ran together. The stream cannot go on.
+    pub fn add_segment(
+        &mut self,
+        store: usize,
+        segment: Segment,
+        now: Instant,
+    ) -> Result<bool, &'static str> {
+        self.segments[store].push_back(segment);
+        if self.segments.iter().any(VecDeque::is_empty) {
+            return Ok(false);
+        }
+        let segments: Vec<_> = self
+            .segments
+            .iter_mut()
+            .filter_map(VecDeque::pop_front)
+            .collect();
+        let published = self
+            .cuts
+            .pop_front()
+            .expect("a cut begins before its segments come");
+        let bytes = transaction(&segments, &published)
+            .ok_or("the shards disagree about a command on whole databases")?;
+        if bytes.is_empty() {
+            return Ok(false);
+        }
+        self.append(bytes.into(), now);
+        (self.writes_end, self.owes_question) = (self.end, true);
+        if segments.iter().any(Segment::has_field_deadlines) {
+            self.field_deadlines_end = self.end;
+        }
+        Ok(true)
+    }
+
+    fn append(&mut self, bytes: Bytes, now: Instant) {
+        let start = self.end;
+        (self.end, self.appended_at) = (start + bytes.len() as u64, now);
+        self.chunks.push_back((start, bytes));
+    }
+
+    /// Whether another replica may connect.
+    pub fn has_room(&self) -> bool {
+        self.connected().count() < MOST_REPLICAS
+    }
+
+    /// Lets a replica go on where it is, if that is possible. Returns the reply to its `PSYNC`.
+    pub fn continue_for(&mut self, applicant: &Applicant, now: Instant) -> Option<String> {
+        let id = [false, true]
+            .map(|has| self.id(has))
+            .into_iter()
+            .find(|id| id.as_bytes() == applicant.id)?;
+        let knows = applicant.knows_field_deadlines == Some(true);
+        let is_kept = |offset: &u64| (self.kept().start..=self.end).contains(offset);
+        let offset = applicant.offset.filter(is_kept);
+        let offset = offset.filter(|offset| knows || *offset >= self.field_deadlines_end)?;
+        self.add(applicant, (State::Streaming, offset), knows, now);
+        Some(format!("+CONTINUE {id}\r\n"))
+    }
+
+    /// A replica gets a dump of the stream's end. Returns the reply to its `PSYNC`.
+    pub fn begin_dump(
+        &mut self,
+        applicant: &Applicant,
+        has_field_deadlines: bool,
+        now: Instant,
+    ) -> String {
+        assert!(self.cuts.is_empty(), "a dump begins at a cut");
+        let knows = has_field_deadlines || applicant.knows_field_deadlines == Some(true);
+        self.add(applicant, (State::Dumping, self.end), knows, now);
+        format!("+FULLRESYNC {} {}\r\n", self.id(knows), self.end)
+    }
+
+    fn add(
+        &mut self,
+        applicant: &Applicant,
+        (state, offset): (State, u64),
+        knows_field_deadlines: bool,
+        now: Instant,
+    ) {
+        let is_full = self.replicas.len() >= 2 * MOST_REPLICAS;
+        self.replicas
+            .retain(|of| of.state != State::Away || of.address != applicant.address && !is_full);
+        self.replicas.push(Replica {
+            connection: applicant.connection,
+            address: applicant.address.clone(),
+            state,
+            sent: offset,
+            acknowledged: offset,
+            heard_at: now,
+            knows_field_deadlines,
+        });
+    }
+
+    fn replica(&mut self, connection: u64) -> Option<&mut Replica> {
+        self.replicas
+            .iter_mut()
+            .find(|of| of.connection == connection)
+    }
+
+    /// The last byte of a replica's dump has been handed out.
+    pub fn end_dump(&mut self, connection: u64, now: Instant) {
+        if let Some(replica) = self
+            .replica(connection)
+            .filter(|of| of.state == State::Dumping)
+        {
+            (replica.state, replica.heard_at) = (State::Loading, now);
+        }
+    }
+
+    /// Takes the whole requests from what a replica has sent.
+    ///
+    /// # Errors
+    /// Why its connection has to be closed.
+    pub fn handle_input(
+        &mut self,
+        connection: u64,
+        input: &mut BytesMut,
+        now: Instant,
+    ) -> Result<(), &'static str> {
+        const MALFORMED: &str = "it sends something else than acknowledgements";
+        let Some(replica) = self.replica(connection) else {
+            return Ok(());
+        };
+        loop {
+            let mut decoder = Decoder::new();
+            let consumed = match decoder.decode(input).map_err(|_| MALFORMED)? {
+                Decoded::Incomplete if input.len() > REQUEST_BYTES => return Err(MALFORMED),
+                Decoded::Incomplete => return Ok(()),
+                Decoded::Nothing { consumed } => consumed,
+                Decoded::Request { consumed } => {
+                    let args = decoder.args(input);
+                    let is = |at, word: &[u8]| {
+                        args.get(at).is_some_and(|of| of.eq_ignore_ascii_case(word))
+                    };
+                    if is(0, b"REPLCONF") && is(1, b"ACK") {
+                        replica.acknowledge(args.get(2).and_then(parse_i64).ok_or(MALFORMED)?);
+                    }
+                    consumed
+                }
+            };
+            replica.heard_at = now;
+            input.advance(consumed);
+        }
+    }
+
+    /// The next bytes for a replica, if it takes any now.
+    ///
+    /// # Errors
+    /// Why its connection has to be closed.
+    pub fn poll_transmit(
+        &mut self,
+        connection: u64,
+        most_bytes: usize,
+        now: Instant,
+    ) -> Result<Bytes, &'static str> {
+        let replica = self
+            .replicas
+            .iter_mut()
+            .find(|of| of.connection == connection);
+        let replica = replica.ok_or(
+            "it has fallen too far behind. Raise the class replica of client-output-buffer-limit",
+        )?;
+        if !replica.knows_field_deadlines && replica.sent < self.field_deadlines_end {
+            // It would refuse the whole transaction, and go on without it.
+            return Err("fields of hashes have got deadlines, which it may not know");
+        } else if replica.state != State::Dumping && replica.heard_at + TIMEOUT <= now {
+            return Err("it has been silent for a minute");
+        } else if replica.state != State::Streaming || replica.sent == self.end {
+            return Ok(Bytes::new());
+        }
+        let (start, chunk) = &self.chunks[self
+            .chunks
+            .partition_point(|(start, _)| *start <= replica.sent)
+            - 1];
+        let from = (replica.sent - start) as usize;
+        let bytes = chunk.slice(from..chunk.len().min(from.saturating_add(most_bytes)));
+        replica.sent += bytes.len() as u64;
+        Ok(bytes)
+    }
+
+    /// Whether [`Self::poll_transmit`] has bytes.
+    pub fn has_output(&self, connection: u64) -> bool {
+        let lacks = |of: &Replica| of.state == State::Streaming && of.sent < self.end;
+        self.replicas
+            .iter()
+            .any(|of| of.connection == connection && lacks(of))
+    }
+
+    /// A replica's connection has ended.
+    pub fn handle_closed(&mut self, connection: u64, now: Instant) {
+        self.replicas
+            .retain(|of| of.connection != connection || of.state != State::Dumping);
+        if let Some(replica) = self.replica(connection) {
+            (replica.state, replica.heard_at) = (State::Away, now);
+        }
+    }
+
+    /// Sends what is due, and forgets the replicas that are too far behind and the bytes that none needs. Returns whether the stream has grown.
+    pub fn handle_time(&mut self, lags: Lags, now: Instant) -> bool {
+        let is_due = self.deadline().is_some_and(|at| at <= now);
+        if is_due {
+            let words: &[&[u8]] = if std::mem::take(&mut self.owes_question) {
+                &[b"REPLCONF", b"GETACK", b"*"]
+            } else {
+                &[b"PING"]
+            };
+            self.append(request(words), now);
+        }
+        self.replicas.retain(|of| match of.state {
+            State::Away => self.end - of.sent <= lags.away && now < of.heard_at + AWAY_MAX,
+            State::Dumping | State::Loading | State::Streaming => {
+                self.end - of.sent <= lags.connected
+            }
+        });
+        // What is sent may be lost with the connection, but a replica that never acknowledges must not keep everything.
+        let needed = self
+            .replicas
+            .iter()
+            .map(|of| of.acknowledged.max(of.sent.saturating_sub(lags.away)))
+            .min();
+        let is_needless = |(start, chunk): &mut (u64, Bytes)| {
+            needed.is_none_or(|needed| *start + chunk.len() as u64 <= needed)
+        };
+        while self.chunks.pop_front_if(is_needless).is_some() {}
+        is_due
+    }
+
+    /// When [`Self::handle_time`] has something to send.
+    pub fn deadline(&self) -> Option<Instant> {
+        let pause = if self.owes_question {
+            QUIET
+        } else {
+            PING_INTERVAL
+        };
+        self.connected().next().map(|_| self.appended_at + pause)
+    }
+
+    /// Whether no replica could go on with it.
+    pub fn is_unused(&self) -> bool {
+        self.replicas.is_empty()
+    }
+
+    fn connected(&self) -> impl Iterator<Item = &Replica> {
+        self.replicas.iter().filter(|of| of.state != State::Away)
+    }
+
+    /// The replicas that are connected. `has_news`: writes wait for the next cut.
+    pub fn reports(&self, has_news: bool, now: Instant) -> Vec<ReplicaReport> {
+        let waiting = u64::from(has_news || !self.cuts.is_empty());
+        let report = |of: &Replica| ReplicaReport {
+            address: of.address.clone(),
+            state: if of.state == State::Streaming {
+                "online"
+            } else {
+                "send_bulk"
+            },
+            offset: of.acknowledged,
+            lag_bytes: self.writes_end.saturating_sub(of.acknowledged) + waiting,
+            silence: now.saturating_since(of.heard_at),
+        };
+        self.connected().map(report).collect()
+    }
+}
+
+impl Replica {
+    fn acknowledge(&mut self, offset: i64) {
+        if matches!(self.state, State::Loading | State::Streaming) {
+            let offset = u64::try_from(offset)
+                .unwrap_or(0)
+                .clamp(self.acknowledged, self.sent);
+            (self.state, self.acknowledged) = (State::Streaming, offset);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,105 @@
+//! What the stores of a primary have written between two cuts, as commands for a Redis.
+
+use bytes::BytesMut;
+use kevy_proto::resp::{Args, encode_request};
+use std::ops::Range;
+
+/// One store's commands.
+#[derive(Debug, Default)]
+pub struct Segment {
+    bytes: BytesMut,
+    /// What its last `SELECT` has chosen, unless another store's commands may come in between.
+    database: Option<u32>,
+    /// The commands on whole databases and on libraries. Every store has the same ones, in the same order.
+    barriers: Vec<Range<usize>>,
+    has_field_deadlines: bool,
+}
+
+impl Segment {
+    /// Adds a command on keys of this store.
+    pub fn push(&mut self, database: u32, command: Args<'_>) {
+        if self.database.replace(database) != Some(database) {
+            encode_request(
+                [b"SELECT", database.to_string().as_bytes()],
+                &mut self.bytes,
+            );
+        }
+        self.has_field_deadlines |= matches!(command.at(0), b"HPEXPIREAT" | b"HPERSIST");
+        encode_request(command.iter(), &mut self.bytes);
+    }
+
+    /// Adds a command that all stores run together, and a replica once.
+    pub fn push_barrier(&mut self, database: u32, command: Args<'_>) {
+        let start = self.bytes.len();
+        self.database = None;
+        self.push(database, command);
+        self.database = None;
+        self.barriers.push(start..self.bytes.len());
+    }
+
+    /// How long its commands are.
+    pub fn len_bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// Takes its commands, and leaves room for as many.
+    #[must_use]
+    pub fn take(&mut self) -> Self {
+        let bytes = BytesMut::with_capacity(self.bytes.len().min(super::INPUT_BYTES));
+        std::mem::replace(
+            self,
+            Self {
+                bytes,
+                ..Self::default()
+            },
+        )
+    }
+
+    pub(super) fn has_field_deadlines(&self) -> bool {
+        self.has_field_deadlines
+    }
+
+    /// The commands between the barrier of this number, or the end, and the one before.
+    fn before(&self, barrier: usize) -> &[u8] {
+        let start = barrier
+            .checked_sub(1)
+            .map_or(0, |last| self.barriers[last].end);
+        &self.bytes[start
+            ..self
+                .barriers
+                .get(barrier)
+                .map_or(self.bytes.len(), |next| next.start)]
+    }
+
+    fn barriers(&self) -> impl Iterator<Item = &[u8]> {
+        self.barriers.iter().map(|range| &self.bytes[range.clone()])
+    }
+}
+
+/// One transaction of the segments of a cut, and `tail` behind it. `None` if their barriers differ.
+pub(super) fn transaction(segments: &[Segment], tail: &[u8]) -> Option<Vec<u8>> {
+    const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
+    const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
+    let (first, length) = (
+        segments.first()?,
+        segments.iter().map(Segment::len_bytes).sum::<usize>(),
+    );
+    if !segments
+        .iter()
+        .all(|other| other.barriers().eq(first.barriers()))
+    {
+        return None;
+    }
+    let mut out = Vec::with_capacity(MULTI.len() + length + EXEC.len() + tail.len());
+    if length > 0 {
+        out.extend_from_slice(MULTI);
+        for (number, barrier) in first.barriers().chain([EXEC]).enumerate() {
+            segments
+                .iter()
+                .for_each(|segment| out.extend_from_slice(segment.before(number)));
+            out.extend_from_slice(barrier);
+        }
+    }
+    out.extend_from_slice(tail);
+    Some(out)
+}
