@@ -269,12 +269,17 @@ fn an_append_only_directory_is_imported(preamble: &str, base: &str) {
     let redis = Redis::start_in(directory(), &arguments);
     let mut connection = redis.connect();
     fill(&mut connection, "first:", 300);
+    if preamble == "no" {
+        // Requests cannot say that a deleted entry is pending.
+        run(&mut connection, "XACK first:3:stream g 1-2");
+        run(&mut connection, "XACK first:300:stream g 1-2");
+    }
     run(&mut connection, "BGREWRITEAOF");
     await_rewrite(&mut connection);
     change(&mut connection);
+    // Not what Redis 7.0 itself reads from its files: it forgets how many entries a group has read.
+    let expected = state(&mut connection);
     let files = redis.stop();
-    // What consumer groups have read is not all in such files: the measure is what Redis itself reads there.
-    let (expected, files) = reloaded(files, &arguments);
     let log = files.path().join("appendonlydir");
     let (found, _) = imported(&log, 3);
     assert_same(&found, &expected);
