@@ -46,6 +46,8 @@ pub enum Mutant {
     StaleLibrary,
     /// `XADD` wakes no blocked reader.
     MissedWakeUp,
+    /// A cut for replicas of Redis sometimes leaves out the last commits of one store.
+    UnevenCut,
 }
 
 /// Gives `mutant` to the nodes that `simulate` starts on this thread.
@@ -76,6 +78,7 @@ pub(crate) fn injected() -> Option<Mutation> {
         Mutant::UnloggedEviction => Mutation::UnloggedEviction,
         Mutant::SkippedInvalidation => Mutation::SkippedInvalidation,
         Mutant::StaleLibrary => Mutation::StaleLibrary,
+        Mutant::UnevenCut => Mutation::UnevenCut,
         Mutant::MissedWakeUp => Mutation::MissedWakeUp,
         Mutant::NoKeepAlives | Mutant::ForgottenAddress => return None,
     })

@@ -6,6 +6,7 @@ use crate::mutants;
 use crate::seeds;
 use kevy_sim::marks::{Mark, Marks};
 use kevy_sim::migration;
+use kevy_sim::mutant::{Mutant, with_mutant};
 use kevy_sim::simulation::Run;
 use kevy_sim::swarm::Options;
 use kevy_sim::turmoil_host::Sabotage;
@@ -132,7 +133,45 @@ fn a_follower_of_a_redis_that_loses_its_copy_or_tears_transactions_is_found() {
                 .violation
                 .is_some()
         };
-        assert!((0..MIGRATIONS).any(fails), "{sabotage:?} is not caught");
+        // One seed in thirty crashes while a snapshot is half loaded.
+        assert!((0..8 * MIGRATIONS).any(fails), "{sabotage:?} is not caught");
+    }
+}
+
+#[test]
+fn a_redis_that_follows_gets_whole_transactions_and_the_last_write() {
+    let asked = std::env::var("KEVY_SIM_SEEDS").map_or(0, |text| text.parse().expect("a number"));
+    for seed in 0..MIGRATIONS.max(asked) {
+        let report = migration::simulate_way_back(replication(seed), &Run::default());
+        assert!(
+            report.violation.is_none(),
+            "seed {seed}: {:?}",
+            report.violation
+        );
+    }
+}
+
+#[test]
+fn a_stream_or_a_dump_for_a_redis_that_tears_transactions_is_found() {
+    for (mutant, sabotage) in [
+        (Some(Mutant::UnevenCut), None),
+        (None, Some(Sabotage::StaggeredDump)),
+    ] {
+        let run = Run {
+            sabotage,
+            ..Run::default()
+        };
+        let violation = |seed| {
+            with_mutant(mutant, || {
+                migration::simulate_way_back(replication(seed), &run)
+            })
+            .violation
+        };
+        let mut violations = (0..4 * MIGRATIONS).filter_map(violation);
+        assert!(
+            violations.any(|of| of.check == "transactions_are_whole"),
+            "{mutant:?} {sabotage:?}"
+        );
     }
 }
 

@@ -1,9 +1,10 @@
 //! A node that follows a Redis, under crashes, failing disks and cut links.
 //!
 //! Whatever it shows must be a whole state of the primary. In the end it cuts over: either with everything, or with the primary
-//! gone in the middle of anything and after a restart.
+//! gone in the middle of anything and after a restart. [`simulate_way_back`] has the other direction.
 
 mod primary;
+mod way_back;
 
 use crate::checks::Violation;
 use crate::client::{Client, Context, NODE};
@@ -21,6 +22,7 @@ use kevy_proto::rng::Rng;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
+pub use way_back::simulate_way_back;
 
 const PRIMARY: &str = "redis";
 const PRIMARY_PORT: u16 = 6379;
@@ -42,12 +44,32 @@ struct Play {
     healed: Cell<bool>,
     /// The primary is gone for good.
     is_orphaned: Cell<bool>,
+    /// The node's last answer was that it replaces a copy that it had shown.
+    is_replacing: Cell<bool>,
     violation: RefCell<Option<Violation>>,
 }
 
 /// Runs one simulation. `options` are those [of replication](Options::with_replication), whose first replica's disk is the node's.
-pub fn simulate(mut options: Options, run: &Run) -> Report {
+pub fn simulate(options: Options, run: &Run) -> Report {
+    let upstream = format!("redis://{PRIMARY}:{PRIMARY_PORT}");
+    play(options, run, Some(upstream), |sim, play| {
+        let (served, read) = (Rc::clone(play), Rc::clone(play));
+        sim.host(PRIMARY, move || primary::serve(Rc::clone(&served)));
+        sim.client("reader", async move {
+            *read.violation.borrow_mut() = Reader::new(&read).run().await.err();
+        });
+    })
+}
+
+/// Runs the node, as a replica if it has an `upstream`, beside the hosts that `add_hosts` adds.
+fn play(
+    mut options: Options,
+    run: &Run,
+    upstream: Option<String>,
+    add_hosts: impl FnOnce(&mut World, &Rc<Play>),
+) -> Report {
     options.disk = options.replication.map(|drawn| drawn.disks[1]);
+    let has_primary = upstream.is_some();
     let context = Context {
         clock: NodeClock::new(options.drift_ppm, options.unix_offset_millis),
         options: Rc::new(options),
@@ -63,12 +85,15 @@ pub fn simulate(mut options: Options, run: &Run) -> Report {
         steps: Cell::new(0),
         healed: Cell::new(false),
         is_orphaned: Cell::new(false),
+        is_replacing: Cell::new(false),
         violation: RefCell::default(),
     });
-    let make_shard = Rc::new(|seat: Seat| {
+    let make_shard = Rc::new(move |seat: Seat| {
         let mut settings = seat.options.settings();
-        settings.replication.role = ReplicationRole::Replica;
-        settings.replication.upstream = Some(format!("redis://{PRIMARY}:{PRIMARY_PORT}"));
+        if has_primary {
+            settings.replication.role = ReplicationRole::Replica;
+            settings.replication.upstream.clone_from(&upstream);
+        }
         seat.run(settings, |config| {
             config.replication.replica_id = NODE.into();
         })
@@ -82,12 +107,8 @@ pub fn simulate(mut options: Options, run: &Run) -> Report {
     };
     let mut sim = World::new(&context.options, config);
     Threads::of(&node).host(&mut sim, NODE, &node);
-    let (served, read) = (Rc::clone(&play), Rc::clone(&play));
-    sim.host(PRIMARY, move || primary::serve(Rc::clone(&served)));
-    sim.client("reader", async move {
-        *read.violation.borrow_mut() = Reader::new(&read).run().await.err();
-    });
-    let ended = trouble(&mut sim, &play, &node).and_then(|()| sim.run());
+    add_hosts(&mut sim, &play);
+    let ended = trouble(&mut sim, &play, &node, has_primary).and_then(|()| sim.run());
     let failed = ended
         .err()
         .map(|error| Violation::new("node", error.to_string()));
@@ -97,15 +118,24 @@ pub fn simulate(mut options: Options, run: &Run) -> Report {
 }
 
 /// Crashes the node a few times, and heals it.
-fn trouble(sim: &mut World, play: &Play, node: &Node) -> turmoil::Result {
+fn trouble(sim: &mut World, play: &Play, node: &Node, has_primary: bool) -> turmoil::Result {
     let mut rng = Rng::from_seed(play.context.options.seed ^ 0x7205);
     for left in (0..CRASHES).rev() {
         let until = sim.elapsed() + Duration::from_millis(rng.below(3000));
         while sim.elapsed() < until {
             sim.step()?;
         }
+        // A snapshot is loaded from the local disk, so a random moment seldom meets that.
+        let until = until + Duration::from_secs(3 * rng.below(2));
+        play.is_replacing.set(false);
+        while has_primary && sim.elapsed() < until && !play.is_replacing.get() {
+            sim.step()?;
+        }
+        for _ in 0..rng.below(12) * u64::from(play.is_replacing.get()) {
+            sim.step()?;
+        }
         sim.crash(NODE);
-        if left == 0 && rng.below(2) == 0 {
+        if left == 0 && has_primary && rng.below(2) == 0 {
             sim.crash(PRIMARY);
             play.is_orphaned.set(true);
         }
@@ -179,6 +209,10 @@ impl<'a> Reader<'a> {
             request(["EXEC"]),
         ];
         let replies = self.ask(requests).await;
+        let is_loading =
+            |reply: &Reply| matches!(reply, Reply::Error(text) if text.starts_with(b"LOADING"));
+        let is_loading = replies.iter().flatten().any(is_loading);
+        self.play.is_replacing.set(is_loading && self.has_seen_copy);
         let seen = replies
             .as_ref()
             .and_then(|replies| elements(replies.last()?));
