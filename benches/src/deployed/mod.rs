@@ -60,6 +60,7 @@ enum Deployment {
     Alone,
     Cache,
     Replica,
+    RedisReplica,
     Members,
     Scopes,
     MinReplicas,
@@ -69,7 +70,7 @@ impl Deployment {
     fn replicas(self) -> usize {
         match self {
             Self::Alone | Self::Cache => 0,
-            Self::Replica => 1,
+            Self::Replica | Self::RedisReplica => 1,
             Self::Members | Self::Scopes | Self::MinReplicas => 2,
         }
     }
@@ -120,7 +121,7 @@ pub(crate) fn measure(
     let mut rows = Vec::new();
     for &deployment in deployments {
         let sides = [
-            ("kevy", Servers::of_kevy(&kevy, deployment, setup)?),
+            ("kevy", Servers::of_kevy(&kevy, &peer, deployment, setup)?),
             (
                 baseline,
                 Servers::of_peer(baseline, &peer, deployment, setup)?,

@@ -14,12 +14,16 @@ const TIMEOUT: Duration = Duration::from_mins(1);
 const CACHE: [&str; 4] = ["--maxmemory", "24mb", "--maxmemory-policy", "allkeys-lru"];
 const PROBE: [&str; 3] = ["SET", "key:probe", "1"];
 
+/// Makes a server's command line.
+type Words<'a> = &'a dyn Fn() -> Result<Vec<String>, Error>;
+
 /// The first takes the load, and the others follow it.
 pub(super) struct Servers(Vec<Running>);
 
 impl Servers {
     pub(super) fn of_kevy(
         kevy: &KevyArgs,
+        peer: &[String],
         deployment: Deployment,
         setup: &Setup,
     ) -> Result<Self, Error> {
@@ -47,7 +51,11 @@ impl Servers {
             }
             Ok(words)
         };
-        Self::start("kevy", words, deployment, setup)
+        let replica_words = || match deployment {
+            Deployment::RedisReplica => Ok(with_log(peer)),
+            _ => words(),
+        };
+        Self::start("kevy", [&words, &replica_words], deployment, setup)
     }
 
     /// A Redis or Valkey, which has plain replicas where kevy has members.
@@ -57,22 +65,17 @@ impl Servers {
         deployment: Deployment,
         setup: &Setup,
     ) -> Result<Self, Error> {
-        let more = ["--appendonly", "yes", "--repl-diskless-sync-delay", "0"];
-        Self::start(
-            name,
-            || Ok([command, &more.map(String::from)].concat()),
-            deployment,
-            setup,
-        )
+        let words = || Ok(with_log(command));
+        Self::start(name, [&words, &words], deployment, setup)
     }
 
     fn start(
         name: &str,
-        words: impl Fn() -> Result<Vec<String>, Error>,
+        [of_primary, of_replica]: [Words<'_>; 2],
         deployment: Deployment,
         setup: &Setup,
     ) -> Result<Self, Error> {
-        let start = || {
+        let start = |words: Words<'_>| {
             let mut words = words()?;
             if deployment == Deployment::Cache {
                 words.extend(CACHE.map(String::from));
@@ -85,9 +88,9 @@ impl Servers {
             };
             launch::start(&target, setup.server_cores.as_ref())
         };
-        let mut all = vec![start()?];
+        let mut all = vec![start(of_primary)?];
         for _ in 0..deployment.replicas() {
-            let replica = start()?;
+            let replica = start(of_replica)?;
             expect_ok(
                 &replica,
                 &["REPLICAOF", "127.0.0.1", &all[0].addr.port().to_string()],
@@ -127,12 +130,19 @@ impl Servers {
 
     /// Returns once every replica has all writes.
     pub(super) fn await_replicas(&self) -> Result<(), Error> {
-        let (mut control, count) = (Control::connect(self.primary().addr)?, self.0.len() - 1);
-        retry("the replicas do not catch up", || {
-            control.call(&PROBE)?;
-            Ok((control.call(&["WAIT", &count.to_string(), "1000"])?
-                == Value::Integer(count as i64))
-            .then_some(()))
+        // kevy's `WAIT` does not count a Redis. Replicas show writes in their order, so the last one stands for all.
+        let mark = fastrand::u64(..).to_string();
+        let write = || Ok(expect_ok(self.primary(), &["SET", PROBE[1], &mark]).ok());
+        retry("the primary accepts no writes", write)?;
+        self.0[1..].iter().try_for_each(|replica| {
+            let mut control = Control::connect(replica.addr)?;
+            retry("the replicas do not catch up", || {
+                let found = control.call(&["GET", PROBE[1]]);
+                Ok(found
+                    .ok()
+                    .filter(|value| *value == Value::Text(mark.clone().into()))
+                    .map(drop))
+            })
         })
     }
 
@@ -144,6 +154,11 @@ impl Servers {
             self.0[1..].iter().map(used).sum::<Result<_, _>>()?,
         ))
     }
+}
+
+fn with_log(command: &[String]) -> Vec<String> {
+    let more = ["--appendonly", "yes", "--repl-diskless-sync-delay", "0"];
+    [command, &more.map(String::from)].concat()
 }
 
 fn expect_ok(server: &Running, words: &[&str]) -> Result<(), Error> {
@@ -166,7 +181,7 @@ fn retry<T>(
         if let Some(result) = attempt()? {
             return Ok(result);
         }
-        interrupt::pause(Duration::from_millis(10))?;
+        interrupt::pause(Duration::from_millis(1))?;
     }
     Err(Error::Reply(format!("{failure} in {TIMEOUT:?}")))
 }
