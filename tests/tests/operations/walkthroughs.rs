@@ -62,8 +62,10 @@ const WALKTHROUGHS: [Walkthrough; 8] = [
           Shell("redis-cli -p 6004 role"), Block("Check the result", 0),
           Line("Back up and restore", 0, 0), Shell("rm backup.rdb"), Line("Back up and restore", 0, 1),
           Block("Back up and restore", 1), Shell("await 6005; redis-cli -p 6005 get moved"),
-          Block("Go back", 0), Shell("await 6380; redis-cli -p 6380 get moved")],
-        &["master\n", "1\n1\n", "moved_library", "from redis", "from redis"],
+          Block("Go back without downtime", 0), Block("Go back without downtime", 1),
+          Shell("redis-cli -p 6380 role; redis-cli -p 6380 fcall f 0; redis-cli -p 6380 shutdown nosave; wait $!"),
+          Block("Go back from files", 0), Shell("await 6380; redis-cli -p 6380 get moved")],
+        &["master\n", "1 function libraries\nequal", "from redis", "\nequal", "master\n", "\n1\n", "from redis"],
     ),
     (
         "MIGRATING",
