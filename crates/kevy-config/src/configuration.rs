@@ -71,6 +71,8 @@ pub struct Startup {
     pub metrics_listen: Option<SocketAddr>,
     /// The host says that `threads` is not the number of its cores, so a rewritten file must state it.
     pub overrides_threads: bool,
+    /// Files were named by `--include`, which would be read again behind a rewritten file.
+    pub(crate) has_include_flag: bool,
 }
 
 /// Which clients may send a command.
@@ -110,6 +112,7 @@ impl Default for Startup {
             node_local: false,
             metrics_listen: None,
             overrides_threads: false,
+            has_include_flag: false,
         }
     }
 }

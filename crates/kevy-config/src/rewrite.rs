@@ -22,6 +22,11 @@ impl Configuration {
     /// # Errors
     /// As there.
     pub fn rewritten(&self, text: &str) -> Result<String, String> {
+        if self.startup.has_include_flag {
+            return Err(
+                "--include names further files; convert all with `kevy check-config`".into(),
+            );
+        }
         let text = if redis::is_redis_conf(&file_of(text)) {
             redis::rewritten(text, self)?
         } else {

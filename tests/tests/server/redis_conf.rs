@@ -123,7 +123,7 @@ fn flags_are_taken_in_the_forms_that_deployments_use() {
     for (flags, lines) in [
         (
             &["--include", "a.conf", "--include", "b c.conf"][..],
-            &["hz = 40", "maxclients = 9", "port = 6379"][..],
+            &["hz = 40", "maxclients = 9", "aof = true"][..],
         ),
         (
             &["--maxmemory 1gb", "--save 60 1", "--unixsocket \"\""],

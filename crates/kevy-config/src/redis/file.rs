@@ -73,11 +73,12 @@ struct Reading<'a> {
 }
 
 impl Draft {
-    /// Takes over Redis's defaults, and then what its file and the files of `--include` say. A `kevy.toml` keeps kevy's defaults.
+    /// Takes over Redis's defaults, and then what its file and the files of `--include` say. Without a `redis.conf`, kevy's defaults stay, as under any flag.
     pub(crate) fn read_redis_confs(&mut self, inputs: &Inputs, include: Include<'_>) {
         let file = inputs.file.as_ref().filter(|file| is_redis_conf(file));
         let flags = || inputs.flags.iter().filter(|(flag, _)| *flag == INCLUDE);
-        if file.is_some() || inputs.file.is_none() && flags().next().is_some() {
+        self.startup.has_include_flag = flags().next().is_some();
+        if file.is_some() {
             self.said.has_redis_defaults = true;
             for (name, value) in REDIS_DEFAULTS {
                 self.set_by_name(name, value, Origin::Default);

@@ -302,3 +302,17 @@ fn directives_that_say_there_is_no_protection_are_taken() {
     assert_eq!(read(text).settings.server.unixsocket, None);
     assert_eq!(faults("tls-replication yes").len(), 1);
 }
+
+#[test]
+fn a_file_is_not_rewritten_if_a_flag_includes_others() {
+    let inputs = Inputs {
+        flags: vec![(INCLUDE, "more.conf".into())],
+        ..named("redis.conf", "save 20 2")
+    };
+    let all = Configuration::resolve(&inputs, 2, &|_| Ok(Vec::new())).unwrap();
+    assert!(
+        all.rewritten("save 20 2")
+            .unwrap_err()
+            .contains("--include")
+    );
+}
