@@ -42,7 +42,7 @@ impl Endpoint {
 
     /// Reads `HOST:PORT`.
     pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
-        let parts = text.rsplit_once(':');
+        let parts = text.rsplit_once(':').filter(|_| !text.contains('/'));
         parts
             .and_then(|(host, port)| Self::tcp(host, port))
             .ok_or("give a host and a port, such as 10.0.0.1:6004")

@@ -155,7 +155,11 @@ fn deadlines_of_fields_never_cost_a_replica_a_transaction_or_its_copy() {
         await_redis(kevy.port());
         return assert_equal(kevy.port(), redis.port());
     }
-    await_field(kevy.port(), "errorstat_ERR", |count| !count.is_empty());
+    await_field(kevy.port(), "errorstat_NOMASTERLINK", |count| {
+        !count.is_empty()
+    });
+    // It would follow another error with `SYNC`, and connect again without a pause.
+    assert_eq!(field(kevy.port(), "errorstat_ERR"), "");
     assert_eq!(field(redis.port(), "master_link_status"), "down");
     assert_eq!(
         redis.connect().run("KEYS *").items(),

@@ -6,9 +6,9 @@ use std::fs::{self, File};
 use std::process::{Command, Stdio};
 
 /// The ports of the manual. Each gets the free port at its place.
-const PORTS: [&str; 12] = [
+const PORTS: [&str; 13] = [
     "6004", "6005", "6006", "6204", "6205", "6206", "16004", "16005", "16006", "6379", "6380",
-    "9121",
+    "9121", "26379",
 ];
 
 /// Ends what a script has started, and defines `await PORT`.
@@ -48,7 +48,7 @@ const SERVE: Step = Shell("kevy --dir data --port 6004 &");
 const AGAIN: Step = Shell("redis-cli -p 6004 shutdown; wait $!; rm -r data");
 
 #[rustfmt::skip]
-const WALKTHROUGHS: [Walkthrough; 8] = [
+const WALKTHROUGHS: [Walkthrough; 9] = [
     ("CLUSTER", &[Block("Cluster mode", 0)], &["0-8191", "8192-16383", "MOVED 12182 127.0.0.1:6006", "OK\nOK\n"]),
     (
         "AVAILABILITY",
@@ -86,6 +86,14 @@ const WALKTHROUGHS: [Walkthrough; 8] = [
           Block("`kevy check`", 0), Shell("rm dump.rdb"), Block("Coming from Redis and going back", 1),
           Shell("await 6380; redis-cli -p 6380 get moved")],
         &["from redis", "1\n", "from redis"],
+    ),
+    (
+        "MIGRATING",
+        &[Shell(REDIS), Block("Move without downtime", 0), Block("Move without downtime", 1),
+          Shell("printf 'port 26379\\nbind 127.0.0.1\\nsentinel monitor mymaster 127.0.0.1 6379 1\\n' > sentinel.conf"),
+          Shell("redis-server sentinel.conf --sentinel > sentinel.log & await 26379"), Block("Beside Sentinel", 0),
+          Shell("redis-cli -p 6004 set later 'from kevy'; until redis-cli -p 6379 get later | grep kevy; do sleep 0.1; done"), GET],
+        &["from kevy", "from redis"],
     ),
     ("MONITORING", &[Block("Metrics and probes", 0)], &["ok\n", "kevy_shard_keys{shard=\"1\"}", "Shards of 127.0.0.1:6004"]),
     ("SCOPES", &[Block("Example", 0)], &["MISDIRECTED writer is 127.0.0.1:6004", "OK\n", "10\n"]),
@@ -195,8 +203,8 @@ fn run(walkthrough: Walkthrough) {
 #[test]
 fn the_commands_of_the_manual_do_what_it_says() {
     std::thread::scope(|scope| {
-        for half in WALKTHROUGHS.chunks(4) {
-            scope.spawn(|| half.iter().copied().for_each(run));
+        for part in WALKTHROUGHS.chunks(3) {
+            scope.spawn(|| part.iter().copied().for_each(run));
         }
     });
 }

@@ -51,6 +51,8 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             name: "kill",
             arity: -3,
             flags: ADMIN,
+            since: "2.4.0",
+            complexity: "O(N) for N clients",
             summary: "Closes connections.",
             run: kill,
             ..ROW

@@ -20,10 +20,9 @@ pub(super) fn psync(
     _: &mut BytesMut,
 ) -> Answered {
     let next = integer(args.at(2))?;
-    if let Some(error) =
-        refusal_of_listener(session).or_else(|| shard.refusal_of_psync(session, args))
-    {
-        return Err(error);
+    refusal_of_listener(session).map_or(Ok(()), Err)?;
+    if let Some(error) = shard.refusal_of_psync(session, args) {
+        return Err(shard.refuse_replica(session, &error));
     }
     let peer = session
         .peer
@@ -37,12 +36,31 @@ pub(super) fn psync(
     let applicant = Applicant::new(session.id.0, (host, session.sync.port), args.at(1), next)
         .knowing_field_deadlines(session.sync.knows_field_deadlines);
     if !shard.continue_for(session, &applicant) {
-        shard.begin_full_sync_for(session, &applicant)?;
+        let begun = shard.begin_full_sync_for(session, &applicant);
+        begun.map_err(|error| shard.refuse_replica(session, &error))?;
     }
     Ok(Outcome::Later)
 }
 
 impl Shard {
+    /// Redis waits for a second after `NOMASTERLINK`. After other errors it tries `SYNC`, and connects again at once.
+    fn refuse_replica(&self, session: &Session, error: &ErrorReply) -> ErrorReply {
+        let mut text = BytesMut::new();
+        error.render(&mut text);
+        let text = String::from_utf8_lossy(&text);
+        let reason = text
+            .split_once(' ')
+            .map_or(&*text, |(_, reason)| reason)
+            .trim_end();
+        if self.env.logs_refusal(&reason) {
+            tracing::warn!(
+                address = session.peer.address,
+                "A replica of Redis is refused: {reason}"
+            );
+        }
+        ErrorReply::Other(format!("NOMASTERLINK {reason}").into())
+    }
+
     fn refusal_of_psync(&self, session: &Session, args: Args<'_>) -> Option<ErrorReply> {
         let is_full = self
             .stores
@@ -58,7 +76,7 @@ impl Shard {
         } else if self.env.has_scopes() {
             "ERR no member with [cluster] scopes writes all keys, so Redis cannot follow one: use kevy backup"
         } else if self.is_replica() || self.follows_redis() {
-            "NOMASTERLINK this kevy is a replica, and Redis can follow only a primary"
+            "ERR this kevy is a replica, and Redis can follow only a primary"
         } else if is_full {
             "ERR too many replicas of Redis follow this server"
         } else {
