@@ -16,6 +16,7 @@ impl Shard {
             }
             self.durability.sync_for_others(&self.env, &self.stores);
         }
+        self.follow_finished_shards();
         self.durability.look_again();
         self.clients.sample_buffers();
         for slot in self.clients.idle_clients(&self.env) {

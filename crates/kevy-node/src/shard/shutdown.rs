@@ -5,6 +5,7 @@ use crate::exec::{Message, Restart, set_shards};
 use kevy_config::Settings;
 use kevy_proto::time::Instant;
 use kevy_scope::Exit;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 /// How long a shutdown waits for replies that are outstanding.
@@ -108,6 +109,13 @@ impl Shard {
         self.lifecycle.shutdown != Shutdown::No
     }
 
+    /// Stops if another shard has, also without its message.
+    pub(super) fn follow_finished_shards(&mut self) {
+        if self.shared.has_lost_shard.load(SeqCst) {
+            self.handle_shutdown();
+        }
+    }
+
     pub(super) fn advance_shutdown(&mut self) {
         let Shutdown::Draining {
             until,
@@ -144,6 +152,7 @@ impl Shard {
                 return;
             }
             self.lifecycle.shutdown = Shutdown::Finished;
+            self.shared.has_lost_shard.store(true, SeqCst);
         }
         self.lifecycle.next_cron = self.env.now().monotonic + Duration::from_millis(1);
     }

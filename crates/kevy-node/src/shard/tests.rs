@@ -462,3 +462,20 @@ fn a_shutdown_sends_outstanding_replies_first() {
     assert_eq!(process.received[&client], b"$-1\r\n+OK\r\n");
     assert!(process.shards.iter().all(Shard::has_finished));
 }
+
+#[test]
+fn a_shard_that_has_missed_the_messages_of_a_shutdown_stops_too() {
+    let mut process = Process::new(2, 8);
+    process.shards[0].handle_shutdown();
+    // The second is busy until the first has gone, and no message passes.
+    for (shard, from_s) in process.shards.iter_mut().zip([0, 10]) {
+        for second in from_s..from_s + 10 {
+            shard.handle_time(Now {
+                monotonic: Instant::from_nanos(second * 1_000_000_000),
+                ..Now::default()
+            });
+            shard.end_turn();
+        }
+        assert!(shard.has_finished());
+    }
+}

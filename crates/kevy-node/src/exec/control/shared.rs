@@ -17,6 +17,7 @@ use crossbeam_utils::CachePadded;
 use kevy_config::Startup;
 use kevy_proto::ids::ShardId;
 use parking_lot::Mutex;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 /// What the shards of one process share. Hosts only carry it, in a message.
@@ -35,6 +36,8 @@ pub struct Shared {
     pub(crate) startup: Arc<Mutex<Startup>>,
     /// Set if the shards stop in order to be started again.
     pub(crate) restart: OnceLock<Restart>,
+    /// A shard has finished. What it still had to say to a busy one, such as that all stop, is lost.
+    pub(crate) has_lost_shard: AtomicBool,
     summaries: Box<[CachePadded<Mutex<Option<Summary>>>]>,
 }
 
@@ -56,6 +59,7 @@ impl Shared {
             group_id: env.shared_group(),
             startup: Arc::default(),
             restart: OnceLock::new(),
+            has_lost_shard: AtomicBool::new(false),
             summaries: (0..shards).map(|_| CachePadded::default()).collect(),
         }
     }
