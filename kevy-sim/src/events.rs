@@ -35,6 +35,8 @@ pub(crate) fn subscribe(
         }
         if let NodeEvent::Refused(client) = event {
             marks.note_refused(client);
+        } else if let NodeEvent::MixedCopyForced = event {
+            marks.note_mixed_copy();
         }
         handle(name, event);
     })));

@@ -2,7 +2,7 @@
 //! than it claims, and fails.
 
 use crate::checks::Violation;
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use strum::VariantArray;
 
 /// A situation worth having met. They stand in groups, from [`Mark::IN_MEMORY`] to [`Mark::SCOPED`], which are ranges of them.
@@ -228,6 +228,8 @@ pub struct Marks {
     operations: RefCell<[u64; Operation::ALL.len()]>,
     /// The names of clients that were refused a request.
     refused: RefCell<std::collections::BTreeSet<Vec<u8>>>,
+    /// How often an operator has forced a member to serve a copy that was loading.
+    mixed_copies: Cell<u32>,
     /// The first error reply that nothing explains.
     unexpected: OnceCell<Violation>,
 }
@@ -238,6 +240,7 @@ impl Default for Marks {
             counts: RefCell::new([0; Mark::ALL.len()]),
             operations: RefCell::default(),
             refused: RefCell::default(),
+            mixed_copies: Cell::new(0),
             unexpected: OnceCell::new(),
         }
     }
@@ -250,6 +253,14 @@ impl Marks {
 
     pub(crate) fn was_refused(&self, name: &str) -> bool {
         self.refused.borrow().contains(name.as_bytes())
+    }
+
+    pub(crate) fn note_mixed_copy(&self) {
+        self.mixed_copies.set(self.mixed_copies.get() + 1);
+    }
+
+    pub(crate) fn mixed_copies(&self) -> u32 {
+        self.mixed_copies.get()
     }
 
     pub(crate) fn note_unexpected(&self, violation: Violation) {

@@ -1,7 +1,8 @@
 //! Whatever any node shows is a prefix of the history, whichever writes were lost.
 //!
 //! A *chain* is a row of new keys that one connection sets in order, singly and in pipelines. No node may ever show a key of a
-//! chain without those before it. No crash, failover or setting excuses that.
+//! chain without those before it. No crash, failover or setting excuses that. Only an operator can ask for it, by
+//! `SCOPE TAKEOVER` on a copy that is loading.
 
 use super::Violation;
 use crate::client::{Client, Context, Failure};
@@ -35,6 +36,8 @@ struct Chain {
     name: String,
     keys: Vec<String>,
     acknowledged: usize,
+    /// How many such copies had been forced when it began.
+    mixed_copies: u32,
 }
 
 impl Witness {
@@ -86,7 +89,7 @@ impl Witness {
         {
             return;
         }
-        let mut acknowledged = 0;
+        let (mut acknowledged, mixed_copies) = (0, self.context.marks.mixed_copies());
         while acknowledged < CHAIN_KEYS {
             let count =
                 [1, 1, 2, 4, CHAIN_KEYS][self.rng.below(5) as usize].min(CHAIN_KEYS - acknowledged);
@@ -102,6 +105,7 @@ impl Witness {
             name,
             keys,
             acknowledged,
+            mixed_copies,
         });
         if let Some(oldest) = self.chains.pop_front_if(|_| is_full) {
             self.ask(
@@ -135,7 +139,8 @@ impl Witness {
                 .take(count)
                 .map(|value| *value != Reply::Null)
                 .collect();
-            if !is_prefix(&present, self.may_flush) {
+            let may_be_mixed = self.context.marks.mixed_copies() > chain.mixed_copies;
+            if !may_be_mixed && !is_prefix(&present, self.may_flush) {
                 let what = format!(
                     "{node} has {present:?} of {:?}, of which {} were acknowledged",
                     chain.keys, chain.acknowledged

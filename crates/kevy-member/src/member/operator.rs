@@ -73,6 +73,18 @@ impl Member {
         true
     }
 
+    /// Whether the keys that `SCOPE TAKEOVER <prefix>` would declare complete are a mixture of old and new values.
+    pub fn has_mixed_copy(&self, prefix: &[u8]) -> bool {
+        let ownership = &self.cx.ownership;
+        let mut removed = ownership.regions().into_iter().filter(|of| !of.is_scope);
+        match removed.find(|of| of.prefix.as_bytes() == prefix) {
+            Some(region) => region.is_loading,
+            None => self
+                .find(prefix)
+                .is_ok_and(|scope| ownership.copy(scope).is_loading),
+        }
+    }
+
     /// `SCOPE TAKEOVER <prefix>`.
     ///
     /// # Errors

@@ -28,6 +28,8 @@ pub enum NodeEvent<'a> {
     SnapshotInstalled,
     /// A request of the client with this name was refused.
     Refused(&'a [u8]),
+    /// `SCOPE TAKEOVER` has declared a copy complete that was loading.
+    MixedCopyForced,
     /// A hidden replica serves reads again.
     Shown,
     /// A sync has set the old copy aside.

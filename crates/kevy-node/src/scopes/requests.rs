@@ -1,7 +1,7 @@
 //! What clients ask of scopes: `MOVE-SCOPE`, `SCOPE`, `FAILOVER`. Shard 0 answers.
 
 use super::{Control, Event, STARTING, Scoping};
-use crate::base::{Caller, Env, Reply};
+use crate::base::{Caller, Env, NodeEvent, Reply};
 use crate::group::{FAILOVER_TIMEOUT, FailoverState, IN_PROGRESS, NO_REPLICA, NOT_PRIMARY, Status};
 use bytes::Bytes;
 use kevy_proto::election::NodeId;
@@ -57,7 +57,15 @@ impl Scoping {
             ScopeRequest::Ingest(prefix, frame) => Err(member.refuse_ingest(&prefix, &frame)),
             ScopeRequest::List => Ok(words(member.list(now))),
             ScopeRequest::Takeover(prefix) => {
-                member.force_takeover(&prefix, now).map(|()| Reply::Done)
+                let is_mixed = member.has_mixed_copy(&prefix);
+                let forced = member.force_takeover(&prefix, now);
+                if is_mixed && forced.is_ok() {
+                    tracing::warn!(
+                        "Those keys were loading, so they may be a mixture of old and new values"
+                    );
+                    env.emit(NodeEvent::MixedCopyForced);
+                }
+                forced.map(|()| Reply::Done)
             }
         };
         let reply = reply.unwrap_or_else(|text| Reply::Failed(ErrorReply::Other(text.into())));
