@@ -51,9 +51,12 @@ impl Servers {
             }
             Ok(words)
         };
-        let replica_words = || match deployment {
-            Deployment::RedisReplica => Ok(with_log(peer)),
-            _ => words(),
+        let replica_words = || {
+            if deployment == Deployment::RedisReplica {
+                Ok(with_log(peer))
+            } else {
+                words()
+            }
         };
         Self::start("kevy", [&words, &replica_words], deployment, setup)
     }

@@ -41,6 +41,7 @@ pub struct Configuration {
 /// The settings that are not in [`Settings`], where a new field would break programs' struct literals.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "independent settings")]
 pub struct Startup {
     /// The addresses of `bind` that were written with a `-`: the machine need not have them.
     pub optional_addresses: Vec<IpAddr>,
