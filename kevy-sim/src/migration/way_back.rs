@@ -98,8 +98,9 @@ impl Copy {
         match words.iter().map(|word| &**word).collect::<Vec<_>>()[..] {
             ["SELECT", number] => self.selected = usize::from(number == "1"),
             ["SWAPDB", ..] => self.databases.swap(0, 1),
-            ["SET", key, value] => {
-                _ = self.databases[self.selected].insert(key.into(), value.into());
+            ["SET" | "MSET", ref pairs @ ..] if pairs.len() % 2 == 0 => {
+                let pairs = pairs.chunks(2).map(|pair| (pair[0].into(), pair[1].into()));
+                self.databases[self.selected].extend(pairs);
             }
             _ => return Err(format!("nobody has written {words:?}")),
         }

@@ -190,9 +190,10 @@ impl Feed {
     pub fn add_segment(
         &mut self,
         store: usize,
-        segment: Segment,
+        mut segment: Segment,
         now: Instant,
     ) -> Result<bool, &'static str> {
+        segment.end_run();
         self.segments[store].push_back(segment);
         if self.segments.iter().any(VecDeque::is_empty) {
             return Ok(false);

@@ -1,13 +1,19 @@
 //! What the stores of a primary have written between two cuts, as commands for a Redis.
 
 use bytes::BytesMut;
-use kevy_proto::resp::{Args, encode_request};
+use kevy_proto::resp::{Args, Encoder, RespVersion, encode_request};
 use std::ops::Range;
+
+/// How long an `MSET` that stands for several `SET`s may be.
+const RUN_BYTES: usize = 8 * 1024;
 
 /// One store's commands.
 #[derive(Debug, Default)]
 pub struct Segment {
     bytes: BytesMut,
+    /// The keys and values of the plain `SET`s behind `bytes`, and how many those are. As one `MSET` they cost a replica far less.
+    run: BytesMut,
+    run_keys: usize,
     /// What its last `SELECT` has chosen, unless another store's commands may come in between.
     database: Option<u32>,
     /// The commands on whole databases and on libraries. Every store has the same ones, in the same order.
@@ -18,18 +24,45 @@ pub struct Segment {
 impl Segment {
     /// Adds a command on keys of this store.
     pub fn push(&mut self, database: u32, command: Args<'_>) {
-        if self.database.replace(database) != Some(database) {
+        let joins_run = command.len() == 3
+            && command.at(0) == b"SET"
+            && command.at(1).len() + command.at(2).len() < RUN_BYTES;
+        let is_selected = self.database.replace(database) == Some(database);
+        if !joins_run || !is_selected || self.run.len() >= RUN_BYTES {
+            self.end_run();
+        }
+        if !is_selected {
             encode_request(
                 [b"SELECT", database.to_string().as_bytes()],
                 &mut self.bytes,
             );
         }
+        if joins_run {
+            let mut run = Encoder::new(&mut self.run, RespVersion::default());
+            run.bulk(command.at(1));
+            run.bulk(command.at(2));
+            self.run_keys += 1;
+            return;
+        }
         self.has_field_deadlines |= matches!(command.at(0), b"HPEXPIREAT" | b"HPERSIST");
         encode_request(command.iter(), &mut self.bytes);
     }
 
+    /// Writes the `SET`s that wait.
+    pub(super) fn end_run(&mut self) {
+        let keys = std::mem::take(&mut self.run_keys);
+        if keys > 0 {
+            let mut head = Encoder::new(&mut self.bytes, RespVersion::default());
+            head.array(1 + 2 * keys);
+            head.bulk(if keys == 1 { b"SET" } else { b"MSET" });
+            self.bytes.extend_from_slice(&self.run);
+            self.run.clear();
+        }
+    }
+
     /// Adds a command that all stores run together, and a replica once.
     pub fn push_barrier(&mut self, database: u32, command: Args<'_>) {
+        self.end_run();
         let start = self.bytes.len();
         self.database = None;
         self.push(database, command);
@@ -39,7 +72,7 @@ impl Segment {
 
     /// How long its commands are.
     pub fn len_bytes(&self) -> usize {
-        self.bytes.len()
+        self.bytes.len() + self.run.len()
     }
 
     /// Takes its commands, and leaves room for as many.

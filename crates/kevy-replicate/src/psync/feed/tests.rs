@@ -142,3 +142,14 @@ fn deadlines_of_fields_go_only_to_replicas_that_are_known_to_have_them() {
     ];
     assert!(known.iter().all(|of| feed.continue_for(of, NOW).is_some()));
 }
+
+#[test]
+fn plain_sets_that_follow_each_other_become_one_mset() {
+    let mut feed = feed();
+    let left = "0 SET a 1; 0 SET b 2; 0 SET c 3 KEEPTTL; 0 SET d 4; 1 SET e 5; 1 SET f 6; 1 FLUSHDB; 1 SET g 7";
+    assert_eq!(cut(&mut feed, [left, "1 FLUSHDB"]), Ok(true));
+    assert_eq!(
+        words(&mut feed, 1),
+        "MULTI SELECT 0 MSET a 1 b 2 SET c 3 KEEPTTL SET d 4 SELECT 1 MSET e 5 f 6 SELECT 1 FLUSHDB SELECT 1 SET g 7 EXEC"
+    );
+}
