@@ -53,7 +53,7 @@ impl Servers {
         };
         let replica_words = || {
             if deployment == Deployment::RedisReplica {
-                Ok(with_log(peer))
+                Ok(peer.to_vec())
             } else {
                 words()
             }
