@@ -201,7 +201,7 @@ impl Effects {
         core::mem::take(&mut self.changes)
     }
 
-    /// The command at work stores one of several results that it could rightly have.
+    /// The command at work stores one of several results that it could rightly have, or the nearest that kevy can hold.
     pub(crate) fn note_ambiguity(&mut self) {
         self.is_ambiguous = true;
     }

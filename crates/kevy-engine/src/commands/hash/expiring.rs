@@ -41,7 +41,7 @@ impl Wish {
     /// Reads `EX|PX|EXAT|PXAT time` or `lone` at the start of `rest`; says how many arguments that are, 0 if it is something else.
     fn read(
         &mut self,
-        cx: &Context<'_>,
+        cx: &mut Context<'_>,
         (args, rest): (Args<'_>, Args<'_>),
         (lone, meaning): (&str, Self),
     ) -> Result<usize, ErrorReply> {
@@ -172,7 +172,7 @@ struct Order<'a> {
 
 impl<'a> Order<'a> {
     /// Reads `[NX|XX] [FNX|FXX] [EX time|PX time|EXAT time|PXAT time|KEEPTTL] FIELDS count field value ...`
-    fn read(cx: &Context<'_>, args: Args<'a>) -> Result<Self, ErrorReply> {
+    fn read(cx: &mut Context<'_>, args: Args<'a>) -> Result<Self, ErrorReply> {
         let (mut must_exist, mut key_must_exist, mut wish) = (None, None, Wish::Unsaid);
         let option = |rest: Args<'a>| {
             if is(rest.at(0), "nx") || is(rest.at(0), "xx") {

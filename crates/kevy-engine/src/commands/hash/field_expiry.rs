@@ -79,7 +79,7 @@ fn hexpire(cx: &mut Context<'_>, args: Args<'_>, given: Given) -> Result<(), Err
 
 /// The deadline that `time` gives.
 pub(super) fn deadline_of(
-    cx: &Context<'_>,
+    cx: &mut Context<'_>,
     args: Args<'_>,
     time: &[u8],
     given: Given,
@@ -88,11 +88,14 @@ pub(super) fn deadline_of(
     if number < 0 {
         return Err(ErrorReply::text("ERR invalid expire time, must be >= 0"));
     }
-    given
-        .to_unix(number, cx.now.unix)
-        .filter(|deadline| deadline.0 <= LATEST_DEADLINE_MS || is_replayed(cx))
-        .map(|deadline| deadline.min(UnixMillis(LATEST_DEADLINE_MS)))
-        .ok_or_else(|| ErrorReply::InvalidExpire(name_of(args)))
+    match given.to_unix(number, cx.now.unix) {
+        Some(deadline) if deadline.0 <= LATEST_DEADLINE_MS => Ok(deadline),
+        Some(_) if is_replayed(cx) => {
+            cx.effects.note_ambiguity();
+            Ok(UnixMillis(LATEST_DEADLINE_MS))
+        }
+        Some(_) | None => Err(ErrorReply::InvalidExpire(name_of(args))),
+    }
 }
 
 /// Valkey takes later deadlines than Redis, and `XX` beside `GT` or `LT`. Its logs and replicas get them as they are.
