@@ -21,11 +21,12 @@ fn write(port: u16, grammar: &Grammar, seed: u64) {
     perform(|| connect(port), &commands);
 }
 
-/// Copies may differ only where kevy has said that they may.
-fn assert_equal_or_reported(ports: (u16, u16), is_reported: bool, seed: u64) {
-    let (code, words) = compared(ports.0, ports.1, 100);
+/// A copy may differ only where kevy has said that it may. Redis does not propagate every change, and then its own replica is the measure.
+fn assert_faithful(copy: u16, (source, stock): (&Redis, &Redis), is_reported: bool, seed: u64) {
+    let (code, words) = compared(source.port(), copy, 100);
+    let is_as_stock = || compared(stock.port(), copy, 100).0 == Some(0);
     assert!(
-        code == Some(0) || code == Some(1) && is_reported,
+        code == Some(0) || code == Some(1) && (is_reported || is_as_stock()),
         "seed {seed}: {words}"
     );
 }
@@ -33,6 +34,7 @@ fn assert_equal_or_reported(ports: (u16, u16), is_reported: bool, seed: u64) {
 #[test]
 fn kevy_follows_and_imports_whatever_a_redis_propagates() {
     let (directory, mut kevy) = (TempDir::new().unwrap(), Node::primary(4, ""));
+    let stock = redis(&[]);
     let redis = redis(&[
         "--appendonly",
         "yes",
@@ -43,19 +45,20 @@ fn kevy_follows_and_imports_whatever_a_redis_propagates() {
     ]);
     let grammar = Grammar::read(&mut redis.connect());
     follow(kevy.port(), redis.port());
+    follow(stock.port(), redis.port());
     for seed in seeds() {
         let ambiguous = kevy.count("master_link_ambiguous_commands");
         write(redis.port(), &grammar, seed);
         let mut primary = redis.connect();
         primary.run("PUBLISH nobody listens");
         assert_eq!(
-            primary.run("WAIT 1 9000"),
-            Reply::Integer(1),
+            primary.run("WAIT 2 9000"),
+            Reply::Integer(2),
             "seed {seed}: {}",
             kevy.connect().run("INFO replication").text()
         );
         let is_reported = kevy.count("master_link_ambiguous_commands") > ambiguous;
-        assert_equal_or_reported((redis.port(), kevy.port()), is_reported, seed);
+        assert_faithful(kevy.port(), (&redis, &stock), is_reported, seed);
         if seed % IMPORT_EVERY == IMPORT_EVERY - 1 {
             let (data, mut import) = (TempDir::new().unwrap(), bare_kevy());
             let output = import
@@ -71,7 +74,7 @@ fn kevy_follows_and_imports_whatever_a_redis_propagates() {
                 output.stderr.escape_ascii()
             );
             let imported = Spec::threads(2).durable().start_in(data);
-            assert_equal_or_reported((redis.port(), imported.port()), is_reported, seed);
+            assert_faithful(imported.port(), (&redis, &stock), is_reported, seed);
         }
     }
     assert_eq!(kevy.log().matches("Full sync: ").count(), 1);
@@ -85,7 +88,8 @@ fn a_redis_follows_whatever_kevy_writes() {
     for seed in seeds() {
         write(kevy.port(), &grammar, seed);
         await_redis(kevy.port());
-        assert_equal_or_reported((kevy.port(), redis.port()), false, seed);
+        let (code, words) = compared(kevy.port(), redis.port(), 100);
+        assert_eq!(code, Some(0), "seed {seed}: {words}");
         assert_eq!(
             field(redis.port(), "unexpected_error_replies"),
             "0",
