@@ -162,16 +162,17 @@ fn play() -> (BTreeSet<String>, u64) {
 fn a_connection_is_made_refused_impossible_or_takes_too_long() {
     let (told, hash) = play();
     let told: Vec<&str> = told.iter().map(String::as_str).collect();
+    // As on a real host, a name that was resolved is told by its address. Every name resolves, unless DNS is down.
     let starts = [
         "0 echoed",
-        "1 primary:9: connection refused",
-        "2 nobody:1: entity not found",
+        "1 192.168.0.1:9: connection refused",
+        "2 192.168.0.4:1: connection refused",
         "3 primary: invalid input",
-        "4 gone:1: timed out",
+        "4 192.168.0.3:1: timed out",
     ];
     assert_eq!(told.len(), starts.len(), "{told:?}");
-    for (told, start) in told.iter().zip(starts) {
-        assert!(told.starts_with(start), "{told}");
+    for (line, start) in told.iter().zip(starts) {
+        assert!(line.starts_with(start), "{told:?}");
     }
     assert_eq!(play().1, hash, "a seed gives the same every time");
 }

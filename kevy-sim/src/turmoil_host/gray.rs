@@ -110,7 +110,7 @@ impl Process {
     /// Finds `host:port` as a server does.
     pub(super) fn look_up(&self, address: &str) -> io::Result<SocketAddr> {
         let (host, port) = address.split_once(':').unwrap_or_default();
-        let port = port.parse().map_err(io::Error::other)?;
+        let port = port.parse().map_err(|_| io::ErrorKind::InvalidInput)?;
         if let Ok(ip) = host.parse() {
             return Ok(SocketAddr::new(ip, port));
         }
