@@ -2,8 +2,8 @@
 
 usage: celery_app.py PORT...
 
-It prints "running" when the primary may be killed. The file `failed-over` in the working directory says that it was. The
-worker is in a task at that moment, with more in the queue. It is not between its BRPOP and its next command, where
+It prints "running" when the primary may be killed. The file `failed-over` in the working directory says that it was.
+The worker is in a task at that moment, with more in the queue. It is not between its BRPOP and its next command, where
 Celery holds a task only in memory, with any server.
 """
 
