@@ -30,7 +30,8 @@ pub(super) struct Jobs {
 pub(super) async fn run(play: Rc<Play>) {
     let mut user = User::new(&play, 10, NODE);
     // A script can be sent twice.
-    let create = "return redis.pcall('XGROUP', 'CREATE', KEYS[1], ARGV[1], 0, 'MKSTREAM') and 1";
+    let create = "local made = redis.pcall('XGROUP', 'CREATE', KEYS[1], ARGV[1], 0, 'MKSTREAM') \
+        return made.err and not made.err:find('BUSYGROUP') and made or 1";
     user.insist(vec![request(["EVAL", create, "1", STREAM, GROUP])])
         .await;
     let consumers: Vec<_> = (0..CONSUMERS)
