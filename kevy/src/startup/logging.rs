@@ -3,12 +3,13 @@
 use kevy_node::settings::{LogFormat, LogLevel};
 use std::io::{self, IsTerminal};
 use std::sync::OnceLock;
+use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::reload;
 use tracing_subscriber::util::SubscriberInitExt;
-use tracing_subscriber::{EnvFilter, reload};
 
 /// Changes the level of the running log.
-static SET_LEVEL: OnceLock<Box<dyn Fn(EnvFilter) + Send + Sync>> = OnceLock::new();
+static SET_LEVEL: OnceLock<Box<dyn Fn(LevelFilter) + Send + Sync>> = OnceLock::new();
 
 /// Sends events of `level` and above to standard error, as text (coloured on a terminal) or as JSON, one line each.
 /// Does nothing if logging was started before.
@@ -41,6 +42,6 @@ pub(crate) fn set_level(level: LogLevel) {
     }
 }
 
-fn filter(level: LogLevel) -> EnvFilter {
-    EnvFilter::new(level.as_tracing().as_str())
+fn filter(level: LogLevel) -> LevelFilter {
+    LevelFilter::from_level(level.as_tracing())
 }
