@@ -1,9 +1,10 @@
-//! Finds the commit for `--version` and `INFO`.
+//! Finds the commit for `--version` and `INFO`, and compiles what needs mimalloc's own headers.
 
 use std::path::Path;
 use std::process::Command;
 
 fn main() {
+    compile_page_usage();
     println!("cargo::rerun-if-env-changed=SOURCE_COMMIT");
     let given = std::env::var("SOURCE_COMMIT")
         .ok()
@@ -13,6 +14,15 @@ fn main() {
         "cargo::rustc-env=BUILD_COMMIT={:.8}",
         commit.as_deref().unwrap_or("00000000")
     );
+}
+
+fn compile_page_usage() {
+    const SOURCE: &str = "src/memory/page_usage.c";
+    println!("cargo::rerun-if-changed={SOURCE}");
+    let headers = std::env::var("DEP_MIMALLOC_INCLUDE_DIR").expect("libmimalloc-sys sets it");
+    let mut build = cc::Build::new();
+    build.file(SOURCE).include(headers).define("MI_DEBUG", "0");
+    build.warnings(false).compile("page_usage");
 }
 
 /// `cargo package` records it in the archive.

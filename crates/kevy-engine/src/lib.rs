@@ -39,6 +39,8 @@ pub use context::Context;
 pub use effects::Effects;
 pub use events::{Event, EventClasses};
 pub use keyspace::Keyspace;
+#[doc(hidden)]
+pub use raw::prefetch;
 pub use wait::{Awaited, Wait, WaiterKind, may_block};
 
 use kevy_proto::command::Row;

@@ -130,7 +130,7 @@ impl<T: fmt::Debug> fmt::Debug for TaggedBox<T> {
 
 /// Begins to load the cache line at which `place` starts. Unlike a read, it holds up no later instruction.
 #[inline]
-pub(crate) fn prefetch<T>(place: &T) {
+pub fn prefetch<T>(place: &T) {
     #[cfg(target_arch = "x86_64")]
     // SAFETY: every x86-64 processor has the instruction, and it has no effect that a program can see.
     unsafe {

@@ -44,6 +44,9 @@ const SPARSE_BYTES: Range<usize> = 80 * 1024..572 * 1024;
 /// an eighth.
 const RANDOM_TRIES: usize = 1000;
 
+/// Whoever reads all keys of a segment prefetches so many, so that their cache misses overlap.
+const KEYS_AHEAD: usize = 16;
+
 /// Where an entry is; valid until the table's next insertion or removal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Place {

@@ -331,6 +331,29 @@ fn compaction_moves_small_entries_and_changes_none() {
 }
 
 #[test]
+fn compaction_moves_only_what_is_selected_and_a_megabyte_in_a_step() {
+    let mut keyspace = Keyspace::new(1);
+    let value = "v".repeat(100_000);
+    for key in 0..30 {
+        run(
+            &mut keyspace,
+            &format!("MSET long{key} {value} short{key} v"),
+        );
+    }
+    let addresses = |keyspace: &Keyspace| -> Vec<_> {
+        keyspace.iter().map(|entry| entry.key().as_ptr()).collect()
+    };
+    let (before, old) = (state(&keyspace), addresses(&keyspace));
+    let mut is_long = |entry: &Entry| entry.key().starts_with(b"long");
+    let step = |from: &u64| keyspace.compact_where(*from, &mut is_long);
+    assert_eq!(std::iter::successors(Some(0), step).count(), 3);
+    for (entry, old) in keyspace.iter().zip(old) {
+        assert_eq!(entry.key().as_ptr() != old, is_long(entry));
+    }
+    assert_eq!(state(&keyspace), before);
+}
+
+#[test]
 fn a_rename_is_told_by_name_where_every_reader_has_both_keys() {
     use RenameByName::{Never, WithinPartition, WithinSlot};
     // Of two partitions the first has the slots of `b` and `c`, the second that of `a`.

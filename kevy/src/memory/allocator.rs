@@ -2,63 +2,105 @@
 
 #![expect(unsafe_code, reason = "mimalloc's controls are C functions")]
 
+use super::thread_cache::{self, Class, WORD_BYTES};
 use libmimalloc_sys::{
     mi_collect, mi_free, mi_malloc, mi_malloc_aligned, mi_option_set_default, mi_option_t,
     mi_realloc, mi_realloc_aligned, mi_zalloc, mi_zalloc_aligned,
 };
 use std::alloc::{GlobalAlloc, Layout};
-use std::ffi::c_long;
+use std::ffi::{c_long, c_uint, c_void};
+use std::ptr::NonNull;
 
 /// Small objects by the million: the system's allocator needs more memory and more time for them.
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator;
 
-/// Every block of mimalloc has this alignment.
-const WORD_BYTES: usize = 8;
-
-/// mimalloc, which is asked for an alignment only if that is unusual. Its aligned functions are slower, and take the next
-/// larger size class for sizes such as 48 bytes.
+/// mimalloc behind the [`thread_cache`]. It is asked for an alignment only if that is more than a word. Its aligned functions are slower,
+/// and take the next larger size class for sizes such as 48 bytes.
+///
+/// Invariant: a block of the usual alignment whose size has a [`Class`] has all bytes of that class.
 struct Allocator;
+
+// Inlined into every caller, these two would add a tenth to the program.
+#[inline(never)]
+fn allocate(bytes: usize) -> *mut u8 {
+    let class = Class::of(bytes);
+    match class.and_then(thread_cache::take) {
+        Some(block) => block.as_ptr(),
+        // SAFETY: any size is allowed.
+        None => unsafe { mi_malloc(class.map_or(bytes, Class::bytes)).cast() },
+    }
+}
+
+/// # Safety
+/// The block has so many bytes and no unusual alignment, is this allocator's, and is not used any more.
+#[inline(never)]
+unsafe fn free(block: *mut u8, bytes: usize) {
+    // SAFETY: the caller's guarantees, and the invariant.
+    unsafe {
+        if !Class::of(bytes)
+            .is_some_and(|class| thread_cache::keep(class, NonNull::new_unchecked(block)))
+        {
+            mi_free(block.cast());
+        }
+    }
+}
 
 // SAFETY: each function passes its caller's guarantees on to mimalloc, whose blocks are aligned to a word or as asked.
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: any size is allowed, and the alignment is a power of two.
-        unsafe {
-            match layout.align() {
-                ..=WORD_BYTES => mi_malloc(layout.size()).cast(),
-                align => mi_malloc_aligned(layout.size(), align).cast(),
-            }
+        match layout.align() {
+            ..=WORD_BYTES => allocate(layout.size()),
+            // SAFETY: any size is allowed, and the alignment is a power of two.
+            align => unsafe { mi_malloc_aligned(layout.size(), align).cast() },
         }
     }
 
     // SAFETY: as `alloc`.
-    #[inline]
+    #[inline(never)]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        let bytes = Class::of(layout.size()).map_or(layout.size(), Class::bytes);
         unsafe {
             match layout.align() {
-                ..=WORD_BYTES => mi_zalloc(layout.size()).cast(),
+                ..=WORD_BYTES => mi_zalloc(bytes).cast(),
                 align => mi_zalloc_aligned(layout.size(), align).cast(),
             }
         }
     }
 
-    // SAFETY: the caller gives a live block of this allocator.
-    #[inline]
+    // SAFETY: the caller gives a live block of this allocator, with its layout.
+    #[inline(never)]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         unsafe {
-            match layout.align() {
-                ..=WORD_BYTES => mi_realloc(block.cast(), size).cast(),
-                align => mi_realloc_aligned(block.cast(), size, align).cast(),
+            match Class::of(size) {
+                _ if layout.align() > WORD_BYTES => {
+                    mi_realloc_aligned(block.cast(), size, layout.align()).cast()
+                }
+                None => mi_realloc(block.cast(), size).cast(),
+                class if class == Class::of(layout.size()) => block,
+                // mimalloc would leave it in a block of up to twice the size.
+                Some(_) => {
+                    let moved = allocate(size);
+                    if !moved.is_null() {
+                        moved.copy_from_nonoverlapping(block, size.min(layout.size()));
+                        free(block, layout.size());
+                    }
+                    moved
+                }
             }
         }
     }
 
     // SAFETY: as `realloc`.
     #[inline]
-    unsafe fn dealloc(&self, block: *mut u8, _: Layout) {
-        unsafe { mi_free(block.cast()) }
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        unsafe {
+            match layout.align() {
+                ..=WORD_BYTES => free(block, layout.size()),
+                _ => mi_free(block.cast()),
+            }
+        }
     }
 }
 
@@ -97,8 +139,20 @@ fn keep_buffers_in_small_pages() {
     unsafe { libc::madvise(chunk.cast_mut().cast(), CHUNK_BYTES, libc::MADV_NOHUGEPAGE) };
 }
 
+unsafe extern "C" {
+    /// In `page_usage.c`.
+    fn kevy_page_usage(address: *const c_void) -> c_uint;
+}
+
+/// Whether the page with these bytes is less than seven eighths full. From there on mimalloc lets any thread fill it.
+pub(super) fn is_on_sparse_page(bytes: &[u8]) -> bool {
+    // SAFETY: the first byte is borrowed, so its page stays, if it has one.
+    !bytes.is_empty() && unsafe { kevy_page_usage(bytes.as_ptr().cast()) } < 256 / 8 * 7
+}
+
 /// Makes the calling thread's empty pages available to all threads, and to [`purge`].
 pub(super) fn collect() {
+    thread_cache::flush();
     // SAFETY: any thread may call it at any time outside of the allocator.
     unsafe { mi_collect(false) }
 }
@@ -120,6 +174,32 @@ mod tests {
             // SAFETY: it is a live block of this allocator.
             let bytes = unsafe { libmimalloc_sys::mi_usable_size(block.as_ptr().cast()) };
             assert_eq!(bytes, 48);
+        }
+    }
+
+    #[test]
+    fn a_page_is_sparse_once_many_of_its_blocks_are_free() {
+        let mut blocks: Vec<Vec<u8>> = (0..4000).map(|_| vec![1; 1700]).collect();
+        let sparse = |blocks: &[Vec<u8>]| blocks.iter().filter(|of| is_on_sparse_page(of)).count();
+        assert!(sparse(&blocks) < 400);
+        blocks = blocks.into_iter().step_by(4).collect();
+        assert!(sparse(&blocks) > 900);
+        assert!(!is_on_sparse_page(b"not in the heap") && !is_on_sparse_page(&[]));
+    }
+
+    #[test]
+    fn a_block_keeps_its_bytes_and_fits_its_size_as_it_grows_and_shrinks() {
+        collect();
+        let mut block: Vec<u8> = Vec::new();
+        for length in (1..20_000).step_by(97).chain((1..9000).step_by(61).rev()) {
+            block.reserve_exact(length - block.len().min(length));
+            block.extend((block.len()..length).map(|at| at as u8));
+            block.truncate(length);
+            block.shrink_to_fit();
+            assert!(block.iter().enumerate().all(|(at, of)| *of == at as u8));
+            // SAFETY: it is a live block of this allocator.
+            let bytes = unsafe { libmimalloc_sys::mi_usable_size(block.as_ptr().cast()) };
+            assert!(Class::of(length).is_none_or(|class| class.bytes() == bytes));
         }
     }
 

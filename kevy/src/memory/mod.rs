@@ -2,6 +2,7 @@
 
 mod allocator;
 mod huge_pages;
+mod thread_cache;
 
 use crate::startup::usage::anonymous_bytes;
 use huge_pages::HugePages;
@@ -118,6 +119,10 @@ impl Reclaimer for BackgroundReclaimer {
 
     fn resident_bytes(&self) -> u64 {
         self.shared.resident_bytes.load(Relaxed)
+    }
+
+    fn is_on_sparse_page(&self, bytes: &[u8]) -> bool {
+        allocator::is_on_sparse_page(bytes)
     }
 
     fn note_limit(&self, limit_bytes: u64) {

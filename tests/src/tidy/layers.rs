@@ -368,6 +368,7 @@ const UNSAFE_LEAVES: &[&str] = &[
     "crates/kevy-engine/src/raw/",
     "crates/kevy-lua/src/ffi/",
     "kevy/src/memory/allocator.rs",
+    "kevy/src/memory/thread_cache.rs",
 ];
 
 /// Unsafe code outside of [`UNSAFE_LEAVES`].

@@ -8,7 +8,7 @@
 //! Measured against a segment that is one open-addressing table of entries (17 bytes per bucket, half of them unused right
 //! after a split, and sizes that no allocator class fits): that took 142 bytes per key where this takes 118.
 
-use super::Keyed;
+use super::{KEYS_AHEAD, Keyed};
 use crate::keyspace::allocated;
 use crate::raw::prefetch;
 use alloc::boxed::Box;
@@ -185,6 +185,9 @@ impl<E: Keyed> Segment<E> {
         self.index = vec![FREE; buckets].into_boxed_slice();
         self.removed = 0;
         for position in 0..self.entries.len().min(SEGMENT_ENTRIES) {
+            if let Some(later) = self.entries.get(position + KEYS_AHEAD) {
+                later.prefetch_key();
+            }
             let hash = hash_of(hasher, self.entries[position].key());
             self.link(hash, position);
         }

@@ -7,9 +7,12 @@ use std::time::Duration;
 
 /// How often buffers are given back, and for how long a client must have been idle to lose its own.
 const RELEASE_INTERVAL: Duration = Duration::from_secs(1);
-/// By which part of `maxmemory` the process must have outgrown it to count as fragmented. A pass leaves gaps itself, and would make
-/// a heap worse that has few.
-const FRAGMENTED_PART: u64 = 2;
+/// By which part of `maxmemory` the process must have outgrown it for strings to be compacted.
+const FRAGMENTED_PART: u64 = 64;
+/// The same for collections. Moving them all leaves gaps itself, and would make a heap worse that has few.
+const VERY_FRAGMENTED_PART: u64 = 2;
+/// A pass has helped if this part of the keys were on sparse pages.
+const HELPFUL_PART: u64 = 32;
 /// How many keys must be evicted between two passes of compaction, in eighths of the keys: at least, and at most.
 const TURNOVER_EIGHTHS: (u64, u64) = (1, 8);
 
@@ -21,8 +24,11 @@ pub(super) struct Memory {
     compaction: Option<u64>,
     /// How many keys had been evicted when the last pass began.
     evicted_before: u64,
-    /// How many passes have begun since the heap last was compact. Each waits longer: something else may hold the memory.
+    /// How many passes have begun since the heap last was compact, or one has helped. Each waits longer: something else may hold the memory.
     passes: u32,
+    /// How many strings the last pass has found on sparse pages.
+    sparse: u64,
+    moves_collections: bool,
 }
 
 impl Memory {
@@ -36,12 +42,15 @@ impl Memory {
             self.passes = 0;
             return;
         }
+        if self.sparse > keys / HELPFUL_PART {
+            self.passes = 0;
+        }
         let (least, most) = TURNOVER_EIGHTHS;
         let eighths = (least + u64::from(self.passes)).min(most);
         // The counter may have been reset.
         let turnover = evicted.abs_diff(self.evicted_before);
         if !self.is_compacting() && turnover > keys * eighths / 8 {
-            (self.compaction, self.evicted_before) = (Some(0), evicted);
+            (self.compaction, self.evicted_before, self.sparse) = (Some(0), evicted, 0);
             self.passes = self.passes.saturating_add(1);
         }
     }
@@ -74,17 +83,21 @@ impl Shard {
         let resident = reclaimer.map_or(0, Reclaimer::resident_bytes);
         let uncounted = self.env.config().process.startup_bytes + self.stores.foreign_bytes();
         let grown = resident.saturating_sub(uncounted);
-        let is_fragmented = limit > 0 && grown.saturating_sub(limit) > limit / FRAGMENTED_PART;
+        let exceeds = |part| limit > 0 && grown.saturating_sub(limit) > limit / part;
         let keyspace = &self.stores.own().keyspace;
         let (keys, evicted) = (keyspace.len() as u64, keyspace.stats().evicted);
         let memory = &mut self.lifecycle.memory;
-        memory.plan_compaction(is_fragmented, keys, evicted);
+        memory.moves_collections = exceeds(VERY_FRAGMENTED_PART);
+        memory.plan_compaction(exceeds(FRAGMENTED_PART), keys, evicted);
     }
 
     /// Takes a step of the pass that is under way. Once a turn.
     pub(super) fn continue_compaction(&mut self) {
         if let Some(position) = self.lifecycle.memory.compaction {
-            self.lifecycle.memory.compaction = self.own_store().keyspace.compact(position);
+            self.own_store();
+            let memory = &mut self.lifecycle.memory;
+            let (next, sparse) = self.stores.compact(position, memory.moves_collections);
+            (memory.compaction, memory.sparse) = (next, memory.sparse + sparse);
             self.stores.release();
         }
     }
@@ -102,6 +115,21 @@ mod tests {
             memory.compaction.take().is_some()
         };
         (0..4000).filter(begins).collect()
+    }
+
+    #[test]
+    fn compaction_that_helps_stays_frequent() {
+        let mut memory = Memory::default();
+        let begins = |evicted: &u64| {
+            memory.plan_compaction(true, 800, *evicted);
+            memory
+                .compaction
+                .take()
+                .inspect(|_| memory.sparse = 26)
+                .is_some()
+        };
+        let passes: Vec<_> = (0..500).filter(begins).collect();
+        assert_eq!(passes, [101, 202, 303, 404]);
     }
 
     #[test]

@@ -21,6 +21,11 @@ pub trait Reclaimer {
     /// The resident memory of the process without its code, as it was a moment ago.
     fn resident_bytes(&self) -> u64;
 
+    /// Whether so much is free on the allocator's page with these bytes that they should move.
+    fn is_on_sparse_page(&self, _bytes: &[u8]) -> bool {
+        false
+    }
+
     /// Takes `maxmemory`, several times a second.
     fn note_limit(&self, _limit_bytes: u64) {}
 
@@ -79,6 +84,31 @@ impl Stores {
 
     pub(crate) fn reclaimer(&self) -> Option<&dyn Reclaimer> {
         self.reclaimer.as_deref()
+    }
+
+    /// Takes a step of compaction in this shard's store, which is latched. Returns where to go on, and how many strings were found on sparse pages.
+    /// A collection has several allocations, so all small ones move or none.
+    pub(crate) fn compact(&mut self, from: u64, moves_collections: bool) -> (Option<u64>, u64) {
+        let (Some(reclaimer), Some(store)) =
+            (&self.reclaimer, &mut self.latches[self.own.index()].guard)
+        else {
+            return (None, 0);
+        };
+        let mut sparse = 0;
+        let next = store.keyspace.compact_where(from, &mut |entry| {
+            let Ok(value) = entry.string() else {
+                return moves_collections;
+            };
+            let is_sparse =
+                reclaimer.is_on_sparse_page(if value.is_empty() { entry.key() } else { value });
+            sparse += u64::from(is_sparse);
+            is_sparse
+        });
+        if sparse > 0 || moves_collections {
+            // The next step must not get the blocks that this one has freed.
+            reclaimer.collect();
+        }
+        (next, sparse)
     }
 
     /// See [`Reclaimer::suspend_huge_pages`].

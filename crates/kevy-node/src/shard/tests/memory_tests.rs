@@ -15,6 +15,7 @@ struct Recorded {
     purges: Cell<u32>,
     resident_bytes: Cell<u64>,
     is_suspended: Cell<bool>,
+    asked_pages: Cell<u64>,
 }
 
 impl Reclaimer for Rc<Recorded> {
@@ -30,6 +31,11 @@ impl Reclaimer for Rc<Recorded> {
 
     fn resident_bytes(&self) -> u64 {
         self.resident_bytes.get()
+    }
+
+    fn is_on_sparse_page(&self, _: &[u8]) -> bool {
+        self.asked_pages.set(self.asked_pages.get() + 1);
+        true
     }
 
     fn suspend_huge_pages(&self) {
@@ -97,12 +103,14 @@ fn eviction_from_a_fragmented_heap_begins_compaction() {
         process.shards[0].handle_time(now);
         process.shards[0].lifecycle.memory.is_compacting()
     };
-    host.resident_bytes.set(300_000);
+    host.resident_bytes.set(203_125);
     assert!(!(0..5).any(|_| turn(&mut process)));
     let before = process.ask(client, "DEBUG DIGEST");
-    host.resident_bytes.set(300_001);
+    host.resident_bytes.set(203_126);
     assert!(turn(&mut process), "one turn is not enough");
     assert!((0..5).any(|_| !turn(&mut process)));
+    let keys = format!(":{}\r\n", host.asked_pages.get());
+    assert_eq!(process.ask(client, "DBSIZE"), keys);
     assert_eq!(process.ask(client, "DEBUG DIGEST"), before);
 }
 
