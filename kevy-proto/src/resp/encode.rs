@@ -319,7 +319,7 @@ where
 /// Appends a binary-safe string of `kind`.
 #[inline]
 pub(super) fn put_bulk(out: &mut BytesMut, kind: u8, bytes: &[u8]) {
-    out.reserve(bytes.len() + MAX_HEADER_BYTES + 2);
+    super::reserve_rounded(out, bytes.len() + MAX_HEADER_BYTES + 2);
     put_header(out, kind, bytes.len() as i64);
     out.extend_from_slice(bytes);
     out.extend_from_slice(b"\r\n");

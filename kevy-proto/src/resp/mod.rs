@@ -10,6 +10,7 @@ mod element;
 mod encode;
 mod error;
 mod from_reply;
+mod growth;
 mod header;
 mod inline;
 pub mod options;
@@ -28,6 +29,8 @@ pub use element::{MAX_REPLY_ELEMENTS, MAX_REPLY_LINE_BYTES};
 pub use encode::{Attachment, Encoder, RespVersion, encode_request};
 pub use error::ErrorReply;
 pub use from_reply::{FromReply, Page, StreamEntry};
+#[doc(hidden)]
+pub use growth::reserve_rounded;
 pub use protocol_error::ProtocolError;
 pub use reply::Reply;
 pub use reply_decode::{MAX_REPLY_DEPTH, ReplyDecoder, reply_length};

@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use kevy_engine::executor::number;
 use kevy_proto::command::Join;
 use kevy_proto::ids::ShardId;
-use kevy_proto::resp::{Args, Attachment, Encoder, RespVersion};
+use kevy_proto::resp::{Args, Attachment, Encoder, RespVersion, reserve_rounded};
 use smallvec::{SmallVec, smallvec};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -167,7 +167,7 @@ impl Batch {
             cursors[store.index()] = Cursor::new(&self.part(*store).replies, *first);
         }
         if self.pipelines.len() == 1 {
-            out.reserve(self.replies(pipeline).map(|of| of.bytes.len()).sum());
+            reserve_rounded(out, self.replies(pipeline).map(|of| of.bytes.len()).sum());
         }
         let (cursors, mut sources) = (&mut cursors[..], &self.sources[pipeline.first_source..]);
         for request in &self.requests[pipeline.requests.clone()] {

@@ -11,7 +11,7 @@ use crate::shard::Shard;
 use crate::store::ScopeSet;
 use kevy_proto::command::{Join, Keys};
 use kevy_proto::ids::ShardId;
-use kevy_proto::resp::{Args, Decoder, Span};
+use kevy_proto::resp::{Args, Decoder, Span, reserve_rounded};
 use kevy_proto::slot::{SlotMap, slot_of};
 use smallvec::SmallVec;
 
@@ -438,6 +438,7 @@ impl Collector<'_> {
 
     fn finish(mut self, requests: &[u8]) -> Batch {
         assert!(self.multi.is_none(), "only whole transactions are selected");
+        reserve_rounded(&mut self.batch.buffer, requests.len());
         self.batch.buffer.extend_from_slice(requests);
         self.pipeline.input.end = self.batch.buffer.len();
         self.pipeline.requests.end = self.batch.requests.len();
