@@ -162,6 +162,12 @@ impl AccessReader {
         }
     }
 
+    /// Whether a score says no more of a key than that it was used within the current second.
+    #[inline]
+    pub(super) fn is_of_this_second(&self, score: i64) -> bool {
+        matches!(self.meaning, Meaning::Lru) && score == -(self.now.0 / 1000)
+    }
+
     /// The larger, the sooner `entry` goes. Scores of other moments and keyspaces compare with it.
     #[inline]
     pub(super) fn score(&self, entry: &Entry) -> i64 {

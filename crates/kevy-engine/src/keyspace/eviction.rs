@@ -263,6 +263,40 @@ mod tests {
     }
 
     #[test]
+    fn of_keys_that_were_used_alike_the_largest_go_first() {
+        for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu] {
+            let mut keyspace = Keyspace::new(7);
+            keyspace.track_access_for(policy);
+            fill(&mut keyspace, "small", 2_000, Expiry::Never, 1);
+            fill(&mut keyspace, &"large".repeat(100), 4_000, Expiry::Never, 1);
+            assert_eq!(left_after(&mut keyspace, policy, 2_000, "small"), 2_000);
+        }
+    }
+
+    #[test]
+    fn large_keys_that_may_be_busy_go_no_sooner_than_others() {
+        let (mut keyspace, large) = (Keyspace::new(7), "large".repeat(100));
+        fill(&mut keyspace, "small", 5_000, Expiry::Never, 9);
+        fill(&mut keyspace, &large, 1_000, Expiry::Never, 9);
+        let left = left_after(&mut keyspace, EvictionPolicy::AllKeysLru, 1_200, &large);
+        assert!((700..900).contains(&left), "{left}");
+    }
+
+    #[test]
+    fn a_sample_yields_more_victims_if_they_are_all_as_bad() {
+        let victims = |seconds: i64| {
+            let mut keyspace = Keyspace::new(7);
+            for second in 0..seconds {
+                let (prefix, count) = (alloc::format!("{second}:"), 480 / seconds as usize);
+                fill(&mut keyspace, &prefix, count, Expiry::Never, second);
+            }
+            let victims = keyspace.choose_victims(EvictionPolicy::AllKeysLru, at(999));
+            victims.unwrap().keys.len()
+        };
+        assert_eq!([1, 5, 6, 480].map(victims), [96, 96, 32, 32]);
+    }
+
+    #[test]
     fn a_small_database_of_unused_keys_goes_before_a_large_busy_one() {
         let mut keyspace = Keyspace::new(7);
         keyspace.in_database(3, |of| fill(of, "unused", 4_000, Expiry::Never, 1));

@@ -44,6 +44,8 @@ impl Victims {
 #[derive(Clone, Copy)]
 struct Candidate {
     score: i64,
+    /// Of keys that were used alike the largest go first, since fewer of them make the same room.
+    bytes: u32,
     database: u32,
     place: Place,
 }
@@ -164,15 +166,18 @@ impl Sample<'_> {
         {
             return;
         }
-        let score = if self.policy.ranks_by_use() {
-            self.reader.score(entry)
+        let (score, bytes) = if self.policy.ranks_by_use() {
+            let score = self.reader.score(entry);
+            let may_be_busy = self.reader.is_of_this_second(score);
+            (score, if may_be_busy { 0 } else { entry.memory_bytes() })
         } else if self.policy == EvictionPolicy::VolatileTtl {
-            entry.deadline_ms().map_or(0, i64::saturating_neg)
+            (entry.deadline_ms().map_or(0, i64::saturating_neg), 0)
         } else {
-            0
+            (0, 0)
         };
         self.candidates.push(Candidate {
             score,
+            bytes: bytes.try_into().unwrap_or(u32::MAX),
             database,
             place,
         });
@@ -181,7 +186,9 @@ impl Sample<'_> {
     /// The worst `count` as victims. The worst `near` set the bar.
     fn worst(mut self, count: usize, near: usize) -> Option<Victims> {
         let last = self.candidates.len().checked_sub(1)?;
-        let (count, rank) = (count.min(last + 1), |of: &Candidate| Reverse(of.score));
+        let (count, rank) = (count.min(last + 1), |of: &Candidate| {
+            Reverse((of.score, of.bytes))
+        });
         let near = near.clamp(count, last + 1);
         let bar = self
             .candidates
@@ -192,6 +199,8 @@ impl Sample<'_> {
             .select_nth_unstable_by_key(count - 1, rank)
             .1
             .score;
+        // Where many keys are as bad as the last victim, as in a cache that turns over within seconds, one sample yields them all.
+        let count = if cut == bar { near } else { count };
         let victims = &mut self.candidates[..count];
         victims.sort_unstable_by_key(rank);
         let entry = |of: &Candidate| -> Option<(&SegmentedTable<Entry>, &Entry)> {
