@@ -53,6 +53,11 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
+fn cells(table: &str) -> Vec<Vec<&str>> {
+    let rows = table.lines().filter(|line| !line.is_empty());
+    rows.map(|row| row.split_whitespace().collect()).collect()
+}
+
 #[test]
 fn a_sweep_writes_table_json_and_plot_and_gates_itself() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -170,8 +175,7 @@ fn eviction_reports_memory_and_keys_with_and_without_the_log() {
     let output = perfgate(&["--no-kevy", "--eviction", "--eviction-mib", "4"]);
     assert!(output.status.success(), "{}", text(&output.stderr));
     let table = text(&output.stdout);
-    let rows = table.lines().skip(1).filter(|line| !line.is_empty());
-    let rows: Vec<Vec<_>> = rows.map(|row| row.split_whitespace().collect()).collect();
+    let rows = &cells(&table)[1..];
     assert_eq!(rows.len(), 2, "{table}");
     for (row, log) in rows.iter().zip(["no", "yes"]) {
         assert_eq!(
@@ -196,6 +200,8 @@ fn hit_rate_counts_the_misses_of_a_file_and_plots_them() {
         "--hit-rate",
         "--cache-mib",
         "8,16",
+        "--policies",
+        "allkeys-tinylfu",
         "--trace-file",
     ];
     let output = perfgate(
@@ -214,6 +220,7 @@ fn hit_rate_counts_the_misses_of_a_file_and_plots_them() {
         .collect();
     assert_eq!(rows.len(), 4, "{table}");
     assert!(rows.iter().all(|row| row.contains(" 25.00 ")), "{table}");
+    assert!(text(&output.stderr).contains("all caches missed alike"));
     assert!(
         fs::read_to_string(plot)
             .unwrap()
@@ -242,8 +249,7 @@ fn large_values_reports_each_step_of_each_deployment() {
     let output = perfgate(&args.split(' ').collect::<Vec<_>>());
     assert!(output.status.success(), "{}", text(&output.stderr));
     let table = text(&output.stdout);
-    let rows = table.lines().filter(|line| !line.is_empty());
-    let rows: Vec<Vec<_>> = rows.map(|row| row.split_whitespace().collect()).collect();
+    let rows = cells(&table);
     let types = ["string", "hash", "list", "set", "zset", "stream"];
     assert_eq!(rows[0][5..], types);
     assert!(rows[1..].iter().all(|row| row.len() == 12), "{table}");

@@ -25,6 +25,8 @@ use traces::{Kind, LONGEST_VALUE_BYTES, Request};
 const MIB: f64 = (1 << 20) as f64;
 /// Only kevy has it. It is compared with the baseline's best.
 const TINY_LFU: &str = "allkeys-tinylfu";
+/// What the others run if no further policy is asked for.
+const TINY_LFU_PEERS: [&str; 2] = ["allkeys-lru", "allkeys-lfu"];
 /// So many reads are sent at once, or fewer if their values have more bytes. The writes for those that miss go with the next ones.
 const BATCH: (usize, u64) = (200, 1 << 20);
 /// The first of so many parts of a trace fills the caches, and is not counted.
@@ -106,11 +108,14 @@ pub(crate) fn measure(
     }
     let mut series = Vec::new();
     for target in targets {
-        let policies = options
-            .policies
-            .iter()
-            .filter(|of| target.kevy().is_some() || *of != TINY_LFU);
-        series.extend(policies.map(|policy| (target, policy.as_str())));
+        let mut policies: Vec<_> = options.policies.iter().map(String::as_str).collect();
+        if target.kevy().is_none() {
+            policies.retain(|policy| *policy != TINY_LFU);
+        }
+        if policies.is_empty() {
+            policies.extend(TINY_LFU_PEERS);
+        }
+        series.extend(policies.into_iter().map(|policy| (target, policy)));
     }
     let run = |name: &str, requests: &[Request]| {
         eprintln!(
@@ -129,6 +134,14 @@ pub(crate) fn measure(
             );
         }
         let points = replay(&mut caches, requests)?;
+        if points
+            .iter()
+            .all(|point| point.1.total_cmp(&points[0].1).is_eq())
+        {
+            eprintln!(
+                "{name}: all caches missed alike; if the trace fits into them, lower --cache-mib"
+            );
+        }
         Ok::<_, Error>(compare(
             name,
             &series,
