@@ -98,6 +98,40 @@ fn random_eviction_takes_the_same_part_of_every_shard() {
 }
 
 #[test]
+fn a_new_key_of_any_type_has_the_first_count_and_a_second_write_adds_one() {
+    let server = Spec::threads(2).start();
+    let mut client = server.connect();
+    run(
+        &mut client,
+        "CONFIG SET maxmemory-policy allkeys-lfu lfu-log-factor 0 lfu-decay-time 0",
+    );
+    run(&mut client, "SADD {k}source 1 2");
+    for line in [
+        "SET {k} v",
+        "APPEND {k} v",
+        "PFADD {k} a",
+        "HSET {k} f v",
+        "RPUSH {k} a",
+        "SADD {k} a",
+        "ZADD {k} 1 a",
+        "XADD {k} * f v",
+        "SUNIONSTORE {k} {k}source",
+        "ZUNIONSTORE {k} 1 {k}source",
+        "SORT {k}source STORE {k}",
+    ] {
+        run(&mut client, "DEL {k}");
+        for count in [5, 6] {
+            run(&mut client, line);
+            assert_eq!(
+                client.run("OBJECT FREQ {k}").as_integer(),
+                Some(count),
+                "{line}"
+            );
+        }
+    }
+}
+
+#[test]
 fn access_data_survives_a_snapshot_and_a_dump() {
     for (policy, option, expected) in [
         ("allkeys-lfu", "FREQ", 11..12),

@@ -107,7 +107,7 @@ fn store(cx: &mut Context<'_>, destination: &[u8], found: &[Option<Vec<u8>>]) {
             &cx.keyspace.encoding_limits(),
         );
     }
-    let before = cx.keyspace.remove(destination, cx.now, cx.effects);
+    let before = cx.keyspace.is_live(destination, cx.now, cx.effects);
     let first = cx.effects.len();
     if before {
         cx.effects.emit(&[b"DEL", destination]);

@@ -26,7 +26,7 @@ pub(super) fn store(
     set: SortedSet,
     event: &'static str,
 ) -> usize {
-    let before = cx.keyspace.remove(key, cx.now, cx.effects);
+    let before = cx.keyspace.is_live(key, cx.now, cx.effects);
     let first = cx.effects.len();
     if before {
         cx.effects.emit(&[b"DEL", key]);

@@ -5,7 +5,7 @@
 //! (<https://redis.io/docs/latest/develop/reference/eviction/>). [`TinyLfu`] gives them a third meaning.
 
 use super::tiny_lfu::{self, TinyLfu};
-use super::{Entry, EvictionPolicy, Keyspace};
+use super::{Entry, EvictionPolicy, Keyspace, Place};
 use crate::Effects;
 use crate::number::parse_i64;
 use alloc::boxed::Box;
@@ -86,7 +86,7 @@ impl Default for Tracker {
 impl Tracker {
     /// The clock of a new key.
     #[inline]
-    pub(super) fn fresh(&mut self, hash: u64, bytes: Option<usize>, now: Now) -> u32 {
+    pub(super) fn fresh(&mut self, hash: u64, bytes: usize, now: Now) -> u32 {
         match (self.tracking, &mut self.tiny) {
             (AccessTracking::Lru, _) => seconds(now.unix),
             (AccessTracking::Lfu, None) => pack(minutes(now.unix), FIRST_COUNT),
@@ -162,10 +162,14 @@ impl AccessReader {
         }
     }
 
-    /// Whether a score says no more of a key than that it was used within the current second.
+    /// Whether the clock has had no time to tell `entry` from a busy key: it was used in this second, or is new in this minute.
     #[inline]
-    pub(super) fn is_of_this_second(&self, score: i64) -> bool {
-        matches!(self.meaning, Meaning::Lru) && score == -(self.now.0 / 1000)
+    pub(super) fn is_too_recent(&self, entry: &Entry) -> bool {
+        match self.meaning {
+            Meaning::Lru => entry.clock() == seconds(self.now),
+            Meaning::Lfu { .. } => entry.clock() == pack(minutes(self.now), FIRST_COUNT),
+            Meaning::TinyLfu { .. } => false,
+        }
     }
 
     /// The larger, the sooner `entry` goes. Scores of other moments and keyspaces compare with it.
@@ -252,6 +256,13 @@ impl Keyspace {
     /// None if files do not keep the clocks.
     pub fn access_reader(&self, now: UnixMillis) -> Option<AccessReader> {
         self.tracker.is_saved.then(|| self.tracker.reader(now))
+    }
+
+    /// Gives a new collection its clock, once it has its first elements.
+    pub(super) fn start_clock(&mut self, hash: u64, place: Place, now: Now) {
+        if let Some(entry) = self.table.get_mut(place) {
+            entry.set_clock(self.tracker.fresh(hash, entry.memory_bytes(), now));
+        }
     }
 
     /// The counter of a key. None unless frequency is tracked.

@@ -1,6 +1,6 @@
 //! Access to values that are collections.
 
-use super::entry::{Entry, Value};
+use super::entry::Entry;
 use super::{Keyspace, Place};
 use crate::value::{Collection, EncodingLimits};
 use crate::{Effects, EventClasses};
@@ -79,17 +79,25 @@ impl Keyspace {
         if let Some(place) = self.live(hash, key, now, effects) {
             return self.edit_at(hash, place, now, change);
         }
-        let place = self.insert(hash, object(key, T::default().into_value()));
-        self.touch(place, now);
+        let place = self.insert(
+            hash,
+            Entry::of_value(key, T::default().into_value(), None, 0),
+        );
         let (result, gone) = self.change_quietly(hash, place, change)?;
         if gone.is_none() {
+            self.start_clock(hash, place, now);
             self.note_event(EventClasses::NEW, "new", key);
         }
         Ok(result)
     }
 
-    /// Makes `key` hold `collection` and nothing else, without expiry; a vacant one removes the key. Says whether the key
-    /// is there now.
+    /// Whether a write would find the key. Notes no access.
+    pub(crate) fn is_live(&mut self, key: &[u8], now: Now, effects: &mut Effects) -> bool {
+        self.live(self.table.hash(key), key, now, effects).is_some()
+    }
+
+    /// Makes `key` hold `collection` and nothing else, without expiry; a vacant one removes the key. It counts as an access of
+    /// a key that was there. Says whether the key is there now.
     pub fn set_collection<T: Collection>(
         &mut self,
         key: &[u8],
@@ -98,14 +106,20 @@ impl Keyspace {
         effects: &mut Effects,
     ) -> bool {
         let hash = self.table.hash(key);
+        let mut clock = None;
         if let Some(place) = self.live(hash, key, now, effects) {
+            self.touch(place, now);
+            clock = self.table.get(place).map(Entry::clock);
             self.discard_at(hash, place);
         }
         if collection.is_vacant() {
             return false;
         }
-        let place = self.insert(hash, object(key, collection.into_value()));
-        self.touch(place, now);
+        let entry = Entry::of_value(key, collection.into_value(), None, clock.unwrap_or(0));
+        let place = self.insert(hash, entry);
+        if clock.is_none() {
+            self.start_clock(hash, place, now);
+        }
         true
     }
 
@@ -166,8 +180,4 @@ impl Keyspace {
         };
         Ok((result, gone))
     }
-}
-
-fn object(key: &[u8], value: Value) -> Entry {
-    Entry::of_value(key, value, None, 0)
 }

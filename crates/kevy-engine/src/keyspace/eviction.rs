@@ -267,19 +267,32 @@ mod tests {
         for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu] {
             let mut keyspace = Keyspace::new(7);
             keyspace.track_access_for(policy);
-            fill(&mut keyspace, "small", 2_000, Expiry::Never, 1);
-            fill(&mut keyspace, &"large".repeat(100), 4_000, Expiry::Never, 1);
+            for _ in 0..2 {
+                fill(&mut keyspace, "small", 2_000, Expiry::Never, 1);
+                fill(&mut keyspace, &"large".repeat(100), 4_000, Expiry::Never, 1);
+            }
             assert_eq!(left_after(&mut keyspace, policy, 2_000, "small"), 2_000);
         }
     }
 
     #[test]
     fn large_keys_that_may_be_busy_go_no_sooner_than_others() {
-        let (mut keyspace, large) = (Keyspace::new(7), "large".repeat(100));
-        fill(&mut keyspace, "small", 5_000, Expiry::Never, 9);
-        fill(&mut keyspace, &large, 1_000, Expiry::Never, 9);
-        let left = left_after(&mut keyspace, EvictionPolicy::AllKeysLru, 1_200, &large);
-        assert!((700..900).contains(&left), "{left}");
+        for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu] {
+            let (mut keyspace, large) = (Keyspace::new(7), "large".repeat(100));
+            keyspace.track_access_for(policy);
+            for n in 0..6_000 {
+                let prefix = if n % 6 == 0 { &large } else { "small" };
+                fill(
+                    &mut keyspace,
+                    &alloc::format!("{prefix}{n}:"),
+                    1,
+                    Expiry::Never,
+                    9,
+                );
+            }
+            let left = left_after(&mut keyspace, policy, 1_200, &large);
+            assert!((700..900).contains(&left), "{policy:?}: {left}");
+        }
     }
 
     #[test]
@@ -327,6 +340,19 @@ mod tests {
             keyspace.set_age(age);
         }
         assert!(age > 0);
+    }
+
+    #[test]
+    fn counts_do_not_age_until_keys_are_evicted_under_tiny_lfu() {
+        let (mut keyspace, policy) = (Keyspace::new(7), EvictionPolicy::AllKeysLfu);
+        keyspace.track_access_for(policy);
+        keyspace.set_tiny_lfu(true);
+        (0..5).for_each(|_| fill(&mut keyspace, "old", 2_000, Expiry::Never, 1));
+        assert_eq!(keyspace.take_ageing(2_000), 0);
+        left_after(&mut keyspace, policy, 200, "old");
+        assert!(keyspace.take_ageing(2_000) < 10);
+        (0..2).for_each(|_| fill(&mut keyspace, "new", 200, Expiry::Never, 1));
+        assert!(keyspace.take_ageing(2_000) > 1000);
     }
 
     #[test]

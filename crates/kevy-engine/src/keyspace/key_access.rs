@@ -85,7 +85,7 @@ impl<'a> KeyAccess<'a> {
         };
         let Some(entry) = self.place.and_then(|place| keyspace.table.get_mut(place)) else {
             let bytes = STRING_OVERHEAD_BYTES + self.key.len() + value.len();
-            parts.clock = keyspace.tracker.fresh(self.hash, Some(bytes), self.now);
+            parts.clock = keyspace.tracker.fresh(self.hash, bytes, self.now);
             let entry = Entry::String(Blob::new(parts, keyspace.large_value_bytes));
             self.place = Some(keyspace.insert(self.hash, entry));
             keyspace.note_event(EventClasses::NEW, "new", self.key);
@@ -119,9 +119,9 @@ impl<'a> KeyAccess<'a> {
     pub fn set_value(&mut self, value: Value, deadline: Option<UnixMillis>) {
         self.remove();
         let keyspace = &mut *self.keyspace;
-        let clock = keyspace.tracker.fresh(self.hash, None, self.now);
-        let entry = Entry::of_value(self.key, value, deadline.map(|at| at.0), clock);
-        self.place = Some(keyspace.insert(self.hash, entry));
+        let entry = Entry::of_value(self.key, value, deadline.map(|at| at.0), 0);
+        let place = *self.place.insert(keyspace.insert(self.hash, entry));
+        keyspace.start_clock(self.hash, place, self.now);
         keyspace.note_event(EventClasses::NEW, "new", self.key);
     }
 

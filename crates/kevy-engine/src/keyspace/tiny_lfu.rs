@@ -1,7 +1,7 @@
 //! The counters of `allkeys-tinylfu` (decision 0026).
 //!
 //! A key's count rises with each access, by one if it has the usual size, and halves in each half-life. Its clock is the *age* at which the count will be
-//! 1, so no key has to be visited to decay it. The age is no time of day: it advances as keys are evicted, and faster as new ones are used again.
+//! 1, so no key has to be visited to decay it. The age is no time of day: it advances as keys are evicted, and faster as the new ones in their place are used again.
 
 use super::Keyspace;
 use super::access::{CLOCK_MASK, FIRST_COUNT};
@@ -36,6 +36,8 @@ pub(super) struct TinyLfu {
     age: u32,
     /// What has happened since the age last advanced.
     ticks: u64,
+    /// Evictions that no reuse of a new key has been set against. Without any, new keys displace nothing and tell nothing.
+    displaced: usize,
     /// The logarithm of the mean size of keys, once there are some.
     usual_size: Option<i32>,
     /// Counts of evicted keys, by hash. It has at most one slot for each key that is here.
@@ -71,10 +73,10 @@ impl TinyLfu {
         size_of_val(&self.history[..])
     }
 
-    /// The clock of a new key, which goes on from its count if it was evicted lately. A collection has no size yet.
-    pub(super) fn fresh(&mut self, hash: u64, bytes: Option<usize>) -> u32 {
+    /// The clock of a new key, which goes on from its count if it was evicted lately.
+    pub(super) fn fresh(&mut self, hash: u64, bytes: usize) -> u32 {
         let (age, wanted) = (self.age, fingerprint(hash));
-        let step = bytes.map_or(0, |bytes| self.step(bytes));
+        let step = self.step(bytes);
         let mut slots = self.bucket(hash).into_iter().flatten();
         let slot = slots.find(|slot| slot.fingerprint == wanted);
         match slot.map(|slot| core::mem::take(slot).weight(age)) {
@@ -84,7 +86,8 @@ impl TinyLfu {
     }
 
     pub(super) fn touched(&mut self, clock: u32, bytes: usize) -> u32 {
-        if clock & REUSED == 0 {
+        if clock & REUSED == 0 && self.displaced > 0 {
+            self.displaced -= 1;
             self.ticks += TICKS_PER_REUSE;
         }
         let weight = increased(weight(clock, self.age), self.step(bytes));
@@ -107,6 +110,7 @@ impl TinyLfu {
     /// Keeps the count of an evicted key, in the place of a lower one.
     pub(super) fn remember(&mut self, hash: u64, clock: u32) {
         self.ticks += 1;
+        self.displaced = (self.displaced + 1).min(2 * self.history.len());
         let (age, weight) = (self.age, weight(clock, self.age));
         let slots = self.bucket(hash).into_iter().flatten();
         if let Some(slot) = slots.min_by_key(|slot| slot.weight(age))
@@ -120,7 +124,7 @@ impl TinyLfu {
     }
 
     pub(super) fn forget(&mut self) {
-        self.history = Vec::new();
+        (self.history, self.displaced) = (Vec::new(), 0);
     }
 
     fn bucket(&mut self, hash: u64) -> Option<&mut [Slot; 2]> {
@@ -210,7 +214,7 @@ mod tests {
             age: CLOCK_MASK - 5,
             ..TinyLfu::default()
         };
-        let mut clock = tiny.fresh(1, None);
+        let mut clock = tiny.fresh(1, 100);
         for expected in [5, 9, 11, 13, 14, 15, 15] {
             assert_eq!(frequency(clock, tiny.age), expected);
             assert_eq!(restored(expected, tiny.age), clock);
@@ -230,7 +234,7 @@ mod tests {
             ..TinyLfu::default()
         };
         for (bytes, expected) in [(1, 2..3), (500, 6..7), (8000, 40..50), (1 << 29, 80..110)] {
-            let (mut clock, mut accesses) = (tiny.fresh(1, Some(bytes)), 1);
+            let (mut clock, mut accesses) = (tiny.fresh(1, bytes), 1);
             while weight(clock, 0) < MOST_WEIGHT && accesses < 200 {
                 (clock, accesses) = (tiny.touched(clock, bytes), accesses + 1);
             }
@@ -243,10 +247,10 @@ mod tests {
         let (mut tiny, hash) = (TinyLfu::default(), 0x0123_4567_89ab_cdef);
         tiny.fit_history(1000);
         assert_eq!(tiny.memory_bytes(), 1752);
-        let clock = tiny.fresh(hash, None);
+        let clock = tiny.fresh(hash, 100);
         tiny.remember(hash, clock);
-        assert_eq!(frequency(tiny.fresh(hash ^ 1 << 33, None), 0), 5);
-        assert_eq!(frequency(tiny.fresh(hash, None), 0), 9);
-        assert_eq!(frequency(tiny.fresh(hash, None), 0), 5);
+        assert_eq!(frequency(tiny.fresh(hash ^ 1 << 33, 100), 0), 5);
+        assert_eq!(frequency(tiny.fresh(hash, 100), 0), 9);
+        assert_eq!(frequency(tiny.fresh(hash, 100), 0), 5);
     }
 }

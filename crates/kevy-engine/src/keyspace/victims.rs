@@ -167,9 +167,9 @@ impl Sample<'_> {
             return;
         }
         let (score, bytes) = if self.policy.ranks_by_use() {
-            let score = self.reader.score(entry);
-            let may_be_busy = self.reader.is_of_this_second(score);
-            (score, if may_be_busy { 0 } else { entry.memory_bytes() })
+            let is_exempt = self.reader.is_too_recent(entry);
+            let bytes = if is_exempt { 0 } else { entry.memory_bytes() };
+            (self.reader.score(entry), bytes)
         } else if self.policy == EvictionPolicy::VolatileTtl {
             (entry.deadline_ms().map_or(0, i64::saturating_neg), 0)
         } else {

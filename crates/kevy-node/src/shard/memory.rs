@@ -36,6 +36,14 @@ impl Memory {
         self.compaction.is_some()
     }
 
+    /// A heap that has just become very fragmented waits no longer for passes that have not helped.
+    fn set_moves_collections(&mut self, is_very_fragmented: bool) {
+        if is_very_fragmented && !self.moves_collections {
+            self.passes = 0;
+        }
+        self.moves_collections = is_very_fragmented;
+    }
+
     /// Begins a pass if one is due. So its cost stays in proportion to the evictions.
     fn plan_compaction(&mut self, is_fragmented: bool, keys: u64, evicted: u64) {
         if !is_fragmented {
@@ -87,7 +95,7 @@ impl Shard {
         let keyspace = &self.stores.own().keyspace;
         let (keys, evicted) = (keyspace.len() as u64, keyspace.stats().evicted);
         let memory = &mut self.lifecycle.memory;
-        memory.moves_collections = exceeds(VERY_FRAGMENTED_PART);
+        memory.set_moves_collections(exceeds(VERY_FRAGMENTED_PART));
         memory.plan_compaction(exceeds(FRAGMENTED_PART), keys, evicted);
     }
 
@@ -130,6 +138,18 @@ mod tests {
         };
         let passes: Vec<_> = (0..500).filter(begins).collect();
         assert_eq!(passes, [101, 202, 303, 404]);
+    }
+
+    #[test]
+    fn a_heap_that_becomes_very_fragmented_is_compacted_soon() {
+        let mut memory = Memory::default();
+        let begins = |evicted: &u64| {
+            memory.set_moves_collections(*evicted >= 1200);
+            memory.plan_compaction(true, 800, *evicted);
+            memory.compaction.take().is_some()
+        };
+        let passes: Vec<_> = (0..1500).filter(begins).collect();
+        assert_eq!(passes, [101, 302, 603, 1004, 1200, 1401]);
     }
 
     #[test]

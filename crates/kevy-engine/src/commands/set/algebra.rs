@@ -124,7 +124,7 @@ fn store_combined(
     let limits = cx.keyspace.encoding_limits();
     let sets = sets_at(cx.keyspace, cx.now, cx.effects, args.skip(2))?;
     let combined = combine(&sets, combination, &limits);
-    let before = cx.keyspace.remove(destination, cx.now, cx.effects);
+    let before = cx.keyspace.is_live(destination, cx.now, cx.effects);
     let first = cx.effects.len();
     if before {
         cx.effects.emit(&[b"DEL", destination]);
