@@ -7,6 +7,7 @@ mod clock;
 mod connecting;
 mod connection;
 mod disk;
+mod ending;
 mod file;
 mod gray;
 mod listen;

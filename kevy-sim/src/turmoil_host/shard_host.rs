@@ -3,6 +3,7 @@
 use super::Process;
 use super::connecting;
 use super::connection::Connection;
+use super::ending::Ending;
 use crate::marks::Mark;
 use crate::trace;
 use crate::world::{simulated_time, sleep, spawn, timeout, yield_now};
@@ -48,6 +49,8 @@ pub struct ShardHost {
     said: BTreeMap<Slot, BytesMut>,
     /// Clients that have subscribed. They write nothing, but a piece of a confirmation looks like an acknowledgement.
     subscribers: BTreeSet<Slot>,
+    /// What each other client was sent last.
+    endings: BTreeMap<Slot, Ending>,
     /// Connections that are being made.
     connecting: Rc<Cell<usize>>,
 }
@@ -78,6 +81,7 @@ impl ShardHost {
             expects_messages: false,
             said: BTreeMap::new(),
             subscribers: BTreeSet::new(),
+            endings: BTreeMap::new(),
             connecting: Rc::default(),
         }
     }
@@ -349,7 +353,7 @@ impl Transport for ShardHost {
                 bytes: &bytes[..count],
             });
             if let (true, Some(look)) = (may_write, &self.process.hooks.on_reply) {
-                look(&bytes[..count]);
+                look(&self.endings.entry(slot).or_default().join(&bytes[..count]));
             }
             if is_of_election {
                 self.overhear(slot, &bytes[..count]);
@@ -366,6 +370,7 @@ impl Transport for ShardHost {
         connection.close();
         self.said.remove(&slot);
         self.subscribers.remove(&slot);
+        self.endings.remove(&slot);
         self.leaving.push(slot);
         if door.is_for_clients() {
             let connected = self.process.connected.get();
