@@ -35,6 +35,12 @@ fn a_split_vote_whose_candidates_step_aside_for_different_members_ends() {
 }
 
 #[test]
+fn a_split_vote_ends_when_one_candidate_steps_aside_for_a_voter_of_the_other() {
+    let report = simulate(scopes(48_216_972), &Run::default());
+    assert!(report.violation.is_none(), "{:?}", report.violation);
+}
+
+#[test]
 fn a_seed_gives_the_same_trace_every_time() {
     seeds::repeat(scopes);
 }

@@ -266,7 +266,13 @@ impl Ownership {
         // An edit of its table has left it without the term, for which this member may still uphold it.
         let has_vacated = (self.heard(scope, &successor).filter(|_| given.is_none()))
             .is_some_and(|of| of.word.term == newest && of.word.holder == nobody());
-        let is_absent = self.is_absent(scope, &successor, now) || has_resigned || has_vacated;
+        // After a split vote a rival's successor may have voted for this member, and cannot claim while that promise binds it.
+        let is_bound_here = given.is_some_and(|of| of.by_move.is_none())
+            && self.state(scope).holds(&own)
+            && (self.heard(scope, &successor))
+                .is_some_and(|of| (of.word.term, of.word.holder) == (newest, own));
+        let is_absent =
+            self.is_absent(scope, &successor, now) || has_resigned || has_vacated || is_bound_here;
         if has_resigned && holder != own {
             // It has waited for its standbys.
             let copy = &mut self.state_mut(scope).copy;
