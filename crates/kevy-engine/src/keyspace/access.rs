@@ -19,6 +19,8 @@ pub(super) const CLOCK_MASK: u32 = 0x00ff_ffff;
 pub(super) const FIRST_COUNT: u8 = 5;
 /// For so many minutes after a reading began, later accesses are not taken for very old ones.
 const READING_MINUTES: u32 = 24 * 60;
+/// Younger keys are not ranked by size. Their second holds so much of the cache that the mix of sizes would swing, and leave gaps.
+const RECENT_SECONDS: u32 = 4;
 /// The first word of `ACCESS key idle|freq number`, which follows a key's effects in a snapshot file.
 const ACCESS: &[u8] = b"ACCESS";
 
@@ -162,11 +164,11 @@ impl AccessReader {
         }
     }
 
-    /// Whether the clock has had no time to tell `entry` from a busy key: it was used in this second, or is new in this minute.
+    /// Whether the clock has had no time to tell `entry` from a busy key: it was used seconds ago, or is new in this minute.
     #[inline]
     pub(super) fn is_too_recent(&self, entry: &Entry) -> bool {
         match self.meaning {
-            Meaning::Lru => entry.clock() == seconds(self.now),
+            Meaning::Lru => idle_seconds(entry.clock(), self.now) < RECENT_SECONDS,
             Meaning::Lfu { .. } => entry.clock() == pack(minutes(self.now), FIRST_COUNT),
             Meaning::TinyLfu { .. } => false,
         }

@@ -287,7 +287,7 @@ mod tests {
                     &alloc::format!("{prefix}{n}:"),
                     1,
                     Expiry::Never,
-                    9,
+                    6,
                 );
             }
             let left = left_after(&mut keyspace, policy, 1_200, &large);
