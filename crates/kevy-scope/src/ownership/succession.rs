@@ -266,11 +266,9 @@ impl Ownership {
         // An edit of its table has left it without the term, for which this member may still uphold it.
         let has_vacated = (self.heard(scope, &successor).filter(|_| given.is_none()))
             .is_some_and(|of| of.word.term == newest && of.word.holder == nobody());
-        // After a split vote a rival's successor may have voted for this member, and cannot claim while that promise binds it.
-        let is_bound_here = given.is_some_and(|of| of.by_move.is_none())
-            && self.state(scope).holds(&own)
-            && (self.heard(scope, &successor))
-                .is_some_and(|of| (of.word.term, of.word.holder) == (newest, own));
+        // A failed candidate's successor may still uphold this member, and cannot claim while that promise binds it.
+        let is_bound_here =
+            given.is_some_and(|of| of.by_move.is_none()) && self.is_upheld_by(scope, &successor);
         let is_absent =
             self.is_absent(scope, &successor, now) || has_resigned || has_vacated || is_bound_here;
         if has_resigned && holder != own {
@@ -305,11 +303,21 @@ impl Ownership {
             return None;
         }
         // As a pre-vote: a claim that cannot win would only cost the holder a term.
-        let copy_at = |index: usize| self.copy_of(scope, &self.config.members[index]);
-        let is_free = |index: &usize| copy_at(*index).is_some_and(|copy| copy.is_free);
-        let can_win = self.quorum.is_met(self.others().filter(is_free));
-        let is_best = self.better_candidate(scope).is_none();
-        (self.is_unbound(scope, now) && can_win && is_best).then_some(Standing::Claims)
+        let would_vote = |index: &usize| {
+            let id = &self.config.members[*index];
+            (self.copy_of(scope, id)).is_some_and(|of| of.is_free || self.is_upheld_by(scope, id))
+        };
+        let can_win = self.quorum.is_met(self.others().filter(would_vote));
+        // Better members wait for a successor that only this member's claim can free.
+        let is_next = is_bound_here || self.better_candidate(scope).is_none();
+        (self.is_unbound(scope, now) && can_win && is_next).then_some(Standing::Claims)
+    }
+
+    /// Whether this member holds a term, won or not, and `id` says that it upholds it in that term.
+    fn is_upheld_by(&self, scope: ScopeIndex, id: &NodeId) -> bool {
+        let (state, own) = (self.state(scope), self.config.own);
+        let upholds = |of: &Heard| (of.word.term, of.word.holder) == (state.record.term, own);
+        state.holds(&own) && self.heard(scope, id).is_some_and(upholds)
     }
 
     /// Whether a member that should hold the scope is down, or has been without its keys for as long.

@@ -1,5 +1,6 @@
 //! Random networks, clocks, disks and crashes, with moves, take-overs and hand-backs. Each seed is a run; a run that fails says its seed.
 
+use super::cluster::started;
 use super::editing::TABLES;
 use super::world::{MILLISECOND, Options, World};
 use kevy_scope::{Handback, Mutation};
@@ -165,11 +166,73 @@ fn step_with_edits(world: &mut World) {
     }
 }
 
+/// Changes the network whenever a member claims a term, votes or steps aside, so that few hear of it.
+fn step_with_split_votes(world: &mut World) {
+    let scope = world.table.unscoped().expect("a scope");
+    let members = world.options.members;
+    if let Some(&writer) = world.writers(scope).first() {
+        world.cut.clear();
+        world.isolate(writer);
+        if world.rng.below(2) == 0 {
+            world.crash(writer);
+            world.start(writer);
+        }
+    }
+    let votes = |world: &World| -> Vec<_> {
+        let records = (0..members).map(|member| world.ownership(member).record(scope));
+        records.map(|of| (of.term, of.holder, of.given)).collect()
+    };
+    let (before, end) = (votes(world), world.now + 8_000 * MILLISECOND);
+    while votes(world) == before && world.next_until(end).is_some() {}
+    let after = votes(world);
+    let changed = (0..members).find(|member| before[*member] != after[*member]);
+    if changed.is_none() || world.rng.below(2) == 0 {
+        world.cut.clear();
+    }
+    let speaker = changed.unwrap_or_else(|| world.rng.below(members as u64) as usize);
+    let deaf_of_4 = world.rng.below(5);
+    for other in 0..members {
+        if world.rng.below(4) < deaf_of_4 {
+            world.cut.insert((speaker, other));
+        }
+    }
+    if world.rng.below(8) == 0 {
+        world.pass(20);
+        world.crash(speaker);
+        world.start(speaker);
+    }
+}
+
+fn seed_count(default: u64) -> u64 {
+    std::env::var("KEVY_SCOPE_SEEDS").map_or(default, |of| of.parse().expect("a number"))
+}
+
+#[test]
+fn split_votes_end_when_the_network_heals() {
+    for seed in 0..seed_count(RUNS) {
+        let mut world = started(Options {
+            members: 3 + seed as usize % 3,
+            scopes: "p:=a",
+            embedded: 0,
+            ..options(seed, Mutation::None)
+        });
+        (world.writes, world.latency) = (270, [1, 20, 400, 20][seed as usize / 3 % 4]);
+        (0..2 + seed % 17).for_each(|_| step_with_split_votes(&mut world));
+        world.heal();
+        for _ in 0..12 {
+            world.pass(5_000);
+            if world.scopes().all(|scope| !world.writers(scope).is_empty()) {
+                break;
+            }
+        }
+        world.check_healed();
+        assert_eq!(world.observer.violation, None, "seed {seed}");
+    }
+}
+
 #[test]
 fn invariants_hold_while_scopes_is_edited() {
-    let seeds =
-        std::env::var("KEVY_SCOPE_SEEDS").map_or(RUNS / 2, |of| of.parse().expect("a number"));
-    for seed in 0..seeds {
+    for seed in 0..seed_count(RUNS / 2) {
         if let Some(violation) = run_with(seed, Mutation::None, step_with_edits)
             .observer
             .violation
