@@ -48,7 +48,9 @@ fn report(cx: &Context, report: &Report) {
             tracing::info!("Learned scope ownership from the other members");
         }
         Report::MemoryCopied { from } => {
-            tracing::info!("This member's data directory is a copy of {from}'s");
+            tracing::warn!(
+                "This member's data directory is a copy of {from}'s. Unless that is meant as a hand-back, check which volume it has"
+            );
         }
         Report::TakingOver { scope, term } => {
             tracing::info!("Taking over scope '{}' in term {term}", cx.prefix(*scope));

@@ -177,16 +177,27 @@ impl Ownership {
                 self.give_term(scope, to, now);
             }
         } else if is_eligible {
-            let is_asked = self
-                .fresh(scope, &writer)
-                .is_some_and(|of| of.copy.wants_back);
+            let is_asked = (self.fresh(scope, &writer)).is_some_and(|of| of.copy.wants_back);
+            let lacks_keys = self.has_returned_without_keys(scope, &writer);
+            if is_leased && is_undecided && lacks_keys && self.is_fallback(scope) {
+                // The writer can fetch the keys only from an open scope, and then gets it back by a move.
+                self.state_mut(scope).copy.returns_in = Some(term);
+            }
             // Only a fallback waits for its first write: the writer may still return.
-            if is_leased && (is_asked || !self.is_fallback(scope)) {
+            if is_leased && (is_asked || lacks_keys || !self.is_fallback(scope)) {
                 self.keep_term(scope, now);
             }
         } else if is_leased && self.has_only_keys(scope) {
             self.trust_keys(scope, now);
         }
+    }
+
+    /// Whether the configured writer is up with damaged files, or with an old copy of its directory.
+    fn has_returned_without_keys(&self, scope: ScopeIndex, writer: &NodeId) -> bool {
+        let lacks_keys = |Heard { word, copy, .. }: &Heard| {
+            (copy.is_loading || word.data.is_some()) && !self.is_current(scope, copy.complete)
+        };
+        self.fresh(scope, writer).is_some_and(lacks_keys) && !self.predates_generations(scope)
     }
 
     /// Whether this member has keys that it wrote but cannot vouch for, and all others say that they have no copy.

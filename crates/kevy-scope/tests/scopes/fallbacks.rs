@@ -1,6 +1,7 @@
 //! Writers that die, are cut off, and come back.
 
 use super::cluster::{A, B, C, misdirected, quiesced, settled, world};
+use super::world::id;
 use kevy_scope::{Answer, Handback, Mutation, Posture};
 
 #[test]
@@ -200,6 +201,23 @@ fn with_auto_a_writer_that_lost_its_disk_gets_the_scope_back_too() {
     world.pass(20_000);
     assert_eq!(world.answer(A), Answer::Here);
     assert_eq!((world.copy_of(A), world.copy_of(B)), (1, 1));
+    world.is_clean();
+}
+
+#[test]
+fn a_writer_whose_files_are_damaged_after_its_shutdown_gets_an_idle_scope_back() {
+    let mut world = settled(Handback::Manual);
+    assert!(world.put(A));
+    world.resign(A, false);
+    world.pass(1_000);
+    world.crash(A);
+    assert_eq!(world.ownership(B).record(world.scope()).holder, id(B));
+    let site = &mut world.sites[A];
+    site.snapshot.clear();
+    site.file.as_mut().expect("a file").mark_incomplete();
+    world.start(A);
+    world.pass(10_000);
+    assert_eq!((world.answer(A), world.copy_of(A)), (Answer::Here, 1));
     world.is_clean();
 }
 
