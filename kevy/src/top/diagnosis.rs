@@ -61,10 +61,27 @@ pub(super) struct Problem {
 
 type Answers = [(Sample, Details)];
 
-fn infos(answers: &Answers) -> impl Iterator<Item = (&str, &Info)> + Clone {
+fn infos<'a>(
+    answers: impl IntoIterator<Item = &'a (Sample, Details), IntoIter: Clone>,
+) -> impl Iterator<Item = (&'a str, &'a Info)> + Clone {
     answers
-        .iter()
+        .into_iter()
         .filter_map(|(sample, _)| Some((sample.label(), sample.info.as_ref().ok()?)))
+}
+
+/// Leaves out the members of other groups than `group_id`, whose terms and troubles are not this one's.
+fn of_group<'a>(
+    answers: &'a Answers,
+    group_id: Option<&str>,
+) -> impl Iterator<Item = &'a (Sample, Details)> + Clone {
+    answers.iter().filter(move |(sample, _)| {
+        let id = sample
+            .info
+            .as_ref()
+            .ok()
+            .and_then(|of| filled(of, "group_id"));
+        id.is_none() || id == group_id
+    })
 }
 
 fn filled<'a>(info: &'a Info, name: &str) -> Option<&'a str> {
@@ -87,7 +104,7 @@ impl Report {
                 .iter()
                 .map(|(sample, _)| Server::new(sample))
                 .collect(),
-            scopes: scopes(answers),
+            scopes: scopes(answers, group_id),
             differences: differences(answers),
             problems: Vec::new(),
         };
@@ -190,12 +207,20 @@ impl Report {
                 ),
                 "pending" if self.examine_leaving(&new) => {}
                 "pending" => self.add(
-                    format!("the change of members from {old} to {new} waits for {others}"),
+                    format!("the change of members from {old} to {new} waits for {}", self.lacking_peers(&new).as_deref().unwrap_or(others)),
                     "Start or restart those in turn with the new peers setting, and let them catch up",
                 ),
                 _ => {}
             }
         }
+    }
+
+    /// The members of the list `new` that run with another. Until they have it, the rest cannot be ready either.
+    fn lacking_peers(&self, new: &str) -> Option<String> {
+        let settings = self.differences.get(PEERS)?;
+        let lacks = |name: &&str| settings.get(*name).is_some_and(|peers| peers != new);
+        let names: Vec<_> = new.split(',').filter(lacks).collect();
+        (!names.is_empty()).then(|| names.join(","))
     }
 
     /// Returns whether a member that is not in the list `new` writes a scope.
@@ -216,7 +241,7 @@ impl Report {
             .collect();
         let is_blocked = !held.is_empty();
         for what in held {
-            self.add(what, "Run MOVE-SCOPE on it, or name another writer in scopes. If it is gone, run SCOPE TAKEOVER on a follower");
+            self.add(what, "Run MOVE-SCOPE on it, or name another writer in scopes and restart all members, that one too. If it is gone, run SCOPE TAKEOVER on a follower");
         }
         is_blocked
     }
@@ -327,9 +352,9 @@ impl Report {
         let is_silent =
             |(of, _): &(Sample, Details)| of.info.as_ref().is_err_and(|reason| reason != EMBEDDED);
         let remedy = patience.unwrap_or(if answers.iter().any(is_silent) {
-            "Start the members that do not answer: one of them may have the newest keys. Only if its data is gone, run SCOPE TAKEOVER on the member with the best copy"
+            "Start the members that do not answer: one of them may have the newest keys. Only if its data is gone, run SCOPE TAKEOVER on a member with a copy; it names a better one if there is any"
         } else {
-            "It needs a majority of the members. If its writer's data is gone or incomplete, run SCOPE TAKEOVER on the member with the best copy. If none has one, look for a directory kevy.replaced.* on the writer first"
+            "It needs a majority of the members. If its writer's data is gone or incomplete, run SCOPE TAKEOVER on a member with a copy; it names a better one if there is any. If none has one, look for a directory kevy.replaced.* on the writer first"
         });
         let is_member = |name: &str| {
             self.servers
@@ -349,14 +374,31 @@ impl Report {
             remedy: "Add it to peers, or name another writer in scopes",
         });
         let closed = closed.into_iter().map(|scope| Problem {
-            what: format!("scope '{}' has no writer", scope.prefix),
+            what: format!(
+                "scope '{}' has no writer{}",
+                scope.prefix,
+                complete_copies(answers, self.group_id.as_deref(), &scope.prefix)
+            ),
             remedy,
         });
-        self.problems.extend(orphaned.chain(closed));
+        let short = (self.scopes.iter()).filter(|of| lacks_replicas(answers, of));
+        let short = short.map(|scope| Problem {
+            what: format!("scope '{}' has too few followers, and refuses writes", scope.prefix),
+            remedy: "Start its followers, let another member follow it, or lower min-replicas-to-write",
+        });
+        self.problems.extend(orphaned.chain(closed).chain(short));
+        self.examine_health(answers, patience);
+    }
+
+    /// `patience`: the remedy for a missing primary, if waiting helps.
+    fn examine_health(&mut self, answers: &Answers, patience: Option<&'static str>) {
+        let own = infos(of_group(answers, self.group_id.as_deref()));
+        let has_primary = own.clone().any(|(_, info)| role(info) == "primary");
+        let patience = patience.or(has_primary.then_some(
+            "Another member is the primary. These follow it once they are members and hear it",
+        ));
         let mut by_trouble: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for (name, trouble) in
-            infos(answers).filter_map(|(name, info)| Some((name, trouble(info)?)))
-        {
+        for (name, trouble) in own.filter_map(|(name, info)| Some((name, trouble(info)?))) {
             by_trouble.entry(trouble).or_default().push(name);
         }
         for ((words, remedy), names) in by_trouble {
@@ -392,10 +434,43 @@ impl Server {
     }
 }
 
+/// Names the members that have a whole copy of a scope, as the end of a sentence.
+fn complete_copies(answers: &Answers, group_id: Option<&str>, prefix: &str) -> String {
+    let is_complete = |words: &str| {
+        let copy = Info::of_words(words);
+        matches!(copy.text("copy"), Some("standby" | "complete"))
+    };
+    let names: Vec<_> = of_group(answers, group_id)
+        .filter(|(_, of)| (of.scopes.iter()).any(|(of, words)| of == prefix && is_complete(words)))
+        .map(|(sample, _)| sample.label())
+        .collect();
+    if names.is_empty() {
+        String::new()
+    } else {
+        format!(". Complete copies, perhaps old: {}", names.join(","))
+    }
+}
+
+/// Whether an open scope has fewer connected followers and replicas than `min-replicas-to-write`.
+fn lacks_replicas(answers: &Answers, scope: &Scope) -> bool {
+    let lacks = |(sample, details): &(Sample, Details)| {
+        let info = sample.info.as_ref().ok()?;
+        let mut settings = details.settings.iter();
+        let (_, least) = settings.find(|(name, _)| name == "min-replicas-to-write")?;
+        let followers = info.text("scope_followers")?.split(',');
+        let followers =
+            followers.filter(|of| of.split_once('=').is_some_and(|of| of.0 == scope.prefix));
+        let replicas = info.number("connected_slaves").unwrap_or_default() as usize;
+        Some(followers.count() + replicas < least.parse().ok()?)
+    };
+    let mut owners = answers.iter().filter(|(of, _)| of.label() == scope.owner);
+    scope.state == "open" && owners.any(|of| lacks(of) == Some(true))
+}
+
 /// Each scope as the member that holds it describes it.
-fn scopes(answers: &Answers) -> Vec<Scope> {
+fn scopes(answers: &Answers, group_id: Option<&str>) -> Vec<Scope> {
     let mut views: BTreeMap<&str, Vec<(&str, Info)>> = BTreeMap::new();
-    for (sample, details) in answers {
+    for (sample, details) in of_group(answers, group_id) {
         for (prefix, words) in &details.scopes {
             views
                 .entry(prefix)

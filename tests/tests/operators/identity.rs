@@ -57,6 +57,24 @@ fn a_group_with_scopes_ignores_a_stranger_until_it_is_reset() {
     });
 }
 
+#[test]
+fn status_ignores_the_newer_terms_of_a_stranger() {
+    let start = || Members::start_with_scopes(3, 1, ("bill:=a", ""), "");
+    let (mut ours, mut theirs) = (start(), start());
+    for members in [&ours, &theirs] {
+        members.write(0, "SET bill:1 x");
+    }
+    theirs.write(0, "MOVE-SCOPE bill: from a to c");
+    stop(&mut theirs, C);
+    stop(&mut ours, C);
+    ours.wipe(C);
+    fs::rename(theirs.directory(C), ours.directory(C)).expect("it replaces an empty directory");
+    ours.start_again(C);
+    let bill = r#""prefix":"bill:","owner":"a","writer":"a","standbys":[],"state":"open""#;
+    let parts = [bill, "c belongs to another group"];
+    await_status(ours.port(0), &["--json"], 1, &parts);
+}
+
 /// The only member of another group comes to have the address of the one that a server and a store follow.
 fn replicas_keep_their_data_from_a_stranger(cluster: &str) {
     const STRANGER: &str = "but this replica follows the group";

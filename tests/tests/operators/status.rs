@@ -35,6 +35,21 @@ fn it_shows_scopes_differences_and_a_missing_writer() {
 }
 
 #[test]
+fn it_names_a_scope_that_lacks_followers_and_the_copies_of_one_without_a_writer() {
+    let mut members = Members::start_with_scopes(3, 1, ("bill:=a|b,auth:=b", ""), "");
+    let port = members.port(0);
+    await_status(port, &[], 0, &["No problems."]);
+    members.write(1, "CONFIG SET min-replicas-to-write 2");
+    let short = "scope 'auth:' has too few followers, and refuses writes";
+    await_status(port, &[], 1, &[short]);
+    members.write(1, "CONFIG SET min-replicas-to-write 1");
+    await_status(port, &[], 0, &["No problems."]);
+    members.kill(1);
+    let closed = "scope 'auth:' has no writer. Complete copies, perhaps old: c.";
+    await_status(port, &[], 1, &[closed]);
+}
+
+#[test]
 fn it_finds_a_static_primary_from_its_replica() {
     let mut primary = Node::primary(1, "");
     let replica = Node::replica_of(&primary, "");
