@@ -5,6 +5,18 @@ use core::fmt;
 
 /// The further value of `maxmemory-policy`.
 pub const TINY_LFU: &str = "allkeys-tinylfu";
+/// All its values, in the order of Redis's error.
+pub(crate) const POLICIES: &[&str] = &[
+    "volatile-lru",
+    "volatile-lfu",
+    "volatile-random",
+    "volatile-ttl",
+    "allkeys-lru",
+    "allkeys-lfu",
+    "allkeys-random",
+    "noeviction",
+    TINY_LFU,
+];
 /// A lower `maxmemory-clients` counts as this, as in Redis, so that a client can still raise it.
 const LEAST_CLIENT_BYTES: u64 = 128 * 1024;
 

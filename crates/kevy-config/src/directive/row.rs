@@ -1,7 +1,7 @@
 //! A row of the table, whichever part of the [`Configuration`] holds its value.
 
 use super::{Directive, Live, directives, startup};
-use crate::eviction::TINY_LFU;
+use crate::eviction::{POLICIES, TINY_LFU};
 use crate::file::toml_value_text;
 use crate::kind::{Invalid, Kind, optional_addresses, toml_string};
 use crate::{Configuration, MaxmemoryPolicy, Settings, Startup};
@@ -114,6 +114,9 @@ impl Row {
             }
             Part::Settings(row) if row.name == "unixsocket" && text.is_empty() => {
                 settings.server.unixsocket = None;
+            }
+            Part::Settings(row) if self.is_policy() => {
+                (row.kind.set(settings, text)).map_err(|_| Invalid::NotOneOf(POLICIES))?;
             }
             Part::Settings(row) => row.kind.set(settings, text)?,
             Part::Startup(row) => row.kind.set(startup, text)?,
