@@ -33,6 +33,8 @@ const WORK: Duration = Duration::from_secs(3);
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 /// Longer than a replica waits for a silent primary.
 const SETTLES_WITHIN: Duration = Duration::from_secs(90);
+/// Two runs of the periodic task.
+const EVICTS_WITHIN: Duration = Duration::from_millis(200);
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Whether a seed with replication runs this scene.
@@ -166,6 +168,9 @@ async fn work(play: Rc<Play>) {
         tasks.spawn(jobs::run(Rc::clone(&play)));
     }
     tasks.join_all().await;
+    // Eviction waits while the log fails, which it may do until its next retry.
+    user.insist(vec![request(["SET", "healed", "1"])]).await;
+    sleep(EVICTS_WITHIN).await;
     clients::audit(&mut user, lasting).await;
     audit_copies(&mut user).await;
 }
