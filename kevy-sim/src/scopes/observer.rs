@@ -54,7 +54,7 @@ struct Seen {
 impl Seen {
     /// Whether a majority has left a term, and a later holder has remembered that it writes.
     fn is_taken_over(&self, scope: usize, term: Term) -> bool {
-        let terms = self.stands.iter().map(|of| of[scope].record.term);
+        let terms = self.stands.iter().map(|of| of[scope].highest_term);
         let later = terms.filter(|of| *of > term).count();
         let is_kept = self.kept.iter().any(|(of, at)| *of == scope && *at > term);
         is_kept && later > self.stands.len() / 2
@@ -66,6 +66,8 @@ impl Seen {
 struct Stand {
     /// What is durable.
     record: ScopeRecord,
+    /// Of all that it has remembered. A vote stands although its member loses the file.
+    highest_term: Term,
     /// It says that it writes.
     is_open: bool,
     /// The newest term in which it did, and since when.
@@ -76,6 +78,7 @@ impl Observer {
     pub(super) fn new(table: ScopeTable, members: usize, marks: &Rc<Marks>) -> Self {
         let stand = |member, scope| Stand {
             record: unwritten(member, scope),
+            highest_term: Term(0),
             is_open: false,
             opened: None,
         };
@@ -259,6 +262,7 @@ impl Observer {
         let mut seen = self.seen.borrow_mut();
         let stand = &mut seen.stands[member][scope];
         let before = std::mem::replace(&mut stand.record, record.clone());
+        stand.highest_term = stand.highest_term.max(record.term);
         if record.holder.as_str() == name_of(member) && record.data == Some(record.term) {
             seen.kept.insert((scope, record.term));
         }

@@ -60,6 +60,34 @@ fn another_standby_takes_over_and_the_target_saves_what_it_lacks() {
 }
 
 #[test]
+fn a_target_that_was_cut_off_saves_what_the_standby_lacks_after_the_source_has_moved_on() {
+    let mut world = started(Options {
+        scopes: "p:=a|b, q:=c",
+        ..Options::default()
+    });
+    let scope = world.scope();
+    assert!(world.put(A));
+    world.cut.insert((A, B));
+    assert!(world.put(A));
+    world.cut.clear();
+    world.move_scope(scope, C);
+    world.pass_until(|world| world.ownership(A).record(scope).given.is_some());
+    world.isolate(C);
+    world.pass(15_000);
+    let missed = &world.keys(C, scope) - &world.keys(B, scope);
+    let missed = missed.first().expect("the second write");
+    assert!(world.put(B));
+    world.pass(2_000);
+    assert!(!world.ownership(A).record(scope).leftover);
+    world.cut.clear();
+    world.pass(10_000);
+    let saved = &world.sites[C].saved;
+    assert!(saved.windows(missed.len()).any(|bytes| bytes == missed));
+    world.check_healed();
+    world.is_clean();
+}
+
+#[test]
 fn without_a_standby_the_target_waits_for_the_source() {
     let mut world = commit_and_crash("p:=a", C, &[C]);
     assert_eq!(world.writers(world.scope()), []);

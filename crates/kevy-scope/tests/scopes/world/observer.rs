@@ -146,7 +146,9 @@ impl World {
                 "stage applied"
             }
             Effect::DropStage { id, scope } => {
-                let term = self.ownership(member).record(*scope).term;
+                // It may hear of a later writer's generation before it hears that writer.
+                let ownership = self.ownership(member);
+                let term = (ownership.record(*scope).term).max(ownership.copy(*scope).newest.term);
                 self.observer.update_move(*id, |moved| {
                     if moved.target != Target::Applied && term <= moved.term {
                         moved.target = Target::Dropped;
