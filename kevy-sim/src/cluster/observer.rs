@@ -192,6 +192,10 @@ impl Observer {
             return;
         }
         self.findings.note(member, What::Acknowledged);
+        // A `DEL` that found nothing was admitted as a write. It has written nothing, so its reply needs no lease.
+        if number == b"0" {
+            return;
+        }
         let seen = self.seen.borrow();
         let own = seen.opened_by[member];
         // Hosts take turns: one may be ahead of the one that speaks.
@@ -353,6 +357,7 @@ mod tests {
         open(&observer, "n1", 3);
         observer.see_reply(1, b":2\r\n");
         observer.see_reply(0, b"-READONLY\r\n");
+        observer.see_reply(0, b":0\r\n");
         assert_eq!(check_name(&observer), None);
         observer.see_reply(0, b":2\r\n");
         assert_eq!(check_name(&observer), Some("fenced_acks_nothing"));
