@@ -189,7 +189,11 @@ async fn audit_copies(user: &mut User) {
         let (mut user, until) = (User::new(&play, 0, node), simulated_time() + SETTLES_WITHIN);
         loop {
             sleep(PAUSE * 5).await;
-            let found = user.ask(state()).await;
+            // A replica that has not synced yet has no function to call.
+            let mut found = user.ask(state()[..1].to_vec()).await;
+            if found.as_deref() == Some(&expected[..1]) {
+                found = user.ask(state()).await;
+            }
             if found.as_ref() == Some(&expected) {
                 break;
             } else if simulated_time() > until {
