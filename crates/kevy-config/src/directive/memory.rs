@@ -46,7 +46,7 @@ pub(super) static ROWS: [Directive; 10] = [
             unit: "",
             field: number!(memory.maxmemory_samples: u32),
         },
-        about: "Three times this many keys are compared for each one that is evicted, and at most 192. More are slower, and more exact.",
+        about: "Sets how many keys are compared for each one that is evicted. More are slower. Values above 64 act as 64.",
         ..ROW
     },
     Directive {

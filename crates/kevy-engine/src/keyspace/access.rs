@@ -20,7 +20,7 @@ pub(super) const FIRST_COUNT: u8 = 5;
 /// For so many minutes after a reading began, later accesses are not taken for very old ones.
 const READING_MINUTES: u32 = 24 * 60;
 /// Younger keys are not ranked by size. Their second holds so much of the cache that the mix of sizes would swing, and leave gaps.
-const RECENT_SECONDS: u32 = 4;
+const RECENT_SECONDS: u32 = 2;
 /// The first word of `ACCESS key idle|freq number`, which follows a key's effects in a snapshot file.
 const ACCESS: &[u8] = b"ACCESS";
 
@@ -183,6 +183,8 @@ impl AccessReader {
             Meaning::Lfu { decay_minutes } => {
                 let idle = idle_minutes(clock, self.now);
                 let count = i64::from(decayed(clock, idle, decay_minutes));
+                // A key that has just decayed to a new key's counter was used twice, perhaps a moment ago. It is no worse.
+                let idle = idle.max(u32::from(count == i64::from(FIRST_COUNT)));
                 i64::from(idle) - self.now.0 / 60_000 - (count << 32)
             }
             Meaning::TinyLfu { age } => -i64::from(tiny_lfu::weight(clock, age)) - i64::from(age),

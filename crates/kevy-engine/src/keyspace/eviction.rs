@@ -287,12 +287,27 @@ mod tests {
                     &alloc::format!("{prefix}{n}:"),
                     1,
                     Expiry::Never,
-                    6,
+                    8,
                 );
             }
             let left = left_after(&mut keyspace, policy, 1_200, &large);
             assert!((700..900).contains(&left), "{policy:?}: {left}");
         }
+    }
+
+    #[test]
+    fn new_keys_go_between_the_large_and_the_small_ones_that_have_just_decayed_to_their_counter() {
+        let (mut keyspace, policy) = (Keyspace::new(7), EvictionPolicy::AllKeysLfu);
+        let large = "large".repeat(100);
+        keyspace.track_access_for(policy);
+        for _ in 0..2 {
+            fill(&mut keyspace, "small", 1_000, Expiry::Never, -60);
+            fill(&mut keyspace, &large, 1_000, Expiry::Never, -60);
+        }
+        fill(&mut keyspace, "new", 4_000, Expiry::Never, 1);
+        assert_eq!(left_after(&mut keyspace, policy, 2_000, "small"), 1_000);
+        let left = [&large, "new"].map(|prefix| left_after(&mut keyspace, policy, 0, prefix));
+        assert!(left[0] < 500 && left[1] > 2_400, "{left:?}");
     }
 
     #[test]

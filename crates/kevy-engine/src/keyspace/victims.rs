@@ -1,7 +1,7 @@
 //! Finds the keys that a policy would miss least: the worst of one large sample over all databases (decision 0026).
 
 use super::expiry::Deadlines;
-use super::{AccessReader, Entry, EvictionPolicy, Keyspace};
+use super::{AccessReader, AccessTracking, Entry, EvictionPolicy, Keyspace};
 use crate::segmented::{Keyed, Place, SegmentedTable};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
@@ -12,6 +12,8 @@ use kevy_proto::time::Now;
 const VICTIMS: usize = 32;
 /// So many times `maxmemory-samples` keys are compared for each. A key in a run costs a fraction of a random one.
 const SAMPLE_FACTOR: usize = 3;
+/// Victims of equal scores are at most this part of a sample, so that their sizes still decide.
+const TIED_PART: usize = 5;
 /// More samples hardly change the choice.
 const MOST_SAMPLES: u32 = 64;
 /// Where few keys may go, a smaller sample will do once so many entries were looked at.
@@ -44,7 +46,7 @@ impl Victims {
 #[derive(Clone, Copy)]
 struct Candidate {
     score: i64,
-    /// Of keys that were used alike the largest go first, since fewer of them make the same room.
+    /// Of keys that were used alike the largest go first, since fewer of them make the same room. 0 stands for their mean.
     bytes: u32,
     database: u32,
     place: Place,
@@ -73,16 +75,26 @@ impl Keyspace {
         keys * usize::from(policy != EvictionPolicy::NoEviction)
     }
 
+    fn compared_per_victim(&self, policy: EvictionPolicy) -> usize {
+        if !policy.ranks_by_use() && policy != EvictionPolicy::VolatileTtl {
+            return 1;
+        }
+        let usual = self.eviction_samples.clamp(1, MOST_SAMPLES) as usize * SAMPLE_FACTOR;
+        if self.tracker.tiny.is_some() {
+            // Keys that will not be used again stay until a sample meets them.
+            usual * 2
+        } else if policy.tracking() == AccessTracking::Lfu {
+            // A new key goes with the first sample that meets it. Larger samples leave a new hot set too little time to be counted.
+            (usual * 2 / 5).max(SAMPLE_FACTOR)
+        } else {
+            usual
+        }
+    }
+
     /// None if no key may go, which takes no search.
     pub fn choose_victims(&mut self, policy: EvictionPolicy, now: Now) -> Option<Victims> {
         let eligible = Some(self.evictable_len(policy)).filter(|count| *count > 0)?;
-        let per_victim = if policy.ranks_by_use() || policy == EvictionPolicy::VolatileTtl {
-            self.eviction_samples.clamp(1, MOST_SAMPLES) as usize * SAMPLE_FACTOR
-                // Under `allkeys-tinylfu`, keys that will not be used again stay until a sample meets them.
-                * (1 + usize::from(self.tracker.tiny.is_some()))
-        } else {
-            1
-        };
+        let per_victim = self.compared_per_victim(policy);
         let mut rng = Rng::from_seed(self.rng.next_u64());
         let wanted = eligible.min(VICTIMS * per_victim);
         let mut sample = Sample {
@@ -98,10 +110,7 @@ impl Keyspace {
         if per_victim == 1 {
             crate::segmented::draw_to_front(&mut sample.candidates, VICTIMS, &mut rng);
         }
-        sample.worst(
-            compared.div_ceil(per_victim),
-            compared * SAMPLE_FACTOR / per_victim,
-        )
+        sample.worst(compared, per_victim)
     }
 }
 
@@ -183,13 +192,23 @@ impl Sample<'_> {
         });
     }
 
-    /// The worst `count` as victims. The worst `near` set the bar.
-    fn worst(mut self, count: usize, near: usize) -> Option<Victims> {
-        let last = self.candidates.len().checked_sub(1)?;
-        let (count, rank) = (count.min(last + 1), |of: &Candidate| {
-            Reverse((of.score, of.bytes))
+    /// Of the candidates that are ranked by size.
+    fn mean_bytes(&self) -> u32 {
+        let sizes = self.candidates.iter().map(|of| u64::from(of.bytes));
+        let (sum, count) = sizes.fold((0, 0), |(sum, count), bytes| {
+            (sum + bytes, count + u64::from(bytes > 0))
         });
-        let near = near.clamp(count, last + 1);
+        (sum / count.max(1)) as u32
+    }
+
+    /// Takes one victim for each `per_victim` of `compared` keys. Three times as many set the bar.
+    fn worst(mut self, compared: usize, per_victim: usize) -> Option<Victims> {
+        let last = self.candidates.len().checked_sub(1)?;
+        let count = compared.div_ceil(per_victim).min(last + 1);
+        let near = (compared * SAMPLE_FACTOR / per_victim).clamp(count, last + 1);
+        let mean = self.mean_bytes();
+        let rank =
+            |of: &Candidate| Reverse((of.score, if of.bytes == 0 { mean } else { of.bytes }));
         let bar = self
             .candidates
             .select_nth_unstable_by_key(near - 1, rank)
@@ -199,10 +218,11 @@ impl Sample<'_> {
             .select_nth_unstable_by_key(count - 1, rank)
             .1
             .score;
-        // Where many keys are as bad as the last victim, as in a cache that turns over within seconds, one sample yields them all.
-        let count = if cut == bar { near } else { count };
-        let victims = &mut self.candidates[..count];
-        victims.sort_unstable_by_key(rank);
+        // Where many keys are as bad as the last victim, as in a cache that turns over within seconds, one sample yields more.
+        let most = if cut == bar { near } else { count };
+        self.candidates[..most].sort_unstable_by_key(rank);
+        let count = (compared / TIED_PART).clamp(count, most);
+        let victims = &self.candidates[..count];
         let entry = |of: &Candidate| -> Option<(&SegmentedTable<Entry>, &Entry)> {
             let table = self.keyspace.table_of(of.database)?;
             Some((table, table.get(of.place)?))
