@@ -3,6 +3,7 @@
 mod diagnosis;
 mod group;
 mod health;
+mod scopes;
 mod screen;
 mod status;
 mod terminal;

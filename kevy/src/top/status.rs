@@ -1,7 +1,8 @@
 //! `kevy status`: a group at one moment, with what is wrong and what to do about it.
 
-use super::diagnosis::{Report, Scope};
+use super::diagnosis::Report;
 use super::group::Group;
+use super::scopes::Scope;
 use super::screen::{Style, line, table};
 use crate::endpoint::Endpoint;
 use std::io::{self, Write};
