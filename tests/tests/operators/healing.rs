@@ -136,6 +136,10 @@ fn a_scope_with_only_repaired_copies_waits_for_the_operator() {
     write_keys(&members, 0);
     members.await_copy(1, "bill:", "standby");
     (0..3).for_each(|index| await_keys(&members, index));
+    // A follower may log all keys in one frame. The damage is to hit a later one.
+    let filler = "x".repeat(1 << 16);
+    members.write(0, &format!("SET bill:filler {filler}"));
+    (0..3).for_each(|index| await_value(&members, index, "bill:filler", &filler));
     for index in (0..3).rev() {
         stop(&mut members, index);
         damage(&members, index, ".log");
@@ -152,7 +156,7 @@ fn a_scope_with_only_repaired_copies_waits_for_the_operator() {
     members.write(1, "SCOPE TAKEOVER *");
     members.write(1, "SET other v");
     members.write(0, "SET bill:last v");
-    await_value(&members, 0, "bill:0", "v");
+    (0..3).for_each(|index| await_keys(&members, index));
 }
 
 #[test]
