@@ -363,6 +363,9 @@ fn a_crash_during_a_move_ends_before_or_after_it() {
         counter.await_more(20);
     }
     let total = counter.end();
+    // A move goes on when its target is back, and the old owner takes writes until its last step.
+    let is_idle = |index| members.info(index, "scope_move_state").is_none();
+    process::poll(|| (is_idle(A) && is_idle(C)).then_some(())).expect("the move ends");
     let owner = owner(&members);
     let mut client = members.connect(owner);
     assert_eq!(state(&mut client, &names), before);
