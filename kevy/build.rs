@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 fn main() {
-    compile_page_usage();
+    compile_mimalloc_internals();
     println!("cargo::rerun-if-env-changed=SOURCE_COMMIT");
     let given = std::env::var("SOURCE_COMMIT")
         .ok()
@@ -16,13 +16,13 @@ fn main() {
     );
 }
 
-fn compile_page_usage() {
-    const SOURCE: &str = "src/memory/page_usage.c";
+fn compile_mimalloc_internals() {
+    const SOURCE: &str = "src/memory/mimalloc_internals.c";
     println!("cargo::rerun-if-changed={SOURCE}");
     let headers = std::env::var("DEP_MIMALLOC_INCLUDE_DIR").expect("libmimalloc-sys sets it");
     let mut build = cc::Build::new();
     build.file(SOURCE).include(headers).define("MI_DEBUG", "0");
-    build.warnings(false).compile("page_usage");
+    build.warnings(false).compile("mimalloc_internals");
 }
 
 /// `cargo package` records it in the archive.

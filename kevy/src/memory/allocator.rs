@@ -129,19 +129,27 @@ pub(super) fn configure() {
     keep_buffers_in_small_pages();
 }
 
-/// mimalloc sets 4 MB aside for each size class of buffers, all in one chunk of its arena. Most hold a buffer or two, so huge pages
-/// there would be some 16 MB of zeros.
+/// mimalloc sets 4 MB aside for each size class of buffers, mostly in the first two chunks of its arena. Most hold a buffer or two, so
+/// huge pages there would be some 16 MB of zeros.
 fn keep_buffers_in_small_pages() {
     const CHUNK_BYTES: usize = 32 << 20;
-    let buffer = std::hint::black_box(Vec::<u8>::with_capacity(256 << 10));
-    let chunk = buffer.as_ptr().map_addr(|at| at & !(CHUNK_BYTES - 1));
-    // SAFETY: this advice changes neither the content nor the protection of memory, and fails where none is mapped.
-    unsafe { libc::madvise(chunk.cast_mut().cast(), CHUNK_BYTES, libc::MADV_NOHUGEPAGE) };
+    if let Some(start) = arena_start() {
+        // SAFETY: this advice changes neither the content nor the protection of memory, and fails where none is mapped.
+        unsafe { libc::madvise(start.as_ptr(), 2 * CHUNK_BYTES, libc::MADV_NOHUGEPAGE) };
+    }
 }
 
+/// Of the arena that serves allocations now. It is not aligned to a chunk.
+fn arena_start() -> Option<NonNull<c_void>> {
+    let block = std::hint::black_box(Box::new(0_u8));
+    // SAFETY: the block is live, so its page stays.
+    NonNull::new(unsafe { kevy_arena_start((&raw const *block).cast()) })
+}
+
+// In `mimalloc_internals.c`.
 unsafe extern "C" {
-    /// In `page_usage.c`.
     fn kevy_page_usage(address: *const c_void) -> c_uint;
+    fn kevy_arena_start(address: *const c_void) -> *mut c_void;
 }
 
 /// Whether the page with these bytes is less than seven eighths full. From there on mimalloc lets any thread fill it.
@@ -201,6 +209,16 @@ mod tests {
             let bytes = unsafe { libmimalloc_sys::mi_usable_size(block.as_ptr().cast()) };
             assert!(Class::of(length).is_none_or(|class| class.bytes() == bytes));
         }
+    }
+
+    #[test]
+    fn the_arena_begins_where_a_mapping_does() {
+        let start = format!("{:x}-", arena_start().unwrap().addr());
+        let maps = std::fs::read_to_string("/proc/self/maps").unwrap();
+        assert!(
+            maps.lines().any(|line| line.starts_with(&start)),
+            "{start} {maps}"
+        );
     }
 
     /// A version of mimalloc that numbers them differently fails here.

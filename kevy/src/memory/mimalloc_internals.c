@@ -1,4 +1,4 @@
-// mimalloc has no public function that says how full the page of a block is.
+// mimalloc has no public functions that say how full the page of a block is, and where its arena begins.
 
 #include "mimalloc.h"
 #include "mimalloc/internal.h"
@@ -13,4 +13,13 @@ unsigned kevy_page_usage(const void *address) {
     unsigned used = __atomic_load_n(&page->used, __ATOMIC_RELAXED);
     unsigned capacity = __atomic_load_n(&page->capacity, __ATOMIC_RELAXED);
     return capacity == 0 ? 256 : used * 256 / capacity;
+}
+
+// NULL for an address outside of the arenas.
+void *kevy_arena_start(const void *address) {
+    const mi_page_t *page = _mi_safe_ptr_page(address);
+    if (page == NULL || page->memid.memkind != MI_MEM_ARENA) {
+        return NULL;
+    }
+    return mi_page_slice_start(page) - page->memid.mem.arena.slice_index * MI_ARENA_SLICE_SIZE;
 }
